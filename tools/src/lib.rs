@@ -1,3 +1,3 @@
-//! The released paths of [`hostd_client`]. The package's own code is the `quorate` binary.
+//! Re-exports [`hostd_client`] under its released paths. The rest of this package is the `quorate` binary.
 
 pub use hostd_client::{client, connection, duration};

@@ -4,25 +4,25 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 /// Stores a token in the file `name`, and returns the CLI options that use it.
-fn token_options(folder: &Folder, host: &Host, name: &str, token: &str) -> String {
-    fs::write(folder.path(name), token).unwrap();
+fn token_options(dir: &TestDir, host: &Host, name: &str, token: &str) -> String {
+    fs::write(dir.path(name), token).unwrap();
     let address = host.json("host show n1")["item"]["address"].take();
     format!("--server https://{} --ca n1/data/identity/ca.pem --token-file {name}", address.as_str().unwrap())
 }
 
 /// Adds a user with a role such as `operator --vm web`, and returns the CLI options to act as that user.
-fn user_options(folder: &Folder, host: &Host, name: &str, role: &str) -> String {
+fn user_options(dir: &TestDir, host: &Host, name: &str, role: &str) -> String {
     host.ok(&format!("user add {name}"));
     host.ok(&format!("role grant {role} --user {name}"));
-    token_options(folder, host, name, &host.ok(&format!("user token {name}")))
+    token_options(dir, host, name, &host.ok(&format!("user token {name}")))
 }
 
 /// A site with the VM `web` and the template `base`.
-fn site_with_template(folder: &Folder) -> Host {
-    let host = folder.site("n1");
+fn site_with_template(dir: &TestDir) -> Host {
+    let host = dir.site("n1");
     host.ok("storage add one --shared ~/one");
     host.ok("vm create web --image writer.raw --firmware bios --memory 64MiB");
     host.when_idle("template create web base");
@@ -31,13 +31,13 @@ fn site_with_template(folder: &Folder) -> Host {
 
 #[test]
 fn a_viewer_sees_no_credential_of_a_fence_device() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     let before = host.json("vm list")["applied_seq"].take();
     // Without an address the agents contact nothing.
     host.ok("fencing add n1 pdu --agent fence_apc_snmp --option plug=1 --option community=s3cret");
     host.ok("fencing add n1 bmc --agent fence_ipmilan --option hexadecimal_kg=s3cret");
-    let viewer = token_options(&folder, &host, "viewer", &host.ok("token create --purpose viewer"));
+    let viewer = token_options(&dir, &host, "viewer", &host.ok("token create --purpose viewer"));
     for view in ["host show n1", "events", &format!("diff {before}")] {
         let shown = host.ok(&format!("{viewer} -o json {view}"));
         assert!(shown.contains("fence_apc_snmp") && shown.contains("fence_ipmilan"), "{view}: {shown}");
@@ -47,28 +47,28 @@ fn a_viewer_sees_no_credential_of_a_fence_device() {
 
 #[test]
 fn a_token_shows_its_creator_and_is_revoked_when_that_user_is_removed() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
-    let ann = user_options(&folder, &host, "ann", "admin");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let ann = user_options(&dir, &host, "ann", "admin");
     let token = host.ok(&format!("{ann} token create --purpose admin --ttl 365d"));
-    let created = token_options(&folder, &host, "created", &token);
+    let created = token_options(&dir, &host, "created", &token);
     host.ok(&format!("{created} vm list"));
     let listed = host.ok("token list");
     assert!(listed.lines().any(|line| line.contains(" admin ") && line.contains("ann@local")), "{listed}");
 
     host.ok("user remove ann");
-    host.refuses(&format!("{created} vm list"), "it was revoked");
+    host.rejects(&format!("{created} vm list"), "it was revoked");
 }
 
 #[test]
 fn a_rejected_start_is_an_event_of_its_vm_and_a_wrong_password_is_logged_with_its_user() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("vm create huge --kernel ~/images/missing --memory 4TiB");
     host.ok("vm create broken --kernel ~/images/missing --memory 64MiB");
-    let ann = user_options(&folder, &host, "ann", "operator");
-    for (vm, reason) in [("huge", "4194304 MiB wanted"), ("broken", "cannot be opened")] {
-        host.refuses(&format!("{ann} vm start {vm}"), reason);
+    let ann = user_options(&dir, &host, "ann", "operator");
+    for (vm, reason) in [("huge", "4194304 MiB requested"), ("broken", "cannot be opened")] {
+        host.rejects(&format!("{ann} vm start {vm}"), reason);
         let events = || host.ok(&format!("-o json events --kind RequestFailed --entity vm/{vm}"));
         until("the failure is in the log", || !events().is_empty());
         let event: Value = serde_json::from_str(&events()).unwrap();
@@ -79,27 +79,27 @@ fn a_rejected_start_is_an_event_of_its_vm_and_a_wrong_password_is_logged_with_it
     let address = host.json("host show n1")["item"]["address"].take();
     let url = format!("https://{}/v1/session/password", address.as_str().unwrap());
     let body = json!({"directory": "local", "user": "ann", "password": "a guess"});
-    let response = folder.sh(&format!("curl -sS --cacert n1/data/identity/ca.pem {url} -d '{body}'"));
+    let response = dir.sh(&format!("curl -sS --cacert n1/data/identity/ca.pem {url} -d '{body}'"));
     assert!(response.contains("password is wrong"), "{response}");
     until("the journal names the user", || {
-        let log = fs::read_to_string(folder.path("n1/log")).unwrap();
-        log.lines().any(|line| line.contains("a sign-in was refused") && line.contains("ann@local"))
+        let log = fs::read_to_string(dir.path("n1/log")).unwrap();
+        log.lines().any(|line| line.contains("a sign-in was rejected") && line.contains("ann@local"))
     });
 }
 
 #[test]
 fn a_vm_from_a_template_is_rejected_if_its_file_names_another_cluster() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
-    fs::write(folder.path("db.json"), r#"{"cluster": 9999, "spec": {}}"#).unwrap();
-    host.refuses("vm create db --template base --file db.json", "remove `cluster` from the file");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    fs::write(dir.path("db.json"), r#"{"cluster": 9999, "spec": {}}"#).unwrap();
+    host.rejects("vm create db --template base --file db.json", "remove `cluster` from the file");
 }
 
 #[test]
 fn a_cluster_admin_creates_clones_and_resizes() {
-    let folder = Folder::new();
-    let host = site_with_template(&folder);
-    let admin = user_options(&folder, &host, "ann", "admin --cluster 1");
+    let dir = TestDir::new();
+    let host = site_with_template(&dir);
+    let admin = user_options(&dir, &host, "ann", "admin --cluster 1");
     for line in [
         "vm create empty --size 16MiB --firmware bios --memory 64MiB",
         "vm create thin --template base",
@@ -108,12 +108,12 @@ fn a_cluster_admin_creates_clones_and_resizes() {
     ] {
         host.when_idle(&format!("{admin} {line}"));
     }
-    host.refuses("vm create bad --template base --label a/b", "with these scheduling options");
-    host.refuses("--dry-run vm create bad --template base --label a/b", "with these scheduling options");
+    host.rejects("vm create bad --template base --label a/b", "with these scheduling options");
+    host.rejects("--dry-run vm create bad --template base --label a/b", "with these scheduling options");
     host.ok("user add tom");
     host.ok("role grant operator --user tom --template base");
-    let operator = token_options(&folder, &host, "tom", &host.ok("user token tom"));
-    host.refuses(&format!("{operator} vm create bad --template base --priority high"), "needs the role admin");
+    let operator = token_options(&dir, &host, "tom", &host.ok("user token tom"));
+    host.rejects(&format!("{operator} vm create bad --template base --priority high"), "needs the role admin");
     assert_eq!(host.names("vm"), ["copy", "empty", "thin", "web"]);
     assert_eq!(host.json("disk show empty-root")["item"]["bytes"], 32 << 20);
     assert!(host.ok(&format!("{admin} template list")).contains("base"));
@@ -121,31 +121,31 @@ fn a_cluster_admin_creates_clones_and_resizes() {
 
 #[test]
 fn with_kvm_a_pool_user_holds_a_vm_until_it_is_returned() {
-    let folder = Folder::new();
-    let host = site_with_template(&folder);
+    let dir = TestDir::new();
+    let host = site_with_template(&dir);
     host.ok("pool set lab --template base --size 1 --stateless true");
-    let [ann, bob] = ["ann", "bob"].map(|name| user_options(&folder, &host, name, "operator --pool lab"));
+    let [ann, bob] = ["ann", "bob"].map(|name| user_options(&dir, &host, name, "operator --pool lab"));
     let take = |user: &str| host.try_to(&format!("{user} pool take lab"));
     until("ann takes the VM", || take(&ann).is_ok());
     assert_eq!(take(&ann).as_deref(), Ok("lab-1"));
     take(&bob).expect_err("the only VM is taken");
-    host.refuses(&format!("{bob} vm stop lab-1"), "no vm is called lab-1");
+    host.rejects(&format!("{bob} vm stop lab-1"), "lab-1 does not exist; see `quorate vm list`");
 
     // Only a VM that has run is reset and returned to its pool.
     until("the VM runs", || host.json("vm show lab-1")["item"]["status"] == "Up");
     host.ok(&format!("{ann} vm stop lab-1 --power-off"));
     until("bob takes the returned VM", || take(&bob).is_ok());
-    host.refuses(&format!("{ann} vm stop lab-1"), "no vm is called lab-1");
+    host.rejects(&format!("{ann} vm stop lab-1"), "lab-1 does not exist; see `quorate vm list`");
     assert_eq!(host.json("role list --vm lab-1")["items"][0]["user"], "bob@local");
 }
 
 /// The guest does not run, so a permitted request fails on the VM's state instead of the role.
 #[test]
 fn an_operator_may_reboot_a_guest_but_not_run_programs_in_it() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("vm create web --kernel /boot/vmlinuz");
-    let operator = user_options(&folder, &host, "ann", "operator --vm web");
-    host.refuses(&format!("{operator} guest reboot web"), "vm web does not run");
-    host.refuses(&format!("{operator} guest exec web -- /bin/id"), "needs the role admin on the VM");
+    let operator = user_options(&dir, &host, "ann", "operator --vm web");
+    host.rejects(&format!("{operator} guest reboot web"), "VM web is not running");
+    host.rejects(&format!("{operator} guest exec web -- /bin/id"), "needs the role admin on the VM");
 }

@@ -1,15 +1,15 @@
 //! `fencing disarm` and the watchdog.
 
-use crate::site::{Folder, until};
+use crate::site::{TestDir, until};
 
 #[test]
 fn a_disarm_suspends_the_watchdog_until_fencing_is_armed() {
-    let folder = Folder::new();
-    let mut n1 = folder.site("n1");
+    let dir = TestDir::new();
+    let mut n1 = dir.site("n1");
     n1.enable_lease_fencing();
     // The mock watchdog does not announce that it supports a suspension.
-    folder.sh("mkdir n1/run/watchdog");
-    let marker = folder.path("n1/run/watchdog/suspended");
+    dir.sh("mkdir n1/run/watchdog");
+    let marker = dir.path("n1/run/watchdog/suspended");
     assert_eq!(n1.warnings("fencing disarm"), "");
     assert!(n1.ok("events").contains("HostWatchdogChanged"), "the command waits for the suspension");
     until("the watchdog is suspended", || marker.exists());

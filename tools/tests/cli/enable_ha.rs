@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::site::{Folder, until};
+use crate::site::{TestDir, until};
 
 fn call_vmm(run_dir: &Path, method: &str) -> Value {
     let mut stream = UnixStream::connect(run_dir.join("vmm/control.sock")).unwrap();
@@ -17,8 +17,8 @@ fn call_vmm(run_dir: &Path, method: &str) -> Value {
 
 #[test]
 fn with_kvm_enabling_ha_protects_a_running_vm_without_a_restart() {
-    let folder = Folder::new();
-    let [n1, mut n2] = ["n1", "n2"].map(|name| folder.host_without_cgroups(name));
+    let dir = TestDir::new();
+    let [n1, mut n2] = ["n1", "n2"].map(|name| dir.host_without_cgroups(name));
     n1.ok("init --wait");
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     n2.enable_lease_fencing();
@@ -27,7 +27,7 @@ fn with_kvm_enabling_ha_protects_a_running_vm_without_a_restart() {
     n1.ok("vm start web --host n2 --wait");
     let web = || n1.json("vm show web")["item"].take();
     let before = web();
-    let run_dir = folder.path("n2").join("run/vm").join(before["id"].as_str().unwrap());
+    let run_dir = dir.path("n2").join("run/vm").join(before["id"].as_str().unwrap());
     let process = call_vmm(&run_dir, "hello");
     assert_eq!(call_vmm(&run_dir, "status")["deadline_ns"], Value::Null);
 

@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use statemachine::state::PowerAction;
 
-use crate::site::{Folder, Host, reserve_port, until};
+use crate::site::{Host, TestDir, reserve_port, until};
 
 const PASSWORD: &str = "bmc-s3cret";
 const KDUMP_SENDER: &str = "/usr/libexec/fence-agents/fence_kdump_send";
@@ -17,8 +17,8 @@ struct Bmc {
 
 impl Bmc {
     /// The machine is on while `NAME/power` holds 1. A power command takes effect after `delay_s`.
-    fn start(folder: &Folder, name: &str, is_on: bool, delay_s: u32) -> Bmc {
-        let (home, port) = (folder.path(name), reserve_port());
+    fn start(root: &TestDir, name: &str, is_on: bool, delay_s: u32) -> Bmc {
+        let (home, port) = (root.path(name), reserve_port());
         fs::create_dir(&home).unwrap();
         let dir = home.display();
         let control = format!(
@@ -38,12 +38,12 @@ impl Bmc {
         for (file, text) in [("control", &*control), ("lan.conf", &config), ("commands", commands), ("power", power)] {
             fs::write(home.join(file), text).unwrap();
         }
-        folder.sh(&format!("chmod +x {name}/control; echo {PASSWORD} >password"));
+        root.sh(&format!("chmod +x {name}/control; echo {PASSWORD} >password"));
         let mut command = Command::new("ipmi_sim");
         command.args(["-n", "-c", "lan.conf", "-f", "commands", "-s", "."]).current_dir(&home).stdin(Stdio::null());
         let bmc = Bmc { process: command.spawn().expect("`make setup` installs openipmi"), port };
         let status = format!("ipmitool -I lan -H 127.0.0.1 -p {port} -U admin -P {PASSWORD} power status || true");
-        until("the BMC responds", || folder.sh(&status).starts_with("Chassis Power is"));
+        until("the BMC responds", || root.sh(&status).starts_with("Chassis Power is"));
         bmc
     }
 
@@ -61,8 +61,8 @@ impl Drop for Bmc {
 }
 
 /// n1 is the only voter, so it continues without n2.
-fn two_hosts(folder: &Folder) -> (Host, Host) {
-    let (n1, n2) = (folder.site("n1"), folder.host("n2"));
+fn two_hosts(dir: &TestDir) -> (Host, Host) {
+    let (n1, n2) = (dir.site("n1"), dir.host("n2"));
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     until("n2 is up", || n1.json("host show n2")["item"]["status"] == "Up");
     (n1, n2)
@@ -70,77 +70,77 @@ fn two_hosts(folder: &Folder) -> (Host, Host) {
 
 #[test]
 fn a_right_bmc_switches_its_host_and_a_wrong_or_shared_one_is_not_used() {
-    let folder = Folder::new();
-    let (n1, mut n2) = two_hosts(&folder);
-    let (right, wrong) = (Bmc::start(&folder, "right", true, 0), Bmc::start(&folder, "wrong", false, 0));
+    let dir = TestDir::new();
+    let (n1, mut n2) = two_hosts(&dir);
+    let (right, wrong) = (Bmc::start(&dir, "right", true, 0), Bmc::start(&dir, "wrong", false, 0));
 
     n1.ok(&wrong.add_to("n2"));
-    n1.refuses("fencing test n2", "as off while the host was running");
+    n1.rejects("fencing test n2", "as off while the host was running");
     assert!(n1.ok("host show n2").contains("bmc failed a test by reporting the running host as off"));
     n1.ok(&right.add_to("n2"));
     n1.ok("fencing test n2");
-    n1.refuses(&right.add_to("n1"), "address and plug of device bmc of host n2");
+    n1.rejects(&right.add_to("n1"), "address and plug of device bmc of host n2");
 
-    // A host that stalls and is heard again would cancel the order.
+    // A heartbeat from a host that had stalled would cancel the power request.
     n2.kill();
     n1.ok("host power n2 off --wait");
-    assert_eq!(folder.sh("cat right/power"), "0");
+    assert_eq!(dir.sh("cat right/power"), "0");
     n1.ok("host power n2 on --wait");
-    until("the machine is on", || folder.sh("cat right/power") == "1");
-    assert_eq!(folder.sh("cat wrong/power"), "0");
+    until("the machine is on", || dir.sh("cat right/power") == "1");
+    assert_eq!(dir.sh("cat wrong/power"), "0");
 }
 
 #[test]
 fn a_slow_bmc_gets_its_power_timeout() {
-    let folder = Folder::new();
-    let (n1, mut n2) = two_hosts(&folder);
-    let bmc = Bmc::start(&folder, "slow", true, 46);
+    let dir = TestDir::new();
+    let (n1, mut n2) = two_hosts(&dir);
+    let bmc = Bmc::start(&dir, "slow", true, 46);
     n1.ok(&format!("{} --option power_timeout=120", bmc.add_to("n2")));
     n1.ok("fencing test n2");
     n2.kill();
     n1.ok("host power n2 off --wait --timeout 3m");
-    assert_eq!(folder.sh("cat slow/power"), "0");
+    assert_eq!(dir.sh("cat slow/power"), "0");
 }
 
 #[test]
 fn the_next_order_is_used_when_a_verified_bmc_fails() {
-    let folder = Folder::new();
-    let (n1, mut n2) = two_hosts(&folder);
-    let [first, second] = ["first", "second"].map(|name| Bmc::start(&folder, name, true, 0));
+    let dir = TestDir::new();
+    let (n1, mut n2) = two_hosts(&dir);
+    let [first, second] = ["first", "second"].map(|name| Bmc::start(&dir, name, true, 0));
     n1.ok(&format!("{} --option power_timeout=2", first.add_to("n2")));
     n1.ok(&format!("{} --order 2", second.add_to("n2").replace(" bmc ", " spare ")));
     n1.ok("fencing test n2");
-    folder.sh("sed -i '/set power/d' first/control");
+    dir.sh("sed -i '/set power/d' first/control");
     n2.kill();
     n1.ok("host power n2 off --wait");
-    assert_eq!(folder.sh("cat first/power; echo; cat second/power"), "1\n0");
+    assert_eq!(dir.sh("cat first/power; echo; cat second/power"), "1\n0");
 }
 
 #[test]
 fn mistakes_in_a_definition_are_named() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     let add = "fencing add n1 bmc --agent fence_ipmilan --option username=admin";
-    host.refuses(&format!("{add} --option power_timout=60"), "no option power_timout; did you mean power_timeout?");
-    host.refuses(&format!("{add} --option lanplus=2"), "lanplus is a flag");
-    folder.sh("echo 127.0.0.1 >address");
-    host.refuses(&format!("{add} --secret-file ip=address"), "ip cannot be a secret");
-    host.refuses("fencing add n1 bmc --agent fence_ipmlan", "did you mean fence_ipmilan?");
+    host.rejects(&format!("{add} --option power_timout=60"), "no option power_timout; did you mean power_timeout?");
+    host.rejects(&format!("{add} --option lanplus=2"), "lanplus is a flag");
+    dir.sh("echo 127.0.0.1 >address");
+    host.rejects(&format!("{add} --secret-file ip=address"), "ip cannot be a secret");
+    host.rejects("fencing add n1 bmc --agent fence_ipmlan", "did you mean fence_ipmilan?");
     // Without an address the agent contacts nothing.
     host.ok(&format!("{add} --option power-timeout=60 --option lanplus=Yes --option login_timeout=5"));
-    host.refuses("fencing test n1", "fence address");
+    host.rejects("fencing test n1", "fence address");
     let missing = host.command("fencing remove n1 pdu").output().unwrap();
     assert_eq!(missing.status.code(), Some(3), "{}", String::from_utf8_lossy(&missing.stderr));
 }
 
 #[test]
-fn every_credential_is_sealed_and_reaches_the_agent() {
-    let folder = Folder::new();
-    let (n1, _n2) = two_hosts(&folder);
-    let bmc = Bmc::start(&folder, "bmc", true, 0);
+fn every_credential_is_encrypted_and_reaches_the_agent() {
+    let dir = TestDir::new();
+    let (n1, _n2) = two_hosts(&dir);
+    let bmc = Bmc::start(&dir, "bmc", true, 0);
     n1.ok(&bmc.add_to("n2").replace("--password-file password", "--secret-file passwd=password"));
     n1.ok("fencing test n2");
-    folder.sh("echo privacy-s3cret >privacy");
+    dir.sh("echo privacy-s3cret >privacy");
     let secrets = "--option community=community-s3cret --secret-file snmp_priv_passwd=privacy";
     // Without an address the agent contacts nothing.
     n1.ok(&format!("fencing add n1 pdu --agent fence_apc_snmp --option plug=1 {secrets}"));
@@ -149,19 +149,19 @@ fn every_credential_is_sealed_and_reaches_the_agent() {
     assert_eq!(device["secrets"], serde_json::json!(["community", "snmp_priv_passwd"]));
     let events = n1.ok("-o json events");
     assert!(events.contains("fence_apc_snmp") && !events.contains("s3cret"), "{events}");
-    assert_ne!(folder.sh("grep -rl -D skip fence_apc_snmp n1 n2"), "");
-    assert_eq!(folder.sh("grep -rl -D skip s3cret n1 n2 || true"), "");
+    assert_ne!(dir.sh("grep -rl -D skip fence_apc_snmp n1 n2"), "");
+    assert_eq!(dir.sh("grep -rl -D skip s3cret n1 n2 || true"), "");
 }
 
 #[test]
 fn with_kvm_a_live_host_exports_the_status_of_a_lost_hosts_vm() {
-    let folder = Folder::new();
-    let (n1, mut n2) = two_hosts(&folder);
+    let dir = TestDir::new();
+    let (n1, mut n2) = two_hosts(&dir);
     n1.ok("storage add one --shared ~/one");
     n1.ok("vm create web --image writer.raw --firmware bios --memory 64MiB");
     n1.ok("vm start web --host n2 --wait");
     let series = || {
-        folder.sh("curl -sSf --unix-socket n1/run/hostd.sock http://host/metrics/vms | grep ^quorate_vm_status || true")
+        dir.sh("curl -sSf --unix-socket n1/run/hostd.sock http://host/metrics/vms | grep ^quorate_vm_status || true")
     };
     assert_eq!(series(), "");
     n2.kill();
@@ -174,8 +174,8 @@ fn with_kvm_a_live_host_exports_the_status_of_a_lost_hosts_vm() {
 }
 
 /// Both hosts can run the guests `db`, which is highly available, and `web`.
-fn two_hosts_with_vms(folder: &Folder) -> (Host, Host) {
-    let (n1, n2) = (folder.host_without_cgroups("n1"), folder.host_without_cgroups("n2"));
+fn two_hosts_with_vms(dir: &TestDir) -> (Host, Host) {
+    let (n1, n2) = (dir.host_without_cgroups("n1"), dir.host_without_cgroups("n2"));
     n1.ok("init --wait");
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     n1.ok("storage add one --shared ~/one");
@@ -186,19 +186,19 @@ fn two_hosts_with_vms(folder: &Folder) -> (Host, Host) {
 
 #[test]
 fn with_kvm_an_orderly_stop_of_hostd_does_not_cut_the_power() {
-    let folder = Folder::new();
-    let (n1, mut n2) = two_hosts_with_vms(&folder);
+    let dir = TestDir::new();
+    let (n1, mut n2) = two_hosts_with_vms(&dir);
     n2.enable_lease_fencing();
-    let bmc = Bmc::start(&folder, "bmc", true, 0);
+    let bmc = Bmc::start(&dir, "bmc", true, 0);
     n1.ok(&bmc.add_to("n2"));
     n1.ok("fencing test n2");
     n1.ok("vm start db --host n2 --wait");
-    assert!(n1.ok("host show n2").contains("bmc switches it off"));
+    assert!(n1.ok("host show n2").contains("bmc powers it off"));
 
-    folder.sh(&format!("kill -TERM {}", n2.process.id()));
+    dir.sh(&format!("kill -TERM {}", n2.process.id()));
     n2.process.wait().unwrap();
     until("db runs on n1", || n1.json("vm show db")["item"]["host_name"] == "n1");
-    assert_eq!(folder.sh("cat bmc/power"), "1");
+    assert_eq!(dir.sh("cat bmc/power"), "1");
     assert!(!n1.ok("-o json events").contains("HostPowerOrdered"));
 
     n2.respawn();
@@ -207,11 +207,11 @@ fn with_kvm_an_orderly_stop_of_hostd_does_not_cut_the_power() {
 
 #[test]
 fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
-    let folder = Folder::new();
-    let (n1, n2) = two_hosts_with_vms(&folder);
+    let dir = TestDir::new();
+    let (n1, n2) = two_hosts_with_vms(&dir);
     let metric = || {
         let metrics = "curl -sSf --unix-socket n2/run/hostd.sock http://host/metrics/vms";
-        folder.sh(&format!(r#"{metrics} | grep '^quorate_vm_ha_protected.name="db"' | cut -d' ' -f2"#))
+        dir.sh(&format!(r#"{metrics} | grep '^quorate_vm_ha_protected.name="db"' | cut -d' ' -f2"#))
     };
     let no_watchdog = "it has no watchdog";
     assert!(n1.warnings("vm start db --host n2 --wait").contains(no_watchdog));
@@ -222,7 +222,7 @@ fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
     assert!(n1.ok("host show n1").contains("no guest restarts elsewhere"));
     until("the VM is exported as unprotected", || metric() == "0");
 
-    let bmc = Bmc::start(&folder, "bmc", true, 0);
+    let bmc = Bmc::start(&dir, "bmc", true, 0);
     n1.ok(&format!("{} --option power_timeout=2", bmc.add_to("n2")));
     n1.ok("fencing test n2");
     until("the VM is exported as protected", || metric() == "1");
@@ -233,7 +233,7 @@ fn with_kvm_every_view_reports_that_a_vm_is_not_protected() {
     n1.try_to("fencing test n2").expect_err("the BMC is gone");
     until("the VM is exported as unprotected again", || metric() == "0");
     let shown = n1.ok("host show n2");
-    assert!(shown.contains("bmc failed its last test") && !shown.contains("switches it off"), "{shown}");
+    assert!(shown.contains("bmc failed its last test") && !shown.contains("powers it off"), "{shown}");
     assert!(n2.ok("status").contains("bmc failed its last check"), "{}", n2.ok("status"));
     assert_eq!(n1.json("rehearse host-loss n2")["vms"][0]["fate"], "waits");
 }
@@ -253,10 +253,10 @@ fn with_kvm_a_host_keeps_its_power_during_a_crash_dump_and_its_guests_restart_by
         eprintln!("skipped: {KDUMP_SENDER} is not installed; `apt install fence-agents`");
         return;
     }
-    let folder = Folder::new();
-    let (n1, mut n2) = two_hosts_with_vms(&folder);
+    let dir = TestDir::new();
+    let (n1, mut n2) = two_hosts_with_vms(&dir);
     n2.enable_lease_fencing();
-    let (bmc, port) = (Bmc::start(&folder, "bmc", true, 0), reserve_port().to_string());
+    let (bmc, port) = (Bmc::start(&dir, "bmc", true, 0), reserve_port().to_string());
     n1.ok(&bmc.add_to("n2"));
     let options = format!("--option ipport={port} --option timeout=5 --option dump_timeout=300");
     n1.ok(&format!("fencing add n2 kdump --agent fence_kdump {options}"));
@@ -269,7 +269,7 @@ fn with_kvm_a_host_keeps_its_power_during_a_crash_dump_and_its_guests_restart_by
     until("db runs on n1", || n1.json("vm show db")["item"]["host_name"] == "n1");
     let events = n1.ok("-o json events");
     assert!(events.contains("HostPowerOrdered") && !events.contains("HostPowerAnswered"), "{events}");
-    assert_eq!(folder.sh("cat bmc/power"), "1");
+    assert_eq!(dir.sh("cat bmc/power"), "1");
     assert!(n1.ok("host show n2").contains("up to 300 s for the dump"));
 
     drop(sender);
@@ -283,9 +283,9 @@ fn with_kvm_a_host_keeps_its_power_during_a_crash_dump_and_its_guests_restart_by
 
 /// A host saves its commit index at most once a second, after a write. Restarted before that and without a leader, it
 /// would not know its own join.
-fn wait_for_saved_commit_index(folder: &Folder, host: &Host, name: &str) {
+fn wait_for_saved_commit_index(dir: &TestDir, host: &Host, name: &str) {
     until("the host has applied its join", || host.try_to(&format!("host show {name}")).is_ok());
-    let modified = || fs::metadata(folder.path(name).join("data/raft/meta.redb")).unwrap().modified().unwrap();
+    let modified = || fs::metadata(dir.path(name).join("data/raft/meta.redb")).unwrap().modified().unwrap();
     let mut writes = 0;
     // The first change may be of a save that began earlier, and the last of one that has not ended.
     for _ in 0..3 {
@@ -300,15 +300,15 @@ fn wait_for_saved_commit_index(folder: &Folder, host: &Host, name: &str) {
 
 #[test]
 fn a_host_that_returns_under_another_address_is_reported_by_every_host() {
-    let folder = Folder::new();
-    let (n1, n2) = two_hosts(&folder);
-    let mut n3 = folder.host("n3");
+    let dir = TestDir::new();
+    let (n1, n2) = two_hosts(&dir);
+    let mut n3 = dir.host("n3");
     n3.ok(&format!("join --wait {}", n1.ok("token create")));
     until("n3 is a voter", || n3.json("status")["member"]["voters"].as_array().map_or(0, Vec::len) == 3);
     let recorded = n1.json("host show n3")["item"]["address"].as_str().unwrap().to_owned();
     let current = format!("127.0.0.1:{}", reserve_port());
-    wait_for_saved_commit_index(&folder, &n3, "n3");
-    folder.sh(&format!("sed -i 's/{recorded}/{current}/' n3/hostd.toml"));
+    wait_for_saved_commit_index(&dir, &n3, "n3");
+    dir.sh(&format!("sed -i 's/{recorded}/{current}/' n3/hostd.toml"));
     n3.restart();
 
     let fix = format!("host set n3 --address {current}");

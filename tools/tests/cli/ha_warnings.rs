@@ -1,11 +1,11 @@
 //! The warnings that an administrator gets when high availability or a fence device would not work.
 
-use crate::site::{Folder, reserve_port, until};
+use crate::site::{TestDir, reserve_port, until};
 
 #[test]
 fn with_kvm_ha_on_two_hosts_without_fencing_warns_at_creation_and_raises_alarms() {
-    let folder = Folder::new();
-    let (n1, n2) = (folder.site("n1"), folder.host("n2"));
+    let dir = TestDir::new();
+    let (n1, n2) = (dir.site("n1"), dir.host("n2"));
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     n1.ok("storage add one --shared ~/one");
     let causes = ["it has no watchdog", "host n1 is the only voter"];
@@ -22,14 +22,14 @@ fn with_kvm_ha_on_two_hosts_without_fencing_warns_at_creation_and_raises_alarms(
 
 #[test]
 fn a_vm_without_a_permit_is_exported_by_one_host() {
-    let folder = Folder::new();
-    let (n1, n2) = (folder.site("n1"), folder.host("n2"));
+    let dir = TestDir::new();
+    let (n1, n2) = (dir.site("n1"), dir.host("n2"));
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     n1.ok("vm create huge --kernel /boot/vmlinuz --memory 4TiB --run-strategy always");
     until("n2 knows the VM", || n2.names("vm") == ["huge"]);
     let series = |host: &str| {
         let metrics = format!("curl -sSf --unix-socket {host}/run/hostd.sock http://host/metrics/vms");
-        folder.sh(&format!("{metrics} | grep ^quorate_vm_status || true"))
+        dir.sh(&format!("{metrics} | grep ^quorate_vm_status || true"))
     };
     until("n1 exports it", || series("n1").starts_with(r#"quorate_vm_status{name="huge",status="WaitForLaunch","#));
     assert_eq!(series("n2"), "");
@@ -37,19 +37,19 @@ fn a_vm_without_a_permit_is_exported_by_one_host() {
 
 #[test]
 fn an_unreachable_redfish_device_is_reported_with_the_cause() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     let options = format!("--option ip=127.0.0.1 --option ipport={} --option username=admin", reserve_port());
     host.ok(&format!("fencing add n1 bmc --agent fence_redfish {options} --option password=s3cret"));
-    host.refuses("fencing test n1", "Connection refused");
+    host.rejects("fencing test n1", "Connection refused");
     let shown = host.ok("host show n1");
-    assert!(shown.contains("bmc has not passed a test yet") && !shown.contains("switches it off"), "{shown}");
+    assert!(shown.contains("bmc has not passed a test yet") && !shown.contains("powers it off"), "{shown}");
 }
 
 #[test]
 fn a_url_path_and_the_default_method_pass_the_agents_metadata() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     // Without an address the agents contact nothing.
     host.ok("fencing add n1 bmc --agent fence_ipmilan --option method=onoff");
     host.ok("fencing add n1 engine --agent fence_rhevm --option api_path=/ovirt-engine/api --option plug=vm1");

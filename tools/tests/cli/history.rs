@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const SAMPLE_S: f64 = 15.0;
@@ -24,9 +24,9 @@ const SAMPLE_S: f64 = 15.0;
 const OUTAGE: Duration = Duration::from_secs(31);
 
 struct Script {
-    // Before the folder, so that the hosts are dropped first.
+    // Declared before `dir`, so that the hosts are dropped first.
     hosts: [Host; 3],
-    folder: Folder,
+    dir: TestDir,
     /// For each host: the seconds for which it was off, and the number of its outages.
     off: [(f64, u32); 3],
     /// The seconds spent on setup and outages, in which the log may have any host as not up.
@@ -37,8 +37,8 @@ struct Script {
 impl Script {
     /// Three voters, and a shared domain with one disk.
     fn new() -> Script {
-        let (folder, began) = (Folder::new(), Instant::now());
-        let hosts = [folder.site("n1"), folder.host("n2"), folder.host("n3")];
+        let (dir, began) = (TestDir::new(), Instant::now());
+        let hosts = [dir.site("n1"), dir.host("n2"), dir.host("n3")];
         for host in &hosts[1..] {
             host.ok(&format!("join --wait {}", hosts[0].ok("token create")));
         }
@@ -46,7 +46,7 @@ impl Script {
         until("all hosts are voters", || hosts.iter().all(|host| voters(host) == 3));
         hosts[0].ok("storage add data --shared ~/one");
         hosts[0].ok("disk create kept --size 16MiB");
-        Script { hosts, folder, off: [(0.0, 0); 3], unsettled_s: began.elapsed().as_secs_f64(), disk_mib: 16 }
+        Script { hosts, dir, off: [(0.0, 0); 3], unsettled_s: began.elapsed().as_secs_f64(), disk_mib: 16 }
     }
 
     fn change_disks(&mut self) {
@@ -58,7 +58,7 @@ impl Script {
 
     /// The times of a host's samples in seconds. A sample's id is its time in milliseconds.
     fn samples(&self, name: &str) -> Vec<f64> {
-        let lines = self.folder.sh(&format!("zcat {name}/data/samples/*.gz 2>/dev/null || true"));
+        let lines = self.dir.sh(&format!("zcat {name}/data/samples/*.gz 2>/dev/null || true"));
         let samples = lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         samples.map(|sample| sample["id"].as_f64().unwrap() / 1000.0).collect()
     }
@@ -100,7 +100,7 @@ impl Script {
     fn check(&self) {
         let dwhd = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("dwhd");
         for (host, name) in self.hosts.iter().zip(NAMES) {
-            let database = format!("sqlite:{}/dwh.db", self.folder.path(name).display());
+            let database = format!("sqlite:{}/dwh.db", self.dir.path(name).display());
             let mut catchup = Command::new(&dwhd);
             catchup.args(["--database", &database, "catchup", "--socket"]).arg(host.socket());
             let report = |about: &str| -> Vec<Value> {
@@ -110,7 +110,7 @@ impl Script {
             until("the warehouse has the samples of every host and the domain's one disk", || {
                 let output = catchup.output().expect("dwhd is built by `make test`");
                 let log = String::from_utf8_lossy(&output.stderr);
-                if !output.status.success() || log.contains("does not give its samples") {
+                if !output.status.success() || log.contains("cannot read the samples of host") {
                     eprintln!("{log}");
                     return false;
                 }

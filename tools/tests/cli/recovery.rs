@@ -1,4 +1,4 @@
-//! What `quorate recover` must not repeat, and what it must keep.
+//! `quorate recover` must not reuse IDs or cursors, and must keep secrets.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use consensus::pki::sealing;
 use serde_json::Value;
 
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 fn events(host: &Host, options: &str) -> Vec<Value> {
     host.ok(&format!("-o json events {options}")).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
@@ -25,8 +25,8 @@ fn create_vms(host: &Host) -> Vec<String> {
 
 #[test]
 fn vm_ids_and_cursors_do_not_repeat_after_a_recovery_that_lost_events() {
-    let folder = Folder::new();
-    let mut host = folder.site("n1");
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
     let kept = cursors(&events(&host, "--from oldest"));
     let after_kept = format!("--after {}", kept.last().unwrap());
     host.save_state("backup");
@@ -37,7 +37,7 @@ fn vm_ids_and_cursors_do_not_repeat_after_a_recovery_that_lost_events() {
         let defined = cursors(&events(&host, &format!("{after_kept} --kind VmDefined")));
         assert!(defined.iter().all(|cursor| used.insert(cursor.clone())), "a cursor is used again");
         for cursor in &lost_cursors {
-            host.refuses(&format!("events --after {cursor}"), "from=state");
+            host.rejects(&format!("events --after {cursor}"), "from=state");
         }
         assert_eq!(cursors(&events(&host, "--from oldest"))[..kept.len()], kept);
         assert_eq!(events(&host, &format!("{after_kept} --kind SiteRecovered")).len(), recoveries.min(1));
@@ -50,7 +50,7 @@ fn vm_ids_and_cursors_do_not_repeat_after_a_recovery_that_lost_events() {
 
         if recoveries < 2 {
             lost_cursors.push(defined[9].clone());
-            folder.sh("cp -a backup restored");
+            dir.sh("cp -a backup restored");
             host.restore_state("restored");
             host.recover();
         }
@@ -60,8 +60,8 @@ fn vm_ids_and_cursors_do_not_repeat_after_a_recovery_that_lost_events() {
 /// Found by the storage model: a new disk replaced an imported one that had been created at the same seq.
 #[test]
 fn ids_do_not_repeat_after_the_state_directory_is_restored() {
-    let folder = Folder::new();
-    let mut host = folder.site("n1");
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
     host.ok("disk create first --size 1MiB");
     host.save_state("backup");
     let create_all = |host: &Host| {
@@ -92,52 +92,52 @@ fn receive_recovery(listener: &TcpListener, generation: u32) -> String {
 /// The address of a webhook is encrypted like every other secret, so a delivery proves that it was decrypted.
 #[test]
 fn secrets_survive_recoveries_also_on_a_voter_that_joined_in_between() {
-    let folder = Folder::new();
+    let dir = TestDir::new();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    let mut first = folder.site("n1");
+    let mut first = dir.site("n1");
     let url = format!("http://{}/", listener.local_addr().unwrap());
     first.ok(&format!("webhook set audit {url} --kind SiteRecovered --cloud-events"));
     first.recover();
     let id = receive_recovery(&listener, 1);
     assert_eq!(id.split('.').count(), 3, "{id} could be the id of a lost event");
 
-    let [mut second, mut third] = ["n2", "n3"].map(|name| folder.host(name));
+    let [mut second, mut third] = ["n2", "n3"].map(|name| dir.host(name));
     second.ok(&format!("join --wait {}", first.ok("token create")));
     third.ok(&format!("join --wait {}", first.ok("token create")));
-    until("n2 has the key file", || folder.path("n2/data/identity/ca.key").exists());
+    until("n2 has the key file", || dir.path("n2/data/identity/ca.key").exists());
     first.kill();
     third.kill();
     second.recover();
     receive_recovery(&listener, 2);
 
-    let visible = folder.sh("cat n?/log") + &second.ok("-o json events") + &second.ok("-o json events --from state");
-    let keys = folder.sh("sed -n 's/^Former-Sealing-Key: //p' n2/data/identity/ca.key");
+    let visible = dir.sh("cat n?/log") + &second.ok("-o json events") + &second.ok("-o json events --from state");
+    let keys = dir.sh("sed -n 's/^Former-Sealing-Key: //p' n2/data/identity/ca.key");
     assert_eq!(keys.lines().filter(|key| !visible.contains(key)).count(), 2);
 }
 
 #[test]
 fn recover_warns_on_a_host_without_the_key() {
-    let folder = Folder::new();
-    let mut host = folder.site("n1");
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
     host.kill();
-    let look = |host: &Host| host.try_to("recover --data-dir ~/n1/data").unwrap_err();
-    assert!(!look(&host).contains("cannot decrypt"));
-    folder.sh("rm n1/data/identity/ca.key");
-    assert!(look(&host).contains("n1/data/identity/ca.key from a voter"));
+    let preview = |host: &Host| host.try_to("recover --data-dir ~/n1/data").unwrap_err();
+    assert!(!preview(&host).contains("cannot decrypt"));
+    dir.sh("rm n1/data/identity/ca.key");
+    assert!(preview(&host).contains("n1/data/identity/ca.key from a voter"));
 }
 
 #[test]
 fn recover_rejects_a_key_file_of_another_site_and_accepts_a_pasted_one() {
-    let folder = Folder::new();
-    let (mut host, _other) = (folder.site("n1"), folder.site("other"));
+    let dir = TestDir::new();
+    let (mut host, _other) = (dir.site("n1"), dir.site("other"));
     host.kill();
-    folder.sh("cp n1/data/identity/ca.key own.key; cp other/data/identity/ca.key n1/data/identity/");
+    dir.sh("cp n1/data/identity/ca.key own.key; cp other/data/identity/ca.key n1/data/identity/");
     let recover = "recover --data-dir ~/n1/data --all-other-hosts-are-off";
     until("it is rejected", || host.try_to(recover).unwrap_err().contains("not the key of this site's CA"));
-    folder.sh("(cat own.key; echo) >n1/data/identity/ca.key");
+    dir.sh("(cat own.key; echo) >n1/data/identity/ca.key");
     host.ok(recover);
-    let read = |path| std::fs::read_to_string(folder.path(path)).unwrap();
+    let read = |path| std::fs::read_to_string(dir.path(path)).unwrap();
     let inherited: Vec<_> = sealing::former_keys(&read("n1/data/identity/ca.key")).collect();
     assert_eq!(inherited, [sealing::current_key(&read("own.key"))]);
 }

@@ -1,4 +1,4 @@
-//! Hosts in a folder of their own.
+//! Test harness: hostd processes in a temporary directory, and helpers that run `quorate` against them.
 
 use std::fs::{self, File, Permissions};
 use std::io::Write;
@@ -17,42 +17,42 @@ use tempfile::TempDir;
 pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/domains");
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
-/// Where all commands run.
-pub struct Folder(TempDir);
+/// The temporary directory of a test, in which all commands run.
+pub struct TestDir(TempDir);
 
 pub struct Host {
-    folder: PathBuf,
+    dir: PathBuf,
     name: String,
     pub process: Child,
 }
 
 #[track_caller]
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < Duration::from_secs(90), "not in time: {what}");
+    while !condition() {
+        assert!(began.elapsed() < Duration::from_secs(90), "timed out waiting until: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// What it printed, or its complaint.
+/// Returns stdout on success, or stderr and stdout on failure.
 fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().unwrap();
     let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
     if output.status.success() { Ok(out) } else { Err(err + &out) }
 }
 
-impl Folder {
-    /// With `writer.raw`, the disk of a guest.
-    pub fn new() -> Folder {
-        let folder = Folder(tempfile::tempdir().unwrap());
-        // Guests run as users of their own.
-        fs::set_permissions(folder.0.path(), Permissions::from_mode(0o755)).unwrap();
-        folder.sh(&format!(
+impl TestDir {
+    /// Creates the directory with `writer.raw`, a bootable guest disk.
+    pub fn new() -> TestDir {
+        let dir = TestDir(tempfile::tempdir().unwrap());
+        // Guests run as separate users and need access.
+        fs::set_permissions(dir.0.path(), Permissions::from_mode(0o755)).unwrap();
+        dir.sh(&format!(
             "as --32 -o writer.o {SCRIPTS}/writer.s; objcopy -O binary writer.o writer.raw; truncate -s 16M writer.raw"
         ));
-        folder.sh("mkdir images one two");
-        folder
+        dir.sh("mkdir images one two");
+        dir
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -64,13 +64,13 @@ impl Folder {
         run(Command::new("sh").args(["-ec", lines]).current_dir(self.0.path())).expect(lines)
     }
 
-    /// The lengths of the volumes on all domains, between files that come and go.
+    /// The sizes of the volumes on all domains. Files that vanish during the scan are ignored.
     pub fn volumes(&self) -> Vec<u64> {
         let found = self.sh("find . -path '*/vol/*' -printf '%s\\n' || true");
         found.lines().map(|bytes| bytes.parse().unwrap()).collect()
     }
 
-    /// One that belongs to no site.
+    /// Starts a host that belongs to no site.
     pub fn host(&self, name: &str) -> Host {
         let (home, port) = (self.path(name), reserve_port());
         let (data, run, images, vmm) =
@@ -81,12 +81,12 @@ impl Folder {
              reserved_memory_mib = 256"
         );
         fs::write(home.join("hostd.toml"), lines).unwrap();
-        let host = Host { folder: self.0.path().to_owned(), name: name.to_owned(), process: spawn(&home) };
-        until("hostd answers", || host.try_to("status").is_ok());
+        let host = Host { dir: self.0.path().to_owned(), name: name.to_owned(), process: spawn(&home) };
+        until("hostd responds", || host.try_to("status").is_ok());
         host
     }
 
-    /// For migrations: both vmms of a VM would be in one control group of this machine, and the second would not start.
+    /// For migration tests: both VMMs of a VM would share one cgroup on this machine, and the second would not start.
     pub fn host_without_cgroups(&self, name: &str) -> Host {
         self.sh(&format!("mkdir {name}; touch {name}/no-cgroups"));
         self.host(name)
@@ -137,9 +137,9 @@ fn spawn(home: &Path) -> Child {
 pub struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    pub fn mount(folder: &Folder, directory: &str, mib: u32) -> Tmpfs {
-        folder.sh(&format!("mount -t tmpfs -o size={mib}M,mode=755 quorate-test {directory}"));
-        Tmpfs(folder.path(directory))
+    pub fn mount(dir: &TestDir, directory: &str, mib: u32) -> Tmpfs {
+        dir.sh(&format!("mount -t tmpfs -o size={mib}M,mode=755 quorate-test {directory}"));
+        Tmpfs(dir.path(directory))
     }
 
     pub fn free_mib(&self) -> u64 {
@@ -156,14 +156,14 @@ impl Drop for Tmpfs {
 
 impl Host {
     pub fn socket(&self) -> PathBuf {
-        self.folder.join(&self.name).join("run/hostd.sock")
+        self.dir.join(&self.name).join("run/hostd.sock")
     }
 
-    /// `quorate` with these words, in which `~` is the folder.
+    /// Builds a `quorate` command from `line`, in which `~` is the test directory.
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(QUORATE);
-        let line = line.replace('~', &self.folder.to_string_lossy());
-        command.arg("--socket").arg(self.socket()).args(line.split(' ')).current_dir(&self.folder);
+        let line = line.replace('~', &self.dir.to_string_lossy());
+        command.arg("--socket").arg(self.socket()).args(line.split(' ')).current_dir(&self.dir);
         command
     }
 
@@ -177,9 +177,9 @@ impl Host {
     }
 
     #[track_caller]
-    pub fn refuses(&self, line: &str, words: &str) {
-        let said = self.try_to(line).expect_err(line);
-        assert!(said.contains(words), "{line}: {said}");
+    pub fn rejects(&self, line: &str, expected: &str) {
+        let output = self.try_to(line).expect_err(line);
+        assert!(output.contains(expected), "{line}: {output}");
     }
 
     #[track_caller]
@@ -196,10 +196,10 @@ impl Host {
         names
     }
 
-    /// What a guest would read; `disk` may be followed by options.
+    /// The content of a disk as a guest would read it; `disk` may be followed by options.
     #[track_caller]
     pub fn content(&self, disk: &str) -> Vec<u8> {
-        let path = self.folder.join("downloaded");
+        let path = self.dir.join("downloaded");
         self.when_idle(&format!("disk download {disk} downloaded"));
         (fs::read(&path).unwrap(), fs::remove_file(&path).unwrap()).0
     }
@@ -230,7 +230,9 @@ impl Host {
         until(line, || {
             result = self.try_to(line);
             !result.as_ref().is_err_and(|why| {
-                ["is under way", "a job writes it", "has changed since"].iter().any(|busy| why.contains(busy))
+                ["is in progress; run", "a job is writing", "the disk has changed;"]
+                    .iter()
+                    .any(|busy| why.contains(busy))
             })
         });
         result.expect(line)
@@ -238,25 +240,28 @@ impl Host {
 
     /// Detaches and removes a domain.
     #[track_caller]
-    pub fn give_up(&self, domain: &str) {
+    pub fn release_domain(&self, domain: &str) {
         self.when_idle(&format!("storage detach {domain}"));
         self.ok(&format!("storage remove {domain}"));
     }
 
-    /// Has qemu-img check each layer of a disk that no guest writes. How many it has.
+    /// Runs `qemu-img check` on each volume of a disk that no guest writes. Returns the number of volumes.
     #[track_caller]
     pub fn check(&self, disk: &str) -> usize {
         let paths = self.ok(&format!("disk paths {disk}"));
         for path in paths.lines() {
-            let said = run(Command::new("qemu-img").args(["check", path]));
-            assert!(said.as_ref().err().is_none_or(|why| why.contains("does not support checks")), "{disk}: {said:?}");
+            let output = run(Command::new("qemu-img").args(["check", path]));
+            assert!(
+                output.as_ref().err().is_none_or(|why| why.contains("does not support checks")),
+                "{disk}: {output:?}"
+            );
         }
         paths.lines().count()
     }
 
     /// Lets lease expiry fence this host: a mock `quorate-watchdog` reports an armed device, and the clock is trusted.
     pub fn enable_lease_fencing(&mut self) {
-        let home = self.folder.join(&self.name);
+        let home = self.dir.join(&self.name);
         let listener = UnixListener::bind(home.join("run/watchdog.sock")).unwrap();
         std::thread::spawn(move || {
             let mut connections = Vec::new();
@@ -289,7 +294,7 @@ impl Host {
 
     /// Starts hostd again after it has exited, without waiting for its API.
     pub fn respawn(&mut self) {
-        let home = self.folder.join(&self.name);
+        let home = self.dir.join(&self.name);
         // A child of the old process holds the lock between its fork and its exec.
         until("the data directory is unlocked", || {
             File::open(home.join("data/hostd.lock")).unwrap().try_lock().is_ok()
@@ -297,18 +302,18 @@ impl Host {
         self.process = spawn(&home);
     }
 
-    /// Copies the data directory to `name` in the folder, while hostd is down.
+    /// Copies the data directory to `name` in the test directory, while hostd is down.
     pub fn save_state(&mut self, name: &str) {
         self.kill();
-        run(Command::new("cp").args(["-a", &format!("{}/data", self.name), name]).current_dir(&self.folder)).unwrap();
+        run(Command::new("cp").args(["-a", &format!("{}/data", self.name), name]).current_dir(&self.dir)).unwrap();
         self.restart();
     }
 
     /// Puts back what [`Host::save_state`] copied, and leaves hostd down.
     pub fn restore_state(&mut self, name: &str) {
         self.kill();
-        let data = self.folder.join(&self.name).join("data");
-        fs::remove_dir_all(&data).and_then(|()| fs::rename(self.folder.join(name), &data)).unwrap();
+        let data = self.dir.join(&self.name).join("data");
+        fs::remove_dir_all(&data).and_then(|()| fs::rename(self.dir.join(name), &data)).unwrap();
         self.ok(&format!("store adopt --data-dir {}", data.display()));
     }
 
@@ -320,7 +325,7 @@ impl Host {
         // A child of the killed process may hold the lock of the store for a moment.
         until(&line, || self.try_to(&line).map(|output| printed = output).is_ok());
         self.restart();
-        let pending = self.folder.join(&self.name).join("data/identity/recovery");
+        let pending = self.dir.join(&self.name).join("data/identity/recovery");
         until("the recovery is in the log", || !pending.exists());
         printed
     }
@@ -328,16 +333,16 @@ impl Host {
     pub fn restart(&mut self) {
         self.kill();
         until("hostd is back", || {
-            // Again, as systemd does: a child between its fork and its exec has the lock of the data for a moment.
+            // Respawn, as systemd would: a child of the old process briefly holds the data lock between fork and exec.
             if self.process.try_wait().unwrap().is_some() {
-                self.process = spawn(&self.folder.join(&self.name));
+                self.process = spawn(&self.dir.join(&self.name));
             }
             self.try_to("vm list").is_ok()
         });
     }
 }
 
-impl Drop for Folder {
+impl Drop for TestDir {
     /// Kills the vmms that no hostd has stopped, such as one that was being launched when its host was dropped. A
     /// leaked guest can keep a CPU busy for the rest of the test run.
     fn drop(&mut self) {
@@ -358,9 +363,9 @@ impl Drop for Host {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let logs = format!("tail -n 15 {0}/log {0}/run/vm/*/vmm.log", self.name);
-            let _ = Command::new("sh").args(["-c", &logs]).current_dir(&self.folder).status();
+            let _ = Command::new("sh").args(["-c", &logs]).current_dir(&self.dir).status();
         }
-        for vm in fs::read_dir(self.folder.join(&self.name).join("run/vm")).into_iter().flatten().flatten() {
+        for vm in fs::read_dir(self.dir.join(&self.name).join("run/vm")).into_iter().flatten().flatten() {
             if self.process.try_wait().is_ok_and(|ended| ended.is_none()) {
                 let _ = self.try_to(&format!("vm stop {} --power-off --wait --timeout 10s", vm.file_name().display()));
             }

@@ -4,20 +4,20 @@
 use std::fs;
 use std::process::Command;
 
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
-/// `EX_SOFTWARE`, as documented in docs/operations/hosts.md.
+/// `EX_SOFTWARE`, as documented in docs/guides/hosts.md.
 const TASK_FAILED: i32 = 70;
 
 /// The first host of a new site, with fault injection enabled.
-fn first_host(folder: &Folder) -> Host {
-    fs::create_dir_all(folder.path("n1/faults")).unwrap();
-    folder.site("n1")
+fn first_host(dir: &TestDir) -> Host {
+    fs::create_dir_all(dir.path("n1/faults")).unwrap();
+    dir.site("n1")
 }
 
 /// Three voters, of which n1 is the leader.
-fn three_hosts(folder: &Folder) -> [Host; 3] {
-    let hosts = [first_host(folder), folder.host("n2"), folder.host("n3")];
+fn three_hosts(dir: &TestDir) -> [Host; 3] {
+    let hosts = [first_host(dir), dir.host("n2"), dir.host("n3")];
     for host in &hosts[1..] {
         host.ok(&format!("join --wait {}", hosts[0].ok("token create")));
     }
@@ -26,8 +26,8 @@ fn three_hosts(folder: &Folder) -> [Host; 3] {
     hosts
 }
 
-fn inject(folder: &Folder, fault: &str) {
-    fs::write(folder.path("n1/faults").join(fault), "").unwrap();
+fn inject(dir: &TestDir, fault: &str) {
+    fs::write(dir.path("n1/faults").join(fault), "").unwrap();
 }
 
 #[track_caller]
@@ -37,9 +37,9 @@ fn exit_code(host: &mut Host) -> Option<i32> {
 }
 
 #[track_caller]
-fn assert_task_failure(folder: &Folder, n1: &mut Host, message: &str) {
+fn assert_task_failure(dir: &TestDir, n1: &mut Host, message: &str) {
     assert_eq!(exit_code(n1), Some(TASK_FAILED), "{message}");
-    let log = fs::read_to_string(folder.path("n1/log")).unwrap();
+    let log = fs::read_to_string(dir.path("n1/log")).unwrap();
     assert!(log.contains(message), "the log lacks {message:?}:\n{log}");
 }
 
@@ -51,30 +51,30 @@ fn wait_for_new_leader(host: &Host) {
 
 #[test]
 fn a_panic_in_the_fencing_task_ends_hostd_and_another_host_takes_over() {
-    let folder = Folder::new();
-    let [mut n1, n2, _n3] = three_hosts(&folder);
-    inject(&folder, "grants-and-fencing.panic");
-    assert_task_failure(&folder, &mut n1, "task grants-and-fencing panicked: injected fault");
+    let dir = TestDir::new();
+    let [mut n1, n2, _n3] = three_hosts(&dir);
+    inject(&dir, "grants-and-fencing.panic");
+    assert_task_failure(&dir, &mut n1, "task grants-and-fencing panicked: injected fault");
     wait_for_new_leader(&n2);
     // The rules accept this only after the fencing task of the new leader has marked n1 as unresponsive.
     until("n1 is fenced", || n2.try_to("host fence n1 --is-off").is_ok());
 
-    fs::remove_file(folder.path("n1/faults/grants-and-fencing.panic")).unwrap();
+    fs::remove_file(dir.path("n1/faults/grants-and-fencing.panic")).unwrap();
     n1.restart();
     until("n1 is up again", || n2.json("host show n1")["item"]["status"] == "Up");
 }
 
 #[test]
 fn a_panic_in_one_power_fencing_attempt_ends_hostd() {
-    let folder = Folder::new();
-    let [mut n1, n2, _n3] = three_hosts(&folder);
+    let dir = TestDir::new();
+    let [mut n1, n2, _n3] = three_hosts(&dir);
     // No such fence agent is installed, so nothing outside this test can be contacted.
     n2.ok("fencing add n3 bmc --agent fence_not_installed");
     until("n1 is up", || n2.json("host show n1")["item"]["status"] == "Up");
-    inject(&folder, "power-fencing-attempt.panic");
+    inject(&dir, "power-fencing-attempt.panic");
     // The order goes to n1, the first host that is up. Its response may be lost when it exits.
     let _ = n2.try_to("host power n3 on");
-    assert_task_failure(&folder, &mut n1, "task power-fencing-attempt panicked: injected fault");
+    assert_task_failure(&dir, &mut n1, "task power-fencing-attempt panicked: injected fault");
     wait_for_new_leader(&n2);
 
     until("a write is committed", || n2.try_to("fencing disarm").is_ok());
@@ -86,26 +86,26 @@ fn the_unexpected_return_of_any_long_running_task_ends_hostd() {
                  lease power-fencing address-report fence-device-checks watchdog-client watchdog-facts planner membership spm-release \
                  balancer event-retention agent liveness-probes upgrade storage sampler webhooks service-status \
                  watchdog-suspension audit ldap-recheck service-report tls-listener unix-listener";
-    let folder = Folder::new();
-    let mut n1 = first_host(&folder);
+    let dir = TestDir::new();
+    let mut n1 = first_host(&dir);
     n1.kill();
     for task in tasks.split_whitespace() {
-        folder.sh("rm -f n1/faults/* n1/log");
-        inject(&folder, &format!("{task}.return"));
+        dir.sh("rm -f n1/faults/* n1/log");
+        inject(&dir, &format!("{task}.return"));
         n1.respawn();
-        assert_task_failure(&folder, &mut n1, &format!("task {task} returned unexpectedly"));
+        assert_task_failure(&dir, &mut n1, &format!("task {task} returned unexpectedly"));
     }
 }
 
 #[test]
 fn leaving_the_site_and_sigterm_are_not_task_failures() {
-    let folder = Folder::new();
-    let [n1, _n2, mut n3] = three_hosts(&folder);
+    let dir = TestDir::new();
+    let [n1, _n2, mut n3] = three_hosts(&dir);
     n1.ok("host maintenance n3 --wait");
     n3.ok("leave");
     n3.ok(&format!("join --wait {}", n1.ok("token create")));
     assert!(Command::new("kill").arg(n3.process.id().to_string()).status().unwrap().success());
     assert_eq!(exit_code(&mut n3), Some(0));
-    let log = fs::read_to_string(folder.path("n3/log")).unwrap();
+    let log = fs::read_to_string(dir.path("n3/log")).unwrap();
     assert!(!log.contains("returned unexpectedly"), "{log}");
 }

@@ -2,18 +2,18 @@
 
 use serde_json::{Value, json};
 
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 fn member(host: &Host) -> Value {
     host.json("status")["member"].take()
 }
 
-fn has_ca_key(folder: &Folder, name: &str) -> bool {
-    folder.path(name).join("data/identity/ca.key").exists()
+fn has_ca_key(dir: &TestDir, name: &str) -> bool {
+    dir.path(name).join("data/identity/ca.key").exists()
 }
 
-fn join_witness(folder: &Folder, by: &Host) -> Host {
-    let witness = folder.host("w");
+fn join_witness(dir: &TestDir, by: &Host) -> Host {
+    let witness = dir.host("w");
     witness.ok(&format!("join --witness --wait {}", by.ok("token create")));
     until("three members vote", || member(by)["voters"].as_array().unwrap().len() == 3);
     witness
@@ -21,12 +21,12 @@ fn join_witness(folder: &Folder, by: &Host) -> Host {
 
 #[test]
 fn maintenance_and_shutdown_pass_the_only_vote_on() {
-    let folder = Folder::new();
-    let (mut n1, mut n2) = (folder.site("n1"), folder.host("n2"));
+    let dir = TestDir::new();
+    let (mut n1, mut n2) = (dir.site("n1"), dir.host("n2"));
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     assert_eq!(n1.warnings("host maintenance n1 --wait"), "");
-    assert!(has_ca_key(&folder, "n2"));
-    until("only n2 has the CA key", || has_ca_key(&folder, "n2") && !has_ca_key(&folder, "n1"));
+    assert!(has_ca_key(&dir, "n2"));
+    until("only n2 has the CA key", || has_ca_key(&dir, "n2") && !has_ca_key(&dir, "n1"));
     n1.kill();
     assert_eq!(member(&n2)["voters"], json!([member(&n2)["host"]]));
     n2.ok("vm create first --kernel /boot/vmlinuz");
@@ -37,25 +37,25 @@ fn maintenance_and_shutdown_pass_the_only_vote_on() {
     n2.kill();
     n1.ok("vm create second --kernel /boot/vmlinuz");
     assert_eq!(n1.names("vm"), ["first", "second"]);
-    assert!(has_ca_key(&folder, "n1"));
+    assert!(has_ca_key(&dir, "n1"));
 }
 
 #[test]
 fn a_witness_gets_no_key_and_no_storage_and_can_recover_the_site() {
-    let folder = Folder::new();
-    let (mut n1, mut n2) = (folder.site("n1"), folder.host("n2"));
+    let dir = TestDir::new();
+    let (mut n1, mut n2) = (dir.site("n1"), dir.host("n2"));
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
-    let mut witness = join_witness(&folder, &n1);
+    let mut witness = join_witness(&dir, &n1);
     n1.ok("storage add one --shared ~/one");
-    witness.refuses("storage add two --shared ~/two", "a witness uses no storage");
+    witness.rejects("storage add two --shared ~/two", "a witness uses no storage");
     witness.ok("vm create web --kernel /boot/vmlinuz");
-    until("n2 has the CA key", || has_ca_key(&folder, "n2"));
-    assert!(!has_ca_key(&folder, "w"));
-    assert!(!witness.ok("status").contains("authority's key"));
+    until("n2 has the CA key", || has_ca_key(&dir, "n2"));
+    assert!(!has_ca_key(&dir, "w"));
+    assert!(!witness.ok("status").contains("CA key"));
     assert!(n1.ok("host show w").contains("it is a witness"));
-    let second = folder.host("w2");
+    let second = dir.host("w2");
     let token = n1.ok("token create");
-    second.refuses(&format!("join --witness {token}"), "has the witness w already");
+    second.rejects(&format!("join --witness {token}"), "already has the witness w");
     second.ok("init --wait");
     assert_ne!(second.json("host show w2")["item"]["capacity"]["cpu_threads"], 0);
 
@@ -68,16 +68,16 @@ fn a_witness_gets_no_key_and_no_storage_and_can_recover_the_site() {
 
 #[test]
 fn a_removed_voter_deletes_the_ca_key_and_rejoins_after_leave() {
-    let folder = Folder::new();
-    let (n1, n2, n3) = (folder.site("n1"), folder.host("n2"), folder.host("n3"));
+    let dir = TestDir::new();
+    let (n1, n2, n3) = (dir.site("n1"), dir.host("n2"), dir.host("n3"));
     let join = |host: &Host| host.ok(&format!("join --wait {}", n1.ok("token create")));
     join(&n2);
     join(&n3);
-    until("n3 has the CA key", || has_ca_key(&folder, "n3"));
+    until("n3 has the CA key", || has_ca_key(&dir, "n3"));
     n1.ok("host maintenance n3 --wait");
     n1.ok("host remove n3");
     until("n3 knows of its removal", || n3.ok("status").contains("run `quorate leave`"));
-    until("n3 has deleted the CA key", || !has_ca_key(&folder, "n3"));
+    until("n3 has deleted the CA key", || !has_ca_key(&dir, "n3"));
     assert!(!n3.ok("status").contains("no leader is known"));
     n3.ok("leave");
     join(&n3);
@@ -86,12 +86,12 @@ fn a_removed_voter_deletes_the_ca_key_and_rejoins_after_leave() {
 
 #[test]
 fn with_kvm_two_hosts_and_a_witness_survive_the_loss_of_each() {
-    let folder = Folder::new();
-    let mut hosts = ["n1", "n2"].map(|name| folder.host_without_cgroups(name));
+    let dir = TestDir::new();
+    let mut hosts = ["n1", "n2"].map(|name| dir.host_without_cgroups(name));
     hosts[0].ok("init --wait");
     hosts[1].ok(&format!("join --wait {}", hosts[0].ok("token create")));
     hosts.iter_mut().for_each(Host::enable_lease_fencing);
-    let mut witness = join_witness(&folder, &hosts[0]);
+    let mut witness = join_witness(&dir, &hosts[0]);
     hosts[0].ok("storage add one --shared ~/one");
     hosts[0].ok("vm create db --image writer.raw --firmware bios --memory 64MiB --ha");
     hosts[0].ok("vm start db --host n1 --wait");
@@ -118,7 +118,7 @@ fn with_kvm_two_hosts_and_a_witness_survive_the_loss_of_each() {
     hosts[1].ok("vm create web --kernel /boot/vmlinuz");
     assert!(hosts[0].warnings("host maintenance n2 --wait").contains("no quorum while host n2 is down"));
     assert_eq!((db(&hosts[1])["epoch"].take(), db(&hosts[1])["status"].take()), (epoch, json!("Up")));
-    assert!(!has_ca_key(&folder, "w"));
+    assert!(!has_ca_key(&dir, "w"));
     hosts[0].ok("host maintenance w");
     assert!(hosts[0].warnings("host remove w").contains("only one votes"));
 }

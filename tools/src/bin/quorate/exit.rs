@@ -1,13 +1,13 @@
-//! How a command ended, as an exit code that means something.
+//! CLI failures and their exit codes.
 //!
-//! | code | meaning |
-//! |---|---|
-//! | 0 | done |
-//! | 1 | refused or failed; stderr says why and what to do |
-//! | 2 | the command line is not understood |
-//! | 3 | the host, VM or token that was named does not exist |
-//! | 4 | no hostd could be reached |
-//! | 5 | `--wait` gave up; what was asked for goes on |
+//! ```text
+//! 0  success
+//! 1  rejected or failed; stderr has the cause and the next step
+//! 2  usage error
+//! 3  the host, VM or token does not exist
+//! 4  hostd is unreachable
+//! 5  `--wait` timed out; the operation continues
+//! ```
 
 use std::io;
 use std::process::ExitCode;
@@ -24,19 +24,19 @@ use crate::output::{self, Show};
 pub enum Failure {
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// A sentence about something at this end: a file, a terminal, a value.
+    /// A client-side error: a file, the terminal or a value.
     #[error("{0}")]
     Local(String),
-    /// Asked for and accepted, and then it came differently.
+    /// The request was accepted, but the operation failed later.
     #[error("{0}")]
-    CameDifferently(String),
+    OperationFailed(String),
     /// A name that the CLI resolves itself does not exist.
     #[error("{0}")]
     NotFound(String),
     #[error("{0}")]
     Usage(String),
     #[error("{0}")]
-    WaitedTooLong(String),
+    WaitTimeout(String),
     #[error("cannot write the output: {0}")]
     Output(io::Error),
 }
@@ -47,14 +47,14 @@ impl Failure {
             Failure::Client(error) if error.is_not_found() => 3,
             Failure::Client(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => 4,
             Failure::Client(ClientError::NotAServer { .. } | ClientError::NoServer) => 2,
-            Failure::Client(_) | Failure::Local(_) | Failure::CameDifferently(_) | Failure::Output(_) => 1,
+            Failure::Client(_) | Failure::Local(_) | Failure::OperationFailed(_) | Failure::Output(_) => 1,
             Failure::Usage(_) => 2,
             Failure::NotFound(_) => 3,
-            Failure::WaitedTooLong(_) => 5,
+            Failure::WaitTimeout(_) => 5,
         }
     }
 
-    /// Says why on stderr, in the form that was asked for. A reader that went away (`quorate vm list | head -1`) is not a failure.
+    /// Prints the error to stderr in `format`. A broken pipe (`quorate vm list | head -1`) is not a failure.
     pub fn report(&self, format: Format) -> ExitCode {
         if matches!(self, Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe) {
             return ExitCode::SUCCESS;
@@ -65,12 +65,12 @@ impl Failure {
     }
 }
 
-/// A failure as programs read it.
+/// The machine-readable form of a failure.
 #[derive(Debug, Serialize)]
 struct FailureView<'a> {
     error: String,
     exit_code: u8,
-    /// The answer of the API, where it was that which refused.
+    /// The API's problem document, if the API rejected the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<&'a Problem>,
 }
@@ -99,37 +99,37 @@ mod tests {
 
     use super::*;
 
-    fn refused(problem: Problem) -> Failure {
+    fn rejected(problem: Problem) -> Failure {
         Failure::Client(ClientError::Problem(Box::new(problem)))
     }
 
     #[test]
-    fn exit_codes_tell_refused_not_found_unreachable_and_late_apart() {
+    fn exit_codes_distinguish_failure_kinds() {
         let no_vm = Rejection::NotFound { noun: Noun::Vm, name: "web1".into() };
-        assert_eq!(refused(Problem::from(&no_vm)).code(), 3);
-        assert_eq!(refused(Problem::from(&Rejection::AlreadyInitialised)).code(), 1);
-        assert_eq!(refused(Problem::new(Code::NotFound, "no such token")).code(), 3);
+        assert_eq!(rejected(Problem::from(&no_vm)).code(), 3);
+        assert_eq!(rejected(Problem::from(&Rejection::AlreadyInitialised)).code(), 1);
+        assert_eq!(rejected(Problem::new(Code::NotFound, "no such token")).code(), 3);
         let unreachable = ClientError::Unreachable { whom: "x".into(), why: "refused".into(), next: "start it" };
         assert_eq!(Failure::Client(unreachable).code(), 4);
-        assert_eq!(Failure::WaitedTooLong(String::new()).code(), 5);
+        assert_eq!(Failure::WaitTimeout(String::new()).code(), 5);
         assert_eq!(Failure::Usage(String::new()).code(), 2);
     }
 
     #[test]
-    fn programs_read_a_failure_in_their_own_form() {
-        let failure = refused(Problem::new(Code::NotFound, "no such token"));
+    fn failure_is_printed_in_the_requested_format() {
+        let failure = rejected(Problem::new(Code::NotFound, "no such token"));
         let text = output::text_of(Format::Json, &FailureView::of(&failure)).unwrap();
         let read: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!((&read["error"], &read["exit_code"]), (&"no such token".into(), &3.into()));
         assert_eq!(read["problem"]["type"], "urn:quorate:problem:not-found");
-        let late = Failure::WaitedTooLong("gave up".to_owned());
+        let late = Failure::WaitTimeout("gave up".to_owned());
         assert_eq!(output::text_of(Format::Yaml, &FailureView::of(&late)).unwrap(), "error: gave up\nexit_code: 5\n");
         assert_eq!(output::text_of(Format::Table, &FailureView::of(&late)).unwrap(), "quorate: gave up\n");
     }
 
     #[test]
-    fn a_refusal_is_the_sentence_of_the_cluster_and_nothing_else() {
-        let failure = refused(Problem::new(Code::NoLeader, "no leader is known").action("try again in a second"));
+    fn rejection_shows_only_the_server_message() {
+        let failure = rejected(Problem::new(Code::NoLeader, "no leader is known").action("try again in a second"));
         assert_eq!(failure.to_string(), "no leader is known; try again in a second");
     }
 }

@@ -1,9 +1,10 @@
-//! `quorate`: the operator's command line.
+//! `quorate`: the command-line client.
 //!
-//! Path of a command: [`args`] parses it -> [`commands`] asks hostd through `tools::client`, and waits if told to ->
-//! [`output`] shows the answer as a table for people or as JSON or YAML for programs -> [`exit`] says how it went.
+//! [`args`] parses a command, [`commands`] sends it to hostd through `tools::client` and optionally waits, [`output`]
+//! prints the response as a table, JSON or YAML, and [`exit`] sets the exit code.
 //!
-//! On a host, root talks to its own hostd over a Unix socket. From anywhere else: `--server`, `--ca`, `--token-file`.
+//! On a host, root connects to the local hostd over a Unix socket. Remote use needs `--server`, `--ca` and
+//! `--token-file`.
 
 mod args;
 mod commands;
@@ -28,8 +29,8 @@ use exit::Failure;
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(error) => match asked_format() {
-            // Help and version are for people, whoever asks.
+        Err(error) => match requested_format() {
+            // Help and version are plain text in every output format.
             format if format != Format::Table && error.use_stderr() => {
                 let why = error.to_string();
                 return Failure::Usage(why.trim_start_matches("error: ").trim_end().to_owned()).report(format);
@@ -40,7 +41,7 @@ fn main() -> ExitCode {
     let format = cli.output;
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return Failure::Local(format!("no runtime could be started: {error}")).report(format),
+        Err(error) => return Failure::Local(format!("cannot start the async runtime: {error}")).report(format),
     };
     match runtime.block_on(commands::run(cli)) {
         Ok(()) => ExitCode::SUCCESS,
@@ -48,7 +49,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn asked_format() -> Format {
-    let line: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    output::asked_for(&line, std::env::var("QUORATE_OUTPUT").ok())
+fn requested_format() -> Format {
+    let line: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
+    output::format_from_args(&line, std::env::var("QUORATE_OUTPUT").ok())
 }

@@ -1,10 +1,10 @@
-//! The manual names every command and every option, so it cannot fall behind the program.
+//! Checks that the CLI reference documents every command and option.
 
 use clap::CommandFactory;
 
 use crate::args::Cli;
 
-const MANUAL: &str = include_str!("../../../../docs/operations/cli.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/cli.md");
 
 fn sections() -> Vec<(String, String)> {
     let mut sections: Vec<(String, String)> = Vec::new();
@@ -23,7 +23,8 @@ fn sections() -> Vec<(String, String)> {
 
 fn visit(path: &str, command: &clap::Command, sections: &[(String, String)], missing: &mut Vec<String>) {
     let path = format!("{path} {}", command.get_name()).trim_start().to_owned();
-    let mut children = command.get_subcommands().filter(|child| child.get_name() != "help").peekable();
+    let mut children =
+        command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set()).peekable();
     let stands_alone = children.peek().is_none() || !command.is_subcommand_required_set();
     if stands_alone {
         let Some((_, body)) = sections.iter().find(|(title, _)| *title == path) else {
@@ -49,16 +50,16 @@ fn visit(path: &str, command: &clap::Command, sections: &[(String, String)], mis
 fn the_manual_has_every_command_with_its_options_and_an_example() {
     let mut missing = Vec::new();
     visit("", &Cli::command(), &sections(), &mut missing);
-    assert!(missing.is_empty(), "docs/operations/cli.md lacks: {missing:#?}");
+    assert!(missing.is_empty(), "docs/reference/cli.md lacks: {missing:#?}");
 }
 
 #[test]
-fn the_manual_has_no_command_that_is_gone() {
+fn manual_has_no_removed_commands() {
     for (title, _) in sections() {
         let cli = Cli::command();
         let mut command = &cli;
-        for word in title.split(' ').skip(1) {
-            command = command.find_subcommand(word).unwrap_or_else(|| panic!("no command `{title}`"));
+        for name in title.split(' ').skip(1) {
+            command = command.find_subcommand(name).unwrap_or_else(|| panic!("no command `{title}`"));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Passwords come from files or from the terminal, never from the command line, which every user of the machine sees.
+//! Reads passwords from a file or the terminal. Command-line arguments are visible to all local users, so they never
+//! carry one.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,7 +12,7 @@ use crate::terminal::RawMode;
 
 const MAX_BYTES: usize = 4096;
 
-/// The first line, as people save it; `-` is standard input.
+/// Reads the first line of `path`, in any supported text encoding; `-` is standard input.
 pub fn read(path: &Path) -> Result<SecretText, Failure> {
     let failed = |error: String| Failure::Local(format!("cannot read the password from {}: {error}", path.display()));
     let bytes = match path == Path::new("-") {
@@ -21,29 +22,29 @@ pub fn read(path: &Path) -> Result<SecretText, Failure> {
     let bytes = bytes.map_err(|error| failed(error.to_string()))?;
     let text = textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| failed(error.to_string()))?;
     match text.split(['\r', '\n']).next().unwrap_or_default() {
-        "" => Err(failed("its first line is empty".to_owned())),
+        "" => Err(failed("the first line is empty".to_owned())),
         line => Ok(SecretText::new(line)),
     }
 }
 
-/// A new one, typed twice and not shown. In raw mode, so that Ctrl-C leaves no terminal without its echo behind.
-pub fn ask() -> Result<SecretText, Failure> {
+/// Prompts twice for a new password, without echo. Raw mode ensures that Ctrl-C cannot leave echo disabled.
+pub fn prompt_new() -> Result<SecretText, Failure> {
     let terminal = RawMode::enter().ok().filter(RawMode::is_terminal);
     let _raw =
-        terminal.ok_or_else(|| Failure::Usage("--password asks on a terminal; use --password-file -".to_owned()))?;
+        terminal.ok_or_else(|| Failure::Usage("--password needs a terminal; use --password-file -".to_owned()))?;
     let typed = |prompt: &str| {
         eprint!("{prompt}: ");
         let line = line_of(io::stdin().lock().bytes().map_while(Result::ok));
         eprint!("\r\n");
-        line.ok_or_else(|| Failure::Local("no password was typed; nothing was changed".to_owned()))
+        line.ok_or_else(|| Failure::Local("no password was entered; nothing was changed".to_owned()))
     };
-    match (typed("New password")?, typed("Once more")?) {
+    match (typed("New password")?, typed("Confirm password")?) {
         (first, second) if first == second => Ok(SecretText::new(first)),
-        _ => Err(Failure::Local("the two differ; nothing was changed".to_owned())),
+        _ => Err(Failure::Local("the passwords do not match; nothing was changed".to_owned())),
     }
 }
 
-/// Keys up to Enter, with Backspace and Ctrl-U; nothing after Ctrl-C or Ctrl-D.
+/// Reads keys up to Enter, handling Backspace and Ctrl-U. Returns `None` on Ctrl-C or Ctrl-D.
 fn line_of(keys: impl Iterator<Item = u8>) -> Option<String> {
     let mut line = Vec::new();
     for key in keys.take(MAX_BYTES) {
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_is_taken_back_letter_by_letter() {
+    fn line_editing_keys_are_handled() {
         assert_eq!(line_of("no\x15ab김\x7fc\rrest".bytes()).as_deref(), Some("abc"));
         assert_eq!(line_of("abc\x03\r".bytes()), None);
     }

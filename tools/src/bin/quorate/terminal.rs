@@ -1,14 +1,14 @@
-//! The operator's terminal while a guest's console has it.
+//! Terminal handling for serial console sessions.
 
 use std::io::{self, IsTerminal, Read};
 
 use nix::sys::termios::{self, SetArg, Termios};
 use tokio::sync::mpsc;
 
-/// `Ctrl-]`, as telnet and virsh have it.
+/// `Ctrl-]`, as in telnet and virsh.
 pub const ESCAPE: u8 = 0x1d;
 
-/// Raw mode of standard input, put back when dropped. A pipe has none and needs none.
+/// Puts standard input into raw mode and restores it on drop. Does nothing for a pipe.
 pub struct RawMode(Option<Termios>);
 
 impl RawMode {
@@ -32,15 +32,15 @@ impl RawMode {
 impl Drop for RawMode {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
-            // Nothing can be done about a terminal that is gone.
+            // A closed terminal cannot be restored.
             let _ = termios::tcsetattr(io::stdin(), SetArg::TCSANOW, before);
         }
     }
 }
 
-/// Standard input as it is typed. Its thread blocks in `read` and is left behind when the process ends, which tokio's own
-/// standard input would wait for.
-pub fn typed() -> mpsc::Receiver<Vec<u8>> {
+/// Streams standard input from a detached thread. Tokio's stdin would delay process exit until its blocking `read`
+/// returns.
+pub fn stdin_channel() -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel(16);
     std::thread::spawn(move || {
         let mut stdin = io::stdin().lock();
@@ -54,7 +54,7 @@ pub fn typed() -> mpsc::Receiver<Vec<u8>> {
     receiver
 }
 
-/// What to send of `keys`, and whether the escape was among them. Only a terminal has an escape: a pipe's bytes are data.
+/// Returns the bytes to send and whether the escape key was pressed. In a pipe, the escape byte is data.
 pub fn before_escape(keys: &[u8], is_terminal: bool) -> (&[u8], bool) {
     match keys.iter().position(|key| *key == ESCAPE) {
         Some(at) if is_terminal => (&keys[..at], true),

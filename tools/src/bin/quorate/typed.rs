@@ -1,20 +1,20 @@
-//! YAML as people type it. Beside what YAML says, a number or a yes may stand in quotation marks, a word of a choice may be in capitals, and a
-//! single thing may stand where a list can.
+//! A lenient deserializer for handwritten YAML. It also accepts quoted numbers and booleans, enum values in any case,
+//! and a single value in place of a list.
 //!
-//! It only fills in where the definition expects something else: a text stays a text, and `007`, which is a number to YAML, is not guessed
-//! to have been one.
+//! A value is converted only if the target type requires it. A number is never converted to a string, because YAML has
+//! already dropped the zeros of `007`.
 
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{Error as _, IntoDeserializer, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_norway::{Error, Value};
 
-pub struct Typed(pub Value);
+pub struct Lenient(pub Value);
 
-impl IntoDeserializer<'_, Error> for Typed {
-    type Deserializer = Typed;
+impl IntoDeserializer<'_, Error> for Lenient {
+    type Deserializer = Lenient;
 
-    fn into_deserializer(self) -> Typed {
+    fn into_deserializer(self) -> Lenient {
         self
     }
 }
@@ -30,7 +30,7 @@ macro_rules! numbers {
     };
 }
 
-impl<'de> Deserializer<'de> for Typed {
+impl<'de> Deserializer<'de> for Lenient {
     type Error = Error;
 
     numbers! {
@@ -52,7 +52,7 @@ impl<'de> Deserializer<'de> for Typed {
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0 {
             Value::Number(_) | Value::Bool(_) => {
-                Err(Error::custom("YAML reads this as a number or a yes; put it in quotation marks, as \"007\""))
+                Err(Error::custom("YAML reads this as a number or boolean; put it in quotation marks, as in \"007\""))
             }
             text => text.deserialize_str(visitor),
         }
@@ -68,14 +68,14 @@ impl<'de> Deserializer<'de> for Typed {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        let plain = |word: &str| word.to_ascii_lowercase().replace([' ', '-'], "_");
-        // A choice of numbers, as 4096, is no text to YAML.
-        let word = match &self.0 {
-            Value::String(word) => Some(plain(word)),
+        let normalize = |value: &str| value.to_ascii_lowercase().replace([' ', '-'], "_");
+        // YAML parses a numeric variant such as 4096 as a number.
+        let value = match &self.0 {
+            Value::String(value) => Some(normalize(value)),
             Value::Number(number) => Some(number.to_string()),
             _ => None,
         };
-        match word.and_then(|word| variants.iter().find(|variant| plain(variant) == word)) {
+        match value.and_then(|value| variants.iter().find(|variant| normalize(variant) == value)) {
             Some(variant) => visitor.visit_enum((*variant).into_deserializer()),
             None => self.0.deserialize_enum(name, variants, visitor),
         }
@@ -98,13 +98,13 @@ impl<'de> Deserializer<'de> for Typed {
             Value::Null => Vec::new(),
             single => vec![single],
         };
-        SeqDeserializer::new(items.into_iter().map(Typed)).deserialize_seq(visitor)
+        SeqDeserializer::new(items.into_iter().map(Lenient)).deserialize_seq(visitor)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.0 {
             Value::Mapping(fields) => {
-                let fields = fields.into_iter().map(|(name, value)| (Typed(name), Typed(value)));
+                let fields = fields.into_iter().map(|(name, value)| (Lenient(name), Lenient(value)));
                 MapDeserializer::new(fields).deserialize_map(visitor)
             }
             other => other.deserialize_map(visitor),

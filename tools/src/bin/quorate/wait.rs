@@ -1,4 +1,4 @@
-//! `--wait`: look again until it is so, with a spinner for people who watch.
+//! `--wait`: polls until an operation completes, with a spinner on a terminal.
 
 use std::future::Future;
 use std::time::Duration;
@@ -11,39 +11,39 @@ use crate::args::{Format, Wait};
 use crate::exit::Failure;
 use crate::output;
 
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// What one look found.
-pub enum Look<T> {
+/// The result of one poll.
+pub enum PollResult<T> {
     Done(T),
-    /// Not yet; what it is doing, in a few words.
-    NotYet(String),
-    /// It will not come: why.
-    Never(String),
+    /// Still in progress, with a short status.
+    Pending(String),
+    /// Failed permanently, with the reason.
+    Failed(String),
 }
 
-/// Looks until done. A host that restarts or a leader that changes meanwhile is waited out like everything else.
-pub async fn until<T, F>(format: Format, wait: Wait, what: &str, mut look: impl FnMut() -> F) -> Result<T, Failure>
+/// Polls until done or timed out. Transient errors, such as a host restart or a leader change, are retried.
+pub async fn until<T, F>(format: Format, wait: Wait, what: &str, mut poll: impl FnMut() -> F) -> Result<T, Failure>
 where
-    F: Future<Output = Result<Look<T>, ClientError>>,
+    F: Future<Output = Result<PollResult<T>, ClientError>>,
 {
     let deadline = Instant::now() + wait.timeout;
     let spinner = output::progress(format, spinner(what));
     loop {
-        let doing = match look().await {
-            Ok(Look::Done(found)) => return Ok(found),
-            Ok(Look::Never(why)) => return Err(Failure::CameDifferently(why)),
-            Ok(Look::NotYet(doing)) => doing,
+        let status = match poll().await {
+            Ok(PollResult::Done(found)) => return Ok(found),
+            Ok(PollResult::Failed(why)) => return Err(Failure::OperationFailed(why)),
+            Ok(PollResult::Pending(status)) => status,
             Err(error) if error.is_transient() || error.is_unreachable() => error.to_string(),
             Err(error) => return Err(error.into()),
         };
-        if Instant::now() + LOOK_EVERY > deadline {
-            let limit = humane(wait.timeout);
-            let why = format!("gave up on {what} after {limit}: {doing}; what was asked for goes on");
-            return Err(Failure::WaitedTooLong(why));
+        if Instant::now() + POLL_INTERVAL > deadline {
+            let limit = format_duration(wait.timeout);
+            let why = format!("timed out waiting for {what} after {limit}: {status}; the operation continues");
+            return Err(Failure::WaitTimeout(why));
         }
-        spinner.set_message(doing);
-        tokio::time::sleep(LOOK_EVERY).await;
+        spinner.set_message(status);
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -57,7 +57,7 @@ fn spinner(what: &str) -> ProgressBar {
     spinner
 }
 
-pub fn humane(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let seconds = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
     format!("{:#}", jiff::SignedDuration::from_secs(seconds))
 }
@@ -68,25 +68,25 @@ mod tests {
 
     use super::*;
 
-    fn patience(milliseconds: u64) -> Wait {
+    fn wait_for_ms(milliseconds: u64) -> Wait {
         Wait { wait: true, timeout: Duration::from_millis(milliseconds) }
     }
 
     #[tokio::test]
-    async fn it_looks_until_it_is_so() {
-        let looks = Cell::new(0);
-        let found = until(Format::Table, patience(60_000), "web1", || async {
-            looks.set(looks.get() + 1);
-            Ok(if looks.get() == 2 { Look::Done("Up") } else { Look::NotYet("PoweringUp".into()) })
+    async fn polls_until_done() {
+        let polls = Cell::new(0);
+        let found = until(Format::Table, wait_for_ms(60_000), "web1", || async {
+            polls.set(polls.get() + 1);
+            Ok(if polls.get() == 2 { PollResult::Done("Up") } else { PollResult::Pending("PoweringUp".into()) })
         });
         assert_eq!(found.await.unwrap(), "Up");
-        assert_eq!(looks.get(), 2);
+        assert_eq!(polls.get(), 2);
     }
 
     #[tokio::test]
-    async fn it_gives_up_with_its_own_exit_code_and_says_what_it_saw_last() {
-        let late = until::<(), _>(Format::Table, patience(1_000), "vm web1", || async {
-            Ok(Look::NotYet("PoweringUp".into()))
+    async fn timeout_has_its_own_exit_code_and_the_last_status() {
+        let late = until::<(), _>(Format::Table, wait_for_ms(1_000), "vm web1", || async {
+            Ok(PollResult::Pending("PoweringUp".into()))
         });
         let failure = late.await.unwrap_err();
         assert_eq!(failure.code(), 5);
@@ -94,9 +94,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_come_any_more_ends_the_wait_at_once() {
-        let never =
-            until::<(), _>(Format::Table, patience(60_000), "vm web1", || async { Ok(Look::Never("it ended".into())) });
+    async fn permanent_failure_ends_the_wait() {
+        let never = until::<(), _>(Format::Table, wait_for_ms(60_000), "vm web1", || async {
+            Ok(PollResult::Failed("it ended".into()))
+        });
         assert_eq!(never.await.unwrap_err().code(), 1);
     }
 }

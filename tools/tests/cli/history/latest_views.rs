@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use super::postgres::Postgres;
-use crate::site::Folder;
+use crate::site::TestDir;
 
 #[test]
 fn latest_views_have_resized_vms_host_cores_and_each_disk_on_its_domain() {
-    let (folder, server) = (Folder::new(), Postgres::start());
-    let (n1, n2) = (folder.site("n1"), folder.host("n2"));
+    let (dir, server) = (TestDir::new(), Postgres::start());
+    let (n1, n2) = (dir.site("n1"), dir.host("n2"));
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     for line in [
         "storage add data --shared ~/one",
@@ -26,8 +26,8 @@ fn latest_views_have_resized_vms_host_cores_and_each_disk_on_its_domain() {
     let program = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("dwhd");
     let dwhd = format!("'{}' --database '{}'", program.display(), server.url());
     let rows = |sql: &str| -> Vec<String> {
-        folder.sh(&format!("{dwhd} catchup --socket n1/run/hostd.sock"));
-        let table = folder.sh(&format!("{dwhd} query '{sql} ORDER BY 1'"));
+        dir.sh(&format!("{dwhd} catchup --socket n1/run/hostd.sock"));
+        let table = dir.sh(&format!("{dwhd} query '{sql} ORDER BY 1'"));
         table.lines().skip(1).map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
     };
 

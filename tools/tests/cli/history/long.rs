@@ -288,7 +288,7 @@ fn reports_match_a_long_script_of_resizes_deletions_a_lost_majority_and_a_power_
     script.round(4);
     let (end_s, last_ticks) = (script.finish(), cpu_ticks());
     script.record.cpu_percent = 100.0 * (last_ticks.0 - first_ticks.0) / (last_ticks.1 - first_ticks.1);
-    fs::write(script.rig.folder.path("record.txt"), format!("{:#?}", script.record)).unwrap();
+    fs::write(script.rig.dir.path("record.txt"), format!("{:#?}", script.record)).unwrap();
 
     let whole = Range(began_s, end_s);
     let periods = [("lost majority", Range(began_s, middle_s)), ("power cut", Range(middle_s, end_s)), ("all", whole)];
@@ -309,7 +309,7 @@ fn reports_match_a_long_script_of_resizes_deletions_a_lost_majority_and_a_power_
     }
     views::compare_statuses(&script.rig, &script.record, whole, &mut script.comparison);
     let table = script.comparison.table();
-    fs::write(script.rig.folder.path("comparison.txt"), &table).unwrap();
+    fs::write(script.rig.dir.path("comparison.txt"), &table).unwrap();
     println!("{table}");
     let mismatches = &script.comparison.mismatches;
     assert!(mismatches.is_empty(), "{} figures differ from the record:\n{}", mismatches.len(), mismatches.join("\n"));

@@ -203,7 +203,7 @@ impl Reports<'_> {
         let row = row(rows, "data");
         let sizes: Vec<u32> =
             record.existing_vms().map(|(_, vm)| vm.disk_mib).chain(record.disks.values().copied()).collect();
-        let stats = rustix::fs::statvfs(self.rig.folder.path("one")).unwrap();
+        let stats = rustix::fs::statvfs(self.rig.dir.path("one")).unwrap();
         for (column, expected) in [
             ("storage_type", json!("shared")),
             ("disks", json!(sizes.len())),

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::postgres::Postgres;
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 pub const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
 const TICKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/history/ticker.s");
@@ -19,12 +19,12 @@ const TICKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/history/tic
 pub const GUEST_BYTES_PER_S: f64 = 4096.0 * 18.2 / 18.0;
 
 pub struct Rig {
-    // Before the folder, so that the hosts are dropped first.
+    // Declared before `dir`, so that the hosts are dropped first.
     pub hosts: [Host; 3],
     /// With the index of the host that each runs on.
     dwhds: Vec<(usize, Child)>,
     postgres: Postgres,
-    pub folder: Rc<Folder>,
+    pub dir: Rc<TestDir>,
 }
 
 /// Like `until`, but returns after a timeout, so that the caller can report what differs.
@@ -53,20 +53,20 @@ pub fn vcpu_seconds(vmm: Pid) -> f64 {
 impl Rig {
     /// The hosts belong to no site yet.
     pub fn new() -> Rig {
-        let folder = Rc::new(Folder::new());
-        folder.sh(&format!(
+        let dir = Rc::new(TestDir::new());
+        dir.sh(&format!(
             "as --32 -o ticker.o {TICKER}; objcopy -O binary ticker.o ticker.raw; truncate -s 16M ticker.raw"
         ));
         let postgres = Postgres::start();
-        let hosts = HOSTS.map(|name| folder.host_without_cgroups(name));
-        let mut rig = Rig { hosts, dwhds: Vec::new(), postgres, folder };
+        let hosts = HOSTS.map(|name| dir.host_without_cgroups(name));
+        let mut rig = Rig { hosts, dwhds: Vec::new(), postgres, dir };
         (0..HOSTS.len()).for_each(|index| rig.start_dwhds(index));
         rig
     }
 
     /// The warehouses of a host. The second host also writes PostgreSQL, so both outages interrupt that.
     fn databases(&self, index: usize) -> Vec<(String, String)> {
-        let own = (HOSTS[index].to_owned(), format!("sqlite:{}/dwh.db", self.folder.path(HOSTS[index]).display()));
+        let own = (HOSTS[index].to_owned(), format!("sqlite:{}/dwh.db", self.dir.path(HOSTS[index]).display()));
         [own].into_iter().chain((index == 1).then(|| ("postgres".to_owned(), self.postgres.url()))).collect()
     }
 
@@ -83,7 +83,7 @@ impl Rig {
 
     fn start_dwhds(&mut self, index: usize) {
         for (name, url) in self.databases(index) {
-            let log = File::options().create(true).append(true).open(self.folder.path(&format!("dwhd-{name}.log")));
+            let log = File::options().create(true).append(true).open(self.dir.path(&format!("dwhd-{name}.log")));
             let dwhd = Rig::dwhd(&url).arg("--socket").arg(self.hosts[index].socket()).stderr(log.unwrap()).spawn();
             self.dwhds.push((index, dwhd.expect("dwhd is built by `make test`")));
         }
@@ -91,13 +91,12 @@ impl Rig {
 
     /// The VMM process of the guest with this id on a host.
     pub fn vmm(&self, host: &str, id: &str) -> Option<Pid> {
-        let socket = UnixStream::connect(self.folder.path(&format!("{host}/run/vm/{id}/vmm/control.sock"))).ok()?;
+        let socket = UnixStream::connect(self.dir.path(&format!("{host}/run/vm/{id}/vmm/control.sock"))).ok()?;
         Some(rustix::net::sockopt::socket_peercred(socket).ok()?.pid)
     }
 
     fn vmms(&self, index: usize) -> Vec<Pid> {
-        let guests =
-            fs::read_dir(self.folder.path(&format!("{}/run/vm", HOSTS[index]))).into_iter().flatten().flatten();
+        let guests = fs::read_dir(self.dir.path(&format!("{}/run/vm", HOSTS[index]))).into_iter().flatten().flatten();
         guests.filter_map(|guest| self.vmm(HOSTS[index], &guest.file_name().to_string_lossy())).collect()
     }
 
@@ -122,7 +121,7 @@ impl Rig {
         }
     }
 
-    /// The `item` of a `show` command, or null while the site cannot answer.
+    /// The `item` of a `show` command, or null while the site does not respond.
     pub fn show(&self, what: &str) -> Value {
         let text = self.hosts[0].try_to(&format!("-o json {what}")).unwrap_or_default();
         serde_json::from_str::<Value>(&text).unwrap_or_default()["item"].clone()
@@ -155,10 +154,10 @@ impl Drop for Rig {
     fn drop(&mut self) {
         self.power_off(0);
         if std::thread::panicking() {
-            let dump = self.folder.path("postgres.sql");
+            let dump = self.dir.path("postgres.sql");
             let _ = Command::new("pg_dump").arg("-f").arg(dump).arg(self.postgres.url()).status();
-            eprintln!("the site, its warehouses and the record are kept in {}", self.folder.path("").display());
-            std::mem::forget(Rc::clone(&self.folder));
+            eprintln!("the site, its warehouses and the record are kept in {}", self.dir.path("").display());
+            std::mem::forget(Rc::clone(&self.dir));
         }
     }
 }

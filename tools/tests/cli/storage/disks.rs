@@ -1,11 +1,11 @@
-//! What people are told of their disks, and how they may say sizes.
+//! Disk sizes, warnings and error messages.
 
-use crate::site::Folder;
+use crate::site::TestDir;
 
 #[test]
 fn a_size_with_a_plus_is_added() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("disk create data --size 8MiB");
     for (typed, mib) in [("+16M", 24), ("32MiB", 32), ("+1MiB", 33)] {
         host.ok(&format!("disk resize data {typed}"));
@@ -15,15 +15,15 @@ fn a_size_with_a_plus_is_added() {
 
 #[test]
 fn a_highly_available_vm_is_warned_of_until_its_disk_is_shared() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("vm create web --image writer.raw --firmware bios --ha");
     let show = || {
         host.command("vm show web").output().map(|it| [it.stdout, it.stderr].map(|it| String::from_utf8(it).unwrap()))
     };
     let [shown, warning] = show().unwrap();
     assert!(shown.contains("disk:web-root (16 MiB on local-n1), on error"), "{shown}");
-    assert!(warning.contains("when n1 is lost") && warning.contains("quorate disk move web-root"), "{warning}");
+    assert!(warning.contains("if n1 fails") && warning.contains("quorate disk move web-root"), "{warning}");
     host.ok("storage add one --shared ~/one");
     host.ok("disk move web-root one");
     let [_, warning] = show().unwrap();
@@ -32,47 +32,47 @@ fn a_highly_available_vm_is_warned_of_until_its_disk_is_shared() {
 
 #[test]
 fn a_job_that_fails_on_a_file_names_its_host() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("disk create data --size 8MiB");
-    folder.sh("rm n1/data/storage/quorate/*/vol/*");
-    host.refuses("disk copy data other", "failed: on n1: ");
+    dir.sh("rm n1/data/storage/quorate/*/vol/*");
+    host.rejects("disk copy data other", "failed: on n1: ");
 }
 
 #[test]
 fn a_file_that_is_adopted_twice_gives_two_independent_disks() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
-    folder.sh("qemu-img convert -O qcow2 writer.raw images/golden.qcow2");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    dir.sh("qemu-img convert -O qcow2 writer.raw images/golden.qcow2");
     for vm in ["a", "b"] {
         host.ok(&format!("vm create {vm} --disk id=root,path=~/images/golden.qcow2,format=qcow2 --firmware bios"));
         host.ok(&format!("disk adopt {vm}"));
     }
     host.ok("snapshot create a before");
     host.qemu_io("b-root", "write -P 7 0 1M");
-    assert!(host.content("a-root --snapshot before") == std::fs::read(folder.path("writer.raw")).unwrap());
+    assert!(host.content("a-root --snapshot before") == std::fs::read(dir.path("writer.raw")).unwrap());
     assert_eq!(host.content("b-root")[0], 7);
 }
 
 #[test]
 fn a_preallocated_disk_stays_preallocated_when_it_grows() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("disk create data --size 8MiB --preallocated");
     host.qemu_io("data", "write -P 7 7M 1M");
     host.ok("disk resize data 32MiB");
-    let blocks: u64 = folder.sh(&format!("stat -Lc %b {}", host.ok("disk paths data"))).parse().unwrap();
+    let blocks: u64 = dir.sh(&format!("stat -Lc %b {}", host.ok("disk paths data"))).parse().unwrap();
     assert_eq!((blocks * 512) >> 20, 32);
     assert!(host.content("data") == [vec![0; 7 << 20], vec![7; 1 << 20], vec![0; 24 << 20]].concat());
 }
 
 #[test]
 fn an_overlay_is_as_large_as_the_image_below_it_whatever_size_the_log_has() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("vm create db --size 8MiB --firmware bios");
     // Release 6b0a5d2 stored such sizes when it imported oVirt volumes with stale metadata.
-    folder.sh(&format!("qemu-img resize {} 16M", host.ok("disk paths db-root")));
+    dir.sh(&format!("qemu-img resize {} 16M", host.ok("disk paths db-root")));
     host.qemu_io("db-root", "write -P 7 15M 1M");
     host.ok("snapshot create db first");
     assert!(host.content("db-root") == [vec![0; 15 << 20], vec![7; 1 << 20]].concat());

@@ -1,7 +1,7 @@
 //! UEFI variables and TPM state share one disk, which stays with its VM while that does not use it.
 
-use super::guests::{GUEST, goes_on};
-use crate::site::{Folder, Host, until};
+use super::guests::{GUEST, wait_for_progress};
+use crate::site::{Host, TestDir, until};
 
 /// Returns the warnings.
 fn change(host: &Host, options: &str) -> String {
@@ -12,8 +12,8 @@ fn change(host: &Host, options: &str) -> String {
     String::from_utf8(output.unwrap().stderr).unwrap()
 }
 
-fn site_with_uefi_vm(folder: &Folder) -> Host {
-    let host = folder.site("n1");
+fn site_with_uefi_vm(dir: &TestDir) -> Host {
+    let host = dir.site("n1");
     host.ok("vm create db --image writer.raw --firmware uefi --tpm true");
     until("the variables are created", || host.json("disk show db-efivars")["item"]["status"] == "Ok");
     host.qemu_io("db-efivars", "write -P 7 0 2M");
@@ -26,32 +26,32 @@ fn variables(host: &Host) -> serde_json::Value {
 
 #[test]
 fn variables_are_used_again_after_a_switch_to_bios_and_are_deleted_with_the_vm() {
-    let folder = Folder::new();
-    let host = site_with_uefi_vm(&folder);
+    let dir = TestDir::new();
+    let host = site_with_uefi_vm(&dir);
     let original = variables(&host);
-    assert!(change(&host, "--firmware bios").contains("`quorate vm change db --firmware uefi --tpm true`"));
+    assert!(change(&host, "--firmware bios").contains("`quorate vm set db --firmware uefi --tpm true`"));
     change(&host, "--cdrom none");
     assert!(host.ok("vm show db").contains("disk:db-efivars"));
-    host.refuses("vm create thief --size 1MiB --uefi-variables disk:db-efivars", "vm db has it");
+    host.rejects("vm create thief --size 1MiB --uefi-variables disk:db-efivars", "it is attached to VM db");
     host.when_idle("vm clone db copy");
     assert!(!host.names("disk").contains(&"copy-efivars".to_owned()), "the clone has the TPM keys");
     host.ok("vm delete copy");
 
     change(&host, "--firmware uefi --tpm true");
-    assert!(change(&host, "--tpm false").contains("the TPM state of vm db stays in disk:db-efivars"));
+    assert!(change(&host, "--tpm false").contains("the TPM state of VM db stays in disk:db-efivars"));
     assert_eq!(variables(&host), original);
     assert!(host.content("db-efivars") == vec![7; 2 << 20]);
 
     change(&host, "--firmware bios");
     host.when_idle("vm delete db");
     assert_eq!(host.names("disk"), [""; 0]);
-    until("no volume is left", || folder.volumes().is_empty());
+    until("no volume is left", || dir.volumes().is_empty());
 }
 
 #[test]
 fn variables_that_are_given_up_are_reported() {
-    let folder = Folder::new();
-    let host = site_with_uefi_vm(&folder);
+    let dir = TestDir::new();
+    let host = site_with_uefi_vm(&dir);
     change(&host, "--firmware bios");
     assert!(change(&host, "--uefi-variables=").contains("disk:db-efivars has the former UEFI variables"));
     assert!(variables(&host).is_null());
@@ -60,11 +60,11 @@ fn variables_that_are_given_up_are_reported() {
 
 #[test]
 fn with_kvm_a_bios_guest_with_unused_variables_runs_and_has_snapshots() {
-    let folder = Folder::new();
-    let host = site_with_uefi_vm(&folder);
+    let dir = TestDir::new();
+    let host = site_with_uefi_vm(&dir);
     change(&host, GUEST);
     host.ok("vm start db --wait");
-    goes_on(&host, "db", "db-root");
+    wait_for_progress(&host, "db", "db-root");
     host.ok("snapshot create db live");
     assert!(host.content("db-efivars --snapshot live") == vec![7; 2 << 20]);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::guests::GUEST;
-use crate::site::{Folder, Host, SCRIPTS, until};
+use crate::site::{Host, SCRIPTS, TestDir, until};
 
 #[derive(Debug, PartialEq)]
 struct Report {
@@ -24,11 +24,11 @@ fn report(host: &Host) -> Report {
     Report { id: u128::from_le_bytes(sector[..16].try_into().unwrap()), is_notified: sector[16] & (1 << 5) != 0 }
 }
 
-fn site_with_guest(folder: &Folder) -> Host {
-    folder.sh(&format!(
+fn site_with_guest(dir: &TestDir) -> Host {
+    dir.sh(&format!(
         "as --32 -o guest.o {SCRIPTS}/generation.s; objcopy -O binary guest.o guest.raw; truncate -s 1M guest.raw"
     ));
-    let host = folder.site("n1");
+    let host = dir.site("n1");
     host.ok("storage add one --shared ~/one");
     host.ok(&format!("vm create db --image guest.raw {GUEST} --start --wait"));
     host
@@ -43,8 +43,8 @@ fn report_after(host: &Host, commands: &[&str]) -> Report {
 
 #[test]
 fn with_kvm_the_id_changes_at_each_rollback_and_not_at_a_resume_or_restart() {
-    let folder = Folder::new();
-    let host = site_with_guest(&folder);
+    let dir = TestDir::new();
+    let host = site_with_guest(&dir);
     let first = report(&host);
     assert!(first.id != 0 && !first.is_notified, "{first:?}");
     host.when_idle("snapshot create db awake --memory");
@@ -65,8 +65,8 @@ fn with_kvm_the_id_changes_at_each_rollback_and_not_at_a_resume_or_restart() {
 
 #[test]
 fn with_kvm_the_id_changes_at_an_import_and_at_the_reset_of_a_pool_vm() {
-    let folder = Folder::new();
-    let (host, other) = (site_with_guest(&folder), folder.site("other"));
+    let dir = TestDir::new();
+    let (host, other) = (site_with_guest(&dir), dir.site("other"));
     let changes = |host: &Host, vm: &str| {
         host.ok(&format!("-o json events --kind VmGenerationChanged --entity vm/{vm}")).lines().count()
     };
@@ -80,7 +80,7 @@ fn with_kvm_the_id_changes_at_an_import_and_at_the_reset_of_a_pool_vm() {
 
     assert_eq!(changes(&host, "db"), 0);
     for (from, to) in [(&host, &other), (&other, &host)] {
-        from.give_up("one");
+        from.release_domain("one");
         to.ok("storage import one --shared ~/one");
         assert_eq!(changes(to, "db"), 1);
     }

@@ -2,19 +2,19 @@
 
 use std::fs;
 
-use crate::site::Folder;
+use crate::site::TestDir;
 
 /// Writes `disk.raw`, which ends with data, and returns its content.
-fn disk(folder: &Folder) -> Vec<u8> {
-    folder.sh("truncate -s 3M disk.raw; head -c 1M /dev/urandom >>disk.raw");
-    fs::read(folder.path("disk.raw")).unwrap()
+fn disk(dir: &TestDir) -> Vec<u8> {
+    dir.sh("truncate -s 3M disk.raw; head -c 1M /dev/urandom >>disk.raw");
+    fs::read(dir.path("disk.raw")).unwrap()
 }
 
 #[test]
 fn compressed_images_and_vhds_give_their_disk() {
-    let folder = Folder::new();
-    let (host, expected) = (folder.site("n1"), disk(&folder));
-    folder.sh("qemu-img convert -O qcow2 disk.raw disk.qcow2
+    let dir = TestDir::new();
+    let (host, expected) = (dir.site("n1"), disk(&dir));
+    dir.sh("qemu-img convert -O qcow2 disk.raw disk.qcow2
         qemu-img convert -O vpc -o force_size=on disk.raw dynamic.vhd
         qemu-img convert -O vpc -o force_size=on,subformat=fixed disk.raw fixed.vhd
         xz -0 <disk.qcow2 >xz.qcow2.xz; gzip <disk.raw >gzip.img.gz; zstd <disk.raw >zstd.raw.zst
@@ -32,16 +32,16 @@ fn compressed_images_and_vhds_give_their_disk() {
         host.ok(&format!("disk upload {file}"));
         assert!(host.content(file.split('.').next().unwrap()) == expected, "{file}");
     }
-    let checksum = folder.sh("(gzip <disk.raw; echo signature) | tee signed.img.gz | sha256sum | cut -c -64");
+    let checksum = dir.sh("(gzip <disk.raw; echo signature) | tee signed.img.gz | sha256sum | cut -c -64");
     host.ok(&format!("disk upload signed.img.gz --checksum sha256:{checksum}"));
     assert!(host.content("signed") == expected);
 }
 
 #[test]
 fn damaged_and_unsupported_images_are_rejected() {
-    let folder = Folder::new();
-    let (host, _) = (folder.site("n1"), disk(&folder));
-    folder.sh(r"for format in qcow2 vmdk vdi vpc qed parallels; do qemu-img convert -O $format disk.raw $format; done
+    let dir = TestDir::new();
+    let (host, _) = (dir.site("n1"), disk(&dir));
+    dir.sh(r"for format in qcow2 vmdk vdi vpc qed parallels; do qemu-img convert -O $format disk.raw $format; done
         xz -0 <disk.raw >xz; gzip <disk.raw >gzip; gzip <gzip >twice
         qemu-img convert -O vmdk -o subformat=streamOptimized disk.raw stream
         cp stream short-footer; printf '\377\377\377\377\377\377\377\377' | dd of=short-footer bs=1 seek=56 conv=notrunc
@@ -66,9 +66,9 @@ fn damaged_and_unsupported_images_are_rejected() {
         ("short-static", "cut off"),
         ("second-gzip", "other data after"),
         ("second-bzip2", "other data after"),
-        ("delta", "names other files"),
+        ("delta", "refers to other files"),
         ("one-byte-short", "cut off"),
-        ("fixed.vhd", "cut off"),
+        ("fixed.vhd", "truncated"),
         ("short-vpc", "cannot unpack it: block-vpc"),
         ("short-xz", "xz cannot unpack it"),
         ("short-gzip", "gzip cannot unpack it"),
@@ -77,16 +77,16 @@ fn damaged_and_unsupported_images_are_rejected() {
         ("qed", "qemu-img convert"),
         ("parallels", "qemu-img convert"),
     ] {
-        host.refuses(&format!("disk upload {file}"), error);
+        host.rejects(&format!("disk upload {file}"), error);
     }
     assert_eq!(host.names("disk"), [""; 0]);
 }
 
 #[test]
 fn dropping_internal_snapshots_is_reported() {
-    let folder = Folder::new();
-    let (host, _) = (folder.site("n1"), disk(&folder));
-    folder.sh("qemu-img convert -O qcow2 disk.raw old; qemu-img snapshot -c one old; qemu-img snapshot -c two old");
+    let dir = TestDir::new();
+    let (host, _) = (dir.site("n1"), disk(&dir));
+    dir.sh("qemu-img convert -O qcow2 disk.raw old; qemu-img snapshot -c one old; qemu-img snapshot -c two old");
     let output = host.command("disk upload old").output().unwrap();
     let warning = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success() && warning.contains("has 2 internal snapshots"), "{warning}");
@@ -94,21 +94,21 @@ fn dropping_internal_snapshots_is_reported() {
 
 #[test]
 fn an_ovf_package_is_verified_against_its_manifest_and_may_be_compressed() {
-    let folder = Folder::new();
-    let (host, expected) = (folder.site("n1"), disk(&folder));
+    let dir = TestDir::new();
+    let (host, expected) = (dir.site("n1"), disk(&dir));
     host.ok("vm create web --image disk.raw --firmware bios");
     host.ok("vm export web web.ova");
-    folder.sh("tar -xf web.ova
+    dir.sh("tar -xf web.ova
         qemu-img convert -O vmdk disk.raw disk1.vmdk
         sha256sum --tag vm.ovf disk1.vmdk >vm.mf
         printf damaged | dd of=disk1.vmdk bs=1 seek=500000 conv=notrunc
         tar -cf damaged.ova vm.ovf vm.mf disk1.vmdk");
     for package in ["damaged.ova", "vm.ovf"] {
-        host.refuses(&format!("import {package} --upload --name bad"), "but the manifest has");
+        host.rejects(&format!("import {package} --upload --name bad"), "but the manifest has");
     }
     assert_eq!([host.names("vm"), host.names("disk")].concat(), ["web", "web-root"]);
 
-    folder.sh(r#"tar -xf web.ova; gzip disk1.vmdk; echo signature >>disk1.vmdk.gz
+    dir.sh(r#"tar -xf web.ova; gzip disk1.vmdk; echo signature >>disk1.vmdk.gz
         sed -i -e '/quorate:DefinitionSection xmlns/,/quorate:DefinitionSection>/d' -e 's/ovf:href="disk1.vmdk"/ovf:href="disk1.vmdk.gz" ovf:compression="gzip"/' vm.ovf
         printf 'SHA1(disk1.vmdk.gz)= %s\r\n' $(sha1sum disk1.vmdk.gz | cut -c -40) >vm.mf
         tar -cf compressed.ova vm.ovf vm.mf disk1.vmdk.gz"#);

@@ -1,4 +1,4 @@
-//! The figures of docs/operations/measured.md: `cargo nextest run -p tools --cargo-profile dev --run-ignored only --no-capture storage::`.
+//! The figures of docs/reference/measurements.md: `cargo nextest run -p tools --cargo-profile dev --run-ignored only --no-capture storage::`.
 
 use std::process::Stdio;
 use std::time::Instant;
@@ -7,7 +7,7 @@ use hostd_api::storage::DiskCreate;
 use hostd_api::write::WriteAnswer;
 use tools::client::{Client, Options};
 
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 fn seconds<T>(work: impl FnOnce() -> T) -> f64 {
     let began = Instant::now();
@@ -23,9 +23,9 @@ fn median(mut values: Vec<f64>) -> f64 {
 #[test]
 #[ignore = "a measurement: minutes, and 8 GiB of disk"]
 fn an_upload_of_2_gib_resumes_after_kills() {
-    let folder = Folder::new();
-    let mut host = folder.site("n1");
-    folder.sh("head -c 2G /dev/urandom >big; sync big");
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
+    dir.sh("head -c 2G /dev/urandom >big; sync big");
     let received = |host: &Host| {
         let shown = host
             .try_to("-o json disk show big")
@@ -48,20 +48,20 @@ fn an_upload_of_2_gib_resumes_after_kills() {
     }
     println!("{}", host.ok("disk upload big"));
     host.ok("disk download big back");
-    folder.sh("cmp big back");
+    dir.sh("cmp big back");
 }
 
 /// Both sides read the same source, bypass the page cache for what they write, and end with an fsync.
 #[test]
 #[ignore = "a measurement: minutes, and 8 GiB of disk"]
 fn transfers_of_2_gib_beside_qemu_img() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
-    folder.sh("head -c 2G /dev/urandom >full; truncate -s 2G sparse
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    dir.sh("head -c 2G /dev/urandom >full; truncate -s 2G sparse
         for at in $(seq 0 32 2047); do dd if=full of=sparse bs=1M skip=$at seek=$at count=8 conv=notrunc; done; sync");
     let convert = |options: String| {
-        let time = seconds(|| folder.sh(&format!("qemu-img convert -t none {options} copy; sync copy")));
-        folder.sh("rm copy; sync");
+        let time = seconds(|| dir.sh(&format!("qemu-img convert -t none {options} copy; sync copy")));
+        dir.sh("rm copy; sync");
         time
     };
     for file in ["full", "sparse"] {
@@ -71,10 +71,10 @@ fn transfers_of_2_gib_beside_qemu_img() {
             times[1].push(seconds(|| host.ok(&format!("disk upload {file}"))));
             times[2].push(convert(format!("-T none -f raw -O raw {}", host.ok(&format!("disk paths {file}")))));
             times[3].push(seconds(|| host.ok(&format!("disk download {file} back"))));
-            folder.sh(&format!("cmp {file} back; rm back"));
+            dir.sh(&format!("cmp {file} back; rm back"));
             host.when_idle(&format!("disk delete {file}"));
-            until("its space is free", || folder.volumes().is_empty());
-            folder.sh("sync");
+            until("its space is free", || dir.volumes().is_empty());
+            dir.sh("sync");
         }
         let [convert_in, upload, convert_out, download] = times.map(median);
         for (what, ours, theirs) in [("upload", upload, convert_in), ("download", download, convert_out)] {
@@ -86,8 +86,8 @@ fn transfers_of_2_gib_beside_qemu_img() {
 #[tokio::test]
 #[ignore = "a measurement: minutes"]
 async fn twenty_thousand_disks() {
-    let folder = Folder::new();
-    let (host, other) = (folder.site("n1"), folder.site("n2"));
+    let dir = TestDir::new();
+    let (host, other) = (dir.site("n1"), dir.site("n2"));
     host.ok("storage add one --shared ~/one");
     let (client, mut made) = (Client::new(&Options::Socket(host.socket())).unwrap(), 0);
     for count in [200, 2_000, 20_000] {
@@ -115,7 +115,7 @@ async fn twenty_thousand_disks() {
         };
         let [list, json, show, create] =
             ["disk list", "-o json disk list", "disk show disk-77", "disk create new-# --size 1GiB"].map(ms);
-        let memory = folder.sh(&format!("awk '/VmRSS/ {{ print int($2 / 1024) }}' /proc/{}/status", host.process.id()));
+        let memory = dir.sh(&format!("awk '/VmRSS/ {{ print int($2 / 1024) }}' /proc/{}/status", host.process.id()));
         println!(
             "{count} disks, made at {rate:.0} a second: list {list:.0} ms ({json:.0} as JSON), show {show:.0} ms, create {create:.0} ms; hostd {memory} MiB"
         );

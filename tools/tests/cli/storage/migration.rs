@@ -6,23 +6,23 @@ use std::time::Instant;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::guests::{GUEST, boots, goes_on, kill_vmm, last};
-use crate::site::{Folder, Host, until};
+use super::guests::{GUEST, boots, kill_vmm, last, wait_for_progress};
+use crate::site::{Host, TestDir, until};
 
 /// The part of the disk that the guest does not write.
 const STATIC_FROM: usize = 6 << 20;
 const NAMES: [&str; 2] = ["n1", "n2"];
 
 /// The leader, which nothing happens to, and the hosts of the local domains `one` and `two`.
-fn three_hosts(folder: &Folder) -> (Host, [Host; 2]) {
-    let leader = folder.site("n0");
+fn three_hosts(dir: &TestDir) -> (Host, [Host; 2]) {
+    let leader = dir.site("n0");
     let hosts = [("n1", "one"), ("n2", "two")].map(|(name, domain)| {
-        let host = folder.host_without_cgroups(name);
+        let host = dir.host_without_cgroups(name);
         host.ok(&format!("join --wait {}", leader.ok("token create")));
         host.ok(&format!("storage add {domain} --path ~/{domain}"));
         host
     });
-    folder.sh("head -c 8M /dev/urandom | dd of=writer.raw bs=1M seek=7 conv=notrunc");
+    dir.sh("head -c 8M /dev/urandom | dd of=writer.raw bs=1M seek=7 conv=notrunc");
     (leader, hosts)
 }
 
@@ -43,13 +43,13 @@ fn settle(leader: &Host) -> usize {
 #[test]
 fn with_kvm_with_tmpfs_no_block_is_wrong_after_migrations_with_local_disks_and_kills() {
     let count: u32 = std::env::var("QUORATE_MIGRATIONS").map_or(8, |count| count.parse().unwrap());
-    let folder = Folder::new();
-    let (leader, mut hosts) = three_hosts(&folder);
-    let original = std::fs::read(folder.path("writer.raw")).unwrap();
+    let dir = TestDir::new();
+    let (leader, mut hosts) = three_hosts(&dir);
+    let original = std::fs::read(dir.path("writer.raw")).unwrap();
     // The limit makes the copy last long enough for kills to hit it.
     hosts[0]
         .ok(&format!("vm create web --image writer.raw --storage one {GUEST} --migrate-bandwidth 12 --start --wait"));
-    let mut written = last(&goes_on(&leader, "web", "web-root"));
+    let mut written = last(&wait_for_progress(&leader, "web", "web-root"));
     leader.ok("snapshot create web kept");
     let kept = leader.content("web-root --snapshot kept");
     let (mut random, mut duration, mut expected_boots) = (StdRng::seed_from_u64(1), Default::default(), 1);
@@ -68,17 +68,17 @@ fn with_kvm_with_tmpfs_no_block_is_wrong_after_migrations_with_local_disks_and_k
             match victim {
                 "source hostd" => hosts[source].restart(),
                 "target hostd" => hosts[target].restart(),
-                "source vmm" => drop(kill_vmm(&folder, NAMES[source])),
-                _ => until("the target has a vmm", || kill_vmm(&folder, NAMES[target])),
+                "source vmm" => drop(kill_vmm(&dir, NAMES[source])),
+                _ => until("the target has a vmm", || kill_vmm(&dir, NAMES[target])),
             }
             // A guest that is killed is reported a moment later.
             until("the guest runs", || {
                 let host = settle(&leader);
-                let socket = folder.sh(&format!("find n{}/run/vm -name control.sock", host + 1));
-                UnixStream::connect(folder.path(&socket)).is_ok()
+                let socket = dir.sh(&format!("find n{}/run/vm -name control.sock", host + 1));
+                UnixStream::connect(dir.path(&socket)).is_ok()
             });
         }
-        let (host, now) = (settle(&leader), goes_on(&leader, "web", "web-root"));
+        let (host, now) = (settle(&leader), wait_for_progress(&leader, "web", "web-root"));
         println!(
             "{number}: n{} to n{}, killed {victim}: on n{}, boot {}, write {}",
             source + 1,
@@ -98,45 +98,45 @@ fn with_kvm_with_tmpfs_no_block_is_wrong_after_migrations_with_local_disks_and_k
     let host = settle(&leader);
     leader.ok("vm stop web --power-off --wait");
     let layers = hosts[host].check("web-root");
-    until("the other host has no copy left", || folder.volumes().len() == layers);
+    until("the other host has no copy left", || dir.volumes().len() == layers);
 }
 
 #[test]
 fn with_kvm_with_tmpfs_a_raw_disk_migrates_and_a_rejected_or_cancelled_migration_leaves_the_guest_running() {
-    let folder = Folder::new();
-    let (leader, hosts) = three_hosts(&folder);
+    let dir = TestDir::new();
+    let (leader, hosts) = three_hosts(&dir);
     hosts[0].ok("disk upload writer.raw --name web-root --preallocated --storage one");
-    folder.sh("truncate -s 1M empty.iso; printf '\\001CD001' | dd of=empty.iso bs=1 seek=32768 conv=notrunc");
+    dir.sh("truncate -s 1M empty.iso; printf '\\001CD001' | dd of=empty.iso bs=1 seek=32768 conv=notrunc");
     hosts[0].ok("disk upload empty.iso --name setup --storage one");
     leader.ok(&format!("vm create web --disk id=root,path=disk:web-root --cdrom disk:setup {GUEST} --start --wait"));
-    leader.refuses("vm migrate web", "ISO image setup");
+    leader.rejects("vm migrate web", "ISO image setup");
     leader.ok("vm change web --cdrom none");
     until("the drive is empty", || leader.try_to("--dry-run vm migrate web").is_ok());
 
     leader.ok("vm change web --migrate-bandwidth 1");
     let job = leader.json("vm migrate web")["seq"].clone();
-    until("the copy has begun", || !folder.sh("find two -path '*/vol/*' -size +0").is_empty());
+    until("the copy has begun", || !dir.sh("find two -path '*/vol/*' -size +0").is_empty());
     leader.ok(&format!("job cancel {job}"));
     assert_eq!(settle(&leader), 0);
-    until("the copy is deleted", || folder.sh("find two -path '*/vol/*' || true").is_empty());
+    until("the copy is deleted", || dir.sh("find two -path '*/vol/*' || true").is_empty());
 
     leader.ok("vm change web --migrate-bandwidth 1000");
     leader.when_idle("vm migrate web --wait");
     assert_eq!(settle(&leader), 1);
-    assert_eq!(folder.sh("du -m two/quorate/*/vol/* | cut -f1 | grep -c '^1[67]$'"), "1", "it is still preallocated");
-    assert_eq!(boots(&goes_on(&leader, "web", "web-root")), 1);
+    assert_eq!(dir.sh("du -m two/quorate/*/vol/* | cut -f1 | grep -c '^1[67]$'"), "1", "it is still preallocated");
+    assert_eq!(boots(&wait_for_progress(&leader, "web", "web-root")), 1);
 }
 
 #[test]
 fn with_kvm_with_tmpfs_a_guest_migrates_on_a_site_without_any_storage_setup() {
-    let folder = Folder::new();
-    let [source, target] = NAMES.map(|name| folder.host_without_cgroups(name));
+    let dir = TestDir::new();
+    let [source, target] = NAMES.map(|name| dir.host_without_cgroups(name));
     source.ok("init --wait");
     target.ok(&format!("join --wait {}", source.ok("token create")));
     source.ok(&format!("vm create web --image writer.raw {GUEST} --start --wait"));
-    goes_on(&source, "web", "web-root");
+    wait_for_progress(&source, "web", "web-root");
 
-    let actions = folder.sh("curl -sSf --unix-socket n1/run/hostd.sock http://host/v1/vms/web/actions");
+    let actions = dir.sh("curl -sSf --unix-socket n1/run/hostd.sock http://host/v1/vms/web/actions");
     let actions: serde_json::Value = serde_json::from_str(&actions).unwrap();
     assert_eq!(actions["item"]["migrate"], actions["item"]["power_off"], "the portal offers it");
     let events = source.when_idle("--dry-run vm migrate web");
@@ -146,5 +146,5 @@ fn with_kvm_with_tmpfs_a_guest_migrates_on_a_site_without_any_storage_setup() {
     source.when_idle("vm migrate web --wait");
     assert_eq!(source.json("disk show web-root")["item"]["storage"], "local-n2");
     assert_eq!(settle(&source), 1);
-    assert_eq!(boots(&goes_on(&source, "web", "web-root")), 1);
+    assert_eq!(boots(&wait_for_progress(&source, "web", "web-root")), 1);
 }

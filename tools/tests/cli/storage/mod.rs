@@ -1,5 +1,5 @@
-//! Storage as users have it: real hosts as processes on this machine's loopback, the command line, qemu-img, and a guest that writes.
-//! NFS, LUNs and iSCSI need kernels of their own: `lab show domains`.
+//! End-to-end storage tests with real hostd processes on loopback, the CLI, qemu-img and a guest that writes. NFS, LUNs
+//! and iSCSI need separate kernels: see `lab show domains`.
 
 mod backups;
 mod disks;

@@ -1,21 +1,21 @@
 //! oVirt domains whose metadata is stale or unusual.
 
-use crate::site::{Folder, Host, SCRIPTS};
+use crate::site::{Host, SCRIPTS, TestDir};
 
 /// Makes a domain in `one`, and edits it with the shell script `edit`. The script has `id NAME` for the id of a volume
 /// or disk, and runs in the directory of the VM web's disk.
-fn site_with_domain(folder: &Folder, options: &str, edit: &str) -> Host {
-    let domain = folder.sh(&format!("{SCRIPTS}/make-ovirt-domain one writer.raw {options}"));
+fn site_with_domain(dir: &TestDir, options: &str, edit: &str) -> Host {
+    let domain = dir.sh(&format!("{SCRIPTS}/make-ovirt-domain one writer.raw {options}"));
     let id = format!("id() {{ python3 -c \"import uuid; print(uuid.uuid5(uuid.UUID('{domain}'), '$1'))\"; }}");
-    folder.sh(&format!("{id}; cd one/{domain}/images/$(id web_Disk1); {edit}"));
-    folder.site("n1")
+    dir.sh(&format!("{id}; cd one/{domain}/images/$(id web_Disk1); {edit}"));
+    dir.site("n1")
 }
 
 #[test]
 fn the_size_of_a_volume_comes_from_its_image() {
     for capacity in ["8388608", "0"] {
-        let folder = Folder::new();
-        let host = site_with_domain(&folder, "", &format!("sed -i 's/^CAP=.*/CAP={capacity}/' ../*/*.meta"));
+        let dir = TestDir::new();
+        let host = site_with_domain(&dir, "", &format!("sed -i 's/^CAP=.*/CAP={capacity}/' ../*/*.meta"));
         let report = host.ok("storage import old --shared ~/one");
         host.ok("snapshot create web later");
         for (disk, value) in [("web_Disk1", 0x22), ("web_Disk1 --snapshot before-update", 0x11), ("base_Disk1", 0)] {
@@ -34,20 +34,20 @@ fn a_snapshot_that_was_merged_after_the_ovf_was_written_is_left_out() {
     let below_top =
         format!("{merge}; qemu-img create -q -f qcow2 -F qcow2 -b $(id old) $(id newer); mv meta $(id newer).meta");
     for edit in [as_top, below_top] {
-        let folder = Folder::new();
-        let host = site_with_domain(&folder, "", &edit);
+        let dir = TestDir::new();
+        let host = site_with_domain(&dir, "", &edit);
         let report = host.ok("storage import old --shared ~/one --force");
         assert_eq!(host.snapshots("web"), [""; 0]);
         assert!(report.contains("\"before update\" is not imported"), "{report}");
         host.when_idle("disk download web_Disk1 web.raw");
-        assert_eq!(std::fs::read(folder.path("web.raw")).unwrap()[12 << 20], 0x22);
+        assert_eq!(std::fs::read(dir.path("web.raw")).unwrap()[12 << 20], 0x22);
     }
 }
 
 #[test]
 fn unusual_vms_are_adjusted_and_their_settings_are_imported_or_listed() {
-    let folder = Folder::new();
-    let host = site_with_domain(&folder, "--unusual", ":");
+    let dir = TestDir::new();
+    let host = site_with_domain(&dir, "--unusual", ":");
     let report = host.ok("storage import old --shared ~/one");
     let [web, win] = ["web", "win"].map(|vm| host.json(&format!("vm show {vm}"))["item"]["spec"].take());
     assert_eq!(win["memory_mib"], 1026);
@@ -66,14 +66,14 @@ fn unusual_vms_are_adjusted_and_their_settings_are_imported_or_listed() {
 #[test]
 fn the_dry_run_warns_if_the_import_breaks_the_chains_of_ovirt() {
     const WARNING: &str = "oVirt cannot open them afterwards";
-    let folder = Folder::new();
-    let host = folder.site("n1");
-    let first = folder.sh(&format!("{SCRIPTS}/make-ovirt-domain one writer.raw"));
-    folder.sh(&format!("{SCRIPTS}/make-ovirt-domain two writer.raw --template-of {first}"));
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let first = dir.sh(&format!("{SCRIPTS}/make-ovirt-domain one writer.raw"));
+    dir.sh(&format!("{SCRIPTS}/make-ovirt-domain two writer.raw --template-of {first}"));
     let chains_open = |domain: &str| {
         let check =
             format!("for meta in {domain}/*/images/*/*.meta; do qemu-img info -U --backing-chain ${{meta%.meta}}");
-        folder.sh(&format!("{check} >/dev/null 2>&1 || echo broken; done")).is_empty()
+        dir.sh(&format!("{check} >/dev/null 2>&1 || echo broken; done")).is_empty()
     };
     for (domain, is_broken) in [("one", false), ("two", true)] {
         let import = format!("storage import {domain} --shared ~/{domain}");

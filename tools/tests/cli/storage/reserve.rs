@@ -1,11 +1,11 @@
 //! Jobs leave the space below a domain's critical threshold to running guests.
 
-use super::guests::{GUEST, goes_on};
-use crate::site::{Folder, Host, Tmpfs, until};
+use super::guests::{GUEST, wait_for_progress};
+use crate::site::{Host, TestDir, Tmpfs, until};
 
 /// The domain `small` has 64 MiB, of which 16 are reserved. The domain `large` has the host's file system.
-fn site(folder: &Folder) -> (Host, Tmpfs) {
-    let (tmpfs, host) = (Tmpfs::mount(folder, "one", 64), folder.site("n1"));
+fn site(dir: &TestDir) -> (Host, Tmpfs) {
+    let (tmpfs, host) = (Tmpfs::mount(dir, "one", 64), dir.site("n1"));
     host.ok("storage add small --shared ~/one");
     host.ok("storage change small --critical 16MiB");
     host.ok("storage add large --shared ~/two");
@@ -14,8 +14,8 @@ fn site(folder: &Folder) -> (Host, Tmpfs) {
 
 #[test]
 fn with_tmpfs_a_merge_runs_only_if_it_fits_above_the_reserve() {
-    let folder = Folder::new();
-    let (host, small) = site(&folder);
+    let dir = TestDir::new();
+    let (host, small) = site(&dir);
     host.ok("vm create db --size 64MiB --storage small --firmware bios");
     host.qemu_io("db-root", "write -P 1 0 20M");
     host.ok("snapshot create db first");
@@ -27,24 +27,24 @@ fn with_tmpfs_a_merge_runs_only_if_it_fits_above_the_reserve() {
     host.ok("snapshot create db second");
     host.qemu_io("db-root", "write -P 3 20M 24M");
     let free_mib = small.free_mib();
-    host.refuses("snapshot delete db second", "the job needs 24 MiB");
+    host.rejects("snapshot delete db second", "the job needs 24 MiB");
     assert_eq!(small.free_mib(), free_mib);
     assert!(host.content("db-root") == [vec![2; 20 << 20], vec![3; 24 << 20], vec![0; 20 << 20]].concat());
 }
 
 #[test]
 fn with_tmpfs_copies_moves_and_uploads_stay_out_of_the_reserve() {
-    let folder = Folder::new();
-    let (host, small) = site(&folder);
+    let dir = TestDir::new();
+    let (host, small) = site(&dir);
     host.ok("disk create data --size 64MiB --storage large");
     host.qemu_io("data", "write -P 1 0 56M");
-    host.refuses("disk move data small", "reserves 16 MiB");
-    host.refuses("disk copy data copy --storage small", "reserves 16 MiB");
+    host.rejects("disk move data small", "reserves 16 MiB");
+    host.rejects("disk copy data copy --storage small", "reserves 16 MiB");
     assert_eq!(small.free_mib(), 63);
 
-    folder.sh("truncate -s 100M sparse.raw; head -c 56M /dev/urandom >full.raw");
+    dir.sh("truncate -s 100M sparse.raw; head -c 56M /dev/urandom >full.raw");
     host.ok("disk upload sparse.raw --storage small");
-    host.refuses("disk upload full.raw --storage small", "reserves 16 MiB");
+    host.rejects("disk upload full.raw --storage small", "reserves 16 MiB");
     assert!(small.free_mib() >= 15, "{} MiB", small.free_mib());
     let received_bytes = || host.json("disk show full")["item"]["upload"]["received_bytes"].as_u64().unwrap();
     until("the upload can resume where it stopped", || received_bytes() > 40 << 20);
@@ -52,20 +52,20 @@ fn with_tmpfs_copies_moves_and_uploads_stay_out_of_the_reserve() {
 
 #[test]
 fn with_tmpfs_with_kvm_a_live_move_that_cannot_fit_does_not_begin() {
-    let folder = Folder::new();
-    let (host, _small) = site(&folder);
+    let dir = TestDir::new();
+    let (host, _small) = site(&dir);
     host.ok(&format!("vm create db --image writer.raw --size 128MiB --storage large {GUEST}"));
     host.qemu_io("db-root", "write -P 1 16M 80M");
     host.ok("vm start db --wait");
-    host.refuses("disk move db-root small", "reserves 16 MiB");
+    host.rejects("disk move db-root small", "reserves 16 MiB");
     let disk = host.json("disk show db-root")["item"].take();
     assert!(disk["storage"] == "large" && disk["layers"].as_array().unwrap().len() == 1, "{disk}");
 }
 
 #[test]
 fn with_kvm_a_live_move_that_fails_midway_counts_on_both_domains_until_it_is_finished() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     host.ok("storage add old --shared ~/one");
     host.ok(&format!("vm create db --image writer.raw {GUEST} --start --wait"));
     host.ok("storage add new --shared ~/two");
@@ -76,15 +76,15 @@ fn with_kvm_a_live_move_that_fails_midway_counts_on_both_domains_until_it_is_fin
     host.ok("snapshot restore db branch");
     host.ok("vm start db --wait");
     // The copy fails at a volume that the guest does not use.
-    let lost = folder.sh(&format!("realpath {lost}"));
-    folder.sh(&format!("mv {lost} aside"));
-    host.refuses("disk move db-root new", "No such file");
-    folder.sh(&format!("mv aside {lost}"));
+    let lost = dir.sh(&format!("realpath {lost}"));
+    dir.sh(&format!("mv {lost} aside"));
+    host.rejects("disk move db-root new", "No such file");
+    dir.sh(&format!("mv aside {lost}"));
 
     let disks = || ["old", "new"].map(|domain| host.json(&format!("storage show {domain}"))["item"]["disks"].take());
     assert_eq!(disks(), [1, 1]);
     assert!(host.ok("disk show db-root").contains("new, old"));
-    assert!(host.ok("status").contains("disk db-root has layers on the storage domains"));
+    assert!(host.ok("status").contains("disk db-root has volumes on the storage domains"));
     host.ok("vm stop db --power-off --wait");
     until("the detach is rejected for the disk", || {
         host.try_to("storage detach old").unwrap_err().contains("quorate disk move db-root new")
@@ -92,8 +92,8 @@ fn with_kvm_a_live_move_that_fails_midway_counts_on_both_domains_until_it_is_fin
     host.when_idle("disk move db-root new");
     assert_eq!(disks(), [0, 1]);
     assert!(host.json("disk show db-root")["item"]["split_over"].is_null());
-    assert!(!host.ok("status").contains("has layers on"));
-    host.give_up("old");
+    assert!(!host.ok("status").contains("has volumes on"));
+    host.release_domain("old");
     host.ok("vm start db --wait");
-    goes_on(&host, "db", "db-root");
+    wait_for_progress(&host, "db", "db-root");
 }

@@ -1,11 +1,11 @@
-//! A site meets a domain that has changed without it.
+//! A site imports or activates a domain that has changed without its knowledge.
 
 use super::guests::GUEST;
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 /// The VM `db` on the domain `one`.
-fn site_with_vm(folder: &Folder) -> Host {
-    let host = folder.site("first");
+fn site_with_vm(dir: &TestDir) -> Host {
+    let host = dir.site("first");
     host.ok("storage add one --shared ~/one");
     host.ok("vm create db --size 1MiB --memory 128MiB --firmware bios");
     host
@@ -24,25 +24,25 @@ fn fill_and_snapshot(host: &Host, value: u8, name: &str) {
 
 #[test]
 fn snapshots_that_another_site_deleted_are_removed_and_a_changed_definition_is_reported() {
-    let folder = Folder::new();
-    let (first, second) = (site_with_vm(&folder), folder.site("second"));
+    let dir = TestDir::new();
+    let (first, second) = (site_with_vm(&dir), dir.site("second"));
     for (value, name) in [(1, "mon"), (2, "tue"), (3, "wed")] {
         fill_and_snapshot(&first, value, name);
     }
     first.qemu_io("db-root", "write -P 4 0 1M");
-    first.give_up("one");
+    first.release_domain("one");
     second.ok("storage import one --shared ~/one");
     // The volume of mon becomes that of tue, and the volume of wed becomes the top.
     second.ok("snapshot delete db mon");
     second.ok("snapshot delete db wed");
     second.ok("vm change db --memory 256MiB");
-    second.give_up("one");
+    second.release_domain("one");
 
     let report = first.ok("storage import one --shared ~/one");
     assert_eq!(first.snapshots("db"), ["tue"]);
     assert_eq!([first.content("db-root --snapshot tue")[0], first.content("db-root")[0]], [2, 4]);
     for note in
-        ["\"mon\" of vm db is removed", "\"wed\" of vm db is removed", "memory_mib is 128 here and 256 on the domain"]
+        ["\"mon\" of VM db is removed", "\"wed\" of VM db is removed", "memory_mib is 128 here and 256 on the domain"]
     {
         assert!(report.contains(note), "{report}");
     }
@@ -50,14 +50,14 @@ fn snapshots_that_another_site_deleted_are_removed_and_a_changed_definition_is_r
 
 #[test]
 fn a_snapshot_that_another_site_took_again_keeps_its_name() {
-    let folder = Folder::new();
-    let (first, second) = (site_with_vm(&folder), folder.site("second"));
+    let dir = TestDir::new();
+    let (first, second) = (site_with_vm(&dir), dir.site("second"));
     fill_and_snapshot(&first, 1, "nightly");
-    first.give_up("one");
+    first.release_domain("one");
     second.ok("storage import one --shared ~/one");
     second.ok("snapshot delete db nightly");
     fill_and_snapshot(&second, 2, "nightly");
-    second.give_up("one");
+    second.release_domain("one");
 
     first.ok("storage import one --shared ~/one");
     assert_eq!(first.snapshots("db"), ["nightly"]);
@@ -66,80 +66,80 @@ fn a_snapshot_that_another_site_took_again_keeps_its_name() {
 
 #[test]
 fn two_snapshots_of_one_name_both_stay_and_the_new_name_is_reported() {
-    let folder = Folder::new();
-    let (first, second) = (site_with_vm(&folder), folder.site("second"));
+    let dir = TestDir::new();
+    let (first, second) = (site_with_vm(&dir), dir.site("second"));
     add_second_domain(&first);
-    first.give_up("one");
+    first.release_domain("one");
     second.ok("storage import one --shared ~/one");
     first.ok("vm change db --disk id=data,path=disk:data");
     first.ok("snapshot create db nightly");
     second.ok("vm change db --disk id=root,path=disk:db-root");
     fill_and_snapshot(&second, 2, "nightly");
-    second.give_up("one");
+    second.release_domain("one");
 
     let report = first.ok("storage import one --shared ~/one");
     assert_eq!(first.snapshots("db"), ["nightly", "nightly-2"]);
-    assert!(report.contains("\"nightly\" of vm db is named \"nightly-2\""), "{report}");
+    assert!(report.contains("\"nightly\" of VM db is named \"nightly-2\""), "{report}");
 }
 
 #[test]
 fn a_snapshot_that_was_deleted_while_one_of_its_domains_was_away_does_not_return() {
-    let folder = Folder::new();
-    let host = site_with_vm(&folder);
+    let dir = TestDir::new();
+    let host = site_with_vm(&dir);
     add_second_domain(&host);
     fill_and_snapshot(&host, 1, "mon");
     fill_and_snapshot(&host, 2, "tue");
-    host.give_up("two");
+    host.release_domain("two");
     host.ok("snapshot delete db mon");
     let report = host.ok("storage import two --shared ~/two");
     assert_eq!(host.snapshots("db"), ["tue"]);
-    assert!(report.contains("\"mon\" of vm db is not imported"), "{report}");
+    assert!(report.contains("\"mon\" of VM db is not imported"), "{report}");
 }
 
 #[test]
 fn a_domain_that_another_site_has_imported_is_not_activated() {
-    let folder = Folder::new();
-    let (first, second) = (site_with_vm(&folder), folder.site("second"));
+    let dir = TestDir::new();
+    let (first, second) = (site_with_vm(&dir), dir.site("second"));
     add_second_domain(&first);
     first.when_idle("storage detach one");
     let report = second.ok("storage import one --shared ~/one");
-    assert!(report.contains("vm db cannot start without its disk data"), "{report}");
-    first.refuses("storage activate one", "another site has imported it");
+    assert!(report.contains("VM db cannot start without its disk data"), "{report}");
+    first.rejects("storage activate one", "another site has imported the domain");
     first.ok("storage remove one");
 
-    first.give_up("two");
+    first.release_domain("two");
     let report = second.ok("storage import two --shared ~/two");
     assert!(!report.contains("cannot start"), "{report}");
 }
 
 #[test]
 fn a_restored_state_directory_does_not_use_a_domain_that_is_ahead_of_it() {
-    let folder = Folder::new();
-    let mut host = site_with_vm(&folder);
+    let dir = TestDir::new();
+    let mut host = site_with_vm(&dir);
     add_second_domain(&host);
     host.kill();
-    folder.sh("cp -a first/data backup");
+    dir.sh("cp -a first/data backup");
     host.restart();
     fill_and_snapshot(&host, 1, "mon");
     fill_and_snapshot(&host, 2, "tue");
     host.qemu_io("db-root", "write -P 3 0 1M");
-    let observer = folder.site("observer");
+    let observer = dir.site("observer");
     for domain in ["one", "two"] {
         let import = format!("--dry-run storage import {domain} --shared ~/{domain}");
         until("the domain has both snapshots", || observer.json(&import)["snapshots"] == 2);
     }
     host.kill();
-    folder.sh("rm -r first/data; mv backup first/data");
+    dir.sh("rm -r first/data; mv backup first/data");
     until("the directory is adopted", || host.try_to("store adopt --data-dir ~/first/data").is_ok());
     for _ in 0..2 {
         host.restart();
         until("the alarm is raised", || host.ok("status").matches("newer than this site's log").count() == 2);
-        host.refuses("vm start db", "newer than this site's log");
-        host.refuses("storage activate one", "newer than this site's log");
+        host.rejects("vm start db", "newer than this site's log");
+        host.rejects("storage activate one", "newer than this site's log");
     }
 
     host.ok("storage remove one --force");
-    host.refuses("storage import one --shared ~/one", "quorate storage remove two --force");
+    host.rejects("storage import one --shared ~/one", "quorate storage delete two --force");
     host.ok("storage remove two --force");
     host.ok("storage import one --shared ~/one");
     host.ok("storage import two --shared ~/two");
@@ -149,17 +149,17 @@ fn a_restored_state_directory_does_not_use_a_domain_that_is_ahead_of_it() {
 
 #[test]
 fn with_kvm_a_snapshot_keeps_its_memory_when_another_site_has_moved_its_disk() {
-    let folder = Folder::new();
-    let (first, second) = (folder.site("first"), folder.site("second"));
+    let dir = TestDir::new();
+    let (first, second) = (dir.site("first"), dir.site("second"));
     first.ok("storage add one --shared ~/one");
     first.ok(&format!("vm create db --image writer.raw {GUEST} --start --wait"));
     first.ok("snapshot create db awake --memory");
     first.ok("vm stop db --power-off --wait");
-    first.give_up("one");
+    first.release_domain("one");
     second.ok("storage import one --shared ~/one");
     second.ok("storage add two --shared ~/two");
     second.ok("disk move db-root two");
-    second.give_up("two");
+    second.release_domain("two");
 
     first.ok("storage import two --shared ~/two");
     first.ok("snapshot restore db awake");

@@ -8,18 +8,18 @@ use std::path::PathBuf;
 
 use hostd_api::storage::frames::Frame;
 
-use crate::site::{Folder, Host, until};
+use crate::site::{Host, TestDir, until};
 
 fn top(host: &Host, disk: &str) -> PathBuf {
     host.ok(&format!("disk paths {disk}")).lines().next().unwrap().into()
 }
 
 /// Creates a disk that waits for `file`, as the CLI does. Returns the staged file, opened so that its inode is not reused.
-fn announce(folder: &Folder, host: &Host, name: &str, file: &str, format: &str) -> File {
-    let upload = serde_json::json!({ "format": format, "bytes": folder.path(file).metadata().unwrap().len() });
+fn announce(dir: &TestDir, host: &Host, name: &str, file: &str, format: &str) -> File {
+    let upload = serde_json::json!({ "format": format, "bytes": dir.path(file).metadata().unwrap().len() });
     let allocation = if format == "raw" { "sparse" } else { "thin" };
     let body = serde_json::json!({ "name": name, "allocation": allocation, "upload": upload });
-    folder.sh(&format!("curl -sSf --unix-socket n1/run/hostd.sock --json '{body}' http://host/v1/disks"));
+    dir.sh(&format!("curl -sSf --unix-socket n1/run/hostd.sock --json '{body}' http://host/v1/disks"));
     until("the file is staged", || host.try_to(&format!("disk paths {name}")).is_ok());
     File::open(top(host, name)).unwrap()
 }
@@ -44,10 +44,10 @@ fn frame(offset: usize, data: &[u8]) -> Vec<u8> {
 
 #[test]
 fn only_a_raw_image_or_a_plain_qcow2_becomes_the_volume_without_a_copy() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
+    let dir = TestDir::new();
+    let host = dir.site("n1");
     // In `shared`, the second data cluster is the first one again: a consistent image with a refcount of 2.
-    folder.sh(r"head -c 64K /dev/urandom >cluster; cat cluster cluster >raw; truncate -s 4M raw
+    dir.sh(r"head -c 64K /dev/urandom >cluster; cat cluster cluster >raw; truncate -s 4M raw
         convert() { name=$1; shift; qemu-img convert -O qcow2 $* raw $name; }
         convert plain; convert compressed -o compression_type=zstd -c; convert old -o compat=0.10
         convert small -o cluster_size=4k; convert lazy -o lazy_refcounts=on; convert allocated -o preallocation=metadata
@@ -57,7 +57,7 @@ fn only_a_raw_image_or_a_plain_qcow2_becomes_the_volume_without_a_copy() {
         patch leaky 0x2000e '\0\1'; cat cluster >>leaky; patch corrupt 0x2000a '\0\0'
         patch shared 0x40000 '\0\0\0\0\0\5\0\0\0\0\0\0\0\5\0\0'; patch shared 0x2000a '\0\2\0\0'; truncate -s 384K shared
         qemu-img check shared");
-    let expected = fs::read(folder.path("raw")).unwrap();
+    let expected = fs::read(dir.path("raw")).unwrap();
     let converted = [
         "compressed",
         "old",
@@ -72,31 +72,31 @@ fn only_a_raw_image_or_a_plain_qcow2_becomes_the_volume_without_a_copy() {
         "trailer",
     ];
     for name in ["raw", "plain"].into_iter().chain(converted) {
-        let staged = announce(&folder, &host, name, name, if name == "raw" { "raw" } else { "qcow2" });
+        let staged = announce(&dir, &host, name, name, if name == "raw" { "raw" } else { "qcow2" });
         host.ok(&format!("disk upload {name}"));
         let is_linked = top(&host, name).metadata().unwrap().ino() == staged.metadata().unwrap().ino();
         assert_eq!(is_linked, !converted.contains(&name), "{name}");
         assert!(host.content(name) == expected, "{name}");
         host.check(name);
     }
-    until("the staged names are deleted", || folder.volumes().len() == 2 + converted.len());
+    until("the staged names are deleted", || dir.volumes().len() == 2 + converted.len());
     assert!(host.content("raw") == expected && host.content("plain") == expected);
 }
 
 #[test]
 fn zeros_are_neither_read_nor_sent_nor_stored() {
-    let folder = Folder::new();
-    let host = folder.site("n1");
-    folder.sh("head -c 100001 /dev/urandom >data; head -c 8M /dev/zero >huge
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    dir.sh("head -c 100001 /dev/urandom >data; head -c 8M /dev/zero >huge
         for at in 3 4194303 68000000; do dd if=data of=huge bs=1K seek=$at conv=notrunc; done; truncate -s 70G huge");
     host.ok("disk upload huge");
     assert!(top(&host, "huge").metadata().unwrap().blocks() * 512 < 1 << 20);
     assert!(host.json("disk download huge back")["fetched_bytes"].as_u64().unwrap() < 1 << 20);
-    folder.sh("qemu-img compare -f raw -F raw huge back");
+    dir.sh("qemu-img compare -f raw -F raw huge back");
 
     host.ok("disk upload data");
     host.ok("disk upload data --thin --name thin");
-    let expected = [fs::read(folder.path("data")).unwrap(), vec![0; 351]].concat();
+    let expected = [fs::read(dir.path("data")).unwrap(), vec![0; 351]].concat();
     for (disk, allocation) in [("data", "sparse"), ("thin", "thin")] {
         assert_eq!(host.json(&format!("disk show {disk}"))["item"]["layers"][0]["allocation"], allocation);
         assert!(host.content(disk) == expected, "{disk}");
@@ -105,11 +105,11 @@ fn zeros_are_neither_read_nor_sent_nor_stored() {
 
 #[test]
 fn a_damaged_frame_is_not_written_and_a_resumed_upload_verifies_what_is_stored() {
-    let folder = Folder::new();
-    let mut host = folder.site("n1");
-    folder.sh("head -c 2M /dev/urandom >file; truncate -s 3M file; head -c 1001 /dev/urandom >>file
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
+    dir.sh("head -c 2M /dev/urandom >file; truncate -s 3M file; head -c 1001 /dev/urandom >>file
         cp file other; printf other | dd of=other bs=1 seek=777 conv=notrunc");
-    let (file, staged) = (fs::read(folder.path("file")).unwrap(), announce(&folder, &host, "disk", "file", "raw"));
+    let (file, staged) = (fs::read(dir.path("file")).unwrap(), announce(&dir, &host, "disk", "file", "raw"));
     let mut body = [frame(0, &file[..1_000_001]), frame(1_000_001, &[9; 100])].concat();
     *body.last_mut().unwrap() ^= 1;
     let response = put_frames(&host, "disk", &body);
@@ -118,7 +118,7 @@ fn a_damaged_frame_is_not_written_and_a_resumed_upload_verifies_what_is_stored()
     assert_eq!(received(&host), 1_000_001);
 
     host.restart();
-    host.refuses("disk upload other --name disk", "waits for another file");
+    host.rejects("disk upload other --name disk", "waits for another file");
     assert_eq!(received(&host), 1_000_001);
     // What a killed host wrote beyond its committed progress must not survive where the file has a hole.
     File::options().write(true).open(top(&host, "disk")).unwrap().write_all_at(b"stale", (2 << 20) + 70_000).unwrap();
@@ -129,16 +129,16 @@ fn a_damaged_frame_is_not_written_and_a_resumed_upload_verifies_what_is_stored()
 
 #[test]
 fn the_staged_file_is_copied_while_a_paused_host_may_still_write_it() {
-    let folder = Folder::new();
-    let (first, second) = (folder.site("n1"), folder.host("n2"));
+    let dir = TestDir::new();
+    let (first, second) = (dir.site("n1"), dir.host("n2"));
     second.ok(&format!("join --wait {}", first.ok("token create")));
     first.ok("storage add one --shared ~/one");
-    folder.sh("head -c 1M /dev/urandom >file");
-    let (file, staged) = (fs::read(folder.path("file")).unwrap(), announce(&folder, &first, "disk", "file", "raw"));
+    dir.sh("head -c 1M /dev/urandom >file");
+    let (file, staged) = (fs::read(dir.path("file")).unwrap(), announce(&dir, &first, "disk", "file", "raw"));
     let mut stale = start_request(&second, "disk", file.len() * 2);
     stale.write_all(&frame(0, &file[..4096])).unwrap();
     until("the second host writes", || staged.metadata().unwrap().blocks() > 0);
-    folder.sh(&format!("kill -STOP {}", second.process.id()));
+    dir.sh(&format!("kill -STOP {}", second.process.id()));
     first.ok("disk upload file --name disk");
     assert_ne!(top(&first, "disk").metadata().unwrap().ino(), staged.metadata().unwrap().ino());
     assert!(first.content("disk") == file);

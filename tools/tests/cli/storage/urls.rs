@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::PathBuf;
 
-use crate::site::{Folder, Host};
+use crate::site::{Host, TestDir};
 
 /// Serves the files of `root` until the process ends. Returns its address.
 fn serve(root: PathBuf) -> String {
@@ -48,15 +48,15 @@ fn run(host: &Host, line: &str) -> (bool, String) {
 
 #[test]
 fn images_are_downloaded_verified_and_unpacked() {
-    let folder = Folder::new();
-    let (host, server) = (folder.site("n1"), serve(folder.path("two")));
-    folder.sh("truncate -s 3M disk; head -c 1M /dev/urandom >>disk; truncate -s 5M disk; cd two
+    let dir = TestDir::new();
+    let (host, server) = (dir.site("n1"), serve(dir.path("two")));
+    dir.sh("truncate -s 3M disk; head -c 1M /dev/urandom >>disk; truncate -s 5M disk; cd two
         qemu-img convert -O qcow2 ../disk cloud.qcow2; cp ../disk plain.raw; xz -0 <cloud.qcow2 >xz.qcow2.xz
         gzip <../disk >gzip.img.gz; zstd <../disk >zstd.raw.zst; xorriso -as mkisofs -quiet -o setup.iso ../writer.o");
     let checksum = |algorithm: &str, file: &str| {
-        format!("--checksum {algorithm}:{}", folder.sh(&format!("{algorithm}sum <two/{file} | cut -d ' ' -f 1")))
+        format!("--checksum {algorithm}:{}", dir.sh(&format!("{algorithm}sum <two/{file} | cut -d ' ' -f 1")))
     };
-    let expected = fs::read(folder.path("disk")).unwrap();
+    let expected = fs::read(dir.path("disk")).unwrap();
     for (file, url, algorithm) in [
         ("plain.raw", format!("http://{server}"), "sha256"),
         ("xz.qcow2.xz", format!("http://{server}/latest"), "sha512"),
@@ -71,15 +71,15 @@ fn images_are_downloaded_verified_and_unpacked() {
     let (ok, printed) = run(&host, &format!("disk upload http://{server}/setup.iso"));
     assert!(ok && printed.contains("is not verified"), "{printed}");
     assert_eq!(host.json("disk show setup.iso")["item"]["content"], "iso");
-    assert!(host.content("setup.iso") == fs::read(folder.path("two/setup.iso")).unwrap());
+    assert!(host.content("setup.iso") == fs::read(dir.path("two/setup.iso")).unwrap());
     host.ok(&format!("disk upload two/xz.qcow2.xz --name local {}", checksum("sha256", "xz.qcow2.xz")));
 }
 
 #[test]
 fn a_failed_download_or_a_wrong_checksum_leaves_no_disk() {
-    let folder = Folder::new();
-    let (host, server) = (folder.site("n1"), serve(folder.path("two")));
-    folder.sh("head -c 100K /dev/urandom >two/image; echo '<!DOCTYPE html>' >two/page");
+    let dir = TestDir::new();
+    let (host, server) = (dir.site("n1"), serve(dir.path("two")));
+    dir.sh("head -c 100K /dev/urandom >two/image; echo '<!DOCTYPE html>' >two/page");
     let (url, wrong) = (format!("http://user:secret@{server}"), format!("--checksum sha256:{}", "0".repeat(64)));
     for (line, error) in [
         (format!("disk upload {url}/image {wrong}"), "no disk was created"),
@@ -102,8 +102,8 @@ fn a_failed_download_or_a_wrong_checksum_leaves_no_disk() {
 
 #[test]
 fn credentials_follow_redirects_only_within_their_server() {
-    let folder = Folder::new();
-    let (host, [own, other]) = (folder.site("n1"), [(); 2].map(|()| serve(folder.path(""))));
+    let dir = TestDir::new();
+    let (host, [own, other]) = (dir.site("n1"), [(); 2].map(|()| serve(dir.path(""))));
     let upload = |to: &str| run(&host, &format!("disk upload http://user:secret@{own}/to/{to}/inner/writer.raw"));
     let (ok, printed) = upload(&other);
     assert!(!ok && printed.contains("401"), "{printed}");

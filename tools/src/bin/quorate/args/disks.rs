@@ -9,7 +9,7 @@ use statemachine::storage::{Allocation, ImageFormat};
 
 use super::{Follow, parse_size};
 
-/// As `qemu-img resize` and Proxmox VE read it.
+/// An absolute or relative size, as in `qemu-img resize` and Proxmox VE.
 #[derive(Debug, Clone, Copy)]
 pub enum NewSize {
     To(u64),
@@ -49,19 +49,19 @@ impl Checksum {
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct NewDiskArgs {
-    /// As the guest sees it: 20GiB [default: that of what it is made of]
+    /// Virtual size, such as 20GiB [default: the size of the source]
     #[arg(long, value_parser = parse_size)]
     pub size: Option<u64>,
-    /// Its domain [default: the shared one with most space, else the local one of the host that is asked]
+    /// Storage domain [default: the shared one with the most free space, else the connected host's local one]
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,
-    /// Raw with all its space, and not a thin qcow2 image
+    /// Create a preallocated raw image instead of a thin-provisioned qcow2 image
     #[arg(long)]
     pub preallocated: bool,
-    /// Several guests may write it; it is raw, and in no snapshot
+    /// Allow several VMs to write to the disk; it is raw and excluded from snapshots
     #[arg(long)]
     pub shareable: bool,
-    /// Overwrite it with zeros when it is deleted
+    /// Overwrite the disk with zeros when it is deleted
     #[arg(long)]
     pub wipe: bool,
 }
@@ -102,10 +102,10 @@ pub enum DiskCommand {
     /// List disks and ISO images
     #[command(after_help = "Example:\n  quorate disk list")]
     List,
-    /// A disk and its layers
+    /// Show a disk and its backing chain
     #[command(after_help = "Example:\n  quorate disk show web1-root")]
     Show { disk: String },
-    /// Make an empty disk
+    /// Create an empty disk
     #[command(after_help = "Example:\n  quorate disk create data1 --size 100GiB")]
     Create {
         name: String,
@@ -114,20 +114,20 @@ pub enum DiskCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Make a disk or an ISO image from a file on this machine or a URL; the same command resumes an interrupted upload
+    /// Upload a disk or ISO image from a local file or a URL; rerun the command to resume an interrupted upload
     #[command(
         after_help = "Examples:\n  quorate disk upload debian-13-netinst.iso\n  quorate disk upload old.vmdk --name db1-root --size 200GiB\n  quorate disk upload https://images.example/debian-13.raw.xz --checksum sha512:HEX"
     )]
     Upload {
         /// A path, or an http(s) URL
         file: PathBuf,
-        /// Its name [default: that of the file]
+        /// Disk name [default: derived from the file name]
         #[arg(long)]
         name: Option<String>,
-        /// What the file is [default: what its first bytes say]
+        /// Image format [default: detected from the file header]
         #[arg(long, value_enum)]
         format: Option<FileFormat>,
-        /// Of the file as it is published: sha256:HEX or sha512:HEX
+        /// Expected checksum of the file as published: sha256:HEX or sha512:HEX
         #[arg(long, value_parser = Checksum::parse)]
         checksum: Option<Checksum>,
         /// Convert a raw image to qcow2, which stays thin if it is later moved to LUNs
@@ -136,21 +136,21 @@ pub enum DiskCommand {
         #[command(flatten)]
         disk: NewDiskArgs,
     },
-    /// Write a disk into a new raw file with holes, or bring such a file up to date
+    /// Download a disk to a sparse raw file, or update such a file incrementally
     #[command(after_help = "Examples:
   quorate disk download db1-root db1.raw --snapshot monday
   quorate disk download db1-root db1.raw --snapshot tuesday --since monday")]
     Download {
         disk: String,
         file: PathBuf,
-        /// As this snapshot of its VM has it; needed while the guest runs
+        /// Download the disk as of this snapshot; required while the VM runs
         #[arg(long, value_name = "NAME")]
         snapshot: Option<String>,
-        /// The file holds this older snapshot, and gets only what has changed since
+        /// Download only the changes since this older snapshot, which the file must contain
         #[arg(long, value_name = "NAME")]
         since: Option<String>,
     },
-    /// Make a new disk with what another holds, also while its guest runs
+    /// Copy a disk, even while its VM runs
     #[command(visible_alias = "clone", after_help = "Example:\n  quorate disk copy data1 data2")]
     Copy {
         original: String,
@@ -160,7 +160,7 @@ pub enum DiskCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Move a disk with its snapshots to another domain, also while its guest runs
+    /// Move a disk and its snapshots to another storage domain, even while its VM runs
     #[command(after_help = "Example:\n  quorate disk move web1-root san")]
     Move {
         disk: String,
@@ -168,53 +168,56 @@ pub enum DiskCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Make a disk larger, also while its guest runs
+    /// Extend a disk, even while its VM runs
     #[command(after_help = "Examples:\n  quorate disk resize data1 200GiB\n  quorate disk resize data1 +50GiB")]
     Resize {
         disk: String,
-        /// Its new size, or with + how much it grows
+        /// New size, or +SIZE to extend by that amount
         #[arg(value_parser = NewSize::parse)]
         size: NewSize,
         #[command(flatten)]
         follow: Follow,
     },
-    /// Give a VM a disk, or put an ISO image into its first drive; for more options, `vm plug --disk id=ID,path=disk:NAME`
+    /// Attach a disk to a VM, or insert an ISO image into its first drive; for more options, use `vm hotplug --disk
+    /// id=ID,path=disk:NAME`
     #[command(after_help = "Example:\n  quorate disk attach data1 web1")]
     Attach {
         disk: String,
         vm: String,
-        /// The guest may only read it
+        /// Attach the disk read-only
         #[arg(long)]
         read_only: bool,
     },
-    /// Take a disk or an ISO image from a VM
+    /// Detach a disk or eject an ISO image
     #[command(after_help = "Example:\n  quorate disk detach data1 web1")]
     Detach { disk: String, vm: String },
-    /// Make disks of the files that a stopped VM writes: by a hard link on the domain's file system, else by a copy
+    /// Convert a stopped VM's writable image files to managed disks: hard-linked if on the domain's file system, else
+    /// copied
     #[command(after_help = "Example:\n  quorate disk adopt old1")]
     Adopt {
         vm: String,
-        /// As for `disk create`
+        /// Storage domain, as for `disk create`
         #[arg(long, value_name = "DOMAIN")]
         storage: Option<String>,
         #[command(flatten)]
         follow: Follow,
     },
-    /// Rename a disk, or say whether it is wiped
-    #[command(after_help = "Example:\n  quorate disk change data1 --wipe true")]
+    /// Change a disk's name or wipe-after-delete setting
+    #[command(after_help = "Example:\n  quorate disk set data1 --wipe true")]
+    #[command(name = "set", alias = "change")]
     Change {
         disk: String,
-        /// A new name
+        /// New name
         #[arg(long, value_name = "NAME")]
         rename: Option<String>,
-        /// Overwrite it with zeros when it is deleted
+        /// Overwrite the disk with zeros when it is deleted
         #[arg(long, value_name = "BOOL")]
         wipe: Option<bool>,
     },
-    /// Print a disk's layers as paths of the host that is asked, nearest first; to be read, for five minutes
+    /// Print the paths of a disk's backing chain on the connected host, top first; they are readable for five minutes
     #[command(after_help = "Example:\n  quorate disk paths data1 | xargs -n 1 qemu-img check -U")]
     Paths { disk: String },
-    /// Delete a disk that no VM, snapshot or template has
+    /// Delete a disk that no VM, snapshot or template uses
     #[command(after_help = "Example:\n  quorate disk delete data1")]
     Delete { disk: String },
 }

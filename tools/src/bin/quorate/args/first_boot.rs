@@ -1,4 +1,4 @@
-//! What cloud-init in the guest is told, once.
+//! cloud-init options of `vm create` and `vm set`.
 
 use std::path::PathBuf;
 
@@ -7,32 +7,32 @@ use statemachine::names;
 use statemachine::state::{FirstBoot, FirstUser, Interface};
 
 #[derive(Debug, Clone, Default, PartialEq, Args)]
-#[command(next_help_heading = "First boot (cloud-init)")]
+#[command(next_help_heading = "Cloud-init")]
 pub struct FirstBootArgs {
-    /// The guest's host name [default: it follows from the VM's name, where that can be one]
-    #[arg(long, value_name = "NAME")]
+    /// Guest hostname [default: derived from the VM name, if possible]
+    #[arg(long = "hostname", alias = "host-name", value_name = "NAME")]
     pub host_name: Option<String>,
-    /// A user who may do everything and logs in by key
+    /// Create a user with full privileges who logs in by SSH key
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// A key for --user, as a line of authorized_keys or as a .pub file; once for each
+    /// SSH key for --user, as an authorized_keys line or a .pub file; repeatable
     #[arg(long, value_name = "KEY|FILE", requires = "user")]
     pub ssh_key: Vec<String>,
-    /// An address of a network card: NIC=ADDRESS/PREFIX, or NIC=dhcp; once for each
+    /// IP address of a NIC: NIC=ADDRESS/PREFIX, or NIC=dhcp; repeatable
     #[arg(long, value_name = "NIC=ADDRESS", value_parser = parse_pair)]
     pub address: Vec<(String, String)>,
-    /// The gateway behind a network card: NIC=ADDRESS; one for IPv4, and one for IPv6
+    /// Gateway of a NIC: NIC=ADDRESS; one for IPv4 and one for IPv6
     #[arg(long, value_name = "NIC=ADDRESS", value_parser = parse_pair)]
     pub gateway: Vec<(String, String)>,
-    /// A name server; once for each
+    /// DNS server; repeatable
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<String>,
-    /// A file of your own: #cloud-config, a script, or MIME parts
+    /// Custom user-data file: #cloud-config, a script, or MIME multipart
     #[arg(long, value_name = "FILE")]
     pub user_data: Option<PathBuf>,
 }
 
-/// What the files hold that [`FirstBootArgs`] name.
+/// The contents of the files named in [`FirstBootArgs`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct FirstBootFiles {
     pub ssh_keys: Vec<String>,
@@ -44,7 +44,7 @@ impl FirstBootArgs {
         *self != FirstBootArgs::default()
     }
 
-    /// `vm`: the name that the host name follows.
+    /// `vm` is the VM name, from which the default hostname is derived.
     pub fn apply(self, vm: &str, files: FirstBootFiles, first_boot: &mut Option<FirstBoot>) {
         if !self.is_given() {
             return;
@@ -54,29 +54,29 @@ impl FirstBootArgs {
             boot.host_name = name;
         }
         if boot.host_name.is_empty() {
-            // Where none follows, the cluster asks for one.
+            // If no hostname can be derived, the server rejects the empty one.
             boot.host_name = names::guest_host(vm).unwrap_or_default();
         }
         if let Some(name) = self.user {
             let known = boot.user.take().filter(|user| user.name == name && files.ssh_keys.is_empty());
             boot.user = Some(known.unwrap_or(FirstUser { name, ssh_keys: files.ssh_keys }));
         }
-        let mut cards: Vec<&String> = Vec::new();
+        let mut nics: Vec<&String> = Vec::new();
         for (nic, _) in self.address.iter().chain(&self.gateway) {
-            if !cards.contains(&nic) {
-                cards.push(nic);
+            if !nics.contains(&nic) {
+                nics.push(nic);
             }
         }
-        for nic in cards {
+        for nic in nics {
             let of = |pairs: &[(String, String)]| -> Vec<String> {
                 pairs.iter().filter(|(other, _)| other == nic).map(|(_, value)| value.clone()).collect()
             };
-            let mut card = Card::of(nic, &boot.interfaces);
-            card.change(of(&self.address), of(&self.gateway));
+            let mut config = NicConfig::of(nic, &boot.interfaces);
+            config.change(of(&self.address), of(&self.gateway));
             let at =
                 boot.interfaces.iter().position(|interface| interface.nic == *nic).unwrap_or(boot.interfaces.len());
             boot.interfaces.retain(|interface| interface.nic != *nic);
-            let entries = card.entries(nic);
+            let entries = config.entries(nic);
             boot.interfaces.splice(at..at, entries);
         }
         if !self.dns.is_empty() {
@@ -88,23 +88,23 @@ impl FirstBootArgs {
     }
 }
 
-/// All that is said of one network card.
+/// The IP configuration of one NIC.
 #[derive(Default)]
-struct Card {
+struct NicConfig {
     by_dhcp: bool,
     addresses: Vec<String>,
     gateways: Vec<String>,
 }
 
-impl Card {
-    fn of(nic: &str, interfaces: &[Interface]) -> Card {
-        let mut card = Card::default();
+impl NicConfig {
+    fn of(nic: &str, interfaces: &[Interface]) -> NicConfig {
+        let mut config = NicConfig::default();
         for interface in interfaces.iter().filter(|interface| interface.nic == nic) {
-            card.by_dhcp |= interface.addresses.is_empty();
-            card.addresses.extend(interface.addresses.iter().cloned());
-            card.gateways.extend(interface.gateway.clone());
+            config.by_dhcp |= interface.addresses.is_empty();
+            config.addresses.extend(interface.addresses.iter().cloned());
+            config.gateways.extend(interface.gateway.clone());
         }
-        card
+        config
     }
 
     fn change(&mut self, addresses: Vec<String>, gateways: Vec<String>) {
@@ -113,7 +113,7 @@ impl Card {
                 addresses.into_iter().partition(|address| address.eq_ignore_ascii_case("dhcp"));
             (self.by_dhcp, self.addresses) = (!dhcp.is_empty(), fixed);
             if self.addresses.is_empty() {
-                // DHCP brings its own.
+                // DHCP provides the gateway.
                 self.gateways.clear();
             }
         }
@@ -122,7 +122,7 @@ impl Card {
         }
     }
 
-    /// An entry has one gateway, and one without addresses is for DHCP.
+    /// Each entry has at most one gateway. An entry without addresses means DHCP.
     fn entries(self, nic: &str) -> Vec<Interface> {
         let entry = |addresses, gateway| Interface { nic: nic.to_owned(), addresses, gateway };
         let is_v6 = |text: &String| text.contains(':');
@@ -146,7 +146,7 @@ impl Card {
 fn parse_pair(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').map(|(nic, value)| (nic.trim(), value.trim()));
     let pair = pair.filter(|(nic, value)| !nic.is_empty() && !value.is_empty());
-    let (nic, value) = pair.ok_or_else(|| format!("{text:?} names no network card; write NIC=ADDRESS"))?;
+    let (nic, value) = pair.ok_or_else(|| format!("{text:?} names no NIC; write NIC=ADDRESS"))?;
     Ok((nic.to_owned(), value.to_owned()))
 }
 
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_boot_has_the_vms_name_and_each_cards_addresses() {
+    fn cloud_init_gets_the_vm_name_and_nic_addresses() {
         let args = FirstBootArgs {
             user: Some("me".to_owned()),
             ssh_key: vec!["me.pub".to_owned()],
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_given_twice_nothing_is_lost() {
+    fn repeated_options_are_all_kept() {
         let by_both = applied(given(&["lan=DHCP", "lan=2001:db8::5/64"], &[]), &mut None);
         assert_eq!(by_both, [entry("lan", "2001:db8::5/64", ""), entry("lan", "", "")]);
         let both = given(&["lan=192.0.2.5/24", "lan=2001:db8::5/64"], &["lan=192.0.2.1", "lan=2001:db8::1"]);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_one_card_leaves_the_others_and_its_gateway() {
+    fn changing_one_nic_keeps_its_gateway_and_other_nics() {
         let mut boot = None;
         applied(given(&["lan=192.0.2.5/24", "wan=dhcp"], &["lan=192.0.2.1"]), &mut boot);
         let changed = applied(given(&["lan=192.0.2.6/24"], &[]), &mut boot);

@@ -1,4 +1,4 @@
-//! `quorate guest ...`: what is asked of the agent inside a guest.
+//! `quorate guest ...`: guest agent operations.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,29 +9,29 @@ use super::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub enum GuestCommand {
-    /// Whether the guest's agent answers, and how full its file systems are
+    /// Show the guest agent's status and file system usage
     #[command(after_help = "Example:\n  quorate guest show web1")]
     Show { vm: String },
-    /// Run a program in the guest, and show what it writes
+    /// Run a command in the guest and print its output
     #[command(after_help = "Examples:
   quorate guest exec web1 -- /usr/bin/uptime
   quorate guest exec web1 --input motd -- /usr/bin/tee /etc/motd")]
     Exec(ExecArgs),
-    /// Make the guest's file systems consistent on its disks, and stop them until `thaw`
+    /// Flush and freeze the guest's file systems until `thaw`
     #[command(after_help = "Example:\n  quorate guest freeze db1 --for 20s && take-a-snapshot; quorate guest thaw db1")]
     Freeze {
         vm: String,
-        /// Thawed after this time in any case, 60s at most
+        /// Thaw automatically after this time, at most 60s
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration, default_value = "10s")]
         limit: Duration,
     },
-    /// Let frozen file systems go on; fails when they did so before, for then a snapshot is not consistent
+    /// Thaw the file systems; fails if they already thawed, because a snapshot may then be inconsistent
     #[command(after_help = "Example:\n  quorate guest thaw db1")]
     Thaw { vm: String },
-    /// Set the guest's clock to its host's
+    /// Set the guest's clock to the host's time
     #[command(after_help = "Example:\n  quorate guest set-time web1")]
     SetTime { vm: String },
-    /// Ask the guest's system to restart itself, in order; `vm reset` does not ask
+    /// Reboot the guest gracefully; `vm reset` forces a reset
     #[command(after_help = "Example:\n  quorate guest reboot web1")]
     Reboot { vm: String },
 }
@@ -39,13 +39,13 @@ pub enum GuestCommand {
 #[derive(Debug, Args)]
 pub struct ExecArgs {
     pub vm: String,
-    /// What the program reads: a file, or - for standard input
+    /// Standard input of the command: a file, or - to forward standard input
     #[arg(long, value_name = "FILE")]
     pub input: Option<PathBuf>,
-    /// Leave it alone after this time, 5m at most
+    /// Stop waiting for the command after this time, at most 5m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
     pub timeout: Duration,
-    /// Path of the program in the guest, and its arguments
+    /// Path of the executable in the guest, and its arguments
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     pub program: Vec<String>,
 }

@@ -31,29 +31,28 @@ use hostd_api::read::At;
 use statemachine::state::PowerAction;
 use tools::connection::Connection;
 
-/// Operate a Quorate site: hosts, VMs, events
+/// Manage a Quorate site: hosts, VMs, storage and users
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, max_term_width = 110)]
-#[command(after_help = "Examples:
-  quorate init --name berlin              make this host the first of a new site
-  quorate token create --ttl 3h           a token that admits one more host
-  quorate join TOKEN                      on that host
-  quorate vm list                         what runs where
-  quorate web                             the portal in a browser
-  quorate events --follow                 watch the site live
-
-Exit codes: 0 done, 1 refused or failed, 2 command line not understood, 3 not found, 4 hostd not reached,
-5 --wait gave up.")]
+#[command(after_help = "Examples:\n  \
+     quorate init --name berlin              create a site on this host\n  \
+     quorate token create --ttl 3h           create a join token for one host\n  \
+     quorate join TOKEN                      run on the joining host\n  \
+     quorate vm list                         list VMs and their hosts\n  \
+     quorate web                             open the web portal\n  \
+     quorate events --follow                 stream events\n\
+     \nExit codes: 0 success, 1 rejected or failed, 2 usage error, 3 not found, 4 hostd unreachable,\n\
+     5 --wait timed out.")]
 pub struct Cli {
     #[command(flatten)]
     pub connection: Connection,
-    /// How to show the answer
+    /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "table", env = "QUORATE_OUTPUT")]
     pub output: Format,
-    /// Change nothing: say what would follow, or why it is refused
+    /// Validate the command and show its effect without changing anything
     #[arg(long, global = true)]
     pub dry_run: bool,
-    /// Show what was so then: a seq of the log, a time, or so long ago
+    /// Show past state: a log seq, a time, or a duration ago
     #[arg(long, global = true, value_name = "WHEN", value_parser = parse_when)]
     pub at: Option<At>,
     #[command(subcommand)]
@@ -62,107 +61,110 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Make this host the first of a new site
+    /// Create a new site with this host as its first member
     #[command(after_help = "Example:\n  quorate init --name berlin")]
     Init(InitArgs),
-    /// Make this host a member of a site
+    /// Join this host to a site
     #[command(after_help = "Examples:\n  quorate join qrt1.AAEC...\n  quorate join --wait - < token.txt")]
     Join(JoinArgs),
-    /// Take this host out of its site; it must be in maintenance
+    /// Remove this host from its site; it must be in maintenance
     #[command(after_help = "Example:\n  quorate host maintenance \"$(hostname)\" --wait && quorate leave")]
     Leave,
-    /// This host, its leader, and how the site is
+    /// Show the status of this host and the site
     #[command(after_help = "Example:\n  quorate status")]
     Status,
-    /// The portal in a browser
-    #[command(after_help = "As root on a host: prints a link that signs one browser in, once, within 5 minutes.
-With --server, --ca and --token-file: serves the portal on this machine until Ctrl-C, without a certificate warning.
-
-Example:
-  quorate web")]
+    /// Open the web portal
+    #[command(after_help = "As root on a host: prints a single-use sign-in link that is valid for 5 minutes.\n\
+         With --server, --ca and --token-file: serves the portal on this machine until Ctrl-C, without a certificate \
+         warning.\n\
+         \nExample:\n  \
+         quorate web")]
     Web {
-        /// Of this machine, with --server [default: 7480, or a free one]
+        /// Local port to listen on, with --server [default: 7480, or a free one]
         #[arg(long, value_name = "N")]
         port: Option<u16>,
     },
-    /// Tokens: admission of hosts, and access to the API
+    /// Manage join tokens and API tokens
     #[command(subcommand)]
     Token(TokenCommand),
-    /// People who sign in
+    /// Manage users
     #[command(subcommand)]
     User(UserCommand),
-    /// What users and groups may do
+    /// Manage the roles of users and groups (RBAC)
     #[command(subcommand)]
     Role(RoleCommand),
-    /// LDAP, Active Directory and OpenID Connect
+    /// Manage LDAP, Active Directory and OpenID Connect authentication
     #[command(subcommand)]
     Directory(DirectoryCommand),
-    /// The site as a whole
+    /// Configure and upgrade the site
     #[command(subcommand)]
     Site(SiteCommand),
-    /// Clusters of the site: hosts that are alike, and the rules of their guests
+    /// Manage clusters and their scheduling and migration policies
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Hosts of the site
+    /// Manage hosts
     #[command(subcommand)]
     Host(HostCommand),
-    /// Whether the guests of lost hosts start elsewhere by themselves
+    /// Control automatic fencing and failover
     #[command(subcommand)]
     Fencing(FencingCommand),
-    /// VMs that belong together or apart, or to some hosts
+    /// Manage fence devices: the BMCs and PDUs that can power a host off
+    #[command(subcommand)]
+    FenceDevice(FenceDeviceCommand),
+    /// Manage affinity and anti-affinity groups
     #[command(subcommand)]
     Affinity(AffinityCommand),
-    /// Virtual machines
+    /// Manage virtual machines
     #[command(subcommand)]
     Vm(VmCommand),
-    /// Inside a VM, by the agent that runs there
+    /// Run guest agent operations
     #[command(subcommand)]
     Guest(GuestCommand),
-    /// Storage domains: directories, NFS, LUNs, iSCSI
+    /// Manage storage domains: directories, NFS, LUNs, iSCSI
     #[command(subcommand)]
     Storage(StorageCommand),
-    /// Disks and ISO images on storage domains
+    /// Manage disks and ISO images
     #[command(subcommand)]
     Disk(DiskCommand),
-    /// Snapshots of VMs
+    /// Manage VM snapshots
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Templates that VMs are made of
+    /// Manage VM templates
     #[command(subcommand)]
     Template(TemplateCommand),
-    /// Pools of VMs of one template
+    /// Manage VM pools
     #[command(subcommand)]
     Pool(PoolCommand),
-    /// Long work on storage
+    /// Manage storage jobs
     #[command(subcommand)]
     Job(JobCommand),
-    /// Make a VM of a definition of libvirt, oVirt, Proxmox VE, VMware or VirtualBox
-    #[command(after_help = "Examples:
-  virsh dumpxml web1 >web1.xml && quorate import web1.xml --bridge default=br0
-  quorate import 101.conf --images /srv/vm          /etc/pve/qemu-server/101.conf
-  quorate import app.ova --show                     what would be defined, for `quorate vm create --file`")]
+    /// Import a VM from libvirt, oVirt, Proxmox VE, VMware or VirtualBox
+    #[command(after_help = "Examples:\n  \
+         virsh dumpxml web1 >web1.xml && quorate import web1.xml --bridge default=br0\n  \
+         quorate import 101.conf --images /srv/vm          /etc/pve/qemu-server/101.conf\n  \
+         quorate import app.ova --show                     print the definition for `quorate vm create --file`")]
     Import(ImportArgs),
-    /// What was decided and seen, in order
-    #[command(after_help = "Examples:
-  quorate events                                    all that is kept
-  quorate events --follow                           from now on
-  quorate events --entity vm/web1 --from oldest --follow
-  quorate events -o json --after qrc1.AAAB...       behind a cursor, one JSON object a line")]
+    /// Show the event log
+    #[command(after_help = "Examples:\n  \
+         quorate events                                    all retained events\n  \
+         quorate events --follow                           stream new events\n  \
+         quorate events --entity vm/web1 --from oldest --follow\n  \
+         quorate events -o json --after qrc1.AAAB...       resume after a cursor, as JSON Lines")]
     Events(EventsArgs),
-    /// Who is sent events by the site itself
+    /// Manage webhook, email and SNMP notifications
     #[command(subcommand)]
     Webhook(WebhookCommand),
-    /// What hosts and VMs do now
+    /// Show live resource usage of hosts and VMs
     #[command(after_help = "Examples:\n  quorate top\n  quorate top --once --count 5 -o json")]
     Top {
-        /// VMs that are shown
+        /// Number of VMs to show
         #[arg(long, value_name = "N", default_value_t = 20)]
         count: usize,
-        /// Print it once, as where the output is no terminal
+        /// Print once and exit; the default when output is not a terminal
         #[arg(long)]
         once: bool,
     },
-    /// What was: who was up, what there is room for, who uses most, who changed what; of the history that `dwhd` writes
+    /// Report uptime, capacity, top consumers and changes from the `dwhd` history
     #[command(
         disable_help_flag = true,
         after_help = "Examples:
@@ -172,17 +174,17 @@ Example:
   quorate report --help"
     )]
     Report {
-        /// What `dwhd report` takes
+        /// Arguments for `dwhd report`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<std::ffi::OsString>,
     },
-    /// What to send to somebody who helps
+    /// Collect a support bundle
     #[command(subcommand)]
     Support(SupportCommand),
-    /// Why a VM runs where it runs, or why it waits
+    /// Explain a VM's placement, or why it cannot be placed
     #[command(after_help = "Examples:\n  quorate why web1\n  quorate why web1 --at 812")]
     Why { vm: String },
-    /// What became of hosts, VMs, clusters and affinity groups between two moments
+    /// Compare hosts, VMs, clusters and affinity groups at two points in time
     #[command(after_help = "Examples:
   quorate diff 1h                                   since an hour ago
   quorate diff 800 812                              between two seqs of the log
@@ -190,23 +192,24 @@ Example:
     Diff {
         #[arg(value_name = "WHEN", value_parser = parse_when)]
         from: At,
-        /// Now when left out
+        /// End of the range [default: now]
         #[arg(value_name = "WHEN", value_parser = parse_when)]
         to: Option<At>,
     },
-    /// What would become of guests; nothing is done
+    /// Simulate a host failure, maintenance or VM start
     #[command(subcommand)]
+    #[command(name = "simulate", alias = "rehearse")]
     Rehearse(RehearseCommand),
-    /// Which host has the storage duty of each data center
+    /// Show the storage pool manager (SPM) of each data center
     #[command(after_help = "Example:\n  quorate spm")]
     Spm,
-    /// The replicated state itself
+    /// Inspect the replicated state
     #[command(subcommand)]
     State(StateCommand),
-    /// This machine's data directory, while hostd is stopped
+    /// Check or repair the local data directory while hostd is stopped
     #[command(subcommand)]
     Store(StoreCommand),
-    /// Go on with this host alone, after most voters were lost for good
+    /// Recover the site from this host after quorum is permanently lost
     #[command(after_help = "Examples:
   quorate recover                              show what would be kept and lost; change nothing
   systemctl stop hostd && quorate recover --all-other-hosts-are-off && systemctl start hostd")]
@@ -214,14 +217,14 @@ Example:
         /// hostd's data directory
         #[arg(long, value_name = "PATH", default_value = "/var/lib/quorate")]
         data_dir: std::path::PathBuf,
-        /// Your word that no other host of the site runs, or ever comes back with its state
+        /// Confirm that all other hosts are off and will never return with their old state
         #[arg(long)]
         all_other_hosts_are_off: bool,
     },
     /// Print a completion script for a shell
     #[command(after_help = "Example:\n  quorate completion bash > /etc/bash_completion.d/quorate")]
     Completion { shell: clap_complete::Shell },
-    /// Write the manual pages of all commands into a directory
+    /// Generate man pages for all commands in a directory
     #[command(after_help = "Example:\n  quorate manual /usr/local/share/man/man1 && man quorate-vm-create")]
     Manual { directory: std::path::PathBuf },
 }
@@ -237,9 +240,9 @@ pub struct InitArgs {
 
 #[derive(Debug, Args)]
 pub struct JoinArgs {
-    /// Text of a join token, or - to read it from standard input
+    /// Join token, or - to read it from standard input
     pub token: String,
-    /// Only vote, so that a site of two hosts survives the loss of either; needs no KVM or storage
+    /// Join as a vote-only witness, so that a two-host site survives the loss of either; needs no KVM or storage
     #[arg(long)]
     pub witness: bool,
     #[command(flatten)]
@@ -248,54 +251,54 @@ pub struct JoinArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Create a token and print its text, which is shown this once
-    #[command(after_help = "Examples:
-  quorate token create --ttl 3h
-  quorate token create --purpose viewer --ttl 30d --note grafana > viewer.token")]
+    /// Create a token and print it; it is shown only once
+    #[command(after_help = "Examples:\n  \
+         quorate token create --ttl 3h\n  \
+         quorate token create --purpose viewer --ttl 30d --description grafana > viewer.token")]
     Create {
-        /// What it allows
+        /// What the token authorizes
         #[arg(long, value_enum, default_value = "join")]
         purpose: Purpose,
-        /// How long it is valid: 90m, 3h, 30d
+        /// Token lifetime: 90m, 3h, 30d
         #[arg(long, default_value = "3h", value_parser = parse_duration)]
         ttl: std::time::Duration,
-        /// For whom or what it is
-        #[arg(long, default_value = "")]
+        /// Description of the token
+        #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
         note: String,
     },
-    /// List tokens, without their text
+    /// List tokens, without their secrets
     #[command(after_help = "Example:\n  quorate token list")]
     List,
-    /// Refuse a token from now on
+    /// Revoke a token
     #[command(after_help = "Example:\n  quorate token revoke 17")]
     Revoke { id: u64 },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum SiteCommand {
-    /// Change what holds for the whole site
+    /// Change site-wide settings
     #[command(after_help = "Example:\n  quorate site set --voters 5")]
     Set {
-        /// How many hosts vote: 3 survive the loss of one, 5 of two
+        /// Number of voters: 3 tolerate one host failure, 5 tolerate two
         #[arg(long, value_name = "N")]
         voters: u8,
     },
-    /// Upgrade the hosts one after the other, while their guests run
-    #[command(after_help = "Examples:
-  quorate site upgrade --wait
-  quorate site upgrade --reboot --wait     guests move away before each host boots
-  quorate site upgrade n2                  only this one
-  quorate site upgrade --stop")]
+    /// Run a rolling upgrade of the hosts while guests keep running
+    #[command(after_help = "Examples:\n  \
+         quorate site upgrade --wait\n  \
+         quorate site upgrade --reboot --wait     evacuate and reboot each host\n  \
+         quorate site upgrade n2                  upgrade only n2\n  \
+         quorate site upgrade --stop")]
     Upgrade {
-        /// All that are up, when left out
+        /// Hosts to upgrade [default: all that are up]
         hosts: Vec<String>,
-        /// Boot each host when it is upgraded
+        /// Reboot each host after upgrading it
         #[arg(long)]
         reboot: bool,
-        /// Leave hosts as they are whose turn has not come
+        /// Cancel the upgrade for hosts that have not started it
         #[arg(long, conflicts_with_all = ["hosts", "reboot", "wait"])]
         stop: bool,
-        /// Wait until all are upgraded, however long that takes
+        /// Wait until all hosts are upgraded, without a timeout
         #[arg(long)]
         wait: bool,
     },
@@ -303,61 +306,86 @@ pub enum SiteCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum RehearseCommand {
-    /// If these hosts were lost at once
-    #[command(after_help = "Examples:\n  quorate rehearse host-loss n2\n  quorate rehearse host-loss n2 n3")]
+    /// Simulate the simultaneous failure of these hosts
+    #[command(after_help = "Examples:\n  quorate simulate host-failure n2\n  quorate simulate host-failure n2 n3")]
+    #[command(name = "host-failure", alias = "host-loss")]
     HostLoss {
         #[arg(required = true)]
         hosts: Vec<String>,
     },
-    /// If this host went into maintenance
-    #[command(after_help = "Example:\n  quorate rehearse maintenance n2")]
+    /// Simulate putting a host into maintenance
+    #[command(after_help = "Example:\n  quorate simulate maintenance n2")]
     Maintenance { host: String },
-    /// If this VM were started
-    #[command(after_help = "Example:\n  quorate rehearse start web1")]
+    /// Simulate starting a VM
+    #[command(after_help = "Example:\n  quorate simulate start web1")]
     Start { vm: String },
 }
 
 #[derive(Debug, Subcommand)]
 pub enum FencingCommand {
-    /// They do: what every site begins with
+    /// Enable automatic fencing and failover (the default)
     #[command(after_help = "Example:\n  quorate fencing arm")]
     Arm,
-    /// They wait, while somebody works on the network or the storage
+    /// Disable automatic fencing and failover, such as during network or storage work
     #[command(after_help = "Example:\n  quorate fencing disarm")]
     Disarm,
-    /// Give a host a device that can switch it off; fence-agents must be installed on the other hosts
-    #[command(after_help = "Examples:
-  quorate fencing add n2 ipmi --agent fence_ipmilan --option ip=192.0.2.102 --option username=admin --option lanplus=1 \\
-    --password-file ipmi.password
-  quorate fencing add n2 left --agent fence_apc --option ip=192.0.2.9 --option plug=4 --order 2")]
+    /// Alias of `fence-device create`
+    #[command(hide = true)]
     Add(FenceDeviceArgs),
-    /// Take a fence device from a host
-    #[command(after_help = "Example:\n  quorate fencing remove n2 ipmi")]
+    /// Alias of `fence-device delete`
+    #[command(hide = true)]
     Remove { host: String, name: String },
-    /// Verify that the fence devices of a host report it as on; switches nothing
-    #[command(after_help = "Example:\n  quorate fencing test n2")]
+    /// Alias of `fence-device test`
+    #[command(hide = true)]
     Test { host: String },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum FenceDeviceCommand {
+    /// Add a fence device to a host; fence-agents must be installed on the other hosts
+    #[command(after_help = "Examples:\n  \
+         quorate fence-device create n2 ipmi --agent fence_ipmilan --option ip=192.0.2.102 --option username=admin \
+         \\\n    \
+         --option lanplus=1 --password-file ipmi.password\n  \
+         quorate fence-device create n2 left --agent fence_apc --option ip=192.0.2.9 --option plug=4 --order 2")]
+    Create(FenceDeviceArgs),
+    /// Delete a fence device
+    #[command(after_help = "Example:\n  quorate fence-device delete n2 ipmi")]
+    Delete { host: String, name: String },
+    /// Verify that a host's fence devices report it as powered on; does not change its power state
+    #[command(after_help = "Example:\n  quorate fence-device test n2")]
+    Test { host: String },
+}
+
+impl From<FenceDeviceCommand> for FencingCommand {
+    fn from(command: FenceDeviceCommand) -> FencingCommand {
+        match command {
+            FenceDeviceCommand::Create(device) => FencingCommand::Add(device),
+            FenceDeviceCommand::Delete { host, name } => FencingCommand::Remove { host, name },
+            FenceDeviceCommand::Test { host } => FencingCommand::Test { host },
+        }
+    }
 }
 
 #[derive(Debug, Args)]
 pub struct FenceDeviceArgs {
-    /// Which host it switches
+    /// Host that the device controls
     pub host: String,
-    /// What it is called
+    /// Name of the device
     pub name: String,
-    /// The program that speaks to it: fence_ipmilan, fence_redfish, fence_apc, ...
+    /// Fence agent: fence_ipmilan, fence_redfish, fence_apc, ...
     #[arg(long, value_name = "PROGRAM")]
     pub agent: String,
-    /// What that program is told, once for each: ip=ADDRESS, username=NAME, plug=N (`man fence_ipmilan`)
+    /// Fence agent option, repeatable: ip=ADDRESS, username=NAME, plug=N (`man fence_ipmilan`)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub option: Vec<(String, String)>,
     /// A file with the device's password, or - for standard input
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Another credential, read from a file: snmp_priv_passwd=FILE, community=FILE; once for each
+    /// Another credential, read from a file, repeatable: snmp_priv_passwd=FILE, community=FILE
     #[arg(long, value_name = "KEY=FILE", value_parser = parse_pair)]
     pub secret_file: Vec<(String, String)>,
-    /// Lower ones are tried first; devices of one number are switched together, as two power supplies are
+    /// Lower numbers are tried first; devices with the same number are switched together, as for dual power supplies
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub order: u8,
 }
@@ -382,7 +410,7 @@ pub enum ClusterCommand {
     /// List clusters
     #[command(after_help = "Example:\n  quorate cluster list")]
     List,
-    /// Change a cluster: where its guests are placed, and how they may be moved that do not say themselves
+    /// Change a cluster's scheduling policy and default migration settings
     #[command(after_help = "Examples:
   quorate cluster set Default --balance true --ha-reservation true
   quorate cluster set Default --migrate-bandwidth 200 --migrate-downtime 500")]
@@ -400,13 +428,13 @@ pub enum HostCommand {
     /// List hosts
     #[command(after_help = "Example:\n  quorate host list")]
     List,
-    /// Everything about a host
+    /// Show the details of a host
     #[command(after_help = "Example:\n  quorate host show n2")]
     Show { host: String },
-    /// The last lines of a host's log
+    /// Show the last lines of a host's log
     #[command(after_help = "Example:\n  quorate host log n2")]
     Log { host: String },
-    /// Have a host write more, or less, into its log for a while
+    /// Change a host's log level temporarily
     #[command(after_help = "Example:\n  quorate host log-level n2 info,hostd::agent=debug --for 10m")]
     LogLevel {
         host: String,
@@ -415,60 +443,60 @@ pub enum HostCommand {
         #[arg(long = "for", value_name = "TIME", default_value = "30m", value_parser = parse_duration)]
         time: std::time::Duration,
     },
-    /// Change what a host is to the site
+    /// Change a host's settings
     #[command(after_help = "Examples:
   quorate host set n2 --failure-domain rack7
   quorate host set n2 --failure-domain '' --spm-priority -1
   quorate host set n2 --name kvm2 --address 192.0.2.12:7443     (change its hostd.toml too)")]
     Set {
         host: String,
-        /// Its new name
+        /// New name
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
-        /// Where other hosts reach it from now on, IP address and port
+        /// New IP address and port at which other hosts reach it
         #[arg(long, value_name = "ADDRESS")]
         address: Option<String>,
-        /// Hosts of one domain may fail together, so their votes are spread; '' takes the host out of its domain
+        /// Failure domain, such as a rack; voters are spread across domains. '' clears it
         #[arg(long, value_name = "NAME", required_unless_present_any = ["spm_priority", "name", "address", "label"])]
         failure_domain: Option<String>,
-        /// Who gets the storage duty first: -1 never, 0 to 10
+        /// SPM election priority: 0 to 10, or -1 for never
         #[arg(long, value_name = "N", allow_negative_numbers = true)]
         spm_priority: Option<i8>,
-        /// What it offers to VMs that ask for it; once for each, and all of them. `none` takes them away
+        /// Label that VMs can require; repeatable, replaces all labels. `none` clears them
         #[arg(long, value_name = "LABEL")]
         label: Vec<String>,
     },
-    /// Give the host no more VMs
+    /// Put a host into maintenance and evacuate its VMs
     #[command(after_help = "Example:\n  quorate host maintenance n2 --wait --timeout 10m")]
     Maintenance {
         host: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// End maintenance
-    #[command(after_help = "Example:\n  quorate host activate n2 --call-back --wait")]
+    /// Take a host out of maintenance
+    #[command(after_help = "Example:\n  quorate host activate n2 --fail-back --wait")]
     Activate {
         host: String,
-        /// Guests that were moved away for it come back
-        #[arg(long)]
+        /// Migrate the evacuated VMs back to this host
+        #[arg(long = "fail-back", alias = "call-back")]
         call_back: bool,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Let the guests of a host that does not answer start elsewhere
+    /// Fence an unreachable host so that its VMs can restart elsewhere
     #[command(
-        after_help = "Where the host has a watchdog, its highly available guests do that by themselves half a minute after its loss.
-
-Example:
-  quorate host fence n2 --is-off"
+        after_help = "If the host has a watchdog, its highly available VMs restart automatically about 30 seconds after it \
+             fails.\n\
+             \nExample:\n  \
+             quorate host fence n2 --confirm-off"
     )]
     Fence {
         host: String,
-        /// Your word that it is off; if it were not, its guests would run twice and ruin their disks
-        #[arg(long)]
+        /// Confirm that the host is powered off; if it is not, its VMs run twice and corrupt their disks (split-brain)
+        #[arg(long = "confirm-off", alias = "is-off")]
         is_off: bool,
     },
-    /// Switch a host off or on by its fence devices; a host that answers must be empty
+    /// Power a host off or on through its fence devices; a reachable host must have no VMs
     #[command(after_help = "Example:\n  quorate host power n2 off --wait")]
     Power {
         host: String,
@@ -477,52 +505,52 @@ Example:
         #[command(flatten)]
         wait: Wait,
     },
-    /// Empty this host before it shuts down: its guests move to other hosts, or shut down and start again
+    /// Evacuate this host before shutdown: its VMs migrate, or shut down and restart
     #[command(
-        after_help = "The unit quorate-guests.service does this at each shutdown and reboot. `quorate host activate` ends it.
-
-Example:
-  quorate host drain && reboot"
+        after_help = "quorate-guests.service runs this at each shutdown and reboot. `quorate host activate` ends the drain.\n\
+             \nExample:\n  \
+             quorate host drain && reboot"
     )]
     Drain,
-    /// Take a host out of the site for good; it must be in maintenance
-    #[command(after_help = "Example:\n  quorate host remove n2")]
+    /// Remove a host from the site permanently; it must be in maintenance
+    #[command(after_help = "Example:\n  quorate host delete n2")]
+    #[command(name = "delete", alias = "remove")]
     Remove { host: String },
 }
 
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// Domain XML of libvirt, VMID.conf of Proxmox VE, .ovf or .ova
+    /// libvirt domain XML, Proxmox VE VMID.conf, .ovf or .ova
     pub file: PathBuf,
-    /// Its name here [default: the one that it had]
+    /// Name of the new VM [default: the original name]
     #[arg(long)]
     pub name: Option<String>,
-    /// A directory of the hosts where its disks will be [default: where they are, if hosts can read them there]
+    /// Directory on the hosts that will hold the disks [default: their current location, if hosts can read it]
     #[arg(long, value_name = "PATH")]
     pub images: Option<String>,
-    /// A bridge of the hosts for one, or a network, that it was plugged into; once for each
+    /// Map a source bridge or network to a host bridge; repeatable
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
     pub bridge: Vec<(String, String)>,
-    /// Boot it by BIOS although it did by UEFI: cloud images can do both
+    /// Boot with BIOS even if the source used UEFI; cloud images support both
     #[arg(long)]
     pub bios: bool,
     /// Upload the disks of an .ova or .ovf to a storage domain
     #[arg(long, conflicts_with_all = ["images", "show"])]
     pub upload: bool,
-    /// That domain
+    /// Storage domain for --upload
     #[arg(long, value_name = "DOMAIN", requires = "upload")]
     pub storage: Option<String>,
-    /// Print the definition, and define nothing
+    /// Print the definition without creating the VM
     #[arg(long)]
     pub show: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum WebhookCommand {
-    /// List webhooks, how far each is, and which are stuck
+    /// List webhooks and their delivery status
     #[command(after_help = "Example:\n  quorate webhook list")]
     List,
-    /// Send events to an address from now on, or change how
+    /// Create or update a webhook
     #[command(after_help = "Examples:
   quorate webhook set chat https://example.com/quorate --kind HostFenced,VmObservedExit
   quorate webhook set audit https://example.com/events --cloud-events --secret-file audit.secret
@@ -530,26 +558,27 @@ pub enum WebhookCommand {
   quorate webhook set nms snmp://public@nms.example.com")]
     Set {
         name: String,
-        /// Of a web server (https://), a mail server (smtps://, smtp://) or an SNMP manager (snmp://)
+        /// URL of a web server (https://), a mail server (smtps://, smtp://) or an SNMP manager (snmp://)
         url: String,
-        /// Only these kinds, such as HostFenced
+        /// Send only these event kinds, such as HostFenced
         #[arg(long, value_delimiter = ',')]
         kind: Vec<String>,
-        /// In the envelope of CloudEvents 1.0
+        /// Use the CloudEvents 1.0 format
         #[arg(long)]
         cloud_events: bool,
-        /// What signatures are made with, at least 16 bytes; made and shown without it
+        /// File with the signing secret, at least 16 bytes [default: generate and print one]
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
     },
-    /// Send nothing there any more
-    #[command(after_help = "Example:\n  quorate webhook remove chat")]
+    /// Delete a webhook
+    #[command(after_help = "Example:\n  quorate webhook delete chat")]
+    #[command(name = "delete", alias = "remove")]
     Remove { name: String },
-    /// Send events again
+    /// Resend past events
     #[command(after_help = "Example:\n  quorate webhook resend chat --after 812")]
     Resend {
         name: String,
-        /// Those behind this seq
+        /// Resend the events after this seq
         #[arg(long, value_name = "SEQ", value_parser = parse_when)]
         after: At,
     },
@@ -557,15 +586,15 @@ pub enum WebhookCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum SupportCommand {
-    /// Gather logs, events, metrics and configuration of all hosts in one file, without secrets
+    /// Collect logs, events, metrics and configuration of all hosts into one archive, without secrets
     #[command(
         after_help = "Examples:\n  quorate support collect\n  quorate support collect --events-since 3d --file site.tar.gz"
     )]
     Collect {
-        /// Where to write it: `quorate-SITE-TIME.tar.gz` here by default
+        /// Output file [default: `quorate-SITE-TIME.tar.gz`]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// How far events go back
+        /// Include events up to this age
         #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_duration)]
         events_since: std::time::Duration,
     },
@@ -573,10 +602,10 @@ pub enum SupportCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum EventsCommand {
-    /// Write the log as it is, byte by byte
+    /// Export the raw event log
     #[command(after_help = "Example:\n  quorate events export site.log")]
     Export { file: PathBuf },
-    /// Prove that nothing in an export was changed, left out or put in; needs no host
+    /// Verify the integrity of an exported log, offline
     #[command(after_help = "Example:\n  quorate events verify site.log")]
     Verify { file: PathBuf },
 }
@@ -586,56 +615,57 @@ pub enum EventsCommand {
 pub struct EventsArgs {
     #[command(subcommand)]
     pub command: Option<EventsCommand>,
-    /// Go on behind this cursor
+    /// Resume after this cursor
     #[arg(long, value_name = "CURSOR", conflicts_with = "from")]
     pub after: Option<String>,
-    /// Where to begin: `oldest` by default, `now` with --follow
+    /// Where to start [default: `oldest`, or `now` with --follow]
     #[arg(long, value_enum)]
     pub from: Option<Begin>,
-    /// Go on with what happens next, until interrupted
+    /// Stream new events until interrupted
     #[arg(short, long)]
     pub follow: bool,
-    /// Only these kinds, such as VmPermitGranted
+    /// Filter by event kind, such as VmPermitGranted
     #[arg(long, value_delimiter = ',')]
     pub kind: Vec<String>,
-    /// Only about these: vm/NAME, host/NAME, or with ids
+    /// Filter by entity: vm/NAME, host/NAME, or with IDs
     #[arg(long, value_delimiter = ',')]
     pub entity: Vec<String>,
-    /// Only asked for by these: root@host/ID, token/ID, host/ID, duty@host/ID, joiner
+    /// Filter by actor: root@host/ID, token/ID, host/ID, duty@host/ID, joiner
     #[arg(long, value_delimiter = ',')]
     pub actor: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum StateCommand {
-    /// Compare what the hosts believe: equal seq must mean equal digest
+    /// Compare the state digests of all hosts; they must match at the same seq
     #[command(after_help = "Example:\n  quorate state digest")]
     Digest,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
-    /// Read everything and say what is sound; change nothing
+    /// Check the integrity of the data directory, read-only
     #[command(after_help = "Example:\n  systemctl stop hostd && quorate store check")]
     Check {
         /// hostd's `data_dir`
         #[arg(long, default_value = "/var/lib/quorate")]
         data_dir: PathBuf,
     },
-    /// Your word that this machine is the host whose state this is, and no other machine has it
+    /// Confirm that this machine is the only owner of this host state
     #[command(
-        after_help = "hostd refuses a state directory that was copied from another machine or came back from a backup. Say this only
-when the original is off for good, or is this machine with other parts: two machines with one state run its guests twice.
-
-Example:
-  systemctl stop hostd && quorate store adopt && systemctl start hostd"
+        after_help = "hostd rejects a state directory that was copied from another machine or restored from a backup. Run \
+             this only if the\n\
+             original machine is permanently off, or is this machine with new hardware: two machines with one state \
+             run its guests twice.\n\
+             \nExample:\n  \
+             systemctl stop hostd && quorate store adopt && systemctl start hostd"
     )]
     Adopt {
         /// hostd's `data_dir`
         #[arg(long, default_value = "/var/lib/quorate")]
         data_dir: PathBuf,
     },
-    /// Make the event index again, and a damaged snapshot, from the event segments
+    /// Rebuild the event index, and a damaged snapshot, from the event segments
     #[command(after_help = "Example:\n  systemctl stop hostd && quorate store rebuild && systemctl start hostd")]
     Rebuild {
         /// hostd's `data_dir`
@@ -644,13 +674,13 @@ Example:
     },
 }
 
-/// Whether to wait until what was asked for is so.
+/// Options for waiting until an operation completes.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Wait {
-    /// Wait until it is done
+    /// Wait for the operation to complete
     #[arg(long)]
     pub wait: bool,
-    /// How long --wait waits: 30s, 2m
+    /// Timeout for --wait: 30s, 2m
     #[arg(long, default_value = "2m", value_parser = parse_duration)]
     pub timeout: std::time::Duration,
 }

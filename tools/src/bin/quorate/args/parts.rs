@@ -1,29 +1,30 @@
-//! Parts of a VM's definition that have several values: its processor, how it may be moved. Each value can be taken away again, by `none`.
+//! CPU and migration options of a VM. The value `none` clears a setting.
 
 use clap::Args;
 use statemachine::state::{Cpu, CpuModel, MigrationPolicy, Topology};
 
 use super::{Setting, parse_count};
 
-/// The virtual processor.
+/// vCPU options.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
-#[command(next_help_heading = "Processor")]
+#[command(next_help_heading = "CPU")]
 pub struct CpuArgs {
-    /// What of a processor the guest sees: cluster, host, host-nested, x86-64-v2, x86-64-v3 [default: cluster]
+    /// CPU model: cluster, host, host-nested, x86-64-v2, x86-64-v3 [default: cluster]
     ///
-    /// `cluster` is what the hosts of the cluster have in common, settled when the guest starts: all of it where they are alike, or else the
-    /// highest named model that all can run. A guest moves only between hosts that can be its model; with `host`, between equal ones.
-    /// `host-nested` lets it run guests of its own, and it cannot be moved. Named models have versions (x86-64-v3.2): without a number it
-    /// is the newest that all hosts of the cluster can run.
+    /// `cluster` is resolved when the guest starts: the full host CPU if all hosts are identical, else the highest
+    /// named model that all support. A guest migrates only between hosts that support its model; with `host`, only
+    /// between identical CPUs. `host-nested` enables nested virtualization and prevents migration. Named models are
+    /// versioned (x86-64-v3.2); without a version, the newest that all hosts of the cluster support is used.
     #[arg(long, value_name = "MODEL", value_parser = parse_model)]
     pub cpu: Option<CpuModel>,
-    /// SOCKETSxCORESxTHREADS, as 1x2x2; together the vCPUs [default: none, one socket, a core a vCPU]
+    /// SOCKETSxCORESxTHREADS, such as 1x2x2; the product is the vCPU count [default: none, one socket with one core per
+    /// vCPU]
     #[arg(long, value_name = "SxCxT", value_parser = parse_topology)]
     pub topology: Option<Setting<Topology>>,
-    /// Its part of a busy host's processors beside other guests, 1 to 10000 [default: 100]
+    /// CPU share relative to other guests on a busy host, 1 to 10000 [default: 100]
     #[arg(long, value_name = "N", value_parser = parse_count)]
     pub cpu_weight: Option<Setting<u32>>,
-    /// At most so much, in percent of one CPU thread [default: none]
+    /// CPU limit in percent of one CPU thread [default: none]
     #[arg(long, value_name = "PERCENT", value_parser = parse_count)]
     pub cpu_cap: Option<Setting<u32>>,
 }
@@ -48,7 +49,7 @@ impl CpuArgs {
 fn parse_model(text: &str) -> Result<CpuModel, String> {
     let models = CpuModel::ALL;
     let known = models.into_iter().find(|model| model.name() == text);
-    known.ok_or_else(|| format!("{text:?} is no model; there are {}", models.map(CpuModel::name).join(", ")))
+    known.ok_or_else(|| format!("invalid CPU model {text:?}; use one of {}", models.map(CpuModel::name).join(", ")))
 }
 
 fn parse_topology(text: &str) -> Result<Setting<Topology>, String> {
@@ -60,24 +61,24 @@ fn parse_topology(text: &str) -> Result<Setting<Topology>, String> {
         Some([sockets, cores, threads]) => {
             Ok(Setting::Some(Topology { sockets: *sockets, cores: *cores, threads: *threads }))
         }
-        _ => Err(format!("{text:?} is not SOCKETSxCORESxTHREADS, as 1x2x2, nor `none`")),
+        _ => Err(format!("invalid topology {text:?}; use SOCKETSxCORESxTHREADS, such as 1x2x2, or `none`")),
     }
 }
 
-/// How guests may be moved.
+/// Live migration options.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
 #[command(next_help_heading = "Migration")]
 pub struct MigrationArgs {
-    /// The cluster may move it by itself, as from a host that goes into maintenance [default: true]
+    /// Allow automatic migration, such as when a host enters maintenance [default: true]
     #[arg(long, value_name = "BOOL")]
     pub migrate_automatically: Option<bool>,
-    /// It may stand for so many milliseconds while the last of its memory is sent [default: 300]
+    /// Maximum downtime in milliseconds [default: 300]
     #[arg(long, value_name = "MS", value_parser = parse_count)]
     pub migrate_downtime: Option<Setting<u32>>,
-    /// At most so many MiB a second [default: none]
+    /// Bandwidth limit in MiB/s [default: none]
     #[arg(long, value_name = "MIB", value_parser = parse_count)]
     pub migrate_bandwidth: Option<Setting<u32>>,
-    /// Given up after so many seconds for each GiB of memory [default: 800]
+    /// Timeout in seconds per GiB of memory [default: 800]
     #[arg(long, value_name = "SECONDS", value_parser = parse_count)]
     pub migrate_timeout: Option<Setting<u32>>,
 }
@@ -98,8 +99,8 @@ impl MigrationArgs {
         policy.seconds_per_gib = Setting::over(self.migrate_timeout, policy.seconds_per_gib);
     }
 
-    /// For a cluster, behind whose values there are no others: `none` is what holds where nobody says anything.
-    pub fn settled(self) -> MigrationArgs {
+    /// Replaces `none` with the built-in default, because a cluster has no parent to inherit from.
+    pub fn with_defaults(self) -> MigrationArgs {
         let or = |given: Option<Setting<u32>>, most| given.map(|given| Setting::Some(given.value().unwrap_or(most)));
         let MigrationPolicy { downtime_ms, seconds_per_gib, .. } = MigrationPolicy::DEFAULT;
         MigrationArgs {
@@ -128,14 +129,14 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_are_given_go_over_those_that_are_there() {
+    fn given_options_override_existing_values() {
         let mut cpu = Some(Cpu { weight: Some(7), ..Cpu::default() });
         CpuArgs::default().apply(&mut cpu);
         CpuArgs { cpu: Some(CpuModel::Host), cpu_cap: Some(Setting::Some(50)), ..CpuArgs::default() }.apply(&mut cpu);
         let expected = Cpu { model: CpuModel::Host, weight: Some(7), cap_percent: Some(50), topology: None };
         assert_eq!(cpu, Some(expected));
         CpuArgs { cpu_weight: Some(Setting::None), ..CpuArgs::default() }.apply(&mut cpu);
-        assert_eq!(cpu.map(|cpu| (cpu.weight, cpu.cap_percent)), Some((None, Some(50))), "`none` takes one away");
+        assert_eq!(cpu.map(|cpu| (cpu.weight, cpu.cap_percent)), Some((None, Some(50))), "`none` clears one setting");
         let mut none = None;
         CpuArgs::default().apply(&mut none);
         assert_eq!(none, None);

@@ -9,30 +9,32 @@ use tools::duration::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// List local users, and those of directories who have signed in
+    /// List local users, and directory users who have signed in
     #[command(after_help = "Example:\n  quorate user list")]
     List,
-    /// Add a user; fail if the name is taken
-    #[command(after_help = "Example:\n  quorate user add alice --password --full-name 'Alice Kim' --group ops")]
+    /// Create a user; fails if the name exists
+    #[command(after_help = "Example:\n  quorate user create alice --password --full-name 'Alice Kim' --group ops")]
+    #[command(name = "create", alias = "add")]
     Add(UserArgs),
-    /// Add a user, or change one
+    /// Create or update a user
     #[command(after_help = "Examples:
   quorate user set alice --password --full-name 'Alice Kim' --group ops
   quorate user set bob@corp --disable")]
     Set(UserArgs),
-    /// Create an API token that acts as a user, and print its text, which is shown this once
+    /// Create an API token for a user and print it; it is shown only once
     #[command(after_help = "Example:\n  quorate user token alice --ttl 30d > alice.token")]
     Token {
         user: String,
-        /// How long it is valid: 90m, 3h, 30d
+        /// Token lifetime: 90m, 3h, 30d
         #[arg(long, default_value = "30d", value_parser = parse_duration)]
         ttl: Duration,
-        /// What it is for
-        #[arg(long, default_value = "")]
+        /// Description of the token
+        #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
         note: String,
     },
-    /// Forget a user, with their roles and tokens
-    #[command(after_help = "Example:\n  quorate user remove alice")]
+    /// Delete a user with their roles and tokens
+    #[command(after_help = "Example:\n  quorate user delete alice")]
+    #[command(name = "delete", alias = "remove")]
     Remove { user: String },
 }
 
@@ -40,32 +42,32 @@ pub enum UserCommand {
 pub struct UserArgs {
     /// NAME, or NAME@DIRECTORY
     pub user: String,
-    /// As people call them
+    /// Display name
     #[arg(long, value_name = "TEXT")]
     pub full_name: Option<String>,
-    /// All local groups that they are in; '' for none
+    /// Local groups, replacing the current ones; '' for none
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub group: Option<Vec<String>>,
-    /// Ask for a new password
+    /// Prompt for a new password
     #[arg(long, conflicts_with = "password_file")]
     pub password: bool,
-    /// Take it from the first line of a file; - for standard input
+    /// Read the password from the first line of a file; - for standard input
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Keep them out, and end their sessions and tokens
+    /// Disable the user, and end their sessions and tokens
     #[arg(long, conflicts_with = "enable")]
     pub disable: bool,
-    /// Let them in again
+    /// Enable the user
     #[arg(long)]
     pub enable: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
-    /// Who was given which role on what
+    /// List role assignments
     #[command(after_help = "Examples:\n  quorate role list\n  quorate role list --vm web1")]
     List {
-        /// Only those that hold for this VM
+        /// Show only the roles that apply to this VM
         #[arg(long)]
         vm: Option<String>,
         /// The roles on this pool, which are not listed otherwise
@@ -78,7 +80,7 @@ pub enum RoleCommand {
         #[arg(long, conflicts_with_all = ["vm", "pool", "storage"])]
         template: Option<String>,
     },
-    /// Give a role on the site, a cluster, a VM, a pool, a storage domain or a template, in the place of the one that they had there
+    /// Grant a role on the site, a cluster, VM, pool, storage domain or template, replacing any previous role there
     #[command(after_help = "Examples:
   quorate role grant admin --group 'virt admins@corp'
   quorate role grant operator --user alice --vm web1")]
@@ -88,18 +90,18 @@ pub enum RoleCommand {
         #[command(flatten)]
         binding: BindingArgs,
     },
-    /// Take a role away
+    /// Revoke a role
     #[command(after_help = "Example:\n  quorate role revoke --user alice --vm web1")]
     Revoke(BindingArgs),
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum RoleName {
-    /// Look
+    /// Read-only access
     Viewer,
-    /// And start, stop and move VMs, use their consoles and screens
+    /// Also start, stop and migrate VMs, and use their serial and graphical consoles
     Operator,
-    /// And change things
+    /// Also change the configuration
     Admin,
 }
 
@@ -115,13 +117,13 @@ impl From<RoleName> for UserRole {
 
 #[derive(Debug, Args)]
 pub struct BindingArgs {
-    /// Of this user: NAME, or NAME@DIRECTORY
+    /// User: NAME, or NAME@DIRECTORY
     #[arg(long, value_name = "NAME", required_unless_present = "group", conflicts_with = "group")]
     pub user: Option<String>,
-    /// Of all in this group: NAME, or NAME@DIRECTORY
+    /// Group: NAME, or NAME@DIRECTORY
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
-    /// On the VMs of this cluster, and not on the whole site
+    /// On the VMs of this cluster instead of the whole site
     #[arg(long, conflicts_with = "vm")]
     pub cluster: Option<String>,
     /// On this pool: an operator may take one of its VMs
@@ -133,58 +135,58 @@ pub struct BindingArgs {
     /// On all versions of this template: an operator may create VMs from it
     #[arg(long, conflicts_with_all = ["cluster", "vm", "pool", "storage"])]
     pub template: Option<String>,
-    /// On this VM alone
+    /// On this VM only
     #[arg(long)]
     pub vm: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub enum DirectoryCommand {
-    /// List them, without their secrets
+    /// List directories, without their secrets
     #[command(after_help = "Example:\n  quorate directory list")]
     List,
-    /// Let the people of an LDAP server or of Active Directory sign in; it is tried first
+    /// Configure LDAP or Active Directory authentication; the settings are tested before they are saved
     #[command(after_help = "Example:
   quorate directory set-ldap corp --url ldaps://dc1.example.com --base-dn dc=example,dc=com \\
       --bind-dn quorate@example.com --secret-file bind.password --ca-file corp-ca.pem")]
     SetLdap {
         #[command(flatten)]
         common: DirectoryArgs,
-        /// ldaps://, or ldap:// with StartTLS; several are asked in their order
+        /// ldaps://, or ldap:// with StartTLS; multiple URLs are tried in order
         #[arg(long, required = true, value_delimiter = ',')]
         url: Vec<String>,
-        /// Users are looked for below it
+        /// Search base for users
         #[arg(long, value_name = "DN")]
         base_dn: String,
-        /// Groups below this, if not below --base-dn
+        /// Search base for groups [default: --base-dn]
         #[arg(long, value_name = "DN")]
         group_base_dn: Option<String>,
-        /// Who searches, where not everybody may
+        /// Account for searches, if anonymous search is not allowed
         #[arg(long, value_name = "DN", requires = "secret_file")]
         bind_dn: Option<String>,
-        /// Has the name of a user [default: uid; sAMAccountName in Active Directory]
+        /// Attribute with the user name [default: uid; sAMAccountName in Active Directory]
         #[arg(long, value_name = "NAME")]
         user_attribute: Option<String>,
     },
-    /// Let the people of a provider of OpenID Connect sign in; it is tried first
+    /// Configure OpenID Connect authentication; the settings are tested before they are saved
     #[command(after_help = "Example:
   quorate directory set-oidc sso --issuer https://id.example.com/realms/it --client-id quorate --secret-file client.secret")]
     SetOidc {
         #[command(flatten)]
         common: DirectoryArgs,
-        /// As the provider calls itself
+        /// Issuer URL of the provider
         #[arg(long, value_name = "URL")]
         issuer: String,
-        /// As it calls this site
+        /// Client ID of this site at the provider
         #[arg(long, value_name = "ID")]
         client_id: String,
-        /// What it is asked for [default: 'openid profile email']
+        /// Scopes to request [default: 'openid profile email']
         #[arg(long)]
         scopes: Option<String>,
-        /// Has the name of a user [default: preferred_username]
+        /// Claim with the user name [default: preferred_username]
         #[arg(long, value_name = "NAME")]
         user_claim: Option<String>,
-        /// Has their groups, also as a path like realm_access.roles [default: groups]
+        /// Claim with the groups, or a path such as realm_access.roles [default: groups]
         #[arg(long, value_name = "NAME")]
         groups_claim: Option<String>,
     },
@@ -215,20 +217,21 @@ pub enum DirectoryCommand {
         /// NAME@DIRECTORY, with the name as it is typed at sign-in
         user: String,
     },
-    /// Forget a directory, its users, and the roles of both them and its groups
-    #[command(after_help = "Example:\n  quorate directory remove corp")]
+    /// Delete a directory, its users, and the roles of its users and groups
+    #[command(after_help = "Example:\n  quorate directory delete corp")]
+    #[command(name = "delete", alias = "remove")]
     Remove { name: String },
 }
 
 #[derive(Debug, Args)]
 pub struct DirectoryArgs {
-    /// Its users and groups are called NAME@ this
+    /// Directory name; its users and groups are named NAME@DIRECTORY
     #[arg(value_name = "DIRECTORY")]
     pub name: String,
-    /// Has the password of --bind-dn, or the secret of --client-id, in its first line; - for standard input
+    /// File whose first line is the --bind-dn password or the client secret; - for standard input
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// The authority of its certificate, PEM or DER, where the hosts do not trust that anyway
+    /// CA certificate of the server, PEM or DER, if the hosts do not already trust it
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! What the scheduler is told: by VMs, by clusters, by affinity groups.
+//! Scheduling options of VMs, clusters and affinity groups.
 
 use clap::{Args, Subcommand, ValueEnum};
 use hostd_api::cluster::ClusterSchedulingBody;
@@ -7,20 +7,21 @@ use statemachine::state::{Affinity, Eviction, PolicyName, Probe, VmScheduling};
 
 use super::Setting;
 
-/// Of a VM.
+/// Scheduling options of a VM.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "Placement")]
 pub struct SchedulingArgs {
-    /// Where there is no room for all, higher ones start first: low, medium, high, or 1 to 100 [default: medium]
+    /// Start priority when capacity is short: low, medium, high, or 1 to 100 [default: medium]
     #[arg(long, value_name = "PRIORITY", value_parser = parse_priority)]
     pub priority: Option<u8>,
-    /// It runs only on hosts that have this label; once for each, and all of them. `none` takes them away
+    /// Required host label; repeatable, replaces all labels. `none` clears them
     #[arg(long, value_name = "LABEL")]
     pub label: Vec<String>,
-    /// How it leaves a host that goes into maintenance [default: migrate]
+    /// Eviction strategy when the host enters maintenance [default: migrate]
     #[arg(long, value_enum)]
     pub eviction: Option<Evict>,
-    /// Reset it when it answers this no more: agent, tcp://192.0.2.5:22, http://192.0.2.5/healthz; once for each, and all of them. `none` takes them away
+    /// Liveness probe that resets the VM on failure: agent, tcp://192.0.2.5:22, http://192.0.2.5/healthz; repeatable,
+    /// replaces all probes. `none` clears them
     #[arg(long, value_name = "PROBE", value_parser = parse_probe)]
     pub probe: Vec<Setting<Probe>>,
 }
@@ -51,11 +52,11 @@ impl SchedulingArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Evict {
-    /// It moves while it runs; where it cannot, the host waits for you
+    /// Live-migrate; if that is impossible, maintenance waits for an operator
     Migrate,
-    /// It moves while it runs, or shuts down and starts elsewhere
+    /// Live-migrate if possible, else shut down and restart on another host
     MigrateOrRestart,
-    /// It shuts down and starts elsewhere
+    /// Shut down and restart on another host
     Restart,
 }
 
@@ -69,7 +70,7 @@ impl From<Evict> for Eviction {
     }
 }
 
-/// All labels as they were typed; `none` is no label.
+/// Collects the given labels, dropping `none`.
 pub fn labels(given: Vec<String>) -> std::collections::BTreeSet<String> {
     given.into_iter().filter(|label| label != "none").collect()
 }
@@ -83,23 +84,23 @@ fn parse_priority(text: &str) -> Result<u8, String> {
     }
 }
 
-/// Of a cluster.
+/// Scheduling options of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "Placement")]
 pub struct ClusterSchedulingArgs {
-    /// Which host is best for a VM
+    /// Scheduling policy
     #[arg(long, value_enum)]
     pub policy: Option<Policy>,
-    /// Guests' memory in percent of a host's, 100 to 200 [default: 100]
+    /// Allocatable memory in percent of host memory, 100 to 200 [default: 100]
     #[arg(long, value_name = "PERCENT")]
     pub memory_overcommit: Option<u32>,
-    /// Guests' vCPUs in percent of a host's CPU threads, 100 to 10000 [default: 1000]
+    /// Allocatable vCPUs in percent of host CPU threads, 100 to 10000 [default: 1000]
     #[arg(long, value_name = "PERCENT")]
     pub cpu_overcommit: Option<u32>,
-    /// Move guests while they run to where the policy would rather have them [default: false]
+    /// Balance load by live-migrating VMs according to the policy [default: false]
     #[arg(long, value_name = "BOOL")]
     pub balance: Option<bool>,
-    /// Start VMs only while the highly available ones of any one host would find room if it were lost [default: false]
+    /// Reserve enough capacity to restart the highly available VMs of any one failed host [default: false]
     #[arg(long, value_name = "BOOL")]
     pub ha_reservation: Option<bool>,
 }
@@ -119,13 +120,13 @@ impl ClusterSchedulingArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Policy {
-    /// The first that fits
+    /// First host that fits
     None,
-    /// The one with the most left
+    /// Host with the most free capacity
     EvenlyDistributed,
-    /// The one with the least left, so that others stay empty
+    /// Host with the least free capacity, so that others stay empty
     PowerSaving,
-    /// The one with the fewest guests
+    /// Host with the fewest VMs
     VmEvenlyDistributed,
     /// Only highly available VMs start
     ClusterMaintenance,
@@ -145,15 +146,15 @@ impl From<Policy> for PolicyName {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Rule {
-    /// Nothing
+    /// No rule
     None,
-    /// They are together, or the VM does not run
+    /// Hard affinity: the VM does not start if the rule cannot be met
     Together,
-    /// They are apart, or the VM does not run
+    /// Hard anti-affinity: the VM does not start if the rule cannot be met
     Apart,
-    /// Together where that is possible
+    /// Soft affinity
     PreferTogether,
-    /// Apart where that is possible
+    /// Soft anti-affinity
     PreferApart,
 }
 
@@ -171,30 +172,31 @@ impl From<Rule> for Affinity {
 
 #[derive(Debug, Subcommand)]
 pub enum AffinityCommand {
-    /// Make a group of VMs that belong together or apart, or to some hosts
-    #[command(after_help = "Examples:
-  quorate affinity create dns --vms apart --vm dns1 --vm dns2               never on one host
-  quorate affinity create shop --vms prefer-together --vm web1 --vm db1     on one host where possible
-  quorate affinity create licensed --hosts together --vm ora1 --host n1 --host n2")]
+    /// Create an affinity group
+    #[command(after_help = "Examples:\n  \
+         quorate affinity create dns --vms apart --vm dns1 --vm dns2               never on the same host\n  \
+         quorate affinity create shop --vms prefer-together --vm web1 --vm db1     on the same host if possible\n  \
+         quorate affinity create licensed --hosts together --vm ora1 --host n1 --host n2")]
     Create {
         name: String,
-        /// Name or id of its cluster [default: Default]
+        /// Cluster name or ID [default: Default]
         #[arg(long)]
         cluster: Option<String>,
         #[command(flatten)]
         rules: AffinityRules,
-        /// A VM of it, once for each
+        /// Member VM; repeatable
         #[arg(long, value_name = "VM")]
         vm: Vec<String>,
-        /// A host of it, once for each
+        /// Member host; repeatable
         #[arg(long, value_name = "HOST")]
         host: Vec<String>,
     },
-    /// Change a group; VMs that run against its rules then are moved, where they may be
-    #[command(after_help = "Example:\n  quorate affinity change dns --add-vm dns3 --vms prefer-apart")]
+    /// Change an affinity group; running VMs that violate its rules are migrated if allowed
+    #[command(after_help = "Example:\n  quorate affinity set dns --add-vm dns3 --vms prefer-apart")]
+    #[command(name = "set", alias = "change")]
     Change {
         group: String,
-        /// A new name
+        /// New name
         #[arg(long, value_name = "NAME")]
         rename: Option<String>,
         #[command(flatten)]
@@ -208,26 +210,27 @@ pub enum AffinityCommand {
         #[arg(long, value_name = "HOST")]
         remove_host: Vec<String>,
     },
-    /// List groups
+    /// List affinity groups
     #[command(after_help = "Example:\n  quorate affinity list")]
     List,
-    /// Which rules are not kept now, and by which VMs
-    #[command(after_help = "Exits with 1 where a rule is not kept.\n\nExample:\n  quorate affinity status")]
+    /// Show the violated rules and the VMs that violate them
+    #[command(after_help = "Exits with 1 if a rule is violated.\n\nExample:\n  quorate affinity status")]
     Status,
-    /// Take a group away; its VMs stay where they are
-    #[command(after_help = "Example:\n  quorate affinity remove dns")]
+    /// Delete an affinity group; its VMs are not migrated
+    #[command(after_help = "Example:\n  quorate affinity delete dns")]
+    #[command(name = "delete", alias = "remove")]
     Remove { group: String },
 }
 
 #[derive(Debug, Args)]
 pub struct AffinityRules {
-    /// How its VMs are to each other
+    /// VM-to-VM rule
     #[arg(long, value_name = "RULE", value_enum)]
     pub vms: Option<Rule>,
-    /// How its VMs are to its hosts
+    /// VM-to-host rule
     #[arg(long, value_name = "RULE", value_enum)]
     pub hosts: Option<Rule>,
-    /// Of preferences that cannot all be kept, those of higher groups are: 1 to 100 [default: 50]
+    /// Priority among conflicting soft rules, higher wins: 1 to 100 [default: 50]
     #[arg(long, value_name = "N")]
     pub priority: Option<u8>,
 }

@@ -12,7 +12,7 @@ use super::{Checksum, Follow, parse_duration, parse_size};
 pub struct RestoreArgs {
     pub vm: String,
     pub snapshot: String,
-    /// Boot, though the snapshot has the guest's memory
+    /// Boot the VM instead of restoring the saved memory
     #[arg(long)]
     pub without_memory: bool,
     #[command(flatten)]
@@ -24,33 +24,39 @@ pub enum SnapshotCommand {
     /// List the snapshots of a VM
     #[command(after_help = "Example:\n  quorate snapshot list web1")]
     List { vm: String },
-    /// Take a snapshot of all disks of a VM at one moment; a guest's agent freezes its file systems for it
+    /// Snapshot all disks of a VM atomically; the guest agent, if present, freezes the file systems
     #[command(after_help = "Example:\n  quorate snapshot create web1 before-upgrade")]
     Create {
         vm: String,
         name: Option<String>,
-        /// What it is for
-        #[arg(long, default_value = "", hide_default_value = true)]
+        /// Description of the snapshot
+        #[arg(
+            long = "description",
+            alias = "note",
+            value_name = "TEXT",
+            default_value = "",
+            hide_default_value = true
+        )]
         note: String,
-        /// With the guest's memory; it stands still while that is written
+        /// Include memory; the guest is paused while it is saved
         #[arg(long)]
         memory: bool,
         #[command(flatten)]
         follow: Follow,
     },
-    /// Make a stopped VM what it was then; what it has written since its last snapshot is lost, and all snapshots stay
+    /// Revert a stopped VM to a snapshot; changes since its last snapshot are lost, and all snapshots are kept
     #[command(after_help = "Example:\n  quorate snapshot restore web1 before-upgrade")]
     Restore(RestoreArgs),
-    /// Restore a snapshot on trial, until `commit` or `undo`
+    /// Restore a snapshot temporarily, until `commit` or `undo`
     #[command(after_help = "Example:\n  quorate snapshot preview web1 before-upgrade")]
     Preview(RestoreArgs),
-    /// Keep a preview, and give up what the VM was before it
+    /// Make a preview permanent and discard the previous state
     #[command(after_help = "Example:\n  quorate snapshot commit web1")]
     Commit { vm: String },
-    /// End a preview: the stopped VM is again what it was before it
+    /// End a preview and return the stopped VM to its previous state
     #[command(after_help = "Example:\n  quorate snapshot undo web1")]
     Undo { vm: String },
-    /// Delete a snapshot and merge its layers, also while the guest runs
+    /// Delete a snapshot and merge its overlays, even while the VM runs
     #[command(after_help = "Example:\n  quorate snapshot delete web1 before-upgrade")]
     Delete {
         vm: String,
@@ -58,32 +64,32 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         follow: Follow,
     },
-    /// Have snapshots of a VM taken, and the oldest of them deleted
-    #[command(after_help = "Example:\n  quorate snapshot schedule web1 --every 6h --keep 8")]
+    /// Schedule periodic snapshots of a VM, deleting the oldest
+    #[command(after_help = "Example:\n  quorate snapshot schedule web1 --interval 6h --keep 8")]
     Schedule {
         vm: String,
-        /// The time between two; the first is taken at once
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration, required_unless_present = "off")]
+        /// Time between snapshots; the first is taken immediately
+        #[arg(long = "interval", alias = "every", value_name = "DURATION", value_parser = parse_duration, required_unless_present = "off")]
         every: Option<Duration>,
-        /// How many stay, up to 24
+        /// Number of snapshots to keep, up to 24
         #[arg(long, value_name = "N", default_value_t = 7)]
         keep: u8,
-        /// Take no more
+        /// Disable the schedule
         #[arg(long, conflicts_with_all = ["every", "keep"])]
         off: bool,
     },
 }
 
-/// Of what makes a VM's disks again.
+/// Arguments of commands that copy a VM's disks.
 #[derive(Debug, Args)]
 pub struct DuplicateArgs {
-    /// The original, which may run
+    /// Source VM, which may be running
     pub vm: String,
     pub name: String,
-    /// As it was at this snapshot
+    /// Copy the VM as of this snapshot
     #[arg(long, value_name = "NAME")]
     pub snapshot: Option<String>,
-    /// The domain of the new disks [default: that of each original]
+    /// Storage domain for the new disks [default: the domain of each source disk]
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,
     #[command(flatten)]
@@ -104,19 +110,25 @@ pub enum TemplateCommand {
     /// List templates with their versions
     #[command(after_help = "Example:\n  quorate template list")]
     List,
-    /// Make a template of a VM; a name that exists gets its next version
+    /// Create a template from a VM; an existing name gets a new version
     #[command(after_help = "Example:\n  quorate template create web1 debian-13 --seal")]
     Create {
         #[command(flatten)]
         from: DuplicateArgs,
-        /// What it is for
-        #[arg(long, default_value = "", hide_default_value = true)]
+        /// Description of the template
+        #[arg(
+            long = "description",
+            alias = "note",
+            value_name = "TEXT",
+            default_value = "",
+            hide_default_value = true
+        )]
         note: String,
-        /// Take host name, SSH host keys, machine id and logs out of its Linux; hosts need virt-sysprep
+        /// Remove the hostname, SSH host keys, machine ID and logs from a Linux image; hosts need virt-sysprep
         #[arg(long)]
         seal: bool,
     },
-    /// Delete a version, by default the newest; thin clones keep what they need of it
+    /// Delete a template version, by default the newest; thin clones keep the base images that they need
     #[command(after_help = "Example:\n  quorate template delete debian-13@1")]
     Delete { template: String },
 }
@@ -126,7 +138,7 @@ pub enum PoolCommand {
     /// List pools
     #[command(after_help = "Example:\n  quorate pool list")]
     List,
-    /// Make a pool of thin clones, or change it
+    /// Create or update a pool of thin clones
     #[command(
         after_help = "Example:\n  quorate pool set lab --template debian-13 --size 20 --prestarted 3 --stateless"
     )]
@@ -135,48 +147,48 @@ pub enum PoolCommand {
         /// NAME or NAME@VERSION
         #[arg(long)]
         template: Option<String>,
-        /// VMs are made until it has so many; none is ever deleted
+        /// Target number of VMs; reducing it deletes none
         #[arg(long, value_name = "N")]
         size: Option<u32>,
-        /// So many that nobody has taken are kept running
+        /// Number of unassigned VMs to keep running
         #[arg(long, value_name = "N")]
         prestarted: Option<u32>,
-        /// A VM that goes down forgets what it wrote, and is free again
+        /// Discard a VM's changes and return it to the pool when it stops
         #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         stateless: Option<bool>,
     },
     /// Take a free VM of a pool, start it, and print its name
     #[command(after_help = "Example:\n  quorate pool take lab")]
     Take { pool: String },
-    /// Forget a pool; its VMs stay
+    /// Delete a pool and keep its VMs
     #[command(after_help = "Example:\n  quorate pool delete lab")]
     Delete { pool: String },
 }
 
-/// Where the disks of a new VM come from.
+/// The source of a new VM's disks.
 #[derive(Debug, Clone, Default, Args)]
 pub struct OriginArgs {
-    /// A file on this machine, a URL, or a disk of the site, that its first disk is made of; an ISO image goes into a drive
+    /// Source of the first disk: a local file, a URL or an existing disk; an ISO image is inserted into a CD-ROM drive
     #[arg(long, value_name = "FILE")]
     pub image: Option<PathBuf>,
-    /// Of that file or URL, as it is published: sha256:HEX or sha512:HEX
+    /// Expected checksum of --image as published: sha256:HEX or sha512:HEX
     #[arg(long, requires = "image", value_parser = Checksum::parse)]
     pub checksum: Option<Checksum>,
-    /// Of that disk; without an image it is empty
+    /// Size of the first disk, which is empty without --image
     #[arg(long, value_parser = parse_size)]
     pub size: Option<u64>,
-    /// Make it of a template, NAME or NAME@VERSION, with layers on that one's disks
+    /// Create the VM as a thin clone of a template, NAME or NAME@VERSION
     #[arg(long, conflicts_with_all = ["image", "size", "disk", "cluster"])]
     pub template: Option<String>,
-    /// With copies of the template's disks
+    /// Make a full clone by copying the template's disks
     #[arg(long, requires = "template")]
     pub full: bool,
-    /// The domain of its new disks
+    /// Storage domain for the new disks
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,
 }
 
-/// oVirt's.
+/// The instance types of oVirt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum InstanceType {
     /// 1 vCPU, 512 MiB

@@ -1,4 +1,4 @@
-//! `quorate storage ...`, `quorate job ...`, and what all commands about storage share.
+//! `quorate storage ...`, `quorate job ...`, and options shared by storage commands.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -7,9 +7,9 @@ use clap::{ArgGroup, Args, Subcommand};
 
 const ISCSI_PORT: u16 = 3260;
 
-/// `20GiB`, `1.5T`, `512 M`: powers of 1024, also as `GB`, which is what oVirt and QEMU mean by it.
+/// Parses `20GiB`, `1.5T` or `512 M`. All units are powers of 1024, including `GB`, as in oVirt and QEMU.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is no size; write 512MiB, 20GiB or 1.5TiB");
+    let wrong = || format!("invalid size {text:?}; write 512MiB, 20GiB or 1.5TiB");
     let (number, unit) = text.trim().split_at(text.trim().find(char::is_alphabetic).ok_or_else(wrong)?);
     let shift = match unit.to_ascii_lowercase().as_str() {
         "m" | "mb" | "mi" | "mib" => 20,
@@ -24,13 +24,13 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 fn parse_portal(text: &str) -> Result<SocketAddr, String> {
     let bare = text.parse::<IpAddr>().ok().map(|address| SocketAddr::new(address, ISCSI_PORT));
     let named = || text.to_socket_addrs().or_else(|_| (text, ISCSI_PORT).to_socket_addrs()).ok()?.next();
-    bare.or_else(named).ok_or_else(|| format!("{text:?} is no portal; write ADDRESS or ADDRESS:PORT"))
+    bare.or_else(named).ok_or_else(|| format!("invalid portal {text:?}; write ADDRESS or ADDRESS:PORT"))
 }
 
-/// Of a command that makes a job.
+/// Options of commands that queue a job.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Follow {
-    /// Return when the job is ordered; `quorate job wait` follows it
+    /// Return once the job is queued; follow it with `quorate job wait`
     #[arg(long)]
     pub no_wait: bool,
 }
@@ -38,30 +38,30 @@ pub struct Follow {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("place").required(true).args(["path", "shared", "nfs", "lun"])))]
 pub struct DomainArgs {
-    /// Its name in this site
+    /// Name of the storage domain
     pub name: String,
-    /// A directory of the host that is asked, for its own guests
+    /// Local directory on the connected host, for that host's VMs only
     #[arg(long, value_name = "DIRECTORY")]
     pub path: Option<String>,
     /// A directory on a file system that all hosts have mounted
     #[arg(long, value_name = "DIRECTORY")]
     pub shared: Option<String>,
-    /// An export, which all hosts mount
+    /// NFS export that all hosts mount
     #[arg(long, value_name = "SERVER:/PATH")]
     pub nfs: Option<String>,
-    /// 3, 4.0, 4.1 or 4.2 [default: the newest that both ends know]
+    /// NFS version: 3, 4.0, 4.1 or 4.2 [default: the newest that both sides support]
     #[arg(long, value_name = "VERSION", requires = "nfs")]
     pub nfs_version: Option<String>,
-    /// A LUN by its WWID, by a path that it has on all hosts, or with --iscsi by its number; once for each
+    /// LUN by WWID, by a path that is the same on all hosts, or by number with --iscsi; repeatable
     #[arg(long, value_name = "DEVICE")]
     pub lun: Vec<String>,
-    /// A portal at which all hosts log in; once for each
+    /// iSCSI portal that all hosts log in to; repeatable
     #[arg(long, value_name = "ADDRESS", value_parser = parse_portal, requires_all = ["target", "lun"])]
     pub iscsi: Vec<SocketAddr>,
-    /// The target there
+    /// iSCSI target
     #[arg(long, value_name = "IQN", requires = "iscsi")]
     pub target: Option<String>,
-    /// For CHAP
+    /// CHAP user name
     #[arg(long, value_name = "NAME", requires_all = ["iscsi", "password_file"])]
     pub user: Option<String>,
     /// A file with the CHAP password, or - for standard input
@@ -74,23 +74,24 @@ pub enum StorageCommand {
     /// List storage domains
     #[command(after_help = "Example:\n  quorate storage list")]
     List,
-    /// A domain, and why hosts do not reach it
+    /// Show a storage domain and any host access errors
     #[command(after_help = "Example:\n  quorate storage show data")]
     Show { domain: String },
-    /// Make an empty domain; a place that holds one, or a LUN that holds anything, is refused
-    #[command(after_help = "Examples:
-  quorate storage add data --nfs nas1:/export/vms
-  quorate storage add san --lun 3600a098038303053
-  quorate storage add fast --iscsi 192.0.2.7 --iscsi 198.51.100.7 --target iqn.2026-01.example:vms --lun 1")]
+    /// Create an empty storage domain; fails if the location already holds one or a LUN is not empty
+    #[command(after_help = "Examples:\n  \
+         quorate storage create data --nfs nas1:/export/vms\n  \
+         quorate storage create san --lun 3600a098038303053\n  \
+         quorate storage create fast --iscsi 192.0.2.7 --iscsi 198.51.100.7 --target iqn.2026-01.example:vms --lun 1")]
+    #[command(name = "create", alias = "add")]
     Add(Box<DomainArgs>),
-    /// Take over a domain of another site or of oVirt, with its disks, VMs, snapshots and templates
+    /// Import a storage domain from another site or oVirt, with its disks, VMs, snapshots and templates
     #[command(after_help = "Examples:
   quorate --dry-run storage import old --nfs nas1:/export/ovirt
   quorate storage import old --nfs nas1:/export/ovirt")]
     Import {
         #[command(flatten)]
         domain: Box<DomainArgs>,
-        /// Though it was not detached: its site or engine is gone for good, and none of its guests runs
+        /// Import a domain that was not detached; its site or engine must be permanently gone and its guests stopped
         #[arg(long)]
         force: bool,
     },
@@ -104,7 +105,7 @@ pub enum StorageCommand {
     #[command(after_help = "Example:\n  quorate storage extend san --lun 3600a098038303054")]
     Extend {
         domain: String,
-        /// As for `storage add`
+        /// LUN to add, as for `storage create`
         #[arg(long, value_name = "DEVICE", required = true)]
         lun: Vec<String>,
     },
@@ -120,39 +121,41 @@ pub enum StorageCommand {
         portals: Vec<SocketAddr>,
     },
     /// Change a domain's name, thresholds or password
-    #[command(after_help = "Example:\n  quorate storage change data --warning 20 --critical 50GiB")]
+    #[command(after_help = "Example:\n  quorate storage set data --warning 20 --critical 50GiB")]
+    #[command(name = "set", alias = "change")]
     Change {
         domain: String,
-        /// A new name
+        /// New name
         #[arg(long, value_name = "NAME")]
         rename: Option<String>,
-        /// Whether a host that does not reach it is NonOperational; at first, all but local ones are required
+        /// Make a host NonOperational if it cannot access the domain; initially true for all but local domains
         #[arg(long, value_name = "BOOL")]
         required: Option<bool>,
-        /// Less free space than this is an alarm; 10 at first
+        /// Raise an alarm below this free space; initially 10
         #[arg(long, value_name = "PERCENT")]
         warning: Option<u8>,
-        /// With less free space only running guests get more; 5 GiB at first, or a twentieth of a smaller domain
+        /// Below this free space, allocate only for running guests; initially 5 GiB, or 5% of a smaller domain
         #[arg(long, value_name = "SIZE", value_parser = parse_size)]
         critical: Option<u64>,
-        /// A file with the CHAP password for logins from now on
+        /// File with the CHAP password for future logins
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
     },
-    /// Keep guests and jobs off a domain that none uses now
+    /// Put an unused storage domain into maintenance, blocking guests and jobs
     #[command(after_help = "Example:\n  quorate storage maintenance data")]
     Maintenance { domain: String },
-    /// Use a domain again that is in maintenance or detached
+    /// Activate a storage domain that is in maintenance or detached
     #[command(visible_alias = "attach", after_help = "Example:\n  quorate storage activate data")]
     Activate { domain: String },
-    /// Write a domain's last record and let go of it, so that another site can import it
+    /// Write a storage domain's final metadata and detach it, so that another site can import it
     #[command(after_help = "Example:\n  quorate storage detach data")]
     Detach { domain: String },
-    /// Forget a detached domain and its disks; nothing on it is touched, and VMs stay defined
-    #[command(after_help = "Example:\n  quorate storage remove data")]
+    /// Remove a detached storage domain and its disks from the site; its data is untouched, and VMs stay defined
+    #[command(after_help = "Example:\n  quorate storage delete data")]
+    #[command(name = "delete", alias = "remove")]
     Remove {
         domain: String,
-        /// Though it is not detached, as when it is gone for good
+        /// Remove the domain even if it is not detached, such as when it is permanently lost
         #[arg(long)]
         force: bool,
     },
@@ -160,17 +163,17 @@ pub enum StorageCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
-    /// List the jobs that are under way
+    /// List active jobs
     #[command(after_help = "Example:\n  quorate job list --all")]
     List {
-        /// Also the last 512 that are over
+        /// Include the last 512 finished jobs
         #[arg(long)]
         all: bool,
     },
-    /// Follow a job to its end
+    /// Wait for a job to finish
     #[command(after_help = "Example:\n  quorate job wait 412")]
     Wait { job: u64 },
-    /// End a job, and remove what it has made in part
+    /// Cancel a job and remove its partial results
     #[command(after_help = "Example:\n  quorate job cancel 412")]
     Cancel { job: u64 },
 }
@@ -180,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_size_is_typed_in_many_ways_and_never_without_its_unit() {
+    fn sizes_accept_many_spellings_and_require_a_unit() {
         for text in ["1.5GiB", "1.5 GB", "1536M", " 1.5g ", "1536Mi"] {
             assert_eq!(parse_size(text), Ok(3 << 29), "{text}");
         }

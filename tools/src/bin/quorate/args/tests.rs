@@ -1,3 +1,5 @@
+//! Tests of command-line parsing.
+
 use std::time::Duration;
 
 use clap::CommandFactory;
@@ -15,16 +17,16 @@ fn parse(line: &str) -> Result<Cli, clap::Error> {
 }
 
 #[test]
-fn the_command_line_contradicts_itself_nowhere() {
+fn clap_definition_is_consistent() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn every_command_teaches_by_an_example() {
+fn every_command_has_an_example() {
     fn visit(path: &str, command: &clap::Command) {
         let path = format!("{path} {}", command.get_name());
         let mut has_children = false;
-        for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
+        for child in command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set()) {
             has_children = true;
             visit(&path, child);
         }
@@ -35,7 +37,7 @@ fn every_command_teaches_by_an_example() {
 }
 
 #[test]
-fn durations_are_typed_as_people_say_them() {
+fn durations_accept_common_units() {
     for (text, seconds) in [("30s", 30), ("90m", 5400), ("3h", 10_800), ("30d", 2_592_000), ("1d 12h", 129_600)] {
         assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)), "{text}");
     }
@@ -45,7 +47,7 @@ fn durations_are_typed_as_people_say_them() {
 }
 
 #[test]
-fn a_moment_is_a_seq_or_a_time_or_so_long_ago() {
+fn when_accepts_a_seq_time_or_duration() {
     assert_eq!(parse_when("812"), Ok(At::Seq(Seq(812))));
     assert_eq!(parse_when("2026-12-01T08:30:00Z"), Ok(At::Time("2026-12-01T08:30:00Z".parse().unwrap())));
     let now = Zoned::now();
@@ -88,7 +90,7 @@ fn an_offset_from_utc_is_in_hours_and_minutes() {
 }
 
 #[test]
-fn a_disk_needs_an_id_and_a_path_and_knows_no_other_words() {
+fn disk_needs_id_and_path_and_rejects_unknown_options() {
     let disk = parse_disk("id=data,path=/dev/disk/by-id/x=1,ro").unwrap();
     assert_eq!((disk.id.as_str(), disk.path.as_str()), ("data", "/dev/disk/by-id/x=1"));
     assert!(disk.read_only && !disk.shareable);
@@ -98,7 +100,7 @@ fn a_disk_needs_an_id_and_a_path_and_knows_no_other_words() {
 }
 
 #[test]
-fn options_go_over_the_definition_of_a_file() {
+fn options_override_the_definition_file() {
     let mut spec = VmSpecBody { vcpus: Some(4), kernel: Some("/a".into()), ..Default::default() };
     let cli = parse("quorate vm create web1 --kernel /b --memory 1GiB --ha --disk id=r,path=/r --nic id=lan,bridge=br0,mac=52:54:00:12:34:56").unwrap();
     let Command::Vm(VmCommand::Create(create)) = cli.command else { panic!("not vm create") };
@@ -110,7 +112,7 @@ fn options_go_over_the_definition_of_a_file() {
 }
 
 #[test]
-fn a_disk_is_what_its_words_say() {
+fn disk_options_are_parsed() {
     let disk = parse_disk("id=root,path=/a:b,format=qcow2,backing=/base:1.qcow2:qcow2,backing=/raw:raw,on-error=enospc,iops=500,mib-per-second=20").unwrap();
     assert_eq!((disk.format, disk.on_error), (DiskFormat::Qcow2, OnError::Enospc));
     let backing: Vec<_> = disk.backing.iter().map(|image| (image.path.as_str(), image.format)).collect();
@@ -139,7 +141,7 @@ fn a_disk_is_what_its_words_say() {
 }
 
 #[test]
-fn a_network_card_is_an_id_and_a_bridge() {
+fn nic_needs_id_and_bridge() {
     let nic = parse_nic("id=lan,bridge=br0").unwrap();
     assert_eq!((nic.id.as_str(), nic.bridge.as_str(), nic.mac), ("lan", "br0", None));
     let mac = parse_nic("bridge=br0,mac=52:54:00:12:34:56,id=lan").unwrap().mac;
@@ -150,7 +152,7 @@ fn a_network_card_is_an_id_and_a_bridge() {
 }
 
 #[test]
-fn what_a_device_is_said_to_be_twice_is_refused() {
+fn duplicate_device_options_are_rejected() {
     for text in ["id=a,path=/x,id=b", "id=a,path=/x,ro,ro", "id=a,path=/x,iops=5,iops=6"] {
         assert!(parse_disk(text).unwrap_err().contains("twice"), "{text:?}");
     }
@@ -178,17 +180,58 @@ fn contradictions_on_the_command_line_are_usage_errors() {
 }
 
 #[test]
-fn global_options_are_taken_before_and_behind_the_command() {
+fn global_options_work_before_and_after_the_command() {
     assert_eq!(parse("quorate -o json vm list").unwrap().output, Format::Json);
     assert_eq!(parse("quorate vm list -o yaml").unwrap().output, Format::Yaml);
 }
 
 #[test]
-fn a_server_without_its_authority_or_a_token_is_a_usage_error() {
+fn server_without_ca_or_token_is_a_usage_error() {
     let connection = |line: &str| parse(line).unwrap().connection.options();
     assert!(matches!(connection("quorate status --socket /tmp/s"), Ok(Options::Socket(_))));
     let bare = connection("quorate status --server https://192.0.2.1:7443").unwrap_err();
     assert!(bare.contains("--ca") && bare.contains("--token-file"), "{bare}");
     let full = "quorate status --server https://a:7443,https://b:7443 --ca ca.pem --token-file t";
     assert!(matches!(connection(full), Ok(Options::Servers { urls, .. }) if urls.len() == 2));
+}
+
+/// Released names and the standard names that replaced them.
+const RENAMED: [(&str, &str); 20] = [
+    ("vm change a --no-first-boot", "vm set a --no-cloud-init"),
+    ("vm change a --host-name b", "vm set a --hostname b"),
+    ("disk change a --rename b", "disk set a --rename b"),
+    ("storage change a --rename b", "storage set a --rename b"),
+    ("affinity change a --rename b", "affinity set a --rename b"),
+    ("host remove a", "host delete a"),
+    ("user remove a", "user delete a"),
+    ("storage remove a", "storage delete a"),
+    ("affinity remove a", "affinity delete a"),
+    ("webhook remove a", "webhook delete a"),
+    ("directory remove a", "directory delete a"),
+    ("storage add a --nfs b:/c", "storage create a --nfs b:/c"),
+    ("rehearse host-loss a", "simulate host-failure a"),
+    ("vm screen a --picture b", "vm vnc a --screenshot b"),
+    ("vm plug a --nic id=b,bridge=c", "vm hotplug a --nic id=b,bridge=c"),
+    ("vm unplug a b", "vm hotunplug a b"),
+    ("host activate a --call-back", "host activate a --fail-back"),
+    ("host fence a --is-off", "host fence a --confirm-off"),
+    ("token create --note a", "token create --description a"),
+    ("snapshot schedule a --every 6h", "snapshot schedule a --interval 6h"),
+];
+
+#[test]
+fn released_names_are_aliases_of_the_standard_names() {
+    let command = |line: &str| parse(line).unwrap_or_else(|error| panic!("{line}: {error}")).command;
+    for (released, standard) in RENAMED {
+        assert_eq!(format!("{:?}", command(released)), format!("{:?}", command(standard)));
+    }
+    for (released, standard) in
+        [("add a b --agent c", "create a b --agent c"), ("remove a b", "delete a b"), ("test a", "test a")]
+    {
+        let Command::FenceDevice(standard) = command(&format!("fence-device {standard}")) else { panic!("{standard}") };
+        assert_eq!(
+            format!("{:?}", command(&format!("fencing {released}"))),
+            format!("{:?}", Command::Fencing(standard.into()))
+        );
+    }
 }

@@ -1,4 +1,4 @@
-//! Values as people type them: durations, sizes, and the words of enums.
+//! Parsers for argument values: durations, sizes and enums.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ pub enum Format {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Purpose {
-    /// One host may join with it, once
+    /// Join one host; single use
     Join,
-    /// API: every right of an administrator
+    /// API: full administrator access
     Admin,
-    /// API: start, stop and move VMs, use their consoles and screens
+    /// API: start, stop and migrate VMs, and use their serial and graphical consoles
     Operator,
-    /// API: look only
+    /// API: read-only access
     Viewer,
 }
 
@@ -40,12 +40,12 @@ impl From<Purpose> for TokenPurpose {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Pages {
-    /// Whatever the kernel gives
+    /// Any page size that the kernel provides
     Any,
-    /// Huge pages of 2 MiB that the host has set aside
+    /// 2 MiB huge pages reserved on the host
     #[value(name = "2MiB")]
     Mib2,
-    /// Huge pages of 1 GiB that the host has set aside
+    /// 1 GiB huge pages reserved on the host
     #[value(name = "1GiB")]
     Gib1,
 }
@@ -62,7 +62,7 @@ impl From<Pages> for MemoryPages {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Os {
-    /// With what it looks for in a hypervisor
+    /// Enable the hypervisor features that Windows expects
     Windows,
     Other,
 }
@@ -80,7 +80,7 @@ impl From<Os> for OsKind {
 pub enum Watchdog {
     Reset,
     PowerOff,
-    /// It stands, for somebody to look at it
+    /// Pause the guest for inspection
     Pause,
     /// A non-maskable interrupt, on which a kernel can panic and dump
     InjectNmi,
@@ -101,11 +101,11 @@ impl From<Watchdog> for OnWatchdog {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Panic {
-    /// It is told, and the guest is left to itself
+    /// Report the panic and take no action
     Report,
     Reset,
     PowerOff,
-    /// It stands, for somebody to look at it
+    /// Pause the guest for inspection
     Pause,
 }
 
@@ -122,11 +122,11 @@ impl From<Panic> for OnPanic {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Strategy {
-    /// Runs whenever a host can be found, started again after any exit
+    /// Run whenever a host is available, and restart after any exit
     Always,
-    /// Started and stopped by command
+    /// Start and stop on request
     Manual,
-    /// Never runs
+    /// Never run
     Halted,
 }
 
@@ -142,13 +142,13 @@ impl From<Strategy> for RunStrategy {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Release {
-    /// Its host's lease ran out (highly available VMs; the guest pauses when the host is cut off)
+    /// The host's lease has expired (highly available VMs; the guest pauses when the host is isolated)
     Lease,
-    /// A verified fence device switched its host off
+    /// A verified fence device has powered the host off
     Power,
-    /// Not implemented: when its host is lost, the VM waits for an operator, even with --ha
+    /// Not implemented: when its host fails, the VM waits for an operator, even with --ha
     Storage,
-    /// A person says so (other VMs; the guest runs on when the host is cut off)
+    /// An operator confirms that the host is off (other VMs; the guest keeps running when the host is isolated)
     Operator,
 }
 
@@ -165,11 +165,11 @@ impl From<Release> for ReleaseClass {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Begin {
-    /// The oldest event that is kept
+    /// The oldest retained event
     Oldest,
-    /// What happens from now on
+    /// New events only
     Now,
-    /// Everything as it is, then what changes
+    /// The current state, then new events
     State,
 }
 
@@ -186,7 +186,7 @@ impl From<Begin> for StartFrom {
 use tools::duration::moment;
 pub use tools::duration::parse_duration;
 
-/// A moment: a seq, so long ago, or a time; without a zone it is that of this terminal, without a date today.
+/// Parses a seq, a duration ago, or a time. The time zone defaults to the local one and the date to today.
 pub fn parse_when(text: &str) -> Result<At, String> {
     if let Ok(seq) = text.trim().parse() {
         return Ok(At::Seq(Seq(seq)));
@@ -196,7 +196,7 @@ pub fn parse_when(text: &str) -> Result<At, String> {
 
 /// `512MiB`, `2GiB`, `1TiB`; short forms `512M`, `2G` mean the same powers of 1024, as in libvirt and QEMU.
 pub fn parse_memory_mib(text: &str) -> Result<u64, String> {
-    let wrong = || format!("{text:?} is not a size of memory; write 512MiB or 2GiB");
+    let wrong = || format!("invalid memory size {text:?}; write 512MiB or 2GiB");
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic() || c == ' ');
     let unit = text[digits.len()..].trim().to_ascii_lowercase();
     let mib_in_unit = match unit.as_str() {
@@ -209,9 +209,9 @@ pub fn parse_memory_mib(text: &str) -> Result<u64, String> {
     count.checked_mul(mib_in_unit).ok_or_else(wrong)
 }
 
-/// `+09:00`, `-3:30`, `+9`: minutes.
+/// Parses `+09:00`, `-3:30` or `+9` into minutes.
 pub fn parse_clock_offset(text: &str) -> Result<i32, String> {
-    let wrong = || format!("{text:?} is no offset from UTC; write +09:00 or -03:30");
+    let wrong = || format!("invalid UTC offset {text:?}; write +09:00 or -03:30");
     let (sign, time) = match text.strip_prefix('-') {
         Some(time) => (-1, time),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
@@ -222,10 +222,10 @@ pub fn parse_clock_offset(text: &str) -> Result<i32, String> {
     Ok(sign * (hours * 60 + number(minutes, 59).ok_or_else(wrong)?))
 }
 
-/// A value of something that need not have one.
+/// The new value of an optional setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Setting<T> {
-    /// What is there is taken away.
+    /// Clears the setting.
     None,
     Some(T),
 }
@@ -238,7 +238,7 @@ impl<T> Setting<T> {
         }
     }
 
-    /// What was given, or else what is there.
+    /// Returns `given` if it was specified, else `present`.
     pub fn over(given: Option<Setting<T>>, present: Option<T>) -> Option<T> {
         given.map_or(present, Setting::value)
     }
@@ -247,7 +247,7 @@ impl<T> Setting<T> {
 /// `KEY=VALUE`.
 pub fn parse_pair(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').filter(|(key, _)| !key.is_empty());
-    let (key, value) = pair.ok_or_else(|| format!("{text:?} is no KEY=VALUE"))?;
+    let (key, value) = pair.ok_or_else(|| format!("expected KEY=VALUE, got {text:?}"))?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
 }
 
@@ -266,6 +266,6 @@ pub fn unique_pairs(option: &str, pairs: Vec<(String, String)>) -> Result<BTreeM
 pub fn parse_count(text: &str) -> Result<Setting<u32>, String> {
     match text {
         "none" => Ok(Setting::None),
-        _ => text.parse().map(Setting::Some).map_err(|_| format!("{text:?} is no whole number, nor `none`")),
+        _ => text.parse().map(Setting::Some).map_err(|_| format!("expected a whole number or `none`, got {text:?}")),
     }
 }

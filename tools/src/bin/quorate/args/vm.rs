@@ -14,7 +14,7 @@ use super::{
 
 #[derive(Debug, Subcommand)]
 pub enum VmCommand {
-    /// Define a VM
+    /// Create a VM
     #[command(after_help = "Examples:
   quorate vm create web1 --image debian-13.qcow2 --size 20GiB
   quorate vm create web2 --template debian-13 --instance-type medium --start
@@ -24,30 +24,31 @@ pub enum VmCommand {
   quorate vm create win1 --os windows --clock-offset +09:00 --disk id=root,path=/srv/vm/win1.qcow2,format=qcow2 --memory 4GiB
   quorate vm create db1 --file db1.json        the body of POST /v1/vms, JSON or YAML")]
     Create(Box<CreateArgs>),
-    /// Change a VM; a changed machine takes effect at its next start, but disks and network cards come and leave at once
-    #[command(after_help = "Example:\n  quorate vm change web1 --memory 2GiB --run-strategy always")]
+    /// Change a VM; hardware changes apply at the next start, but disks and NICs are hot-plugged immediately
+    #[command(after_help = "Example:\n  quorate vm set web1 --memory 2GiB --run-strategy always")]
+    #[command(name = "set", alias = "change")]
     Change(Box<ChangeArgs>),
     /// List VMs
     #[command(after_help = "Example:\n  quorate vm list")]
     List,
-    /// Everything about a VM
+    /// Show the details of a VM
     #[command(after_help = "Example:\n  quorate vm show web1 -o yaml")]
     Show { vm: String },
     /// Start a VM, or resume it; the scheduler chooses the host
     #[command(after_help = "Example:\n  quorate vm start web1 --wait")]
     Start {
         vm: String,
-        /// It must run on this host
+        /// Start the VM on this host
         #[arg(long)]
         host: Option<String>,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Shut a VM down by its power button, or pull the plug
+    /// Shut down a VM with the ACPI power button, or force it off
     #[command(after_help = "Examples:\n  quorate vm stop web1 --wait\n  quorate vm stop web1 --power-off")]
     Stop {
         vm: String,
-        /// As pulling the plug: the guest is not asked; of a suspended one, its memory is thrown away
+        /// Power off immediately without a guest shutdown; discards the saved memory of a suspended VM
         #[arg(long)]
         power_off: bool,
         #[command(flatten)]
@@ -55,80 +56,83 @@ pub enum VmCommand {
     },
     #[command(flatten)]
     Action(VmAction),
-    /// Move a running VM to another host without a restart; it runs while its memory and local disks are copied
+    /// Live-migrate a running VM, including its local disks, to another host
     #[command(after_help = "Examples:\n  quorate vm migrate web1 --wait\n  quorate vm migrate web1 --to n2")]
     Migrate {
         vm: String,
-        /// It must go to this host
+        /// Destination host
         #[arg(long, alias = "host", value_name = "HOST")]
         to: Option<String>,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Write a running VM down into a file of its host, and end it; `start` has it go on where it was
+    /// Suspend a running VM to a file on its host; `start` resumes it
     #[command(after_help = "Example:\n  quorate vm suspend web1 --wait && quorate vm start web1 --wait")]
     Suspend {
         vm: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Give a VM disks and network cards more; a running one gets them at once
-    #[command(after_help = "Example:\n  quorate vm plug web1 --disk id=data,path=/srv/vm/data.raw --wait")]
+    /// Add disks and NICs to a VM; they are hot-plugged if it is running
+    #[command(after_help = "Example:\n  quorate vm hotplug web1 --disk id=data,path=/srv/vm/data.raw --wait")]
+    #[command(name = "hotplug", alias = "plug")]
     Plug {
         vm: String,
-        /// As for `vm create`
+        /// Disk to add, as for `vm create`
         #[arg(long, value_name = "DISK", value_parser = parse_disk, required_unless_present = "nic")]
         disk: Vec<DiskBody>,
-        /// As for `vm create`
+        /// NIC to add, as for `vm create`
         #[arg(long, value_name = "NIC", value_parser = parse_nic)]
         nic: Vec<Nic>,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Take disks and network cards away from a VM; a running one is asked to give them up. Disks are left alone
-    #[command(after_help = "Example:\n  quorate vm unplug web1 data --wait")]
+    /// Remove disks and NICs from a VM; a running guest must release them. Disks are not deleted
+    #[command(after_help = "Example:\n  quorate vm hotunplug web1 data --wait")]
+    #[command(name = "hotunplug", alias = "unplug")]
     Unplug {
         vm: String,
-        /// Ids of disks and network cards
+        /// IDs of disks and NICs
         #[arg(required = true, value_name = "DEVICE")]
         devices: Vec<String>,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Set the balloon target of a running VM: less memory, or again what it was started with
+    /// Set the balloon target of a running VM, up to the memory that it was started with
     #[command(after_help = "Example:\n  quorate vm memory web1 512MiB")]
     Memory {
         vm: String,
         #[arg(value_name = "SIZE", value_parser = parse_memory_mib)]
         memory: u64,
     },
-    /// Talk to a VM on its serial console; Ctrl-] leaves
+    /// Connect to a VM's serial console; Ctrl-] disconnects
     #[command(after_help = "Examples:
   quorate vm console web1
   quorate vm console web1 --for 10s </dev/null | grep login:")]
     Console {
         vm: String,
-        /// Leave after this time
+        /// Disconnect after this time
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration)]
         for_duration: Option<std::time::Duration>,
     },
-    /// See a VM's screen in a VNC viewer, or save a picture of it
-    #[command(after_help = "Examples:
-  quorate vm screen web1                       opens remote-viewer, where that is installed
-  quorate vm screen web1 --picture web1.png")]
+    /// Open a VM's graphical console in a VNC viewer, or save a screenshot
+    #[command(after_help = "Examples:\n  \
+         quorate vm vnc web1                          opens remote-viewer, if installed\n  \
+         quorate vm vnc web1 --screenshot web1.png")]
+    #[command(name = "vnc", alias = "screen")]
     Screen {
         vm: String,
-        /// Save what it shows now as PNG, and open nothing
-        #[arg(long, value_name = "FILE")]
+        /// Save a PNG screenshot instead of opening a viewer
+        #[arg(long = "screenshot", alias = "picture", value_name = "FILE")]
         picture: Option<PathBuf>,
     },
-    /// Make a new VM with copies of the disks of another
+    /// Clone a VM with copies of its disks
     #[command(after_help = "Example:\n  quorate vm clone web1 web1-test --snapshot before-upgrade")]
     Clone(DuplicateArgs),
-    /// Write a VM with its definition, own disks, UEFI variables and TPM state into an OVA on this machine, also while it runs
+    /// Export a VM's definition, own disks, UEFI variables and TPM state to a local OVA file, even while it runs
     #[command(after_help = "Example:\n  quorate vm export web1 web1.ova")]
     Export { vm: String, file: PathBuf },
-    /// Delete a VM that is down, with its snapshots and the disks that were made with it; other disks, and paths, are left alone
+    /// Delete a stopped VM with its snapshots and the disks created with it; other disks and paths are kept
     #[command(after_help = "Example:\n  quorate vm stop web1 --wait && quorate vm delete web1")]
     Delete { vm: String },
 }
@@ -137,16 +141,16 @@ pub enum VmCommand {
 // because clap would show it as the description of `quorate vm`.
 #[derive(Debug, Subcommand)]
 pub enum VmAction {
-    /// Reset a VM as its reset button does; it stays on its host
+    /// Hard-reset a VM; it stays on its host
     #[command(after_help = "Example:\n  quorate vm reset web1")]
     Reset { vm: String },
-    /// Stop a VM's processors; it keeps its memory and its place
+    /// Pause a VM's vCPUs; it keeps its memory and its host
     #[command(after_help = "Example:\n  quorate vm pause web1 && quorate vm resume web1")]
     Pause { vm: String },
-    /// Let a paused VM go on; one that an error of a disk holds tries again at once
+    /// Resume a paused VM; after a disk I/O error, retry immediately
     #[command(after_help = "Example:\n  quorate vm resume web1")]
     Resume { vm: String },
-    /// Let a VM stay that is on its way to another host
+    /// Cancel a VM's live migration
     #[command(after_help = "Example:\n  quorate vm cancel-migration web1")]
     CancelMigration { vm: String },
 }
@@ -158,7 +162,7 @@ impl VmAction {
             VmAction::Reset { vm } => (vm, "reset", "is being reset"),
             VmAction::Pause { vm } => (vm, "pause", "is being paused"),
             VmAction::Resume { vm } => (vm, "resume", "is being resumed"),
-            VmAction::CancelMigration { vm } => (vm, "cancel-migration", "stays where it is"),
+            VmAction::CancelMigration { vm } => (vm, "cancel-migration", "stays on its host"),
         }
     }
 }
@@ -168,10 +172,10 @@ pub struct CreateArgs {
     /// Name, unique in the site: letters, digits, -, _, + and .
     #[arg(required_unless_present = "file")]
     pub name: Option<String>,
-    /// Take the definition from a file (JSON or YAML), or - for standard input; options go over it
+    /// Read the definition from a JSON or YAML file, or - for standard input; options override it
     #[arg(long, short, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// When it runs [default: manual]
+    /// Run strategy [default: manual]
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
     /// Name or id of its cluster. Conflicts with --template, whose VMs are created in Default [default: Default]
@@ -183,7 +187,7 @@ pub struct CreateArgs {
     pub machine: MachineArgs,
     #[command(flatten)]
     pub scheduling: SchedulingArgs,
-    /// Start it at once
+    /// Start the VM after creating it
     #[arg(long)]
     pub start: bool,
     /// With --start: wait until it runs
@@ -194,10 +198,10 @@ pub struct CreateArgs {
 #[derive(Debug, Args)]
 pub struct ChangeArgs {
     pub vm: String,
-    /// A new name
+    /// New name
     #[arg(long, value_name = "NAME")]
     pub rename: Option<String>,
-    /// When it runs
+    /// Run strategy
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
     #[command(flatten)]
@@ -207,27 +211,27 @@ pub struct ChangeArgs {
     /// Boot without an initial RAM disk
     #[arg(long, conflicts_with = "initrd")]
     pub no_initrd: bool,
-    /// Take all disks away
+    /// Remove all disks
     #[arg(long, conflicts_with = "disk")]
     pub no_disks: bool,
-    /// Take all CD-ROM drives away
+    /// Remove all CD-ROM drives
     #[arg(long, conflicts_with = "cdrom")]
     pub no_cdroms: bool,
-    /// Take all network cards away
+    /// Remove all NICs
     #[arg(long, conflicts_with = "nic")]
     pub no_nics: bool,
-    /// Tell the guest nothing at its first boot
-    #[arg(long, conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    /// Remove the cloud-init configuration
+    #[arg(long = "no-cloud-init", alias = "no-first-boot", conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
     pub no_first_boot: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Firmware {
-    /// OVMF: EFI system partitions, as the disks of most systems of today have them
+    /// OVMF, for disks with an EFI system partition (most current systems)
     Uefi,
-    /// SeaBIOS: boot sectors, as disks of older guests have them
+    /// SeaBIOS, for disks with a boot sector (older guests)
     Bios,
-    /// A kernel file of the hosts
+    /// Direct kernel boot from a file on the hosts
     None,
 }
 
@@ -241,32 +245,33 @@ impl From<Firmware> for MachineType {
     }
 }
 
-/// What a guest is made of; what is left out stays, or has its default.
+/// The virtual hardware of a VM. An omitted option keeps its current or default value.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct MachineArgs {
-    /// What boots the disks; none for a kernel of the hosts [default: uefi without --kernel]
+    /// Firmware; none for direct kernel boot [default: uefi without --kernel]
     #[arg(long, value_enum)]
     pub firmware: Option<Firmware>,
-    /// Where UEFI keeps its variables: a file or device on the hosts, made at the first start [default: beside the first disk]
+    /// UEFI variable store: a file or device on the hosts, created at the first start [default: next to the first disk]
     #[arg(long, value_name = "PATH")]
     pub uefi_variables: Option<String>,
-    /// A CD-ROM drive with this ISO image in it: a path of the hosts, disk:NAME, or `none`; once for each, and all of them
+    /// CD-ROM drive with this ISO image: a host path, disk:NAME, or `none`; repeatable, replaces all drives
     #[arg(long, value_name = "PATH")]
     pub cdrom: Vec<String>,
-    /// The system that it is for: Windows needs more of a hypervisor than others [default: other]
+    /// Guest operating system; Windows needs additional hypervisor features [default: other]
     #[arg(long, value_enum)]
     pub os: Option<Os>,
-    /// What its hardware clock is ahead of UTC when it starts, as in +09:00 or -03:30: Windows keeps local time there [default: +00:00]
+    /// Offset of the hardware clock from UTC at start, such as +09:00 or -03:30; Windows expects local time [default:
+    /// +00:00]
     #[arg(long, value_name = "OFFSET", value_parser = parse_clock_offset, allow_hyphen_values = true)]
     pub clock_offset: Option<i32>,
-    /// Give it a TPM 2.0, in which systems keep the keys of their disks; by UEFI alone
+    /// Add a TPM 2.0, such as for disk encryption keys; requires UEFI
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub tpm: Option<bool>,
-    /// Have UEFI start only what is signed
+    /// Enable UEFI Secure Boot
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub secure_boot: Option<bool>,
-    /// Have its virtio devices serve drivers from before virtio 1.0 too, as those of Linux before 4.0, and drivers without message-signalled
-    /// interrupts
+    /// Use transitional virtio devices, for drivers older than virtio 1.0 (Linux before 4.0) or without
+    /// message-signaled interrupts
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub virtio_transitional: Option<bool>,
     /// Linux kernel: bzImage, or ELF with a PVH note; a path on the hosts
@@ -278,7 +283,7 @@ pub struct MachineArgs {
     /// Kernel command line
     #[arg(long, value_name = "TEXT")]
     pub cmdline: Option<String>,
-    /// vCPUs and memory by one word, as in oVirt
+    /// Preset for vCPUs and memory, as in oVirt
     #[arg(long, value_enum, value_name = "TYPE", ignore_case = true)]
     pub instance_type: Option<InstanceType>,
     /// Number of virtual CPUs
@@ -287,30 +292,31 @@ pub struct MachineArgs {
     /// Memory: 512MiB, 2GiB
     #[arg(long, value_name = "SIZE", value_parser = parse_memory_mib)]
     pub memory: Option<u64>,
-    /// A disk: id=NAME,path=PATH[,OPTION...]; once for each, and all of them
+    /// Disk: id=NAME,path=PATH[,OPTION...]; repeatable, replaces all disks
     ///
-    /// A disk of a storage domain has the path disk:NAME. Options: ro; shareable; format=raw|qcow2 [raw]; backing=PATH:FORMAT, once for each image under a qcow2 one, nearest
-    /// first; on-error=stop|report|ignore|enospc [stop]; iops=N and mib-per-second=N, what it may do at most; discard=unmap|ignore
-    /// [unmap], for space that the guest frees; block-size=512|4096|device [512]; bus=virtio|scsi [virtio], for a guest that has the
-    /// driver virtio_scsi and not virtio_blk; slot=N, where the guest finds it.
+    /// For a disk on a storage domain, the path is disk:NAME. Options: ro; shareable; format=raw|qcow2 [raw];
+    /// backing=PATH:FORMAT, once for each image in the qcow2 backing chain, nearest first;
+    /// on-error=stop|report|ignore|enospc [stop]; iops=N and mib-per-second=N, rate limits; discard=unmap|ignore
+    /// [unmap], for space that the guest frees; block-size=512|4096|device [512]; bus=virtio|scsi [virtio], scsi for a
+    /// guest that has virtio_scsi but not virtio_blk; slot=N, the device's slot in the guest.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
-    /// A network card: id=NAME,bridge=BRIDGE[,mac=ADDRESS][,slot=N]; once for each, and all of them
+    /// NIC: id=NAME,bridge=BRIDGE[,mac=ADDRESS][,slot=N]; repeatable, replaces all NICs
     #[arg(long, value_name = "NIC", value_parser = parse_nic)]
     pub nic: Vec<Nic>,
-    /// Restart it elsewhere when its host is lost
+    /// Highly available: restart the VM on another host when its host fails
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub ha: Option<bool>,
-    /// What may end its right to run without its host's word
+    /// Release class: the evidence required to fail the VM over from an unreachable host
     #[arg(long, value_enum)]
     pub release: Option<Release>,
-    /// What guest memory is made of
+    /// Page size of guest memory
     #[arg(long, value_enum)]
     pub pages: Option<Pages>,
-    /// When the guest's watchdog runs out [default: reset]
+    /// Action when the guest's watchdog expires [default: reset]
     #[arg(long, value_enum)]
     pub on_watchdog: Option<Watchdog>,
-    /// When the guest's kernel panics [default: report]
+    /// Action when the guest's kernel panics [default: report]
     #[arg(long, value_enum)]
     pub on_panic: Option<Panic>,
     #[command(flatten)]
@@ -322,7 +328,7 @@ pub struct MachineArgs {
 }
 
 impl MachineArgs {
-    /// Puts what was given over `spec`, of a VM of this name. `files`: what those hold that were named.
+    /// Applies the given options to `spec` of the VM named `vm`. `files` has the contents of the cloud-init files.
     pub fn apply(self, vm: &str, files: FirstBootFiles, spec: &mut VmSpecBody) {
         fn over<T>(field: &mut Option<T>, given: Option<T>) {
             if given.is_some() {
@@ -332,7 +338,7 @@ impl MachineArgs {
         if let Some(firmware) = self.firmware {
             spec.machine = Some(firmware.into());
             if firmware != Firmware::None {
-                // What a VM had before it had firmware.
+                // Clear the settings of direct kernel boot.
                 (spec.kernel, spec.initrd, spec.cmdline) =
                     (Some(String::new()), Some(String::new()), Some(String::new()));
             }

@@ -20,8 +20,12 @@ pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Fail
                 vms: vm,
                 hosts: host,
             };
-            let answer = client.affinity_group_create(&body).await?;
-            output::done(context.format, &answer, &format!("affinity group {} is made (seq {})", body.name, answer.seq))
+            let response = client.affinity_group_create(&body).await?;
+            output::done(
+                context.format,
+                &response,
+                &format!("affinity group {} created (seq {})", body.name, response.seq),
+            )
         }
         AffinityCommand::Change { group, rename, rules, add_vm, remove_vm, add_host, remove_host } => {
             let patch = AffinityGroupPatch {
@@ -35,11 +39,11 @@ pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Fail
                 remove_hosts: remove_host,
             };
             if patch == AffinityGroupPatch::default() {
-                let why = "nothing to change was named; `quorate affinity change --help` says what can be";
+                let why = "no change specified; see `quorate affinity set --help`";
                 return Err(Failure::Usage(why.to_owned()));
             }
-            let answer = client.affinity_group_change(&group, &patch).await?;
-            output::done(context.format, &answer, &format!("affinity group {group} is changed (seq {})", answer.seq))
+            let response = client.affinity_group_change(&group, &patch).await?;
+            output::done(context.format, &response, &format!("affinity group {group} updated (seq {})", response.seq))
         }
         AffinityCommand::List => output::show(context.format, &client.affinity_groups().await?),
         AffinityCommand::Status => {
@@ -47,12 +51,14 @@ pub async fn run(context: &Context, command: AffinityCommand) -> Result<(), Fail
             output::show(context.format, &status)?;
             match status.0.is_empty() {
                 true => Ok(()),
-                false => Err(Failure::CameDifferently("not all rules are kept; VMs that may be moved are".to_owned())),
+                false => Err(Failure::OperationFailed(
+                    "affinity rules are violated; VMs that allow it are migrated automatically".to_owned(),
+                )),
             }
         }
         AffinityCommand::Remove { group } => {
-            let answer = client.affinity_group_remove(&group).await?;
-            output::done(context.format, &answer, &format!("affinity group {group} is gone (seq {})", answer.seq))
+            let response = client.affinity_group_remove(&group).await?;
+            output::done(context.format, &response, &format!("affinity group {group} deleted (seq {})", response.seq))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Checksums of images, as publishers and hosts write them.
+//! Formats and verifies image checksums.
 
 use ring::digest;
 

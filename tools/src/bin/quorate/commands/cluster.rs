@@ -26,13 +26,13 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
         ClusterCommand::List => output::show(context.format, &context.client.clusters().await?),
         ClusterCommand::Set { cluster, scheduling, migration } => {
             let mut patch = ClusterPatch { scheduling: scheduling.into_body(), ..ClusterPatch::default() };
-            migration.settled().apply(&mut patch.migration);
+            migration.with_defaults().apply(&mut patch.migration);
             if patch == ClusterPatch::default() {
-                let why = "nothing to change was named; `quorate cluster set --help` says what can be";
+                let why = "no change specified; see `quorate cluster set --help`";
                 return Err(Failure::Usage(why.to_owned()));
             }
-            let answer = context.client.cluster_change(&cluster, &patch).await?;
-            output::done(context.format, &answer, &format!("cluster {cluster} is changed (seq {})", answer.seq))
+            let response = context.client.cluster_change(&cluster, &patch).await?;
+            output::done(context.format, &response, &format!("cluster {cluster} updated (seq {})", response.seq))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate vm console`: the operator's terminal, or a pipe, joined to a guest's serial console.
+//! `quorate vm console`: connects the terminal or a pipe to a guest's serial console.
 
 use std::io;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use crate::exit::Failure;
 use crate::output;
 use crate::terminal::{self, RawMode};
 
-/// Without `--for`: beyond any session.
+/// The deadline without `--for`.
 const FAR_FUTURE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// Why a session ended.
 enum End {
     Escape,
-    /// `--for` is over, or a signal came.
-    Asked,
+    /// `--for` expired, or a signal arrived.
+    Interrupted,
     /// The guest, or its host, closed the console.
     Closed,
 }
 
-/// Leaves on Ctrl-], when the guest ends, or after `--for`. The end of piped input does not end it: output goes on.
+/// Runs until Ctrl-], guest exit or the end of `--for`. Output continues after piped input ends.
 pub async fn run(context: &Context, vm: &str, for_duration: Option<Duration>) -> Result<(), Failure> {
     let console = context.client.console(vm).await?;
     let terminal = |source: io::Error| Failure::Local(format!("cannot use the terminal: {source}"));
@@ -36,10 +36,10 @@ pub async fn run(context: &Context, vm: &str, for_duration: Option<Duration>) ->
     let raw = RawMode::enter().map_err(terminal)?;
     let is_terminal = raw.is_terminal();
     if is_terminal {
-        eprint!("console of vm {vm}; Ctrl-] leaves\r\n");
+        eprint!("connected to the console of VM {vm}; press Ctrl-] to disconnect\r\n");
     }
     let (mut output, mut input) = tokio::io::split(console);
-    let mut typed = terminal::typed();
+    let mut typed = terminal::stdin_channel();
     let mut input_open = true;
     let until = Instant::now() + for_duration.unwrap_or(FAR_FUTURE);
     let mut buffer = vec![0; 16 * 1024];
@@ -47,7 +47,7 @@ pub async fn run(context: &Context, vm: &str, for_duration: Option<Duration>) ->
         tokio::select! {
             read = output.read(&mut buffer) => match read {
                 Ok(0) => break Ok(End::Closed),
-                // As they are: whoever opens a console wants the guest's escapes.
+                // Unfiltered, because a console needs the guest's escape sequences.
                 Ok(length) => output::print_bytes(&buffer[..length])?,
                 Err(error) => break Err(broken(vm, &error)),
             },
@@ -63,21 +63,21 @@ pub async fn run(context: &Context, vm: &str, for_duration: Option<Duration>) ->
                 }
                 None => input_open = false,
             },
-            _ = tokio::time::sleep_until(until) => break Ok(End::Asked),
-            _ = hangup.recv() => break Ok(End::Asked),
-            _ = terminate.recv() => break Ok(End::Asked),
-            _ = interrupt.recv() => break Ok(End::Asked),
+            _ = tokio::time::sleep_until(until) => break Ok(End::Interrupted),
+            _ = hangup.recv() => break Ok(End::Interrupted),
+            _ = terminate.recv() => break Ok(End::Interrupted),
+            _ = interrupt.recv() => break Ok(End::Interrupted),
         }
     };
     drop(raw);
     match end? {
-        End::Closed => eprintln!("\nthe console of vm {vm} was closed: `quorate vm show {vm}` says why"),
+        End::Closed => eprintln!("\nthe console of VM {vm} was closed; see `quorate vm show {vm}`"),
         End::Escape => eprintln!(),
-        End::Asked => {}
+        End::Interrupted => {}
     }
     Ok(())
 }
 
 fn broken(vm: &str, error: &io::Error) -> Failure {
-    ClientError::Broken { whom: format!("the console of vm {vm}"), why: error.to_string() }.into()
+    ClientError::Broken { whom: format!("the console of VM {vm}"), why: error.to_string() }.into()
 }

@@ -1,4 +1,4 @@
-//! Files that people write for `quorate vm create` and `vm change`: definitions, user data, keys.
+//! Reads the input files of `quorate vm create` and `vm set`: definitions, cloud-init user data and SSH keys.
 
 use std::fs::File;
 use std::io;
@@ -13,9 +13,9 @@ use textfile::Text;
 
 use crate::args::{FirstBootArgs, FirstBootFiles};
 use crate::exit::Failure;
-use crate::typed::Typed;
+use crate::typed::Lenient;
 
-/// The definition in a file, or in standard input for `-`. A name that was `given` beside it need not be in it.
+/// Reads a definition from `path`, or from standard input for `-`. `given` is the name to use if the file has none.
 pub fn from_file(path: &Path, given: Option<&str>) -> Result<VmCreate, Failure> {
     let failed = |why: String| Failure::Local(format!("cannot read a definition from {}: {why}", path.display()));
     let bytes = match path.to_str() {
@@ -34,7 +34,7 @@ fn definition(text: &Text, given: Option<&str>) -> Result<VmCreate, String> {
     // JSON is YAML.
     let mut value: Value = serde_norway::from_str(text.as_str()).map_err(|error| error.to_string())?;
     let Some(body) = value.as_mapping_mut() else {
-        return Err("it is no definition: begin with `name: NAME`, and go on with `spec:`".to_owned());
+        return Err("not a VM definition: expected `name: NAME`, followed by `spec:`".to_owned());
     };
     if let Some(name) = given
         && !body.contains_key("name")
@@ -42,23 +42,23 @@ fn definition(text: &Text, given: Option<&str>) -> Result<VmCreate, String> {
         body.insert("name".into(), name.into());
     }
     let body: VmCreate =
-        serde_path_to_error::deserialize(Typed(value)).map_err(|error| match error.path().to_string() {
+        serde_path_to_error::deserialize(Lenient(value)).map_err(|error| match error.path().to_string() {
             path if path == "." => error.inner().to_string(),
             path => format!("{path}: {}", error.inner()),
         })?;
-    // What could not be read may be in a comment, but in nothing that counts.
+    // Undecodable bytes are tolerated in comments, but not in values.
     let values = serde_json::to_string(&body).unwrap_or_default();
     text.unreadable(&values).map_or(Ok(body), |why| Err(why.to_string()))
 }
 
-/// What the files hold that the options name.
+/// Reads the files named by the cloud-init options.
 pub fn first_boot_files(args: &FirstBootArgs) -> Result<FirstBootFiles, Failure> {
     let ssh_keys = args.ssh_key.iter().map(|key| ssh_key(key)).collect::<Result<_, _>>()?;
     let user_data = args.user_data.as_deref().map(user_data).transpose()?;
     Ok(FirstBootFiles { ssh_keys, user_data })
 }
 
-/// A key has a blank in it, after its kind; the name of a file that exists may have one too.
+/// Text with whitespace is a key, unless a file of that name exists.
 fn ssh_key(text: &str) -> Result<String, Failure> {
     let path = Path::new(text);
     if text.trim().contains(char::is_whitespace) && !path.is_file() {
@@ -66,7 +66,7 @@ fn ssh_key(text: &str) -> Result<String, Failure> {
     }
     let why = |why: String| {
         Failure::Local(format!(
-            "{text:?} is no key, as `ssh-ed25519 AAAA... name`, and no file with one can be read there: {why}"
+            "{text:?} is neither an SSH key (`ssh-ed25519 AAAA... name`) nor a readable key file: {why}"
         ))
     };
     let bytes = read(path, FirstBoot::MAX_KEYS * FirstBoot::MAX_KEY_BYTES).map_err(|error| why(error.to_string()))?;
@@ -74,23 +74,23 @@ fn ssh_key(text: &str) -> Result<String, Failure> {
 }
 
 fn user_data(path: &Path) -> Result<String, Failure> {
-    let failed = |why: String| Failure::Local(format!("cannot take user data from {}: {why}", path.display()));
-    let most = FirstBoot::MAX_USER_DATA_BYTES;
-    let bytes = read(path, most).and_then(|bytes| textfile::unpacked(bytes, most));
+    let failed = |why: String| Failure::Local(format!("cannot read user data from {}: {why}", path.display()));
+    let max_bytes = FirstBoot::MAX_USER_DATA_BYTES;
+    let bytes = read(path, max_bytes).and_then(|bytes| textfile::unpacked(bytes, max_bytes));
     let text = textfile::decode(&bytes.map_err(|error| failed(error.to_string()))?).and_then(Text::whole);
     let text = text.map_err(|error| failed(error.to_string()))?;
-    // The guest would say so in a log that nobody reads. What is in it is the guest's matter.
+    // cloud-init reports a syntax error only in the guest's log, so check it here. The content is not validated.
     if text.trim_start().starts_with("#cloud-config\n")
         && let Err(error) = serde_norway::from_str::<IgnoredAny>(&text)
     {
         let why = textfile::cause(&text).map_or_else(|| error.to_string(), |cause| cause.to_string());
-        return Err(failed(format!("it is no YAML, and cloud-init would do nothing of it: {why}")));
+        return Err(failed(format!("invalid YAML, which cloud-init would ignore: {why}")));
     }
     Ok(text)
 }
 
-fn read(path: &Path, most_bytes: usize) -> io::Result<Vec<u8>> {
-    textfile::read(File::open(path)?, most_bytes)
+fn read(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
+    textfile::read(File::open(path)?, max_bytes)
 }
 
 #[cfg(test)]

@@ -1,3 +1,5 @@
+//! Tests of reading VM definitions, SSH keys and user data.
+
 use std::io::Write;
 
 use statemachine::state::{CpuModel, RunStrategy};
@@ -18,7 +20,7 @@ fn read_definition(bytes: &[u8]) -> Result<VmCreate, String> {
 }
 
 #[test]
-fn a_definition_is_read_as_it_was_meant() {
+fn definition_is_parsed_leniently() {
     let clean = read_definition(CLEAN.as_bytes()).unwrap();
     assert_eq!((clean.run_strategy, clean.spec.vcpus), (RunStrategy::Manual, Some(2)));
     let utf16: Vec<u8> = format!("\u{feff}{CLEAN}").encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -43,15 +45,15 @@ fn a_definition_is_read_as_it_was_meant() {
 }
 
 #[test]
-fn what_was_not_meant_is_called_by_its_name_and_line() {
+fn errors_name_the_field_or_line() {
     let latin1 = [CLEAN.as_bytes(), b"  cmdline: J\xfcrgen\n"].concat();
     let comment = [CLEAN.as_bytes(), b"# J\xfcrgen's\n"].concat();
-    assert_eq!(read_definition(&comment), read_definition(CLEAN.as_bytes()), "a comment stops nothing");
+    assert_eq!(read_definition(&comment), read_definition(CLEAN.as_bytes()), "invalid UTF-8 in a comment is ignored");
     let changed = |from: &str, to: &str| CLEAN.replace(from, to).into_bytes();
-    for (bytes, words) in [
-        (changed("vcpus: 2", "vcpus:\u{a0}2"), "line 4 has a sign (U+00A0)"),
-        (changed("  vcpus", "\tvcpus"), "line 4 begins with a tab"),
-        (format!("```yaml\n{CLEAN}```\n").into_bytes(), "line 1 is a Markdown fence"),
+    for (bytes, expected) in [
+        (changed("vcpus: 2", "vcpus:\u{a0}2"), "line 4 has a non-ASCII space (U+00A0)"),
+        (changed("  vcpus", "\tvcpus"), "line 4 starts with a tab"),
+        (format!("```yaml\n{CLEAN}```\n").into_bytes(), "line 1 is a Markdown code fence"),
         (latin1, "line 7 is not UTF-8"),
         (changed("vcpus", "cpus"), "spec.cpus: unknown field `cpus`"),
         (changed("vcpus: 2", "vcpus: two"), "spec.vcpus: "),
@@ -60,12 +62,12 @@ fn what_was_not_meant_is_called_by_its_name_and_line() {
         (b"\x1f\x8b\x08\0".to_vec(), "gunzip"),
     ] {
         let error = read_definition(&bytes).unwrap_err();
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn a_name_beside_the_file_need_not_be_in_it() {
+fn name_argument_supplies_a_missing_name() {
     let nameless = file(CLEAN.replace("name: web1\n", "").as_bytes());
     assert_eq!(from_file(nameless.path(), Some("db1")).unwrap().name, "db1");
     assert!(from_file(nameless.path(), None).unwrap_err().to_string().contains("name"));
@@ -82,7 +84,7 @@ fn keys_are_lines_or_files_with_them() {
 }
 
 #[test]
-fn user_data_is_unpacked_and_yaml_when_it_says_so() {
+fn user_data_is_decompressed_and_cloud_config_is_validated() {
     let mut packed = std::process::Command::new("gzip")
         .arg("-c")
         .stdin(std::process::Stdio::piped())
@@ -99,10 +101,10 @@ fn user_data_is_unpacked_and_yaml_when_it_says_so() {
     ] {
         assert_eq!(user_data(file(good.as_bytes()).path()).unwrap(), good);
     }
-    for (wrong, words) in
-        [("#cloud-config\na:\n\tb: 1\n", "line 3 begins with a tab"), ("#cloud-config\na: b: c\n", "line 2")]
+    for (wrong, expected) in
+        [("#cloud-config\na:\n\tb: 1\n", "line 3 starts with a tab"), ("#cloud-config\na: b: c\n", "line 2")]
     {
         let error = user_data(file(wrong.as_bytes()).path()).unwrap_err().to_string();
-        assert!(error.contains(words), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 }

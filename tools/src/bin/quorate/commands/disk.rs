@@ -11,7 +11,7 @@ use statemachine::names;
 use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, size_in_words};
 use tools::client::ClientError;
 
-use super::job::{finish, said};
+use super::job::{confirm, finish};
 use super::upload::ImageFile;
 use super::{Context, devices, download};
 use crate::args::{DiskCommand, NewSize, Wait};
@@ -26,12 +26,12 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             output::show(context.format, &client.get::<Item<DiskDetails>>(&["v1", "disks", &disk], &()).await?)
         }
         DiskCommand::Create { name, disk, follow } => {
-            finish(context, &create(context, &disk.named(name.clone())).await?, follow, &format!("disk {name} is made"))
+            finish(context, &create(context, &disk.named(name.clone())).await?, follow, &format!("disk {name} created"))
                 .await
         }
         DiskCommand::Copy { original, name, disk, follow } => {
-            let answer = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
-            finish(context, &answer, follow, &format!("disk {name} is made")).await
+            let response = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;
+            finish(context, &response, follow, &format!("disk {name} created")).await
         }
         DiskCommand::Upload { file, name, format, checksum, thin, disk } => {
             let image = ImageFile::open(context, &file, format.map(Into::into), checksum.as_ref()).await?;
@@ -42,56 +42,57 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             } else if stays_raw(context, &image, &new).await? {
                 new.allocation = Some(Allocation::Sparse);
             }
-            let answer = image.announce(context, new).await?;
-            image.send(context, &answer).await?;
-            said(context, &answer, &format!("disk {name} is uploaded"))
+            let response = image.announce(context, new).await?;
+            image.send(context, &response).await?;
+            confirm(context, &response, &format!("disk {name} uploaded"))
         }
         DiskCommand::Download { disk, file, snapshot, since } => {
             let fetched_bytes = download::into(context, &disk, &ContentQuery { snapshot, since }, &file).await?;
             let sentence =
-                format!("{} holds disk {disk}; {} were fetched", file.display(), size_in_words(fetched_bytes));
+                format!("{} now contains disk {disk}; {} downloaded", file.display(), size_in_words(fetched_bytes));
             output::done(context.format, &serde_json::json!({ "fetched_bytes": fetched_bytes }), &sentence)
         }
         DiskCommand::Move { disk, domain, follow } => {
-            let answer = client.post(&["v1", "disks", &disk, "move"], &DiskMove { storage: domain.clone() }).await?;
-            finish(context, &answer, follow, &format!("disk {disk} is on {domain}")).await
+            let response = client.post(&["v1", "disks", &disk, "move"], &DiskMove { storage: domain.clone() }).await?;
+            finish(context, &response, follow, &format!("disk {disk} moved to {domain}")).await
         }
         DiskCommand::Resize { disk, size, follow } => {
             let size = match size {
                 NewSize::To(bytes) => bytes,
                 NewSize::By(bytes) => show(context, &disk).await?.item.bytes.saturating_add(bytes),
             };
-            let answer = client.post(&["v1", "disks", &disk, "resize"], &DiskResize { bytes: size }).await?;
-            finish(context, &answer, follow, &format!("disk {disk} has {}", size_in_words(size))).await
+            let response = client.post(&["v1", "disks", &disk, "resize"], &DiskResize { bytes: size }).await?;
+            finish(context, &response, follow, &format!("disk {disk} resized to {}", size_in_words(size))).await
         }
         DiskCommand::Attach { disk, vm, read_only } => {
             attach(context, show(context, &disk).await?.item, &vm, read_only).await
         }
         DiskCommand::Detach { disk, vm } => detach(context, show(context, &disk).await?.item, &vm).await,
         DiskCommand::Adopt { vm, storage, follow } => {
-            let answer = client.post(&["v1", "vms", &vm, "adopt"], &DiskAdopt { storage }).await?;
+            let response = client.post(&["v1", "vms", &vm, "adopt"], &DiskAdopt { storage }).await?;
             finish(
                 context,
-                &answer,
+                &response,
                 follow,
                 &format!(
-                    "vm {vm} has stored disks; delete its old files, which may be links to them and are no backup"
+                    "VM {vm} now uses managed disks; delete its old files, which may be hard links to them and are \
+                     not a backup"
                 ),
             )
             .await
         }
-        DiskCommand::Change { disk, rename, wipe } => said(
+        DiskCommand::Change { disk, rename, wipe } => confirm(
             context,
             &client.patch(&["v1", "disks", &disk], &DiskPatch { name: rename, wipe }).await?,
-            &format!("disk {disk} is changed"),
+            &format!("disk {disk} updated"),
         ),
         DiskCommand::Paths { disk } => {
-            let within = tools::client::storage::STORAGE_ANSWERS_WITHIN;
-            let found: DiskPaths = client.ask(&["v1", "disks", &disk, "paths"], &NoBody {}, within).await?;
+            let timeout = tools::client::storage::STORAGE_ANSWERS_WITHIN;
+            let found: DiskPaths = client.ask(&["v1", "disks", &disk, "paths"], &NoBody {}, timeout).await?;
             output::done(context.format, &found, &found.paths.join("\n"))
         }
         DiskCommand::Delete { disk } => {
-            said(context, &client.delete(&["v1", "disks", &disk]).await?, &format!("disk {disk} is deleted"))
+            confirm(context, &client.delete(&["v1", "disks", &disk]).await?, &format!("disk {disk} deleted"))
         }
     }
 }
@@ -143,9 +144,10 @@ async fn attach(context: &Context, disk: DiskView, vm: &str, read_only: bool) ->
     let (spec, path) = (context.client.vm(vm, None).await?.item.spec, disk.id.path());
     if disk.content == DiskContent::Iso {
         let cdroms = [path].into_iter().chain(spec.cdroms.iter().skip(1).cloned()).collect();
-        return set_media(context, vm, cdroms, &format!("vm {vm} has {} in its first drive", disk.name)).await;
+        return set_media(context, vm, cdroms, &format!("first CD-ROM drive of VM {vm} now contains {}", disk.name))
+            .await;
     }
-    // The guest sees it as the serial, of 20 bytes.
+    // The ID becomes the disk's serial number in the guest, which is limited to 20 bytes.
     let is_fit = names::device(&disk.name).is_ok() && disk.name.len() <= 20 && !spec.has_device(&disk.name);
     let id = if is_fit { disk.name } else { disk.id.to_string()[..20].to_owned() };
     let disks = vec![DiskBody { id, path, read_only, ..DiskBody::default() }];
@@ -159,17 +161,14 @@ async fn detach(context: &Context, disk: DiskView, vm: &str) -> Result<(), Failu
         None if spec.cdroms.contains(&path) => {
             let cdroms =
                 spec.cdroms.iter().map(|image| if *image == path { String::new() } else { image.clone() }).collect();
-            set_media(context, vm, cdroms, &format!("{} is out of vm {vm}", disk.name)).await
+            set_media(context, vm, cdroms, &format!("{} ejected from VM {vm}", disk.name)).await
         }
-        None => Err(Failure::Local(format!(
-            "{} is neither a disk nor a CD-ROM of vm {vm}; see `quorate vm show {vm}`",
-            disk.name
-        ))),
+        None => Err(Failure::Local(format!("{} is not attached to VM {vm}; see `quorate vm show {vm}`", disk.name))),
     }
 }
 
 async fn set_media(context: &Context, vm: &str, cdroms: Vec<String>, done: &str) -> Result<(), Failure> {
     let patch =
         VmPatch { spec: Some(VmSpecBody { cdroms: Some(cdroms), ..VmSpecBody::default() }), ..VmPatch::default() };
-    said(context, &context.client.vm_change(vm, &patch).await?, done)
+    confirm(context, &context.client.vm_change(vm, &patch).await?, done)
 }

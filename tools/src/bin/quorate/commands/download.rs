@@ -1,4 +1,4 @@
-//! Fetches what a disk holds, or what has changed in it, as any backup program can.
+//! Full and incremental disk downloads, through the public backup API.
 
 use std::io;
 use std::ops::Range;
@@ -12,12 +12,12 @@ use hostd_api::storage::{ContentQuery, DiskExtents, DiskView, ExtentView};
 use indicatif::ProgressBar;
 
 use super::backup_file::{self, BackupFile, Part, Update, Version};
-use super::upload::{STALLED, TRIES};
+use super::upload::{MAX_RETRIES, STALL_TIMEOUT};
 use super::{Context, disk, frame_io, job};
 use crate::exit::Failure;
 use crate::output;
 
-/// Fetching so much that is not needed is quicker than asking again.
+/// Downloading an unneeded gap up to this size is faster than a new request.
 const GAP_BYTES: u64 = 1 << 20;
 
 /// A version of a disk on the site.
@@ -31,10 +31,12 @@ struct Source<'a> {
 impl<'a> Source<'a> {
     async fn of(context: &'a Context, disk: &DiskView, query: ContentQuery) -> Result<Source<'a>, Failure> {
         let mut tries = 0;
-        // The request fails when a merge changes the layers under it.
+        // The request fails if a merge changes the backing chain meanwhile.
         let DiskExtents { etag, extents } = loop {
             match context.client.extents(&disk.id.to_string(), &query).await {
-                Err(why) if why.is_transient() && tries < TRIES => tokio::time::sleep(Duration::from_secs(1)).await,
+                Err(why) if why.is_transient() && tries < MAX_RETRIES => {
+                    tokio::time::sleep(Duration::from_secs(1)).await
+                }
                 response => break response?,
             }
             tries += 1;
@@ -88,7 +90,7 @@ impl<'a> Source<'a> {
         let request = async |range: &mut Range<u64>| {
             let pieces = self.context.client.download(&disk, &self.query, &self.version.etag, range.clone()).await?;
             let mut pieces = std::pin::pin!(pieces);
-            while let Some(piece) = tokio::time::timeout(STALLED, pieces.try_next()).await.unwrap_or(Ok(None))? {
+            while let Some(piece) = tokio::time::timeout(STALL_TIMEOUT, pieces.try_next()).await.unwrap_or(Ok(None))? {
                 take(range.start, &piece)?;
                 range.start += piece.len() as u64;
                 bar.inc(piece.len() as u64);
@@ -105,7 +107,7 @@ impl<'a> Source<'a> {
         let request = async |range: &mut Range<u64>| {
             let chunks = self.context.client.download_frames(&disk, &self.query, etag, range.clone()).await?;
             let (mut chunks, mut decoder, mut frames) = (std::pin::pin!(chunks), Decoder::new(range.start), Vec::new());
-            while let Some(chunk) = tokio::time::timeout(STALLED, chunks.try_next()).await.unwrap_or(Ok(None))? {
+            while let Some(chunk) = tokio::time::timeout(STALL_TIMEOUT, chunks.try_next()).await.unwrap_or(Ok(None))? {
                 let damaged = |why| Failure::Local(format!("cannot download disk {disk_name}: {why}; try again"));
                 decoder.push(&chunk, &mut frames).map_err(damaged)?;
                 for frame in frames.drain(..) {
@@ -132,10 +134,12 @@ impl<'a> Source<'a> {
             while !range.is_empty() {
                 let before = range.start;
                 match request(&mut range).await {
-                    Err(Failure::Client(why)) if tries < TRIES && (why.is_transient() || why.is_unreachable()) => {
+                    Err(Failure::Client(why))
+                        if tries < MAX_RETRIES && (why.is_transient() || why.is_unreachable()) =>
+                    {
                         tokio::time::sleep(Duration::from_secs(1)).await;
                     }
-                    Ok(()) if tries > TRIES => {
+                    Ok(()) if tries > MAX_RETRIES => {
                         let name = &self.version.disk_name;
                         return Err(Failure::Local(format!("cannot download disk {name}: the host sends no data")));
                     }

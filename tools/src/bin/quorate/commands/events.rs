@@ -1,4 +1,4 @@
-//! `quorate events`: the stream, as lines.
+//! `quorate events`: prints the event stream, and exports and verifies the log.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -44,7 +44,7 @@ pub async fn run(context: &Context, args: EventsArgs) -> Result<(), Failure> {
         }
     }
     if let Some(cursor) = stream.cursor() {
-        output::advise(context.format, &format!("to go on from here: quorate events --follow --after {cursor}"));
+        output::advise(context.format, &format!("to resume from here: quorate events --follow --after {cursor}"));
     }
     Ok(())
 }
@@ -56,8 +56,7 @@ async fn export(context: &Context, path: &Path) -> Result<(), Failure> {
     loop {
         let page = context.client.bytes(&["v1", "log"], &[("after", after.0)]).await?;
         let mut read = Chain::default();
-        let taken =
-            read.take(&page).map_err(|why| Failure::Local(format!("the host sent a log that is broken: {why}")))?;
+        let taken = read.take(&page).map_err(|why| Failure::Local(format!("the host sent a corrupt log: {why}")))?;
         if taken == 0 {
             break;
         }
@@ -66,28 +65,29 @@ async fn export(context: &Context, path: &Path) -> Result<(), Failure> {
         count += read.count;
     }
     let sentence = format!(
-        "{count} batches up to seq {after} are in {}; `quorate events verify` checks it anywhere",
+        "exported {count} batches up to seq {after} to {}; check the file offline with `quorate events verify`",
         path.display()
     );
     output::done(context.format, &serde_json::json!({"batches": count, "seq": after}), &sentence)
 }
 
-/// The hash of each batch is in the next: one that was changed, left out or put in breaks the chain.
+/// Verifies the hash chain. Each batch contains the hash of its predecessor, so a modified, missing or inserted batch
+/// breaks it.
 fn verify(context: &Context, path: &Path) -> Result<(), Failure> {
     let bytes = fs::read(path).map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?;
     let mut chain = Chain::default();
-    let taken = chain.take(&bytes).map_err(|why| Failure::CameDifferently(format!("{}: {why}", path.display())))?;
+    let taken = chain.take(&bytes).map_err(|why| Failure::OperationFailed(format!("{}: {why}", path.display())))?;
     if taken < bytes.len() || chain.count == 0 {
-        let why = format!("{}: {} bytes at its end are no whole batch", path.display(), bytes.len() - taken);
-        return Err(Failure::CameDifferently(why));
+        let why = format!("{}: the last {} bytes are not a complete batch", path.display(), bytes.len() - taken);
+        return Err(Failure::OperationFailed(why));
     }
     let Chain { first, head, count } = chain;
     let begins = match first {
-        Seq(1) => "from the first of the site".to_owned(),
-        first => format!("from seq {first}; what was before is not in it"),
+        Seq(1) => "from the start of the log".to_owned(),
+        first => format!("from seq {first} (earlier batches are not included)"),
     };
     let sentence =
-        format!("the chain of {count} batches is whole, {begins} to seq {} with hash {}", head.seq, head.hash);
+        format!("the hash chain of {count} batches is intact, {begins} to seq {} with hash {}", head.seq, head.hash);
     output::done(
         context.format,
         &serde_json::json!({"batches": count, "first": first, "seq": head.seq, "hash": head.hash.to_string()}),
@@ -95,7 +95,7 @@ fn verify(context: &Context, path: &Path) -> Result<(), Failure> {
     )
 }
 
-/// Batches that follow each other.
+/// A verified run of consecutive batches.
 #[derive(Debug, Default)]
 struct Chain {
     first: Seq,
@@ -104,22 +104,22 @@ struct Chain {
 }
 
 impl Chain {
-    /// Takes whole batches from the start of `bytes`; how many bytes those were.
+    /// Consumes complete batches from the start of `bytes` and returns their total length.
     fn take(&mut self, bytes: &[u8]) -> Result<usize, String> {
         let mut taken = 0;
         while taken < bytes.len() {
             let length = match codec::open_prefix(RecordKind::Batch, &bytes[taken..], MAX_BATCH_LEN) {
                 Ok((_, length)) => length,
                 Err(CodecError::Truncated { .. }) => break,
-                Err(error) => return Err(format!("behind seq {}: {error}", self.head.seq)),
+                Err(error) => return Err(format!("after seq {}: {error}", self.head.seq)),
             };
             let batch = SealedBatch::from_bytes(bytes[taken..taken + length].to_vec());
-            let previous = batch.previous().map_err(|error| format!("behind seq {}: {error}", self.head.seq))?;
+            let previous = batch.previous().map_err(|error| format!("after seq {}: {error}", self.head.seq))?;
             if self.count == 0 {
                 self.first = previous.seq.next();
             } else if previous != self.head {
                 return Err(format!(
-                    "seq {} does not follow seq {}: one of the two was changed, or something between them is missing",
+                    "seq {} does not follow seq {}: one of them was modified, or batches between them are missing",
                     previous.seq.next(),
                     self.head.seq
                 ));
@@ -132,16 +132,16 @@ impl Chain {
     }
 }
 
-/// The answer to `--dry-run`.
-pub async fn would_follow(context: &Context, answer: &WriteAnswer) -> Result<(), Failure> {
-    let events = answer.events.as_deref().unwrap_or_default();
+/// Prints the result of `--dry-run`.
+pub async fn print_dry_run(context: &Context, response: &WriteAnswer) -> Result<(), Failure> {
+    let events = response.events.as_deref().unwrap_or_default();
     if context.format != Format::Table {
-        return output::done(context.format, answer, "");
+        return output::done(context.format, response, "");
     }
     let mut lines = EventLines::new(context.format, names(context).await?);
     output::print(match events.is_empty() {
         true => "nothing would change\n",
-        false => "nothing was done; this would follow:\n",
+        false => "dry run; these events would be recorded:\n",
     })?;
     events.iter().try_for_each(|event| output::print(&lines.event(event)?))
 }
@@ -165,10 +165,10 @@ fn query(args: &EventsArgs, names: &Names) -> EventsQuery {
     }
 }
 
-/// Names of what is there now. What was there before keeps its id.
+/// The names of current hosts and VMs. Deleted ones are shown by ID.
 async fn names(context: &Context) -> Result<Names, Failure> {
     let mut names = Names::default();
-    // A user with a few VMs is not shown the hosts.
+    // A user with roles on only some VMs may not list hosts.
     for host in context.client.hosts().await.map(|hosts| hosts.items).unwrap_or_default() {
         names.learn(format!("host/{}", host.id), &host.name);
     }
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
     use crate::args::{Cli, Command};
 
-    fn asked(line: &str) -> EventsQuery {
+    fn parse_query(line: &str) -> EventsQuery {
         let Command::Events(args) = Cli::try_parse_from(line.split(' ')).unwrap().command else { panic!() };
         let mut names = Names::default();
         names.learn("vm/77".into(), "web1");
@@ -193,17 +193,17 @@ mod tests {
     }
 
     #[test]
-    fn without_a_beginning_a_look_is_at_all_and_a_follower_at_what_comes() {
-        assert_eq!(asked("quorate events").from, Some(StartFrom::Oldest));
-        assert_eq!(asked("quorate events").follow, Some(false));
-        assert_eq!(asked("quorate events --follow").from, Some(StartFrom::Now));
-        assert_eq!(asked("quorate events --after c").from, None);
-        assert_eq!(asked("quorate events --follow --from state").from, Some(StartFrom::State));
+    fn default_start_is_oldest_or_now_with_follow() {
+        assert_eq!(parse_query("quorate events").from, Some(StartFrom::Oldest));
+        assert_eq!(parse_query("quorate events").follow, Some(false));
+        assert_eq!(parse_query("quorate events --follow").from, Some(StartFrom::Now));
+        assert_eq!(parse_query("quorate events --after c").from, None);
+        assert_eq!(parse_query("quorate events --follow --from state").from, Some(StartFrom::State));
     }
 
     #[test]
     fn filters_name_entities_by_id() {
-        let query = asked("quorate events --entity vm/web1,host/3 --kind VmDefined --kind VmDeleted");
+        let query = parse_query("quorate events --entity vm/web1,host/3 --kind VmDefined --kind VmDeleted");
         assert_eq!(query.entity.as_deref(), Some("vm/77,host/3"));
         assert_eq!(query.kind.as_deref(), Some("VmDefined,VmDeleted"));
     }

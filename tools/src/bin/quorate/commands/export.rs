@@ -1,6 +1,6 @@
-//! `quorate vm export`: an OVA (DMTF DSP0243) with stream-optimized VMDKs, made on this machine of a snapshot.
+//! `quorate vm export`: builds an OVA (DMTF DSP0243) with stream-optimized VMDKs on the client, from a snapshot.
 //!
-//! For `quorate import --upload` it also has the whole definition, and the UEFI variables with the TPM's state.
+//! For `quorate import --upload`, the OVA also contains the full definition, the UEFI variables and the TPM state.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -34,11 +34,11 @@ struct Packed {
 pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failure> {
     let failed = |why: io::Error| Failure::Local(format!("cannot export to {}: {why}", path.display()));
     if path.exists() {
-        return Err(failed(io::Error::other("the file exists already; delete it, or name another")));
+        return Err(failed(io::Error::other("the file already exists; delete it, or choose another name")));
     }
     qemu_img(Command::new("qemu-img").arg("--version")).map_err(failed)?;
     let (private, beside) = (fs::Permissions::from_mode(0o700), path.parent().unwrap_or(Path::new(".")));
-    let folder = tempfile::Builder::new().permissions(private).tempdir_in(beside).map_err(failed)?;
+    let directory = tempfile::Builder::new().permissions(private).tempdir_in(beside).map_err(failed)?;
     let (vm, moment) =
         (context.client.vm(name, None).await?.item, format!("{SNAPSHOT_PREFIX}{}", jiff::Timestamp::now().as_second()));
     let is_of_export = |name: &&str| name.strip_prefix(SNAPSHOT_PREFIX).is_some_and(|time| time.parse::<u64>().is_ok());
@@ -56,11 +56,11 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     .await?;
     let own = vm.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
     let (query, raw, mut disks) =
-        (ContentQuery { snapshot: Some(moment.clone()), since: None }, folder.path().join("raw"), Vec::new());
+        (ContentQuery { snapshot: Some(moment.clone()), since: None }, directory.path().join("raw"), Vec::new());
     let variables = vm.spec.uefi_variables.as_deref().and_then(DiskId::of_path);
     let fetched = async {
         if let Some(id) = variables {
-            let file = folder.path().join(VARIABLES_FILE);
+            let file = directory.path().join(VARIABLES_FILE);
             download::into(context, &id.to_string(), &query, &file).await?;
             // Variables that were adopted from a larger device use only its start.
             File::options()
@@ -79,7 +79,7 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     let fetched = fetched.await;
     let deleted = snapshot::delete(context, name, &moment).await;
     fetched?;
-    archive(folder.path(), &vm, &disks, variables.map(|_| VARIABLES_FILE))
+    archive(directory.path(), &vm, &disks, variables.map(|_| VARIABLES_FILE))
         .and_then(|whole| fs::rename(whole, path))
         .map_err(failed)?;
     job::wait(context, deleted?.seq).await?;
@@ -99,7 +99,7 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     output::done(
         context.format,
         &serde_json::json!({ "file": path.display().to_string() }),
-        &format!("{} holds vm {}", path.display(), vm.name),
+        &format!("{} now contains VM {}", path.display(), vm.name),
     )
 }
 
@@ -130,8 +130,8 @@ fn pack(raw: &Path, file: String, device: &Disk) -> io::Result<Packed> {
     fs::remove_file(raw).map(|()| packed)
 }
 
-fn manifest_line(folder: &Path, name: &str) -> io::Result<String> {
-    let (mut file, mut buffer) = (File::open(folder.join(name))?, vec![0; 1 << 20]);
+fn manifest_line(directory: &Path, name: &str) -> io::Result<String> {
+    let (mut file, mut buffer) = (File::open(directory.join(name))?, vec![0; 1 << 20]);
     let mut digest = digest::Context::new(&digest::SHA256);
     while let len @ 1.. = file.read(&mut buffer)? {
         digest.update(&buffer[..len]);
@@ -140,18 +140,18 @@ fn manifest_line(folder: &Path, name: &str) -> io::Result<String> {
 }
 
 /// The standard requires this order: envelope, manifest, and the files as the envelope lists them.
-fn archive(folder: &Path, vm: &VmView, disks: &[Packed], variables: Option<&str>) -> io::Result<std::path::PathBuf> {
+fn archive(directory: &Path, vm: &VmView, disks: &[Packed], variables: Option<&str>) -> io::Result<std::path::PathBuf> {
     let devices: Vec<_> = disks.iter().map(|disk| (&*disk.device, &*disk.file)).collect();
     let definition = serde_json::to_string(&native::definition(vm, &devices, variables)?)?;
-    fs::write(folder.join("vm.ovf"), envelope(vm, disks, variables, &definition))?;
+    fs::write(directory.join("vm.ovf"), envelope(vm, disks, variables, &definition))?;
     let files: Vec<_> = disks.iter().map(|disk| &*disk.file).chain(variables).collect();
-    let manifest = ["vm.ovf"].iter().chain(&files).map(|name| manifest_line(folder, name));
-    fs::write(folder.join("vm.mf"), manifest.collect::<io::Result<String>>()?)?;
-    let whole = folder.join("ova");
+    let manifest = ["vm.ovf"].iter().chain(&files).map(|name| manifest_line(directory, name));
+    fs::write(directory.join("vm.mf"), manifest.collect::<io::Result<String>>()?)?;
+    let whole = directory.join("ova");
     // The archive has the TPM's keys and the cloud-init user data.
     let mut tar = tar::Builder::new(File::options().write(true).create_new(true).mode(0o600).open(&whole)?);
     for name in ["vm.ovf", "vm.mf"].into_iter().chain(files) {
-        let (file, mut header) = (File::open(folder.join(name))?, tar::Header::new_ustar());
+        let (file, mut header) = (File::open(directory.join(name))?, tar::Header::new_ustar());
         header.set_metadata(&file.metadata()?);
         header.set_mode(0o600);
         tar.append_data(&mut header, name, file)?;
@@ -167,7 +167,7 @@ fn envelope(vm: &VmView, disks: &[Packed], variables: Option<&str>, definition: 
     const VMDK: &str = "http://www.vmware.com/interfaces/specifications/vmdk.html#streamOptimized";
     let (spec, name) = (&vm.spec, escaped(&vm.name));
     let (mut files, mut described, mut items) = (String::new(), String::new(), Vec::new());
-    // Returns its number. The schema wants the fields in the order of their names.
+    // Adds an item and returns its instance ID. The schema requires the fields in alphabetical order.
     let mut item = |kind: &str, what: &str, more: &[(&str, &str)]| {
         let number = (items.len() + 1).to_string();
         let mut fields = [&[("ElementName", what), ("InstanceID", &number), ("ResourceType", kind)], more].concat();

@@ -14,7 +14,7 @@ use reqwest::{Certificate, Url};
 use ring::digest;
 use statemachine::storage::StoredDisk;
 
-use super::upload::STALLED;
+use super::upload::STALL_TIMEOUT;
 use super::{Context, checksum, job, unpack};
 use crate::args::Checksum;
 use crate::exit::Failure;
@@ -108,7 +108,7 @@ fn client() -> reqwest::Result<reqwest::Client> {
         .fold(reqwest::Client::builder(), reqwest::ClientBuilder::add_root_certificate)
         .redirect(Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)
-        .read_timeout(STALLED)
+        .read_timeout(STALL_TIMEOUT)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .build()
 }

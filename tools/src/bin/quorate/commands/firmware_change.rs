@@ -1,4 +1,4 @@
-//! Reports what a `vm change` has done with the UEFI variables and the TPM state.
+//! Reports the effect of `vm set` on the UEFI variables and the TPM state.
 
 use hostd_api::vm::VmView;
 use statemachine::storage::DISK_PREFIX;
@@ -18,20 +18,20 @@ pub(super) async fn warn(context: &Context, before: &VmView) -> Result<(), Failu
     }
     if after.uefi_variables.as_ref() != Some(path) {
         output::warn(&format!(
-            "{place} has the former UEFI variables and any TPM state of vm {name}, and is not deleted with the VM; \
+            "{place} has the former UEFI variables and any TPM state of VM {name}, and is not deleted with the VM; \
              delete it, or use it again with `--uefi-variables {place}`"
         ));
     } else if before.spec.machine.has_variables() && !after.machine.has_variables() {
         let options = [(before.spec.tpm, " --tpm true"), (before.spec.secure_boot, " --secure-boot true")];
         let options: String = options.into_iter().filter_map(|(was_set, option)| was_set.then_some(option)).collect();
         output::warn(&format!(
-            "vm {name} keeps its UEFI variables and any TPM state in {place}; \
-             `quorate vm change {name} --firmware uefi{options}` uses them again"
+            "VM {name} keeps its UEFI variables and any TPM state in {place}; `quorate vm set {name} --firmware \
+             uefi{options}` uses them again"
         ));
     } else if before.spec.tpm && !after.tpm {
         output::warn(&format!(
-            "the TPM state of vm {name} stays in {place}, and in clones and templates made of the VM; `--tpm true` \
-             uses it again"
+            "the TPM state of VM {name} stays in {place}, and in clones and templates of the VM; `--tpm true` uses \
+             it again"
         ));
     }
     Ok(())

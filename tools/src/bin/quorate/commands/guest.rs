@@ -20,22 +20,22 @@ pub async fn run(context: &Context, command: GuestCommand) -> Result<(), Failure
         GuestCommand::Show { vm } => output::show(format, &client.guest_agent(&vm).await?),
         GuestCommand::Exec(args) => exec(context, args).await,
         GuestCommand::Freeze { vm, limit } => {
-            let answer = client.guest_freeze(&vm, &Freeze { seconds: Some(seconds(limit)) }).await?;
-            let count = output::agree(answer.filesystems, "file system");
-            let sentence = format!("{count} of vm {vm} are frozen for {} s at most", seconds(limit));
-            output::done(format, &answer, &sentence)
+            let response = client.guest_freeze(&vm, &Freeze { seconds: Some(seconds(limit)) }).await?;
+            let count = output::pluralize(response.filesystems, "file system");
+            let sentence = format!("{count} of VM {vm} frozen for at most {} s", seconds(limit));
+            output::done(format, &response, &sentence)
         }
         GuestCommand::Thaw { vm } => {
-            let answer = client.guest_order(&vm, "thaw").await?;
-            output::done(format, &answer, &format!("the file systems of vm {vm} go on"))
+            let response = client.guest_order(&vm, "thaw").await?;
+            output::done(format, &response, &format!("file systems of VM {vm} thawed"))
         }
         GuestCommand::SetTime { vm } => {
-            let answer = client.guest_order(&vm, "set-time").await?;
-            output::done(format, &answer, &format!("the clock of vm {vm} is that of its host"))
+            let response = client.guest_order(&vm, "set-time").await?;
+            output::done(format, &response, &format!("clock of VM {vm} set to the host's time"))
         }
         GuestCommand::Reboot { vm } => {
-            let answer = client.guest_order(&vm, "reboot").await?;
-            output::done(format, &answer, &format!("vm {vm} restarts itself"))
+            let response = client.guest_order(&vm, "reboot").await?;
+            output::done(format, &response, &format!("VM {vm} is rebooting"))
         }
     }
 }
@@ -43,7 +43,7 @@ pub async fn run(context: &Context, command: GuestCommand) -> Result<(), Failure
 async fn exec(context: &Context, args: ExecArgs) -> Result<(), Failure> {
     let input = args.input.as_deref().map(read_input).transpose()?.unwrap_or_default();
     let [path, arguments @ ..] = args.program.as_slice() else {
-        return Err(Failure::Usage("no program is named".to_owned()));
+        return Err(Failure::Usage("no command specified".to_owned()));
     };
     let request = Exec {
         path: path.clone(),
@@ -52,56 +52,57 @@ async fn exec(context: &Context, args: ExecArgs) -> Result<(), Failure> {
         input: STANDARD.encode(input),
         wait_s: Some(seconds(args.timeout)),
     };
-    let answer = context.client.guest_exec(&args.vm, &request).await?;
+    let response = context.client.guest_exec(&args.vm, &request).await?;
     match context.format {
-        Format::Table => pass_on(&answer)?,
-        format => output::done(format, &answer, "")?,
+        Format::Table => forward_output(&response)?,
+        format => output::done(format, &response, "")?,
     }
-    match (answer.ended, answer.code) {
+    match (response.ended, response.code) {
         (true, Some(0)) => Ok(()),
-        (true, Some(code)) => Err(Failure::CameDifferently(format!("{path} ended with code {code}"))),
+        (true, Some(code)) => Err(Failure::OperationFailed(format!("{path} exited with code {code}"))),
         (true, None) => {
-            let signal = answer.signal.map_or_else(|| "a signal".to_owned(), |signal| format!("signal {signal}"));
-            Err(Failure::CameDifferently(format!("{path} was ended by {signal}")))
+            let signal = response.signal.map_or_else(|| "a signal".to_owned(), |signal| format!("signal {signal}"));
+            Err(Failure::OperationFailed(format!("{path} was killed by {signal}")))
         }
         (false, _) => {
-            let words = format!("{path} runs on in the guest; its output is lost. Name a longer time with --timeout");
-            Err(Failure::WaitedTooLong(words))
+            let message =
+                format!("{path} is still running in the guest and its output is lost; use a longer --timeout");
+            Err(Failure::WaitTimeout(message))
         }
     }
 }
 
-/// The program's two outputs to ours. What a guest wrote does not reach a terminal as it is.
-fn pass_on(answer: &ExecAnswer) -> Result<(), Failure> {
+/// Forwards the command's stdout and stderr. Control characters are removed before output reaches a terminal.
+fn forward_output(response: &ExecAnswer) -> Result<(), Failure> {
     let decoded = |text: &str| {
-        STANDARD.decode(text).map_err(|_| Failure::Local("the guest's output is not what the API promises".to_owned()))
+        STANDARD.decode(text).map_err(|_| Failure::Local("the guest's output is not valid base64".to_owned()))
     };
-    let (output, errors) = (decoded(&answer.output)?, decoded(&answer.errors)?);
+    let (output, errors) = (decoded(&response.output)?, decoded(&response.errors)?);
     write_to(&mut std::io::stdout().lock(), std::io::stdout().is_terminal(), &output)?;
     write_to(&mut std::io::stderr().lock(), std::io::stderr().is_terminal(), &errors)?;
-    if answer.cut {
-        eprintln!("(cut: the first 64 KiB of each output are kept)");
+    if response.cut {
+        eprintln!("(output truncated to the first 64 KiB of each stream)");
     }
     Ok(())
 }
 
 fn write_to(to: &mut impl Write, is_terminal: bool, bytes: &[u8]) -> Result<(), Failure> {
     let written = match is_terminal {
-        true => to.write_all(harmless(bytes).as_bytes()),
+        true => to.write_all(sanitize(bytes).as_bytes()),
         false => to.write_all(bytes),
     };
     written.and_then(|()| to.flush()).map_err(Failure::Output)
 }
 
-/// Text for a terminal: lines and tabs, and no other control characters.
-fn harmless(bytes: &[u8]) -> String {
+/// Removes all control characters except newline and tab.
+fn sanitize(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     text.chars().filter(|c| !c.is_control() || matches!(c, '\n' | '\t')).collect()
 }
 
 fn read_input(path: &Path) -> Result<Vec<u8>, Failure> {
     let failed = |why: String| Failure::Local(format!("cannot read {}: {why}", path.display()));
-    // In base64 it grows by a third, and has to fit into one request.
+    // The input grows by a third in base64 and must fit into one request.
     let limit = MAX_BODY_BYTES as u64 / 2;
     let mut bytes = Vec::new();
     let read = match path.to_str() {
@@ -115,7 +116,7 @@ fn read_input(path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-/// Whole seconds, at least one.
+/// Rounds up to whole seconds.
 fn seconds(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(u32::MAX)
 }
@@ -125,15 +126,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_guest_wrote_does_not_move_the_cursor() {
-        assert_eq!(harmless(b"a\x1b[2Jb\tc\nd\r\x07\xff"), "a[2Jb\tc\nd\u{fffd}");
+    fn guest_output_is_sanitized_for_terminals() {
+        assert_eq!(sanitize(b"a\x1b[2Jb\tc\nd\r\x07\xff"), "a[2Jb\tc\nd\u{fffd}");
         let mut piped = Vec::new();
         write_to(&mut piped, false, b"\x1b[2J").unwrap();
-        assert_eq!(piped, b"\x1b[2J", "a pipe gets what was written");
+        assert_eq!(piped, b"\x1b[2J", "a pipe gets the raw bytes");
     }
 
     #[test]
-    fn a_part_of_a_second_is_a_second() {
+    fn fractional_seconds_round_up() {
         assert_eq!(seconds(Duration::from_millis(1)), 1);
         assert_eq!(seconds(Duration::from_secs(20)), 20);
     }

@@ -13,7 +13,7 @@ use super::{Context, power};
 use crate::args::{HostCommand, Wait, labels};
 use crate::exit::Failure;
 use crate::output;
-use crate::wait::{self, Look};
+use crate::wait::{self, PollResult};
 
 pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure> {
     let client = &context.client;
@@ -23,26 +23,27 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
         HostCommand::Set { host, failure_domain, spm_priority, name, address, label } => {
             let labels = (!label.is_empty()).then(|| labels(label));
             let patch = HostPatch { spm_priority, failure_domain, name, address, labels };
-            let answer = client.host_change(&host, &patch).await?;
-            output::done(context.format, &answer, &format!("host {host} is changed (seq {})", answer.seq))
+            let response = client.host_change(&host, &patch).await?;
+            output::done(context.format, &response, &format!("host {host} updated (seq {})", response.seq))
         }
         HostCommand::Maintenance { host, wait } => {
-            let answer = client.host_maintenance(&host).await?;
-            settled(context, &host, answer, HostStatus::Maintenance, wait, "gets no more VMs").await?;
+            let response = client.host_maintenance(&host).await?;
+            finish_transition(context, &host, response, HostStatus::Maintenance, wait, "is entering maintenance")
+                .await?;
             warn_of_quorum(context, &host, wait.wait).await;
             Ok(())
         }
         HostCommand::Activate { host, call_back, wait } => {
-            let answer = match call_back {
+            let response = match call_back {
                 true => client.host_call_back(&host).await?,
                 false => client.host_activate(&host).await?,
             };
-            settled(context, &host, answer, HostStatus::Up, wait, "is active").await
+            finish_transition(context, &host, response, HostStatus::Up, wait, "is active").await
         }
         HostCommand::Fence { host, is_off } => {
-            let answer = client.host_fence(&host, &HostFence { is_off }).await?;
-            let words = format!("host {host} counts as off, and its guests may start elsewhere (seq {})", answer.seq);
-            output::done(context.format, &answer, &words)
+            let response = client.host_fence(&host, &HostFence { is_off }).await?;
+            let message = format!("host {host} is fenced; its VMs can restart on other hosts (seq {})", response.seq);
+            output::done(context.format, &response, &message)
         }
         HostCommand::Power { host, action, wait } => power::power(context, &host, action.into(), wait).await,
         HostCommand::Drain => drain(context).await,
@@ -52,36 +53,34 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
         }
         HostCommand::LogLevel { host, level, time } => {
             let done = client.host_log_level(&host, &LogLevel { level, seconds: time.as_secs() }).await?;
-            let words = format!(
-                "host {host} writes its log at that level for {} s; `quorate host log {host}` shows it",
-                time.as_secs()
-            );
-            output::done(context.format, &done, &words)
+            let message =
+                format!("log level of host {host} changed for {} s; see `quorate host log {host}`", time.as_secs());
+            output::done(context.format, &done, &message)
         }
         HostCommand::Remove { host } => {
-            let answer = client.host_remove(&host).await?;
+            let response = client.host_remove(&host).await?;
             if client.status().await.is_ok_and(|status| status.member.is_some_and(|it| it.counts.hosts == 2)) {
                 let warning =
                     "two members remain and only one votes, so the site does not survive the loss of that host";
                 output::advise(context.format, warning);
             }
-            output::done(context.format, &answer, &format!("host {host} is removed (seq {})", answer.seq))
+            output::done(context.format, &response, &format!("host {host} removed (seq {})", response.seq))
         }
     }
 }
 
-/// Longer than a guest may take to leave and to shut down, by any `hostd.toml`.
-const DRAINED_WITHIN: Duration = Duration::from_secs(30 * 60);
+/// Longer than any migration and shutdown timeouts that `hostd.toml` allows.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// In a site of two hosts, waits until `host`, or else the host of this connection, has passed its vote to the other.
 async fn wait_for_vote(context: &Context, host: Option<&str>, wait: Wait) -> Result<(), Failure> {
     let client = &context.client;
-    let look = || async move {
-        let Some(member) = client.status().await?.member else { return Ok(Look::Done(())) };
+    let poll = || async move {
+        let Some(member) = client.status().await?.member else { return Ok(PollResult::Done(())) };
         if member.counts.hosts != 2 || member.feature_level < Host::WITNESS_LEVEL {
-            return Ok(Look::Done(()));
+            return Ok(PollResult::Done(()));
         }
         let leaving = match host {
             Some(host) => client.host(host, None).await?.item.id,
@@ -94,12 +93,12 @@ async fn wait_for_vote(context: &Context, host: Option<&str>, wait: Wait) -> Res
         };
         Ok(match client.hosts().await?.items.into_iter().find(is_successor) {
             Some(successor) if member.voters.contains(&leaving) => {
-                Look::NotYet(format!("it is moving to host {}", successor.name))
+                PollResult::Pending(format!("it is moving to host {}", successor.name))
             }
-            _ => Look::Done(()),
+            _ => PollResult::Done(()),
         })
     };
-    wait::until(context.format, wait, "the vote", look).await
+    wait::until(context.format, wait, "the vote", poll).await
 }
 
 /// Warns if powering this host off would cost the quorum. A failed query must not fail a command that has succeeded.
@@ -128,42 +127,42 @@ async fn warn_of_quorum(context: &Context, host: &str, has_waited: bool) {
 
 async fn drain(context: &Context) -> Result<(), Failure> {
     let client = &context.client;
-    let look = || async move {
+    let poll = || async move {
         let left = client.drain().await?.guests;
         let name = |guest: &DrainedGuest| match guest.shuts_down {
-            true => format!("{} shuts down", guest.name),
-            false => format!("{} leaves", guest.name),
+            true => format!("{} is shutting down", guest.name),
+            false => format!("{} is migrating", guest.name),
         };
         Ok(match left.is_empty() {
-            true => Look::Done(DrainView::default()),
-            false => Look::NotYet(left.iter().map(name).collect::<Vec<_>>().join(", ")),
+            true => PollResult::Done(DrainView::default()),
+            false => PollResult::Pending(left.iter().map(name).collect::<Vec<_>>().join(", ")),
         })
     };
-    let patience = Wait { wait: true, timeout: DRAINED_WITHIN };
-    let empty = wait::until(context.format, patience, "this host", look).await?;
+    let limit = Wait { wait: true, timeout: DRAIN_TIMEOUT };
+    let empty = wait::until(context.format, limit, "this host", poll).await?;
     // The shutdown continues in any case, so the vote gets only a short time.
     if let Err(failure) = wait_for_vote(context, None, Wait { wait: true, timeout: VOTE_TIMEOUT }).await {
         output::advise(context.format, &format!("the site has no quorum while this host is down: {failure}"));
     }
-    output::done(context.format, &empty, "no guest is left on this host; it may shut down")
+    output::done(context.format, &empty, "host drained; it is safe to shut down")
 }
 
-async fn settled(
+async fn finish_transition(
     context: &Context,
     host: &str,
-    answer: WriteAnswer,
+    response: WriteAnswer,
     status: HostStatus,
     wait: Wait,
-    asked: &str,
+    outcome: &str,
 ) -> Result<(), Failure> {
     if !wait.wait {
-        return output::done(context.format, &answer, &format!("host {host} {asked} (seq {})", answer.seq));
+        return output::done(context.format, &response, &format!("host {host} {outcome} (seq {})", response.seq));
     }
-    wait_for(context, host, Some(answer.seq), status, wait).await?;
+    wait_for(context, host, Some(response.seq), status, wait).await?;
     if status == HostStatus::Maintenance {
         wait_for_vote(context, Some(host), wait).await?;
     }
-    output::done(context.format, &answer, &format!("host {host} is {status} (seq {})", answer.seq))
+    output::done(context.format, &response, &format!("host {host} is {status} (seq {})", response.seq))
 }
 
 pub async fn wait_for(
@@ -174,18 +173,18 @@ pub async fn wait_for(
     wait: Wait,
 ) -> Result<(), Failure> {
     let client = &context.client;
-    let look = || async move {
-        let seen = client.host(host, min_seq).await?.item;
-        Ok(match seen.status == status {
-            true => Look::Done(()),
-            false if seen.usage.vms > 0 && status == HostStatus::Maintenance => {
-                let left = output::agree(u64::from(seen.usage.vms), "VM");
-                let stays = seen.leaving.iter().filter(|guest| guest.stays);
+    let poll = || async move {
+        let view = client.host(host, min_seq).await?.item;
+        Ok(match view.status == status {
+            true => PollResult::Done(()),
+            false if view.usage.vms > 0 && status == HostStatus::Maintenance => {
+                let left = output::pluralize(u64::from(view.usage.vms), "VM");
+                let stays = view.leaving.iter().filter(|guest| guest.stays);
                 let stays: String = stays.map(|guest| format!("; {}: {}", guest.vm, guest.how)).collect();
-                Look::NotYet(format!("it is {}, with {left} left on it{stays}", seen.status))
+                PollResult::Pending(format!("status is {}, with {left} remaining{stays}", view.status))
             }
-            false => Look::NotYet(format!("it is {}", seen.status)),
+            false => PollResult::Pending(format!("status is {}", view.status)),
         })
     };
-    wait::until(context.format, wait, &format!("host {host}"), look).await
+    wait::until(context.format, wait, &format!("host {host}"), poll).await
 }

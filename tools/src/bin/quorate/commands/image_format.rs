@@ -8,7 +8,7 @@ pub const VHD_FOOTER_BYTES: u64 = 512;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decompressor {
     pub program: &'static str,
-    /// In Debian.
+    /// The Debian package.
     pub package: &'static str,
 }
 
@@ -32,7 +32,8 @@ const COMPRESSIONS: [(&[u8], Decompressor); 6] = [
     (b"\x02\x21\x4c\x18", Decompressor { program: "lz4", package: "lz4" }),
 ];
 
-/// `start` is the first MiB of the file, and `end` its last 512 bytes. The error says what to do with the file.
+/// Detects the format from `start`, the first MiB of the file, and `end`, its last 512 bytes. An error includes the
+/// next step.
 pub fn detect(start: &[u8], end: &[u8]) -> Result<Container, &'static str> {
     let has = |at: usize, magic: &[u8]| start.get(at..).is_some_and(|rest| rest.starts_with(magic));
     if let Some((_, decompressor)) = COMPRESSIONS.iter().find(|(magic, _)| has(0, magic)) {

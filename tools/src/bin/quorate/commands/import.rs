@@ -1,4 +1,4 @@
-//! `quorate import`: a VM of another product becomes one of ours.
+//! `quorate import`: creates a VM from another product's definition.
 
 use std::io::Read;
 use std::path::Path;
@@ -13,13 +13,13 @@ use super::ovf_package::{image, is_ova, verify_envelope};
 use super::provision::{self, NewDisk};
 use crate::args::{ImportArgs, unique_pairs};
 use crate::exit::Failure;
-use crate::import::{self, Imported, Wishes};
+use crate::import::{self, ImportOptions, Imported};
 use crate::output;
 
-/// Definitions have some kilobytes.
-const MOST: usize = 4 << 20;
-const COPY_DISKS: &str = "shut the old machine down and run this on the machine that has the old disks; if that is no \
-    host of this site, copy the results to the same paths on the hosts:";
+/// Real definitions are a few kilobytes.
+const MAX_DEFINITION_BYTES: usize = 4 << 20;
+const COPY_DISKS: &str = "shut down the source VM and run these commands on the machine that has its disks; if that is not a host of this \
+     site, copy the results to the same paths on the hosts:";
 
 const ONLY_WITH_UPLOAD: &str =
     "its other settings, UEFI variables and TPM state; --upload without --bios restores them";
@@ -35,21 +35,21 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let failed = |why: String| Failure::Local(format!("cannot import {path}: {why}"));
     let bytes = definition(&args.file).map_err(failed)?;
     let text = decode(&bytes).map_err(|error| failed(error.to_string()))?;
-    let wishes = Wishes {
+    let options = ImportOptions {
         name: args.name,
         images: args.images,
         bridges: unique_pairs("--bridge", args.bridge).map_err(Failure::Usage)?,
         by_bios: args.bios,
         local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
     };
-    let (imported, files) = match import::native::read(text.as_str(), &wishes).map_err(failed)? {
+    let (imported, files) = match import::native::read(text.as_str(), &options).map_err(failed)? {
         Some(own) if args.upload && !args.bios => {
             verify_envelope(context, &args.file).map_err(failed)?;
             let spec = &own.definition.spec;
             if let Some(file) = spec.kernel.iter().chain(&spec.initrd).next() {
                 return Err(failed(format!(
-                    "it boots {file:?}, and a package may not choose files of the hosts; import it with --bios, then set \
-                     the kernel with `quorate vm change`"
+                    "it boots {file:?}, and a package may not choose files of the hosts; import it with --bios, then \
+                     set the kernel with `quorate vm set`"
                 )));
             }
             let disks = spec.disks.iter().flatten().map(|disk| disk.path.clone()).collect();
@@ -59,7 +59,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         own => {
             let found = import::read(text.as_str(), &path).map_err(failed)?;
             let files = Files { disks: found.files.clone(), variables: None };
-            let mut imported = found.into_vm(&wishes).map_err(failed)?;
+            let mut imported = found.into_vm(&options).map_err(failed)?;
             imported.not_taken.extend(own.map(|_| ONLY_WITH_UPLOAD.to_owned()));
             (imported, files)
         }
@@ -67,7 +67,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let Imported { definition, mut copy, not_taken, start } = imported;
     if args.upload && files.disks.is_empty() {
         return Err(failed(
-            "only an OVF brings its disks along; import it without --upload, then `quorate disk adopt`".to_owned(),
+            "only an OVF package contains its disks; import without --upload, then run `quorate disk adopt`".to_owned(),
         ));
     }
     copy.retain(|_| !args.upload);
@@ -85,7 +85,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     };
     // A dry run ends with `Tried`.
     if matches!(defined, Ok(()) | Err(Failure::Client(ClientError::Tried(_)))) {
-        for (title, lines) in [("not taken:", not_taken), (COPY_DISKS, copy)] {
+        for (title, lines) in [("not imported:", not_taken), (COPY_DISKS, copy)] {
             if !lines.is_empty() {
                 output::warn(&format!("{title}\n  {}", lines.join("\n  ")));
             }
@@ -101,7 +101,7 @@ async fn define(
     definition: VmCreate,
     upload: Option<(&Path, &Files, Option<String>)>,
 ) -> Result<(), Failure> {
-    let answer = match upload {
+    let response = match upload {
         Some((envelope, files, storage)) => {
             let body = DiskCreate { storage, ..DiskCreate::default() };
             let open = |name: &String| {
@@ -113,30 +113,30 @@ async fn define(
         }
         None => context.client.vm_create(&definition).await?,
     };
-    output::done(context.format, &answer, &format!("vm {} is defined (seq {})", definition.name, answer.seq))
+    output::done(context.format, &response, &format!("VM {} created (seq {})", definition.name, response.seq))
 }
 
 /// The file, or the first .ovf of an .ova.
 fn definition(path: &Path) -> Result<Vec<u8>, String> {
-    let say = |error: std::io::Error| error.to_string();
+    let to_message = |error: std::io::Error| error.to_string();
     let whole = |file: &mut dyn Read| {
         let mut bytes = Vec::new();
-        file.take(MOST as u64 + 1).read_to_end(&mut bytes).map_err(say)?;
-        match bytes.len() > MOST {
+        file.take(MAX_DEFINITION_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(to_message)?;
+        match bytes.len() > MAX_DEFINITION_BYTES {
             true => Err(format!(
-                "it has more than {MOST} bytes, too many for a VM's definition; for a disk image, use `quorate vm create \
+                "it has more than {MAX_DEFINITION_BYTES} bytes, too many for a VM's definition; for a disk image, use `quorate vm create \
                  NAME --image FILE`"
             )),
             false => Ok(bytes),
         }
     };
-    let mut file = std::fs::File::open(path).map_err(say)?;
+    let mut file = std::fs::File::open(path).map_err(to_message)?;
     if !is_ova(path) {
         return whole(&mut file);
     }
     let mut archive = tar::Archive::new(file);
-    for entry in archive.entries().map_err(say)? {
-        let mut entry = entry.map_err(say)?;
+    for entry in archive.entries().map_err(to_message)? {
+        let mut entry = entry.map_err(to_message)?;
         let is_ovf = entry
             .path()
             .is_ok_and(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("ovf")));
@@ -144,5 +144,5 @@ fn definition(path: &Path) -> Result<Vec<u8>, String> {
             return whole(&mut entry);
         }
     }
-    Err("there is no .ovf in it".to_owned())
+    Err("the archive contains no .ovf file".to_owned())
 }

@@ -1,4 +1,4 @@
-//! `quorate job ...`, and following the job that another command has ordered.
+//! `quorate job ...`, and waiting for the jobs that other commands queue.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> 
             output::done(context.format, &follow(context, job, None).await?, &format!("job {job} is done"))
         }
         JobCommand::Cancel { job } => {
-            output::done(context.format, &cancel(context, job).await?, &format!("job {job} is over"))
+            output::done(context.format, &cancel(context, job).await?, &format!("job {job} has ended"))
         }
     }
 }
@@ -41,19 +41,19 @@ pub fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {
     output::progress(context.format, bar)
 }
 
-/// For as long as it takes: the storage's answer ends a job, and no clock.
+/// Polls the job until it ends. There is no timeout, because only the storage's result ends a job.
 async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<JobView, Failure> {
     let (bar, query) = (bar(context, String::new(), 0), ReadQuery { min_seq, ..ReadQuery::default() });
-    let (mut pause, mut said) = (Duration::from_millis(10), None);
+    let (mut pause, mut last_detail) = (Duration::from_millis(10), None);
     loop {
         let Item::<JobView> { item: job, .. } = context.client.get(&["v1", "jobs", &id.to_string()], &query).await?;
         let what = format!("job {id} ({} {})", job.kind.name(), job.subject);
         match (job.status, &job.detail) {
             (JobStatus::Done, _) => return Ok(job),
             (JobStatus::Failed, why) => {
-                return Err(Failure::CameDifferently(format!("{what} failed: {}", why.as_deref().unwrap_or_default())));
+                return Err(Failure::OperationFailed(format!("{what} failed: {}", why.as_deref().unwrap_or_default())));
             }
-            (_, Some(why)) if said != job.detail => {
+            (_, Some(why)) if last_detail != job.detail => {
                 bar.suspend(|| output::advise(context.format, &format!("{what}: {why}")))
             }
             _ => {}
@@ -63,13 +63,13 @@ async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<JobV
             bar.set_length(job.progress.total_bytes);
             bar.set_position(job.progress.done_bytes);
         }
-        said = job.detail;
+        last_detail = job.detail;
         tokio::time::sleep(pause).await;
         pause = (pause * 5 / 4).min(Duration::from_millis(250));
     }
 }
 
-/// For the job of the write with this seq. One that asked for what is so already has none.
+/// Waits for the job queued by the write at `seq`. A write that changed nothing has no job.
 pub async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
     match follow(context, seq.0, Some(seq)).await {
         Err(Failure::Client(error)) if error.is_not_found() => Ok(()),
@@ -77,20 +77,20 @@ pub async fn wait(context: &Context, seq: Seq) -> Result<(), Failure> {
     }
 }
 
-/// The end of a command that has ordered one.
-pub async fn finish(context: &Context, answer: &WriteAnswer, follow: Follow, done: &str) -> Result<(), Failure> {
+/// Completes a command that queued a job: waits unless `--no-wait` is given, then prints the result.
+pub async fn finish(context: &Context, response: &WriteAnswer, follow: Follow, done: &str) -> Result<(), Failure> {
     if follow.no_wait {
         return output::done(
             context.format,
-            answer,
-            &format!("job {0} is ordered: `quorate job wait {0}`", answer.seq),
+            response,
+            &format!("job {0} queued; follow it with `quorate job wait {0}`", response.seq),
         );
     }
-    wait(context, answer.seq).await?;
-    said(context, answer, done)
+    wait(context, response.seq).await?;
+    confirm(context, response, done)
 }
 
-/// The end of one that needs none.
-pub fn said(context: &Context, answer: &WriteAnswer, done: &str) -> Result<(), Failure> {
-    output::done(context.format, answer, &format!("{done} (seq {})", answer.seq))
+/// Prints the confirmation of a completed write, with its seq.
+pub fn confirm(context: &Context, response: &WriteAnswer, done: &str) -> Result<(), Failure> {
+    output::done(context.format, response, &format!("{done} (seq {})", response.seq))
 }

@@ -1,15 +1,15 @@
-//! Ports of this machine's own that serve this user, and none of the others who can reach them.
+//! Restricts loopback listeners to the current user, because every local user can connect to them.
 
 use std::net::SocketAddr;
 
-/// Whether a connection to `port` of 127.0.0.1 comes from a program of the same user.
+/// Whether a connection to 127.0.0.1:`port` comes from a process of the same user.
 pub fn is_own(from: SocketAddr, port: u16) -> bool {
     let connections = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
     let user = user_of(&connections, from.port(), port);
     user == Some(rustix::process::geteuid().as_raw())
 }
 
-/// Who has the connection from one port of 127.0.0.1 to another, by the kernel's list (`proc(5)`).
+/// The UID that owns the loopback connection from port `from` to port `to`, according to `/proc/net/tcp` (`proc(5)`).
 fn user_of(connections: &str, from: u16, to: u16) -> Option<u32> {
     let ends = [format!("0100007F:{from:04X}"), format!("0100007F:{to:04X}")];
     connections.lines().find_map(|line| {
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_says_whose_a_connection_is() {
+    fn connection_owner_is_read_from_proc() {
         let connections = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
              0: 0100007F:170C 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1 0 100 0 0 10 0\n\
              1: 0100007F:A1B2 0100007F:170C 01 00000000:00000000 00:00000000 00000000  1000        0 2 1 0 20 4 30 10 -1\n\

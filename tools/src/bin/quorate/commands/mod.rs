@@ -1,4 +1,4 @@
-//! What each command asks of hostd, and what it waits for.
+//! Dispatches each CLI command to the module that sends its requests to hostd.
 
 mod affinity;
 mod backup_file;
@@ -53,7 +53,7 @@ use crate::args::{
 use crate::exit::Failure;
 use crate::output;
 
-/// What every command needs.
+/// State shared by all commands.
 pub struct Context {
     pub client: Client,
     pub format: Format,
@@ -67,10 +67,11 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
     }
     if let Command::Manual { directory } = &cli.command {
         let written = clap_mangen::generate_to(Cli::command(), directory);
-        return written.map_err(|error| Failure::Local(format!("cannot write into {}: {error}", directory.display())));
+        return written.map_err(|error| Failure::Local(format!("cannot write to {}: {error}", directory.display())));
     }
-    if cli.at.is_some() && !has_a_past(&cli.command) {
-        let why = "--at is for what lists and shows hosts, VMs, clusters, affinity groups, users and roles, for `why` and `spm`";
+    if cli.at.is_some() && !supports_at(&cli.command) {
+        let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \
+             groups, users and roles";
         return Err(Failure::Usage(why.to_owned()));
     }
     let options = cli.connection.options().map_err(Failure::Usage)?;
@@ -79,26 +80,27 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         if let Command::Web { port } = cli.command {
             return web::run(&Context { client, format: cli.output }, &options, port).await;
         }
-        return ask(&Context { client, format: cli.output }, cli.command).await;
+        return dispatch(&Context { client, format: cli.output }, cli.command).await;
     }
-    if !changes_the_log(&cli.command) {
-        let why = "--dry-run is for what changes VMs, hosts, clusters, affinity groups, storage, tokens, people, fencing and the site; this would be done";
+    if !supports_dry_run(&cli.command) {
+        let why = "this command does not support --dry-run, which is for commands that change VMs, hosts, clusters, \
+             affinity groups, storage, tokens, users, fencing or the site";
         return Err(Failure::Usage(why.to_owned()));
     }
     let context = Context { client: client.trying(), format: cli.output };
-    match ask(&context, cli.command).await {
-        Err(Failure::Client(ClientError::Tried(answer))) => events::would_follow(&context, &answer).await,
+    match dispatch(&context, cli.command).await {
+        Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
         other => other,
     }
 }
 
-/// Whether hostd can say what a command would do.
-fn changes_the_log(command: &Command) -> bool {
+/// Whether hostd can dry-run the command.
+fn supports_dry_run(command: &Command) -> bool {
     use Command::{Affinity, Cluster, Directory, Fencing, Host, Import, Role, Site, Token, User, Vm, Webhook};
     matches!(
         command,
         Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_) | Fencing(_)
-    ) || matches!(command, User(_) | Role(_) | Directory(_))
+    ) || matches!(command, User(_) | Role(_) | Directory(_) | Command::FenceDevice(_))
         || matches!(
             command,
             Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
@@ -106,8 +108,8 @@ fn changes_the_log(command: &Command) -> bool {
         || matches!(command, Command::Disk(command) if !matches!(command, DiskCommand::Download { .. }))
 }
 
-/// Whether a command only reads what hosts can tell of a former state.
-fn has_a_past(command: &Command) -> bool {
+/// Whether the command is a read that hosts can serve from a past state.
+fn supports_at(command: &Command) -> bool {
     match command {
         Command::Host(command) => matches!(command, HostCommand::List | HostCommand::Show { .. }),
         Command::Vm(command) => matches!(command, VmCommand::List | VmCommand::Show { .. }),
@@ -119,7 +121,7 @@ fn has_a_past(command: &Command) -> bool {
     }
 }
 
-async fn ask(context: &Context, command: Command) -> Result<(), Failure> {
+async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::Init(init) => site::init(context, init).await,
         Command::Join(join) => site::join(context, join).await,
@@ -131,6 +133,7 @@ async fn ask(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Directory(command) => people::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,
+        Command::FenceDevice(command) => power::run(context, command.into()).await,
         Command::Rehearse(command) => rehearse::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,
         Command::Affinity(command) => affinity::run(context, command).await,
@@ -147,7 +150,7 @@ async fn ask(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Events(events) => events::run(context, events).await,
         Command::Webhook(command) => webhook::run(context, command).await,
         Command::Top { count, once } => top::run(context, count, once).await,
-        Command::Report { words } => report(&words),
+        Command::Report { words: report_args } => report(&report_args),
         Command::Support(command) => support::run(context, command).await,
         Command::Why { vm } => output::show(context.format, &context.client.why(&vm).await?),
         Command::Diff { from, to } => {
@@ -163,11 +166,11 @@ async fn ask(context: &Context, command: Command) -> Result<(), Failure> {
     }
 }
 
-/// `dwhd` knows the history; it lies beside this program.
-fn report(words: &[std::ffi::OsString]) -> Result<(), Failure> {
+/// Executes `dwhd report`, preferring the `dwhd` next to this binary.
+fn report(report_args: &[std::ffi::OsString]) -> Result<(), Failure> {
     let beside = std::env::current_exe().ok().map(|own| own.with_file_name("dwhd")).filter(|path| path.exists());
     let program = beside.unwrap_or_else(|| "dwhd".into());
     let error =
-        std::os::unix::process::CommandExt::exec(std::process::Command::new(&program).arg("report").args(words));
+        std::os::unix::process::CommandExt::exec(std::process::Command::new(&program).arg("report").args(report_args));
     Err(Failure::Local(format!("cannot run {}: {error}; it is in the package `quorate`", program.display())))
 }

@@ -69,7 +69,8 @@ pub fn verify_envelope(context: &Context, package: &Path) -> Result<(), String> 
     };
     let found = member.and_then(|member| Ok((member, manifest(package)?))).map_err(|why| why.to_string())?;
     let (Some(member), manifest) = found else { return Ok(()) };
-    let verified = checksums(&manifest, NAME).try_for_each(|(algorithm, sum)| verify(context, &member, algorithm, sum));
+    let verified =
+        checksums(&manifest, NAME).try_for_each(|(algorithm, expected)| verify(context, &member, algorithm, expected));
     verified.map_err(|why| format!("its {NAME} {why}, or unpack it and delete the .mf if you have edited it"))
 }
 
@@ -77,7 +78,8 @@ fn disk(envelope: &Path, name: &str) -> Result<Member, String> {
     let unreadable = |error: io::Error| format!("cannot be read: {error}");
     if is_ova(envelope) {
         let found = in_archive(envelope, |path| path.ends_with(name.trim_start_matches("./"))).map_err(unreadable)?;
-        return found.ok_or_else(|| "is no plain file of the archive; unpack that, and import the .ovf".to_owned());
+        return found
+            .ok_or_else(|| "is not a regular file in the archive; unpack the archive and import the .ovf".to_owned());
     }
     let directory = envelope.canonicalize().map_err(unreadable)?.with_file_name("");
     match directory.join(name).canonicalize().map_err(unreadable)? {

@@ -17,10 +17,10 @@ use statemachine::state::{Account, Directory, DirectoryProtocol, LdapDirectory, 
 use super::Context;
 use crate::args::{BindingArgs, DirectoryArgs, DirectoryCommand, RoleCommand, UserArgs, UserCommand};
 use crate::exit::Failure;
-use crate::wait::humane;
+use crate::wait::format_duration;
 use crate::{output, password};
 
-/// How a certificate begins in DER, which is what Windows exports: a sequence whose length has two bytes.
+/// The first bytes of a DER certificate, which Windows exports: a SEQUENCE with a two-byte length.
 const DER: [u8; 2] = [0x30, 0x82];
 
 pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure> {
@@ -29,36 +29,39 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
         UserCommand::List => output::show(*format, &client.get::<List<UserDetails>>(&["v1", "users"], &()).await?),
         UserCommand::Add(args) => {
             let (user, patch) = user_patch(args)?;
-            let answer: WriteAnswer = client.post(&["v1", "users", user.as_str()], &patch).await?;
-            output::done(*format, &answer, &format!("user {user} is added (seq {})", answer.seq))
+            let result: WriteAnswer = client.post(&["v1", "users", user.as_str()], &patch).await?;
+            output::done(*format, &result, &format!("user {user} created (seq {})", result.seq))
         }
         UserCommand::Set(args) => {
             let (user, patch) = user_patch(args)?;
             let before: List<UserDetails> = client.get(&["v1", "users"], &()).await?;
-            let answer = client.user_set(&user, &patch).await?;
+            let result = client.user_set(&user, &patch).await?;
             let known: Vec<Account> = before.items.into_iter().map(|details| details.user.name).collect();
             let Some(created) = Account::user(&user).ok().filter(|name| !known.contains(name)) else {
-                return output::done(*format, &answer, &format!("user {user} is set (seq {})", answer.seq));
+                return output::done(*format, &result, &format!("user {user} updated (seq {})", result.seq));
             };
             if let Some(similar) = most_similar(&created, &known) {
                 output::warn(&format!(
-                    "user {created} did not exist; if you meant {similar}, run `quorate user remove {}`",
+                    "user {created} did not exist; if you meant {similar}, run `quorate user delete {}`",
                     created.shell_quoted()
                 ));
             }
-            output::done(*format, &answer, &format!("user {created} is created (seq {})", answer.seq))
+            output::done(*format, &result, &format!("user {created} created (seq {})", result.seq))
         }
         UserCommand::Token { user, ttl, note } => {
             let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
             let created = client.user_token_create(&user, &UserTokenCreate { ttl_ms, note }).await?;
-            let advice =
-                format!("token {} acts as {user} for {}; keep it in a file for --token-file", created.id, humane(ttl));
+            let advice = format!(
+                "token {} acts as {user} for {}; keep it in a file for --token-file",
+                created.id,
+                format_duration(ttl)
+            );
             output::advise(*format, &advice);
             output::show(*format, &created)
         }
         UserCommand::Remove { user } => {
-            let answer = client.user_remove(&user).await?;
-            output::done(*format, &answer, &format!("user {user} is removed (seq {})", answer.seq))
+            let result = client.user_remove(&user).await?;
+            output::done(*format, &result, &format!("user {user} deleted (seq {})", result.seq))
         }
     }
 }
@@ -72,8 +75,9 @@ fn most_similar<'a>(name: &Account, known: &'a [Account]) -> Option<&'a Account>
 
 /// The user's name and the request body. Prompts for the password if `--password` is given.
 fn user_patch(args: UserArgs) -> Result<(String, UserPatch), Failure> {
-    let UserArgs { user, full_name, group, password: asks, password_file, disable, enable } = args;
-    let password = password_file.as_deref().map(password::read).or_else(|| asks.then(password::ask)).transpose()?;
+    let UserArgs { user, full_name, group, password: prompt, password_file, disable, enable } = args;
+    let password =
+        password_file.as_deref().map(password::read).or_else(|| prompt.then(password::prompt_new)).transpose()?;
     let groups = group.map(|groups| groups.into_iter().filter(|name| !name.trim().is_empty()).collect());
     Ok((user, UserPatch { full_name, groups, disabled: (disable || enable).then_some(disable), password }))
 }
@@ -100,15 +104,15 @@ pub async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure
     let (response, what): (RoleResponse, String) = match object {
         Some((collection, noun, name)) => {
             let body = RoleBody { role, user: binding.user, group: binding.group };
-            let answer = context.client.put(&["v1", collection, name.as_str(), "roles"], &body).await?;
-            (answer, format!("{noun} {name}"))
+            let result = context.client.put(&["v1", collection, name.as_str(), "roles"], &body).await?;
+            (result, format!("{noun} {name}"))
         }
         None => (context.client.put(&["v1", "roles"], &binding).await?, what),
     };
     if let Some(warning) = &response.warning {
         output::warn(warning);
     }
-    let has = role.map_or_else(|| "has lost its role".to_owned(), |role| format!("is {role}"));
+    let has = role.map_or_else(|| "no longer has a role".to_owned(), |role| format!("is {role}"));
     output::done(context.format, &response, &format!("{who} {has} on {what} (seq {})", response.write.seq))
 }
 
@@ -133,9 +137,9 @@ pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(
         }
         DirectoryCommand::SetFilters { name, user_filter, group_filter, .. } => {
             let filters = LdapFilters { user_filter, group_filter };
-            let answer: WriteAnswer =
+            let result: WriteAnswer =
                 context.client.put(&["v1", "directories", name.as_str(), "filters"], &filters).await?;
-            output::done(context.format, &answer, &format!("filters of directory {name} are set (seq {})", answer.seq))
+            output::done(context.format, &result, &format!("filters of directory {name} updated (seq {})", result.seq))
         }
         DirectoryCommand::Test { user } => {
             let Some((name, directory)) = user.rsplit_once('@').filter(|(name, _)| !name.is_empty()) else {
@@ -159,13 +163,14 @@ pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(
                 authorization_endpoint: String::new(),
             };
             set(context, common, DirectoryProtocol::Oidc(provider)).await?;
-            let advice = "at the provider, allow the redirect URI https://ADDRESS:7443/signed-in for each address that people open";
+            let advice = "at the provider, allow the redirect URI https://ADDRESS:7443/signed-in for each portal address that \
+                 users open";
             output::advise(context.format, advice);
             Ok(())
         }
         DirectoryCommand::Remove { name } => {
-            let answer = context.client.directory_remove(&name).await?;
-            output::done(context.format, &answer, &format!("directory {name} is removed (seq {})", answer.seq))
+            let result = context.client.directory_remove(&name).await?;
+            output::done(context.format, &result, &format!("directory {name} deleted (seq {})", result.seq))
         }
     }
 }
@@ -174,12 +179,12 @@ async fn set(context: &Context, args: DirectoryArgs, protocol: DirectoryProtocol
     let DirectoryArgs { name, secret_file, ca_file } = args;
     let secret = secret_file.as_deref().map(password::read).transpose()?;
     let ca = ca_file.as_deref().map(certificates).transpose()?.unwrap_or_default();
-    let answer = context.client.directory_set(&name, &DirectoryBody { protocol, ca, secret }).await?;
-    let next = format!("its people come in once they have a role: `quorate role grant viewer --group NAME@{name}`");
-    output::done(context.format, &answer, &format!("directory {name} answers (seq {}); {next}", answer.seq))
+    let result = context.client.directory_set(&name, &DirectoryBody { protocol, ca, secret }).await?;
+    let next = format!("its users need a role to sign in: `quorate role grant viewer --group NAME@{name}`");
+    output::done(context.format, &result, &format!("directory {name} tested and saved (seq {}); {next}", result.seq))
 }
 
-/// As PEM.
+/// Reads PEM or DER certificates and returns them as PEM.
 fn certificates(path: &Path) -> Result<String, Failure> {
     let failed = |why: String| Failure::Local(format!("cannot read certificates from {}: {why}", path.display()));
     let bytes = File::open(path).and_then(|file| textfile::read(file, Directory::MAX_BYTES));

@@ -1,4 +1,4 @@
-//! `quorate fencing ...`, and `quorate host power`.
+//! `quorate fencing ...`, `quorate fence-device ...` and `quorate host power`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,21 +13,21 @@ use tools::client::ClientError;
 use super::Context;
 use crate::args::{FenceDeviceArgs, FencingCommand, Wait, unique_pairs};
 use crate::exit::Failure;
-use crate::wait::{self, Look};
+use crate::wait::{self, PollResult};
 use crate::{output, password};
 
 pub async fn run(context: &Context, command: FencingCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
-        FencingCommand::Arm => switch(context, true).await,
-        FencingCommand::Disarm => switch(context, false).await,
+        FencingCommand::Arm => set_armed(context, true).await,
+        FencingCommand::Disarm => set_armed(context, false).await,
         FencingCommand::Add(device) => add(context, device).await,
         FencingCommand::Remove { host, name } => {
-            let answer = client.fence_device_remove(&host, &name).await?;
+            let response = client.fence_device_remove(&host, &name).await?;
             output::done(
                 context.format,
-                &answer,
-                &format!("host {host} has no fence device {name} any more (seq {})", answer.seq),
+                &response,
+                &format!("host {host}: fence device {name} deleted (seq {})", response.seq),
             )
         }
         FencingCommand::Test { host } => test(context, &host).await,
@@ -42,7 +42,7 @@ async fn wait_for_watchdogs(context: &Context) {
     let poll = || async move {
         let alarms = client.status().await?.member.map(|member| member.alarms).unwrap_or_default();
         let alarm = alarms.into_iter().find(|alarm| alarm.starts_with(WATCHDOG_ALARM_PREFIX));
-        Ok(alarm.map_or(Look::Done(()), Look::NotYet))
+        Ok(alarm.map_or(PollResult::Done(()), PollResult::Pending))
     };
     let limit = Wait { wait: true, timeout: SUSPENSION_TIMEOUT };
     if let Err(failure) = wait::until(context.format, limit, "the watchdogs", poll).await {
@@ -50,17 +50,17 @@ async fn wait_for_watchdogs(context: &Context) {
     }
 }
 
-async fn switch(context: &Context, armed: bool) -> Result<(), Failure> {
+async fn set_armed(context: &Context, armed: bool) -> Result<(), Failure> {
     let patch = SitePatch { fencing_armed: Some(armed), ..SitePatch::default() };
-    let answer = context.client.site_change(&patch).await?;
+    let response = context.client.site_change(&patch).await?;
     if !armed {
         wait_for_watchdogs(context).await;
     }
-    let words = match armed {
-        true => "fencing is armed: guests of lost hosts start elsewhere",
-        false => "fencing is disarmed: guests of lost hosts wait, until `quorate fencing arm`",
+    let message = match armed {
+        true => "fencing is armed: VMs of failed hosts restart on other hosts",
+        false => "fencing is disarmed: VMs of failed hosts do not restart until `quorate fencing arm`",
     };
-    output::done(context.format, &answer, &format!("{words} (seq {})", answer.seq))
+    output::done(context.format, &response, &format!("{message} (seq {})", response.seq))
 }
 
 async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
@@ -78,36 +78,39 @@ async fn add(context: &Context, args: FenceDeviceArgs) -> Result<(), Failure> {
     let body = FenceDeviceBody { name: name.clone(), agent, options, secrets, order };
     // If the host cannot be read, the write reports why.
     let known = context.client.host(&host, None).await.map(|host| host.item.fence_devices).unwrap_or_default();
-    let answer = context.client.fence_device_set(&host, &body).await;
+    let response = context.client.fence_device_set(&host, &body).await;
     // A dry run ends with `Tried`.
-    if matches!(answer, Ok(_) | Err(ClientError::Tried(_))) {
+    if matches!(response, Ok(_) | Err(ClientError::Tried(_))) {
         let previous_secrets = known.iter().filter(|device| device.name == name).flat_map(|device| &device.secrets);
         let is_kept = |secret: &str| body.secrets.contains_key(secret) || body.options.contains_key(secret);
         for secret in previous_secrets.filter(|secret| !is_kept(secret)) {
             output::warn(&format!(
                 "the new definition of fence device {name} of host {host} has no {secret} any more, because \
-                 `fencing add` replaces the whole device; if it still needs that, repeat the command with --password-file or --secret-file"
+                 `fence-device create` replaces the whole device; if it still needs that, repeat the command with \
+                 --password-file or --secret-file"
             ));
         }
     }
-    let answer = answer?;
-    let words =
-        format!("host {host} has fence device {name} (seq {}); verify it: `quorate fencing test {host}`", answer.seq);
-    output::done(context.format, &answer, &words)
+    let response = response?;
+    let message = format!(
+        "host {host} has fence device {name} (seq {}); verify it with `quorate fence-device test {host}`",
+        response.seq
+    );
+    output::done(context.format, &response, &message)
 }
 
 async fn test(context: &Context, host: &str) -> Result<(), Failure> {
-    let answers = context.client.fence_devices_test(host).await?;
-    output::show(context.format, &answers)?;
-    let failure = |answer: &DeviceAnswer| {
-        Some(format!("fence device {} of host {host} failed its test: {}", answer.device, answer.error.as_ref()?))
+    let results = context.client.fence_devices_test(host).await?;
+    output::show(context.format, &results)?;
+    let failure = |response: &DeviceAnswer| {
+        Some(format!("fence device {} of host {host} failed its test: {}", response.device, response.error.as_ref()?))
     };
-    let failures: Vec<String> = answers.iter().filter_map(failure).collect();
-    match (answers.is_empty(), failures.is_empty()) {
-        (true, _) => {
-            Err(Failure::CameDifferently(format!("host {host} has no fence device; `quorate fencing add {host} ...`")))
-        }
-        (_, false) => Err(Failure::CameDifferently(failures.join("\n"))),
+    let failures: Vec<String> = results.iter().filter_map(failure).collect();
+    match (results.is_empty(), failures.is_empty()) {
+        (true, _) => Err(Failure::OperationFailed(format!(
+            "host {host} has no fence device; add one with `quorate fence-device create {host} ...`"
+        ))),
+        (_, false) => Err(Failure::OperationFailed(failures.join("\n"))),
         _ => Ok(()),
     }
 }
@@ -115,32 +118,36 @@ async fn test(context: &Context, host: &str) -> Result<(), Failure> {
 /// `quorate host power`.
 pub async fn power(context: &Context, host: &str, action: PowerAction, wait: Wait) -> Result<(), Failure> {
     let client = &context.client;
-    let answer = client.host_power(host, &PowerRequest { action }).await?;
-    let word = match action {
+    let response = client.host_power(host, &PowerRequest { action }).await?;
+    let state = match action {
         PowerAction::Off => "off",
         PowerAction::On => "on",
     };
     if !wait.wait {
         return output::done(
             context.format,
-            &answer,
-            &format!("host {host} is to be switched {word} (seq {})", answer.seq),
+            &response,
+            &format!("host {host} is being powered {state} (seq {})", response.seq),
         );
     }
-    let seq = answer.seq;
-    let look = || async move {
+    let seq = response.seq;
+    let check = || async move {
         let order = client.host(host, Some(seq)).await?.item.power_order;
         Ok(match order.filter(|order| order.seq == seq) {
             Some(order) => match order.outcome {
-                None => Look::NotYet(format!("{} has it switched {word}", order.by)),
-                Some(PowerOutcome::Done) => Look::Done(()),
-                Some(PowerOutcome::Failed(why)) => Look::Never(format!("host {host} was not switched {word}: {why}")),
+                None => PollResult::Pending(format!("{} is powering it {state}", order.by)),
+                Some(PowerOutcome::Done) => PollResult::Done(()),
+                Some(PowerOutcome::Failed(why)) => {
+                    PollResult::Failed(format!("host {host} was not powered {state}: {why}"))
+                }
             },
-            // Whoever is switched on is heard, and that ends the order.
-            None if action == PowerAction::On => Look::Done(()),
-            None => Look::Never(format!("host {host} was heard again, or got another order, and may be on")),
+            // A heartbeat from a powered-on host clears the request.
+            None if action == PowerAction::On => PollResult::Done(()),
+            None => PollResult::Failed(format!(
+                "host {host} sent a heartbeat or got another power request, and may still be on"
+            )),
         })
     };
-    wait::until(context.format, wait, &format!("host {host}"), look).await?;
-    output::done(context.format, &answer, &format!("host {host} is switched {word} (seq {seq})"))
+    wait::until(context.format, wait, &format!("host {host}"), check).await?;
+    output::done(context.format, &response, &format!("host {host} is powered {state} (seq {seq})"))
 }

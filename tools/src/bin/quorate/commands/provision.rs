@@ -1,5 +1,5 @@
-//! A new VM together with its disks. They are announced, the VM is defined, and only then are files sent: what is wrong with the definition is said
-//! before an upload of an hour, and leaves nothing behind.
+//! Creates a VM together with its disks. The disks are created first, then the VM, and the uploads come last, so that
+//! an invalid definition fails before a long upload and leaves nothing behind.
 
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
@@ -15,7 +15,7 @@ use super::{Context, disk, fetch, job};
 use crate::args::OriginArgs;
 use crate::exit::Failure;
 
-/// For a disk of the definition.
+/// A disk to create for the VM.
 pub struct NewDisk {
     pub body: DiskCreate,
     pub file: Option<ImageFile>,
@@ -28,7 +28,7 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
             let clusters = context.client.clusters().await?.items;
             if !clusters.iter().any(|cluster| cluster.id == id && cluster.name == "Default") {
                 return Err(Failure::Usage(format!(
-                    "cannot create vm {} in cluster {}: a VM from a template is created in the cluster Default; \
+                    "cannot create VM {} in cluster {}: a VM from a template is created in the cluster Default; \
                      remove `cluster` from the file",
                     body.name, id.0
                 )));
@@ -36,18 +36,18 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
         }
         check_scheduling(context, &body).await?;
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
-        let answer: WriteAnswer = context.client.post(&["v1", "clones"], &clone).await?;
-        job::wait(context, answer.seq).await?;
+        let response: WriteAnswer = context.client.post(&["v1", "clones"], &clone).await?;
+        job::wait(context, response.seq).await?;
         let rest = VmPatch { run_strategy: Some(body.run_strategy), scheduling: body.scheduling, ..VmPatch::default() };
         let changed = context.client.vm_change(&clone.name, &rest).await;
         if changed.is_err() {
             crate::output::warn(&format!(
-                "vm {0} was created, but its run strategy and scheduling options were not set; run `quorate vm change {0}` \
-                 or `quorate vm delete {0}`",
+                "VM {0} was created, but its run strategy and scheduling options were not set; run `quorate vm set \
+                 {0}` or `quorate vm delete {0}`",
                 clone.name
             ));
         }
-        return Ok(changed.map(|_| answer)?);
+        return Ok(changed.map(|_| response)?);
     }
     let mut root =
         NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
@@ -59,7 +59,7 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
             Some(iso) if iso.content == DiskContent::Iso => insert(iso.id.to_string()),
             Some(original) => root.body.copy_of = Some(original.id.to_string()),
             None => match ImageFile::open(context, &path, None, checksum.as_ref()).await? {
-                iso if iso.format == ImageFormat::Iso => insert(medium(context, &iso, storage).await?),
+                iso if iso.format == ImageFormat::Iso => insert(ensure_iso(context, &iso, storage).await?),
                 file => root.file = Some(file),
             },
         }
@@ -75,7 +75,7 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
 async fn check_scheduling(context: &Context, body: &VmCreate) -> Result<(), Failure> {
     let Some(wanted) = body.scheduling.clone() else { return Ok(()) };
     let failure =
-        |why: String| Failure::Local(format!("cannot create vm {} with these scheduling options: {why}", body.name));
+        |why: String| Failure::Local(format!("cannot create VM {} with these scheduling options: {why}", body.name));
     let scheduling = VmScheduling {
         priority: wanted.priority.unwrap_or(VmScheduling::MEDIUM),
         labels: wanted.labels.unwrap_or_default(),
@@ -93,11 +93,12 @@ async fn check_scheduling(context: &Context, body: &VmCreate) -> Result<(), Fail
     }
 }
 
-/// An ISO image is nobody's own, and stays for the next VM.
-async fn medium(context: &Context, iso: &ImageFile, storage: Option<String>) -> Result<String, Failure> {
+/// Uploads an ISO image unless the site has it, and returns its ID. The image belongs to no VM, so later VMs can reuse
+/// it.
+async fn ensure_iso(context: &Context, iso: &ImageFile, storage: Option<String>) -> Result<String, Failure> {
     if let Some(known) = disk::find(context, &iso.name()).await?.filter(|disk| disk.upload.is_none()) {
         iso.check_is(context, &known).await?;
-        crate::output::advise(context.format, &format!("the site has {} already, which is taken", known.name));
+        crate::output::advise(context.format, &format!("using the existing ISO image {}", known.name));
         return Ok(known.id.to_string());
     }
     let announced = iso.announce(context, DiskCreate { name: iso.name(), storage, ..DiskCreate::default() }).await?;
@@ -111,7 +112,7 @@ pub async fn with_disks(
     disks: Vec<NewDisk>,
     variables: Option<NewDisk>,
 ) -> Result<WriteAnswer, Failure> {
-    let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("vm name is not acceptable: {why}")))?;
+    let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("invalid VM name: {why}")))?;
     let disk_name =
         |device: &str| format!("{}-{device}", name.chars().take(names::VM_MAX - 1 - device.len()).collect::<String>());
     if let Ok(existing) = context.client.vm(&name, None).await {
@@ -122,12 +123,12 @@ pub async fn with_disks(
     let made = async {
         for (device, new) in body.spec.disks.iter_mut().flatten().zip(&disks) {
             let create = DiskCreate { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
-            let answer = match &new.file {
+            let response = match &new.file {
                 Some(file) => file.announce(context, create).await?,
                 None => disk::create(context, &create).await?,
             };
-            device.path = format!("{DISK_PREFIX}{}", answer.id.as_deref().unwrap_or_default());
-            announced.push(answer);
+            device.path = format!("{DISK_PREFIX}{}", response.id.as_deref().unwrap_or_default());
+            announced.push(response);
         }
         // A definition accepts only variables that are complete.
         if let Some(NewDisk { body: new, file: Some(file) }) = variables {
@@ -136,29 +137,29 @@ pub async fn with_disks(
             let id = match uploaded_before(context, &create.name, &file).await? {
                 Some(id) => id,
                 None => {
-                    let answer = file.announce(context, create).await?;
-                    announced.push(answer.clone());
-                    file.send(context, &answer).await?;
-                    answer.id.unwrap_or_default()
+                    let response = file.announce(context, create).await?;
+                    announced.push(response.clone());
+                    file.send(context, &response).await?;
+                    response.id.unwrap_or_default()
                 }
             };
             body.spec.uefi_variables = Some(format!("{DISK_PREFIX}{id}"));
         }
         let defined = vm.insert(context.client.vm_create(&body).await?);
-        // For its UEFI variables.
+        // Wait for the job that creates the UEFI variables.
         job::wait(context, defined.seq).await?;
-        for (answer, new) in announced.iter().zip(&disks) {
+        for (response, new) in announced.iter().zip(&disks) {
             match &new.file {
-                Some(file) => file.send(context, answer).await?,
-                None => job::wait(context, answer.seq).await?,
+                Some(file) => file.send(context, response).await?,
+                None => job::wait(context, response.seq).await?,
             }
         }
         Ok(defined.clone())
     };
     let made = made.await;
-    // An upload that only broke off can go on.
-    if vm.is_none() || matches!(made, Err(Failure::CameDifferently(_))) {
-        undo(context, vm, &announced).await;
+    // Keep an upload that was only interrupted, so that it can be resumed.
+    if vm.is_none() || matches!(made, Err(Failure::OperationFailed(_))) {
+        roll_back(context, vm, &announced).await;
     }
     made
 }
@@ -187,7 +188,7 @@ async fn resume(context: &Context, vm: &VmView, disks: Vec<(String, &NewDisk)>) 
     }
     if let Some(disk) = missing.first().filter(|_| !waiting.is_empty()) {
         return Err(Failure::Local(format!(
-            "cannot resume the upload of vm {name}: it lacks disk {disk}; delete the VM, and run this command again"
+            "cannot resume the upload of VM {name}: it lacks disk {disk}; delete the VM, and run this command again"
         )));
     }
     let mut last = None;
@@ -196,19 +197,19 @@ async fn resume(context: &Context, vm: &VmView, disks: Vec<(String, &NewDisk)>) 
         file.send(context, &announced).await?;
         last = Some(announced);
     }
-    let last = last.ok_or_else(|| Failure::Local(format!("a vm called {name} exists already; choose another name")))?;
+    let last = last.ok_or_else(|| Failure::Local(format!("a VM named {name} already exists; choose another name")))?;
     for job in complete.iter().filter_map(|disk| disk.job) {
         job::wait(context, Seq(job.0)).await?;
     }
     let kept: String = complete.iter().map(|disk| format!(", and disk {}", disk.name)).collect();
     crate::output::warn(&format!(
-        "finished the upload of vm {name}; from the interrupted run it keeps its definition{kept}"
+        "finished the upload of VM {name}; from the interrupted run it keeps its definition{kept}"
     ));
     Ok(WriteAnswer { id: Some(vm.id.to_string()), ..last })
 }
 
-/// As far as it goes: the failure that led here is the one to tell.
-async fn undo(context: &Context, vm: Option<WriteAnswer>, disks: &[WriteAnswer]) {
+/// Best-effort rollback. Errors are ignored so that the original failure is reported.
+async fn roll_back(context: &Context, vm: Option<WriteAnswer>, disks: &[WriteAnswer]) {
     for disk in disks {
         let _ = job::cancel(context, disk.seq.0).await;
     }

@@ -1,4 +1,4 @@
-//! `quorate recover`: this host goes on alone, while hostd is stopped.
+//! `quorate recover`: makes this host the only member of its site after quorum is lost. hostd must be stopped.
 
 use std::path::Path;
 
@@ -13,18 +13,18 @@ use crate::output::{self, Show, Table};
 impl Show for Prospect {
     fn table(&self) -> String {
         let mut table = Table::bare();
-        table.field("site", format!("{}, generation {} begins", self.site, self.generation));
-        table.field("goes on with", &self.host);
+        table.field("site", format!("{}, new generation {}", self.site, self.generation));
+        table.field("surviving host", &self.host);
         let at = i64::try_from(self.at_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let at = at.map_or("-".to_owned(), |at| format!("{at:.0}"));
-        table.field("last batch here", format!("{}, of {at}", self.head));
+        table.field("last batch here", format!("{}, at {at}", self.head));
         let last = self.last_entry.map(|last| format!("term {}, index {}", last.term, last.index));
         table.field(
             "last log entry here",
-            last.unwrap_or("none: it pulled, and all that it has was committed".to_owned()),
+            last.unwrap_or("none: this host only replicated committed batches".to_owned()),
         );
         for (host, vms) in &self.leave {
-            table.field("leaves for good", format!("{host}, {} held there", output::agree(u64::from(*vms), "VM")));
+            table.field("removed host", format!("{host}, with {}", output::pluralize(u64::from(*vms), "VM")));
         }
         table.render()
     }
@@ -51,10 +51,10 @@ pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bo
     if !all_other_hosts_are_off {
         output::show(context.format, &recover::look(data_dir).await.map_err(failed)?)?;
         return Err(Failure::Local(
-            "nothing was changed. What was acknowledged and this host never got is lost, and what ran there is started \
-             here: a VM that still runs there would run twice and destroy its disks. Compare the last log entry \
-             on every host that is left, choose the highest term, then the highest index; switch all others off or wipe them; \
-             and give your word with --all-other-hosts-are-off"
+            "nothing was changed. Recovery loses acknowledged changes that this host never received, and restarts \
+             the VMs of the other hosts here: a VM that still runs there would run twice and corrupt its disks. \
+             Compare the last log entry on every surviving host and choose the highest term, then the highest index; \
+             power off or wipe all other hosts; then confirm with --all-other-hosts-are-off"
                 .to_owned(),
         ));
     }
@@ -62,7 +62,7 @@ pub async fn run(context: &Context, data_dir: &Path, all_other_hosts_are_off: bo
     output::show(context.format, &recover::carry_out(data_dir, now_ms).await.map_err(failed)?)?;
     output::advise(
         context.format,
-        "start hostd: `systemctl start hostd`; then join other hosts, wiped, with new tokens",
+        "start hostd with `systemctl start hostd`; then wipe the other hosts and join them with new tokens",
     );
     Ok(())
 }

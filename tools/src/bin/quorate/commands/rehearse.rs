@@ -1,4 +1,4 @@
-//! `quorate rehearse ...`.
+//! `quorate simulate ...`.
 
 use hostd_api::rehearsal::Suppose;
 
@@ -8,10 +8,10 @@ use crate::exit::Failure;
 use crate::output;
 
 pub async fn run(context: &Context, command: RehearseCommand) -> Result<(), Failure> {
-    let suppose = match command {
+    let scenario = match command {
         RehearseCommand::HostLoss { hosts } => Suppose::HostLoss(hosts),
         RehearseCommand::Maintenance { host } => Suppose::Maintenance(host),
         RehearseCommand::Start { vm } => Suppose::Start(vm),
     };
-    output::show(context.format, &context.client.rehearse(&suppose).await?)
+    output::show(context.format, &context.client.rehearse(&scenario).await?)
 }

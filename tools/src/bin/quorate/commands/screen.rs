@@ -1,7 +1,7 @@
-//! `quorate vm screen`: a guest's screen in a VNC viewer of this machine, or as a picture in a file.
+//! `quorate vm vnc`: opens a guest's graphical console in a local VNC viewer, or saves a screenshot.
 //!
-//! The viewer connects to a port of this machine's own, and each of its connections is carried to the guest's host as every other request of this
-//! program is: with the user's rights, over TLS. Nobody else on this machine is let through.
+//! The viewer connects to a loopback port. Each connection is proxied to the guest's host over TLS with the user's
+//! credentials. Connections of other local users are rejected.
 
 use std::io::{self, Write};
 use std::net::Ipv4Addr;
@@ -17,36 +17,36 @@ use super::{Context, loopback};
 use crate::exit::Failure;
 
 const VIEWER: &str = "remote-viewer";
-/// Far above the picture of any screen.
-const MAX_PICTURE_BYTES: u64 = 64 << 20;
+/// Far larger than any screenshot.
+const MAX_SCREENSHOT_BYTES: u64 = 64 << 20;
 /// The last chunk of a PNG file, which is empty, with its checksum.
-const PICTURE_END: &[u8] = b"\0\0\0\0IEND\xaeB\x60\x82";
+const PNG_TRAILER: &[u8] = b"\0\0\0\0IEND\xaeB\x60\x82";
 
-pub async fn run(context: &Context, vm: &str, picture: Option<&Path>) -> Result<(), Failure> {
-    match picture {
-        Some(file) => save_picture(context, vm, file).await,
+pub async fn run(context: &Context, vm: &str, screenshot: Option<&Path>) -> Result<(), Failure> {
+    match screenshot {
+        Some(file) => save_screenshot(context, vm, file).await,
         None => show(context, vm).await,
     }
 }
 
-async fn save_picture(context: &Context, vm: &str, file: &Path) -> Result<(), Failure> {
-    let mut picture = Vec::new();
+async fn save_screenshot(context: &Context, vm: &str, file: &Path) -> Result<(), Failure> {
+    let mut screenshot = Vec::new();
     let sent = context.client.picture(vm).await?;
-    sent.take(MAX_PICTURE_BYTES).read_to_end(&mut picture).await.map_err(|error| broken(vm, &error))?;
-    if !picture.ends_with(PICTURE_END) {
-        let why = "it was closed before the whole picture came; try again".to_owned();
-        return Err(ClientError::Broken { whom: format!("the screen of vm {vm}"), why }.into());
+    sent.take(MAX_SCREENSHOT_BYTES).read_to_end(&mut screenshot).await.map_err(|error| broken(vm, &error))?;
+    if !screenshot.ends_with(PNG_TRAILER) {
+        let why = "the connection closed before the screenshot was complete; try again".to_owned();
+        return Err(ClientError::Broken { whom: format!("the graphical console of VM {vm}"), why }.into());
     }
     let failed = |error| Failure::Local(format!("cannot write {}: {error}", file.display()));
-    std::fs::write(file, picture).map_err(failed)?;
-    eprintln!("the screen of vm {vm} is in {}", file.display());
+    std::fs::write(file, screenshot).map_err(failed)?;
+    eprintln!("screenshot of VM {vm} saved to {}", file.display());
     Ok(())
 }
 
 async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
-    // Refused before a window opens.
+    // Connect once first, so that an error is reported before a window opens.
     drop(context.client.screen(vm).await?);
-    let failed = |error: io::Error| Failure::Local(format!("cannot wait for a viewer on this machine: {error}"));
+    let failed = |error: io::Error| Failure::Local(format!("cannot listen for a VNC viewer: {error}"));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(failed)?;
     let port = listener.local_addr().map_err(failed)?.port();
     let mut file = tempfile::Builder::new().prefix("quorate-").suffix(".vv").tempfile().map_err(failed)?;
@@ -57,12 +57,13 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         Err(_) => {
             let file = file.path().display();
             eprintln!(
-                "there is no {VIEWER} here (Debian: virt-viewer); open {file} with one, or 127.0.0.1:{port} with another VNC viewer"
+                "cannot start {VIEWER} (Debian: virt-viewer); open {file} with it, or connect another VNC viewer to \
+                 127.0.0.1:{port}"
             );
             None
         }
     };
-    eprintln!("the screen of vm {vm} can be seen until Ctrl-C");
+    eprintln!("serving the graphical console of VM {vm} until Ctrl-C");
     loop {
         let closed = async {
             match viewer.as_mut() {
@@ -77,7 +78,7 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
                     let screen = context.client.screen(vm).await?;
                     tokio::spawn(join(stream, screen));
                 } else {
-                    eprintln!("a viewer of another user of this machine was refused; run `quorate vm screen {vm}` as that user");
+                    eprintln!("rejected a VNC connection of another local user; run `quorate vm vnc {vm}` as that user");
                 }
             }
             closed = closed => {
@@ -85,7 +86,8 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
                 return match status.success() {
                     true => Ok(()),
                     false => Err(Failure::Local(format!(
-                        "{VIEWER} ended with {status}; without a display, save a picture: quorate vm screen {vm} --picture {vm}.png"
+                        "{VIEWER} ended with {status}; without a display, save a screenshot: quorate vm vnc {vm} \
+                         --screenshot {vm}.png"
                     ))),
                 };
             }
@@ -95,15 +97,15 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
 }
 
 async fn join(mut viewer: TcpStream, mut screen: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin) {
-    // Whichever end closes it: the viewer says so in its window.
+    // The viewer reports a closed connection in its own window.
     let _ = copy_bidirectional(&mut viewer, &mut screen).await;
 }
 
-/// As virt-viewer reads it.
+/// The contents of a virt-viewer `.vv` connection file.
 fn viewer_file(vm: &str, port: u16) -> String {
     format!("[virt-viewer]\ntype=vnc\nhost=127.0.0.1\nport={port}\ntitle={vm}\n")
 }
 
 fn broken(vm: &str, error: &io::Error) -> Failure {
-    ClientError::Broken { whom: format!("the screen of vm {vm}"), why: error.to_string() }.into()
+    ClientError::Broken { whom: format!("the graphical console of VM {vm}"), why: error.to_string() }.into()
 }

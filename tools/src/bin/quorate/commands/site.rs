@@ -15,59 +15,69 @@ use super::{Context, host};
 use crate::args::{InitArgs, JoinArgs, SiteCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
-use crate::wait::{self, Look};
+use crate::wait::{self, PollResult};
 
-/// A token has about 200 characters; whatever is much longer on standard input is not one.
+/// A token has about 200 characters, so much longer input is invalid.
 const TOKEN_INPUT_MAX_BYTES: usize = 4096;
 
 pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
         SiteCommand::Set { voters } => {
-            let answer = client.site_change(&SitePatch { voters: Some(voters), ..SitePatch::default() }).await?;
-            output::done(context.format, &answer, &format!("up to {voters} hosts vote (seq {})", answer.seq))
+            let response = client.site_change(&SitePatch { voters: Some(voters), ..SitePatch::default() }).await?;
+            output::done(
+                context.format,
+                &response,
+                &format!("the site now has up to {voters} voters (seq {})", response.seq),
+            )
         }
         SiteCommand::Upgrade { stop: true, .. } => {
-            let answer = client.site_upgrade_stop().await?;
-            output::done(context.format, &answer, &format!("no other host is upgraded (seq {})", answer.seq))
+            let response = client.site_upgrade_stop().await?;
+            output::done(
+                context.format,
+                &response,
+                &format!("upgrade stopped; no further host will be upgraded (seq {})", response.seq),
+            )
         }
         SiteCommand::Upgrade { hosts, reboot, wait, .. } => {
-            let answer = client.site_upgrade(&SiteUpgrade { hosts, reboot }).await?;
+            let response = client.site_upgrade(&SiteUpgrade { hosts, reboot }).await?;
             if wait {
-                return upgraded(context, answer).await;
+                return upgraded(context, response).await;
             }
-            let seq = answer.seq;
-            let words = format!(
-                "hosts are upgraded one after the other (seq {seq}); `quorate host show HOST` says how far each is"
-            );
-            output::done(context.format, &answer, &words)
+            let seq = response.seq;
+            let message =
+                format!("rolling upgrade started (seq {seq}); follow each host with `quorate host show HOST`");
+            output::done(context.format, &response, &message)
         }
     }
 }
 
-/// A site of hundreds of hosts that boot takes days.
-const UPGRADED_WITHIN: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Upgrading and rebooting hundreds of hosts takes days.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 
-async fn upgraded(context: &Context, answer: WriteAnswer) -> Result<(), Failure> {
-    let (client, most) = (&context.client, &Cell::new(0));
-    let look = || async move {
+async fn upgraded(context: &Context, response: WriteAnswer) -> Result<(), Failure> {
+    let (client, total) = (&context.client, &Cell::new(0));
+    let poll = || async move {
         let hosts = client.hosts().await?.items;
         let steps: Vec<(&str, &UpgradeStep)> =
             hosts.iter().filter_map(|host| Some((host.name.as_str(), host.upgrade.as_ref()?))).collect();
         let done = steps.iter().filter(|(_, step)| **step == UpgradeStep::Done).count();
-        most.set(steps.len().max(most.get()));
-        if steps.len() < most.get() {
-            return Ok(Look::Never(format!("the upgrade was stopped when {done} of {} hosts were done", most.get())));
+        total.set(steps.len().max(total.get()));
+        if steps.len() < total.get() {
+            return Ok(PollResult::Failed(format!(
+                "the upgrade was stopped when {done} of {} hosts were done",
+                total.get()
+            )));
         }
         for (host, step) in &steps {
             match step {
                 UpgradeStep::Failed(why) => {
-                    return Ok(Look::Never(format!(
-                        "host {host} was not upgraded, nor those that come after it: {why}"
+                    return Ok(PollResult::Failed(format!(
+                        "the upgrade failed on host {host}, and the remaining hosts were not upgraded: {why}"
                     )));
                 }
                 UpgradeStep::UnderWay { .. } => {
-                    return Ok(Look::NotYet(format!("{host} is upgraded, {done} of {} are done", steps.len())));
+                    return Ok(PollResult::Pending(format!("upgrading {host}, {done} of {} done", steps.len())));
                 }
                 UpgradeStep::Waits | UpgradeStep::Done => {}
             }
@@ -76,20 +86,20 @@ async fn upgraded(context: &Context, answer: WriteAnswer) -> Result<(), Failure>
             true => {
                 let upgraded = hosts.iter().filter(|host| host.upgrade.is_some());
                 let versions: BTreeSet<&str> = upgraded.map(|host| host.version.as_str()).collect();
-                Look::Done((done, versions.into_iter().collect::<Vec<_>>().join(" and ")))
+                PollResult::Done((done, versions.into_iter().collect::<Vec<_>>().join(" and ")))
             }
-            false => Look::NotYet(format!("{done} of {} are done; the next waits until all hosts are up", steps.len())),
+            false => PollResult::Pending(format!("{done} of {} done; waiting until all hosts are up", steps.len())),
         })
     };
-    let patience = Wait { wait: true, timeout: UPGRADED_WITHIN };
-    let (done, versions) = wait::until(context.format, patience, "the upgrade", look).await?;
-    let hosts = output::agree(done as u64, "host");
-    output::done(context.format, &answer, &format!("{hosts} upgraded, at version {versions} (seq {})", answer.seq))
+    let limit = Wait { wait: true, timeout: UPGRADE_TIMEOUT };
+    let (done, versions) = wait::until(context.format, limit, "the upgrade", poll).await?;
+    let hosts = output::pluralize(done as u64, "host");
+    output::done(context.format, &response, &format!("{hosts} upgraded, at version {versions} (seq {})", response.seq))
 }
 
 pub async fn init(context: &Context, args: InitArgs) -> Result<(), Failure> {
     let membership = context.client.init(&InitRequest { name: args.name }).await?;
-    belongs(context, &membership, args.wait).await
+    show_membership(context, &membership, args.wait).await
 }
 
 pub async fn join(context: &Context, args: JoinArgs) -> Result<(), Failure> {
@@ -97,17 +107,17 @@ pub async fn join(context: &Context, args: JoinArgs) -> Result<(), Failure> {
         "-" => from_stdin()?,
         token => token.to_owned(),
     };
-    // A typing error is told here; what only the site knows is told by the site.
+    // Catch a mistyped token locally. The site performs all other checks.
     JoinToken::from_text(&token).map_err(|error| Failure::Local(error.to_string()))?;
     let request = JoinRequest { token: SecretText::new(token_text::tidied(&token)) };
     let membership = match args.witness {
         true => context.client.join_as_witness(&request).await?,
         false => context.client.join(&request).await?,
     };
-    belongs(context, &membership, args.wait).await
+    show_membership(context, &membership, args.wait).await
 }
 
-async fn belongs(context: &Context, membership: &Membership, wait: Wait) -> Result<(), Failure> {
+async fn show_membership(context: &Context, membership: &Membership, wait: Wait) -> Result<(), Failure> {
     if wait.wait {
         let id = membership.host.to_string();
         host::wait_for(context, &id, None, HostStatus::Up, wait).await?;
@@ -116,9 +126,10 @@ async fn belongs(context: &Context, membership: &Membership, wait: Wait) -> Resu
 }
 
 pub async fn leave(context: &Context) -> Result<(), Failure> {
-    let answer = context.client.leave().await?;
-    let sentence = format!("this host left its site (seq {}); `quorate join TOKEN` enters one again", answer.seq);
-    output::done(context.format, &answer, &sentence)
+    let response = context.client.leave().await?;
+    let sentence =
+        format!("this host left its site (seq {}); use `quorate join TOKEN` to join one again", response.seq);
+    output::done(context.format, &response, &sentence)
 }
 
 pub async fn digest(context: &Context) -> Result<(), Failure> {
@@ -126,7 +137,7 @@ pub async fn digest(context: &Context) -> Result<(), Failure> {
     output::show(context.format, &digest)?;
     match output::disagreement(&digest) {
         None => Ok(()),
-        Some(seq) => Err(Failure::CameDifferently(format!("two hosts believe different things at seq {seq}"))),
+        Some(seq) => Err(Failure::OperationFailed(format!("two hosts have different state at seq {seq}"))),
     }
 }
 

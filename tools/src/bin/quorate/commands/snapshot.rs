@@ -6,7 +6,7 @@ use hostd_api::write::WriteAnswer;
 use statemachine::storage::{Consistency, Snapshot, SnapshotSchedule};
 
 use super::Context;
-use super::job::{self, finish, said};
+use super::job::{self, confirm, finish};
 use crate::args::{Follow, RestoreArgs, SnapshotCommand};
 use crate::exit::Failure;
 use crate::output;
@@ -15,22 +15,24 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
     match command {
         SnapshotCommand::List { vm } => output::show(context.format, &list(context, &vm).await?),
         SnapshotCommand::Create { vm, name, note, memory, follow } => {
-            let answer = create(context, &vm, &SnapshotCreate { name, note, memory }).await?;
+            let response = create(context, &vm, &SnapshotCreate { name, note, memory }).await?;
             if follow.no_wait {
-                return finish(context, &answer, follow, "").await;
+                return finish(context, &response, follow, "").await;
             }
-            job::wait(context, answer.seq).await?;
+            job::wait(context, response.seq).await?;
             let taken = list(context, &vm).await?.item.snapshots.pop();
             let how = match taken.as_ref().map(|it| it.consistency) {
                 _ if memory => ", with its memory",
                 Some(Consistency::Frozen) => ", with its file systems frozen",
-                Some(Consistency::Crash) => "; no agent froze the guest, so it is as after a power cut",
+                Some(Consistency::Crash) => {
+                    "; it is only crash-consistent, because no guest agent froze the file systems"
+                }
                 Some(Consistency::Stopped) | None => "",
             };
-            said(
+            confirm(
                 context,
-                &answer,
-                &format!("snapshot {} of vm {vm} is taken{how}", taken.map(|it| it.name).unwrap_or_default()),
+                &response,
+                &format!("snapshot {} of VM {vm} created{how}", taken.map(|it| it.name).unwrap_or_default()),
             )
         }
         SnapshotCommand::Restore(args) => restore(context, args, false).await,
@@ -41,15 +43,15 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
                 .await
         }
         SnapshotCommand::Commit { vm } => {
-            let answer = delete(context, &vm, Snapshot::BEFORE_PREVIEW).await?;
-            finish(context, &answer, Follow::default(), &format!("vm {vm} stays as in its preview")).await
+            let response = delete(context, &vm, Snapshot::BEFORE_PREVIEW).await?;
+            finish(context, &response, Follow::default(), &format!("preview of VM {vm} committed")).await
         }
         SnapshotCommand::Delete { vm, snapshot, follow } => {
             finish(
                 context,
                 &delete(context, &vm, &snapshot).await?,
                 follow,
-                &format!("snapshot {snapshot} of vm {vm} is deleted"),
+                &format!("snapshot {snapshot} of VM {vm} deleted"),
             )
             .await
         }
@@ -57,14 +59,18 @@ pub async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Fail
             let path = ["v1", "vms", &vm, "snapshot-schedule"];
             match every.map(|every| u32::try_from(every.as_secs() / 60).unwrap_or(u32::MAX)) {
                 Some(every_minutes) => {
-                    let answer = context.client.put(&path, &SnapshotSchedule { every_minutes, keep }).await?;
-                    said(
+                    let response = context.client.put(&path, &SnapshotSchedule { every_minutes, keep }).await?;
+                    confirm(
                         context,
-                        &answer,
-                        &format!("vm {vm} gets a snapshot every {every_minutes} min, and keeps {keep}"),
+                        &response,
+                        &format!("VM {vm} gets a snapshot every {}, and keeps {keep}", output::interval(every_minutes)),
                     )
                 }
-                None => said(context, &context.client.delete(&path).await?, &format!("vm {vm} has no schedule")),
+                None => confirm(
+                    context,
+                    &context.client.delete(&path).await?,
+                    &format!("snapshot schedule of VM {vm} removed"),
+                ),
             }
         }
     }
@@ -84,7 +90,7 @@ pub async fn delete(context: &Context, vm: &str, snapshot: &str) -> Result<Write
 
 async fn restore(context: &Context, args: RestoreArgs, preview: bool) -> Result<(), Failure> {
     let RestoreArgs { vm, snapshot, without_memory, follow } = args;
-    let answer = context
+    let response = context
         .client
         .post(&["v1", "vms", &vm, "snapshots", &snapshot, "restore"], &SnapshotRestore { preview, without_memory })
         .await?;
@@ -93,5 +99,5 @@ async fn restore(context: &Context, args: RestoreArgs, preview: bool) -> Result<
     } else {
         String::new()
     };
-    finish(context, &answer, follow, &format!("vm {vm} is as it was at {snapshot}{until}")).await
+    finish(context, &response, follow, &format!("VM {vm} restored to snapshot {snapshot}{until}")).await
 }

@@ -13,10 +13,10 @@ use tools::client::ClientError;
 use tools::client::storage::STORAGE_ANSWERS_WITHIN as WITHIN;
 
 use super::Context;
-use super::job::said;
+use super::job::confirm;
 use crate::args::{DomainArgs, StorageCommand, Wait};
 use crate::exit::Failure;
-use crate::wait::{self, Look};
+use crate::wait::{self, PollResult};
 use crate::{output, password};
 
 pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failure> {
@@ -27,7 +27,8 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
             if domains.items.is_empty() {
                 output::advise(
                     context.format,
-                    "a host makes its local domain with its first disk; `quorate storage add` makes one for all hosts",
+                    "a host creates its local storage domain with its first disk; create a shared one with `quorate \
+                     storage create`",
                 );
             }
             output::show(context.format, &domains)
@@ -35,7 +36,7 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
         StorageCommand::Show { domain } => output::show(context.format, &show(context, &domain).await?),
         StorageCommand::Add(args) => {
             let body = definition(context, *args).await?;
-            said(
+            confirm(
                 context,
                 &client.post_once(&["v1", "storage"], &body, WITHIN).await?,
                 &format!("storage domain {} is active", body.name),
@@ -51,18 +52,18 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
             output::done(context.format, &found, &lines.join("\n"))
         }
         StorageCommand::Extend { domain, lun } => {
-            let answer =
+            let response =
                 client.post_once(&["v1", "storage", &domain, "luns"], &DomainExtend { luns: lun }, WITHIN).await?;
-            said(context, &answer, &format!("storage domain {domain} is extended"))
+            confirm(context, &response, &format!("storage domain {domain} extended"))
         }
         StorageCommand::Grow { domain } => {
-            let answer = client.post_once(&["v1", "storage", &domain, "grow"], &DomainGrow {}, WITHIN).await?;
-            said(context, &answer, &format!("storage domain {domain} has grown"))
+            let response = client.post_once(&["v1", "storage", &domain, "grow"], &DomainGrow {}, WITHIN).await?;
+            confirm(context, &response, &format!("storage domain {domain} has grown"))
         }
         StorageCommand::SetPortals { domain, portals } => {
             let body = DomainPortals { portals: portals.iter().map(ToString::to_string).collect() };
-            let answer = client.put(&["v1", "storage", &domain, "portals"], &body).await?;
-            said(context, &answer, &format!("storage domain {domain} has the portals {}", body.portals.join(", ")))
+            let response = client.put(&["v1", "storage", &domain, "portals"], &body).await?;
+            confirm(context, &response, &format!("storage domain {domain} has the portals {}", body.portals.join(", ")))
         }
         StorageCommand::Change { domain, rename, required, warning, critical, password_file } => {
             let password = password_file.as_deref().map(password::read).transpose()?;
@@ -74,10 +75,10 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
                 critical_bytes: critical,
                 password,
             };
-            said(
+            confirm(
                 context,
                 &client.patch(&["v1", "storage", &domain], &patch).await?,
-                &format!("storage domain {domain} is changed"),
+                &format!("storage domain {domain} updated"),
             )
         }
         StorageCommand::Maintenance { domain } => {
@@ -85,10 +86,10 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
         }
         StorageCommand::Activate { domain } => enter(context, &domain, DomainPhase::Active, "active").await,
         StorageCommand::Detach { domain } => enter(context, &domain, DomainPhase::Detached, "detached").await,
-        StorageCommand::Remove { domain, force } => said(
+        StorageCommand::Remove { domain, force } => confirm(
             context,
             &client.domain_remove(&domain, force).await?,
-            &format!("storage domain {domain} is forgotten, and all on it stays"),
+            &format!("storage domain {domain} removed from the site; its data is untouched"),
         ),
     }
 }
@@ -98,7 +99,7 @@ async fn show(context: &Context, domain: &str) -> Result<Item<DomainView>, Clien
 }
 
 async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Failure> {
-    // As a shell completes it.
+    // Shell completion appends a slash.
     let bare = |path: String| if path.ends_with(":/") { path } else { path.trim_end_matches('/').to_owned() };
     let place = match (args.path.map(bare), args.shared.map(bare), args.nfs.map(bare)) {
         (Some(path), ..) => DomainPlace::Local {
@@ -121,7 +122,7 @@ async fn definition(context: &Context, args: DomainArgs) -> Result<DomainAdd, Fa
 
 async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> {
     let spinner = indicatif::ProgressBar::new_spinner()
-        .with_message("reading the domain; leases of oVirt's hosts are watched for a minute");
+        .with_message("reading the storage domain; oVirt host leases are monitored for one minute");
     let spinner = output::progress(context.format, spinner);
     spinner.enable_steady_tick(Duration::from_millis(200));
     let found = context.client.domain_import(&import).await;
@@ -129,11 +130,11 @@ async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> 
     let found = found?;
     output::show(context.format, &found)?;
     let next = match (context.client.only_tries(), found.of_ovirt && !import.domain.place.is_block()) {
-        (true, _) => "nothing was changed: this was a trial".to_owned(),
-        (false, false) => "it is imported, and its VMs are down".to_owned(),
+        (true, _) => "dry run: nothing was changed".to_owned(),
+        (false, false) => "storage domain imported; its VMs are stopped".to_owned(),
         (false, true) => format!(
-            "it is imported, and its VMs are down. Each image has its old name too, and keeps its space for as long: delete {}/images there \
-             when you miss nothing",
+            "storage domain imported; its VMs are stopped. Each image is still linked under its old name, which \
+             keeps its space allocated: delete {}/images on the domain after you have verified the import",
             found.id
         ),
     };
@@ -141,15 +142,15 @@ async fn import(context: &Context, import: DomainImport) -> Result<(), Failure> 
     Ok(())
 }
 
-async fn enter(context: &Context, domain: &str, phase: DomainPhase, words: &str) -> Result<(), Failure> {
+async fn enter(context: &Context, domain: &str, phase: DomainPhase, label: &str) -> Result<(), Failure> {
     let patch = DomainPatch { phase: Some(phase), ..DomainPatch::default() };
-    let answer: WriteAnswer = context.client.patch(&["v1", "storage", domain], &patch).await?;
-    let look = || async {
+    let response: WriteAnswer = context.client.patch(&["v1", "storage", domain], &patch).await?;
+    let poll = || async {
         Ok(match show(context, domain).await?.item.status {
-            DomainStatus::Detaching => Look::NotYet("its last record is not written".to_owned()),
-            _ => Look::Done(()),
+            DomainStatus::Detaching => PollResult::Pending("its final metadata is not written yet".to_owned()),
+            _ => PollResult::Done(()),
         })
     };
-    wait::until(context.format, Wait::BRIEFLY, &format!("storage domain {domain}"), look).await?;
-    said(context, &answer, &format!("storage domain {domain} is {words}"))
+    wait::until(context.format, Wait::BRIEFLY, &format!("storage domain {domain}"), poll).await?;
+    confirm(context, &response, &format!("storage domain {domain} is {label}"))
 }

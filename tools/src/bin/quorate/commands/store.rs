@@ -1,4 +1,4 @@
-//! `store check` and `store rebuild`: this machine's data directory, while hostd is stopped.
+//! `quorate store ...`: checks or repairs the local data directory while hostd is stopped.
 
 use std::path::Path;
 
@@ -11,10 +11,10 @@ use crate::args::{Format, StoreCommand};
 use crate::exit::Failure;
 use crate::output::{self, Show, Table};
 
-/// Of hostd's data directory.
+/// The Raft store's subdirectory in hostd's data directory.
 const RAFT: &str = "raft";
 
-/// What a check says of one part.
+/// The check result for one part of the store.
 #[derive(Debug, Serialize)]
 struct PartView {
     part: &'static str,
@@ -47,7 +47,7 @@ impl Show for CheckView {
     }
 }
 
-/// What was done, a sentence each.
+/// The completed actions, one sentence each.
 #[derive(Debug, Serialize)]
 struct DoneView {
     done: Vec<String>,
@@ -63,10 +63,10 @@ pub fn run(context: &Context, command: &StoreCommand) -> Result<(), Failure> {
     match command {
         StoreCommand::Check { data_dir } => check(context, &begin(data_dir)?),
         StoreCommand::Adopt { data_dir } => {
-            // While hostd runs, the store is locked, and nothing is changed.
+            // Fails without changing anything if a running hostd has locked the store.
             begin(data_dir)?;
             consensus::machine::adopt(data_dir).map_err(failed)?;
-            done(context, vec!["this machine is the host".to_owned()])
+            done(context, vec!["this machine now owns the host state".to_owned()])
         }
         StoreCommand::Rebuild { data_dir } => rebuild(context, &begin(data_dir)?),
     }
@@ -80,7 +80,7 @@ fn begin(data_dir: &Path) -> Result<Inspection, Failure> {
     Inspection::begin(&data_dir.join(RAFT)).map_err(failed)
 }
 
-/// Bytes of events that were read, of all.
+/// A progress bar for the bytes of events read.
 fn bar(format: Format) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {bar:30} {bytes} of {total_bytes}");
     let bar = output::progress(format, ProgressBar::new(0)).with_message("reading events");
@@ -103,10 +103,10 @@ fn check(context: &Context, inspection: &Inspection) -> Result<(), Failure> {
     let damaged: Vec<&Finding> = found.iter().filter(|finding| finding.damage.is_some()).collect();
     match (damaged.is_empty(), damaged.iter().all(|finding| finding.can_be_rebuilt)) {
         (true, _) => Ok(()),
-        (false, true) => Err(failed("damaged; `quorate store rebuild` makes it again from the events")),
+        (false, true) => Err(failed("the store is damaged; rebuild it from the events with `quorate store rebuild`")),
         (false, false) => Err(failed(
-            "damaged beyond rebuilding; remove this host from the site (`quorate host remove` on another one), empty the \
-             data directory and join it again",
+            "the store is damaged beyond rebuilding; remove this host from the site (`quorate host delete` on \
+             another host), empty the data directory and join it again",
         )),
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate support collect`: what helps to find a fault, of all hosts that answer, in one file.
+//! `quorate support collect`: writes a support bundle with diagnostics of all reachable hosts.
 
 use std::fs::File;
 use std::io::Write;
@@ -20,7 +20,7 @@ use crate::args::SupportCommand;
 use crate::exit::Failure;
 use crate::output;
 
-/// Of samples.
+/// The time range of the collected samples.
 const LAST_HOUR_MS: u64 = 3_600_000;
 
 pub async fn run(context: &Context, command: SupportCommand) -> Result<(), Failure> {
@@ -28,12 +28,12 @@ pub async fn run(context: &Context, command: SupportCommand) -> Result<(), Failu
     collect(context, file, events_since).await
 }
 
-/// An archive that grows.
+/// The support bundle being written.
 struct Archive {
     tar: tar::Builder<GzEncoder<File>>,
     root: String,
     now: u64,
-    /// What could not be had.
+    /// The items that could not be collected, with the reason.
     missing: Vec<String>,
 }
 
@@ -46,14 +46,14 @@ impl Archive {
         self.tar.append_data(&mut header, format!("{}/{name}", self.root), bytes)
     }
 
-    /// What was asked for, or why it is not there.
-    fn add_answer<T: Serialize, E: std::fmt::Display>(
+    /// Adds a response as JSON, or records its error in `missing`.
+    fn add_response<T: Serialize, E: std::fmt::Display>(
         &mut self,
         name: &str,
-        answer: Result<T, E>,
+        response: Result<T, E>,
     ) -> std::io::Result<()> {
-        match answer {
-            Ok(answer) => self.add(name, &serde_json::to_vec_pretty(&answer)?),
+        match response {
+            Ok(response) => self.add(name, &serde_json::to_vec_pretty(&response)?),
             Err(error) => {
                 self.missing.push(format!("{name}: {error}"));
                 Ok(())
@@ -72,13 +72,13 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
     let created = File::options().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
     let tar = tar::Builder::new(GzEncoder::new(created, Compression::default()));
     let mut archive = Archive { tar, root, now: now.as_second().unsigned_abs(), missing: Vec::new() };
-    archive.add_answer("status.json", Ok::<_, Failure>(&status)).map_err(failed)?;
+    archive.add_response("status.json", Ok::<_, Failure>(&status)).map_err(failed)?;
     let hosts = client.hosts().await;
     let names: Vec<String> = hosts.iter().flat_map(|hosts| &hosts.items).map(|host| host.name.clone()).collect();
-    archive.add_answer("hosts.json", hosts).map_err(failed)?;
+    archive.add_response("hosts.json", hosts).map_err(failed)?;
     let vms = client.vms().await.map(|vms| vms.items.into_iter().map(without_user_data).collect::<Vec<_>>());
-    archive.add_answer("vms.json", vms).map_err(failed)?;
-    archive.add_answer("clusters.json", client.clusters().await).map_err(failed)?;
+    archive.add_response("vms.json", vms).map_err(failed)?;
+    archive.add_response("clusters.json", client.clusters().await).map_err(failed)?;
     let events = events(context, now, events_since).await;
     match events {
         Ok(lines) => archive.add("events.jsonl", &lines).map_err(failed)?,
@@ -102,15 +102,16 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
         }
         let after = Some(now.as_millisecond().unsigned_abs().saturating_sub(LAST_HOUR_MS));
         let samples = client.samples(&name, &SamplesQuery { after, limit: None }).await;
-        archive.add_answer(&format!("{name}/samples.json"), samples).map_err(failed)?;
+        archive.add_response(&format!("{name}/samples.json"), samples).map_err(failed)?;
     }
     let missing = archive.missing.join("\n");
     archive.add("missing.txt", missing.as_bytes()).map_err(failed)?;
     archive.tar.into_inner().and_then(GzEncoder::finish).and_then(|mut file| file.flush()).map_err(failed)?;
     for missing in missing.lines() {
-        output::advise(context.format, &format!("not in it: {missing}"));
+        output::advise(context.format, &format!("not collected: {missing}"));
     }
-    let sentence = format!("all of it is in {}; it has no secrets, but names and addresses", path.display());
+    let sentence =
+        format!("support bundle written to {}; it contains names and addresses, but no secrets", path.display());
     output::done(
         context.format,
         &serde_json::json!({"file": path, "missing": missing.lines().collect::<Vec<_>>()}),
@@ -118,7 +119,7 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
     )
 }
 
-/// People write passwords there.
+/// Removes the cloud-init settings, which often contain passwords.
 fn without_user_data(vm: VmView) -> serde_json::Value {
     fn strip(value: &mut serde_json::Value) {
         match value {
@@ -135,7 +136,7 @@ fn without_user_data(vm: VmView) -> serde_json::Value {
     value
 }
 
-/// One a line, as `quorate events -o json` has them; without definitions of VMs.
+/// Recent events as JSON Lines, like `quorate events -o json`, without cloud-init settings.
 async fn events(context: &Context, now: Timestamp, since: Duration) -> Result<Vec<u8>, Failure> {
     let query = EventsQuery { from: Some(StartFrom::Oldest), follow: Some(false), ..EventsQuery::default() };
     let begin = now.checked_sub(since).unwrap_or(Timestamp::MIN);

@@ -7,7 +7,7 @@ use hostd_api::vm::NoBody;
 use hostd_api::write::WriteAnswer;
 
 use super::Context;
-use super::job::{finish, said};
+use super::job::{confirm, finish};
 use crate::args::{DuplicateArgs, PoolCommand, TemplateCommand};
 use crate::exit::Failure;
 use crate::output;
@@ -20,13 +20,13 @@ pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Fail
         }
         TemplateCommand::Create { from, note, seal } => {
             let body = TemplateCreate { from: from.original(), name: from.name, note, storage: from.storage, seal };
-            let done = format!("template {0} is made: `quorate vm create NAME --template {0}`", body.name);
+            let done = format!("template {0} created; use it with `quorate vm create NAME --template {0}`", body.name);
             finish(context, &client.post(&["v1", "templates"], &body).await?, from.follow, &done).await
         }
-        TemplateCommand::Delete { template } => said(
+        TemplateCommand::Delete { template } => confirm(
             context,
             &client.delete(&["v1", "templates", &template]).await?,
-            &format!("template {template} is deleted"),
+            &format!("template {template} deleted"),
         ),
     }
 }
@@ -43,7 +43,7 @@ pub async fn clone(context: &Context, args: DuplicateArgs) -> Result<(), Failure
         context,
         &context.client.post(&["v1", "clones"], &body).await?,
         args.follow,
-        &format!("vm {} is made", body.name),
+        &format!("VM {} created", body.name),
     )
     .await
 }
@@ -53,19 +53,19 @@ pub async fn pool(context: &Context, command: PoolCommand) -> Result<(), Failure
     match command {
         PoolCommand::List => output::show(context.format, &client.get::<List<PoolView>>(&["v1", "pools"], &()).await?),
         PoolCommand::Set { pool, template, size, prestarted, stateless } => {
-            let answer =
+            let response =
                 client.put(&["v1", "pools", &pool], &PoolBody { template, size, prestarted, stateless }).await?;
-            said(context, &answer, &format!("pool {pool} is set; `quorate pool list` shows it fill"))
+            confirm(context, &response, &format!("pool {pool} saved; follow its progress with `quorate pool list`"))
         }
         PoolCommand::Take { pool } => {
-            let answer: WriteAnswer = client.post(&["v1", "pools", &pool, "take"], &NoBody {}).await?;
-            let vm = client.vm(answer.id.as_deref().unwrap_or_default(), Some(answer.seq)).await?;
-            output::done(context.format, &answer, &vm.item.name)
+            let response: WriteAnswer = client.post(&["v1", "pools", &pool, "take"], &NoBody {}).await?;
+            let vm = client.vm(response.id.as_deref().unwrap_or_default(), Some(response.seq)).await?;
+            output::done(context.format, &response, &vm.item.name)
         }
-        PoolCommand::Delete { pool } => said(
+        PoolCommand::Delete { pool } => confirm(
             context,
             &client.delete(&["v1", "pools", &pool]).await?,
-            &format!("pool {pool} is deleted, and its VMs stay"),
+            &format!("pool {pool} deleted; its VMs are kept"),
         ),
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate top`: what hosts and VMs do, by their last two samples.
+//! `quorate top`: resource usage of hosts and VMs, computed from their last two samples.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -15,31 +15,31 @@ use crate::args::Format;
 use crate::exit::Failure;
 use crate::output::{self, HostLoad, Load, VmLoad};
 
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Two samples are in it, with what a host may be late.
-const LOOK_BACK_MS: u64 = 3 * SAMPLE_EVERY_MS;
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// Long enough for two samples, even if a host is late.
+const SAMPLE_WINDOW_MS: u64 = 3 * SAMPLE_EVERY_MS;
 
 pub async fn run(context: &Context, count: usize, once: bool) -> Result<(), Failure> {
     let once = once || context.format != Format::Table || !std::io::stdout().is_terminal();
     loop {
-        let load = look(context, count).await?;
+        let load = fetch_load(context, count).await?;
         if once {
             return output::show(context.format, &load);
         }
-        // From the top of a cleared screen.
+        // Clear the screen and draw from the top.
         output::print(&format!("\u{1b}[H\u{1b}[2J{}", output::text_of(context.format, &load)?))?;
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(REFRESH_INTERVAL) => {}
             _ = tokio::signal::ctrl_c() => return Ok(()),
         }
     }
 }
 
-async fn look(context: &Context, count: usize) -> Result<Load, Failure> {
+async fn fetch_load(context: &Context, count: usize) -> Result<Load, Failure> {
     let client = &context.client;
     let (hosts, vms) = (client.hosts().await?.items, client.vms().await?.items);
     let names: BTreeMap<VmId, String> = vms.into_iter().map(|vm| (vm.id, vm.name)).collect();
-    let since = (Timestamp::now().as_millisecond().unsigned_abs()).saturating_sub(LOOK_BACK_MS);
+    let since = (Timestamp::now().as_millisecond().unsigned_abs()).saturating_sub(SAMPLE_WINDOW_MS);
     let mut load = Load::default();
     for host in hosts {
         let query = SamplesQuery { after: Some(since), limit: None };

@@ -1,4 +1,4 @@
-//! A WebSocket of the portal's page, carried to a host and back as the bytes that it is.
+//! Proxies a portal WebSocket between the browser and a host as raw bytes.
 
 use std::time::Duration;
 
@@ -7,33 +7,33 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-const PIECE_BYTES: usize = 16 << 10;
+const BUFFER_BYTES: usize = 16 << 10;
 
-/// Until one of them hangs up, or the host has been silent for so long that it is lost.
-pub async fn carry(
+/// Runs until either side closes. Calls `is_lost` and returns if the host sends nothing for `idle_timeout`.
+pub async fn proxy(
     browser: OnUpgrade,
     host: impl AsyncRead + AsyncWrite + Unpin,
-    silent_for: Duration,
+    idle_timeout: Duration,
     is_lost: impl Fn(),
 ) {
     match browser.await {
-        Ok(browser) => join(TokioIo::new(browser), host, silent_for, is_lost).await,
-        Err(error) => tracing::debug!(%error, "a browser has not taken its WebSocket"),
+        Ok(browser) => join(TokioIo::new(browser), host, idle_timeout, is_lost).await,
+        Err(error) => tracing::debug!(%error, "the browser's WebSocket upgrade failed"),
     }
 }
 
 async fn join(
     browser: impl AsyncRead + AsyncWrite + Unpin,
     host: impl AsyncRead + AsyncWrite + Unpin,
-    silent_for: Duration,
+    idle_timeout: Duration,
     is_lost: impl Fn(),
 ) {
     let (mut from_browser, mut to_browser) = tokio::io::split(browser);
     let (mut from_host, mut to_host) = tokio::io::split(host);
-    let shown = async {
-        let mut buffer = vec![0; PIECE_BYTES];
+    let downstream = async {
+        let mut buffer = vec![0; BUFFER_BYTES];
         loop {
-            match timeout(silent_for, from_host.read(&mut buffer)).await {
+            match timeout(idle_timeout, from_host.read(&mut buffer)).await {
                 Err(_) => return is_lost(),
                 Ok(Ok(0) | Err(_)) => return,
                 Ok(Ok(read)) => {
@@ -49,7 +49,7 @@ async fn join(
         }
     };
     tokio::select! {
-        () = shown => {}
+        () = downstream => {}
         _ = tokio::io::copy(&mut from_browser, &mut to_host) => {}
     }
     let _ = to_browser.shutdown().await;
@@ -63,7 +63,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bytes_go_both_ways_until_a_host_falls_silent() {
-        let silent_for = Duration::from_secs(12);
+        let idle_timeout = Duration::from_secs(12);
         for falls_silent in [true, false] {
             let ((near, mut page), (far, mut host)) = (tokio::io::duplex(64), tokio::io::duplex(64));
             let is_lost = Cell::new(false);
@@ -76,10 +76,10 @@ mod tests {
                 page.read_exact(&mut seen).await.unwrap();
                 assert_eq!(&seen, b"ok");
                 let host = falls_silent.then_some(host);
-                assert_eq!(page.read(&mut seen).await.unwrap(), 0, "the page hears that it has ended");
+                assert_eq!(page.read(&mut seen).await.unwrap(), 0, "the browser sees end of stream");
                 drop(host);
             };
-            tokio::join!(join(near, far, silent_for, || is_lost.set(true)), ends);
+            tokio::join!(join(near, far, idle_timeout, || is_lost.set(true)), ends);
             assert_eq!(is_lost.get(), falls_silent);
         }
     }

@@ -23,10 +23,10 @@ use crate::exit::Failure;
 use crate::output;
 
 const PIECE_BYTES: u64 = 1 << 20;
-/// Tries in a row that bring nothing, a second apart.
-pub const TRIES: u32 = 30;
-/// A connection that takes nothing for so long leads to a host that is gone.
-pub const STALLED: Duration = Duration::from_secs(90);
+/// Maximum consecutive attempts without progress, one second apart.
+pub const MAX_RETRIES: u32 = 30;
+/// A connection without progress for this long is treated as dead.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A file, or a part of one.
 pub struct ImageFile {
@@ -36,7 +36,7 @@ pub struct ImageFile {
     /// It matches `--checksum`, or a manifest.
     is_verified: bool,
     file: Arc<File>,
-    /// Of `file` when it was opened.
+    /// The [`version`] of `file` when it was opened.
     version: Option<(u64, SystemTime)>,
     range: Range<u64>,
     pub format: ImageFormat,
@@ -135,7 +135,7 @@ impl ImageFile {
             Container::Image(ImageFormat::Raw)
                 if self.original_name().extension().is_some_and(|it| it.eq_ignore_ascii_case("vhd")) =>
             {
-                Err(failed(&self.path, "it has no VHD footer, so it is cut off; copy it again, or add --format raw"))
+                Err(failed(&self.path, "it has no VHD footer, so it is truncated; copy it again, or add --format raw"))
             }
             Container::Image(format) => Ok(ImageFile { format, ..self }),
             Container::FixedVhd => Ok(ImageFile { range: self.range.start..self.range.start + footer_at, ..self }),
@@ -169,16 +169,14 @@ impl ImageFile {
         if self.is_decompressed { self.path.with_extension("") } else { self.path.clone() }
     }
 
-    /// What its disk is called by default. Only of an ISO image does the ending stay true.
+    /// The default disk name. Only an ISO image keeps its extension, because other formats may be converted.
     pub fn name(&self) -> String {
         let path = self.original_name();
         let name = if self.format == ImageFormat::Iso { path.file_name() } else { path.file_stem() };
         let name = statemachine::names::normal(&name.unwrap_or_default().to_string_lossy());
-        let words: Vec<_> = name
-            .split(|sign: char| !sign.is_alphanumeric() && !"._+".contains(sign))
-            .filter(|word| !word.is_empty())
-            .collect();
-        words.join("-").chars().take(statemachine::names::VM_MAX).collect()
+        let parts: Vec<_> =
+            name.split(|c: char| !c.is_alphanumeric() && !"._+".contains(c)).filter(|part| !part.is_empty()).collect();
+        parts.join("-").chars().take(statemachine::names::VM_MAX).collect()
     }
 
     fn pieces(&self, from: u64, bar: ProgressBar) -> impl Iterator<Item = io::Result<Vec<u8>>> + use<> {
@@ -222,8 +220,8 @@ impl ImageFile {
         Ok(checksum::hex(stored) == self.checksum(&digest::SHA256, 0..compared_bytes, ProgressBar::hidden())?)
     }
 
-    /// That an ISO image of the site is this one: by its size and its start, which says what it is called and when it was made.
-    /// With `--checksum`, all of it is compared.
+    /// Checks that an existing ISO image is this one, by its size and its first MiB, which has the label and creation
+    /// time. With `--checksum`, the whole image is compared.
     pub async fn check_is(&self, context: &Context, known: &DiskView) -> Result<(), Failure> {
         let compared_bytes = if self.is_verified { self.bytes() } else { self.bytes().min(PIECE_BYTES) };
         if known.content == DiskContent::Iso && self.matches(context, known, compared_bytes).await? {

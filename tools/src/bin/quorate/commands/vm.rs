@@ -16,7 +16,7 @@ use super::{Context, cluster, console, devices, disk, export, provision, screen,
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
-use crate::wait::{self, Look};
+use crate::wait::{self, PollResult};
 
 pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
     let client = &context.client;
@@ -29,8 +29,8 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Stop { vm, power_off, wait } => stop(context, &vm, power_off, wait).await,
         VmCommand::Action(action) => {
             let (vm, verb, outcome) = action.parts();
-            let answer = client.vm_action(vm, verb, &NoBody {}).await?;
-            output::done(context.format, &answer, &format!("vm {vm} {outcome} (seq {})", answer.seq))
+            let response = client.vm_action(vm, verb, &NoBody {}).await?;
+            output::done(context.format, &response, &format!("VM {vm} {outcome} (seq {})", response.seq))
         }
         VmCommand::Migrate { vm, to, wait } => migrate(context, &vm, to, wait).await,
         VmCommand::Suspend { vm, wait } => suspend(context, &vm, wait).await,
@@ -44,8 +44,8 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Clone(args) => template::clone(context, args).await,
         VmCommand::Export { vm, file } => export::run(context, &vm, &file).await,
         VmCommand::Delete { vm } => {
-            let answer = client.vm_delete(&vm).await?;
-            output::done(context.format, &answer, &format!("vm {vm} is deleted (seq {})", answer.seq))
+            let response = client.vm_delete(&vm).await?;
+            output::done(context.format, &response, &format!("VM {vm} deleted (seq {})", response.seq))
         }
     }
 }
@@ -58,19 +58,19 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     if let Some(typed) = cluster {
         body.cluster = Some(cluster::resolve(context, &typed).await?);
     }
-    let answer = provision::create(context, body.clone(), origin).await?;
+    let response = provision::create(context, body.clone(), origin).await?;
     if start_it {
-        // The id rather than the name: it is the VM of this answer that is started.
-        let id = answer.id.clone().unwrap_or_else(|| body.name.clone());
-        return start(context, &id, None, wait, answer.id).await;
+        // Use the ID, so that a concurrent rename cannot make this start another VM.
+        let id = response.id.clone().unwrap_or_else(|| body.name.clone());
+        return start(context, &id, None, wait, response.id).await;
     }
     // A VM from a template may inherit HA and the release class.
     if body.spec.highly_available == Some(true) || body.spec.release == Some(ReleaseClass::Storage) || is_from_template
     {
-        warn_of_boot(context, &body.name, answer.seq).await;
+        warn_of_boot(context, &body.name, response.seq).await;
     }
-    let id = answer.id.as_deref().unwrap_or("-");
-    output::done(context.format, &answer, &format!("vm {} is defined (seq {}, id {id})", body.name, answer.seq))
+    let id = response.id.as_deref().unwrap_or("-");
+    output::done(context.format, &response, &format!("VM {} created (seq {}, id {id})", body.name, response.seq))
 }
 
 fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
@@ -98,7 +98,8 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
     match body.spec.kernel.is_some() || has_disk || gets_disk || body.spec.cdroms.is_some() {
         true => Ok(body),
         false => Err(Failure::Usage(
-            "nothing to boot: name an image with --image, a template with --template, a disk with --disk, an ISO image with --cdrom, or a kernel with --kernel PATH"
+            "nothing to boot: specify an image with --image, a template with --template, a disk with --disk, an ISO \
+             image with --cdrom, or a kernel with --kernel PATH"
                 .to_owned(),
         )),
     }
@@ -115,21 +116,22 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     let patch = patch(&args, &name, parts)?;
     if patch == VmPatch::default() {
         return Err(Failure::Usage(format!(
-            "nothing to change was named; `quorate vm change --help` says what can be, `quorate vm show {}` what is",
+            "no change specified; see `quorate vm set --help` for the options and `quorate vm show {}` for the \
+             current values",
             args.vm
         )));
     }
     let names_firmware = machine.firmware.is_some() || machine.tpm.is_some() || machine.uefi_variables.is_some();
     let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
-    let answer = context.client.vm_change(&args.vm, &patch).await?;
-    if let Some(before) = before.filter(|_| answer.events.is_none()) {
+    let response = context.client.vm_change(&args.vm, &patch).await?;
+    if let Some(before) = before.filter(|_| response.events.is_none()) {
         super::firmware_change::warn(context, &before).await?;
     }
     if patch.spec.is_some() {
-        warn_of_boot(context, &args.vm, answer.seq).await;
+        warn_of_boot(context, &args.vm, response.seq).await;
     }
-    warn_of_pending_release(context, patch.name.as_deref().unwrap_or(&args.vm), answer.seq).await;
-    output::done(context.format, &answer, &format!("vm {} is changed (seq {})", args.vm, answer.seq))
+    warn_of_pending_release(context, patch.name.as_deref().unwrap_or(&args.vm), response.seq).await;
+    output::done(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
 }
 
 /// The change is committed, so a failed read does not fail the command.
@@ -142,7 +144,7 @@ async fn warn_of_pending_release(context: &Context, vm: &str, seq: Seq) {
     }
 }
 
-/// `name`: the VM's own, for `args` may have its id. `spec`: parts that have several values, as they are now.
+/// `name` is the VM's name, because `args` may have its ID. `spec` has the current values of the groups being changed.
 fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch, Failure> {
     let machine = &args.machine;
     machine.clone().apply(name, first_boot_files(&machine.first_boot)?, &mut spec);
@@ -163,17 +165,17 @@ fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch,
     }
     let mut scheduling = None;
     args.scheduling.clone().apply(&mut scheduling);
-    let takes_away = args.no_initrd || args.no_disks || args.no_nics || args.no_cdroms || args.no_first_boot;
+    let removes = args.no_initrd || args.no_disks || args.no_nics || args.no_cdroms || args.no_first_boot;
     Ok(VmPatch {
         name: args.rename.clone(),
         run_strategy: args.run_strategy.map(Into::into),
-        spec: (takes_away || *machine != MachineArgs::default()).then_some(spec),
+        spec: (removes || *machine != MachineArgs::default()).then_some(spec),
         scheduling,
         ..VmPatch::default()
     })
 }
 
-/// Parts that have several values, and of which some change: the others stay as they are.
+/// Copies the current CPU, cloud-init and migration settings into `spec`, so that unspecified values are kept.
 fn present_parts(vm: &VmView, machine: &MachineArgs, spec: &mut VmSpecBody) -> Result<(), Failure> {
     if machine.cpu.is_given() {
         spec.cpu = Some(as_body(&vm.spec.cpu)?);
@@ -187,13 +189,13 @@ fn present_parts(vm: &VmView, machine: &MachineArgs, spec: &mut VmSpecBody) -> R
     Ok(())
 }
 
-/// What is shown can be sent again: the fields are the same.
+/// Converts a view to a request body, which has the same fields.
 fn as_body<T: DeserializeOwned>(shown: &impl Serialize) -> Result<T, Failure> {
     let body = serde_json::to_value(shown).and_then(serde_json::from_value);
-    body.map_err(|error| Failure::Local(format!("the definition is not understood by this `quorate`: {error}")))
+    body.map_err(|error| Failure::Local(format!("this version of `quorate` cannot parse the VM definition: {error}")))
 }
 
-/// `created`: the id of the VM, where this is the command that defined it.
+/// `created` is the VM's ID if this command created it.
 async fn start(
     context: &Context,
     vm: &str,
@@ -201,52 +203,52 @@ async fn start(
     wait: Wait,
     created: Option<String>,
 ) -> Result<(), Failure> {
-    let answer = WriteAnswer { id: created, ..context.client.vm_start(vm, &VmStart { host }).await? };
-    warn_of_boot(context, vm, answer.seq).await;
+    let response = WriteAnswer { id: created, ..context.client.vm_start(vm, &VmStart { host }).await? };
+    warn_of_boot(context, vm, response.seq).await;
     if !wait.wait {
-        return output::done(context.format, &answer, &format!("vm {vm} is being started (seq {})", answer.seq));
+        return output::done(context.format, &response, &format!("VM {vm} is being started (seq {})", response.seq));
     }
-    let running = wait_for(context, vm, &answer, wait, runs).await?;
+    let running = wait_for(context, vm, &response, wait, runs).await?;
     let host = running.host_name.as_deref().unwrap_or("-");
-    output::done(context.format, &answer, &format!("vm {} is Up on host {host} (seq {})", running.name, answer.seq))
+    output::done(context.format, &response, &format!("VM {} is Up on host {host} (seq {})", running.name, response.seq))
 }
 
 async fn stop(context: &Context, vm: &str, power_off: bool, wait: Wait) -> Result<(), Failure> {
     let mode = if power_off { StopMode::PowerOff } else { StopMode::Shutdown };
-    let answer = context.client.vm_stop(vm, &VmStop { mode }).await?;
+    let response = context.client.vm_stop(vm, &VmStop { mode }).await?;
     if !wait.wait {
-        return output::done(context.format, &answer, &format!("vm {vm} is being stopped (seq {})", answer.seq));
+        return output::done(context.format, &response, &format!("VM {vm} is being stopped (seq {})", response.seq));
     }
-    let stopped = wait_for(context, vm, &answer, wait, is_down).await?;
-    output::done(context.format, &answer, &format!("vm {} is Down (seq {})", stopped.name, answer.seq))
+    let stopped = wait_for(context, vm, &response, wait, is_down).await?;
+    output::done(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
 }
 
 async fn migrate(context: &Context, vm: &str, host: Option<String>, wait: Wait) -> Result<(), Failure> {
-    let answer = context.client.vm_migrate(vm, &VmMigrate { host }).await?;
+    let response = context.client.vm_migrate(vm, &VmMigrate { host }).await?;
     if !wait.wait {
-        return output::done(context.format, &answer, &format!("vm {vm} is on its way (seq {})", answer.seq));
+        return output::done(context.format, &response, &format!("VM {vm} is being migrated (seq {})", response.seq));
     }
-    let moved = wait_for(context, vm, &answer, wait, has_moved).await?;
-    let host = moved.host_name.as_deref().unwrap_or("-");
+    let migrated = wait_for(context, vm, &response, wait, has_migrated).await?;
+    let host = migrated.host_name.as_deref().unwrap_or("-");
     output::done(
         context.format,
-        &answer,
-        &format!("vm {} is {} on host {host} (seq {})", moved.name, moved.status, answer.seq),
+        &response,
+        &format!("VM {} is {} on host {host} (seq {})", migrated.name, migrated.status, response.seq),
     )
 }
 
-/// For people alone. What they asked for is done, also where this finds no answer.
+/// Prints boot warnings, for table output only. The command has already succeeded, so a failed query is ignored.
 async fn warn_of_boot(context: &Context, vm: &str, seq: statemachine::Seq) {
     if context.format == Format::Table
-        && let Ok(doubts) = context.client.boot_doubts(vm, seq).await
+        && let Ok(warnings) = context.client.boot_doubts(vm, seq).await
     {
-        doubts.items.iter().for_each(|doubt| output::advise(context.format, &doubt.text));
+        warnings.items.iter().for_each(|warning| output::advise(context.format, &warning.text));
     }
 }
 
 async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     let mut shown = context.client.vm(vm, None).await?;
-    // People know stored disks by their names, where they may see those.
+    // Show managed disks by name if the user may read them.
     for (path, _) in
         places_of(std::sync::Arc::make_mut(&mut shown.item.spec)).filter(|_| context.format == Format::Table)
     {
@@ -262,7 +264,7 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     if spec.machine.has_firmware() || spec.highly_available || is_held {
         warn_of_boot(context, vm, shown.applied_seq).await;
     }
-    // Hosts are asked for this, so it is no part of what programs poll.
+    // This query reaches the hosts, so it is skipped for JSON and YAML output, which scripts poll.
     if context.format == Format::Table
         && shown.item.status == VmStatus::WaitForLaunch
         && let Some(waiting) = context.client.why(vm).await?.item.waiting
@@ -273,104 +275,113 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
 }
 
 async fn suspend(context: &Context, vm: &str, wait: Wait) -> Result<(), Failure> {
-    let answer = context.client.vm_suspend(vm).await?;
+    let response = context.client.vm_suspend(vm).await?;
     if !wait.wait {
-        return output::done(context.format, &answer, &format!("vm {vm} is suspended (seq {})", answer.seq));
+        return output::done(context.format, &response, &format!("VM {vm} is being suspended (seq {})", response.seq));
     }
-    let suspended = wait_for(context, vm, &answer, wait, is_suspended).await?;
+    let suspended = wait_for(context, vm, &response, wait, is_suspended).await?;
     let file =
         suspended.suspension.map(|it| format!(", {} MiB on host {}", it.bytes.unwrap_or_default() >> 20, it.host_name));
-    let words = format!("vm {} is Suspended{} (seq {})", suspended.name, file.unwrap_or_default(), answer.seq);
-    output::done(context.format, &answer, &words)
+    let message = format!("VM {} is Suspended{} (seq {})", suspended.name, file.unwrap_or_default(), response.seq);
+    output::done(context.format, &response, &message)
 }
 
 pub(super) async fn wait_for(
     context: &Context,
     vm: &str,
-    answer: &WriteAnswer,
+    response: &WriteAnswer,
     wait: Wait,
-    judge: impl Fn(&VmView, Seq) -> Look<()>,
+    check: impl Fn(&VmView, Seq) -> PollResult<()>,
 ) -> Result<VmView, Failure> {
-    let (client, seq) = (&context.client, answer.seq);
-    let judge = &judge;
-    let look = || async move {
+    let (client, seq) = (&context.client, response.seq);
+    let check = &check;
+    let poll = || async move {
         let Item { item, .. } = client.vm(vm, Some(seq)).await?;
-        Ok(match judge(&item, seq) {
-            Look::Done(()) => Look::Done(item),
-            Look::NotYet(doing) => Look::NotYet(doing),
-            Look::Never(why) => Look::Never(why),
+        Ok(match check(&item, seq) {
+            PollResult::Done(()) => PollResult::Done(item),
+            PollResult::Pending(status_text) => PollResult::Pending(status_text),
+            PollResult::Failed(why) => PollResult::Failed(why),
         })
     };
-    wait::until(context.format, wait, &format!("vm {vm}"), look).await
+    wait::until(context.format, wait, &format!("VM {vm}"), poll).await
 }
 
-/// Does it run, after it was asked to at `since`?
-fn runs(vm: &VmView, since: Seq) -> Look<()> {
+/// Whether the VM is running after the start request at `since`.
+fn runs(vm: &VmView, since: Seq) -> PollResult<()> {
     let ended = vm.last_exit.as_ref().filter(|exit| exit.at > since);
     match (vm.status, ended) {
-        (VmStatus::Up, _) => Look::Done(()),
+        (VmStatus::Up, _) => PollResult::Done(()),
         (VmStatus::Suspended, Some(exit)) => {
             let why = output::exit_line(exit);
-            Look::Never(format!("vm {} did not resume: {why}; what it was is kept", vm.name))
+            PollResult::Failed(format!("VM {} did not resume: {why}; its saved state is kept", vm.name))
         }
-        (VmStatus::Down, Some(exit)) => Look::Never(format!("vm {} ended: {}", vm.name, output::exit_line(exit))),
+        (VmStatus::Down, Some(exit)) => {
+            PollResult::Failed(format!("VM {} exited: {}", vm.name, output::exit_line(exit)))
+        }
         (VmStatus::Down, None) if vm.desired != DesiredView::Running => {
-            Look::Never(format!("vm {} was stopped by another command", vm.name))
+            PollResult::Failed(format!("VM {} was stopped by another command", vm.name))
         }
         (status, Some(exit)) => {
-            Look::NotYet(format!("it is {status} again, after it ended: {}", output::exit_line(exit)))
+            PollResult::Pending(format!("status is {status} again, after it exited: {}", output::exit_line(exit)))
         }
-        (status, None) => Look::NotYet(format!("it is {status}")),
+        (status, None) => PollResult::Pending(format!("status is {status}")),
     }
 }
 
-/// Did the migration that began at `since`, or earlier, bring it to another host?
-fn has_moved(vm: &VmView, since: Seq) -> Look<()> {
+/// Whether the migration that started at or before `since` has moved the VM to another host.
+fn has_migrated(vm: &VmView, since: Seq) -> PollResult<()> {
     let began = vm.migration.as_ref().map_or(since, |migration| Seq::from(migration.id));
     let name = &vm.name;
-    // It has a new permit all the same, when it was started again.
+    // A restart also issues a new permit, so check for an exit first.
     let ended = vm.last_exit.as_ref().filter(|exit| exit.at > began);
     if let (None, Some(exit)) = (&vm.migration, ended) {
-        return Look::Never(format!("vm {name} ended on its way: {}; it is {}", output::exit_line(exit), vm.status));
+        return PollResult::Failed(format!(
+            "VM {name} exited during migration: {}; it is {}",
+            output::exit_line(exit),
+            vm.status
+        ));
     }
     match (&vm.migration, vm.epoch) {
-        (None, Some(epoch)) if Seq::from(epoch) > began => Look::Done(()),
-        (None, Some(_)) => Look::Never(format!(
-            "vm {name} stays where it is; `quorate events --entity vm/{name} --from oldest` says why"
+        (None, Some(epoch)) if Seq::from(epoch) > began => PollResult::Done(()),
+        (None, Some(_)) => PollResult::Failed(format!(
+            "VM {name} was not migrated; see `quorate events --entity vm/{name} --from oldest`"
         )),
-        (None, None) => Look::Never(format!("vm {name} runs no more")),
-        (Some(migration), _) if migration.committed => Look::NotYet(format!("it has left for {}", migration.to)),
+        (None, None) => PollResult::Failed(format!("VM {name} is no longer running")),
+        (Some(migration), _) if migration.committed => {
+            PollResult::Pending(format!("switching over to {}", migration.to))
+        }
         (Some(migration), _) => {
             let far = migration.progress.map_or_else(
-                || "it sets out".to_owned(),
+                || "starting the migration".to_owned(),
                 |it| {
                     let round = if it.round == 0 { String::new() } else { format!("round {}, ", it.round) };
                     format!("{round}{} MiB sent, {} MiB left", it.sent_bytes >> 20, it.remaining_bytes >> 20)
                 },
             );
-            Look::NotYet(far)
+            PollResult::Pending(far)
         }
     }
 }
 
-fn is_suspended(vm: &VmView, since: Seq) -> Look<()> {
+fn is_suspended(vm: &VmView, since: Seq) -> PollResult<()> {
     match (vm.status, &vm.suspension) {
-        (VmStatus::Suspended, _) => Look::Done(()),
-        (status, Some(_)) => Look::NotYet(format!("it is {status}")),
-        (status, None) => Look::Never(format!(
-            "vm {name} is {status} and was not suspended; `quorate events --entity vm/{name} --from {since}` says why",
+        (VmStatus::Suspended, _) => PollResult::Done(()),
+        (status, Some(_)) => PollResult::Pending(format!("status is {status}")),
+        (status, None) => PollResult::Failed(format!(
+            "VM {name} is {status} and was not suspended since seq {since}; see `quorate events --entity vm/{name} \
+             --from oldest`",
             name = vm.name
         )),
     }
 }
 
-fn is_down(vm: &VmView, _since: Seq) -> Look<()> {
+fn is_down(vm: &VmView, _since: Seq) -> PollResult<()> {
     match vm.status {
-        VmStatus::Down => Look::Done(()),
+        VmStatus::Down => PollResult::Done(()),
         status if vm.desired == DesiredView::Running => {
-            Look::Never(format!("vm {} was started by another command and is {status}", vm.name))
+            PollResult::Failed(format!("VM {} was started by another command and is {status}", vm.name))
         }
-        status => Look::NotYet(format!("it is {status}")),
+        status => PollResult::Pending(format!("status is {status}")),
     }
 }
 

@@ -1,3 +1,5 @@
+//! Tests of the `quorate web` proxy.
+
 use futures::stream;
 
 use super::*;
@@ -9,41 +11,45 @@ fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
 }
 
 #[test]
-fn the_users_token_goes_along_for_the_portals_own_page_alone() {
-    let ask = |host, site, method: Method| {
-        rights(PORT, &method, &headers(&[("host", host), ("sec-fetch-site", site)])).map_err(|problem| problem.status)
+fn token_is_attached_only_for_the_portal_page() {
+    let request = |host, site, method: Method| {
+        check_origin(PORT, &method, &headers(&[("host", host), ("sec-fetch-site", site)]))
+            .map_err(|problem| problem.status)
     };
     for own in ["127.0.0.1:7480", "localhost:7480"] {
-        assert_eq!(ask(own, "same-origin", Method::GET), Ok(true));
-        assert_eq!(ask(own, "same-origin", Method::DELETE), Ok(true));
+        assert_eq!(request(own, "same-origin", Method::GET), Ok(true));
+        assert_eq!(request(own, "same-origin", Method::DELETE), Ok(true));
         for other in ["same-site", "cross-site", "none"] {
-            assert_eq!(ask(own, other, Method::GET), Ok(false), "what needs no token, as the page itself");
-            assert_eq!(ask(own, other, Method::POST), Err(403));
+            assert_eq!(request(own, other, Method::GET), Ok(false), "unauthenticated, like the initial page load");
+            assert_eq!(request(own, other, Method::POST), Err(403));
         }
     }
     for other in ["evil.example:7480", "localhost:7481", "localhost", ""] {
-        assert_eq!(ask(other, "same-origin", Method::GET), Err(403), "{other}");
+        assert_eq!(request(other, "same-origin", Method::GET), Err(403), "{other}");
     }
-    assert_eq!(rights(PORT, &Method::POST, &headers(&[("host", "localhost:7480")])).map_err(|it| it.status), Err(403));
+    assert_eq!(
+        check_origin(PORT, &Method::POST, &headers(&[("host", "localhost:7480")])).map_err(|it| it.status),
+        Err(403)
+    );
 }
 
 #[test]
-fn a_websocket_has_the_token_where_its_page_came_from_here() {
-    let ask = |host, origin, site: Option<&'static str>| {
-        let told = site.map(|site| ("sec-fetch-site", site));
-        let sent = [("host", host), ("origin", origin), ("upgrade", "WebSocket")].into_iter().chain(told);
-        rights(PORT, &Method::GET, &headers(&sent.collect::<Vec<_>>())).map_err(|problem| problem.status)
+fn websocket_gets_the_token_only_from_the_same_origin() {
+    let request = |host, origin, site: Option<&'static str>| {
+        let fetch_site = site.map(|site| ("sec-fetch-site", site));
+        let sent = [("host", host), ("origin", origin), ("upgrade", "WebSocket")].into_iter().chain(fetch_site);
+        check_origin(PORT, &Method::GET, &headers(&sent.collect::<Vec<_>>())).map_err(|problem| problem.status)
     };
     let own = "127.0.0.1:7480";
-    assert_eq!(ask(own, "http://127.0.0.1:7480", None), Ok(true), "a browser that does not say for whom");
-    assert_eq!(ask("localhost:7480", "http://localhost:7480", Some("same-origin")), Ok(true));
+    assert_eq!(request(own, "http://127.0.0.1:7480", None), Ok(true), "a browser without Sec-Fetch-Site");
+    assert_eq!(request("localhost:7480", "http://localhost:7480", Some("same-origin")), Ok(true));
     for other in
         ["http://127.0.0.1:7481", "http://localhost:7480", "https://127.0.0.1:7480", "http://evil.example", "null", ""]
     {
-        assert_eq!(ask(own, other, None), Err(403), "{other}");
+        assert_eq!(request(own, other, None), Err(403), "{other}");
     }
-    assert_eq!(ask(own, "http://127.0.0.1:7480", Some("same-site")), Err(403));
-    assert_eq!(ask("evil.example:7480", "http://evil.example:7480", None), Err(403));
+    assert_eq!(request(own, "http://127.0.0.1:7480", Some("same-site")), Err(403));
+    assert_eq!(request("evil.example:7480", "http://evil.example:7480", None), Err(403));
 }
 
 #[test]
@@ -56,8 +62,8 @@ fn a_browser_gives_hosts_no_credentials_and_gets_none() {
         ("idempotency-key", "k"),
         ("connection", "keep-alive"),
     ]);
-    assert_eq!(passed_on(&sent), headers(&[("accept", "text/html"), ("idempotency-key", "k")]));
-    assert_eq!(passed_on(&headers(&[("set-cookie", "a=b")])), HeaderMap::new());
+    assert_eq!(forwarded_headers(&sent), headers(&[("accept", "text/html"), ("idempotency-key", "k")]));
+    assert_eq!(forwarded_headers(&headers(&[("set-cookie", "a=b")])), HeaderMap::new());
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,9 +75,9 @@ async fn a_silent_stream_ends_and_its_host_counts_as_lost() {
         });
         chunks.boxed()
     };
-    for (pause, expected) in [(SILENT_FOR / 2, (3, false)), (SILENT_FOR * 2, (0, true))] {
+    for (pause, expected) in [(IDLE_TIMEOUT / 2, (3, false)), (IDLE_TIMEOUT * 2, (0, true))] {
         let is_lost = std::cell::Cell::new(false);
-        let heard = until_silent(chunks(pause), || is_lost.set(true)).count().await;
-        assert_eq!((heard, is_lost.get()), expected);
+        let received = with_idle_timeout(chunks(pause), || is_lost.set(true)).count().await;
+        assert_eq!((received, is_lost.get()), expected);
     }
 }

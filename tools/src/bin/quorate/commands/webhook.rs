@@ -20,7 +20,7 @@ pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failu
         WebhookCommand::List => output::show(context.format, &client.webhooks().await?),
         WebhookCommand::Set { name, url, kind, cloud_events, secret_file } => {
             let is_signed = url.starts_with("http");
-            let (secret, made) = match secret_file {
+            let (secret, generated) = match secret_file {
                 Some(path) => (read(&path)?, false),
                 None if is_signed => (URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()), true),
                 None => (String::new(), false),
@@ -28,30 +28,30 @@ pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failu
             let kinds = kind.into_iter().collect();
             let body =
                 WebhookBody { url: SecretText::new(url), kinds, cloud_events, secret: SecretText::new(secret.clone()) };
-            let answer = client.webhook_set(&name, &body).await?;
-            if made {
+            let response = client.webhook_set(&name, &body).await?;
+            if generated {
                 output::advise(
                     context.format,
-                    "its receiver checks signatures with this secret, which is shown this once:",
+                    "the receiver verifies signatures with this secret, which is shown only once:",
                 );
                 output::print(&format!("{secret}\n"))?;
             }
             output::done(
                 context.format,
-                &answer,
-                &format!("webhook {name} is sent what happens from now on (seq {})", answer.seq),
+                &response,
+                &format!("webhook {name} saved; it receives new events (seq {})", response.seq),
             )
         }
         WebhookCommand::Remove { name } => {
-            let answer = client.webhook_remove(&name).await?;
-            output::done(context.format, &answer, &format!("webhook {name} is removed (seq {})", answer.seq))
+            let response = client.webhook_remove(&name).await?;
+            output::done(context.format, &response, &format!("webhook {name} deleted (seq {})", response.seq))
         }
         WebhookCommand::Resend { name, after } => {
             let At::Seq(Seq(after)) = after else {
-                return Err(Failure::Usage("--after is a seq of the log; `quorate events` shows them".to_owned()));
+                return Err(Failure::Usage("--after must be a log seq; see `quorate events`".to_owned()));
             };
-            let answer = client.webhook_resend(&name, &WebhookResend { after: Seq(after) }).await?;
-            output::done(context.format, &answer, &format!("webhook {name} is sent again what came behind seq {after}"))
+            let response = client.webhook_resend(&name, &WebhookResend { after: Seq(after) }).await?;
+            output::done(context.format, &response, &format!("webhook {name}: resending the events after seq {after}"))
         }
     }
 }

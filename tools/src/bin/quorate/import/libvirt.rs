@@ -1,12 +1,13 @@
-//! libvirt's domain XML, as `virsh dumpxml NAME` prints it (<https://libvirt.org/formatdomain.html>). oVirt's hosts have it of their VMs too.
+//! Parses libvirt domain XML, as printed by `virsh dumpxml NAME` (<https://libvirt.org/formatdomain.html>), including
+//! on oVirt hosts.
 
 use roxmltree::Node;
 use statemachine::state::{DiskBus, DiskFormat, OsKind, Topology};
 
-use super::{Found, FoundDisk, FoundNic, Source, medium, quoted};
+use super::{Source, SourceDisk, SourceNic, SourceVm, medium, quoted};
 
-/// What every VM of Quorate has, or what nobody misses.
-const SILENT: &[&str] = &[
+/// Devices that are skipped without a note, because every Quorate VM has them or none needs them.
+const IGNORED_DEVICES: &[&str] = &[
     "emulator",
     "controller",
     "input",
@@ -35,19 +36,19 @@ fn number<T: std::str::FromStr>(text: Option<&str>) -> Option<T> {
     text?.trim().parse().ok()
 }
 
-pub fn read(domain: Node<'_, '_>) -> Result<Found, String> {
+pub fn read(domain: Node<'_, '_>) -> Result<SourceVm, String> {
     let name = child(domain, "name").and_then(|name| name.text()).ok_or("the domain has no <name>")?.to_owned();
     let vcpus = child(domain, "vcpu").and_then(|vcpu| number(vcpu.text())).ok_or("the domain has no <vcpu>")?;
     let memory = child(domain, "memory").ok_or("the domain has no <memory>")?;
     let bytes = number::<u64>(memory.text()).and_then(|amount| amount.checked_mul(unit(memory.attribute("unit"))?));
-    let memory_mib = bytes.ok_or("<memory> is no amount of memory")? >> 20;
+    let memory_mib = bytes.ok_or("<memory> is not a valid size")? >> 20;
     let topology = child(domain, "cpu").and_then(|cpu| child(cpu, "topology")).and_then(|topology| {
         let of = |name| number::<u32>(topology.attribute(name));
         let cores = of("cores")?.checked_mul(of("dies").unwrap_or(1))?;
         let topology = Topology { sockets: of("sockets")?, cores, threads: of("threads")? };
         (topology.vcpus() == Some(vcpus)).then_some(topology)
     });
-    let mut found = Found { name, vcpus, topology, memory_mib, ..Found::default() };
+    let mut found = SourceVm { name, vcpus, topology, memory_mib, ..SourceVm::default() };
     if let Some(os) = child(domain, "os") {
         found.virtio_transitional =
             attribute(os, "type", "machine").is_some_and(|machine| machine.starts_with("pc-i440fx"));
@@ -69,7 +70,7 @@ pub fn read(domain: Node<'_, '_>) -> Result<Found, String> {
         if let Some(kernel) = child(os, "kernel").and_then(|kernel| kernel.text()) {
             found
                 .not_taken
-                .push(format!("its kernel {kernel}: `quorate vm change NAME --firmware none --kernel PATH`"));
+                .push(format!("its kernel {kernel}: use `quorate vm set NAME --firmware none --kernel PATH`"));
         }
     }
     if is_windows(domain) {
@@ -85,12 +86,12 @@ pub fn read(domain: Node<'_, '_>) -> Result<Found, String> {
                 found.not_taken.extend(attribute(device, "source", "file").map(medium));
             }
             "disk" => match disk(device) {
-                Ok(disk) => disks.push((boot_order(device), FoundDisk { bus: bus(device, devices), ..disk })),
-                Err(words) => found.not_taken.push(words),
+                Ok(disk) => disks.push((boot_order(device), SourceDisk { bus: bus(device, devices), ..disk })),
+                Err(note) => found.not_taken.push(note),
             },
             "interface" => found.nics.push(nic(device)),
             "tpm" if attribute(device, "backend", "version") != Some("1.2") => found.tpm = true,
-            name if SILENT.contains(&name) => {}
+            name if IGNORED_DEVICES.contains(&name) => {}
             name => found.not_taken.push(format!("a device <{name}>{}", described(device))),
         }
     }
@@ -99,7 +100,7 @@ pub fn read(domain: Node<'_, '_>) -> Result<Found, String> {
     Ok(found)
 }
 
-/// By what it is given of Hyper-V, or by what `virt-install` and its like note.
+/// Detects Windows by Hyper-V enlightenments or by libosinfo metadata, which `virt-install` writes.
 fn is_windows(domain: Node<'_, '_>) -> bool {
     let noted = |node: Node<'_, '_>| {
         node.tag_name().name() == "os" && node.attribute("id").is_some_and(|id| id.contains("microsoft.com"))
@@ -108,8 +109,9 @@ fn is_windows(domain: Node<'_, '_>) -> bool {
     has_hyperv || child(domain, "metadata").is_some_and(|metadata| metadata.descendants().any(noted))
 }
 
-/// `<clock offset='variable' adjustment='3600' basis='utc'>`: an adjustment is in seconds, and follows what the guest sets.
-fn clock(domain: Node<'_, '_>, found: &mut Found) {
+/// Reads `<clock offset='variable' adjustment='3600' basis='utc'>`. The adjustment is in seconds and tracks the guest's
+/// changes.
+fn clock(domain: Node<'_, '_>, found: &mut SourceVm) {
     let of = |name| attribute(domain, "clock", name);
     match of("offset").unwrap_or("utc") {
         "utc" => {}
@@ -121,12 +123,12 @@ fn clock(domain: Node<'_, '_>, found: &mut Found) {
         }
         other => {
             let zone = of("timezone").unwrap_or(other);
-            found.not_taken.push(format!("its clock by {zone}: `quorate vm change NAME --clock-offset OFFSET`"));
+            found.not_taken.push(format!("its clock in {zone}: use `quorate vm set NAME --clock-offset OFFSET`"));
         }
     }
 }
 
-/// Bytes of a unit, as libvirt names them.
+/// The size in bytes of a libvirt unit.
 fn unit(name: Option<&str>) -> Option<u64> {
     Some(match name.unwrap_or("KiB") {
         "b" | "bytes" => 1,
@@ -142,7 +144,7 @@ fn unit(name: Option<&str>) -> Option<u64> {
     })
 }
 
-/// Disks that have a place in the order come first, and stay in the order of the file otherwise.
+/// Disks with a boot order sort first; the others keep their order in the file.
 fn boot_order(disk: Node<'_, '_>) -> u32 {
     let boot = disk.children().find(|child| child.has_tag_name("boot"));
     boot.and_then(|boot| number(boot.attribute("order"))).unwrap_or(u32::MAX)
@@ -153,7 +155,7 @@ fn described(device: Node<'_, '_>) -> String {
     kind.map_or_else(String::new, |kind| format!(" ({kind})"))
 }
 
-fn disk(device: Node<'_, '_>) -> Result<FoundDisk, String> {
+fn disk(device: Node<'_, '_>) -> Result<SourceDisk, String> {
     let name = attribute(device, "target", "dev").unwrap_or("disk").to_owned();
     let source = child(device, "source");
     let place = |name| source.and_then(|source| source.attribute(name));
@@ -181,10 +183,10 @@ fn disk(device: Node<'_, '_>) -> Result<FoundDisk, String> {
         },
     };
     let has = |name| child(device, name).is_some();
-    Ok(FoundDisk { name, source, read_only: has("readonly"), shareable: has("shareable"), ..FoundDisk::default() })
+    Ok(SourceDisk { name, source, read_only: has("readonly"), shareable: has("shareable"), ..SourceDisk::default() })
 }
 
-/// That of SCSI disks depends on the controller, which their address names.
+/// For a SCSI disk, the bus depends on the controller that its address refers to.
 fn bus(disk: Node<'_, '_>, devices: Node<'_, '_>) -> Option<DiskBus> {
     let index = attribute(disk, "address", "controller").unwrap_or("0");
     let is_virtio = |controller: Node<'_, '_>| {
@@ -200,7 +202,7 @@ fn bus(disk: Node<'_, '_>, devices: Node<'_, '_>) -> Option<DiskBus> {
     }
 }
 
-fn nic(device: Node<'_, '_>) -> FoundNic {
+fn nic(device: Node<'_, '_>) -> SourceNic {
     let source = child(device, "source");
     let named = |name| source.and_then(|source| source.attribute(name));
     let network = named("bridge").or_else(|| named("network")).or_else(|| named("dev")).unwrap_or("br0").to_owned();
@@ -208,10 +210,10 @@ fn nic(device: Node<'_, '_>) -> FoundNic {
     let hex = |name| {
         attribute(device, "address", name).and_then(|text| u8::from_str_radix(text.trim_start_matches("0x"), 16).ok())
     };
-    // On bus 0 a guest names a card by its slot, elsewhere by both.
+    // On bus 0, a guest names a NIC by its slot; on other buses, by bus and slot.
     match (hex("bus"), hex("slot")) {
-        (Some(0), slot) => FoundNic { mac, network, slot, was_called: None },
-        (Some(bus), Some(slot)) => FoundNic { mac, network, slot: None, was_called: Some(format!("enp{bus}s{slot}")) },
-        _ => FoundNic { mac, network, ..FoundNic::default() },
+        (Some(0), slot) => SourceNic { mac, network, slot, old_name: None },
+        (Some(bus), Some(slot)) => SourceNic { mac, network, slot: None, old_name: Some(format!("enp{bus}s{slot}")) },
+        _ => SourceNic { mac, network, ..SourceNic::default() },
     }
 }

@@ -1,7 +1,7 @@
-//! Definitions of VMs as other products write them.
+//! Converts VM definitions of other products.
 //!
-//! Each format has a reader, which makes a [`Found`] of it: [`libvirt`], [`proxmox`], [`ovf`]. [`Found::into_vm`] makes a VM of that, with what is to be
-//! done for its disks, and says what it could not take.
+//! [`libvirt`], [`proxmox`] and [`ovf`] each parse one format into a [`SourceVm`]. [`SourceVm::into_vm`] converts it to
+//! a Quorate definition, the commands that copy its disks, and a list of what was not imported.
 
 mod libvirt;
 pub mod native;
@@ -22,76 +22,79 @@ use statemachine::state::{Cpu, DiskBus, DiskFormat, MachineType, Nic, OsKind, Ru
 
 use crate::output::clock_offset;
 
-/// Where hosts look for images when nobody has said otherwise.
+/// The default image directory on the hosts.
 const IMAGES: &str = "/var/lib/quorate/images";
 
-/// Windows, Ubuntu and systems of Red Hat have what is asked for, an installed Debian does not.
-const NO_VARIABLES: &str = "its UEFI boot entries: its disk must have \\EFI\\BOOT\\BOOTX64.EFI, which `grub-install --removable` makes in the old machine";
+/// Windows, Ubuntu and Red Hat systems have this fallback boot loader; an installed Debian does not.
+const NO_VARIABLES: &str = "its UEFI boot entries: its disk must have \\EFI\\BOOT\\BOOTX64.EFI; create it with `grub-install --removable` \
+     in the source VM";
 
-/// A TPM gives its keys to nobody.
-const NO_KEYS: &str = "the keys in its TPM: it gets a new one, and a disk that was locked with the old one asks for its recovery key; \
-     have that at hand, or before you copy the disk suspend BitLocker in the old machine (`manage-bde -protectors -disable C: -rebootcount 0`)";
+/// Keys cannot be exported from a TPM.
+const NO_KEYS: &str = "the keys in its TPM: the VM gets a new TPM, so a disk encrypted with the old one needs its recovery key; have \
+     that ready, or suspend BitLocker in the source VM before you copy the disk (`manage-bde -protectors -disable C: \
+     -rebootcount 0`)";
 
-/// A system that never had a virtio disk may not find its own.
-const NO_CONTROLLER: &str = "the controller of its first disk, which becomes virtio; before you copy it, give the old machine that driver: \
-     `virtio_blk` in the initramfs of Linux, `viostor` of virtio-win in Windows, loaded at boot";
+/// A guest that never had a virtio disk may lack the driver for its boot disk.
+const NO_CONTROLLER: &str = "the controller of its first disk, which becomes virtio; before you copy the disk, install the driver in the \
+     source VM: `virtio_blk` in the Linux initramfs, or `viostor` from virtio-win as a Windows boot driver";
 
-/// The image that was in a drive.
+/// The note about a CD-ROM image that is not imported.
 fn medium(image: &str) -> String {
-    format!("the image {image} in its CD-ROM drive; `quorate vm change NAME --cdrom PATH` puts one in")
+    format!("the image {image} in its CD-ROM drive; insert one with `quorate vm set NAME --cdrom PATH`")
 }
 
-/// A machine of another product.
+/// A VM as defined in another product.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Found {
+pub struct SourceVm {
     pub name: String,
     pub vcpus: u32,
     pub topology: Option<Topology>,
     pub memory_mib: u64,
-    /// It does not boot by boot sectors.
+    /// The VM boots with UEFI instead of BIOS.
     pub by_uefi: bool,
-    /// Where its UEFI variables are, as `qemu-img convert` has to be given them.
+    /// The location of the UEFI variables, as a `qemu-img convert` argument.
     pub uefi_variables: Option<String>,
-    /// It has a TPM 2.0.
+    /// The VM has a TPM 2.0.
     pub tpm: bool,
     pub secure_boot: bool,
-    /// Its devices had the ids from before virtio 1.0, as those of QEMU's older machine have. Systems remember what they boot from by them.
+    /// The devices had PCI IDs from before virtio 1.0, as on QEMU's i440fx machine. Guests identify their boot device
+    /// by those IDs.
     pub virtio_transitional: bool,
     pub os: OsKind,
-    /// Its hardware clock is in the local time of its host, and not in UTC.
+    /// The hardware clock uses the host's local time instead of UTC.
     pub in_local_time: bool,
-    /// What the clock is ahead of that.
+    /// The clock's offset from that base.
     pub clock_ahead_minutes: i32,
-    /// Its host starts it.
-    pub starts_by_itself: bool,
-    /// In the order in which they are tried.
-    pub disks: Vec<FoundDisk>,
-    /// Of an OVF: the file of each, beside it or in its archive.
+    /// The VM starts with its host.
+    pub autostart: bool,
+    /// In boot order.
+    pub disks: Vec<SourceDisk>,
+    /// For an OVF: each disk's file, next to the envelope or in the archive.
     pub files: Vec<String>,
-    /// CD-ROM drives. They come without what is in them, which may be long gone.
+    /// The number of CD-ROM drives. They are imported empty, because their images may no longer exist.
     pub cdroms: usize,
-    pub nics: Vec<FoundNic>,
-    /// What has no counterpart, in words.
+    pub nics: Vec<SourceNic>,
+    /// Descriptions of the settings that cannot be imported.
     pub not_taken: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FoundDisk {
-    /// `sda`, `scsi0`: what it was called there.
+pub struct SourceDisk {
+    /// The device name in the source, such as `sda` or `scsi0`.
     pub name: String,
     pub source: Source,
     pub read_only: bool,
     pub shareable: bool,
-    /// Its initramfs may hold the driver of this one alone. None: SATA, IDE, or SCSI of another make.
+    /// The guest's initramfs may have a driver only for this bus. `None` for SATA, IDE and non-virtio SCSI.
     pub bus: Option<DiskBus>,
 }
 
-/// Where the content of a disk is.
+/// The location of a disk's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// A path that hosts of Quorate may have too, in a format that they read.
+    /// A path that Quorate hosts may also have, in a format that they support.
     Path(String, DiskFormat),
-    /// What `qemu-img convert` has to be given on the old host, as a shell has it.
+    /// A shell-quoted source argument for `qemu-img convert` on the source host.
     Elsewhere(String),
 }
 
@@ -102,55 +105,55 @@ impl Default for Source {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FoundNic {
+pub struct SourceNic {
     pub mac: Option<MacAddr>,
-    /// The bridge or network that it was plugged into.
+    /// The source bridge or network.
     pub network: String,
-    /// The number in the name that the guest gives it: `ens18`.
+    /// The PCI slot, which determines the interface name in the guest, such as `ens18`.
     pub slot: Option<u8>,
-    /// That name, where it will be another.
-    pub was_called: Option<String>,
+    /// The old interface name, if it will change.
+    pub old_name: Option<String>,
 }
 
-/// How a machine is to be taken.
+/// Options of an import.
 #[derive(Debug, Clone, Default)]
-pub struct Wishes {
+pub struct ImportOptions {
     pub name: Option<String>,
-    /// Where its disks will be; as they are named, when left out.
+    /// The directory for the disks. `None` keeps their paths.
     pub images: Option<String>,
-    /// Bridges of the hosts, by what they were called there.
+    /// Maps source networks to host bridges.
     pub bridges: BTreeMap<String, String>,
-    /// By boot sectors, whatever it did.
+    /// Boot with BIOS regardless of the source firmware.
     pub by_bios: bool,
-    /// What local time is ahead of UTC, here and now.
+    /// The client's current UTC offset.
     pub local_time_minutes: i32,
 }
 
-impl Wishes {
-    /// Where what is copied goes.
+impl ImportOptions {
+    /// The destination directory of copied disks.
     fn directory(&self) -> &str {
         self.images.as_deref().unwrap_or(IMAGES).trim_end_matches('/')
     }
 }
 
-/// A VM of ours.
+/// The result of an import.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Imported {
     pub definition: VmCreate,
-    /// Commands that make its disks.
+    /// Shell commands that copy the disks.
     pub copy: Vec<String>,
     pub not_taken: Vec<String>,
     /// Instructions for the first start, which is always left to the operator.
     pub start: String,
 }
 
-/// Reads a definition of any of these formats. `path` tells what the file is called, and where.
-pub fn read(text: &str, path: &str) -> Result<Found, String> {
+/// Parses a definition in any supported format. `path` provides the file's name and directory.
+pub fn read(text: &str, path: &str) -> Result<SourceVm, String> {
     let start = text.trim_start();
     match start.starts_with('<') {
         false => proxmox::read(text, path),
         true => {
-            let document = roxmltree::Document::parse(start).map_err(|error| format!("it is damaged: {error}"))?;
+            let document = roxmltree::Document::parse(start).map_err(|error| format!("the XML is damaged: {error}"))?;
             match document.root_element().tag_name().name() {
                 "domain" => libvirt::read(document.root_element()),
                 "Envelope" => ovf::read(document.root_element(), path),
@@ -160,13 +163,13 @@ pub fn read(text: &str, path: &str) -> Result<Found, String> {
     }
 }
 
-impl Found {
-    pub fn into_vm(self, wishes: &Wishes) -> Result<Imported, String> {
-        let by_uefi = self.by_uefi && !wishes.by_bios;
-        let Found { vcpus, topology, memory_mib, uefi_variables, cdroms, mut not_taken, .. } = self;
-        let name = match &wishes.name {
+impl SourceVm {
+    pub fn into_vm(self, options: &ImportOptions) -> Result<Imported, String> {
+        let by_uefi = self.by_uefi && !options.by_bios;
+        let SourceVm { vcpus, topology, memory_mib, uefi_variables, cdroms, mut not_taken, .. } = self;
+        let name = match &options.name {
             Some(name) => name.clone(),
-            None => plain_name(&self.name, &mut not_taken)?,
+            None => valid_name(&self.name, &mut not_taken)?,
         };
         if self.disks.first().is_some_and(|disk| disk.bus.is_none()) {
             not_taken.push(NO_CONTROLLER.to_owned());
@@ -174,11 +177,11 @@ impl Found {
         let mut copy = Vec::new();
         let mut ids = BTreeSet::new();
         let disks: Vec<DiskBody> =
-            self.disks.into_iter().map(|disk| disk.into_body(&name, wishes, &mut ids, &mut copy)).collect();
+            self.disks.into_iter().map(|disk| disk.into_body(&name, options, &mut ids, &mut copy)).collect();
         let uefi_variables = uefi_variables.filter(|_| by_uefi).map(|source| {
-            // Where the disk is, all of its hosts find both.
+            // Store the variables next to the disk, so that every host that reaches one reaches both.
             let own = disks.iter().find(|disk| !disk.read_only && !disk.shareable && !disk.path.starts_with("/dev/"));
-            let path = own.map_or_else(|| format!("{}/{name}", wishes.directory()), |disk| disk.path.clone());
+            let path = own.map_or_else(|| format!("{}/{name}", options.directory()), |disk| disk.path.clone());
             let path = format!("{path}.efivars");
             copy.push(format!("qemu-img convert -O raw {source} {}", quoted(&path)));
             path
@@ -188,24 +191,28 @@ impl Found {
         }
         let tpm = by_uefi && self.tpm;
         if self.tpm {
-            not_taken.push(if tpm { NO_KEYS } else { "its TPM, which takes UEFI" }.to_owned());
+            not_taken.push(if tpm { NO_KEYS } else { "its TPM, which requires UEFI" }.to_owned());
         }
         let mut slots = BTreeSet::new();
         let nics: Vec<_> = (0..)
             .zip(self.nics)
-            .map(|(number, nic)| nic.into_nic(number, wishes, &mut slots, &mut not_taken))
+            .map(|(number, nic)| nic.into_nic(number, options, &mut slots, &mut not_taken))
             .collect();
         let was_transitional = self.virtio_transitional && !by_uefi;
         let is_transitional = was_transitional && disks.len() + nics.len() <= VmSpec::MAX_TRANSITIONAL;
         if was_transitional && !is_transitional {
-            not_taken.push("the old ids of its virtio devices, which are too many for them: a Linux older than 4.0 does not find its disks".to_owned());
+            not_taken.push(
+                "the legacy IDs of its virtio devices, because it has too many devices: Linux older than 4.0 will \
+                 not find its disks"
+                    .to_owned(),
+            );
         }
         let mut clock_offset_minutes = self.clock_ahead_minutes;
         if self.in_local_time {
-            clock_offset_minutes += wishes.local_time_minutes;
+            clock_offset_minutes += options.local_time_minutes;
             not_taken.push(format!(
-                "the time zone of its host: its clock starts at UTC{}, which is local time on this machine now; \
-                 `quorate vm change {name} --clock-offset OFFSET` sets another",
+                "the time zone of its host: its clock starts at UTC{}, the current local time of this machine; \
+                 change it with `quorate vm set {name} --clock-offset OFFSET`",
                 clock_offset(clock_offset_minutes)
             ));
         }
@@ -216,13 +223,13 @@ impl Found {
         let cpu = topology.map(|topology| Cpu { topology: Some(topology), ..Cpu::default() });
         // `Always` would start the guest at once: beside the old machine, or on a disk that is still being copied.
         let run_strategy = RunStrategy::Manual;
-        let start = start_steps(&name, self.starts_by_itself);
+        let start = start_steps(&name, self.autostart);
         let machine = if by_uefi { MachineType::QUefi1 } else { MachineType::QBios1 };
         let spec = VmSpecBody {
             machine: Some(machine),
             uefi_variables,
             vcpus: Some(vcpus),
-            // A whole number of large pages.
+            // Round up to whole 2 MiB pages.
             memory_mib: Some(memory_mib.next_multiple_of(2)),
             disks: Some(disks),
             cdroms: (cdroms > 0).then(|| vec![String::new(); cdroms.min(VmSpec::MAX_CDROMS)]),
@@ -249,43 +256,48 @@ fn start_steps(name: &str, had_autostart: bool) -> String {
     );
     match had_autostart {
         true => format!(
-            "{start}\nthe old machine started with its host. Turn that off there, and after the first start here, run:\n  \
-             quorate vm change {name} --run-strategy always"
+            "{start}\n\
+             the old machine started with its host. Turn that off there, and after the first start here, run:\n  \
+             quorate vm set {name} --run-strategy always"
         ),
         false => start,
     }
 }
 
-/// The name, or the nearest that a VM can have.
-fn plain_name(found: &str, not_taken: &mut Vec<String>) -> Result<String, String> {
+/// Returns `found`, or the closest valid VM name.
+fn valid_name(found: &str, not_taken: &mut Vec<String>) -> Result<String, String> {
     if let Ok(name) = names::vm(found) {
         return Ok(name);
     }
-    let near: String =
-        found.chars().map(|sign| if sign.is_alphanumeric() || "._+-".contains(sign) { sign } else { '-' }).collect();
+    let near: String = found.chars().map(|c| if c.is_alphanumeric() || "._+-".contains(c) { c } else { '-' }).collect();
     let near: String = near.trim_matches('-').chars().take(names::VM_MAX).collect();
-    let name =
-        names::vm(&near).map_err(|_| format!("{found:?} cannot be the name of a VM; name another with --name"))?;
-    not_taken.push(format!("the name {found:?}: {name}"));
+    let name = names::vm(&near).map_err(|_| format!("{found:?} is not a valid VM name; choose another with --name"))?;
+    not_taken.push(format!("the name {found:?}: renamed to {name}"));
     Ok(name)
 }
 
-/// `preferred`, or with a number behind it.
-fn free(preferred: &str, taken: &mut BTreeSet<String>) -> String {
+/// Returns `preferred`, with a numeric suffix if it is in use.
+fn unique_id(preferred: &str, taken: &mut BTreeSet<String>) -> String {
     let names = std::iter::once(preferred.to_owned()).chain((2..).map(|number| format!("{preferred}-{number}")));
     let name = names.into_iter().find(|name| !taken.contains(name)).unwrap_or_default();
     taken.insert(name.clone());
     name
 }
 
-impl FoundDisk {
-    fn into_body(self, vm: &str, wishes: &Wishes, ids: &mut BTreeSet<String>, copy: &mut Vec<String>) -> DiskBody {
+impl SourceDisk {
+    fn into_body(
+        self,
+        vm: &str,
+        options: &ImportOptions,
+        ids: &mut BTreeSet<String>,
+        copy: &mut Vec<String>,
+    ) -> DiskBody {
         let id: String = self.name.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-        let id = free(if id.is_empty() { "disk" } else { &id }, ids);
-        let (path, format) = match (&self.source, &wishes.images) {
+        let id = unique_id(if id.is_empty() { "disk" } else { &id }, ids);
+        let (path, format) = match (&self.source, &options.images) {
             (Source::Path(path, format), None) => (path.clone(), *format),
             (source, _) => {
-                let path = format!("{}/{vm}-{id}.qcow2", wishes.directory());
+                let path = format!("{}/{vm}-{id}.qcow2", options.directory());
                 let from = match source {
                     Source::Path(path, _) => quoted(path),
                     Source::Elsewhere(source) => source.clone(),
@@ -299,23 +311,30 @@ impl FoundDisk {
     }
 }
 
-impl FoundNic {
-    fn into_nic(self, number: usize, wishes: &Wishes, slots: &mut BTreeSet<u8>, not_taken: &mut Vec<String>) -> Nic {
+impl SourceNic {
+    fn into_nic(
+        self,
+        number: usize,
+        options: &ImportOptions,
+        slots: &mut BTreeSet<u8>,
+        not_taken: &mut Vec<String>,
+    ) -> Nic {
         let id = format!("net{number}");
-        if let Some(name) = self.was_called {
+        if let Some(name) = self.old_name {
             not_taken.push(format!(
-                "the name {name} of network card {id}: the guest calls it otherwise; settings by its address go on"
+                "the interface name {name} of NIC {id}: it changes in the guest; settings that match the MAC address \
+                 still apply"
             ));
         }
         let slot = self.slot.filter(|slot| (1..=VmSpec::SLOTS).contains(slot) && slots.insert(*slot));
-        let bridge = wishes.bridges.get(&self.network).cloned().unwrap_or(self.network);
+        let bridge = options.bridges.get(&self.network).cloned().unwrap_or(self.network);
         Nic { mac: self.mac, slot, ..Nic::new(&id, &bridge) }
     }
 }
 
-/// As a shell takes it whole.
+/// Quotes `text` as a single shell argument.
 pub fn quoted(text: &str) -> String {
-    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "/._-+:=@%,".contains(sign);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:=@%,".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         text.to_owned()
     } else {

@@ -5,7 +5,7 @@
 use hostd_api::vm::{VmCreate, VmView};
 use statemachine::state::RunStrategy;
 
-use super::{Imported, Wishes, start_steps};
+use super::{ImportOptions, Imported, start_steps};
 
 pub const NAMESPACE: &str = "urn:quorate:ovf:1";
 
@@ -29,14 +29,14 @@ pub fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<&str>) 
 }
 
 /// `None` if the envelope has no such section.
-pub fn read(envelope: &str, wishes: &Wishes) -> Result<Option<Imported>, String> {
+pub fn read(envelope: &str, options: &ImportOptions) -> Result<Option<Imported>, String> {
     let Ok(document) = roxmltree::Document::parse(envelope.trim_start()) else { return Ok(None) };
     let Some(section) = document.descendants().find(|node| node.has_tag_name((NAMESPACE, "Definition"))) else {
         return Ok(None);
     };
     let saved: VmCreate = serde_json::from_str(section.text().unwrap_or_default())
         .map_err(|why| format!("its definition is damaged, or needs a newer version of quorate: {why}"))?;
-    let name = wishes.name.clone().unwrap_or(saved.name);
+    let name = options.name.clone().unwrap_or(saved.name);
     let start = start_steps(&name, saved.run_strategy == RunStrategy::Always);
     let mut spec = saved.spec;
     // A package may come from anywhere, so it must not give its guest a file of the hosts or a disk of the site.
@@ -44,7 +44,7 @@ pub fn read(envelope: &str, wishes: &Wishes) -> Result<Option<Imported>, String>
     spec.disks.iter_mut().flatten().for_each(|disk| disk.backing.clear());
     spec.cdroms.iter_mut().flatten().for_each(String::clear);
     for nic in spec.nics.iter_mut().flatten() {
-        nic.bridge = wishes.bridges.get(&nic.bridge).unwrap_or(&nic.bridge).clone();
+        nic.bridge = options.bridges.get(&nic.bridge).unwrap_or(&nic.bridge).clone();
     }
     let definition =
         VmCreate { name, cluster: None, run_strategy: RunStrategy::Manual, spec, scheduling: saved.scheduling };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roxmltree::Node;
 use statemachine::state::{DiskBus, OsKind};
 
-use super::{Found, FoundDisk, FoundNic, Source, quoted};
+use super::{Source, SourceDisk, SourceNic, SourceVm, quoted};
 
 mod resource {
     //! `rasd:ResourceType` (CIM_ResourceAllocationSettingData).
@@ -16,8 +16,8 @@ mod resource {
     pub const CD: &str = "15";
     pub const DVD: &str = "16";
     pub const DISK: &str = "17";
-    /// Controllers, and what every VM has.
-    pub const SILENT: &[&str] = &["5", "6", "20", "21", "24"];
+    /// Controllers, and devices that every VM has.
+    pub const IGNORED: &[&str] = &["5", "6", "20", "21", "24"];
 }
 
 /// The text of a child, whatever its namespace.
@@ -29,15 +29,15 @@ fn attribute<'a>(node: Node<'a, '_>, name: &str) -> Option<&'a str> {
     node.attributes().find(|attribute| attribute.name() == name).map(|attribute| attribute.value())
 }
 
-pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<Found, String> {
+pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<SourceVm, String> {
     let all = |name: &'static str| envelope.descendants().filter(move |node| node.tag_name().name() == name);
     let files: BTreeMap<&str, &str> =
         all("File").filter_map(|file| Some((attribute(file, "id")?, attribute(file, "href")?))).collect();
-    // The file, and what oVirt says of the bus.
+    // Each disk's file and, for oVirt, its bus.
     let disks: BTreeMap<&str, (&str, Option<&str>)> = all("Disk")
         .filter_map(|disk| {
             let file = attribute(disk, "fileRef")?;
-            // oVirt names the file itself.
+            // oVirt puts the file name directly in `fileRef`.
             let file = files.get(file).copied().unwrap_or(file);
             Some((attribute(disk, "diskId")?, (file, attribute(disk, "disk-interface"))))
         })
@@ -46,17 +46,17 @@ pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<Found, String> {
         all("Item").filter_map(|item| Some((text(item, "InstanceID")?, text(item, "ResourceSubType")?))).collect();
     let system = all("VirtualSystem").chain(all("Content")).next().ok_or("it has no <VirtualSystem>")?;
     let name = text(system, "Name").or_else(|| attribute(system, "id")).ok_or("the virtual system has no name")?;
-    let mut found = Found { name: name.to_owned(), ..Found::default() };
+    let mut found = SourceVm { name: name.to_owned(), ..SourceVm::default() };
     let is_efi = |node: Node<'_, '_>| {
         attribute(node, "key") == Some("firmware")
             && attribute(node, "value").is_some_and(|value| value.eq_ignore_ascii_case("efi"))
     };
-    // oVirt's chipsets with their firmware, each one less than in its API: QEMU's older machine, then Q35 with BIOS, UEFI, Secure Boot.
+    // oVirt's BIOS types, each one less than in its API: i440fx, then Q35 with BIOS, UEFI and Secure Boot.
     let chipset = all("BiosType").find_map(|kind| kind.text()).map(str::trim);
     (found.virtio_transitional, found.secure_boot) = (chipset == Some("0"), chipset == Some("3"));
     found.by_uefi = all("Config").any(is_efi) || matches!(chipset, Some("2" | "3"));
     if all("OperatingSystemSection").any(is_windows) {
-        // None of these products gives Windows a clock in UTC unless it is told to.
+        // All of these products default to local time for Windows.
         (found.os, found.in_local_time) = (OsKind::Windows, true);
     }
     let directory = path.rsplit_once('/').map_or(".", |(directory, _)| directory);
@@ -82,33 +82,33 @@ pub fn read(envelope: Node<'_, '_>, path: &str) -> Result<Found, String> {
                 let place = text(item, "HostResource").unwrap_or_default();
                 let id = place.rsplit('/').next().unwrap_or_default();
                 let disk = disks.get(id).or_else(|| disks.values().find(|(file, _)| *file == place));
-                let (file, interface) = disk.ok_or_else(|| format!("the file of disk {what:?} is not named"))?;
+                let (file, interface) = disk.ok_or_else(|| format!("disk {what:?} has no file"))?;
                 let controller = || text(item, "Parent").and_then(|parent| controllers.get(parent).copied());
                 let source = Source::Elsewhere(quoted(&format!("{directory}/{file}")));
                 let name = format!("disk{}", found.disks.len() + 1);
                 let bus = interface.or_else(controller).and_then(bus);
                 found.files.push((*file).to_owned());
-                found.disks.push(FoundDisk { name, source, bus, ..FoundDisk::default() });
+                found.disks.push(SourceDisk { name, source, bus, ..SourceDisk::default() });
             }
             resource::ETHERNET => {
                 let mac = text(item, "Address").or_else(|| text(item, "MACAddress")).and_then(|mac| mac.parse().ok());
                 let network = text(item, "Connection").filter(|name| !name.is_empty()).unwrap_or("br0").to_owned();
-                found.nics.push(FoundNic { mac, network, ..FoundNic::default() });
+                found.nics.push(SourceNic { mac, network, ..SourceNic::default() });
             }
             resource::CD | resource::DVD => found.cdroms += 1,
-            resource::FLOPPY => found.not_taken.push(format!("{what}: it has no floppy disks")),
-            kind if resource::SILENT.contains(&kind) => {}
+            resource::FLOPPY => found.not_taken.push(format!("{what}: floppy drives are not supported")),
+            kind if resource::IGNORED.contains(&kind) => {}
             _ => found.not_taken.push(what.to_owned()),
         }
     }
     match (found.vcpus, found.memory_mib) {
-        (0, _) => Err("it does not say how many processors the machine has".to_owned()),
-        (_, 0) => Err("it does not say how much memory the machine has".to_owned()),
+        (0, _) => Err("it does not specify the number of vCPUs".to_owned()),
+        (_, 0) => Err("it does not specify the memory size".to_owned()),
         _ => Ok(found),
     }
 }
 
-/// `VirtIO_SCSI` is oVirt's word, `VirtioSCSI` that of VirtualBox.
+/// oVirt writes `VirtIO_SCSI`, and VirtualBox `VirtioSCSI`.
 fn bus(interface: &str) -> Option<DiskBus> {
     let plain: String = interface.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
     match plain.as_str() {
@@ -120,8 +120,8 @@ fn bus(interface: &str) -> Option<DiskBus> {
 
 /// VMware has `vmw:osType="windows9_64Guest"`, VirtualBox `<vbox:OSType>Windows10_64`, oVirt `<Description>windows_2022`.
 fn is_windows(section: Node<'_, '_>) -> bool {
-    let words = [attribute(section, "osType"), text(section, "OSType"), text(section, "Description")];
-    words.into_iter().flatten().any(|words| words.to_lowercase().contains("windows"))
+    let labels = [attribute(section, "osType"), text(section, "OSType"), text(section, "Description")];
+    labels.into_iter().flatten().any(|labels| labels.to_lowercase().contains("windows"))
 }
 
 /// `byte * 2^20`, `MegaBytes`, `GigaBytes`.

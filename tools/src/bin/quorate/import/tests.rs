@@ -1,4 +1,4 @@
-//! Definitions as their programs write them, by their documentation.
+//! Import tests. The sample definitions follow each product's documentation.
 
 use super::*;
 
@@ -67,14 +67,14 @@ const OVF: &str = r#"<?xml version="1.0"?>
 </Envelope>
 "#;
 
-fn import(text: &str, path: &str, wishes: &Wishes) -> Imported {
-    read(text, path).and_then(|found| found.into_vm(wishes)).expect("a machine")
+fn import(text: &str, path: &str, options: &ImportOptions) -> Imported {
+    read(text, path).and_then(|found| found.into_vm(options)).expect("a machine")
 }
 
 #[test]
-fn a_domain_of_libvirt_keeps_its_disks_cards_and_processors() {
+fn libvirt_domain_keeps_its_disks_nics_and_vcpus() {
     let bridges = BTreeMap::from([("default".to_owned(), "br0".to_owned())]);
-    let vm = import(DOMAIN, "web1.xml", &Wishes { bridges, ..Wishes::default() });
+    let vm = import(DOMAIN, "web1.xml", &ImportOptions { bridges, ..ImportOptions::default() });
     let VmCreate { name, spec, .. } = vm.definition;
     assert_eq!((name.as_str(), spec.vcpus, spec.memory_mib), ("web-1", Some(4), Some(2048)));
     let disks: Vec<_> = spec
@@ -97,26 +97,26 @@ fn a_domain_of_libvirt_keeps_its_disks_cards_and_processors() {
         .nics
         .iter()
         .flatten()
-        .map(|nic| (nic.bridge.as_str(), nic.mac.expect("its own").to_string(), nic.slot))
+        .map(|nic| (nic.bridge.as_str(), nic.mac.expect("the MAC address is kept").to_string(), nic.slot))
         .collect();
     assert_eq!(
         nics,
         [("virbr0", "52:54:00:6b:3c:58".to_owned(), Some(3)), ("br0", "52:54:00:6b:3c:59".to_owned(), None)]
     );
     assert_eq!(spec.cpu.and_then(|cpu| cpu.topology), Some(Topology { sockets: 1, cores: 2, threads: 2 }));
-    for words in ["\"web 1\"", "the image /iso/debian.iso", "enp1s0", "<hostdev> (usb)"] {
-        assert!(vm.not_taken.iter().any(|it| it.contains(words)), "{words}: {:?}", vm.not_taken);
+    for note in ["\"web 1\"", "the image /iso/debian.iso", "enp1s0", "<hostdev> (usb)"] {
+        assert!(vm.not_taken.iter().any(|it| it.contains(note)), "{note}: {:?}", vm.not_taken);
     }
     assert_eq!(vm.not_taken.len(), 4, "{:?}", vm.not_taken);
     assert_eq!(spec.cdroms, Some(vec![String::new()]));
 }
 
 #[test]
-fn a_definition_of_proxmox_as_windows_saves_it_is_the_same_machine() {
+fn proxmox_definition_with_crlf_is_imported() {
     let vm = import(
         PROXMOX,
         "/etc/pve/qemu-server/101.conf",
-        &Wishes { images: Some("/srv/vm/".to_owned()), ..Wishes::default() },
+        &ImportOptions { images: Some("/srv/vm/".to_owned()), ..ImportOptions::default() },
     );
     let VmCreate { name, spec, run_strategy, .. } = vm.definition;
     assert_eq!(
@@ -124,7 +124,7 @@ fn a_definition_of_proxmox_as_windows_saves_it_is_the_same_machine() {
         ("web1", Some(4), Some(2050), RunStrategy::Manual)
     );
     let disks: Vec<_> = spec.disks.iter().flatten().map(|disk| disk.path.as_str()).collect();
-    assert_eq!(disks, ["/srv/vm/web1-scsi1.qcow2", "/srv/vm/web1-scsi0.qcow2"], "the one that boots is the first");
+    assert_eq!(disks, ["/srv/vm/web1-scsi1.qcow2", "/srv/vm/web1-scsi0.qcow2"], "the boot disk is first");
     assert_eq!(
         vm.copy[0],
         "qemu-img convert -p -O qcow2 \"$(pvesm path local-lvm:vm-101-disk-0)\" /srv/vm/web1-scsi1.qcow2"
@@ -134,34 +134,34 @@ fn a_definition_of_proxmox_as_windows_saves_it_is_the_same_machine() {
     assert_eq!(nics, [("vmbr0", Some(18), true), ("vmbr1", Some(19), true)], "ens18 stays ens18");
     assert_eq!(
         vm.not_taken,
-        ["hostpci0: 0000:01:00,pcie=1", "net0: the tag of VLAN 100; give it a bridge of its own in that VLAN"]
+        ["hostpci0: 0000:01:00,pcie=1", "net0: VLAN tag 100; use a dedicated bridge on that VLAN"]
     );
 }
 
 #[test]
 fn no_import_starts_its_guest_and_autostart_becomes_a_command() {
-    let wishes = Wishes { name: Some("new".to_owned()), ..Wishes::default() };
+    let options = ImportOptions { name: Some("new".to_owned()), ..ImportOptions::default() };
     for (text, path, had_autostart) in
         [(PROXMOX, "101.conf", true), (DOMAIN, "web.xml", false), (OVF, "app.ovf", false)]
     {
-        let Imported { definition, start, .. } = import(text, path, &wishes);
+        let Imported { definition, start, .. } = import(text, path, &options);
         assert_eq!((definition.run_strategy, definition.spec.highly_available), (RunStrategy::Manual, None), "{path}");
         assert!(start.contains("Shut the old machine down first"), "{start}");
         let commands: Vec<&str> = start.lines().filter_map(|line| line.strip_prefix("  ")).collect();
-        let all = ["quorate vm start new", "quorate vm change new --run-strategy always"];
+        let all = ["quorate vm start new", "quorate vm set new --run-strategy always"];
         assert_eq!(commands, all[..1 + usize::from(had_autostart)], "{path}");
     }
 }
 
 #[test]
 fn an_envelope_names_the_files_of_its_disks() {
-    let vm = import(OVF, "exports/app.ovf", &Wishes::default());
+    let vm = import(OVF, "exports/app.ovf", &ImportOptions::default());
     assert_eq!((vm.definition.spec.vcpus, vm.definition.spec.memory_mib), (Some(2), Some(4096)));
     assert_eq!(
         vm.copy,
         ["qemu-img convert -p -O qcow2 exports/app-disk001.vmdk /var/lib/quorate/images/app-disk1.qcow2"]
     );
-    assert_eq!(vm.definition.spec.nics.expect("one")[0].bridge, "VM Network", "which --bridge has to name anew");
+    assert_eq!(vm.definition.spec.nics.expect("one")[0].bridge, "VM Network", "needs a --bridge mapping");
     assert_eq!(
         (vm.definition.spec.cdroms, vm.not_taken),
         (Some(vec![String::new()]), vec![super::NO_CONTROLLER.to_owned()])
@@ -171,7 +171,7 @@ fn an_envelope_names_the_files_of_its_disks() {
 #[test]
 fn a_disk_on_virtio_scsi_stays_there_and_any_other_is_on_virtio() {
     let buses = |text: &str| -> Vec<DiskBus> {
-        let vm = import(text, "x", &Wishes::default());
+        let vm = import(text, "x", &ImportOptions::default());
         vm.definition.spec.disks.iter().flatten().map(|disk| disk.bus).collect()
     };
     use DiskBus::{Scsi, Virtio};
@@ -205,10 +205,10 @@ fn a_disk_on_virtio_scsi_stays_there_and_any_other_is_on_virtio() {
 }
 
 #[test]
-fn a_machine_of_the_older_kind_keeps_the_ids_of_its_virtio_devices() {
+fn i440fx_vm_keeps_transitional_virtio() {
     let ids = |text: &str| {
-        let vm = import(text, "x", &Wishes::default());
-        (vm.definition.spec.virtio_transitional, vm.not_taken.iter().any(|words| words.contains("the old ids")))
+        let vm = import(text, "x", &ImportOptions::default());
+        (vm.definition.spec.virtio_transitional, vm.not_taken.iter().any(|note| note.contains("the legacy IDs")))
     };
     let disks: String = (2..8).map(|n| format!("scsi{n}: a:{n},size=1G\r\n")).collect();
     let many = PROXMOX.replace("sockets: 2", &format!("{disks}sockets: 2"));
@@ -234,66 +234,66 @@ fn ovirt_numbers_its_firmware_from_zero() {
         [(0, QBios1, None), (1, QBios1, None), (2, QUefi1, None), (3, QUefi1, Some(true))]
     {
         let text = OVF.replace("<VirtualSystem", &format!("<BiosType>{number}</BiosType><VirtualSystem"));
-        let spec = import(&text, "x", &Wishes::default()).definition.spec;
+        let spec = import(&text, "x", &ImportOptions::default()).definition.spec;
         assert_eq!((spec.machine, spec.secure_boot), (Some(machine), secure_boot), "{number}");
     }
 }
 
 #[test]
-fn what_uefi_firmware_has_kept_comes_along() {
+fn uefi_variables_are_imported() {
     let efidisk = "bios: ovmf\r\nefidisk0: local-lvm:vm-101-disk-2,efitype=4m,pre-enrolled-keys=1,size=4M";
     let uefi = PROXMOX.replace("bios: seabios", efidisk);
-    let vm = import(&uefi, "", &Wishes::default());
+    let vm = import(&uefi, "", &ImportOptions::default());
     let VmSpecBody { machine, uefi_variables, disks, .. } = vm.definition.spec;
     let path = &format!("{}.efivars", disks.expect("some")[0].path);
     assert_eq!((machine, uefi_variables.as_ref()), (Some(MachineType::QUefi1), Some(path)));
     let copy = format!("qemu-img convert -O raw \"$(pvesm path local-lvm:vm-101-disk-2)\" {path}");
     assert_eq!((vm.copy.last(), vm.definition.spec.secure_boot), (Some(&copy), Some(true)));
-    let without = import(&uefi.replace("pre-enrolled-keys=1,", ""), "", &Wishes::default());
+    let without = import(&uefi.replace("pre-enrolled-keys=1,", ""), "", &ImportOptions::default());
     assert_eq!(without.definition.spec.secure_boot, None);
 
-    let bios = import(&uefi, "", &Wishes { by_bios: true, ..Wishes::default() });
+    let bios = import(&uefi, "", &ImportOptions { by_bios: true, ..ImportOptions::default() });
     assert_eq!((bios.definition.spec.machine, bios.definition.spec.uefi_variables), (Some(MachineType::QBios1), None));
-    let older = import(&uefi.replace("efitype=4m,", ""), "", &Wishes::default());
-    assert!(older.not_taken.iter().any(|words| words.contains("BOOTX64.EFI")), "{:?}", older.not_taken);
+    let older = import(&uefi.replace("efitype=4m,", ""), "", &ImportOptions::default());
+    assert!(older.not_taken.iter().any(|note| note.contains("BOOTX64.EFI")), "{:?}", older.not_taken);
 
     let nvram = "<os><loader type='pflash' secure='yes'>/x.fd</loader><nvram template='/t.fd'>/var/lib/libvirt/qemu/nvram/a b.fd</nvram>";
-    let vm = import(&DOMAIN.replace("<os>", nvram), "", &Wishes::default());
+    let vm = import(&DOMAIN.replace("<os>", nvram), "", &ImportOptions::default());
     assert!(vm.copy.iter().any(|line| line.contains("'/var/lib/libvirt/qemu/nvram/a b.fd'")), "{:?}", vm.copy);
     assert_eq!(vm.definition.spec.secure_boot, Some(true));
     let chosen = "<os firmware='efi'><firmware><feature enabled='yes' name='secure-boot'/></firmware>";
-    let vm = import(&DOMAIN.replace("<os>", chosen), "", &Wishes::default());
+    let vm = import(&DOMAIN.replace("<os>", chosen), "", &ImportOptions::default());
     assert_eq!(vm.definition.spec.secure_boot, Some(true));
 }
 
 #[test]
-fn a_machine_with_a_tpm_gets_a_new_one_and_its_owner_is_told_of_the_keys() {
-    let told = |text: &str| {
-        let vm = import(text, "", &Wishes::default());
-        let words = vm.not_taken.iter().find(|words| words.to_lowercase().contains("tpm")).cloned();
-        (vm.definition.spec.tpm, words.unwrap_or_default())
+fn tpm_is_replaced_with_a_warning_about_its_keys() {
+    let tpm_and_note = |text: &str| {
+        let vm = import(text, "", &ImportOptions::default());
+        let note = vm.not_taken.iter().find(|note| note.to_lowercase().contains("tpm")).cloned();
+        (vm.definition.spec.tpm, note.unwrap_or_default())
     };
     let proxmox = |bios: &str, version: &str| {
         let tpm = format!("bios: {bios}\r\ntpmstate0: local-lvm:vm-101-disk-3,size=4M,version={version}");
-        told(&PROXMOX.replace("bios: seabios", &tpm))
+        tpm_and_note(&PROXMOX.replace("bios: seabios", &tpm))
     };
     let tpm = "<tpm model='tpm-crb'><backend type='emulator' version='2.0'/></tpm><emulator>";
     let libvirt = DOMAIN.replace("<os>", "<os firmware='efi'>").replace("<emulator>", tpm);
-    for (tpm, words) in [proxmox("ovmf", "v2.0"), told(&libvirt)] {
-        assert!(tpm == Some(true) && words.contains("recovery key"), "{words}");
+    for (tpm, note) in [proxmox("ovmf", "v2.0"), tpm_and_note(&libvirt)] {
+        assert!(tpm == Some(true) && note.contains("recovery key"), "{note}");
     }
-    assert_eq!(proxmox("seabios", "v2.0"), (None, "its TPM, which takes UEFI".to_owned()));
-    assert!(proxmox("ovmf", "v1.2").1.starts_with("tpmstate0: "), "there is none of that kind");
-    assert!(told(&libvirt.replace("2.0", "1.2")).1.contains("<tpm>"));
+    assert_eq!(proxmox("seabios", "v2.0"), (None, "its TPM, which requires UEFI".to_owned()));
+    assert!(proxmox("ovmf", "v1.2").1.starts_with("tpmstate0: "), "TPM 1.2 is not supported");
+    assert!(tpm_and_note(&libvirt.replace("2.0", "1.2")).1.contains("<tpm>"));
 }
 
 #[test]
-fn windows_comes_with_the_time_of_its_clock() {
+fn windows_keeps_its_clock_offset() {
     let read = |text: &str| {
-        let vm = import(text, "", &Wishes { local_time_minutes: 120, ..Wishes::default() });
+        let vm = import(text, "", &ImportOptions { local_time_minutes: 120, ..ImportOptions::default() });
         let VmSpecBody { os, clock_offset_minutes, .. } = vm.definition.spec;
-        let is_told = vm.not_taken.iter().any(|words| words.contains("UTC+02:00") && words.contains("--clock-offset"));
-        (os == Some(OsKind::Windows), clock_offset_minutes, is_told)
+        let is_reported = vm.not_taken.iter().any(|note| note.contains("UTC+02:00") && note.contains("--clock-offset"));
+        (os == Some(OsKind::Windows), clock_offset_minutes, is_reported)
     };
     let proxmox = |settings: &str| read(&PROXMOX.replace("cores: 2", &format!("cores: 2\r\n{settings}")));
     assert_eq!(proxmox("ostype: l26"), (false, None, false));
@@ -316,22 +316,25 @@ fn windows_comes_with_the_time_of_its_clock() {
     );
     let system = "<OperatingSystemSection vmw:osType='windows2019srv_64Guest'/><VirtualHardwareSection>";
     assert_eq!(read(&OVF.replace("<VirtualHardwareSection>", system)), (true, Some(120), true));
-    let zone =
-        import(&DOMAIN.replace("offset='utc'", "offset='timezone' timezone='Asia/Tokyo'"), "", &Wishes::default());
-    assert!(zone.not_taken.iter().any(|words| words.contains("Asia/Tokyo")), "{:?}", zone.not_taken);
+    let zone = import(
+        &DOMAIN.replace("offset='utc'", "offset='timezone' timezone='Asia/Tokyo'"),
+        "",
+        &ImportOptions::default(),
+    );
+    assert!(zone.not_taken.iter().any(|note| note.contains("Asia/Tokyo")), "{:?}", zone.not_taken);
 }
 
 #[test]
-fn what_cannot_be_read_is_said() {
-    for (text, words) in [
+fn invalid_definitions_report_the_cause() {
+    for (text, note) in [
         ("<domain><name>a</name></domain>", "no <vcpu>"),
         ("<domain><name>a</name>", "damaged"),
         ("<network/>", "neither a <domain>"),
-        ("hello", "no setting of Proxmox"),
-        ("memory: much", "no number"),
-        (&OVF.replace("<rasd:VirtualQuantity>2<", "<rasd:VirtualQuantity>many<"), "how many processors"),
+        ("hello", "not a Proxmox VE setting"),
+        ("memory: much", "not a number"),
+        (&OVF.replace("<rasd:VirtualQuantity>2<", "<rasd:VirtualQuantity>many<"), "number of vCPUs"),
     ] {
-        let why = read(text, "x").expect_err(words);
-        assert!(why.contains(words), "{why}");
+        let why = read(text, "x").expect_err(note);
+        assert!(why.contains(note), "{why}");
     }
 }

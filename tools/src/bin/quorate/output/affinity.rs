@@ -5,20 +5,19 @@ use hostd_api::read::List;
 use serde::Serialize;
 
 use super::table::or_dash;
-use super::{Show, Table, word};
+use super::{Show, Table, name};
 
 impl Show for List<AffinityGroupView> {
     fn table(&self) -> String {
-        let mut table =
-            Table::with_header(&["NAME", "CLUSTER", "PRIORITY", "ITS VMS", "WITH ITS HOSTS", "VMS", "HOSTS"]);
+        let mut table = Table::with_header(&["NAME", "CLUSTER", "PRIORITY", "VM RULE", "HOST RULE", "VMS", "HOSTS"]);
         for group in &self.items {
             let names = |names: &[String]| or_dash((!names.is_empty()).then(|| names.join(", ")));
             table.row(vec![
                 group.name.clone(),
                 group.cluster_name.clone(),
                 group.priority.to_string(),
-                word(&group.among_vms),
-                word(&group.with_hosts),
+                name(&group.among_vms),
+                name(&group.with_hosts),
                 names(&group.vms),
                 names(&group.hosts),
             ]);
@@ -27,7 +26,7 @@ impl Show for List<AffinityGroupView> {
     }
 }
 
-/// Rules that are not kept, each with its group.
+/// Violated affinity rules, each with its group.
 #[derive(Debug, Serialize)]
 pub struct AffinityStatus(pub Vec<BrokenRule>);
 
@@ -50,12 +49,12 @@ impl AffinityStatus {
 impl Show for AffinityStatus {
     fn table(&self) -> String {
         if self.0.is_empty() {
-            return "every rule is kept\n".to_owned();
+            return "no affinity rule is violated\n".to_owned();
         }
-        let mut table = Table::with_header(&["GROUP", "VM", "HOST", "RULE", "WHY IT IS NOT KEPT"]);
+        let mut table = Table::with_header(&["GROUP", "VM", "HOST", "RULE", "VIOLATION"]);
         for BrokenRule { group, breach } in &self.0 {
             let BreachView { vm, host, rule, why } = breach;
-            table.row(vec![group.clone(), vm.clone(), host.clone(), word(rule), why.clone()]);
+            table.row(vec![group.clone(), vm.clone(), host.clone(), name(rule), why.clone()]);
         }
         table.render()
     }

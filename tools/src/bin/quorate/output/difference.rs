@@ -1,4 +1,4 @@
-//! What became of things between two moments.
+//! Output of `quorate diff`.
 
 use hostd_api::difference::{DiffView, Difference, What};
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::fields::moment;
 use super::{Show, Table};
 
-/// A list or a text of the user may be long; `-o json` has all of it.
+/// Longer cells are truncated; `-o json` has the full value.
 const CELL_CHARS: usize = 60;
 
 impl Show for DiffView {
@@ -20,13 +20,13 @@ impl Show for DiffView {
         for Difference { entity, name, what, fields } in &self.items {
             let noun = entity.split('/').next().unwrap_or_default();
             let about = format!("{noun}/{name}");
-            let word = match what {
-                What::New => "is new",
-                What::Gone => "is gone",
+            let label = match what {
+                What::New => "created",
+                What::Gone => "deleted",
                 What::Changed => "",
             };
-            if !word.is_empty() {
-                table.row(vec![about.clone(), word.to_owned(), "-".to_owned(), "-".to_owned()]);
+            if !label.is_empty() {
+                table.row(vec![about.clone(), label.to_owned(), "-".to_owned(), "-".to_owned()]);
             }
             for change in fields {
                 table.row(vec![about.clone(), change.field.clone(), cell(&change.before), cell(&change.after)]);

@@ -1,4 +1,4 @@
-//! Events as lines: they arrive one by one, so their columns have fixed widths.
+//! Formats events as lines. Events are streamed, so the columns have fixed widths.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use statemachine::names;
 use crate::args::Format;
 use crate::exit::Failure;
 
-/// Names of the entities that a reader meets: `vm/<id>` as `vm/web1`.
+/// Maps entity IDs to names: `vm/<id>` to `vm/web1`.
 #[derive(Debug, Default)]
 pub struct Names(BTreeMap<String, String>);
 
@@ -22,7 +22,7 @@ impl Names {
         self.0.insert(entity, named);
     }
 
-    /// The entity's id form of what a person typed: `vm/web1` or `vm/<id>`.
+    /// Resolves user input, `vm/web1` or `vm/<id>`, to the ID form.
     pub fn entity<'a>(&'a self, typed: &'a str) -> &'a str {
         let typed_name = names::normal(typed);
         let is_host = typed_name.starts_with("host/");
@@ -48,7 +48,7 @@ impl Names {
         }
     }
 
-    /// A stream tells the names of what it creates.
+    /// Records the name from an event that creates or renames an entity.
     fn learn_from(&mut self, event: &EventView) {
         let name = match event.kind.as_str() {
             "SiteInitialised" | "DataCenterCreated" | "ClusterCreated" | "VmDefined" | "VmRenamed" => {
@@ -63,7 +63,7 @@ impl Names {
     }
 }
 
-/// Turns what the stream brings into text.
+/// Formats the items of an event stream.
 pub struct EventLines {
     format: Format,
     names: Names,
@@ -122,13 +122,13 @@ fn line(seq: &str, at: &str, kind: &str, entities: &str, actor: &str, what: &str
     format!("{}\n", printable(line.trim_end()))
 }
 
-/// One document a record: JSON Lines, or a YAML stream.
+/// One document per record: JSON Lines, or a YAML stream.
 fn record(format: Format, value: &impl Serialize) -> Result<String, Failure> {
     let text = match format {
         Format::Yaml => serde_norway::to_string(value).map(|text| format!("---\n{text}")).map_err(|e| e.to_string()),
         _ => serde_json::to_string(value).map(|text| text + "\n").map_err(|e| e.to_string()),
     };
-    text.map_err(|why| Failure::Local(format!("the event cannot be written: {why}")))
+    text.map_err(|why| Failure::Local(format!("cannot serialize the event: {why}")))
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Small parts of tables that several resources share.
+//! Formatting helpers shared by several tables.
 
 pub use hostd_api::words::moment;
 use jiff::{SignedDuration, Timestamp};
 
-/// How far a moment is away: `in 2h 59m`, `5m ago`, at most two units.
-pub fn distance(at: Timestamp, now: Timestamp) -> String {
+/// Formats a relative time with at most two units: `in 2h 59m`, `5m ago`.
+pub fn relative_time(at: Timestamp, now: Timestamp) -> String {
     let seconds = at.as_second().saturating_sub(now.as_second());
     let text = two_units(seconds.unsigned_abs());
     match seconds {
@@ -14,7 +14,7 @@ pub fn distance(at: Timestamp, now: Timestamp) -> String {
     }
 }
 
-/// What a clock is ahead of UTC: `+09:00`, `-03:30`.
+/// Formats a UTC offset: `+09:00`, `-03:30`.
 pub fn clock_offset(minutes: i32) -> String {
     let (sign, minutes) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
     format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
@@ -36,14 +36,27 @@ fn two_units(seconds: u64) -> String {
     }
 }
 
+/// Formats an interval without rounding: `365d`, `1d 6h 30m`.
+pub fn interval(minutes: u32) -> String {
+    let parts = [(minutes / 1440, 'd'), (minutes / 60 % 24, 'h'), (minutes % 60, 'm')];
+    let parts: Vec<String> =
+        parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}")).collect();
+    if parts.is_empty() { "0m".to_owned() } else { parts.join(" ") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
+    fn intervals_use_the_largest_units_and_are_exact() {
+        assert_eq!([525_600, 1830, 360, 1441, 5, 0].map(interval), ["365d", "1d 6h 30m", "6h", "1d 1m", "5m", "0m"]);
+    }
+
+    #[test]
     fn distances_have_at_most_two_units() {
         let now = Timestamp::from_second(1_000_000_000).unwrap();
-        let away = |seconds: i64| distance(Timestamp::from_second(1_000_000_000 + seconds).unwrap(), now);
+        let away = |seconds: i64| relative_time(Timestamp::from_second(1_000_000_000 + seconds).unwrap(), now);
         assert_eq!(away(0), "now");
         assert_eq!(away(10_799), "in 2h 59m");
         assert_eq!(away(-65), "1m 5s ago");

@@ -1,4 +1,4 @@
-//! The agent inside a guest.
+//! Output of `quorate guest show`.
 
 use hostd_api::guest::{AgentHealth, AgentView};
 
@@ -11,7 +11,7 @@ impl Show for AgentView {
         let health = match self.health {
             AgentHealth::Absent => "absent: install qemu-guest-agent in the guest",
             AgentHealth::Up => "up",
-            AgentHealth::Silent => "silent: it is connected and does not answer",
+            AgentHealth::Silent => "unresponsive: connected but not responding",
         };
         table.field("agent", health);
         table.field("version", or_dash(self.version.as_ref()));

@@ -1,13 +1,13 @@
-//! Hosts.
+//! Tables of hosts and fence devices.
 
 use hostd_api::host::{DeviceAnswer, HostView};
 use hostd_api::read::{Item, List};
 use jiff::Timestamp;
 use statemachine::state::{Capacity, HostMachine, PowerOutcome, UpgradeStep};
 
-use super::fields::distance;
+use super::fields::relative_time;
 use super::table::{memory, or_dash, yes_no};
-use super::{Show, Table, word};
+use super::{Show, Table, name};
 
 impl Show for List<HostView> {
     fn table(&self) -> String {
@@ -45,12 +45,12 @@ impl Show for List<HostView> {
 
 impl Show for Vec<DeviceAnswer> {
     fn table(&self) -> String {
-        let mut table = Table::with_header(&["DEVICE", "HOST IS", "ERROR"]);
-        for answer in self {
+        let mut table = Table::with_header(&["DEVICE", "POWER", "ERROR"]);
+        for result in self {
             // Only `fence_kdump` returns neither a status nor an error.
-            let kdump = answer.error.is_none().then(|| "not checked (kdump agent is installed)".to_owned());
-            let power = answer.power.as_ref().map(word).or(kdump);
-            table.row(vec![answer.device.clone(), or_dash(power), or_dash(answer.error.as_ref())]);
+            let kdump = result.error.is_none().then(|| "not checked (kdump agent is installed)".to_owned());
+            let power = result.power.as_ref().map(name).or(kdump);
+            table.row(vec![result.device.clone(), or_dash(power), or_dash(result.error.as_ref())]);
         }
         table.render()
     }
@@ -72,16 +72,13 @@ fn host(host: &HostView, now: Timestamp) -> String {
     table.field("guests", format!("{}, {} vCPUs, {}", host.usage.vms, host.usage.vcpus, memory(host.usage.memory_mib)));
     let capacity = &host.capacity;
     table.field("capacity", format!("{} CPU threads, {}", capacity.cpu_threads, memory(capacity.memory_mib)));
-    table.field("storage duty", format!("{}, priority {}", yes_no(host.spm), host.spm_priority));
+    table.field("SPM", format!("{}, priority {}", yes_no(host.spm), host.spm_priority));
     table.field("failure domain", or_dash(Some(&host.failure_domain).filter(|domain| !domain.is_empty())));
     if !host.labels.is_empty() {
         table.field("labels", host.labels.iter().cloned().collect::<Vec<_>>().join(", "));
     }
     if host.busy {
-        table.field(
-            "load",
-            "its processors have been busy for minutes: it gets new guests only where no other host can",
-        );
+        table.field("load", "sustained high CPU load: gets new guests only if no other host fits");
     }
     if let Some(machine) = &host.machine {
         let HostMachine { manufacturer, product, serial, os, kernel, sockets, cores, .. } = machine;
@@ -93,7 +90,10 @@ fn host(host: &HostView, now: Timestamp) -> String {
             let addresses: Vec<String> = nic.addresses.iter().map(ToString::to_string).collect();
             let part = nic.master.as_ref().map(|master| format!(" in {master}")).unwrap_or_default();
             let mac = nic.mac.map(|mac| mac.to_string()).unwrap_or_default();
-            table.field(&format!("card {}", nic.name), format!("{mac}{speed}{part} {}", addresses.join(" ")).trim());
+            table.field(
+                &format!("interface {}", nic.name),
+                format!("{mac}{speed}{part} {}", addresses.join(" ")).trim(),
+            );
         }
     }
     table.field("boot", host.boot);
@@ -108,7 +108,7 @@ fn host(host: &HostView, now: Timestamp) -> String {
         "clock",
         match host.clock_runs_while_stopped {
             true => "runs while the host is stopped",
-            false => "may stand while the host is stopped",
+            false => "may stop while the host is stopped",
         },
     );
     for guest in &host.leaving {
@@ -117,31 +117,31 @@ fn host(host: &HostView, now: Timestamp) -> String {
     table.field("fencing", &host.fencing);
     for device in &host.fence_devices {
         let options: Vec<String> = device.options.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let words = format!("{}, order {}, {} {}", device.name, device.order, device.agent, options.join(" "));
-        table.field("fence device", words.trim_end());
+        let text = format!("{}, order {}, {} {}", device.name, device.order, device.agent, options.join(" "));
+        table.field("fence device", text.trim_end());
     }
     if let Some(order) = &host.power_order {
         let outcome = match &order.outcome {
-            None => "under way".to_owned(),
+            None => "in progress".to_owned(),
             Some(PowerOutcome::Done) => "done".to_owned(),
             Some(PowerOutcome::Failed(why)) => format!("failed: {why}"),
         };
-        table.field("power", format!("{} by {}: {outcome}", word(&order.action), order.by));
+        table.field("power", format!("{} by {}: {outcome}", name(&order.action), order.by));
     }
     if let Some(step) = &host.upgrade {
-        let words = match step {
-            UpgradeStep::Waits => "it waits for its turn".to_owned(),
-            UpgradeStep::UnderWay { order, .. } => format!("under way since seq {order}"),
+        let text = match step {
+            UpgradeStep::Waits => "queued".to_owned(),
+            UpgradeStep::UnderWay { order, .. } => format!("in progress since seq {order}"),
             UpgradeStep::Done => "done".to_owned(),
             UpgradeStep::Failed(why) => format!("failed: {why}"),
         };
-        table.field("upgrade", words);
+        table.field("upgrade", text);
     }
     table.field("version", format!("{}, feature level {}", host.version, host.feature_level));
     let certificate = host.certificate.as_ref();
     table.field(
         "certificate",
-        or_dash(certificate.map(|it| format!("{}, ends {}", it.serial, distance(it.not_after, now)))),
+        or_dash(certificate.map(|it| format!("{}, expires {}", it.serial, relative_time(it.not_after, now)))),
     );
     table.render()
 }

@@ -1,4 +1,4 @@
-//! What hosts and VMs do now.
+//! Output of `quorate top`.
 
 use serde::Serialize;
 use statemachine::view::HostStatus;
@@ -12,7 +12,7 @@ pub struct Load {
     pub vms: Vec<VmLoad>,
 }
 
-/// Without figures: it gives no samples now.
+/// The values are `None` while the host provides no samples.
 #[derive(Debug, Serialize)]
 pub struct HostLoad {
     pub name: String,

@@ -1,6 +1,6 @@
-//! Answers as people read them, or as programs do.
+//! Prints API responses as tables, JSON or YAML.
 //!
-//! JSON and YAML are the bodies of the API unchanged, so that what is learnt from one holds for the other.
+//! JSON and YAML are the unchanged API bodies, so the API reference applies to them too.
 
 mod affinity;
 mod difference;
@@ -19,11 +19,11 @@ mod why;
 
 pub use affinity::AffinityStatus;
 pub use events::{EventLines, Names};
-pub use fields::clock_offset;
+pub use fields::{clock_offset, interval};
 pub use load::{HostLoad, Load, VmLoad};
 pub use people::who_and_what;
 pub use site::disagreement;
-pub use table::{Table, agree};
+pub use table::{Table, pluralize};
 pub use vms::{exit_line, pending_release};
 
 use std::io::{self, Write};
@@ -35,24 +35,24 @@ use serde::Serialize;
 use crate::args::Format;
 use crate::exit::Failure;
 
-/// What has a form for people.
+/// A value with a human-readable form.
 pub trait Show: Serialize {
     fn table(&self) -> String;
 }
 
-/// The form that a command line asks for which is not understood: clap reads it no further than to its first mistake.
-pub fn asked_for(line: &[String], environment: Option<String>) -> Format {
-    let words: Vec<&str> = line.iter().map(String::as_str).take_while(|word| *word != "--").collect();
-    let option = |word: &str| word.strip_prefix("--output").or(word.strip_prefix("-o")).map(str::to_owned);
-    let named = words.iter().enumerate().find_map(|(at, word)| match option(word)?.as_str() {
-        "" => words.get(at + 1).map(|value| (*value).to_owned()),
+/// Finds the output format in an invalid command line. clap cannot, because it stops at the first error.
+pub fn format_from_args(line: &[String], environment: Option<String>) -> Format {
+    let args: Vec<&str> = line.iter().map(String::as_str).take_while(|arg| *arg != "--").collect();
+    let option = |arg: &str| arg.strip_prefix("--output").or(arg.strip_prefix("-o")).map(str::to_owned);
+    let named = args.iter().enumerate().find_map(|(at, arg)| match option(arg)?.as_str() {
+        "" => args.get(at + 1).map(|value| (*value).to_owned()),
         value => Some(value.trim_start_matches('=').to_owned()),
     });
     let format = named.or(environment).and_then(|name| Format::from_str(&name, false).ok());
     format.unwrap_or(Format::Table)
 }
 
-/// Prints an answer in the form that was asked for.
+/// Prints a response in `format`.
 pub fn show<T: Show>(format: Format, value: &T) -> Result<(), Failure> {
     print(&text_of(format, value)?)
 }
@@ -64,7 +64,7 @@ pub fn text_of<T: Show>(format: Format, value: &T) -> Result<String, Failure> {
     }
 }
 
-/// Progress is drawn on stderr where that is a terminal, for people alone.
+/// Shows progress on stderr, only for table output on a terminal.
 pub fn progress(format: Format, bar: ProgressBar) -> ProgressBar {
     if format != Format::Table {
         bar.set_draw_target(ProgressDrawTarget::hidden());
@@ -72,7 +72,7 @@ pub fn progress(format: Format, bar: ProgressBar) -> ProgressBar {
     bar
 }
 
-/// What a person might do next, beside the answer. A program gets the answer and nothing else.
+/// Prints a hint to stderr, only for table output.
 pub fn advise(format: Format, sentence: &str) {
     if format == Format::Table {
         eprintln!("{sentence}");
@@ -84,7 +84,7 @@ pub fn warn(sentence: &str) {
     eprintln!("{sentence}");
 }
 
-/// Prints the answer to a write: a sentence for people, the body for programs.
+/// Prints the result of a write: `sentence` for table output, else the response body.
 pub fn done(format: Format, value: &impl Serialize, sentence: &str) -> Result<(), Failure> {
     match format {
         Format::Table => print(&format!("{sentence}\n")),
@@ -97,23 +97,23 @@ fn document(format: Format, value: &impl Serialize) -> Result<String, Failure> {
         Format::Yaml => serde_norway::to_string(value).map_err(|error| error.to_string()),
         _ => serde_json::to_string_pretty(value).map(|text| text + "\n").map_err(|error| error.to_string()),
     };
-    text.map_err(|why| Failure::Local(format!("the answer cannot be written: {why}")))
+    text.map_err(|why| Failure::Local(format!("cannot serialize the response: {why}")))
 }
 
 pub fn print(text: &str) -> Result<(), Failure> {
     print_bytes(text.as_bytes())
 }
 
-/// Bytes as they are, at once.
+/// Writes raw bytes to stdout and flushes.
 pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(Failure::Output)
 }
 
-/// The name of an enum's value as the API writes it.
-fn word(value: &impl Serialize) -> String {
+/// The API name of an enum value.
+fn name(value: &impl Serialize) -> String {
     match serde_json::to_value(value) {
-        Ok(serde_json::Value::String(word)) => word,
+        Ok(serde_json::Value::String(name)) => name,
         _ => String::from("?"),
     }
 }

@@ -11,7 +11,7 @@ use super::table::{Table, or_dash};
 
 impl Show for List<UserDetails> {
     fn table(&self) -> String {
-        let mut table = Table::with_header(&["NAME", "FULL NAME", "SIGNS IN", "GROUPS"]);
+        let mut table = Table::with_header(&["NAME", "FULL NAME", "SIGN-IN", "GROUPS"]);
         for UserDetails { user, renamed_to } in &self.items {
             let signs_in = match user {
                 UserView { disabled: true, .. } => "disabled",
@@ -20,12 +20,12 @@ impl Show for List<UserDetails> {
                 _ => "by directory",
             };
             let groups = user.groups.iter().map(Account::as_str).collect::<Vec<_>>().join(", ");
-            let said = |text: &str| or_dash(Some(text).filter(|text| !text.is_empty()));
+            let non_empty = |text: &str| or_dash(Some(text).filter(|text| !text.is_empty()));
             let name = match renamed_to {
                 Some(current) => format!("{} (now {current})", user.name),
                 None => user.name.to_string(),
             };
-            table.row(vec![name, said(&user.full_name), signs_in.to_owned(), said(&groups)]);
+            table.row(vec![name, non_empty(&user.full_name), signs_in.to_owned(), non_empty(&groups)]);
         }
         table.render()
     }

@@ -1,4 +1,4 @@
-//! What would become of guests.
+//! Output of `quorate simulate`.
 
 use hostd_api::rehearsal::{Fate, RehearsalView};
 
@@ -10,7 +10,7 @@ impl Show for RehearsalView {
         let mut text: String = self.remarks.iter().map(|remark| format!("{remark}\n")).collect();
         if self.vms.is_empty() {
             if self.remarks.is_empty() {
-                text.push_str("No guest runs there.\n");
+                text.push_str("No guests are affected.\n");
             }
             return text;
         }
@@ -18,7 +18,7 @@ impl Show for RehearsalView {
         for vm in &self.vms {
             let would = match (vm.fate, &vm.to) {
                 (Fate::Starts, Some(to)) => format!("start on {to}"),
-                (Fate::Moves, Some(to)) => format!("move to {to}"),
+                (Fate::Moves, Some(to)) => format!("migrate to {to}"),
                 _ => "wait".to_owned(),
             };
             table.row(vec![vm.name.clone(), or_dash(vm.from.as_ref()), would, or_dash(vm.why.as_ref())]);

@@ -1,4 +1,4 @@
-//! Status, membership, tokens, storage duty, digests.
+//! Tables of site status, membership, clusters, webhooks, tokens, SPM and state digests.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,17 @@ use hostd_api::webhook::WebhookView;
 use jiff::Timestamp;
 use statemachine::{HostId, Seq};
 
-use super::fields::{distance, moment};
-use super::table::{agree, or_dash, yes_no};
-use super::{Show, Table, word};
+use super::fields::{moment, relative_time};
+use super::table::{or_dash, pluralize, yes_no};
+use super::{Show, Table, name};
 
 impl Show for List<WebhookView> {
     fn table(&self) -> String {
-        let mut table = Table::with_header(&["NAME", "URL", "KINDS", "TAKEN UP TO", "STUCK"]);
+        let mut table = Table::with_header(&["NAME", "URL", "KINDS", "DELIVERED SEQ", "STUCK"]);
         for webhook in &self.items {
             let kinds = webhook.kinds.iter().cloned().collect::<Vec<_>>().join(",");
-            let stuck = webhook.stuck.as_ref().map(|it| format!("since {}, {} tries: {}", it.since, it.tries, it.why));
+            let stuck =
+                webhook.stuck.as_ref().map(|it| format!("since {}, {} attempts: {}", it.since, it.tries, it.why));
             table.row(vec![
                 webhook.name.clone(),
                 webhook.url.clone(),
@@ -41,7 +42,7 @@ impl Show for Status {
         let mut table = Table::bare();
         let Some(member) = &self.member else {
             table.field("host", format!("{} ({})", self.host_name, self.address));
-            table.field("site", "none: `quorate init` begins one, `quorate join TOKEN` enters one");
+            table.field("site", "none: create one with `quorate init`, or join one with `quorate join TOKEN`");
             table.field("version", &self.version);
             return table.render();
         };
@@ -52,13 +53,13 @@ impl Show for Status {
         let counts = member.counts;
         table.field("site", format!("{} ({})", member.site_name, member.site));
         table.field("host", format!("{} (id {}, {})", self.host_name, member.host, self.address));
-        table.field("role", word(&member.role));
+        table.field("role", name(&member.role));
         table.field(
             "leader",
             match (&member.leader_name, member.leader) {
                 (Some(name), Some(id)) => format!("{name} (id {id})"),
                 (_, Some(id)) => format!("id {id}"),
-                (_, None) => "none: writes wait until the voters have one".to_owned(),
+                (_, None) => "none: writes wait until a leader is elected".to_owned(),
             },
         );
         table.field("voters", hosts(&member.voters));
@@ -104,7 +105,7 @@ impl Show for List<ClusterView> {
                 or_dash(migration.downtime_ms.map(|ms| format!("{ms} ms"))),
                 or_dash(migration.mib_per_second.map(|mib| format!("{mib} MiB/s"))),
                 yes_no(migration.automatic.unwrap_or(true)).to_owned(),
-                word(&cluster.scheduling.policy),
+                name(&cluster.scheduling.policy),
                 yes_no(cluster.scheduling.balance).to_owned(),
                 yes_no(cluster.scheduling.ha_reservation).to_owned(),
             ]);
@@ -120,7 +121,7 @@ impl Show for Membership {
 }
 
 impl Show for TokenCreated {
-    /// Nothing but the text, so that it can be stored or piped; the rest of what people want is said on stderr.
+    /// Only the token, so that it can be stored or piped. Hints go to stderr.
     fn table(&self) -> String {
         format!("{}\n", self.token.expose())
     }
@@ -143,14 +144,14 @@ pub(super) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> String {
     for TokenDetails { token, created_by } in tokens {
         let status = match (token.status, token.used_by) {
             (TokenState::Used, Some(host)) => format!("used by host {host}"),
-            (status, _) => word(&status),
+            (status, _) => name(&status),
         };
         table.row(vec![
             token.id.to_string(),
-            token.user.as_ref().map_or_else(|| word(&token.purpose), |user| format!("user {user}"))
+            token.user.as_ref().map_or_else(|| name(&token.purpose), |user| format!("user {user}"))
                 + if token.signed_in_by.is_some() { ", browser" } else { "" },
             status,
-            distance(token.expires, now),
+            relative_time(token.expires, now),
             moment(token.created),
             or_dash(created_by.as_ref()),
             token.note.clone(),
@@ -193,7 +194,7 @@ impl Show for StateDigest {
             table.row(row);
         }
         let verdict = match disagreement(self) {
-            Some(seq) => format!("hosts DIFFER at seq {seq}: keep their disks, and report a defect"),
+            Some(seq) => format!("hosts DIFFER at seq {seq}: preserve their disks and report a bug"),
             None => verdict(self),
         };
         format!("{}{verdict}\n", table.render())
@@ -208,19 +209,19 @@ fn verdict(digest: &StateDigest) -> String {
     let silent = digest.hosts.iter().filter(|host| host.digest.is_none()).count() as u64;
     let silent = match silent {
         0 => String::new(),
-        count => format!("; {} did not answer", agree(count, "host")),
+        count => format!("; {} did not respond", pluralize(count, "host")),
     };
     match hosts_at.len() {
-        0 => "no host answered".to_owned(),
+        0 => "no host responded".to_owned(),
         1 => {
             let (seq, hosts) = hosts_at.iter().next().unwrap_or((&Seq::ZERO, &0));
-            format!("{} at seq {seq}, digests equal{silent}", agree(*hosts, "host"))
+            format!("{} at seq {seq}, digests equal{silent}", pluralize(*hosts, "host"))
         }
-        _ => format!("hosts are at different seqs, as they are while something is written: look again{silent}"),
+        _ => format!("hosts are at different seqs, which is normal during writes: try again{silent}"),
     }
 }
 
-/// The seq at which two hosts believe different things, if there is one (invariant E2).
+/// Returns a seq at which two hosts have different state, if any (invariant E2).
 pub fn disagreement(digest: &StateDigest) -> Option<Seq> {
     let mut seen: BTreeMap<Seq, (&str, &str)> = BTreeMap::new();
     for at in digest.hosts.iter().filter_map(|host| host.digest.as_ref()) {

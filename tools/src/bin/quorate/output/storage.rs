@@ -8,7 +8,7 @@ use statemachine::storage::{DomainPlace, SpaceLevel, size_in_words};
 
 use super::fields::moment;
 use super::table::{memory, or_dash, yes_no};
-use super::{Show, Table, word};
+use super::{Show, Table, name};
 
 fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
@@ -23,7 +23,7 @@ fn rows<T>(header: &[&str], items: &[T], row: impl Fn(&T) -> Vec<String>) -> Str
 
 fn free(domain: &DomainView) -> String {
     let level =
-        domain.space_level.filter(|level| *level != SpaceLevel::Enough).map(|level| format!(" ({})", word(&level)));
+        domain.space_level.filter(|level| *level != SpaceLevel::Enough).map(|level| format!(" ({})", name(&level)));
     or_dash(domain.space.map(|space| size_in_words(space.free_bytes) + &level.unwrap_or_default()))
 }
 
@@ -34,7 +34,7 @@ impl Show for List<DomainView> {
             vec![
                 it.name.clone(),
                 it.kind.clone(),
-                word(&it.status),
+                name(&it.status),
                 size,
                 free(it),
                 it.disks.to_string(),
@@ -49,7 +49,7 @@ impl Show for Item<DomainView> {
         let (domain, mut table) = (&self.item, Table::bare());
         table.field("name", &domain.name);
         table.field("id", domain.id);
-        table.field("status", word(&domain.status));
+        table.field("status", name(&domain.status));
         table.field(&domain.kind, &domain.location);
         if let DomainPlace::Block { iscsi: Some(iscsi), .. } = &domain.place {
             table.field("portals", iscsi.portals().collect::<Vec<_>>().join(" "));
@@ -60,9 +60,9 @@ impl Show for Item<DomainView> {
         table.field("critical below", or_dash(domain.critical_bytes.map(size_in_words)));
         table.field("disks", domain.disks);
         table.field("required", yes_no(domain.required));
-        table.field("records by", format!("{}, generation {}", or_dash(domain.keeper.as_ref()), domain.generation));
-        table.field("stale writes refused", domain.stale_writes);
-        domain.troubles.iter().for_each(|(host, why)| table.field(&format!("not reached by {host}"), why));
+        table.field("metadata owner", format!("{}, generation {}", or_dash(domain.keeper.as_ref()), domain.generation));
+        table.field("stale writes rejected", domain.stale_writes);
+        domain.troubles.iter().for_each(|(host, why)| table.field(&format!("inaccessible from {host}"), why));
         table.render()
     }
 }
@@ -91,14 +91,14 @@ fn owner(disk: &DiskView) -> String {
 impl Show for List<DiskView> {
     fn table(&self) -> String {
         rows(&["NAME", "CONTENT", "SIZE", "ALLOCATION", "STORAGE", "STATUS", "ATTACHED TO"], &self.items, |it| {
-            let allocation = or_dash(it.layers.last().map(|base| word(&base.allocation)));
+            let allocation = or_dash(it.layers.last().map(|base| name(&base.allocation)));
             vec![
                 it.name.clone(),
-                word(&it.content),
+                name(&it.content),
                 size_in_words(it.bytes),
                 allocation,
                 it.storage.clone(),
-                word(&it.status),
+                name(&it.status),
                 owner(it),
             ]
         })
@@ -110,15 +110,15 @@ impl Show for Item<DiskDetails> {
         let (DiskDetails { disk, split_over }, mut table) = (&self.item, Table::bare());
         table.field("name", &disk.name);
         table.field("id", disk.id);
-        table.field("status", word(&disk.status) + &disk.job.map(|job| format!(", by job {job}")).unwrap_or_default());
-        table.field("content", word(&disk.content));
+        table.field("status", name(&disk.status) + &disk.job.map(|job| format!(", by job {job}")).unwrap_or_default());
+        table.field("content", name(&disk.content));
         table.field("size", size_in_words(disk.bytes));
         table.field("storage", &disk.storage);
         if !split_over.is_empty() {
             table.field("split over", split_over.join(", "));
         }
         table.field("attached to", owner(disk));
-        table.field("deleted with its vm", yes_no(disk.with_vm));
+        table.field("deleted with its VM", yes_no(disk.with_vm));
         table.field("shareable", yes_no(disk.shareable));
         table.field("wipe after delete", yes_no(disk.wipe));
         if let Some(upload) = &disk.upload {
@@ -126,8 +126,8 @@ impl Show for Item<DiskDetails> {
         }
         for layer in &disk.layers {
             let takes =
-                layer.allocated_bytes.map(|bytes| format!(", takes {}", size_in_words(bytes))).unwrap_or_default();
-            table.field("layer", format!("{}, {}{takes}", layer.id, word(&layer.allocation)));
+                layer.allocated_bytes.map(|bytes| format!(", {} allocated", size_in_words(bytes))).unwrap_or_default();
+            table.field("layer", format!("{}, {}{takes}", layer.id, name(&layer.allocation)));
         }
         table.render()
     }
@@ -138,12 +138,12 @@ impl Show for Item<VmSnapshots> {
         let schedule = self
             .item
             .schedule
-            .map(|it| format!("one is taken every {} min, and {} of those are kept\n", it.every_minutes, it.keep));
+            .map(|it| format!("schedule: every {}, keeping {}\n", super::interval(it.every_minutes), it.keep));
         let table = rows(&["NAME", "TAKEN", "CONSISTENCY", "MEMORY", "DISKS", "NOTE"], &self.item.snapshots, |it| {
             vec![
                 it.name.clone(),
                 moment(it.at),
-                word(&it.consistency),
+                name(&it.consistency),
                 yes_no(it.memory).to_owned(),
                 listed(&it.disks),
                 it.note.clone(),
@@ -191,7 +191,7 @@ impl Show for List<JobView> {
     fn table(&self) -> String {
         rows(&["JOB", "ORDERED", "WHAT", "STATUS", "HOST", "DETAIL"], &self.items, |it| {
             let percent = it.progress.done_bytes.saturating_mul(100).checked_div(it.progress.total_bytes);
-            let status = word(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
+            let status = name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
             let what = format!("{} {}", it.kind.name(), it.subject);
             vec![
                 it.id.to_string(),

@@ -1,4 +1,4 @@
-//! Tables that line up: no borders, one line a row, no blanks at the end of a line. Good for eyes and for `grep`.
+//! Aligned plain-text tables: no borders, one line per row and no trailing whitespace, so that `grep` works.
 
 use std::fmt::Display;
 
@@ -17,7 +17,7 @@ impl Table {
     /// Without a header: for `name: value` lines.
     pub fn bare() -> Table {
         let mut table = comfy_table::Table::new();
-        // A row stays one line however narrow the terminal is: the terminal wraps, `grep` does not.
+        // Never wrap a row, even on a narrow terminal, so that `grep` matches whole rows.
         table.load_preset(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         Table(table)
     }
@@ -43,12 +43,12 @@ impl Table {
     }
 }
 
-/// What a guest or another host wrote must not move the cursor of whoever reads it, nor break a row.
+/// Replaces control characters, so that text from a guest or another host cannot move the cursor or break a row.
 pub fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// `-` where there is nothing.
+/// Formats `None` as `-`.
 pub fn or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -58,14 +58,14 @@ pub fn yes_no(value: bool) -> &'static str {
 }
 
 /// `1 host`, `2 hosts`.
-pub fn agree(count: u64, noun: &str) -> String {
+pub fn pluralize(count: u64, noun: &str) -> String {
     match count {
         1 => format!("1 {noun}"),
         count => format!("{count} {noun}s"),
     }
 }
 
-/// MiB as people say it, exactly: `512 MiB`, `2 GiB`, `1.5 GiB`.
+/// Formats MiB without rounding: `512 MiB`, `2 GiB`, `1.5 GiB`.
 pub fn memory(mib: u64) -> String {
     match mib {
         0..1024 => format!("{mib} MiB"),

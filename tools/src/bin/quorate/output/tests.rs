@@ -1,3 +1,5 @@
+//! Tests of table and event formatting.
+
 use hostd_api::Cursor;
 use hostd_api::digest::{DigestAt, HostDigest, StateDigest};
 use hostd_api::event::EventView;
@@ -23,15 +25,15 @@ a-longer-name  WaitForLaunch
 }
 
 #[test]
-fn a_line_that_is_not_understood_is_answered_in_the_form_that_it_names() {
+fn usage_error_uses_the_requested_format() {
     let line = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-    let format = |text: &str| asked_for(&line(text), None);
+    let format = |text: &str| format_from_args(&line(text), None);
     assert_eq!(format("quorate vm create x --colour blue -o json"), Format::Json);
     assert_eq!(format("quorate -o yaml vm nonsense"), Format::Yaml);
     assert_eq!(format("quorate vm start --output=json"), Format::Json);
     assert_eq!(format("quorate vm start -o xml"), Format::Table);
     assert_eq!(format("quorate guest exec --colour web1 -- sort -o json"), Format::Table);
-    assert_eq!(asked_for(&line("quorate host"), Some("json".to_owned())), Format::Json);
+    assert_eq!(format_from_args(&line("quorate host"), Some("json".to_owned())), Format::Json);
 }
 
 #[test]
@@ -42,7 +44,7 @@ fn a_cell_cannot_break_its_row_or_move_the_cursor() {
 }
 
 #[test]
-fn a_difference_is_a_line_a_field() {
+fn diff_has_one_line_per_field() {
     let view: hostd_api::difference::DiffView = serde_json::from_value(json!({
         "from": {"seq": 8, "time": "2026-12-01T08:30:00Z"},
         "to": {"seq": 12, "time": "2026-12-01T08:31:00Z"},
@@ -62,7 +64,7 @@ fn a_difference_is_a_line_a_field() {
     assert!(lines[3].starts_with("vm/web1  status          Up      Down"), "{text}");
     assert!(lines[4].starts_with("vm/web1  host_name       n2      -"), "{text}");
     assert!(lines[5].ends_with(&format!("{}...", "ä".repeat(60))), "{text}");
-    assert!(lines[6].starts_with("host/n3  is gone"), "{text}");
+    assert!(lines[6].starts_with("host/n3  deleted"), "{text}");
 }
 
 #[test]
@@ -104,11 +106,11 @@ fn digests_are_compared_at_equal_seq_only() {
 }
 
 #[test]
-fn a_host_that_does_not_answer_is_named_in_the_verdict() {
+fn verdict_counts_unreachable_hosts() {
     let silent =
         HostDigest { host: HostId(3), name: "n3".into(), digest: None, unreachable: Some("no answer in 2 s".into()) };
     let text = StateDigest { hosts: vec![digest(1, 70, "aa"), digest(2, 70, "aa"), silent] }.table();
-    assert!(text.contains("2 hosts at seq 70, digests equal; 1 host did not answer"), "{text}");
+    assert!(text.contains("2 hosts at seq 70, digests equal; 1 host did not respond"), "{text}");
     assert!(text.contains("no answer in 2 s"), "{text}");
 }
 
@@ -129,7 +131,7 @@ fn event(kind: &str, entity: &str, data: serde_json::Value) -> EventView {
 }
 
 #[test]
-fn an_event_line_names_what_the_stream_has_named_before() {
+fn event_line_uses_names_from_earlier_events() {
     let mut lines = EventLines::new(Format::Table, Names::default());
     let vm = "vm/00000000-0000-0000-0000-000000000001";
     lines.event(&event("VmDefined", vm, json!({"vm": &vm[3..], "name": "web1"}))).unwrap();
@@ -151,7 +153,7 @@ fn a_line_names_the_actor_and_shortens_hashes() {
 }
 
 #[test]
-fn events_for_programs_are_one_json_object_a_line() {
+fn json_events_are_one_object_per_line() {
     let mut lines = EventLines::new(Format::Json, Names::default());
     let text = lines.event(&event("VmDeleted", "vm/1", json!({}))).unwrap();
     assert_eq!(text.matches('\n').count(), 1);

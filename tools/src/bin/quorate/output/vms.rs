@@ -1,4 +1,4 @@
-//! Virtual machines.
+//! Tables of VMs.
 
 use std::net::IpAddr;
 
@@ -10,9 +10,9 @@ use statemachine::state::{BlockSize, Discard, Disk, DiskBus, Eviction, GuestFact
 use statemachine::state::{Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
 
-use super::fields::{clock_offset, distance};
+use super::fields::{clock_offset, relative_time};
 use super::table::{memory, or_dash, yes_no};
-use super::{Show, Table, agree, word};
+use super::{Show, Table, name, pluralize};
 
 impl Show for List<VmView> {
     fn table(&self) -> String {
@@ -28,7 +28,7 @@ impl Show for List<VmView> {
                 or_dash(vm.guest.as_deref().and_then(first_address)),
                 vm.spec.vcpus.to_string(),
                 memory(vm.spec.memory_mib),
-                word(&vm.run_strategy),
+                name(&vm.run_strategy),
                 yes_no(vm.spec.highly_available).to_owned(),
                 vm.id.to_string(),
             ]);
@@ -41,11 +41,11 @@ impl Show for List<VmView> {
 pub fn pending_release(vm: &VmView) -> Option<String> {
     let defined = vm.spec.release_class();
     let pause = match vm.release {
-        ReleaseClass::Lease => "; until then the VM still pauses when its host is cut off",
+        ReleaseClass::Lease => "; until then the VM still pauses when its host is isolated",
         _ => "",
     };
     (defined != vm.release && !Permit::is_live_change(vm.release, defined))
-        .then(|| format!("release class {} applies at the next start{pause}", word(&defined)))
+        .then(|| format!("release class {} applies at the next start{pause}", name(&defined)))
 }
 
 impl Show for Item<VmView> {
@@ -56,37 +56,37 @@ impl Show for Item<VmView> {
         table.field("name", &vm.name);
         table.field("id", vm.id);
         table.field("status", vm.status);
-        table.field("desired", format!("{} (run strategy {})", desired(vm), word(&vm.run_strategy)));
+        table.field("desired", format!("{} (run strategy {})", desired(vm), name(&vm.run_strategy)));
         table.field("host", or_dash(vm.host_name.as_ref()));
         table.field("epoch", or_dash(vm.epoch));
-        table.field("observed", or_dash(vm.observed.map(|status| word(&status))));
+        table.field("observed", or_dash(vm.observed.map(|status| name(&status))));
         let release_note = pending_release(vm).map(|note| format!(" ({note})")).unwrap_or_default();
-        table.field("released by", format!("{}{release_note}", word(&vm.release)));
+        table.field("release class", format!("{}{release_note}", name(&vm.release)));
         table.field("highly available", yes_no(spec.highly_available));
         table.field("priority", vm.scheduling.priority);
         if !vm.scheduling.labels.is_empty() {
-            table.field("needs labels", vm.scheduling.labels.iter().cloned().collect::<Vec<_>>().join(", "));
+            table.field("required labels", vm.scheduling.labels.iter().cloned().collect::<Vec<_>>().join(", "));
         }
         if vm.scheduling.eviction != Eviction::default() {
-            table.field("in maintenance", word(&vm.scheduling.eviction).replace('-', " "));
+            table.field("eviction", name(&vm.scheduling.eviction).replace('-', " "));
         }
         for probe in &vm.scheduling.probes {
             table.field("probe", probe);
         }
         table.field("cluster", &vm.cluster_name);
-        let pending = if vm.spec_pending { " (changed: until its next start it runs as it was)" } else { "" };
-        table.field("machine", format!("{}{pending}", word(&spec.machine)));
+        let pending = if vm.spec_pending { " (changes pending until the next start)" } else { "" };
+        table.field("machine", format!("{}{pending}", name(&spec.machine)));
         if spec.os != OsKind::Other {
-            table.field("for", word(&spec.os));
+            table.field("for", name(&spec.os));
         }
         if spec.clock_offset_minutes != 0 {
-            table.field("clock starts at", format!("UTC{}", clock_offset(spec.clock_offset_minutes)));
+            table.field("clock offset", format!("UTC{}", clock_offset(spec.clock_offset_minutes)));
         }
         table.field("vcpus", spec.vcpus);
         table.field("memory", memory(spec.memory_mib));
         match spec.machine {
-            MachineType::QUefi1 => table.field("boots", "its disks, by UEFI"),
-            MachineType::QBios1 => table.field("boots", "its first disk, by SeaBIOS"),
+            MachineType::QUefi1 => table.field("boots", "from disk, UEFI"),
+            MachineType::QBios1 => table.field("boots", "from the first disk, SeaBIOS"),
             MachineType::QDirect1 => {
                 table.field("kernel", &spec.kernel);
                 table.field("initrd", or_dash(spec.initrd.as_ref()));
@@ -118,8 +118,8 @@ impl Show for Item<VmView> {
             table.field(&format!("disk {}", disk.id), disk_line(disk));
         }
         for (number, (id, image)) in (1..).zip(spec.drives()) {
-            let told = vm.devices.iter().find(|device| device.id == id);
-            table.field(&format!("cd-rom {number}"), drive_line(image, told));
+            let reported = vm.devices.iter().find(|device| device.id == id);
+            table.field(&format!("cd-rom {number}"), drive_line(image, reported));
         }
         for nic in &spec.nics {
             table.field(&format!("nic {}", nic.id), format!("{} on {}", nic.mac_of(vm.id), nic.bridge));
@@ -141,7 +141,10 @@ impl Show for Item<VmView> {
         }
         if let Some(fault) = &vm.disk_fault {
             let cause = if fault.no_space { ", no space left" } else { "" };
-            table.field("I/O error", format!("disk {}{cause}: {}; paused until it is mended", fault.disk, fault.what));
+            table.field(
+                "I/O error",
+                format!("disk {}{cause}: {}; paused until the error is fixed", fault.disk, fault.what),
+            );
         }
         if let Some(guest) = &vm.guest {
             show_guest(&mut table, guest);
@@ -149,16 +152,16 @@ impl Show for Item<VmView> {
         if let Some(exit) = &vm.last_exit {
             table.field("last exit", exit_line(exit));
         }
-        if let Some(setback) = &vm.setback {
-            table.field("next start", next_start(setback, Timestamp::now()));
+        if let Some(backoff) = &vm.setback {
+            table.field("next start", next_start(backoff, Timestamp::now()));
         }
         table.render()
     }
 }
 
-/// What the guest's agent says, marked as the guest's own word.
+/// Adds the data reported by the guest agent, prefixed with "guest" to mark its source.
 fn show_guest(table: &mut Table, guest: &GuestFacts) {
-    table.field("guest name", or_dash(guest.hostname.as_ref()));
+    table.field("guest hostname", or_dash(guest.hostname.as_ref()));
     if let Some(os) = &guest.os {
         let name = os.pretty_name.as_ref().or(os.id.as_ref());
         let kernel = os.kernel.as_ref().map(|kernel| format!(" (kernel {kernel})")).unwrap_or_default();
@@ -175,7 +178,7 @@ fn show_guest(table: &mut Table, guest: &GuestFacts) {
     }
 }
 
-/// Where others most likely reach it: IPv4 before IPv6, link-local ones never.
+/// The most likely reachable address: IPv4 before IPv6, never link-local.
 fn first_address(guest: &GuestFacts) -> Option<IpAddr> {
     let all = guest.interfaces.iter().flat_map(|interface| &interface.addresses).map(IpNet::addr);
     let reachable = all.filter(|address| match address {
@@ -185,32 +188,32 @@ fn first_address(guest: &GuestFacts) -> Option<IpAddr> {
     reachable.min_by_key(IpAddr::is_ipv6)
 }
 
-/// How it is stopped matters only while it is being stopped.
+/// The stop mode is shown only while the VM is stopping.
 fn desired(vm: &VmView) -> String {
     match (vm.desired, vm.epoch) {
         (DesiredView::Running, _) => "running".to_owned(),
         (_, None) => "stopped".to_owned(),
-        (mode, Some(_)) => format!("stopped, by {}", word(&mode)),
+        (mode, Some(_)) => format!("stopped, by {}", name(&mode)),
     }
 }
 
 fn disk_line(disk: &Disk) -> String {
     let read_only = if disk.read_only { ", read only" } else { "" };
     let shareable = if disk.shareable { ", shareable" } else { "" };
-    // Each layer of a stored disk has its own.
-    let format = if disk.path.starts_with(DISK_PREFIX) { String::new() } else { format!(" ({})", word(&disk.format)) };
-    let mut line = format!("{}{format}{read_only}{shareable}, on error {}", disk.path, word(&disk.on_error));
+    // A managed disk has a format per volume, so none is shown.
+    let format = if disk.path.starts_with(DISK_PREFIX) { String::new() } else { format!(" ({})", name(&disk.format)) };
+    let mut line = format!("{}{format}{read_only}{shareable}, on error {}", disk.path, name(&disk.on_error));
     for image in &disk.backing {
-        line.push_str(&format!(", over {} ({})", image.path, word(&image.format)));
+        line.push_str(&format!(", backed by {} ({})", image.path, name(&image.format)));
     }
     if disk.block_size != BlockSize::default() {
-        line.push_str(&format!(", block size {}", word(&disk.block_size)));
+        line.push_str(&format!(", block size {}", name(&disk.block_size)));
     }
     if disk.bus == DiskBus::Scsi {
         line.push_str(", on virtio-scsi");
     }
     if disk.discard == Discard::Ignore {
-        line.push_str(", keeps what the guest frees");
+        line.push_str(", discard ignored");
     }
     if let Some(limit) = &disk.rate_limit {
         let most = |text: &mut String, rate: Option<u64>, unit| {
@@ -224,25 +227,25 @@ fn disk_line(disk: &Disk) -> String {
     line
 }
 
-/// What is to be in a CD-ROM drive, and why it is not.
-fn drive_line(image: &str, told: Option<&DeviceView>) -> String {
+/// The configured image of a CD-ROM drive, and the reason if it is not inserted.
+fn drive_line(image: &str, reported: Option<&DeviceView>) -> String {
     let image = if image.is_empty() { "-" } else { image };
-    let why = told.and_then(|device| device.why.as_ref());
-    why.map_or_else(|| image.to_owned(), |why| format!("{image}, but not now: {why}"))
+    let why = reported.and_then(|device| device.why.as_ref());
+    why.map_or_else(|| image.to_owned(), |why| format!("{image}, not inserted: {why}"))
 }
 
 /// `in 1m 4s, after 8 failures in a row`.
-fn next_start(setback: &SetbackView, now: Timestamp) -> String {
-    let at = i64::try_from(setback.next_start_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    let when = at.filter(|at| *at > now).map_or_else(|| "at once".to_owned(), |at| distance(at, now));
-    let failures = agree(u64::from(setback.count), "failure");
+fn next_start(backoff: &SetbackView, now: Timestamp) -> String {
+    let at = i64::try_from(backoff.next_start_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    let when = at.filter(|at| *at > now).map_or_else(|| "immediately".to_owned(), |at| relative_time(at, now));
+    let failures = pluralize(u64::from(backoff.count), "failure");
     format!("{when}, after {failures} in a row")
 }
 
 /// `guest_powered_off on host 3 at seq 41: detail`.
 pub fn exit_line(exit: &ExitView) -> String {
     let detail = if exit.detail.is_empty() { String::new() } else { format!(": {}", exit.detail) };
-    format!("{} on host {} at seq {}{detail}", word(&exit.reason), exit.host, exit.at)
+    format!("{} on host {} at seq {}{detail}", name(&exit.reason), exit.host, exit.at)
 }
 
 #[cfg(test)]
@@ -251,29 +254,29 @@ mod tests {
 
     #[test]
     fn an_image_that_is_not_in_its_drive_is_shown_with_the_reason() {
-        let told = |why: Option<&str>| {
+        let reported = |why: Option<&str>| {
             let device =
                 DeviceView { id: "CD1".to_owned(), state: "not_plugged".to_owned(), why: why.map(str::to_owned) };
             drive_line("/a.iso", Some(&device))
         };
-        assert_eq!(told(Some("no such file")), "/a.iso, but not now: no such file");
-        assert_eq!((told(None), drive_line("", None)), ("/a.iso".to_owned(), "-".to_owned()));
+        assert_eq!(reported(Some("no such file")), "/a.iso, not inserted: no such file");
+        assert_eq!((reported(None), drive_line("", None)), ("/a.iso".to_owned(), "-".to_owned()));
     }
 
     #[test]
-    fn a_disk_says_its_bus_where_that_is_not_the_usual_one() {
+    fn disk_line_shows_a_non_default_bus() {
         let disk = Disk::raw("root", "/srv/root");
         assert_eq!(disk_line(&disk), "/srv/root (raw), on error stop");
         assert_eq!(disk_line(&Disk { bus: DiskBus::Scsi, ..disk }), "/srv/root (raw), on error stop, on virtio-scsi");
     }
 
     #[test]
-    fn the_next_start_says_when_and_why_so_late() {
+    fn next_start_shows_delay_and_failure_count() {
         let now = Timestamp::from_second(1_000_000_000).unwrap();
         let after = |seconds: u64, count| {
             next_start(&SetbackView { count, next_start_ms: (1_000_000_000 + seconds) * 1000 }, now)
         };
         assert_eq!(after(64, 7), "in 1m 4s, after 7 failures in a row");
-        assert_eq!(after(0, 1), "at once, after 1 failure in a row");
+        assert_eq!(after(0, 1), "immediately, after 1 failure in a row");
     }
 }

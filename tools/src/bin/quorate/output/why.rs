@@ -1,18 +1,18 @@
-//! `quorate why`: the stored reasons of a placement, as the table that they were.
+//! Output of `quorate why`: the scheduler's recorded filter results and scores.
 
 use hostd_api::read::Item;
 use hostd_api::vm::WhyView;
 use statemachine::scheduler::Explanation;
 
-use super::table::agree;
-use super::{Show, Table, word};
+use super::table::pluralize;
+use super::{Show, Table, name};
 
 impl Show for Item<WhyView> {
     fn table(&self) -> String {
         let why = &self.item;
         let mut text = match &why.host_name {
-            Some(host) => format!("vm {} is {} on host {host}.\n", why.name, why.status),
-            None => format!("vm {} is {} and has no host.\n", why.name, why.status),
+            Some(host) => format!("VM {} is {} on host {host}.\n", why.name, why.status),
+            None => format!("VM {} is {} and has no host.\n", why.name, why.status),
         };
         if let Some(waiting) = &why.waiting {
             text.push_str(&format!("\nNow: no host fits. {}\n", considered(waiting)));
@@ -24,7 +24,7 @@ impl Show for Item<WhyView> {
                 text.push_str(&explanation(placement));
             }
             None if why.waiting.is_none() => {
-                text.push_str(&format!("It was never placed; `quorate vm start {}` starts it.\n", why.name));
+                text.push_str(&format!("It was never placed; start it with `quorate vm start {}`.\n", why.name));
             }
             None => {}
         }
@@ -33,10 +33,10 @@ impl Show for Item<WhyView> {
 }
 
 fn considered(explanation: &Explanation) -> String {
-    let hosts = agree(u64::from(explanation.considered), "host");
+    let hosts = pluralize(u64::from(explanation.considered), "host");
     format!(
         "{hosts} considered by policy {}, on the state of seq {}.",
-        word(&explanation.policy),
+        name(&explanation.policy),
         explanation.decided_on
     )
 }
@@ -52,7 +52,7 @@ fn explanation(explanation: &Explanation) -> String {
         text.push_str(&table.render());
     }
     if let Some(first) = explanation.best.first() {
-        // A unit's cell: its own score (lower is better), then the rank that it gave times its factor.
+        // Each cell has the unit's score (lower is better), then the resulting rank times the unit's factor.
         let units: Vec<String> = first.units.iter().map(|unit| unit.unit.to_string()).collect();
         let mut header = vec!["HOST", "CHOSEN", "SUM"];
         header.extend(units.iter().map(String::as_str));

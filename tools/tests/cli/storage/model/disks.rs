@@ -81,7 +81,7 @@ impl World {
         let mut content = vec![0; MIB];
         let start = self.random.random_range(1..MIB - 100_000);
         self.random.fill_bytes(&mut content[start..start + 100_000]);
-        std::fs::write(self.folder.path(name), &content).unwrap();
+        std::fs::write(self.dir.path(name), &content).unwrap();
         content
     }
 
@@ -89,7 +89,7 @@ impl World {
         self.limit_disks();
         let (content, name, domain) = (self.random_image("image.raw"), self.new_name("upload"), self.any_domain());
         let format = ["raw", "qcow2", "qcow2 -c", "vmdk"][self.random.random_range(0..4)];
-        self.folder.sh(&format!("qemu-img convert -f raw -O {format} image.raw {name}"));
+        self.dir.sh(&format!("qemu-img convert -f raw -O {format} image.raw {name}"));
         self.run(&format!("disk upload {name} --storage {domain}"));
         self.add_disk(&name, Owner::Itself, content);
     }
@@ -105,7 +105,7 @@ impl World {
             self.add_disk(&format!("{vm}-root"), Owner::Vm(vm.clone()), content.clone());
             format!("{vm}-root")
         });
-        self.folder.sh(&format!("rm {file}"));
+        self.dir.sh(&format!("rm {file}"));
         self.stop_guest();
         self.write(&[&disks[0], &disks[1]]);
     }
@@ -121,7 +121,7 @@ impl World {
         self.run(&format!("snapshot create {owner} before"));
         self.run(&format!("vm plug {owner} --disk id=data,path=~/{file}"));
         self.run(&format!("disk adopt {owner} --storage two"));
-        self.folder.sh(&format!("rm {file}"));
+        self.dir.sh(&format!("rm {file}"));
         let by_detach = self.random.random();
         self.run(&if by_detach {
             format!("disk detach {disk} {owner}")

@@ -10,11 +10,11 @@ use crate::site::until;
 const RESERVE_MIB: u64 = DOMAIN_MIB as u64 / 20;
 
 fn is_busy(error: &str) -> bool {
-    ["is under way", "a job writes it", "has changed since"].iter().any(|busy| error.contains(busy))
+    ["is in progress; run", "a job is writing", "the disk has changed;"].iter().any(|busy| error.contains(busy))
 }
 
 fn is_out_of_space(error: &str) -> bool {
-    ["reserves", "keeps the last", "critical", "No space left"].iter().any(|full| error.contains(full))
+    ["reserves", "critical", "No space left"].iter().any(|full| error.contains(full))
 }
 
 impl World {
@@ -42,7 +42,7 @@ impl World {
         self.try_run(line).expect(line)
     }
 
-    /// Runs a command that orders a job. After `false`, the job has failed with a message, and it may have taken effect
+    /// Runs a command that queues a job. After `false`, the job has failed with a message, and it may have taken effect
     /// either completely or not at all.
     pub(super) fn run_job(&mut self, line: &str) -> bool {
         let order = format!("-o json {line} --no-wait");
@@ -79,7 +79,7 @@ impl World {
             let spare_mib = self.random.random_range(0..3);
             println!("{domain} is filled up to {spare_mib} MiB above its reserve");
             let ballast_mib = file_system.free_mib() - RESERVE_MIB - spare_mib;
-            self.folder.sh(&format!("fallocate -l {ballast_mib}M {domain}/ballast"));
+            self.dir.sh(&format!("fallocate -l {ballast_mib}M {domain}/ballast"));
         }
         let result = command(self).inspect_err(|error| println!("  {error}"));
         assert!(result.as_ref().err().is_none_or(|error| is_out_of_space(error)), "{result:?}");
@@ -87,7 +87,7 @@ impl World {
             // The margin is for image headers, the domain's metadata and rounding.
             let free_mib = file_system.free_mib();
             assert!(self.is_running || free_mib + 2 >= RESERVE_MIB, "a job left {free_mib} MiB on {domain}");
-            self.folder.sh(&format!("rm {domain}/ballast"));
+            self.dir.sh(&format!("rm {domain}/ballast"));
         }
         result.is_ok()
     }

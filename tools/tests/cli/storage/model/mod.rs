@@ -23,7 +23,7 @@ use rand::seq::{IteratorRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 
 use super::guests::GUEST;
-use crate::site::{Folder, Host, Tmpfs};
+use crate::site::{Host, TestDir, Tmpfs};
 
 const MIB: usize = 1 << 20;
 const DISKS: [&str; 2] = ["a", "b"];
@@ -60,23 +60,23 @@ struct World {
     names_used: u32,
     /// One for each domain, in a test that may run guests and fill domains; otherwise empty.
     file_systems: Vec<Tmpfs>,
-    folder: Folder,
+    dir: TestDir,
 }
 
 impl World {
     fn new(seed: u64, privileged: bool) -> World {
-        let folder = Folder::new();
+        let dir = TestDir::new();
         let mounted = DOMAINS.iter().filter(|_| privileged);
-        let file_systems = mounted.map(|domain| Tmpfs::mount(&folder, domain, DOMAIN_MIB)).collect();
-        let sites = [folder.site("first"), folder.site("second")];
+        let file_systems = mounted.map(|domain| Tmpfs::mount(&dir, domain, DOMAIN_MIB)).collect();
+        let sites = [dir.site("first"), dir.site("second")];
         for domain in DOMAINS {
             sites[0].ok(&format!("storage add {domain} --shared ~/{domain}"));
         }
-        folder.sh("truncate -s 6M writer.raw");
+        dir.sh("truncate -s 6M writer.raw");
         sites[0].ok("disk upload writer.raw --name a --storage one");
         sites[0].ok("disk create b --size 1MiB --storage two --preallocated");
         sites[0].ok(&format!("vm create db {GUEST} --disk id=a,path=disk:a --disk id=b,path=disk:b"));
-        let content = [std::fs::read(folder.path("writer.raw")).unwrap(), vec![0; MIB]];
+        let content = [std::fs::read(dir.path("writer.raw")).unwrap(), vec![0; MIB]];
         World {
             random: StdRng::seed_from_u64(seed),
             sites,
@@ -87,7 +87,7 @@ impl World {
             is_running: false,
             names_used: 0,
             file_systems,
-            folder,
+            dir,
         }
     }
 

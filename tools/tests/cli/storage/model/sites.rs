@@ -66,7 +66,7 @@ impl World {
         }
         self.detach(old);
         self.run(&format!("storage remove {old}"));
-        self.folder.sh(&format!("rm -r {old}/quorate"));
+        self.dir.sh(&format!("rm -r {old}/quorate"));
         self.run(&format!("storage add {old} --shared ~/{old}"));
     }
 

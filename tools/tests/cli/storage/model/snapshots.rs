@@ -123,9 +123,9 @@ impl World {
                 self.backup = Some((to.clone(), self.snapshots[&to].content[0].clone()));
             }
             let (base, expected) = self.backup.as_ref().expect("a full backup succeeds");
-            assert_same("the backup", &std::fs::read(self.folder.path("backup")).unwrap(), expected);
+            assert_same("the backup", &std::fs::read(self.dir.path("backup")).unwrap(), expected);
             if !self.snapshots.contains_key(base) {
-                self.folder.sh("rm backup*");
+                self.dir.sh("rm backup*");
                 self.backup = None;
             }
         }

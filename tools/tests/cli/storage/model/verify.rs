@@ -17,7 +17,7 @@ pub(super) fn assert_same(what: &str, actual: &[u8], expected: &[u8]) {
 
 impl World {
     fn take_file(&self, name: &str) -> Vec<u8> {
-        let path = self.folder.path(name);
+        let path = self.dir.path(name);
         (std::fs::read(&path).unwrap(), std::fs::remove_file(&path).unwrap()).0
     }
 
@@ -26,7 +26,7 @@ impl World {
         let before = paths()?;
         // No content in this test begins with the header of an image format, so qemu-img may detect the format.
         let mut convert = Command::new("qemu-img");
-        convert.args(["convert", "-U", "-O", "raw", before.lines().next().unwrap()]).arg(self.folder.path("converted"));
+        convert.args(["convert", "-U", "-O", "raw", before.lines().next().unwrap()]).arg(self.dir.path("converted"));
         let output = convert.output().unwrap();
         match (paths()? == before, output.status.success()) {
             (false, _) => Err("a background merge has changed its layers".to_owned()),
@@ -92,6 +92,6 @@ impl World {
         for disk in self.sites[0].names("disk") {
             self.run(&format!("disk delete {disk}"));
         }
-        until("all volumes are deleted", || self.folder.volumes().is_empty());
+        until("all volumes are deleted", || self.dir.volumes().is_empty());
     }
 }

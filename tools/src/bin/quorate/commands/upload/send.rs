@@ -18,12 +18,12 @@ use ring::digest;
 use statemachine::Seq;
 use statemachine::storage::Image;
 
-use super::{ImageFile, STALLED, TRIES, failed, version};
+use super::{ImageFile, MAX_RETRIES, STALL_TIMEOUT, failed, version};
 use crate::commands::{Context, disk, frame_io, job};
 use crate::exit::Failure;
 use crate::output;
 
-/// Of the image in one request. This bounds the time that a host spends on zeros, and what a retry has to compare.
+/// Image bytes per request. This bounds the time that a host spends on zeros, and what a retry has to compare.
 const REQUEST_BYTES: u64 = 4 << 30;
 
 struct Transfer<'a> {
@@ -60,13 +60,13 @@ impl ImageFile {
             }
             Some((_, job, _)) => Err(failed(
                 &self.path,
-                format!("disk {} waits for another file; `quorate job cancel {job}` gives that up", new.name),
+                format!("disk {} waits for another file; cancel that upload with `quorate job cancel {job}`", new.name),
             )),
             None => disk::create(context, &DiskCreate { upload: Some(image), ..new }).await,
         }
     }
 
-    /// Returns when the disk is made.
+    /// Uploads the file and waits until the disk is ready.
     pub async fn send(&self, context: &Context, announced: &WriteAnswer) -> Result<(), Failure> {
         let id = announced.id.as_deref().unwrap_or_default();
         let mut transfer = Transfer {
@@ -107,9 +107,11 @@ impl Transfer<'_> {
             tries = if self.received_bytes > before { 1 } else { tries + 1 };
             match sent {
                 Ok(true) => return Ok(()),
-                Ok(false) if tries > TRIES => return Err(failed(&self.image.path, "the host accepts no more data")),
+                Ok(false) if tries > MAX_RETRIES => {
+                    return Err(failed(&self.image.path, "the host accepts no more data"));
+                }
                 Ok(false) => {}
-                Err(Failure::Client(why)) if tries <= TRIES && (why.is_transient() || why.is_unreachable()) => {}
+                Err(Failure::Client(why)) if tries <= MAX_RETRIES && (why.is_transient() || why.is_unreachable()) => {}
                 Err(why) => return Err(why),
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -200,6 +202,6 @@ impl Transfer<'_> {
 async fn stalled(bar: &ProgressBar) {
     let mut before = None;
     while before.replace(bar.position()) != Some(bar.position()) {
-        tokio::time::sleep(STALLED).await;
+        tokio::time::sleep(STALL_TIMEOUT).await;
     }
 }
