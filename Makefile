@@ -3,7 +3,7 @@
 #   make demo   three emulated hosts form a cluster, run a Linux guest, lose their leader
 #   make test   the tests, with three lab scenarios
 #
-# What they need they install themselves (`make setup`): Debian packages, and cargo-nextest.
+# Both install their dependencies (`make setup`): Debian packages and cargo-nextest.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -21,12 +21,12 @@ SCENARIOS := package(lab) and test(/^scenarios::/)
 NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run --workspace --cargo-profile dev \
 	--test-threads $$(($$(nproc) + 1))
 
-# hostd takes the web portal in as it finds it. Without Node.js it is built without.
+# hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
 .PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model history-model failover-sim fuzz fuzz-planted clean-lab
 
-help: ## What can be made
+help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## Install what this project needs (Debian packages, cargo-nextest)
@@ -35,7 +35,7 @@ $(STAMP): lab/packages.txt lab/setup.sh
 	@lab/setup.sh "$(SUDO)"
 	@mkdir -p target && touch $@
 
-build: setup ## Build every program
+build: setup ## Build all binaries
 	$(PORTAL)
 	cargo build --workspace --bins
 
@@ -46,7 +46,7 @@ package: setup ## A Debian package for hosts, below target/package
 	hostd/packaging/package target/release target/package
 
 # Leaves out the simulation but keeps its feature, so that `make build` reuses these artifacts.
-demo: setup ## The main job, shown on three emulated hosts
+demo: setup ## Run a failover demo on three emulated hosts
 	$(PORTAL)
 	cargo build --workspace --exclude jepsen --exclude jepsen-bench --features statemachine/mutants --bins
 	$(SUDO) $(LAB) demo
@@ -79,8 +79,8 @@ lint-sources:
 semver: ## Compare the public Rust API with each release
 	. .ci/tools.sh && need_cargo_semver_checks && python3 -B tools/semver/check.py
 
-shows: build ## The long runs behind docs/operations/measured.md (over three hours)
-	for story in demo join guest first-boot uefi screen import netboot agent storage domains outage migrate host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$story; done
+shows: build ## The long runs behind docs/reference/measurements.md (over three hours)
+	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage migrate host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
 
 storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100) but at most MINUTES
 	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'
@@ -103,10 +103,10 @@ fuzz: setup ## Every fuzz target for SECONDS (60)
 		RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz run --fuzz-dir fuzz $$target -- -max_total_time=$(SECONDS) -print_final_stats=1 || exit 1; \
 	done
 
-fuzz-planted: setup ## Has the fuzz targets of the vmm find faults that are planted for them
+fuzz-planted: setup ## Check that the VMM's fuzz targets find planted bugs
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
 	fuzz/planted/run
 
-clean-lab: ## Stop the lab and forget its disks
+clean-lab: ## Stop the lab and delete its disks
 	-$(SUDO) $(LAB) down
 	rm -rf .lab

@@ -7,7 +7,7 @@ sudo=${1:-}
 say() { printf 'setup: %s\n' "$*"; }
 
 # What keeps hosts of two processors alive while they run guests: 10.0 does in nearly all runs, 7.2 in few; none between was tried
-# (docs/operations/lab.md).
+# (docs/development/lab.md).
 emulator_wanted=10.0
 backports=/etc/apt/sources.list.d/quorate-backports.sources
 

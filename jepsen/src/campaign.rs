@@ -1,4 +1,4 @@
-//! Many seeds: the corpus first, then as many as were asked for, on all cores; the counters of coverage at the end.
+//! Runs many seeds in parallel, the corpus first, and prints the coverage counters.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -13,11 +13,11 @@ use crate::sim::shrink::shrink;
 use crate::sim::trace::Prints;
 use crate::sim::{self, Options, Outcome};
 
-/// Seeds that found something once: one a line, with what it was.
+/// Seeds that once found a bug, one per line with a description.
 const CORPUS: &str = include_str!("../corpus.txt");
-/// A campaign of fewer seeds need not meet everything.
+/// Coverage is required only from this many seeds.
 const ENOUGH_FOR_COVERAGE: u64 = 50;
-const PROGRESS_EVERY: usize = 100;
+const PROGRESS_INTERVAL: usize = 100;
 
 #[derive(Debug, Args)]
 pub struct SimArgs {
@@ -27,13 +27,13 @@ pub struct SimArgs {
     /// How many seeds, counted up from the first
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Seeds at a time; each runs on one thread
+    /// Seeds to run in parallel, one thread each
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Run the seeds that found something once before all others
+    /// Run the regression corpus first
     #[arg(long)]
     corpus: bool,
-    /// Switch on a deliberate fault of the product
+    /// Enable a deliberate bug in the product
     #[arg(long, value_parser = crate::mutants::named)]
     mutant: Option<Mutant>,
     /// Print what happens; one seed at a time
@@ -42,7 +42,7 @@ pub struct SimArgs {
     /// With --trace: every message too
     #[arg(long, requires = "trace")]
     packets: bool,
-    /// Do not look for fewer faults that break the same
+    /// Do not minimize the faults of a failing seed
     #[arg(long)]
     no_shrink: bool,
 }
@@ -56,7 +56,7 @@ pub fn corpus() -> anyhow::Result<Vec<u64>> {
         .collect()
 }
 
-/// Runs seeds, so many at a time; stops at the first that breaks something.
+/// Runs seeds on `jobs` threads, and stops at the first violation.
 pub fn run_seeds(seeds: &[u64], jobs: usize, options: &Options) -> Vec<Outcome> {
     let (next, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
     let outcomes = Mutex::new(Vec::new());
@@ -70,7 +70,7 @@ pub fn run_seeds(seeds: &[u64], jobs: usize, options: &Options) -> Vec<Outcome> 
                     stop.fetch_or(outcome.violation.is_some(), Ordering::Relaxed);
                     let mut outcomes = outcomes.lock().unwrap_or_else(PoisonError::into_inner);
                     outcomes.push(outcome);
-                    if outcomes.len().is_multiple_of(PROGRESS_EVERY) {
+                    if outcomes.len().is_multiple_of(PROGRESS_INTERVAL) {
                         let seconds = began.elapsed().as_secs_f64();
                         eprintln!("{} of {} seeds, {seconds:.0} s", outcomes.len(), seeds.len());
                     }
@@ -81,7 +81,7 @@ pub fn run_seeds(seeds: &[u64], jobs: usize, options: &Options) -> Vec<Outcome> 
     outcomes.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs what was asked for and tells. False when an invariant broke, or too little was met to prove anything.
+/// Runs the campaign and prints the results. Returns false on a violation or missing coverage.
 pub fn run(args: &SimArgs) -> anyhow::Result<bool> {
     let began = Instant::now();
     let mut seeds = if args.corpus { corpus()? } else { Vec::new() };
@@ -99,7 +99,7 @@ pub fn run(args: &SimArgs) -> anyhow::Result<bool> {
     let messages: u64 = outcomes.iter().map(|outcome| outcome.messages).sum();
     let batches: u64 = outcomes.iter().map(|outcome| outcome.batches).sum();
     for outcome in outcomes.iter().filter(|outcome| outcome.violation.is_some() || outcomes.len() <= 3) {
-        tell(outcome);
+        print_outcome(outcome);
     }
     let broken = outcomes.iter().find(|outcome| outcome.violation.is_some());
     if let Some(broken) = broken
@@ -109,7 +109,7 @@ pub fn run(args: &SimArgs) -> anyhow::Result<bool> {
         let best = shrink(broken, &options, |left| eprintln!("still broken with {left} faults"));
         println!("seed {} needs {} of {} faults:", best.seed, best.faults.len(), broken.faults.len());
         best.faults.iter().for_each(|fault| println!("  {fault}"));
-        tell(&best);
+        print_outcome(&best);
     }
     println!(
         "{} seeds, {hours:.2} simulated hours, {messages} messages, {batches} batches, {:.1} s",
@@ -119,14 +119,14 @@ pub fn run(args: &SimArgs) -> anyhow::Result<bool> {
     print!("{coverage}");
     let missing = if args.seeds >= ENOUGH_FOR_COVERAGE { coverage.missing() } else { Vec::new() };
     if !missing.is_empty() {
-        println!("never met, so nothing is proven about it: {missing:?}");
+        println!("never reached, so untested: {missing:?}");
     }
     let passed = broken.is_none() && missing.is_empty();
     println!("sim: {}", if passed { "ok" } else { "FAILED" });
     Ok(passed)
 }
 
-fn tell(outcome: &Outcome) {
+fn print_outcome(outcome: &Outcome) {
     let verdict = outcome.violation.as_ref().map_or("ok".to_owned(), |violation| violation.to_string());
     let seconds = outcome.simulated_ms as f64 / 1000.0;
     println!(

@@ -19,7 +19,7 @@ pub struct FailoverArgs {
     /// How many sites, one for each seed
     #[arg(long, default_value_t = 1)]
     seeds: u64,
-    /// Switch on a deliberate fault of the product
+    /// Enable a deliberate bug in the product
     #[arg(long, value_parser = crate::mutants::named)]
     mutant: Option<Mutant>,
     /// Print what happens

@@ -1,10 +1,11 @@
-//! Proofs and measurements of Quorate's spine.
+//! Simulation, model checking and benchmarks of Quorate's core.
 //!
-//! - [`sim`]: whole sites in one process, on a clock, network, disk and power that lie.
-//! - [`model`]: the rules of permits and fencing, tried in every order of events.
-//! - [`campaign`]: many seeds, the corpus first; [`mutants`]: deliberate faults of the product, each of which must be caught.
+//! - [`sim`]: deterministic simulation of whole sites in one process, with clock, network, disk and power faults.
+//! - [`model`]: exhaustive model checking of the permit and fencing rules.
+//! - [`campaign`]: runs many seeds, starting with the corpus. [`mutants`]: deliberate bugs, each of which must be
+//!   caught.
 //! - [`failover`]: the product's prediction for each VM, compared with a simulated host failure.
-//! - [`bench`]: real processes on real disks, measured beside a peer.
+//! - [`bench`]: benchmarks of real processes on real disks, compared with etcd.
 
 pub mod campaign;
 pub mod failover;

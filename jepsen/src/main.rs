@@ -1,4 +1,4 @@
-//! `jepsen`: proves the spine of Quorate, and measures it.
+//! `jepsen`: simulation, model checking and benchmarks of Quorate's core.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,7 @@ use jepsen::failover::{self, FailoverArgs};
 use jepsen::model::{self, ModelArgs};
 use jepsen::mutants::{self, MutantsArgs};
 
-/// Proofs and measurements of Quorate's spine.
+/// Simulation, model checking and benchmarks of Quorate's core.
 #[derive(Parser)]
 #[command(version, max_term_width = 110)]
 struct Args {
@@ -19,15 +19,15 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs whole sites on a simulated clock, network, disk and power; everything follows from the seed
+    /// Simulates whole sites with clock, network, disk and power faults; deterministic for each seed
     Sim(SimArgs),
     /// Fails one host in each simulated site, and compares what happens to each VM with the prediction
     Failover(FailoverArgs),
-    /// Switches on one deliberate fault of the product after the other, and shows which seed catches it
+    /// Enables each deliberate bug in turn, and shows which seed catches it
     Mutants(MutantsArgs),
-    /// Tries every order of events on the rules of permits and fencing, with each rule and without it
+    /// Model-checks the permit and fencing rules, with and without each rule
     Model(ModelArgs),
-    /// Measures three hosts with fsync on, beside a peer on the same machine if asked
+    /// Benchmarks three hosts with fsync enabled, optionally against etcd on the same machine
     Bench(BenchArgs),
 }
 

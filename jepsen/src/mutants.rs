@@ -1,4 +1,4 @@
-//! Deliberate faults of the product, each of which the simulation must catch: what is never caught is not tested.
+//! Mutation testing: deliberate bugs in the product, each of which the simulation must catch.
 
 use std::time::Instant;
 
@@ -11,10 +11,10 @@ use crate::sim::{self, Options};
 
 #[derive(Debug, Args)]
 pub struct MutantsArgs {
-    /// Seeds that each may take
+    /// Maximum seeds per mutant
     #[arg(long, default_value_t = 60)]
     seeds: u64,
-    /// Only this one
+    /// Run only this mutant
     #[arg(long, value_parser = named)]
     only: Option<Mutant>,
     /// First seed
@@ -30,10 +30,10 @@ fn all_mutants() -> impl Iterator<Item = Mutant> {
 pub fn named(name: &str) -> Result<Mutant, String> {
     let all = || all_mutants().map(|mutant| format!("{mutant:?}")).collect::<Vec<_>>().join(", ");
     let found = all_mutants().find(|mutant| format!("{mutant:?}").eq_ignore_ascii_case(name));
-    found.ok_or_else(|| format!("no mutant of that name; there are {}", all()))
+    found.ok_or_else(|| format!("unknown mutant; expected one of {}", all()))
 }
 
-/// Runs seeds against each mutant until one is caught. False when one lives.
+/// Runs seeds against each mutant until it is caught. Returns false if any mutant survives.
 pub fn run(args: &MutantsArgs) -> anyhow::Result<bool> {
     let mut table = Table::new();
     table.load_preset(ASCII_MARKDOWN).set_header(["mutant", "caught by", "invariant", "seeds", "seconds"]);

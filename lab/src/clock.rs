@@ -1,6 +1,5 @@
-//! The lab's clock: CLOCK_MONOTONIC of this machine in nanoseconds. Every witness record carries
-//! it, and `lab clock` prints it, so that tests can order what hosts did by a clock that no fault
-//! of theirs touches.
+//! The lab's clock: this machine's CLOCK_MONOTONIC in nanoseconds. Every witness record carries it and `lab clock`
+//! prints it, so that tests can order host actions by a clock that no injected fault affects.
 
 use rustix::time::{ClockId, clock_gettime};
 

@@ -1,4 +1,4 @@
-//! `lab console`: the terminal on a host's serial line.
+//! `lab console`: attaches the terminal to a host's serial console.
 
 use std::io::{IsTerminal, stdin};
 
@@ -11,15 +11,15 @@ use crate::paths::LabDir;
 use crate::state::HostId;
 
 /// Ctrl-], as in telnet.
-const LEAVE: u8 = 0x1d;
+const ESCAPE_KEY: u8 = 0x1d;
 
 pub async fn attach(dir: &LabDir, host: HostId) -> Result<()> {
-    let stream = UnixStream::connect(dir.host_socket(host, "serial"))
-        .await
-        .with_context(|| format!("connect to the serial line of {host}: is it on? (`lab status`)"))?;
+    let stream = UnixStream::connect(dir.host_socket(host, "serial")).await.with_context(|| {
+        format!("connect to the serial console of {host} (check that it is powered on with `lab status`)")
+    })?;
     let raw = RawTerminal::enter()?;
     if raw.is_some() {
-        eprint!("serial line of {host}; leave with Ctrl-]\r\n");
+        eprint!("serial console of {host}; press Ctrl-] to exit\r\n");
     }
     let (mut from_host, mut to_host) = stream.into_split();
     let typed = async {
@@ -27,13 +27,13 @@ pub async fn attach(dir: &LabDir, host: HostId) -> Result<()> {
         loop {
             let count = input.read(&mut buffer).await?;
             let bytes = &buffer[..count];
-            let end = bytes.iter().position(|byte| raw.is_some() && *byte == LEAVE);
+            let end = bytes.iter().position(|byte| raw.is_some() && *byte == ESCAPE_KEY);
             to_host.write_all(&bytes[..end.unwrap_or(count)]).await?;
             if end.is_some() {
                 return Ok(());
             }
             if count == 0 {
-                // Input from a pipe ended: what the host still says is shown until it is off.
+                // Piped input has ended; keep showing output until the host powers off.
                 return std::future::pending::<std::io::Result<()>>().await;
             }
         }
@@ -56,7 +56,7 @@ pub async fn attach(dir: &LabDir, host: HostId) -> Result<()> {
     Ok(())
 }
 
-/// The terminal passes every key on; as it was before when dropped.
+/// Puts the terminal in raw mode, and restores it on drop.
 struct RawTerminal {
     before: Termios,
 }
@@ -76,7 +76,7 @@ impl RawTerminal {
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        // Nothing can be done about a terminal that went away.
+        // Ignore errors: the terminal may be gone.
         let _ = termios::tcsetattr(stdin(), SetArg::TCSANOW, &self.before);
     }
 }

@@ -1,5 +1,5 @@
-//! What the command line asks of the lab's daemon: JSON lines on a Unix socket, one request a
-//! connection, answered by progress lines and one last line.
+//! The protocol between the CLI and the lab's daemon: JSON lines on a Unix socket. Each connection carries one request,
+//! any number of progress lines, and one final reply.
 
 use std::path::Path;
 
@@ -14,9 +14,9 @@ use crate::state::HostId;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "kebab-case")]
 pub enum Request {
-    /// Is the daemon there?
+    /// Checks that the daemon is running.
     Hello,
-    /// Powers on every host that is off and waits until all answer.
+    /// Powers on every host that is off, and waits until all respond.
     Up {
         timeout_s: u64,
     },
@@ -51,15 +51,15 @@ pub enum Request {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum PowerAction {
-    /// Mains gone: the host ends at once, and its disks lose what was not flushed.
+    /// Cut the power: the host stops at once, and its disks lose unflushed writes.
     Off,
     On,
-    /// The reset button; disks keep what they hold.
+    /// Press the reset button; disks keep their contents.
     Reset,
-    /// QMP stop: the host and its clock stand still.
+    /// QMP stop: the host and its clock are paused.
     Pause,
     Resume,
-    /// SIGSTOP: the host stands still and its clock runs on.
+    /// SIGSTOP: the host is frozen while its clock keeps running.
     Stall,
     Unstall,
 }
@@ -81,22 +81,22 @@ pub enum Reply {
     Failed { error: String },
 }
 
-/// Asks the daemon and answers its last word; progress goes to `say`.
-pub async fn ask(socket: &Path, request: &Request, say: &mut (dyn FnMut(&str) + Send)) -> Result<Value> {
+/// Sends a request to the daemon and returns its result. Progress lines go to the callback.
+pub async fn ask(socket: &Path, request: &Request, on_progress: &mut (dyn FnMut(&str) + Send)) -> Result<Value> {
     let stream = UnixStream::connect(socket)
         .await
-        .context("no lab is up here: run `lab up` (or `lab down` first, when one broke)")?;
+        .context("no lab is running here: run `lab up` (after `lab down` if one crashed)")?;
     let (reader, mut writer) = stream.into_split();
     let mut line = serde_json::to_vec(request)?;
     line.push(b'\n');
-    writer.write_all(&line).await.context("ask the lab's daemon")?;
+    writer.write_all(&line).await.context("send the request to the lab's daemon")?;
     let mut lines = BufReader::new(reader).lines();
-    while let Some(line) = lines.next_line().await.context("hear the lab's daemon")? {
-        match serde_json::from_str(&line).context("the daemon's answer")? {
-            Reply::Progress { text } => say(&text),
+    while let Some(line) = lines.next_line().await.context("read from the lab's daemon")? {
+        match serde_json::from_str(&line).context("parse the daemon's response")? {
+            Reply::Progress { text } => on_progress(&text),
             Reply::Done { value } => return Ok(value),
             Reply::Failed { error } => bail!(error),
         }
     }
-    bail!("the lab's daemon ended: see logs/daemon.log in the lab's directory")
+    bail!("the lab's daemon exited: see logs/daemon.log in the lab's directory")
 }

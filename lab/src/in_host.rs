@@ -1,5 +1,5 @@
-//! What `lab` does inside an emulated host: it follows the console files of all guests there and
-//! sends each line through the virtio port to the lab's daemon, as `VM<tab>line`.
+//! Helpers that `lab` runs inside an emulated host. The main one tails the console logs of all guests and sends each
+//! line through a virtio port to the lab's daemon, as `VM<tab>line`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,28 +10,28 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-/// The lines' times are the witness of pauses of a second: 20 ms is short against that, and a
-/// look costs some system calls.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Every how many looks the directory is read for new guests.
-const RESCAN_EVERY: u32 = 10;
-/// A guest may write without ever ending a line; it is sent in pieces.
+/// Line timestamps are used to detect pauses of a second. 20 ms is short enough for that, and each poll costs a few
+/// system calls.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The directory is scanned for new guests once per this many polls.
+const POLLS_PER_RESCAN: u32 = 10;
+/// Longer lines are split, because a guest may never write a newline.
 const MAX_LINE: usize = 8 << 10;
-/// Read from one guest before the next has its turn.
+/// Maximum read from one guest per poll.
 const MAX_READ: usize = 64 << 10;
 
 pub fn follow_consoles(root: &Path, port: &Path) -> Result<()> {
     let mut port = File::options().write(true).open(port).with_context(|| format!("open {}", port.display()))?;
     let mut followed: BTreeMap<PathBuf, Followed> = BTreeMap::new();
-    // Files that are there already were followed by the process before this one.
+    // Skip existing content, which the previous process has already forwarded.
     scan(root, &mut followed, true);
-    for look in 0u32.. {
-        if look % RESCAN_EVERY == 0 {
+    for poll in 0u32.. {
+        if poll % POLLS_PER_RESCAN == 0 {
             scan(root, &mut followed, false);
         }
         let mut gone = Vec::new();
         for (path, file) in &mut followed {
-            if look % RESCAN_EVERY == 0 && !path.exists() {
+            if poll % POLLS_PER_RESCAN == 0 && !path.exists() {
                 gone.push(path.clone());
             }
             for line in file.new_lines() {
@@ -44,7 +44,7 @@ pub fn follow_consoles(root: &Path, port: &Path) -> Result<()> {
         for path in gone {
             followed.remove(&path);
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -55,7 +55,7 @@ pub fn boottime_ns() -> u64 {
     u64::try_from(now.tv_sec).unwrap_or(0) * 1_000_000_000 + u64::try_from(now.tv_nsec).unwrap_or(0)
 }
 
-/// Asks a guest's vmm for its status, past hostd, which may be dead.
+/// Queries a guest's VMM for its status directly, because hostd may be down.
 pub fn vmm_status(vm: &str) -> Result<String> {
     let path = Path::new("/run/quorate/vm").join(vm).join("vmm/control.sock");
     let mut socket = UnixStream::connect(&path).with_context(|| format!("connect to {}", path.display()))?;
@@ -70,8 +70,8 @@ pub fn vmm_status(vm: &str) -> Result<String> {
     bail!("the vmm of {vm} closed the connection without an answer")
 }
 
-/// What the API at `server` (`ip:port`) says to a machine that shows this identity's certificate: its status and its
-/// sentence, or how the connection ended. The server's own name is not checked: the question is whether it lets us in.
+/// Calls the API at `server` (`ip:port`) with this identity's certificate. Returns the status and body, or the
+/// connection error. The server certificate is not verified, because only client admission is being tested.
 pub fn knock(server: &str, identity: &Path) -> Result<String> {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let read = |name: &str| {
@@ -88,17 +88,17 @@ pub fn knock(server: &str, identity: &Path) -> Result<String> {
         .build()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let answer = match client.get(format!("https://{server}/v1/vms")).send().await {
-            Ok(answer) => answer,
+        let response = match client.get(format!("https://{server}/v1/vms")).send().await {
+            Ok(response) => response,
             Err(error) => return Ok(format!("no connection: {:#}", anyhow::Error::from(error))),
         };
-        let status = answer.status();
-        Ok(format!("{status}: {}", answer.text().await.unwrap_or_default()))
+        let status = response.status();
+        Ok(format!("{status}: {}", response.text().await.unwrap_or_default()))
     })
 }
 
-/// Counts the vmm processes of this host again and again until `enough` exists; the most that were there at once.
-/// A process counts while its command line is `... vmm run ...`: a start that is refused in time never gets there twice.
+/// Samples the number of VMM processes until `enough` exists, and returns the peak. A process counts while its command
+/// line is `... vmm run ...`, which a start that is rejected in time never reaches.
 pub fn most_vmm_at_once(enough: &Path) -> Result<usize> {
     let mut most = 0;
     while !enough.exists() {
@@ -114,8 +114,8 @@ fn vmm_processes() -> Result<usize> {
         let path = entry?.path();
         let is_process = path.file_name().is_some_and(|name| name.as_encoded_bytes().iter().all(u8::is_ascii_digit));
         let command = if is_process { std::fs::read(path.join("cmdline")).unwrap_or_default() } else { Vec::new() };
-        let mut words = command.split(|byte| *byte == 0);
-        count += usize::from(words.next().is_some_and(|it| it.ends_with(b"/vmm")) && words.next() == Some(b"run"));
+        let mut args = command.split(|byte| *byte == 0);
+        count += usize::from(args.next().is_some_and(|it| it.ends_with(b"/vmm")) && args.next() == Some(b"run"));
     }
     Ok(count)
 }
@@ -142,9 +142,9 @@ fn scan(root: &Path, followed: &mut BTreeMap<PathBuf, Followed>, from_the_end: b
 }
 
 impl Followed {
-    /// Complete lines that were appended since the last look.
+    /// The complete lines appended since the last poll.
     fn new_lines(&mut self) -> Vec<Vec<u8>> {
-        // A file that became shorter was begun anew.
+        // A shorter file was truncated; start over.
         if self.file.metadata().is_ok_and(|metadata| metadata.len() < self.position) {
             self.position = 0;
             let _ = self.file.seek(SeekFrom::Start(0));
@@ -158,7 +158,7 @@ impl Followed {
     }
 }
 
-/// Cuts a stream of bytes into lines of bounded length.
+/// Splits a byte stream into lines of bounded length.
 #[derive(Default)]
 struct Lines {
     partial: Vec<u8>,

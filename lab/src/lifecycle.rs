@@ -1,5 +1,4 @@
-//! Bringing a lab up and down: what happens outside the daemon, so that it also works when the
-//! daemon crashed.
+//! Brings a lab up and down. This runs outside the daemon, so it also works after the daemon has crashed.
 
 use std::fs::OpenOptions;
 use std::io::ErrorKind;
@@ -18,17 +17,17 @@ use crate::process::ProcessId;
 use crate::state::{LabConfig, LabState};
 use crate::{image, net};
 
-/// Where cargo put our binaries: beside this one.
+/// The directory of this binary, where cargo also puts the product's binaries.
 pub fn own_directory() -> Result<PathBuf> {
-    let me = std::env::current_exe().context("find this program")?;
-    Ok(me.parent().context("this program has no directory")?.to_owned())
+    let me = std::env::current_exe().context("find the lab binary")?;
+    Ok(me.parent().context("the lab binary has no parent directory")?.to_owned())
 }
 
-/// Builds images, makes the network, starts the daemon and has it start the hosts.
+/// Builds the images, creates the network, and starts the daemon, which starts the hosts.
 pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64) -> Result<()> {
     if let Some(state) = LabState::load(dir)? {
         if state.daemon.is_some_and(|daemon| daemon.is_alive()) {
-            bail!("a lab is up in {} already: `lab status`, or `lab down` first", dir.root().display());
+            bail!("a lab is already running in {}: see `lab status`, or run `lab down` first", dir.root().display());
         }
         down(dir, true)?;
     }
@@ -37,8 +36,8 @@ pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64
     }
     remove_witnesses(dir)?;
     let start = Instant::now();
-    let mut say = |line: &str| println!("[{:5.1} s] {line}", start.elapsed().as_secs_f64());
-    let images = image::build(dir, binaries, config.system, &mut say)?;
+    let mut log_progress = |line: &str| println!("[{:5.1} s] {line}", start.elapsed().as_secs_f64());
+    let images = image::build(dir, binaries, config.system, &mut log_progress)?;
     image::lay_disk(&images.root_disk, &dir.shared_disk(ROOT_DISK))?;
     for (debian, host) in images.debian.iter().flat_map(|debian| config.host_ids().map(move |host| (debian, host))) {
         image::lay_disk(&debian.disk, &dir.own_disk(host))?;
@@ -50,60 +49,61 @@ pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64
     state.save(dir)?;
     net::create(&config)?;
     start_daemon(dir).await?;
-    say(&format!("starting {} hosts, accelerator {:?}", config.hosts, config.accelerator).to_lowercase());
-    control::ask(&dir.control_socket(), &Request::Up { timeout_s }, &mut say).await?;
-    say("lab is up");
+    log_progress(&format!("starting {} hosts, accelerator {:?}", config.hosts, config.accelerator).to_lowercase());
+    control::ask(&dir.control_socket(), &Request::Up { timeout_s }, &mut log_progress).await?;
+    log_progress("lab is up");
     Ok(())
 }
 
 async fn start_daemon(dir: &LabDir) -> Result<()> {
     let path = dir.daemon_log();
     let log = OpenOptions::new().create(true).append(true).open(&path).context("open the daemon's log")?;
-    let mut command = Command::new(std::env::current_exe().context("find this program")?);
+    let mut command = Command::new(std::env::current_exe().context("find the lab binary")?);
     command.arg("--dir").arg(dir.root()).arg("serve");
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    // Its own group: an interrupt at the terminal ends `lab up`, not the lab.
+    // Use a separate process group, so that Ctrl-C stops `lab up` but not the lab.
     command.process_group(0);
     let mut child = command.spawn().context("start the lab's daemon")?;
     let deadline = Instant::now() + Duration::from_secs(10);
     while let Err(error) = control::ask(&dir.control_socket(), &Request::Hello, &mut |_| {}).await {
         if let Some(status) = child.try_wait()? {
-            bail!("the lab's daemon ended with {status}: see {}", path.display());
+            bail!("the lab's daemon exited with {status}: see {}", path.display());
         }
         if Instant::now() > deadline {
-            return Err(error.context(format!("the lab's daemon does not answer: see {}", path.display())));
+            return Err(error.context(format!("the lab's daemon does not respond: see {}", path.display())));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
 }
 
-/// Ends everything of the lab. Images, downloads and logs stay; disks too when asked.
+/// Stops all of the lab's processes and removes its network. Keeps images, downloads and logs, and with `keep_disks`
+/// the disks.
 pub fn down(dir: &LabDir, keep_disks: bool) -> Result<()> {
     let Some(state) = LabState::load(dir)? else { return Ok(()) };
     if let Some(daemon) = state.daemon {
-        daemon.end().context("end the lab's daemon")?;
+        daemon.end().context("stop the lab's daemon")?;
     }
-    // What the daemon did until its end is in the file, not in what was read before.
+    // Reload the state, which the daemon may have changed before it exited.
     let state = LabState::load(dir)?.unwrap_or(state);
     for host in &state.hosts {
         if let Some(qemu) = host.qemu {
-            qemu.end().with_context(|| format!("end the emulator of {}", host.id))?;
+            qemu.end().with_context(|| format!("stop the emulator of {}", host.id))?;
         }
     }
     for stray in emulators_in(&state.config.netns)? {
         stray.end()?;
     }
     net::remove(&state.config.netns)?;
-    remove_if_there(&dir.sockets())?;
+    remove_if_exists(&dir.sockets())?;
     if !keep_disks {
-        remove_if_there(&dir.disks())?;
+        remove_if_exists(&dir.disks())?;
     }
     std::fs::remove_file(dir.state()).context("remove state.json")
 }
 
-/// Emulators in the lab's namespace that state.json does not know: the daemon crashed between
-/// starting one and saying so.
+/// Emulators in the lab's namespace that are missing from state.json, because the daemon crashed between starting and
+/// recording one.
 fn emulators_in(netns: &str) -> Result<Vec<ProcessId>> {
     let output = Command::new("ip").args(["netns", "pids", netns]).output().context("run ip netns pids")?;
     let pids = String::from_utf8_lossy(&output.stdout);
@@ -119,7 +119,7 @@ fn emulators_in(netns: &str) -> Result<Vec<ProcessId>> {
         .collect())
 }
 
-fn remove_if_there(directory: &Path) -> Result<()> {
+fn remove_if_exists(directory: &Path) -> Result<()> {
     match std::fs::remove_dir_all(directory) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(error).with_context(|| format!("remove {}", directory.display()))
@@ -128,7 +128,7 @@ fn remove_if_there(directory: &Path) -> Result<()> {
     }
 }
 
-/// A witness speaks of one life of a lab.
+/// Removes the witness files and logs of the previous lab run.
 fn remove_witnesses(dir: &LabDir) -> Result<()> {
     for entry in std::fs::read_dir(dir.root())? {
         let entry = entry?;
@@ -139,7 +139,7 @@ fn remove_witnesses(dir: &LabDir) -> Result<()> {
         }
     }
     for entry in std::fs::read_dir(dir.logs())? {
-        std::fs::remove_file(entry?.path()).context("remove the logs of the lab before")?;
+        std::fs::remove_file(entry?.path()).context("remove the previous lab's logs")?;
     }
     Ok(())
 }

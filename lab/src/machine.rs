@@ -1,4 +1,4 @@
-//! One emulated host as a QEMU process: its command line, and the choice of the accelerator.
+//! The QEMU command line of an emulated host, and the choice of accelerator.
 
 use std::path::Path;
 
@@ -14,30 +14,28 @@ use crate::state::{Accelerator, HostId, LabConfig, System};
 
 pub const EMULATOR: &str = "qemu-system-x86_64";
 
-/// What `--accel` asks for.
+/// The value of `--accel`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum AcceleratorChoice {
-    /// KVM when this machine's processor offers it, else emulation.
+    /// KVM if this machine's CPU supports it, otherwise emulation.
     Auto,
     Tcg,
     Kvm,
 }
 
 impl AcceleratorChoice {
-    /// A /dev/kvm alone proves nothing: the PVM kind exists without the processor's help and does
-    /// not run a stock kernel. The processor's own flag decides.
+    /// Decides by the CPU flags. /dev/kvm alone proves nothing: PVM provides it without hardware support and cannot run
+    /// a stock kernel.
     pub fn resolve(self) -> Result<Accelerator> {
-        let processor = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let usable = has_virtualization(&processor) && Path::new("/dev/kvm").exists();
+        let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+        let usable = has_virtualization(&cpuinfo) && Path::new("/dev/kvm").exists();
         match self {
             Self::Tcg => Ok(Accelerator::Tcg),
             Self::Auto if !usable => Ok(Accelerator::Tcg),
             Self::Auto => Ok(Accelerator::Kvm),
             Self::Kvm if usable => Ok(Accelerator::Kvm),
             Self::Kvm => {
-                bail!(
-                    "this machine has no KVM with vmx or svm: use --accel tcg, which emulates a processor that has it"
-                )
+                bail!("this machine has no KVM with vmx or svm: use --accel tcg, which emulates a CPU with SVM")
             }
         }
     }
@@ -50,7 +48,7 @@ fn has_virtualization(cpuinfo: &str) -> bool {
         .any(|line| line.split_whitespace().any(|flag| flag == "vmx" || flag == "svm"))
 }
 
-/// The command line of a host, without the program's name.
+/// The QEMU arguments of a host.
 pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId) -> Vec<String> {
     let mut arguments: Vec<String> = Vec::new();
     let mut add = |option: &str, value: String| arguments.extend([format!("-{option}"), value]);
@@ -107,7 +105,7 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
             "node-name": export,
             "server": {"type": "unix", "path": socket("nbd")},
             "export": export,
-            // QEMU keeps nothing back and passes FLUSH on: the block server is the disk's cache.
+            // QEMU caches nothing and forwards FLUSH; the block server models the disk's cache.
             "cache": {"direct": true, "no-flush": false},
         });
         add("blockdev", drive.to_string());
@@ -126,17 +124,17 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
     arguments
 }
 
-/// Hardening and self-tests that take a fifth of an emulated host's CPU time. The LSMs are Debian's that hostd or the
-/// vmm can meet.
+/// Disables hardening and self-tests that take a fifth of an emulated host's CPU time. Keeps the Debian LSMs that can
+/// affect hostd or the VMM.
 const FASTER_EMULATION: &str = " mitigations=off init_on_alloc=0 randomize_kstack_offset=off cryptomgr.notests norandmaps \
                                 audit=0 lsm=landlock,lockdown,yama,apparmor";
 
-/// tsc, because the clock must run on while the emulator is stopped, as metal's does.
+/// Uses the TSC clock source, because the clock must keep running while the emulator is stopped, as on bare metal.
 fn kernel_command_line(host: HostId, system: System, accelerator: Accelerator) -> String {
     let tuning = if accelerator == Accelerator::Tcg { FASTER_EMULATION } else { "" };
     let common = format!("console=ttyS0 panic=-1 quiet clocksource=tsc tsc=reliable{tuning}");
     match system {
-        // For the parameter of kvm see `image/host.rs`. udev can take an emulated host longer than systemd's 90 s.
+        // For the kvm parameter see `image/host.rs`. On an emulated host, udev can exceed systemd's 90 s timeout.
         System::Debian | System::DebianWithStorage => {
             format!("{common} root=/dev/vda rw kvm.min_timer_period_us=100000 systemd.default_device_timeout_sec=400")
         }
@@ -144,14 +142,14 @@ fn kernel_command_line(host: HostId, system: System, accelerator: Accelerator) -
     }
 }
 
-/// How systemd hears from a machine's firmware who it is: `NAME=BASE64`.
+/// The hostname and network configuration as systemd credentials for SMBIOS: `NAME=BASE64`.
 fn credentials(host: HostId) -> [String; 2] {
     let network = format!("[Match]\nName=en*\n[Network]\nAddress={}/24\n", host.address());
     [("system.hostname", host.to_string()), ("network.network.10-lab", network)]
         .map(|(name, value)| format!("{name}={}", BASE64.encode(value)))
 }
 
-/// Whether the emulator that was started last has ended by an assertion of its own.
+/// Whether the most recent emulator exited with a QEMU assertion failure.
 pub fn broke_off(dir: &LabDir, id: HostId) -> bool {
     let log = std::fs::read_to_string(dir.qemu_log(id)).unwrap_or_default();
     log.lines().last().is_some_and(|line| line.to_lowercase().contains("assertion"))
@@ -162,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_processor_decides_whether_kvm_is_usable() {
+    fn cpu_flags_decide_whether_kvm_is_usable() {
         assert!(has_virtualization("processor\t: 0\nflags\t\t: fpu vme svm npt\n"));
         assert!(!has_virtualization("flags\t\t: fpu vme svmx\nbugs: vmx\n"));
     }

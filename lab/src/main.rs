@@ -1,13 +1,13 @@
-//! `lab`: a data centre of emulated hosts on one machine.
+//! `lab`: a data center of emulated hosts on one machine.
 //!
-//! Each host is a QEMU process with a true /dev/kvm of its own (emulated AMD SVM where the machine
-//! has no hardware virtualization), a disk that loses what was not flushed when its power goes,
-//! and a tap in a network namespace of the lab's own. A witness outside the hosts records who
-//! wrote shared disks and what guests said on their consoles, by a clock that no fault touches.
+//! Each host is a QEMU process with a working /dev/kvm (emulated AMD SVM if the machine has no hardware
+//! virtualization), a disk that loses unflushed writes on power loss, and a tap in the lab's network namespace. Witness
+//! files outside the hosts record all writes to shared disks and all guest console output, timestamped by a clock that
+//! no injected fault affects.
 //!
-//! Path of a command: `main` parses it -> `control` carries it to the daemon -> `daemon::hosts`
-//! acts through `machine` (QEMU), `qmp`, `agent` (qemu-guest-agent), `net` and `nbd`. Bringing a
-//! lab up and down is `lifecycle`; what hosts boot is `image`.
+//! `main` parses a command, `control` sends it to the daemon, and `daemon::hosts` executes it through `machine` (QEMU),
+//! `qmp`, `agent` (qemu-guest-agent), `net` and `nbd`. `lifecycle` brings a lab up and down, and `image` builds the
+//! boot images.
 
 mod agent;
 mod clock;
@@ -44,7 +44,7 @@ use machine::AcceleratorChoice;
 use paths::LabDir;
 use state::{HostId, LabConfig, LabState, MAX_HOSTS, System};
 
-/// A data centre of emulated hosts with real KVM, on this machine.
+/// A data center of emulated hosts with real KVM, on this machine.
 #[derive(Parser)]
 #[command(name = "lab", version)]
 struct Cli {
@@ -57,117 +57,117 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Build the images of hosts and guests; a host takes a new one at its next power on.
+    /// Build the host and guest images; a host boots the new image at its next power-on.
     Image {
-        /// Where hostd, quorate, vmm and lab are [default: beside this program].
+        /// Directory with hostd, quorate, vmm and lab [default: the directory of this binary].
         #[arg(long)]
         binaries: Option<PathBuf>,
     },
-    /// Start a lab and wait until all hosts answer.
+    /// Start a lab and wait until all hosts respond.
     Up {
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_HOSTS)))]
         hosts: u8,
-        /// What hosts run.
+        /// Operating system of the hosts.
         #[arg(long, value_enum, default_value = "small")]
         system: System,
         #[arg(long, value_enum, default_value = "auto")]
         accel: AcceleratorChoice,
-        /// Memory of a host, in MiB.
+        /// Memory per host, in MiB.
         #[arg(long, default_value_t = 2048)]
         memory: u32,
-        /// Processors of a host.
+        /// CPUs per host.
         #[arg(long, default_value_t = 2)]
         cpus: u32,
-        /// Disks that lie: FLUSH is answered and nothing becomes durable by it.
+        /// Make disks acknowledge FLUSH without making anything durable.
         #[arg(long)]
         ignore_flush: bool,
-        /// Seconds until a host that does not answer is an error.
+        /// Seconds to wait for each host to respond.
         #[arg(long, default_value_t = 120)]
         timeout: u64,
         #[arg(long)]
         binaries: Option<PathBuf>,
     },
-    /// Hosts, their power, network and disks.
+    /// Show the power, network and disk state of each host.
     Status {
         #[arg(long)]
         json: bool,
     },
-    /// Run a program in a host; its output and exit code become ours.
+    /// Run a command on a host, and return its output and exit code.
     Exec {
         host: HostId,
-        /// Seconds to wait for its end.
+        /// Seconds to wait for the command to exit.
         #[arg(long, default_value_t = 60)]
         timeout: u64,
-        /// Pass standard input on (read to its end first).
+        /// Forward standard input (read to EOF first).
         #[arg(long)]
         stdin: bool,
         #[arg(last = true, required = true)]
         command: Vec<String>,
     },
-    /// Attach to a host's serial line.
+    /// Attach to a host's serial console.
     Console { host: HostId },
-    /// Change a host's power.
+    /// Change a host's power state.
     Power {
         host: HostId,
         action: PowerAction,
-        /// With on and reset: wait this many seconds until the host answers.
+        /// With on and reset: wait up to this many seconds for the host to respond.
         #[arg(long, num_args = 0..=1, default_missing_value = "120", value_name = "SECONDS")]
         wait: Option<u64>,
     },
-    /// Disturb a host's network.
+    /// Inject or clear network faults on a host.
     Net {
         host: HostId,
         #[command(subcommand)]
         change: NetVerb,
     },
-    /// Make a disk of a host hang, or answer again.
+    /// Make a host's disk hang, or recover it.
     Disk {
         host: HostId,
         action: DiskAction,
-        /// `disk` (the host's own), `shared`, `shared1` to `shared4`, `root`.
+        /// `disk` (the host's local disk), `shared`, `shared1` to `shared4`, or `root`.
         export: String,
     },
-    /// A host's serial log: kernel, init, services.
+    /// Print a host's serial log: kernel, init and services.
     Logs { host: HostId },
-    /// Copy a file into a host, with its mode.
+    /// Copy a file to a host, preserving its mode.
     Push { host: HostId, file: PathBuf, destination: String },
-    /// Run a program of this machine inside the lab's network, as 10.77.0.254.
+    /// Run a local command inside the lab's network, as 10.77.0.254.
     Run {
         #[arg(last = true, required = true)]
         command: Vec<String>,
     },
-    /// The lab's clock in nanoseconds: the one in all witness files.
+    /// Print the lab's clock in nanoseconds, as used in all witness files.
     Clock,
-    /// End the lab and remove its disks and network.
+    /// Stop the lab and remove its disks and network.
     Down {
         #[arg(long)]
         keep_disks: bool,
     },
-    /// The main job on a fresh lab: a cluster, a guest, the loss of the leader.
+    /// Run the main scenario on a fresh lab: form a cluster, start a guest, and fail the leader.
     Demo {
         #[command(flatten)]
         options: scenario::StoryOptions,
     },
-    /// Measure promises on a fresh lab, one after the other.
+    /// Run scenarios on a fresh lab, one after the other.
     Show {
         #[arg(value_enum, required = true)]
         stories: Vec<scenario::Story>,
         #[command(flatten)]
         options: scenario::StoryOptions,
     },
-    /// Writes through every host without pause, and prints when each commit was answered.
+    /// Write continuously through every host, and print when each commit was acknowledged.
     #[command(hide = true)]
     Probe(scenario::probe::ProbeOptions),
-    /// The daemon; `lab up` starts it.
+    /// Run the daemon; `lab up` starts it.
     #[command(hide = true)]
     Serve,
-    /// What this program does inside a guest of the story `beside`.
+    /// Helper tasks that run inside a guest of the `beside` scenario.
     #[command(hide = true)]
     InGuest {
         #[command(subcommand)]
         task: scenario::beside::guest::InGuestTask,
     },
-    /// What this program does inside a host.
+    /// Helper tasks that run inside a host.
     #[command(hide = true)]
     InHost {
         #[command(subcommand)]
@@ -177,13 +177,13 @@ enum Verb {
 
 #[derive(Subcommand)]
 enum NetVerb {
-    /// Nothing goes in or out.
+    /// Drop all traffic in both directions.
     Cut,
-    /// No cut, no delay, no loss.
+    /// Clear the cut, delay and loss.
     Heal,
-    /// Milliseconds added once to each round trip.
+    /// Add this many milliseconds to each round trip.
     Delay { ms: u32 },
-    /// Share of packets lost, each way.
+    /// Drop this percentage of packets in each direction.
     Loss {
         #[arg(value_parser = clap::value_parser!(u8).range(0..=100))]
         percent: u8,
@@ -198,31 +198,31 @@ enum DiskAction {
 
 #[derive(Subcommand)]
 enum InHostTask {
-    /// CLOCK_BOOTTIME of this host in nanoseconds.
+    /// Print this host's CLOCK_BOOTTIME in nanoseconds.
     Clock,
-    /// What a guest's vmm says of itself, as JSON.
+    /// Print the status of a guest's VMM as JSON.
     VmmStatus {
-        /// Id of the VM.
+        /// ID of the VM.
         #[arg(long)]
         vm: String,
     },
-    /// The most vmm processes that were there at once, until the file `enough` appears.
+    /// Print the peak number of concurrent VMM processes, sampled until the file `enough` appears.
     MostVmm {
         #[arg(long)]
         enough: PathBuf,
     },
-    /// Look for secrets below directories where none may be.
+    /// Search directories for leaked secrets.
     Secrets(secrets::SecretsOptions),
-    /// Ask another host's API with the certificate of an identity directory.
+    /// Call another host's API with the certificate from an identity directory.
     Knock {
         #[arg(long)]
         server: String,
         #[arg(long, default_value = "/var/lib/quorate/identity")]
         identity: PathBuf,
     },
-    /// One turn of the story `beside`: a guest under one of the programs that are compared, measured; JSON.
+    /// Run one round of the `beside` scenario: measure a guest under one of the compared VMMs, and print JSON.
     Beside(scenario::beside::turn::TurnOptions),
-    /// Send the lines of guests' consoles to the lab.
+    /// Forward guest console lines to the lab.
     Consoles {
         #[arg(long)]
         root: PathBuf,
@@ -269,14 +269,14 @@ fn run(cli: Cli) -> Result<ExitCode> {
         .enable_all()
         .build()
         .context("start the runtime")?;
-    let code = runtime.block_on(perform(dir, cli.command));
-    // Standard input may be blocked in a read that nobody will end.
+    let code = runtime.block_on(run_command(dir, cli.command));
+    // A read of standard input may block forever.
     runtime.shutdown_background();
     code
 }
 
-async fn perform(dir: LabDir, verb: Verb) -> Result<ExitCode> {
-    let ask =
+async fn run_command(dir: LabDir, verb: Verb) -> Result<ExitCode> {
+    let send_request =
         async |request: Request| control::ask(&dir.control_socket(), &request, &mut |line| println!("{line}")).await;
     match verb {
         Verb::Image { binaries } => {
@@ -297,7 +297,7 @@ async fn perform(dir: LabDir, verb: Verb) -> Result<ExitCode> {
             lifecycle::up(&dir, config, &binaries, timeout).await?;
         }
         Verb::Status { json } => {
-            let status = ask(Request::Status).await?;
+            let status = send_request(Request::Status).await?;
             println!("{}", if json { serde_json::to_string_pretty(&status)? } else { report::status_table(&status) });
         }
         Verb::Exec { host, timeout, stdin, command } => {
@@ -306,13 +306,13 @@ async fn perform(dir: LabDir, verb: Verb) -> Result<ExitCode> {
                 std::io::stdin().read_to_end(&mut input).context("read standard input")?;
             }
             let request = Request::Exec { host, argv: command, input: BASE64.encode(input), timeout_s: timeout };
-            return report::finished(&ask(request).await?);
+            return report::finished(&send_request(request).await?);
         }
         Verb::Console { host } => console::attach(&dir, host).await?,
         Verb::Power { host, action, wait } => {
-            let answer = ask(Request::Power { host, action, wait_s: wait }).await?;
-            if let Some(lost) = answer["unflushed_bytes_lost"].as_u64() {
-                println!("{host} is off, {lost} bytes were not flushed and are lost");
+            let response = send_request(Request::Power { host, action, wait_s: wait }).await?;
+            if let Some(lost) = response["unflushed_bytes_lost"].as_u64() {
+                println!("{host} is powered off; {lost} unflushed bytes were lost");
             }
         }
         Verb::Net { host, change } => {
@@ -322,23 +322,24 @@ async fn perform(dir: LabDir, verb: Verb) -> Result<ExitCode> {
                 NetVerb::Delay { ms } => LinkChange::Delay { ms },
                 NetVerb::Loss { percent } => LinkChange::Loss { percent },
             };
-            ask(Request::Net { host, change }).await?;
+            send_request(Request::Net { host, change }).await?;
         }
         Verb::Disk { host, action, export } => {
-            ask(Request::Disk { host, export, hang: matches!(action, DiskAction::Hang) }).await?;
+            send_request(Request::Disk { host, export, hang: matches!(action, DiskAction::Hang) }).await?;
         }
         Verb::Logs { host } => {
             let path = dir.serial_log(host);
-            let log = std::fs::read(&path).with_context(|| format!("no log of {host} at {}", path.display()))?;
+            let log =
+                std::fs::read(&path).with_context(|| format!("cannot read the log of {host} at {}", path.display()))?;
             std::io::stdout().write_all(&log)?;
         }
         Verb::Push { host, file, destination } => {
             let source = std::path::absolute(&file)?.display().to_string();
-            ask(Request::Push { host, source, destination }).await?;
+            send_request(Request::Push { host, source, destination }).await?;
         }
         Verb::Run { command } => {
-            let Some(state) = LabState::load(&dir)? else { bail!("no lab is up here: run `lab up`") };
-            let (program, arguments) = command.split_first().context("no program to run")?;
+            let Some(state) = LabState::load(&dir)? else { bail!("no lab is running here: run `lab up`") };
+            let (program, arguments) = command.split_first().context("no command to run")?;
             let error = net::inside(&state.config.netns, program).args(arguments).exec();
             return Err(error).context("run ip netns exec");
         }
@@ -350,7 +351,7 @@ async fn perform(dir: LabDir, verb: Verb) -> Result<ExitCode> {
             tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
             daemon::serve(dir).await?;
         }
-        Verb::Clock | Verb::InHost { .. } | Verb::InGuest { .. } => unreachable!("answered before the runtime started"),
+        Verb::Clock | Verb::InHost { .. } | Verb::InGuest { .. } => unreachable!("handled before the runtime started"),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,6 +1,6 @@
-//! The lab's network: a namespace of its own, a bridge, a tap a host. Hosts are 10.77.0.N, the lab
-//! itself is 10.77.0.254 on the bridge. Cuts and losses are nftables rules on the taps; delay is
-//! netem, on the tap where this machine's kernel has it, else inside the host.
+//! The lab's network: a namespace with a bridge and one tap per host. Hosts are 10.77.0.N, and the lab is 10.77.0.254
+//! on the bridge. Cuts and packet loss are nftables rules on the taps. Delay uses netem, on the tap if this machine's
+//! kernel supports it, otherwise inside the host.
 
 use std::fs::File;
 use std::io::Write;
@@ -14,10 +14,10 @@ use crate::state::{HostState, LabConfig};
 const BRIDGE: &str = "br0";
 const LAB_ADDRESS: &str = "10.77.0.254/24";
 
-/// Makes namespace, bridge and taps.
+/// Creates the namespace, the bridge and the taps.
 pub fn create(config: &LabConfig) -> Result<()> {
     let ns = &config.netns;
-    ip(&["netns", "add", ns]).context("a lab needs root, for its network namespace")?;
+    ip(&["netns", "add", ns]).context("creating the lab's network namespace requires root")?;
     ip(&["-n", ns, "link", "set", "lo", "up"])?;
     ip(&["-n", ns, "link", "add", BRIDGE, "type", "bridge"])?;
     ip(&["-n", ns, "addr", "add", LAB_ADDRESS, "dev", BRIDGE])?;
@@ -31,7 +31,7 @@ pub fn create(config: &LabConfig) -> Result<()> {
     Ok(())
 }
 
-/// Removes the namespace and all in it; nothing to do when it is gone.
+/// Removes the namespace and everything in it, if it exists.
 pub fn remove(netns: &str) -> Result<()> {
     let list = Command::new("ip").args(["netns", "list"]).output().context("run ip netns list")?;
     let exists =
@@ -46,7 +46,8 @@ pub fn inside(netns: &str, program: &str) -> Command {
     command
 }
 
-/// Takes this thread into the lab's network for good. What it opens there stays there, whoever uses it.
+/// Moves this thread into the lab's network namespace permanently. Sockets that it opens stay in that namespace,
+/// whichever thread uses them.
 pub fn enter(netns: &str) -> Result<()> {
     let path = format!("/run/netns/{netns}");
     let namespace = File::open(&path).with_context(|| format!("open {path}"))?;
@@ -64,15 +65,15 @@ pub fn apply_filter(netns: &str, hosts: &[HostState]) -> Result<()> {
     child.stdin.take().context("no pipe to nft")?.write_all(filter_rules(hosts).as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        bail!("nft refused the lab's rules: {}", String::from_utf8_lossy(&output.stderr).trim());
+        bail!("nft rejected the lab's rules: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(())
 }
 
-/// The rules as nft reads them. Both directions of a tap are filtered, so that a cut host neither
-/// speaks nor hears, not even a broadcast. Loss applies to what a host sends and to what it gets.
+/// The nft ruleset. Both directions of a tap are filtered, so a cut host neither sends nor receives, not even
+/// broadcasts. Loss also applies in both directions.
 fn filter_rules(hosts: &[HostState]) -> String {
-    // A table is created so that deleting it cannot fail: the pair empties it in every case.
+    // Create the table first, so that deleting it cannot fail.
     let mut rules = "table netdev lab\ndelete table netdev lab\ntable netdev lab {\n".to_owned();
     for host in hosts {
         let rule = match (host.link.cut, host.link.loss_percent) {
@@ -91,28 +92,27 @@ fn filter_rules(hosts: &[HostState]) -> String {
     rules
 }
 
-/// Sets the delay of one host's tap. `false`: this machine's kernel has no netem.
+/// Sets the delay on a host's tap. Returns false if this machine's kernel has no netem.
 pub fn apply_delay(netns: &str, host: &HostState) -> Result<bool> {
     let tap = host.id.tap();
     if host.link.delay_ms == 0 {
-        // There may be none to delete; a kernel without netem never has one.
+        // There may be no qdisc to delete; a kernel without netem never has one.
         let _ = inside(netns, "tc").args(["qdisc", "del", "dev", &tap, "root"]).output().context("run tc")?;
         return Ok(true);
     }
     let output =
         inside(netns, "tc").args(netem_arguments("replace", &tap, host.link.delay_ms)).output().context("run tc")?;
-    let complaint = String::from_utf8_lossy(&output.stderr);
+    let stderr_text = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         Ok(true)
-    } else if complaint.contains("qdisc kind is unknown") || complaint.contains("No such file") {
+    } else if stderr_text.contains("qdisc kind is unknown") || stderr_text.contains("No such file") {
         Ok(false)
     } else {
-        bail!("tc refused a delay on {tap}: {}", complaint.trim())
+        bail!("tc cannot set a delay on {tap}: {}", stderr_text.trim())
     }
 }
 
-/// The same for the host's own side, run there: delays what it sends. With its path, because
-/// busybox has a tc of its own that knows no netem.
+/// The command that delays outgoing packets inside a host. It uses the full path, because busybox's tc lacks netem.
 pub fn delay_inside_host(delay_ms: u32) -> Vec<String> {
     let command = if delay_ms == 0 {
         "/usr/sbin/tc qdisc del dev eth0 root 2>/dev/null; true".to_owned()
@@ -123,7 +123,7 @@ pub fn delay_inside_host(delay_ms: u32) -> Vec<String> {
 }
 
 fn netem_arguments(verb: &str, device: &str, delay_ms: u32) -> Vec<String> {
-    // The queue holds a second of 100,000 packets/s: netem drops what exceeds its limit.
+    // The queue holds one second at 100,000 packets/s; netem drops anything beyond its limit.
     let text = format!("qdisc {verb} dev {device} root netem delay {delay_ms}ms limit 100000");
     text.split(' ').map(str::to_owned).collect()
 }

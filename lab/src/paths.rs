@@ -1,4 +1,4 @@
-//! Where a lab keeps things: everything is below one directory, `.lab` of the repository by default.
+//! The lab's file layout. Everything is under one directory, by default `.lab` in the repository.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ pub struct LabDir {
 }
 
 impl LabDir {
-    /// `given`, or `.lab` beside the nearest Cargo.lock above the working directory.
+    /// `given`, or `.lab` next to the nearest Cargo.lock above the working directory.
     pub fn find(given: Option<&Path>) -> Result<Self> {
         let root = match given {
             Some(path) => std::path::absolute(path)?,
@@ -26,7 +26,7 @@ impl LabDir {
         };
         // A socket's path is at most 107 bytes; ours end in names like `sock/host12.console`.
         if root.as_os_str().len() > 80 {
-            bail!("{} is too long a path for sockets: choose a shorter --dir", root.display());
+            bail!("{} is too long for socket paths: choose a shorter --dir", root.display());
         }
         Ok(Self { root })
     }
@@ -35,7 +35,7 @@ impl LabDir {
         &self.root
     }
 
-    /// Eight hex digits that tell this lab from others on the machine.
+    /// Eight hex digits that distinguish this lab from others on the machine.
     pub fn tag(&self) -> String {
         blake3::hash(self.root.as_os_str().as_encoded_bytes()).to_hex()[..8].to_owned()
     }
@@ -56,12 +56,12 @@ impl LabDir {
         self.root.join("disks")
     }
 
-    /// The file behind a host's own disk.
+    /// The backing file of a host's local disk.
     pub fn own_disk(&self, host: HostId) -> PathBuf {
         self.disks().join(format!("{host}.raw"))
     }
 
-    /// The file behind a shared export.
+    /// The backing file of a shared export.
     pub fn shared_disk(&self, export: &str) -> PathBuf {
         self.disks().join(format!("{export}.raw"))
     }
@@ -95,22 +95,22 @@ impl LabDir {
         self.logs().join("daemon.log")
     }
 
-    /// Lines of guests' consoles on a host, with the lab's clock.
+    /// The witness file of guest console lines on a host.
     pub fn console_witness(&self, host: HostId) -> PathBuf {
         self.root.join(format!("console-{host}.jsonl"))
     }
 
-    /// Writes to a shared export, with the lab's clock.
+    /// The witness file of writes to a shared export.
     pub fn write_witness(&self, export: &str) -> PathBuf {
         self.root.join(format!("witness-{export}.jsonl"))
     }
 }
 
-/// Replaces a file as a whole: a reader sees the old content or the new one.
+/// Replaces a file atomically: a reader sees either the old or the new content.
 pub fn write_atomically(path: &Path, content: &[u8]) -> Result<()> {
-    let parent = path.parent().context("a path without a directory")?;
+    let parent = path.parent().context("the path has no parent directory")?;
     let mut file =
-        tempfile::NamedTempFile::new_in(parent).with_context(|| format!("make a file in {}", parent.display()))?;
+        tempfile::NamedTempFile::new_in(parent).with_context(|| format!("create a file in {}", parent.display()))?;
     file.write_all(content).with_context(|| format!("write {}", path.display()))?;
     file.persist(path).with_context(|| format!("write {}", path.display()))?;
     Ok(())

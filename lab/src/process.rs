@@ -1,5 +1,4 @@
-//! Processes that the lab started, known by pid and start time, so that a pid which another
-//! process got later is never signalled.
+//! Identifies the lab's processes by pid and start time, so that a reused pid is never signaled.
 
 use std::time::{Duration, Instant};
 
@@ -17,13 +16,13 @@ pub struct ProcessId {
 
 impl ProcessId {
     pub fn of(pid: u32) -> Result<Self> {
-        let pid = i32::try_from(pid).context("a pid out of range")?;
-        let stat = Stat::read(pid).with_context(|| format!("process {pid} is gone"))?;
+        let pid = i32::try_from(pid).context("pid out of range")?;
+        let stat = Stat::read(pid).with_context(|| format!("process {pid} does not exist"))?;
         Ok(Self { pid, started: stat.started })
     }
 
-    /// Running or stopped; a zombie counts as ended, once no other thread of it is left: until then its taps, locks and sockets
-    /// are taken. A killed emulator whose disk hangs dies thread by thread.
+    /// Whether the process is running or stopped. A zombie counts as alive while it has other threads, because its
+    /// taps, locks and sockets are still held. A killed emulator with a hung disk exits one thread at a time.
     pub fn is_alive(&self) -> bool {
         let known = Stat::read(self.pid).filter(|stat| stat.started == self.started);
         known.is_some_and(|stat| stat.state != 'Z' || threads(self.pid) > 1)
@@ -31,12 +30,12 @@ impl ProcessId {
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
         if !self.is_alive() {
-            bail!("process {} has ended", self.pid);
+            bail!("process {} has exited", self.pid);
         }
         kill(Pid::from_raw(self.pid), signal).with_context(|| format!("send {signal} to process {}", self.pid))
     }
 
-    /// Kills and waits for the end; answers at once when it has ended before.
+    /// Kills the process and waits for it to exit. Returns at once if it already has.
     pub fn end(&self) -> Result<()> {
         if !self.is_alive() {
             return Ok(());
@@ -45,7 +44,7 @@ impl ProcessId {
         let deadline = Instant::now() + Duration::from_secs(10);
         while self.is_alive() {
             if Instant::now() > deadline {
-                bail!("process {} does not end", self.pid);
+                bail!("process {} did not exit after SIGKILL", self.pid);
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -68,7 +67,7 @@ fn threads(pid: i32) -> usize {
     std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count)
 }
 
-/// The name in parentheses may hold spaces and parentheses, so fields count from the last one.
+/// The name in parentheses may contain spaces and parentheses, so fields are counted from the last `)`.
 fn parse_stat(text: &str) -> Option<Stat> {
     let (_, fields) = text.rsplit_once(')')?;
     let mut fields = fields.split_whitespace();
@@ -89,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_process_whose_first_thread_has_ended_lives_on() {
-        // The thread outlives the first one by a pipe's end that this process holds.
+        // The second thread outlives the main thread by blocking on a pipe that this process holds open.
         let script = "import ctypes,sys,threading\nthreading.Thread(target=sys.stdin.read).start()\nctypes.CDLL(None).pthread_exit(None)";
         let mut python = std::process::Command::new("python3");
         let spawned = python.args(["-c", script]).stdin(std::process::Stdio::piped()).spawn();
@@ -97,13 +96,13 @@ mod tests {
         let process = ProcessId::of(child.id()).expect("it runs");
         let deadline = Instant::now() + Duration::from_secs(20);
         while Stat::read(process.pid).is_some_and(|stat| stat.state != 'Z') {
-            assert!(Instant::now() < deadline, "its first thread does not end");
+            assert!(Instant::now() < deadline, "the main thread did not exit");
             std::thread::sleep(Duration::from_millis(5));
         }
-        assert!(process.is_alive(), "a thread of it lives");
+        assert!(process.is_alive(), "a thread is still running");
         drop(child.stdin.take());
         while process.is_alive() {
-            assert!(Instant::now() < deadline, "it does not end");
+            assert!(Instant::now() < deadline, "the process did not exit");
             std::thread::sleep(Duration::from_millis(5));
         }
         child.wait().expect("it has ended");

@@ -1,8 +1,8 @@
-//! The search for leaked secrets, inside a host: every form in which a key or a token is likely to be written, against every
-//! file below given directories.
+//! Searches a host for leaked secrets: every likely encoding of each key and token, in every file under the given
+//! directories.
 //!
-//! What is searched for is read from where it belongs (key files) and from a file of token texts. A search that finds
-//! nothing proves something only if the same search finds what was put in its way: [`SecretsOptions::must_find`].
+//! The secrets are read from key files and from a file of tokens. An empty result is meaningful only if the same search
+//! finds planted secrets; see [`SecretsOptions::must_find`].
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -19,28 +19,28 @@ pub struct SecretsOptions {
     /// Files with private keys: PEM, or raw bytes.
     #[arg(long = "key")]
     keys: Vec<PathBuf>,
-    /// A file with one token text a line.
+    /// A file with one token per line.
     #[arg(long)]
     tokens: Option<PathBuf>,
-    /// Files and directories that are left out, because secrets belong there.
+    /// Files and directories to skip, because secrets belong there.
     #[arg(long = "except")]
     except: Vec<PathBuf>,
-    /// Succeed only if every secret is found somewhere: the proof that the search can see.
+    /// Succeed only if every secret is found, to prove that the search works.
     #[arg(long)]
     must_find: bool,
-    /// Where to look.
+    /// Directories to search.
     #[arg(required = true)]
     directories: Vec<PathBuf>,
 }
 
-/// A secret in one of its forms.
+/// One encoding of a secret.
 struct Needle {
     of: String,
     form: &'static str,
     bytes: Vec<u8>,
 }
 
-/// Shorter pieces than this would be found by chance.
+/// Shorter needles would match by chance.
 const NEEDLE_MIN: usize = 16;
 
 pub fn search(options: &SecretsOptions) -> Result<ExitCode> {
@@ -55,25 +55,25 @@ pub fn search(options: &SecretsOptions) -> Result<ExitCode> {
             needles.extend(token_needles(&format!("token {}", number + 1), text.trim())?);
         }
     }
-    let mut seen = Seen::default();
+    let mut results = SearchResults::default();
     for directory in &options.directories {
-        look_into(directory, &options.except, &needles, &mut seen)?;
+        search_path(directory, &options.except, &needles, &mut results)?;
     }
     println!(
         "{} forms of {} secrets, {} files, {} bytes: {} found",
         needles.len(),
         needles.iter().map(|needle| &needle.of).collect::<BTreeSet<_>>().len(),
-        seen.files,
-        seen.bytes,
-        seen.found.len()
+        results.files,
+        results.bytes,
+        results.found.len()
     );
-    for (path, needle) in &seen.found {
+    for (path, needle) in &results.found {
         println!("{} holds {} ({})", path.display(), needles[*needle].of, needles[*needle].form);
     }
     let good = match options.must_find {
-        false => seen.found.is_empty(),
+        false => results.found.is_empty(),
         true => {
-            let found: BTreeSet<&str> = seen.found.iter().map(|(_, needle)| needles[*needle].of.as_str()).collect();
+            let found: BTreeSet<&str> = results.found.iter().map(|(_, needle)| needles[*needle].of.as_str()).collect();
             needles.iter().all(|needle| found.contains(needle.of.as_str()))
         }
     };
@@ -81,29 +81,29 @@ pub fn search(options: &SecretsOptions) -> Result<ExitCode> {
 }
 
 #[derive(Default)]
-struct Seen {
+struct SearchResults {
     files: usize,
     bytes: u64,
     /// Path, and index of the needle.
     found: Vec<(PathBuf, usize)>,
 }
 
-fn look_into(path: &Path, except: &[PathBuf], needles: &[Needle], seen: &mut Seen) -> Result<()> {
+fn search_path(path: &Path, except: &[PathBuf], needles: &[Needle], results: &mut SearchResults) -> Result<()> {
     if except.iter().any(|excepted| path == excepted) {
         return Ok(());
     }
     let metadata = std::fs::symlink_metadata(path).with_context(|| format!("look at {}", path.display()))?;
     if metadata.is_dir() {
         for entry in std::fs::read_dir(path).with_context(|| format!("read {}", path.display()))? {
-            look_into(&entry?.path(), except, needles, seen)?;
+            search_path(&entry?.path(), except, needles, results)?;
         }
     } else if metadata.is_file() {
-        // The largest is a log segment of some megabytes.
+        // Read the whole file; the largest is a log segment of a few megabytes.
         let bytes = std::fs::read(path).with_context(|| format!("read {}", path.display()))?;
-        seen.files += 1;
-        seen.bytes += bytes.len() as u64;
+        results.files += 1;
+        results.bytes += bytes.len() as u64;
         let hits = needles.iter().enumerate().filter(|(_, needle)| memmem::find(&bytes, &needle.bytes).is_some());
-        seen.found.extend(hits.map(|(index, _)| (path.to_owned(), index)));
+        results.found.extend(hits.map(|(index, _)| (path.to_owned(), index)));
     }
     Ok(())
 }
@@ -159,10 +159,10 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         std::fs::create_dir(root.path().join("below")).expect("a directory");
         std::fs::write(root.path().join("below/file"), content).expect("a file");
-        let mut seen = Seen::default();
-        look_into(root.path(), &[], &key_needles("key", KEY.as_bytes()), &mut seen).expect("a search");
-        assert_eq!(seen.files, 1);
-        seen.found.len()
+        let mut results = SearchResults::default();
+        search_path(root.path(), &[], &key_needles("key", KEY.as_bytes()), &mut results).expect("a search");
+        assert_eq!(results.files, 1);
+        results.found.len()
     }
 
     #[test]

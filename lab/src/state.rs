@@ -1,5 +1,5 @@
-//! What a lab is and how it stands, kept in `state.json`: enough to clean up after a crash of the
-//! daemon, which is the only one that writes it while it runs.
+//! A lab's configuration and state in `state.json`: enough to clean up after a daemon crash. While the daemon runs,
+//! only it writes the file.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use crate::paths::{LabDir, write_atomically};
 use crate::process::ProcessId;
 
-/// The largest lab: addresses, tap names and the hosts file are laid out for it.
+/// Maximum of hosts. Addresses, tap names and the hosts file assume it.
 pub const MAX_HOSTS: u8 = 9;
 
-/// A host of the lab, 1 to [`MAX_HOSTS`]; written `host2`, read as `host2` or `2`.
+/// A lab host, 1 to [`MAX_HOSTS`]. Displays as `host2`, and parses from `host2` or `2`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct HostId(pub u8);
@@ -30,7 +30,7 @@ impl FromStr for HostId {
     fn from_str(text: &str) -> Result<Self, String> {
         match text.strip_prefix("host").unwrap_or(text).parse() {
             Ok(number @ 1..=MAX_HOSTS) => Ok(Self(number)),
-            _ => Err(format!("not a host of a lab: hosts are host1 to host{MAX_HOSTS}")),
+            _ => Err(format!("invalid host: expected host1 to host{MAX_HOSTS}")),
         }
     }
 }
@@ -49,7 +49,7 @@ impl HostId {
     }
 }
 
-/// How instructions of a host are run.
+/// The QEMU accelerator of the hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Accelerator {
@@ -57,18 +57,18 @@ pub enum Accelerator {
     Kvm,
 }
 
-/// What hosts run.
+/// The operating system of the hosts.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum System {
-    /// A Debian kernel, busybox and our programs: up in seconds.
+    /// A Debian kernel, busybox and the Quorate binaries; boots in seconds.
     #[default]
     Small,
-    /// The same, and Debian's QEMU to run beside the vmm.
+    /// Like small, plus Debian's QEMU for comparison with the VMM.
     SmallWithQemu,
-    /// Debian with systemd and nothing of ours: what users have.
+    /// Stock Debian with systemd and without Quorate, as users have it.
     Debian,
-    /// The same with the clients and servers of NFS, iSCSI and LVM, and with LUNs
+    /// Like debian, plus NFS, iSCSI and LVM clients and servers, and LUNs.
     DebianWithStorage,
 }
 
@@ -77,7 +77,8 @@ impl System {
         matches!(self, System::Debian | System::DebianWithStorage)
     }
 
-    /// Shared disks beside those of the block server, with their GiB: plain files, as fast as the emulator, which never lose a write.
+    /// Additional shared disks and their sizes in GiB. They are plain files that bypass the block server, so they are
+    /// fast and never lose a write.
     pub fn luns(self) -> &'static [(&'static str, u64)] {
         match self {
             System::DebianWithStorage => {
@@ -88,7 +89,7 @@ impl System {
     }
 }
 
-/// What was asked for with `lab up`.
+/// The options given to `lab up`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabConfig {
     pub hosts: u8,
@@ -97,7 +98,7 @@ pub struct LabConfig {
     pub accelerator: Accelerator,
     pub memory_mib: u32,
     pub cpus: u32,
-    /// A FLUSH is answered and does nothing: the block server lies, to prove that tests notice.
+    /// The block server acknowledges FLUSH without effect, to prove that tests detect it.
     pub ignore_flush: bool,
     pub netns: String,
 }
@@ -113,13 +114,13 @@ impl LabConfig {
 pub enum Power {
     Off,
     On,
-    /// QMP stop: the host's clock stands still too.
+    /// QMP stop: the host's clock is paused too.
     Paused,
-    /// SIGSTOP of the emulator: the host's clock runs on, as on metal.
+    /// SIGSTOP of the emulator: the host's clock keeps running, as on bare metal.
     Stalled,
 }
 
-/// What the lab does to the traffic of a host.
+/// The network faults injected for a host.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     pub cut: bool,
@@ -158,7 +159,7 @@ impl LabState {
         match std::fs::read(&path) {
             Ok(text) => {
                 let state = serde_json::from_slice(&text)
-                    .with_context(|| format!("{} is damaged: remove it after `lab down`", path.display()))?;
+                    .with_context(|| format!("{} is corrupt: remove it after `lab down`", path.display()))?;
                 Ok(Some(state))
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -180,7 +181,7 @@ mod tests {
         assert_eq!("host3".parse(), Ok(HostId(3)));
         assert_eq!("3".parse(), Ok(HostId(3)));
         for wrong in ["0", "host0", "host10", "300", "web1", ""] {
-            assert!(wrong.parse::<HostId>().is_err(), "{wrong} is no host");
+            assert!(wrong.parse::<HostId>().is_err(), "{wrong} is not a host");
         }
     }
 }

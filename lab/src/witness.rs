@@ -1,5 +1,5 @@
-//! Witness files: JSON lines appended by the daemon, one record each, stamped with the lab's
-//! clock. Written at once and unbuffered: a reader sees a record as soon as it is made.
+//! Witness files: JSON lines that the daemon appends, timestamped with the lab's clock. Writes are unbuffered, so a
+//! reader sees each record immediately.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -21,11 +21,11 @@ pub struct WriteRecord<'a> {
     pub export: &'a str,
     pub offset: u64,
     pub length: usize,
-    /// The first bytes as text, up to the first zero; `.` stands for what is not printable.
+    /// The first bytes as text, up to the first NUL, with `.` for unprintable bytes.
     pub head: String,
 }
 
-/// A line of a guest's console, as it left its host.
+/// A guest console line, as received from its host.
 #[derive(Debug, Serialize)]
 pub struct ConsoleRecord<'a> {
     pub t_ns: u64,
@@ -35,7 +35,7 @@ pub struct ConsoleRecord<'a> {
     pub line: &'a str,
 }
 
-/// What the lab did to a host, among the records of what the host did.
+/// A fault that the lab injected into a host, interleaved with that host's records.
 #[derive(Debug, Serialize)]
 pub struct EventRecord<'a> {
     pub t_ns: u64,
@@ -53,7 +53,7 @@ impl Witness {
         Ok(Self { file: Mutex::new(file) })
     }
 
-    /// Failing to record must not fail what is recorded; the daemon's log says so instead.
+    /// Appends a record. A failure is only logged, so that it does not fail the recorded operation.
     pub fn record(&self, record: &impl Serialize) {
         let line = match serde_json::to_vec(record) {
             Ok(mut line) => {
@@ -69,7 +69,7 @@ impl Witness {
     }
 }
 
-/// How much of a write the witness keeps.
+/// Number of leading bytes of a write that are recorded.
 const HEAD_BYTES: usize = 64;
 
 pub fn head_text(data: &[u8]) -> String {

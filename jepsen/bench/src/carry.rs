@@ -1,5 +1,5 @@
-//! How fast a guest's bytes get from host to host: over one connection and over several, with TLS, on loopback or a slow one. The two
-//! vmm processes are left out: zeros go in, and nobody takes them out.
+//! Migration stream throughput over one or more TLS connections on loopback, with optional delay. No VMM is involved:
+//! the source sends zeros and the destination discards them.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ const ALPN: &[&[u8]] = &[b"http/1.1"];
 
 #[derive(Debug, Args)]
 pub struct CarryArgs {
-    /// Of a guest, each time
+    /// MiB to transfer per run
     #[arg(long, default_value_t = 512)]
     mib: u64,
-    /// Each number of connections, by turns
+    /// Runs for each number of connections
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// What every packet takes, one way, in milliseconds (root: it makes a network namespace)
+    /// One-way packet delay in milliseconds (needs root for a network namespace)
     #[arg(long, default_value_t = 0)]
     delay_ms: u32,
 }
@@ -44,11 +44,11 @@ impl CarryArgs {
 }
 
 pub async fn run(args: &CarryArgs) -> anyhow::Result<()> {
-    let road = Road::build().await?;
+    let road = Link::build().await?;
     let mut rates = CONNECTIONS.map(|_| Vec::new());
     for _ in 0..args.rounds {
         for (count, rates) in CONNECTIONS.into_iter().zip(&mut rates) {
-            rates.push(road.carry(count, args.mib << 20).await?);
+            rates.push(road.transfer(count, args.mib << 20).await?);
         }
     }
     let mut table = Table::new();
@@ -66,15 +66,15 @@ pub async fn run(args: &CarryArgs) -> anyhow::Result<()> {
 }
 
 /// Two hosts on loopback.
-struct Road {
+struct Link {
     listener: TcpListener,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
     name: ServerName<'static>,
 }
 
-impl Road {
-    async fn build() -> anyhow::Result<Road> {
+impl Link {
+    async fn build() -> anyhow::Result<Link> {
         let site = SiteId(Uuid::from_u128(1));
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
         let ca = ClusterCa::create(site, now_ms)?;
@@ -87,7 +87,7 @@ impl Road {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.context("listen on loopback")?;
         let acceptor = TlsAcceptor::from(Arc::new(identity(target)?.server_config(Clients::Required, ALPN)?));
         let connector = TlsConnector::from(Arc::new(identity(source)?.client_config(ALPN)?));
-        Ok(Road { listener, acceptor, connector, name: server_name(site, target).try_into()? })
+        Ok(Link { listener, acceptor, connector, name: server_name(site, target).try_into()? })
     }
 
     async fn connection(&self) -> anyhow::Result<(client::TlsStream<TcpStream>, server::TlsStream<TcpStream>)> {
@@ -96,15 +96,15 @@ impl Road {
             stream.set_nodelay(true)?;
             Ok(self.connector.connect(self.name.clone(), stream).await?)
         };
-        let answer = async {
+        let accept = async {
             let (stream, _) = self.listener.accept().await?;
             Ok(self.acceptor.accept(stream).await?)
         };
-        tokio::try_join!(dial, answer)
+        tokio::try_join!(dial, accept)
     }
 
-    /// MiB a second.
-    async fn carry(&self, connections: u16, bytes: u64) -> anyhow::Result<f64> {
+    /// Returns the throughput in MiB/s.
+    async fn transfer(&self, connections: u16, bytes: u64) -> anyhow::Result<f64> {
         let mut ends = Vec::new();
         for _ in 0..connections {
             ends.push(self.connection().await?);

@@ -1,4 +1,4 @@
-//! Commits and reads: how many a second, and how long each takes. Two sites take turns, round by round; the table has medians
+//! Throughput and latency of commits and reads. The two systems alternate in each round, and the table shows medians
 //! and ratios.
 
 use std::path::Path;
@@ -15,13 +15,13 @@ use super::site::{Kind, Site};
 
 #[derive(Debug, Args)]
 pub struct Rounds {
-    /// Clients at once, one measurement each
+    /// Numbers of concurrent clients; one measurement for each
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 1000])]
     clients: Vec<usize>,
-    /// Seconds that are counted in each round, after two that are not
+    /// Measured seconds per round, after a 2 s warm-up
     #[arg(long, default_value_t = 8)]
     seconds: u64,
-    /// Rounds; with a peer both take turns in each, and who is first changes
+    /// Number of rounds; with a peer, the order alternates between rounds
     #[arg(long, default_value_t = 3)]
     rounds: usize,
 }
@@ -30,7 +30,7 @@ pub struct Rounds {
 pub struct CommitArgs {
     #[command(flatten)]
     pub rounds: Rounds,
-    /// Bytes that each commit carries
+    /// Payload bytes per commit
     #[arg(long, default_value_t = 256)]
     pub bytes: usize,
 }
@@ -59,7 +59,7 @@ struct Row {
 }
 
 impl Row {
-    /// Notes a round, and says it.
+    /// Records and prints a round.
     fn take(&mut self, round: usize, measured: Measured, site: &Site) {
         eprintln!(
             "round {round}: {:<8} {:>4} clients: {:>8.0}/s, p50 {:.2} ms, p99 {:.2} ms, {} errors, {:.0} MiB resident",
@@ -84,12 +84,12 @@ impl Row {
 }
 
 struct Comparison {
-    /// By clients, and within them Quorate first.
+    /// Ordered by number of clients, then with Quorate first.
     rows: Vec<Row>,
     kinds: usize,
 }
 
-/// The middle one, of the rounds.
+/// The median over the rounds.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
@@ -102,7 +102,7 @@ impl Comparison {
         Comparison { rows: rows.collect(), kinds: kinds.len() }
     }
 
-    /// The rows in the order of this round: who goes first changes from round to round.
+    /// The rows in this round's order, which alternates between rounds.
     fn turns(&mut self, round: usize) -> Vec<&mut Row> {
         let mut turns = Vec::new();
         for pair in self.rows.chunks_mut(self.kinds) {
@@ -124,8 +124,8 @@ impl Comparison {
             "p50 ms",
             "p99 ms",
             "errors",
-            "rate to peer (least, most)",
-            "p99 to peer",
+            "rate vs. peer (min, max)",
+            "p99 vs. peer",
         ]);
         for (index, row) in self.rows.iter().enumerate() {
             let peer = (row.kind == Kind::Quorate && self.kinds > 1).then(|| &self.rows[index + 1]);
@@ -149,7 +149,7 @@ impl Comparison {
     }
 }
 
-/// Of the rates, round by round.
+/// Median, minimum and maximum of the per-round throughput ratios.
 fn ratios(own: &Row, peer: &Row) -> String {
     let mut ratios: Vec<f64> =
         own.rounds.iter().zip(&peer.rounds).map(|(own, peer)| own.rate() / peer.rate()).collect();

@@ -1,5 +1,5 @@
-//! A cluster of three etcd, driven by its gRPC API over TLS. The few messages that are needed of it are written down
-//! here by their numbers; a protocol compiler for these would be one more program to install.
+//! A three-member etcd cluster, driven through its gRPC API over TLS. The few messages needed are declared by hand, to
+//! avoid depending on a protobuf compiler.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,11 +16,11 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use super::process::Process;
 use super::site::{MEMBERS, SUBJECTS, WATCH_AHEAD};
 
-const PROGRAM: &str = "/usr/bin/etcd";
-const READY_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// HTTP/2 carries many requests on one connection; so many of them keep one from being the limit.
+const BINARY: &str = "/usr/bin/etcd";
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Connections per member, so that a single HTTP/2 connection is not the bottleneck.
 const CONNECTIONS: usize = 4;
 
 /// `etcdserverpb.PutRequest`.
@@ -32,16 +32,16 @@ struct PutRequest {
     value: Vec<u8>,
 }
 
-/// `etcdserverpb.RangeRequest`: one key, linearizable unless it is told otherwise.
+/// `etcdserverpb.RangeRequest`: one key, linearizable by default.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RangeRequest {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
 }
 
-/// Any answer of which nothing is read.
+/// Any response whose fields are ignored.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Unread {}
+struct IgnoredResponse {}
 
 /// `etcdserverpb.StatusRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -56,14 +56,14 @@ struct StatusResponse {
     leader: u64,
 }
 
-/// `etcdserverpb.WatchRequest`, of the kind that begins a watch.
+/// `etcdserverpb.WatchRequest`, only the create variant.
 #[derive(Clone, PartialEq, prost::Message)]
 struct WatchRequest {
     #[prost(message, optional, tag = "1")]
     create_request: Option<WatchCreateRequest>,
 }
 
-/// `etcdserverpb.WatchCreateRequest`: all keys from one to before another.
+/// `etcdserverpb.WatchCreateRequest`: a half-open key range.
 #[derive(Clone, PartialEq, prost::Message)]
 struct WatchCreateRequest {
     #[prost(bytes = "vec", tag = "1")]
@@ -121,27 +121,27 @@ fn peer_url(member: usize) -> String {
     format!("https://127.0.0.{}:12380", member + 1)
 }
 
-/// One authority and one certificate for all: who is who is not what is measured.
+/// Creates a CA and one certificate for all members, because identities are irrelevant to the benchmark.
 fn make_certificates(dir: &Path) -> anyhow::Result<String> {
-    let mut authority = CertificateParams::new(Vec::<String>::new())?;
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority_key = KeyPair::generate()?;
-    let authority_pem = authority.self_signed(&authority_key)?.pem();
+    let mut ca = CertificateParams::new(Vec::<String>::new())?;
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca_key = KeyPair::generate()?;
+    let ca_pem = ca.self_signed(&ca_key)?.pem();
     let names = (1..=MEMBERS).map(|number| format!("127.0.0.{number}"));
     let key = KeyPair::generate()?;
-    let issued =
-        CertificateParams::new(names.collect::<Vec<_>>())?.signed_by(&key, &Issuer::new(authority, authority_key))?;
-    std::fs::write(dir.join("ca.pem"), &authority_pem)?;
+    let issued = CertificateParams::new(names.collect::<Vec<_>>())?.signed_by(&key, &Issuer::new(ca, ca_key))?;
+    std::fs::write(dir.join("ca.pem"), &ca_pem)?;
     std::fs::write(dir.join("member.pem"), issued.pem())?;
     std::fs::write(dir.join("member.key"), key.serialize_pem())?;
-    Ok(authority_pem)
+    Ok(ca_pem)
 }
 
 fn start_member(dir: &Path, member: usize) -> anyhow::Result<Process> {
     let all: Vec<String> = (0..MEMBERS).map(|member| format!("m{member}={}", peer_url(member))).collect();
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(BINARY);
     command.args(["--name", &format!("m{member}"), "--initial-cluster", &all.join(",")]);
-    // Quorate's: a heartbeat each 100 ms, elections within 0.6 to 1.2 s of the last one. etcd doubles its time-out at random.
+    // Match Quorate: a heartbeat every 100 ms and an election after 0.6 to 1.2 s. etcd randomizes its timeout up to
+    // twice this value.
     command.args(["--heartbeat-interval", "100", "--election-timeout", "600"]);
     command.args(["--initial-cluster-state", "new", "--initial-cluster-token", "bench", "--logger", "zap"]);
     command.args(["--listen-client-urls", &client_url(member), "--advertise-client-urls", &client_url(member)]);
@@ -154,8 +154,8 @@ fn start_member(dir: &Path, member: usize) -> anyhow::Result<Process> {
     Process::start(command, &dir.join(format!("m{member}.log")))
 }
 
-/// One question and its answer.
-async fn ask<Q, A>(channel: &Channel, path: &'static str, question: Q) -> anyhow::Result<A>
+/// Makes a unary gRPC call.
+async fn call<Q, A>(channel: &Channel, path: &'static str, request: Q) -> anyhow::Result<A>
 where
     Q: prost::Message + Send + Sync + 'static,
     A: prost::Message + Default + Send + Sync + 'static,
@@ -163,32 +163,32 @@ where
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await?;
     let codec: ProstCodec<Q, A> = ProstCodec::default();
-    let answer = grpc.unary(tonic::Request::new(question), PathAndQuery::from_static(path), codec).await?;
-    Ok(answer.into_inner())
+    let response = grpc.unary(tonic::Request::new(request), PathAndQuery::from_static(path), codec).await?;
+    Ok(response.into_inner())
 }
 
 impl Etcd {
     pub async fn start(dir: &Path) -> anyhow::Result<Etcd> {
-        if !Path::new(PROGRAM).exists() {
-            bail!("{PROGRAM} is not here: apt-get install etcd-server");
+        if !Path::new(BINARY).exists() {
+            bail!("{BINARY} not found; run `apt-get install etcd-server`");
         }
-        let authority = make_certificates(dir)?;
+        let ca = make_certificates(dir)?;
         let members = (0..MEMBERS).map(|member| start_member(dir, member)).collect::<anyhow::Result<Vec<_>>>()?;
-        let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(authority));
+        let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca));
         let (mut channels, mut endpoints) = (Vec::new(), Vec::new());
         for member in 0..MEMBERS {
-            let endpoint = Endpoint::from_shared(client_url(member))?.tls_config(tls.clone())?.timeout(ANSWER_WITHIN);
+            let endpoint = Endpoint::from_shared(client_url(member))?.tls_config(tls.clone())?.timeout(REQUEST_TIMEOUT);
             channels.push((0..CONNECTIONS).map(|_| endpoint.connect_lazy()).collect());
-            // A watch lasts; a time-out is for questions.
+            // Watches are long-lived, so their endpoint has no timeout.
             endpoints.push(Endpoint::from_shared(client_url(member))?.tls_config(tls.clone())?);
         }
         let site = Etcd { members, dir: dir.to_owned(), channels, endpoints };
-        let deadline = tokio::time::Instant::now() + READY_WITHIN;
+        let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         while site.commit(0, "first").await.is_err() {
             if tokio::time::Instant::now() > deadline {
-                bail!("etcd takes no commit; see the logs in {}", dir.display());
+                bail!("etcd accepts no commits; see the logs in {}", dir.display());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         for subject in 0..SUBJECTS {
             site.commit(subject, &"x".repeat(256)).await?;
@@ -201,35 +201,35 @@ impl Etcd {
         member.get((client / MEMBERS) % CONNECTIONS).context("no such connection")
     }
 
-    pub async fn commit(&self, client: usize, words: &str) -> anyhow::Result<()> {
-        let put = PutRequest { key: key(client), value: words.as_bytes().to_vec() };
-        ask::<_, Unread>(self.channel(client)?, "/etcdserverpb.KV/Put", put).await?;
+    pub async fn commit(&self, client: usize, payload: &str) -> anyhow::Result<()> {
+        let put = PutRequest { key: key(client), value: payload.as_bytes().to_vec() };
+        call::<_, IgnoredResponse>(self.channel(client)?, "/etcdserverpb.KV/Put", put).await?;
         Ok(())
     }
 
     pub async fn read(&self, client: usize) -> anyhow::Result<()> {
         let range = RangeRequest { key: key(client) };
-        ask::<_, Unread>(self.channel(client)?, "/etcdserverpb.KV/Range", range).await?;
+        call::<_, IgnoredResponse>(self.channel(client)?, "/etcdserverpb.KV/Range", range).await?;
         Ok(())
     }
 
     pub async fn watch(&self, watcher: usize) -> anyhow::Result<mpsc::Receiver<String>> {
         let create = WatchCreateRequest { key: b"vm".to_vec(), range_end: b"vn".to_vec() };
-        let asked = futures::stream::once(async { WatchRequest { create_request: Some(create) } });
-        // The question stays open as long as the stream is wanted.
-        let asked = futures::StreamExt::chain(asked, futures::stream::pending());
-        // A connection of its own, as each of Quorate's watchers has one.
+        let request = futures::stream::once(async { WatchRequest { create_request: Some(create) } });
+        // The request stream must stay open for as long as the watch runs.
+        let request = futures::StreamExt::chain(request, futures::stream::pending());
+        // Use a separate connection, as each Quorate watcher does.
         let endpoint = self.endpoints.get(watcher % MEMBERS).context("no such member")?;
         let mut grpc = Grpc::new(endpoint.connect().await?);
         grpc.ready().await?;
         let codec: ProstCodec<WatchRequest, WatchResponse> = ProstCodec::default();
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        let mut answers = grpc.streaming(tonic::Request::new(asked), path, codec).await?.into_inner();
-        answers.message().await?.context("the watch ended at once")?;
+        let mut responses = grpc.streaming(tonic::Request::new(request), path, codec).await?.into_inner();
+        responses.message().await?.context("the watch ended at once")?;
         let (sender, receiver) = mpsc::channel(WATCH_AHEAD);
         tokio::spawn(async move {
-            while let Ok(Some(answer)) = answers.message().await {
-                for pair in answer.events.into_iter().filter_map(|event| event.kv) {
+            while let Ok(Some(response)) = responses.message().await {
+                for pair in response.events.into_iter().filter_map(|event| event.kv) {
                     if sender.send(String::from_utf8_lossy(&pair.value).into_owned()).await.is_err() {
                         return;
                     }
@@ -243,27 +243,27 @@ impl Etcd {
         let mut ids = [None; MEMBERS];
         let mut leader = None;
         for (member, id) in ids.iter_mut().enumerate() {
-            let asked = ask::<_, StatusResponse>(
+            let request = call::<_, StatusResponse>(
                 &self.channels[member][0],
                 "/etcdserverpb.Maintenance/Status",
                 StatusRequest {},
             );
-            let Ok(Ok(status)) = tokio::time::timeout(Duration::from_secs(1), asked).await else { continue };
+            let Ok(Ok(status)) = tokio::time::timeout(Duration::from_secs(1), request).await else { continue };
             *id = status.header.map(|header| header.member_id);
             leader = leader.or((status.leader != 0).then_some(status.leader));
         }
         let found = ids.iter().position(|id| id.is_some() && *id == leader);
-        found.context("no member names a leader that answers")
+        found.context("no member reports a reachable leader")
     }
 
     pub async fn restart(&mut self, member: usize) -> anyhow::Result<()> {
         self.members[member] = start_member(&self.dir, member)?;
-        let deadline = tokio::time::Instant::now() + READY_WITHIN;
+        let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         while self.commit(member, "again").await.is_err() {
             if tokio::time::Instant::now() > deadline {
-                bail!("member {member} takes no commit; see the logs in {}", self.dir.display());
+                bail!("member {member} accepts no commits; see the logs in {}", self.dir.display());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! From the leader's SIGKILL to the next acknowledged commit, over and over.
+//! Repeatedly measures the time from the leader's SIGKILL to the next acknowledged commit.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use tokio::time::Instant;
 use super::site::{Kind, MEMBERS, Site};
 use super::{Peer, network};
 
-const ATTEMPT: Duration = Duration::from_millis(400);
-/// One attempt is so many ways long at most: TCP, TLS, the request, its way to the leader, replication.
-const WAYS: u32 = 16;
-const PAUSE: Duration = Duration::from_millis(5);
-const WITHIN: Duration = Duration::from_secs(30);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(400);
+/// Maximum one-way trips in one attempt: TCP, TLS, the request, forwarding to the leader, and replication.
+const TRIPS: u32 = 16;
+const RETRY_DELAY: Duration = Duration::from_millis(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub struct FailoverArgs {
     /// Leaders to kill
     #[arg(long, default_value_t = 100)]
     runs: usize,
-    /// What every packet takes, one way, in milliseconds (root: it makes a network namespace)
+    /// One-way packet delay in milliseconds (needs root for a network namespace)
     #[arg(long, default_value_t = 0)]
     delay_ms: u32,
 }
@@ -39,7 +39,7 @@ impl FailoverArgs {
 pub async fn run(args: &FailoverArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Result<()> {
     let mut table = Table::new();
     table.load_preset(ASCII_MARKDOWN);
-    let attempt = ATTEMPT + WAYS * Duration::from_millis(u64::from(args.delay_ms));
+    let attempt = ATTEMPT_TIMEOUT + TRIPS * Duration::from_millis(u64::from(args.delay_ms));
     table.set_header(["site", "runs", "median s", "p90 s", "max s"]);
     for kind in Kind::beside(peer) {
         let site = Arc::new(RwLock::new(Site::start(kind, dir).await?));
@@ -59,7 +59,7 @@ pub async fn run(args: &FailoverArgs, dir: &Path, peer: Option<Peer>) -> anyhow:
 }
 
 async fn once(site: &Arc<RwLock<Site>>, attempt: Duration) -> anyhow::Result<f64> {
-    // Everybody has caught up with the one that was killed before: three clients commit through three members.
+    // Commit through every member, to ensure that the previously killed one has caught up.
     for member in 0..MEMBERS {
         commit(site, member, attempt).await?;
     }
@@ -73,17 +73,17 @@ async fn once(site: &Arc<RwLock<Site>>, attempt: Duration) -> anyhow::Result<f64
     Ok(took)
 }
 
-/// Asks one member until it commits.
+/// Retries on one member until a commit succeeds.
 async fn commit(site: &Arc<RwLock<Site>>, member: usize, attempt: Duration) -> anyhow::Result<()> {
     let began = Instant::now();
-    while began.elapsed() < WITHIN {
-        let words = format!("{:?} {member}", std::time::UNIX_EPOCH.elapsed()?);
+    while began.elapsed() < COMMIT_TIMEOUT {
+        let payload = format!("{:?} {member}", std::time::UNIX_EPOCH.elapsed()?);
         let site = site.read().await;
-        if let Ok(Ok(())) = tokio::time::timeout(attempt, site.commit(member, &words)).await {
+        if let Ok(Ok(())) = tokio::time::timeout(attempt, site.commit(member, &payload)).await {
             return Ok(());
         }
         drop(site);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
-    bail!("member {member} took no commit within {} s", WITHIN.as_secs())
+    bail!("member {member} accepted no commit within {} s", COMMIT_TIMEOUT.as_secs())
 }

@@ -1,6 +1,6 @@
-//! What hosts beyond seven cost a site: three voters on the disk with fsync on, and hundreds of hosts that pull, all in one process
-//! over a network that takes no time. The processor time is that of all of them: what a member pays for a
-//! follower is less.
+//! The cost of hosts beyond the seven Raft members: three voters on disk with fsync enabled and hundreds of hosts that
+//! pull the log, all in one process on a zero-latency network. The CPU time covers all hosts, so a member's cost per
+//! follower is lower.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,19 +28,19 @@ use super::process::resident_mib;
 use super::words::{self, FIRST, Node};
 
 const VOTERS: usize = 3;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 pub struct FollowersArgs {
-    /// Pulling hosts beside the three voters, one measurement each; a site has at most 500 hosts
+    /// Numbers of pulling hosts besides the three voters; one measurement for each. A site has at most 500 hosts
     #[arg(long, value_delimiter = ',', default_values_t = [0, 200, 497])]
     followers: Vec<usize>,
-    /// Commits a second, one measurement each
+    /// Commit rates per second; one measurement for each
     #[arg(long, value_delimiter = ',', default_values_t = [10, 50])]
     rates: Vec<u64>,
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Bytes that each commit carries
+    /// Payload bytes per commit
     #[arg(long, default_value_t = 256)]
     bytes: usize,
 }
@@ -51,7 +51,7 @@ struct Site {
     followers: Vec<Node>,
     hosts: usize,
     vm: VmId,
-    /// No two changes say the same.
+    /// Counter that makes every change unique.
     numbers: AtomicU64,
 }
 
@@ -76,7 +76,7 @@ impl Site {
             let (host, number) = site.join().await?;
             site.voters.push(start(&site.switchboard, host, number, Some(dir)).await?);
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while site.leader()?.status().voters.len() < VOTERS {
             let _ = site.leader()?.reconcile_membership().await;
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -89,7 +89,7 @@ impl Site {
 
     fn leader(&self) -> anyhow::Result<&Node> {
         let leads = |node: &&Node| node.leadership().borrow().ready_session().is_some();
-        self.voters.iter().find(leads).context("nobody leads")
+        self.voters.iter().find(leads).context("there is no leader")
     }
 
     async fn join(&mut self) -> anyhow::Result<(HostId, usize)> {
@@ -108,13 +108,13 @@ impl Site {
         }
     }
 
-    /// Adds pulling hosts until there are so many, all of them up to date.
+    /// Adds pulling hosts up to this number, and waits until all have caught up.
     async fn grow(&mut self, followers: usize) -> anyhow::Result<()> {
         while self.followers.len() < followers {
             let (host, number) = self.join().await?;
             self.followers.push(start(&self.switchboard, host, number, None).await?);
         }
-        self.level().await?;
+        self.catch_up().await?;
         let outside = |node: &Node| node.status().role == Role::Puller;
         if !self.followers.iter().all(outside) {
             bail!("a host that should pull does not");
@@ -122,29 +122,29 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until every host has what the leader has; says how long that took.
-    async fn level(&self) -> anyhow::Result<Duration> {
+    /// Waits until every host has caught up with the leader, and returns how long that took.
+    async fn catch_up(&self) -> anyhow::Result<Duration> {
         let began = Instant::now();
         let head = self.leader()?.fold().head.seq;
         for node in self.followers.iter().chain(&self.voters) {
-            node.wait_applied(head, PATIENCE).await?;
+            node.wait_applied(head, TIMEOUT).await?;
         }
         Ok(began.elapsed())
     }
 
-    /// Commits at a steady rate, whatever the site makes of it: how long they took, and how many got no answer that stands, as when
-    /// the leader lost its lead.
+    /// Commits at a fixed rate (open loop). Returns the latencies and the number of failed commits, for example after a
+    /// leader change.
     async fn load(&self, rate: u64, seconds: u64, bytes: usize) -> anyhow::Result<(Histogram<u64>, usize)> {
         let leader = self.leader()?.clone();
         let mut due = tokio::time::interval(Duration::from_secs(1) / rate as u32);
         let mut commits = tokio::task::JoinSet::new();
         for _ in 0..rate * seconds {
-            let asked = due.tick().await;
+            let sent_at = due.tick().await;
             let (node, vm) = (leader.clone(), self.vm);
             let number = self.numbers.fetch_add(1, Ordering::Relaxed);
             commits.spawn(async move {
-                let answered = node.propose(by_root(words::vm_change(vm, number, bytes))).await;
-                answered.map(|_| asked.elapsed())
+                let result = node.propose(by_root(words::vm_change(vm, number, bytes))).await;
+                result.map(|_| sent_at.elapsed())
             });
         }
         let (mut took_us, mut errors) = (Histogram::new(3)?, 0);
@@ -153,7 +153,7 @@ impl Site {
                 Ok(took) => took_us.record(took.as_micros() as u64)?,
                 Err(error) => {
                     errors += 1;
-                    tracing::debug!("a commit without an answer: {error}");
+                    tracing::debug!("commit failed: {error}");
                 }
             }
         }
@@ -161,7 +161,7 @@ impl Site {
     }
 }
 
-/// A voter on the disk, or a host that pulls and keeps what it has in memory, since it is its CPU time that is asked for here.
+/// Starts a voter on disk, or a pulling host in memory, because only its CPU time is of interest.
 async fn start(switchboard: &Switchboard, host: HostId, number: usize, dir: Option<&Path>) -> anyhow::Result<Node> {
     let any = std::net::SocketAddr::from(([0, 0, 0, 0], 0));
     let data_dir = dir.map_or("/data".into(), |dir| dir.join(format!("host{number}")));
@@ -190,8 +190,8 @@ pub async fn run(args: &FollowersArgs, dir: &Path) -> anyhow::Result<()> {
         "p50 ms",
         "p99 ms",
         "errors",
-        "last follower level after s",
-        "processors",
+        "catch-up time s",
+        "CPUs",
         "resident MiB",
     ]);
     for followers in &args.followers {
@@ -199,8 +199,8 @@ pub async fn run(args: &FollowersArgs, dir: &Path) -> anyhow::Result<()> {
         for rate in &args.rates {
             let (began, cpu) = (Instant::now(), cpu_time()?);
             let (took_us, errors) = site.load(*rate, args.seconds, args.bytes).await?;
-            let processors = (cpu_time()? - cpu).as_secs_f64() / began.elapsed().as_secs_f64();
-            let level = site.level().await?;
+            let cpus = (cpu_time()? - cpu).as_secs_f64() / began.elapsed().as_secs_f64();
+            let catch_up = site.catch_up().await?;
             let ms = |quantile: f64| format!("{:.2}", took_us.value_at_quantile(quantile) as f64 / 1000.0);
             let resident = resident_mib(std::process::id()).map_or(String::new(), |mib| format!("{mib:.0}"));
             table.add_row([
@@ -209,21 +209,19 @@ pub async fn run(args: &FollowersArgs, dir: &Path) -> anyhow::Result<()> {
                 ms(0.5),
                 ms(0.99),
                 errors.to_string(),
-                format!("{:.2}", level.as_secs_f64()),
-                format!("{processors:.2}"),
+                format!("{:.2}", catch_up.as_secs_f64()),
+                format!("{cpus:.2}"),
                 resident,
             ]);
             let p99 = ms(0.99);
-            eprintln!(
-                "{followers} followers, {rate} commits/s: p99 {p99} ms, {errors} errors, {processors:.2} processors"
-            );
+            eprintln!("{followers} followers, {rate} commits/s: p99 {p99} ms, {errors} errors, {cpus:.2} CPUs");
         }
     }
     println!("{table}");
     Ok(())
 }
 
-/// Processor time of this process so far: every host of the site.
+/// CPU time of this process, which includes all hosts.
 fn cpu_time() -> anyhow::Result<Duration> {
     let usage = getrusage(UsageWho::RUSAGE_SELF)?;
     let spent = usage.user_time() + usage.system_time();

@@ -1,5 +1,5 @@
-//! A site that is full: as many VMs as it takes, each with as much user data as it may have. What a snapshot of that takes and what
-//! commits notice of it, how a host starts again, and how a new one joins.
+//! A site at its limits: the maximum number of VMs, each with the maximum user data. Measures a snapshot and its effect
+//! on commits, a host restart, and a join.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,38 +17,38 @@ use super::process::{peak_mib, resident_mib};
 use super::quorate::{NEWCOMER, Quorate};
 use super::site::{SUBJECTS, Site};
 
-/// Definitions that are asked for at once.
-const AT_ONCE: usize = 32;
-/// Small enough that commits of this bench bring a snapshot of the full state within seconds.
+/// Concurrent VM definitions.
+const CONCURRENCY: usize = 32;
+/// Small enough that the benchmark's commits trigger a snapshot of the full state within seconds.
 const SETTINGS: &str = "[raft]\nsnapshot_every_entries = 500\nkeep_behind_snapshot_entries = 100\n";
-/// So many batches behind the others a host has caught up: they go on.
-const NEAR: u64 = 200;
+/// A host counts as caught up within this many batches, because commits continue.
+const MAX_LAG: u64 = 200;
 const WINDOW: Duration = Duration::from_secs(3);
-const WITHIN: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Args)]
 pub struct GrowthArgs {
     /// VMs of the site
     #[arg(long, default_value_t = 20_000)]
     vms: usize,
-    /// Bytes of user data that each has
+    /// Bytes of user data per VM
     #[arg(long, default_value_t = 16 << 10)]
     user_data: usize,
-    /// Clients that commit all the while
+    /// Clients that commit throughout
     #[arg(long, default_value_t = 4)]
     clients: usize,
 }
 
-/// What commits took in some part of the story.
+/// Commit measurements of one phase.
 struct Commits(Measured);
 
 impl Commits {
     fn new() -> anyhow::Result<Commits> {
-        Ok(Commits(Measured { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? }))
+        Ok(Commits(Measured { responses: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? }))
     }
 
     fn add(&mut self, measured: &Measured) -> anyhow::Result<()> {
-        self.0.answers += measured.answers;
+        self.0.responses += measured.responses;
         self.0.errors += measured.errors;
         self.0.seconds += measured.seconds;
         Ok(self.0.took_us.add(&measured.took_us)?)
@@ -61,7 +61,7 @@ impl Rows {
     fn new() -> Rows {
         let mut table = Table::new();
         table.load_preset(ASCII_MARKDOWN);
-        table.set_header(["what", "took", "resident MiB", "at most", "commits/s", "p99 ms", "max ms", "errors"]);
+        table.set_header(["what", "took", "resident MiB", "peak MiB", "commits/s", "p99 ms", "max ms", "errors"]);
         Rows(table)
     }
 
@@ -122,8 +122,8 @@ pub async fn run(args: &GrowthArgs, dir: &Path) -> anyhow::Result<()> {
         if let Some(snapshot) = quorate(&site)?.snapshots(leader)?.into_iter().rfind(|written| written.bytes >= full) {
             break snapshot;
         }
-        if began.elapsed() > WITHIN {
-            bail!("no snapshot of the full state within {} s", WITHIN.as_secs());
+        if began.elapsed() > TIMEOUT {
+            bail!("no snapshot of the full state within {} s", TIMEOUT.as_secs());
         }
     };
     let what = format!("write a snapshot of {} MiB", snapshot.bytes >> 20);
@@ -135,7 +135,7 @@ pub async fn run(args: &GrowthArgs, dir: &Path) -> anyhow::Result<()> {
     changed.kill(follower);
     changed.restart(follower).await?;
     let commits = caught_up(&site, follower, leader, window).await?;
-    rows.row("start a host again, up to the head", began.elapsed(), site.processes()[follower], &commits);
+    rows.row("restart a host and catch up", began.elapsed(), site.processes()[follower], &commits);
 
     let began = Instant::now();
     let Site::Quorate(changed) = Arc::get_mut(&mut site).context("a client did not end")? else {
@@ -143,23 +143,23 @@ pub async fn run(args: &GrowthArgs, dir: &Path) -> anyhow::Result<()> {
     };
     changed.add_newcomer().await?;
     let commits = caught_up(&site, NEWCOMER, leader, window).await?;
-    rows.row("a new host joins, up to the head", began.elapsed(), site.processes()[NEWCOMER], &commits);
+    rows.row("join a new host and catch up", began.elapsed(), site.processes()[NEWCOMER], &commits);
     println!("{}", rows.0);
     let leads = site.leader().await?;
-    println!("{}", if leads == leader { "one leader all the while" } else { "the lead changed" });
+    println!("{}", if leads == leader { "the leader did not change" } else { "the leader changed" });
     Ok(())
 }
 
 async fn define(site: Arc<Site>, vms: usize, user_data: usize) -> anyhow::Result<()> {
-    let mut asked = tokio::task::JoinSet::new();
+    let mut pending = tokio::task::JoinSet::new();
     for number in SUBJECTS..vms {
-        if asked.len() == AT_ONCE {
-            asked.join_next().await.context("one was asked")???;
+        if pending.len() == CONCURRENCY {
+            pending.join_next().await.context("a request is pending")???;
         }
         let site = site.clone();
-        asked.spawn(async move { quorate(&site)?.define(number, user_data).await });
+        pending.spawn(async move { quorate(&site)?.define(number, user_data).await });
     }
-    while let Some(defined) = asked.join_next().await {
+    while let Some(defined) = pending.join_next().await {
         defined??;
     }
     Ok(())
@@ -169,10 +169,10 @@ async fn define(site: Arc<Site>, vms: usize, user_data: usize) -> anyhow::Result
 async fn caught_up(site: &Arc<Site>, host: usize, leader: usize, window: Load) -> anyhow::Result<Commits> {
     let (began, mut commits) = (Instant::now(), Commits::new()?);
     let short = Load { measure: Duration::from_millis(500), ..window };
-    while quorate(site)?.applied(host).await? + NEAR < quorate(site)?.applied(leader).await? {
+    while quorate(site)?.applied(host).await? + MAX_LAG < quorate(site)?.applied(leader).await? {
         commits.add(&load::put(site, short).await?)?;
-        if began.elapsed() > WITHIN {
-            bail!("host {} has not caught up within {} s", host + 1, WITHIN.as_secs());
+        if began.elapsed() > TIMEOUT {
+            bail!("host {} has not caught up within {} s", host + 1, TIMEOUT.as_secs());
         }
     }
     Ok(commits)

@@ -1,4 +1,5 @@
-//! The history warehouse of a large site: days of it written as `dwhd` writes them, how much room they take, and how long reports wait.
+//! The data warehouse of a large site: writes days of history as `dwhd` does, and measures its size and the duration of
+//! reports.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,7 +26,7 @@ use super::words::{FIRST, candidate, site_init, vm_define};
 
 #[derive(Debug, Args)]
 pub struct HistoryArgs {
-    /// sqlite:PATH or postgres://..., one measurement each; what is there goes
+    /// sqlite:PATH or postgres://...; one measurement for each. Existing data is deleted
     #[arg(long = "database", required = true)]
     databases: Vec<String>,
     #[arg(long, default_value_t = 100)]
@@ -34,15 +35,15 @@ pub struct HistoryArgs {
     vms: usize,
     #[arg(long, default_value_t = 24)]
     hours: i64,
-    /// Seconds that a report may take before it is given up
+    /// Timeout of a report in seconds
     #[arg(long, default_value_t = 60)]
     patience: u64,
 }
 
-/// By what dashboards for oVirt ask most, for PostgreSQL; and the same of the own views.
+/// Common oVirt dashboard queries for PostgreSQL, each with its equivalent on Quorate's own views.
 const REPORTS: [(&str, &str, &str); 10] = [
     (
-        "VMs as they are now, with their last sample",
+        "current VMs with their last sample",
         "SELECT c.vm_name, s.cpu_usage_percent FROM v4_5_latest_configuration_vms AS c JOIN v4_5_statistics_vms_resources_usage_samples AS s ON s.vm_id = c.vm_id \
          WHERE s.history_id IN (SELECT MAX(history_id) FROM v4_5_statistics_vms_resources_usage_samples GROUP BY vm_id)",
         "SELECT name, cpu_percent FROM v1_vm_minutes WHERE to_ms = (SELECT MAX(at_ms) FROM vm_minute)",
@@ -54,7 +55,7 @@ const REPORTS: [(&str, &str, &str); 10] = [
         "SELECT name, AVG(cpu_percent) AS cpu FROM v1_vm_hours WHERE from_ms > $MS - 86400000 GROUP BY name ORDER BY cpu DESC LIMIT 10",
     ),
     (
-        "processors of all hosts over a day",
+        "CPU usage of all hosts over a day",
         "SELECT history_datetime, AVG(cpu_usage_percent) FROM v4_5_statistics_hosts_resources_usage_samples WHERE history_datetime > $NOW - INTERVAL '1 day' \
          GROUP BY history_datetime ORDER BY history_datetime",
         "SELECT to_ms, AVG(cpu_percent) FROM v1_host_minutes WHERE to_ms > $MS - 86400000 GROUP BY to_ms ORDER BY to_ms",
@@ -102,55 +103,55 @@ const REPORTS: [(&str, &str, &str); 10] = [
     ),
 ];
 
-/// A site on paper: all its VMs run, spread over its hosts.
-struct Paper {
+/// A synthetic site whose VMs all run, spread over its hosts.
+struct SyntheticSite {
     fold: Fold,
     history: History,
     now_ms: u64,
     rows: Rows,
 }
 
-impl Paper {
-    fn of(args: &HistoryArgs, begin_ms: i64) -> anyhow::Result<Paper> {
-        let mut paper = Paper {
+impl SyntheticSite {
+    fn of(args: &HistoryArgs, begin_ms: i64) -> anyhow::Result<SyntheticSite> {
+        let mut synthetic = SyntheticSite {
             fold: Fold::default(),
             history: History::default(),
             now_ms: begin_ms.unsigned_abs(),
             rows: Rows::default(),
         };
         let Command::SiteInit { site, name, ca, .. } = site_init() else { unreachable!("it begins a site") };
-        paper.ask(Actor::Root(FIRST), Command::SiteInit { site, name, ca, first_host: large(1) })?;
+        synthetic.submit(Actor::Root(FIRST), Command::SiteInit { site, name, ca, first_host: large(1) })?;
         for number in 2..=args.hosts {
             let mut secret_hash = [0; 32];
             secret_hash[..8].copy_from_slice(&(number as u64).to_le_bytes());
             let token =
                 Command::TokenCreate { purpose: TokenPurpose::Join, secret_hash, ttl_ms: 60_000, note: String::new() };
-            paper.ask(Actor::Root(FIRST), token)?;
-            paper.ask(Actor::Joiner, Command::HostJoin { secret_hash, candidate: large(number) })?;
+            synthetic.submit(Actor::Root(FIRST), token)?;
+            synthetic.submit(Actor::Joiner, Command::HostJoin { secret_hash, candidate: large(number) })?;
         }
-        for host in paper.hosts() {
-            let facts = paper.fold.state.hosts.get(&host).context("joined")?.facts.clone();
-            paper.ask(Actor::Host(host), Command::ReportHost { report: report(host, facts.boot, 1), facts })?;
+        for host in synthetic.hosts() {
+            let facts = synthetic.fold.state.hosts.get(&host).context("joined")?.facts.clone();
+            synthetic.submit(Actor::Host(host), Command::ReportHost { report: report(host, facts.boot, 1), facts })?;
         }
-        let hosts = paper.hosts();
+        let hosts = synthetic.hosts();
         for number in 0..args.vms {
-            paper.ask(Actor::Root(FIRST), vm_define(number))?;
-            let vm = paper.fold.state.vm_by_name(&format!("vm{number}")).context("defined")?.0;
+            synthetic.submit(Actor::Root(FIRST), vm_define(number))?;
+            let vm = synthetic.fold.state.vm_by_name(&format!("vm{number}")).context("defined")?.0;
             let host = hosts[number % hosts.len()];
-            paper.ask(Actor::Root(FIRST), Command::VmStart { vm, host: Some(host) })?;
-            let permit = paper.fold.state.vms.get(&vm).and_then(|vm| vm.permit).context("it runs")?;
+            synthetic.submit(Actor::Root(FIRST), Command::VmStart { vm, host: Some(host) })?;
+            let permit = synthetic.fold.state.vms.get(&vm).and_then(|vm| vm.permit).context("it runs")?;
             let report = report(host, permit.boot, number as u64 + 2);
             let status = GuestStatus::Up;
-            paper.ask(Actor::Host(host), Command::ReportVmStatus { report, vm, epoch: permit.epoch, status })?;
+            synthetic.submit(Actor::Host(host), Command::ReportVmStatus { report, vm, epoch: permit.epoch, status })?;
         }
-        Ok(paper)
+        Ok(synthetic)
     }
 
     fn hosts(&self) -> Vec<HostId> {
         self.fold.state.hosts.iter().map(|(id, _)| *id).collect()
     }
 
-    fn ask(&mut self, actor: Actor, command: Command) -> anyhow::Result<()> {
+    fn submit(&mut self, actor: Actor, command: Command) -> anyhow::Result<()> {
         let origin = match actor {
             Actor::Host(host) => host,
             _ => FIRST,
@@ -168,7 +169,7 @@ impl Paper {
     }
 }
 
-/// With room for its part of the VMs.
+/// A host with capacity for its share of the VMs.
 fn large(number: usize) -> HostCandidate {
     let mut host = candidate(number);
     host.facts.capacity = Capacity { cpu_threads: 256, memory_mib: 1 << 20 };
@@ -179,7 +180,7 @@ fn report(host: HostId, boot: statemachine::BootId, counter: u64) -> ReportId {
     ReportId { host, boot, counter }
 }
 
-/// What a host did in a minute: no two are the same, so that nothing is smaller than it would be.
+/// One minute of a host's usage. The values vary, so that the database size is realistic.
 fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
     let spread = |of: i64| (at_ms / MINUTE_MS * 7919 + of * 104_729).rem_euclid(10_007) as f64;
     let percent = |of: i64| Some(spread(of) / 100.1);
@@ -215,8 +216,8 @@ fn usage(host: u64, vms: &[(VmId, i64)], at_ms: i64) -> Usage {
         sent_total: at_ms,
         ..NicUsageRow::default()
     };
-    for card in 0..4 {
-        usage.nics.push(nic(entity::part_row(&owner, "nic", &format!("eth{card}")), card));
+    for index_of_nic in 0..4 {
+        usage.nics.push(nic(entity::part_row(&owner, "nic", &format!("eth{index_of_nic}")), index_of_nic));
     }
     usage.storage.push(StorageUsageRow {
         at_ms,
@@ -274,10 +275,10 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
         }
         let database = Database::open(url, true).await?;
         database.is_of(SiteId(Uuid::from_u128(1))).await?;
-        let mut paper = Paper::of(args, begin_ms)?;
-        database.write(&std::mem::take(&mut paper.rows)).await?;
+        let mut synthetic = SyntheticSite::of(args, begin_ms)?;
+        database.write(&std::mem::take(&mut synthetic.rows)).await?;
         let (hosts, vms) =
-            (paper.hosts(), paper.fold.state.vms.iter().map(|(id, vm)| (*id, vm.permit)).collect::<Vec<_>>());
+            (synthetic.hosts(), synthetic.fold.state.vms.iter().map(|(id, vm)| (*id, vm.permit)).collect::<Vec<_>>());
         let on = |host: &HostId| {
             let there =
                 vms.iter().filter_map(|(vm, permit)| permit.filter(|permit| permit.host == *host).map(|it| (*vm, it)));
@@ -288,7 +289,7 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
         let (began, mut rows) = (Instant::now(), 0);
         for minute in 1..=args.hours * 60 {
             let at_ms = begin_ms + minute * MINUTE_MS;
-            let passed = paper.history.pass(at_ms);
+            let passed = synthetic.history.pass(at_ms);
             rows += passed.vm_minutes.len() + passed.host_minutes.len() + passed.vm_hours.len();
             database.write(&Rows { passed, ..Rows::default() }).await?;
             for (host, vms) in &of_host {
@@ -305,7 +306,7 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
             }
             if minute % 20 == 0 {
                 let rate = rows as f64 / began.elapsed().as_secs_f64();
-                eprintln!("{minute} of {} minutes, {rows} rows, {rate:.0} a second", args.hours * 60);
+                eprintln!("{minute} of {} minutes, {rows} rows, {rate:.0} rows/s", args.hours * 60);
             }
         }
         let written = began.elapsed();
@@ -316,7 +317,7 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
             None => database.query("SELECT pg_database_size(current_database()) AS bytes").await?[1][0].parse()?,
         };
         println!(
-            "{}: {} hosts, {} VMs, {} hours: {rows} rows in {:.0} s ({:.0} a second, {:.0} times as fast as they come), {:.2} GB",
+            "{}: {} hosts, {} VMs, {} hours: {rows} rows in {:.0} s ({:.0} rows/s, {:.0} times real time), {:.2} GB",
             if is_file { "SQLite" } else { "PostgreSQL" },
             args.hosts,
             args.vms,
@@ -332,13 +333,13 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
             let sql = if is_file { own } else { ovirt };
             let sql =
                 sql.replace("$NOW", &format!("to_timestamp({})", now_ms / 1000)).replace("$MS", &now_ms.to_string());
-            let asked = Instant::now();
-            let answer = tokio::time::timeout(Duration::from_secs(args.patience), database.query(&sql)).await;
-            let rows = match answer {
+            let started = Instant::now();
+            let result = tokio::time::timeout(Duration::from_secs(args.patience), database.query(&sql)).await;
+            let rows = match result {
                 Ok(rows) => rows.with_context(|| what.to_owned())?.len().saturating_sub(1).to_string(),
-                Err(_) => "given up".to_owned(),
+                Err(_) => "timed out".to_owned(),
             };
-            table.add_row([what.to_owned(), rows, format!("{:.2}", asked.elapsed().as_secs_f64())]);
+            table.add_row([what.to_owned(), rows, format!("{:.2}", started.elapsed().as_secs_f64())]);
         }
         println!("{table}");
     }
@@ -349,8 +350,8 @@ pub async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
 fn entities(of_host: &BTreeMap<u64, Vec<(VmId, i64)>>) -> BTreeMap<u64, Vec<dwh::rows::EntityRow>> {
     let of = |host: &u64, vms: &Vec<(VmId, i64)>| {
         let owner = format!("host/{host}");
-        let cards = (0..4).map(|card| entity::part_row(&owner, "nic", &format!("eth{card}")));
-        let own = cards.chain([entity::part_row(&owner, "storage", "/srv")]);
+        let nics = (0..4).map(|index_of_nic| entity::part_row(&owner, "nic", &format!("eth{index_of_nic}")));
+        let own = nics.chain([entity::part_row(&owner, "storage", "/srv")]);
         let of_vms = vms.iter().flat_map(|(vm, _)| {
             let owner = format!("vm/{vm}");
             [entity::part_row(&owner, "disk", "root"), entity::part_row(&owner, "nic", "lan")]

@@ -1,12 +1,15 @@
-//! Measurements beside a peer: three hostd as processes of their own on loopback, with fsync on, and three members of Debian's
-//! etcd on the same disk, taking turns under the same load. Nothing here asserts a time: it prints.
+//! Benchmarks against etcd: three hostd processes on loopback with fsync enabled, and three members of Debian's etcd on
+//! the same disk, run alternately under the same load. The benchmarks print their timings and assert none.
 //!
-//! - [`load`]: clients in a closed loop, and what they measured. [`site`]: three processes and a door to them.
-//! - [`quorate`], [`etcd`]: the two kinds of site.
-//! - [`compare`] (commits and reads), [`watch`], [`readers`], [`failover`], [`syncs`]: what is measured beside the peer; [`replay`]: one host alone with a long log.
-//! - [`growth`]: a site that is full. [`newcomer`]: a fourth host over a slow link. [`carry`]: a guest's bytes from host to host. [`network`]: slow links.
-//! - [`history`]: the warehouse of a large site.
-//! - [`place`]: the scheduler on a full site. [`followers`]: a site of hundreds of hosts in this process. [`words`]: what the last two say to a log.
+//! - [`load`]: closed-loop clients and their measurements. [`site`]: a three-process cluster and its client interface.
+//! - [`quorate`], [`etcd`]: the two cluster implementations.
+//! - [`compare`] (commits and reads), [`watch`], [`readers`], [`failover`], [`syncs`]: the cluster benchmarks.
+//!   [`replay`]: a single host with a long log.
+//! - [`growth`]: a site at its maximum size. [`newcomer`]: a fourth host on a slow link. [`carry`]: migration
+//!   throughput. [`network`]: traffic shaping.
+//! - [`history`]: the data warehouse of a large site.
+//! - [`place`]: the scheduler on a full site. [`followers`]: hundreds of hosts in one process. [`words`]: synthetic
+//!   commands.
 
 pub mod carry;
 pub mod compare;
@@ -34,10 +37,10 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use self::load::Work;
 
-/// Whom to measure beside.
+/// The system to compare with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Peer {
-    /// Debian's etcd (package etcd-server), with TLS for clients and members, as Quorate has it
+    /// Debian's etcd (package etcd-server), with TLS for clients and members, like Quorate
     Etcd,
 }
 
@@ -45,46 +48,46 @@ pub enum Peer {
 pub struct BenchArgs {
     #[command(subcommand)]
     bench: Bench,
-    /// Where the data directories are made; must be on a disk, since fsync in memory costs nothing
+    /// Parent of the data directories; must be on a real disk, because fsync is free in memory
     #[arg(long, global = true, default_value = "target/jepsen-bench")]
     dir: PathBuf,
-    /// Take turns with it
+    /// Also run the benchmark against this system
     #[arg(long, global = true, value_enum)]
     peer: Option<Peer>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Bench {
-    /// Commits a second, and how long each takes, with so many clients at once
+    /// Commit throughput and latency with concurrent clients
     Commit(compare::CommitArgs),
-    /// Linearizable reads a second, and how long each takes
+    /// Linearizable read throughput and latency
     Read(compare::Rounds),
-    /// Events that reach watchers while others commit, and how late
+    /// Event delivery to watchers under commit load, and its latency
     Watch(watch::WatchArgs),
-    /// Whether readers get the same history while leaders are killed
+    /// Check that all readers get the same history while leaders are killed
     Readers(readers::ReadersArgs),
-    /// Syncs of each member for one commit, counted by strace
+    /// Syncs per commit on each member, counted with strace
     Syncs(syncs::SyncsArgs),
-    /// One host with a long log: deciding, storing, starting again, reading the stream, folding it
+    /// One host with a long log: decide, store, restart, read and fold
     Replay(replay::ReplayArgs),
-    /// A site with as many VMs as it takes: snapshots, a host that starts again, one that joins
+    /// A site with the maximum number of VMs: snapshot, restart and join
     Growth(growth::GrowthArgs),
-    /// Commits of a site with hundreds of hosts that pull
+    /// Commit latency with hundreds of hosts that pull the log
     Followers(followers::FollowersArgs),
-    /// The warehouse of a large site: rows a second, room, and how long reports take
+    /// Data warehouse of a large site: insert rate, size and report times
     History(history::HistoryArgs),
-    /// A host that joins over a slow link, and what commits notice of it (root: it makes a network namespace)
+    /// A host joining over a slow link, and the effect on commits (needs root for a network namespace)
     Newcomer(newcomer::NewcomerArgs),
-    /// From the leader's SIGKILL to the next acknowledged commit
+    /// Time from the leader's SIGKILL to the next acknowledged commit
     Failover(failover::FailoverArgs),
     /// The scheduler on a full site
     Place(place::PlaceArgs),
-    /// A guest's bytes from host to host over 1, 2, 4 and 8 connections
+    /// Migration throughput over 1, 2, 4 and 8 connections
     Carry(carry::CarryArgs),
 }
 
 pub fn run(args: &BenchArgs) -> anyhow::Result<bool> {
-    // It can be installed once a process; a second time changes nothing.
+    // The provider can be installed once per process; a second attempt is harmless.
     let _ = rustls::crypto::ring::default_provider().install_default();
     match &args.bench {
         Bench::Newcomer(newcomer) => newcomer.narrow_network()?,

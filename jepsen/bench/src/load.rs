@@ -1,4 +1,4 @@
-//! Clients in a closed loop: each asks again as soon as it was answered, or keeps to a pace.
+//! Closed-loop clients: each sends its next request as soon as it has a response, optionally rate-limited.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,13 +9,13 @@ use tokio::time::Instant;
 
 use super::site::Site;
 
-/// A client that was refused tries again after this.
-const AFTER_ERROR: Duration = Duration::from_millis(20);
+/// Delay before a client retries after an error.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// What clients do.
 #[derive(Debug, Clone, Copy)]
 pub enum Work {
-    /// Commits that carry so many bytes.
+    /// Commits with this payload size.
     Commit { bytes: usize },
     /// Linearizable reads.
     Read,
@@ -25,25 +25,25 @@ pub enum Work {
 pub struct Load {
     pub clients: usize,
     pub work: Work,
-    /// Before anything is counted.
+    /// Unmeasured time at the start.
     pub warm_up: Duration,
     pub measure: Duration,
-    /// A client asks at most once in this time.
+    /// Minimum interval between a client's requests.
     pub pace: Option<Duration>,
 }
 
 #[derive(Debug, Clone)]
 pub struct Measured {
-    pub answers: u64,
+    pub responses: u64,
     pub errors: u64,
     pub seconds: f64,
-    /// Microseconds from question to answer.
+    /// Request latency in microseconds.
     pub took_us: Histogram<u64>,
 }
 
 impl Measured {
     pub fn rate(&self) -> f64 {
-        self.answers as f64 / self.seconds
+        self.responses as f64 / self.seconds
     }
 
     pub fn ms_at(&self, quantile: f64) -> f64 {
@@ -62,28 +62,28 @@ pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<Measured> {
         clients.spawn(async move {
             let mut took_us = Histogram::<u64>::new(3)?;
             for n in 0u64.. {
-                let asked = Instant::now();
-                if asked >= until {
+                let sent_at = Instant::now();
+                if sent_at >= until {
                     break;
                 }
-                let answer = match load.work {
-                    Work::Commit { bytes } => site.commit(client, &words(client, n, bytes)).await,
+                let result = match load.work {
+                    Work::Commit { bytes } => site.commit(client, &payload(client, n, bytes)).await,
                     Work::Read => site.read(client).await,
                 };
-                let answered = Instant::now();
-                let counts = (from..=until).contains(&answered);
-                match answer {
-                    Ok(()) if counts => took_us.record((answered - asked).as_micros() as u64)?,
+                let completed_at = Instant::now();
+                let counts = (from..=until).contains(&completed_at);
+                match result {
+                    Ok(()) if counts => took_us.record((completed_at - sent_at).as_micros() as u64)?,
                     Ok(()) => {}
                     Err(error) => {
                         if counts && errors.fetch_add(1, Ordering::Relaxed) == 0 {
-                            eprintln!("  first refusal: {error:#}");
+                            eprintln!("  first error: {error:#}");
                         }
-                        tokio::time::sleep(AFTER_ERROR).await;
+                        tokio::time::sleep(RETRY_DELAY).await;
                     }
                 }
                 if let Some(pace) = load.pace {
-                    tokio::time::sleep_until(asked + pace).await;
+                    tokio::time::sleep_until(sent_at + pace).await;
                 }
             }
             anyhow::Ok(took_us)
@@ -94,20 +94,20 @@ pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<Measured> {
         took_us.add(client??)?;
     }
     let errors = errors.load(Ordering::Relaxed);
-    Ok(Measured { answers: took_us.len(), errors, seconds: load.measure.as_secs_f64(), took_us })
+    Ok(Measured { responses: took_us.len(), errors, seconds: load.measure.as_secs_f64(), took_us })
 }
 
 pub fn now_ns() -> u64 {
     std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_nanos() as u64)
 }
 
-/// Words that no other commit carries, of that many bytes.
-fn words(client: usize, n: u64, bytes: usize) -> String {
+/// A unique payload of this size.
+fn payload(client: usize, n: u64, bytes: usize) -> String {
     let unique = format!("t={} client={client} n={n} ", now_ns());
     format!("{unique:x<bytes$}")
 }
 
-/// When words were made, as they say themselves.
-pub fn asked_ns(words: &str) -> Option<u64> {
-    words.strip_prefix("t=")?.split(' ').next()?.parse().ok()
+/// The creation time that is embedded in a payload.
+pub fn sent_ns(payload: &str) -> Option<u64> {
+    payload.strip_prefix("t=")?.split(' ').next()?.parse().ok()
 }

@@ -1,13 +1,13 @@
-//! A loopback that is slow: a network namespace of this process's own, shaped by `tc`. Only root may, and before any thread is started.
+//! Slows down loopback with `tc` in a private network namespace. Requires root, and must run before any thread starts.
 
 use std::process::Command;
 
 use anyhow::{Context, bail};
 use nix::sched::CloneFlags;
 
-/// All links are fast but those of one address, which carry so much each way.
+/// Limits the bandwidth of one address in each direction.
 pub fn narrow(address: &str, kbit: u32) -> anyhow::Result<()> {
-    leave()?;
+    enter_namespace()?;
     for step in [
         "tc qdisc add dev lo root handle 1: htb default 10",
         "tc class add dev lo parent 1: classid 1:10 htb rate 10gbit",
@@ -16,27 +16,27 @@ pub fn narrow(address: &str, kbit: u32) -> anyhow::Result<()> {
         &format!("tc filter add dev lo parent 1: protocol ip prio 1 u32 match ip src {address}/32 flowid 1:20"),
         &format!("tc filter add dev lo parent 1: protocol ip prio 1 u32 match ip dst {address}/32 flowid 1:30"),
     ] {
-        take(step)?;
+        run_command(step)?;
     }
     Ok(())
 }
 
-/// Every packet takes so long, one way.
+/// Adds a one-way delay to every packet.
 pub fn delay(delay_ms: u32) -> anyhow::Result<()> {
-    leave()?;
-    take(&format!("tc qdisc add dev lo root netem delay {delay_ms}ms limit 100000"))
+    enter_namespace()?;
+    run_command(&format!("tc qdisc add dev lo root netem delay {delay_ms}ms limit 100000"))
 }
 
-fn leave() -> anyhow::Result<()> {
-    nix::sched::unshare(CloneFlags::CLONE_NEWNET).context("make a network namespace: it needs root")?;
-    // As between machines: loopback's own packets would be of 64 KiB.
-    take("ip link set lo mtu 1500 up")
+fn enter_namespace() -> anyhow::Result<()> {
+    nix::sched::unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace (requires root)")?;
+    // Use the Ethernet MTU instead of loopback's 64 KiB.
+    run_command("ip link set lo mtu 1500 up")
 }
 
-fn take(step: &str) -> anyhow::Result<()> {
-    let mut words = step.split(' ');
-    let program = words.next().unwrap_or_default();
-    let done = Command::new(program).args(words).output().with_context(|| format!("{step}: is iproute2 installed?"))?;
+fn run_command(step: &str) -> anyhow::Result<()> {
+    let mut args = step.split(' ');
+    let program = args.next().unwrap_or_default();
+    let done = Command::new(program).args(args).output().with_context(|| format!("{step}: is iproute2 installed?"))?;
     if !done.status.success() {
         bail!("{step}: {}", String::from_utf8_lossy(&done.stderr).trim());
     }

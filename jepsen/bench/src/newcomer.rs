@@ -1,6 +1,6 @@
-//! A host that joins a busy site over a slow link: how long it takes to catch up, and what commits notice of it.
+//! A host joins a busy site over a slow link. Measures its catch-up time and the effect on commits.
 //!
-//! The newcomer's address has a narrow link ([`super::network`]).
+//! The new host's address has limited bandwidth ([`super::network`]).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use super::network;
 use super::quorate::NEWCOMER;
 use super::site::{Kind, Site};
 
-/// So many batches behind the leader it has caught up: others commit meanwhile.
-const NEAR: u64 = 200;
+/// The new host counts as caught up within this many batches, because commits continue.
+const MAX_LAG: u64 = 200;
 const WINDOW: Duration = Duration::from_secs(4);
-const WITHIN: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Args)]
 pub struct NewcomerArgs {
-    /// What the newcomer's link carries, in kilobits a second, each way
+    /// Bandwidth of the new host's link in kbit/s, in each direction
     #[arg(long, default_value_t = 8_000)]
     kbit: u32,
     /// Seconds for which 64 clients fill the log before it joins
@@ -43,9 +43,7 @@ impl NewcomerArgs {
 }
 
 pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
-    let Site::Quorate(mut site) = Site::start(Kind::Quorate, dir).await? else {
-        bail!("a site of hostd was asked for")
-    };
+    let Site::Quorate(mut site) = Site::start(Kind::Quorate, dir).await? else { bail!("expected a Quorate site") };
     let leader = site.leader().await?;
     let share = |site| Arc::new(Site::Quorate(site));
     let shared = share(site);
@@ -67,11 +65,11 @@ pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
     site.add_newcomer().await?;
     let joined = began.elapsed();
     let shared = share(site);
-    let mut meanwhile = Measured { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? };
+    let mut meanwhile = Measured { responses: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? };
     let mut leaders = 0;
     let caught_up = loop {
         let measured = load::put(&shared, window).await?;
-        meanwhile.answers += measured.answers;
+        meanwhile.responses += measured.responses;
         meanwhile.errors += measured.errors;
         meanwhile.seconds += measured.seconds;
         meanwhile.took_us.add(&measured.took_us)?;
@@ -79,11 +77,11 @@ pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
         leaders += usize::from(site.leader().await? != leader);
         let (newcomer, head) = (site.applied(NEWCOMER).await?, site.applied(leader).await?);
         eprintln!("after {:5.1} s: the newcomer is at {newcomer} of {head}", began.elapsed().as_secs_f64());
-        if newcomer + NEAR >= head {
+        if newcomer + MAX_LAG >= head {
             break began.elapsed();
         }
-        if began.elapsed() > WITHIN {
-            bail!("the newcomer is at {newcomer} of {head} after {} s", WITHIN.as_secs());
+        if began.elapsed() > TIMEOUT {
+            bail!("the newcomer is at {newcomer} of {head} after {} s", TIMEOUT.as_secs());
         }
     };
     let mut table = Table::new();
@@ -104,7 +102,8 @@ pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
     }
     println!("{table}");
     println!(
-        "{behind} batches to catch up with over {} kbit/s: joined after {:.2} s, caught up after {:.1} s, {leaders} changes of the leader",
+        "{behind} batches to catch up on at {} kbit/s: joined after {:.2} s, caught up after {:.1} s, {leaders} \
+         leader changes",
         args.kbit,
         joined.as_secs_f64(),
         caught_up.as_secs_f64(),

@@ -1,4 +1,5 @@
-//! What one placement takes on a full site, of which nothing is remembered from the one before: each is applied before the next is decided.
+//! Placement latency on a full site. Nothing is cached between placements, and each is applied before the next is
+//! decided.
 
 use std::time::Instant;
 
@@ -32,7 +33,7 @@ pub struct PlaceArgs {
     /// Affinity groups; each VM is in one
     #[arg(long, default_value_t = 200)]
     groups: usize,
-    /// VMs that are placed, one after the other; the others run already
+    /// VMs to place sequentially; the others are already running
     #[arg(long, default_value_t = 2_000)]
     placements: usize,
 }
@@ -58,7 +59,7 @@ pub fn run(args: &PlaceArgs) -> anyhow::Result<()> {
         match decision {
             Decision::Batch { batch, sealed, .. } => fold.append(&batch, &sealed),
             Decision::Rejected(_) if placed.is_err() => waiting += 1,
-            other => bail!("a VM that waits is placed or refused, not {other:?}"),
+            other => bail!("expected a placement or a rejection, got {other:?}"),
         }
     }
     let mut table = Table::new();
@@ -69,7 +70,7 @@ pub fn run(args: &PlaceArgs) -> anyhow::Result<()> {
         let quantiles = [times.value_at_quantile(0.5), times.value_at_quantile(0.99), times.max()];
         table.add_row([vec![what.to_owned()], quantiles.map(us).to_vec()].concat());
     }
-    println!("{table}\n{waiting} of {} found no host, by the rules of their groups", args.placements);
+    println!("{table}\n{waiting} of {} VMs were not placed because of their affinity rules", args.placements);
     Ok(())
 }
 
@@ -78,7 +79,7 @@ fn host(index: usize) -> HostId {
 }
 
 fn vm(index: usize) -> VmId {
-    // In no order, as ids are.
+    // Scrambled, like real ids.
     VmId(Uuid::from_u128((index as u128 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)))
 }
 
@@ -115,8 +116,8 @@ fn definition(args: &PlaceArgs, index: usize) -> VmDefined {
     VmDefined { vm: vm(index), name: format!("vm{index}"), cluster: CLUSTER, spec: spec.into(), run_strategy }
 }
 
-/// Of two generations, so that a common model has to be found.
-fn processor(index: usize) -> HostProcessor {
+/// Two CPU generations, so that the scheduler must find a common model.
+fn host_cpu(index: usize) -> HostProcessor {
     HostProcessor {
         vendor: "AuthenticAMD".to_owned(),
         model_name: "EPYC".to_owned(),
@@ -127,7 +128,7 @@ fn processor(index: usize) -> HostProcessor {
     }
 }
 
-/// One rule after the other, so that each kind is there as often.
+/// Cycles through the rules, so that each occurs equally often.
 fn group(args: &PlaceArgs, index: usize) -> AffinityGroupDefined {
     let rules = [Affinity::Apart, Affinity::PreferApart, Affinity::PreferTogether, Affinity::None];
     let among_vms = rules[index % rules.len()];
@@ -147,7 +148,7 @@ fn group(args: &PlaceArgs, index: usize) -> AffinityGroupDefined {
     AffinityGroupDefined { group: AffinityGroupId(1_000_000 + index as u64), definition }
 }
 
-/// Made of events rather than by commands, whose rules would take minutes.
+/// Builds the site from events, because validating commands would take minutes.
 fn site(args: &PlaceArgs, running: usize) -> Fold {
     let (site, ca) = (SiteId(Uuid::from_u128(1)), Fingerprint([1; 32]));
     let (data_center, name) = (DataCenterId(1), || "Default".to_owned());
@@ -161,11 +162,11 @@ fn site(args: &PlaceArgs, running: usize) -> Fold {
         let facts = candidate.facts.clone();
         events.push(HostJoined { host, cluster: CLUSTER, candidate }.into());
         events.push(HostReported { host, counter: 1, facts }.into());
-        events.push(HostProcessorReported { host, counter: 2, processor: processor(index) }.into());
+        events.push(HostProcessorReported { host, counter: 2, processor: host_cpu(index) }.into());
     }
     events.extend((0..args.vms).map(|index| definition(args, index).into()));
     events.extend((0..args.groups).map(|index| group(args, index).into()));
-    // Spread so that no two of a group are on one host, where a host each is there.
+    // Put the VMs of a group on different hosts, if there are enough hosts.
     events.extend((0..running).map(|index| {
         let at = (index / args.groups + index % args.groups * 7) % args.hosts;
         VmPermitGranted { vm: vm(index), host: host(at), boot: boot(at), release: ReleaseClass::Operator }.into()

@@ -1,4 +1,4 @@
-//! A process that ends with its owner.
+//! A child process that is killed on drop.
 
 use std::fs::OpenOptions;
 use std::path::Path;
@@ -9,7 +9,7 @@ use anyhow::Context;
 pub struct Process(Child);
 
 impl Process {
-    /// Starts it, with its output in a file.
+    /// Starts the process with its output in a file.
     pub fn start(mut command: Command, log: &Path) -> anyhow::Result<Process> {
         let log = OpenOptions::new().create(true).append(true).open(log).context("open a log")?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -18,7 +18,7 @@ impl Process {
         Ok(Process(child))
     }
 
-    /// SIGKILL, and wait for its end.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -34,7 +34,7 @@ pub fn resident_mib(process: u32) -> Option<f64> {
     memory_mib(process, "VmRSS:")
 }
 
-/// The most that it ever was.
+/// Peak resident memory of a process.
 pub fn peak_mib(process: u32) -> Option<f64> {
     memory_mib(process, "VmHWM:")
 }

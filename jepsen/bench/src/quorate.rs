@@ -24,8 +24,8 @@ use super::site::{MEMBERS, SUBJECTS, WATCH_AHEAD};
 
 /// Index of a host that joins later.
 pub const NEWCOMER: usize = MEMBERS;
-const READY_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const DAY_MS: u64 = 24 * 3_600_000;
 
 pub struct Quorate {
@@ -47,20 +47,20 @@ fn start_member(dir: &Path, member: usize) -> anyhow::Result<Process> {
     Process::start(command, &dir.join(format!("host{}.log", member + 1)))
 }
 
-/// A snapshot that a host says it wrote.
+/// A snapshot that a host has logged.
 #[derive(Debug, Clone, Copy)]
-pub struct Written {
+pub struct SnapshotInfo {
     pub bytes: u64,
     pub took: Duration,
 }
 
-impl Written {
-    fn of(line: &str) -> Option<Written> {
-        let (_, said) = line.split_once("a snapshot of the state was written")?;
+impl SnapshotInfo {
+    fn of(line: &str) -> Option<SnapshotInfo> {
+        let (_, fields) = line.split_once("wrote a snapshot of the state")?;
         let field = |name: &str| {
-            said.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')?.parse::<u64>().ok())
+            fields.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')?.parse::<u64>().ok())
         };
-        Some(Written { bytes: field("bytes")?, took: Duration::from_millis(field("took_ms")?) })
+        Some(SnapshotInfo { bytes: field("bytes")?, took: Duration::from_millis(field("took_ms")?) })
     }
 }
 
@@ -74,10 +74,10 @@ fn write_config(dir: &Path, member: usize, settings: &str) -> anyhow::Result<()>
     Ok(std::fs::write(dir.join(format!("host{number}.toml")), toml)?)
 }
 
-/// Starts a member and waits until it answers.
-async fn answering_member(dir: &Path, member: usize) -> anyhow::Result<(Process, Client)> {
+/// Starts a member and waits until it responds.
+async fn start_ready_member(dir: &Path, member: usize) -> anyhow::Result<(Process, Client)> {
     let (process, client) = (start_member(dir, member)?, client(dir, member)?);
-    until("hostd answers", async || client.status().await.is_ok()).await?;
+    until("hostd responds", async || client.status().await.is_ok()).await?;
     Ok((process, client))
 }
 
@@ -85,14 +85,17 @@ fn client(dir: &Path, member: usize) -> anyhow::Result<Client> {
     Ok(Client::new(&Options::Socket(dir.join(format!("run{}/hostd.sock", member + 1))))?)
 }
 
-/// Looks again until it is so.
-async fn until(what: &str, mut so: impl AsyncFnMut() -> bool) -> anyhow::Result<()> {
-    let deadline = tokio::time::Instant::now() + READY_WITHIN;
-    while !so().await {
+/// Polls until the condition holds.
+async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> anyhow::Result<()> {
+    let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
+    while !condition().await {
         if tokio::time::Instant::now() > deadline {
-            bail!("{what}: not within {} s; see the logs beside the data", READY_WITHIN.as_secs());
+            bail!(
+                "timed out waiting until {what} after {} s; see the logs in the data directory",
+                READY_TIMEOUT.as_secs()
+            );
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -107,13 +110,13 @@ impl Quorate {
         let mut members = Vec::new();
         for member in 0..MEMBERS {
             write_config(dir, member, settings)?;
-            members.push(answering_member(dir, member).await?.0);
+            members.push(start_ready_member(dir, member).await?.0);
         }
         let first = client(dir, 0)?;
         first.init(&InitRequest { name: "bench".to_owned() }).await?;
         for member in 1..MEMBERS {
-            let asked = TokenCreate { purpose: TokenPurpose::Join, ttl_ms: DAY_MS, note: String::new() };
-            let token = first.token_create(&asked).await?.token;
+            let request = TokenCreate { purpose: TokenPurpose::Join, ttl_ms: DAY_MS, note: String::new() };
+            let token = first.token_create(&request).await?.token;
             client(dir, member)?.join(&JoinRequest { token }).await?;
         }
         let voters = async || {
@@ -133,8 +136,8 @@ impl Quorate {
                 .vm_create(&VmCreate { name, cluster: None, run_strategy: RunStrategy::Halted, spec, scheduling: None })
                 .await?;
         }
-        let asked = TokenCreate { purpose: TokenPurpose::Admin, ttl_ms: DAY_MS, note: String::new() };
-        let token = first.token_create(&asked).await?.token.expose().to_owned();
+        let request = TokenCreate { purpose: TokenPurpose::Admin, ttl_ms: DAY_MS, note: String::new() };
+        let token = first.token_create(&request).await?.token.expose().to_owned();
         std::fs::write(dir.join("token"), &token)?;
         let ca = std::fs::read(dir.join("data1/identity/ca.pem")).context("read the CA")?;
         let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
@@ -143,69 +146,69 @@ impl Quorate {
         Ok(Quorate { members, dir: dir.to_owned(), http, token, settings: settings.to_owned() })
     }
 
-    pub async fn commit(&self, client: usize, words: &str) -> anyhow::Result<()> {
+    pub async fn commit(&self, client: usize, payload: &str) -> anyhow::Result<()> {
         let (member, subject) = (client % MEMBERS, client % SUBJECTS);
-        let asked = self
+        let request = self
             .http
             .patch(format!("{}/v1/vms/vm{subject}", url(member)))
             .bearer_auth(&self.token)
             .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string())
-            .json(&json!({"spec": {"cmdline": words}}));
-        let answer = asked.send().await?;
-        if !answer.status().is_success() {
-            bail!("{}: {}", answer.status(), answer.text().await?);
+            .json(&json!({"spec": {"cmdline": payload}}));
+        let reply = request.send().await?;
+        if !reply.status().is_success() {
+            bail!("{}: {}", reply.status(), reply.text().await?);
         }
-        answer.bytes().await?;
+        reply.bytes().await?;
         Ok(())
     }
 
-    /// Defines a VM that does not run, with so much user data.
+    /// Defines a stopped VM with this many bytes of user data.
     pub async fn define(&self, number: usize, user_data: usize) -> anyhow::Result<()> {
         let name = format!("vm{number}");
         let first_boot =
             json!({"host_name": name, "user_data": format!("#cloud-config\n{:#<user_data$}", "")[..user_data]});
         let spec = json!({"kernel": "/srv/vmlinuz", "memory_mib": 64, "vcpus": 1, "first_boot": first_boot});
-        let asked = self
+        let request = self
             .http
             .post(format!("{}/v1/vms", url(number % MEMBERS)))
             .bearer_auth(&self.token)
             .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string())
             .json(&json!({"name": name, "run_strategy": "Halted", "spec": spec}));
-        let answer = asked.send().await?;
-        if !answer.status().is_success() {
-            bail!("{}: {}", answer.status(), answer.text().await?);
+        let reply = request.send().await?;
+        if !reply.status().is_success() {
+            bail!("{}: {}", reply.status(), reply.text().await?);
         }
-        answer.bytes().await?;
+        reply.bytes().await?;
         Ok(())
     }
 
-    /// The snapshots that a member has written, by its log.
-    pub fn snapshots(&self, member: usize) -> anyhow::Result<Vec<Written>> {
+    /// The snapshots that a member has written, according to its log file.
+    pub fn snapshots(&self, member: usize) -> anyhow::Result<Vec<SnapshotInfo>> {
         let log = std::fs::read_to_string(self.dir.join(format!("host{}.log", member + 1)))?;
-        Ok(log.lines().filter_map(Written::of).collect())
+        Ok(log.lines().filter_map(SnapshotInfo::of).collect())
     }
 
     pub async fn read(&self, client: usize) -> anyhow::Result<()> {
         let (member, subject) = (client % MEMBERS, client % SUBJECTS);
-        let asked = self.http.get(format!("{}/v1/vms/vm{subject}?consistency=linearizable", url(member)));
-        let answer = asked.bearer_auth(&self.token).send().await?;
-        if !answer.status().is_success() {
-            bail!("{}: {}", answer.status(), answer.text().await?);
+        let request = self.http.get(format!("{}/v1/vms/vm{subject}?consistency=linearizable", url(member)));
+        let reply = request.bearer_auth(&self.token).send().await?;
+        if !reply.status().is_success() {
+            bail!("{}: {}", reply.status(), reply.text().await?);
         }
-        answer.bytes().await?;
+        reply.bytes().await?;
         Ok(())
     }
 
-    /// What a client of its own needs: its connection, its token, and where the members are.
-    pub fn door(&self) -> anyhow::Result<(reqwest::Client, String, Vec<String>)> {
+    /// An HTTP client, a token and the members' URLs, for an independent client.
+    pub fn client_settings(&self) -> anyhow::Result<(reqwest::Client, String, Vec<String>)> {
         let ca = Certificate::from_pem(&std::fs::read(self.dir.join("data1/identity/ca.pem"))?)?;
         let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
         Ok((builder.add_root_certificate(ca).build()?, self.token.clone(), (0..MEMBERS).map(url).collect()))
     }
 
-    /// Reads of each event what is measured, as etcd's watchers do.
+    /// Extracts only the payload of each event, as the etcd watchers do.
     pub async fn watch(&self, watcher: usize) -> anyhow::Result<mpsc::Receiver<String>> {
-        let (http, token, urls) = self.door()?;
+        let (http, token, urls) = self.client_settings()?;
         let address = format!("{}/v1/events?kind=VmSpecChanged", urls[watcher % MEMBERS]);
         let mut response = http.get(address).bearer_auth(token).send().await?.error_for_status()?;
         let (sender, receiver) = mpsc::channel(WATCH_AHEAD);
@@ -216,8 +219,8 @@ impl Quorate {
                     return;
                 }
                 for event in events.drain(..).filter(|event| event.name == SSE_EVENT) {
-                    let words = event.data.split_once("\"cmdline\":\"").and_then(|(_, rest)| rest.split('"').next());
-                    if sender.send(words.unwrap_or_default().to_owned()).await.is_err() {
+                    let payload = event.data.split_once("\"cmdline\":\"").and_then(|(_, rest)| rest.split('"').next());
+                    if sender.send(payload.unwrap_or_default().to_owned()).await.is_err() {
                         return;
                     }
                 }
@@ -235,16 +238,16 @@ impl Quorate {
                 return Ok(number - 1);
             }
         }
-        bail!("no member names a leader")
+        bail!("no member reports a leader")
     }
 
-    /// A fourth host, up to its place in the site; it catches up afterwards.
+    /// Joins a fourth host without waiting for it to catch up.
     pub async fn add_newcomer(&mut self) -> anyhow::Result<()> {
         write_config(&self.dir, NEWCOMER, &self.settings)?;
-        let (process, newcomer) = answering_member(&self.dir, NEWCOMER).await?;
+        let (process, newcomer) = start_ready_member(&self.dir, NEWCOMER).await?;
         self.members.push(process);
-        let asked = TokenCreate { purpose: TokenPurpose::Join, ttl_ms: DAY_MS, note: String::new() };
-        let token = client(&self.dir, 0)?.token_create(&asked).await?.token;
+        let request = TokenCreate { purpose: TokenPurpose::Join, ttl_ms: DAY_MS, note: String::new() };
+        let token = client(&self.dir, 0)?.token_create(&request).await?.token;
         newcomer.join(&JoinRequest { token }).await?;
         Ok(())
     }
@@ -258,10 +261,10 @@ impl Quorate {
     pub async fn restart(&mut self, member: usize) -> anyhow::Result<()> {
         self.members[member] = start_member(&self.dir, member)?;
         let client = client(&self.dir, member)?;
-        let answers = async || {
+        let has_leader = async || {
             let status = client.status().await.ok().and_then(|status| status.member);
             status.is_some_and(|member| member.leader.is_some())
         };
-        until("hostd answers", answers).await
+        until("hostd responds", has_leader).await
     }
 }

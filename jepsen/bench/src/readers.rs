@@ -1,5 +1,5 @@
-//! Readers of the whole stream while leaders are killed: did each get the same history, once and without a gap? One of them stops for a while, and
-//! one is slow.
+//! Checks that all readers of the event stream get the same history, without gaps or duplicates, while leaders are
+//! killed. One reader stalls for a while, and one is slow.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,46 +20,46 @@ use super::quorate::Quorate;
 use super::site::MEMBERS;
 
 const CLIENTS: usize = 8;
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// A connection that ended is made again, at the next member.
-const AGAIN_AFTER: Duration = Duration::from_millis(300);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before reconnecting to the next member.
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Three bookmarks missed.
-const SILENT_AFTER: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const STOPS_FOR: Duration = Duration::from_secs(40);
 const QUIET: Duration = Duration::from_secs(5);
-/// After the last commit, for everybody to have everything.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(180);
+/// Time after the last commit for all readers to catch up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Debug, Args)]
 pub struct ReadersArgs {
     #[arg(long, default_value_t = 1000)]
     readers: usize,
-    /// Commits a second, of all clients together; without it as many as the site takes
+    /// Total commits per second; unlimited by default
     #[arg(long)]
     rate: Option<u32>,
     #[arg(long, default_value_t = 600)]
     seconds: u64,
-    /// Seconds between two leaders that are killed, and started again
+    /// Seconds between leader kills; each killed leader is restarted
     #[arg(long, default_value_t = 30)]
     kill_every: u64,
 }
 
 /// What a reader has seen.
-struct Seen {
+struct ReaderStats {
     events: u64,
     last: (u64, u64),
-    /// Of all that the events say.
-    sum: blake3::Hasher,
+    /// Hash of all event data.
+    hasher: blake3::Hasher,
     connections: u64,
 }
 
-/// How one reads.
+/// A reader's behavior.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Manner {
+enum Behavior {
     Quick,
-    /// Takes nothing for a while.
+    /// Stops reading for a while.
     Stops,
-    /// Pauses after each piece, while there are commits.
+    /// Pauses after each chunk while commits continue.
     Slow,
 }
 
@@ -67,55 +67,55 @@ struct Reader {
     http: reqwest::Client,
     token: String,
     urls: Vec<String>,
-    manner: Manner,
-    /// Commits are over, and this is the last seq.
+    behavior: Behavior,
+    /// The last seq, once commits have ended.
     until: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
 }
 
 impl Reader {
-    async fn read(self, number: usize) -> anyhow::Result<Seen> {
-        let mut seen = Seen { events: 0, last: (0, 0), sum: blake3::Hasher::new(), connections: 0 };
+    async fn read(self, number: usize) -> anyhow::Result<ReaderStats> {
+        let mut seen = ReaderStats { events: 0, last: (0, 0), hasher: blake3::Hasher::new(), connections: 0 };
         let (began, mut cursor, mut stopped) = (Instant::now(), None::<String>, false);
         loop {
             let url = &self.urls[(number + seen.connections as usize) % self.urls.len()];
             seen.connections += 1;
             let request = self.http.get(format!("{url}/v1/events?from=oldest")).bearer_auth(&self.token);
             let request = cursor.iter().fold(request, |request, cursor| request.header("last-event-id", cursor));
-            let opened = tokio::time::timeout(ANSWER_WITHIN, request.send()).await;
+            let opened = tokio::time::timeout(REQUEST_TIMEOUT, request.send()).await;
             let Ok(Ok(mut response)) = opened else {
-                tokio::time::sleep(AGAIN_AFTER).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
             let (mut parser, mut events) = (SseParser::default(), Vec::new());
-            while let Ok(Ok(Some(chunk))) = tokio::time::timeout(SILENT_AFTER, response.chunk()).await {
+            while let Ok(Ok(Some(chunk))) = tokio::time::timeout(IDLE_TIMEOUT, response.chunk()).await {
                 parser.push(&chunk, &mut events)?;
                 for event in events.drain(..).filter(|event| event.name == SSE_EVENT) {
                     let place = place_of(&event.data).with_context(|| format!("no place in {}", event.data))?;
                     ensure!(seen.last < place, "reader {number} got {place:?} after {:?}", seen.last);
-                    // What comes behind the end is there to wake readers.
+                    // Events after the last seq only wake the readers.
                     if (1..place.0).contains(&self.until.load(Ordering::SeqCst)) {
                         return Ok(seen);
                     }
                     seen.last = place;
                     seen.events += 1;
-                    seen.sum.update(event.data.as_bytes());
+                    seen.hasher.update(event.data.as_bytes());
                     cursor = event.id;
                 }
                 let until = self.until.load(Ordering::SeqCst);
                 if until > 0 && seen.last.0 >= until {
                     return Ok(seen);
                 }
-                match self.manner {
-                    Manner::Stops if !stopped && began.elapsed() > STOPS_FOR => {
+                match self.behavior {
+                    Behavior::Stops if !stopped && began.elapsed() > STOPS_FOR => {
                         stopped = true;
                         tokio::time::sleep(STOPS_FOR).await;
                     }
-                    Manner::Slow if !self.is_over.load(Ordering::SeqCst) => tokio::time::sleep(AGAIN_AFTER).await,
+                    Behavior::Slow if !self.is_over.load(Ordering::SeqCst) => tokio::time::sleep(RETRY_DELAY).await,
                     _ => {}
                 }
             }
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -136,13 +136,13 @@ pub async fn run(args: &ReadersArgs, dir: &Path) -> anyhow::Result<()> {
     let (until, is_over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let mut readers = JoinSet::new();
     for number in 0..args.readers {
-        let (http, token, urls) = site.read().await.door()?;
-        let manner = match number {
-            0 => Manner::Stops,
-            1 => Manner::Slow,
-            _ => Manner::Quick,
+        let (http, token, urls) = site.read().await.client_settings()?;
+        let behavior = match number {
+            0 => Behavior::Stops,
+            1 => Behavior::Slow,
+            _ => Behavior::Quick,
         };
-        let reader = Reader { http, token, urls, manner, until: until.clone(), is_over: is_over.clone() };
+        let reader = Reader { http, token, urls, behavior, until: until.clone(), is_over: is_over.clone() };
         readers.spawn(reader.read(number));
     }
     let committed = Arc::new(AtomicU64::new(0));
@@ -153,15 +153,15 @@ pub async fn run(args: &ReadersArgs, dir: &Path) -> anyhow::Result<()> {
         let (site, committed) = (site.clone(), committed.clone());
         clients.spawn(async move {
             while Instant::now() < end {
-                let asked = Instant::now();
-                let words = format!("t={} client={client}", load::now_ns());
-                let done = tokio::time::timeout(ANSWER_WITHIN, site.read().await.commit(client, &words)).await;
+                let sent_at = Instant::now();
+                let payload = format!("t={} client={client}", load::now_ns());
+                let done = tokio::time::timeout(REQUEST_TIMEOUT, site.read().await.commit(client, &payload)).await;
                 match done {
                     Ok(Ok(())) => drop(committed.fetch_add(1, Ordering::SeqCst)),
-                    _ => tokio::time::sleep(AGAIN_AFTER).await,
+                    _ => tokio::time::sleep(RETRY_DELAY).await,
                 }
                 if let Some(pace) = pace {
-                    tokio::time::sleep_until(asked + pace).await;
+                    tokio::time::sleep_until(sent_at + pace).await;
                 }
             }
         });
@@ -179,7 +179,7 @@ pub async fn run(args: &ReadersArgs, dir: &Path) -> anyhow::Result<()> {
     while clients.join_next().await.is_some() {}
     is_over.store(true, Ordering::SeqCst);
     let site = site.read().await;
-    // The hosts have their own words to say, about the last leader.
+    // Wait for the hosts' own events about the last leader change.
     let mut last = 0;
     loop {
         let mut applied = 0;
@@ -192,21 +192,21 @@ pub async fn run(args: &ReadersArgs, dir: &Path) -> anyhow::Result<()> {
         tokio::time::sleep(QUIET).await;
     }
     until.store(last, Ordering::SeqCst);
-    // So that everybody hears something behind it.
+    // Wake every reader with one more event.
     site.commit(0, "the end").await?;
-    let mut all: Vec<Seen> = Vec::new();
-    let deadline = Instant::now() + CAUGHT_UP_WITHIN;
+    let mut all: Vec<ReaderStats> = Vec::new();
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     while !readers.is_empty() {
         match tokio::time::timeout_at(deadline, readers.join_next()).await {
             Ok(Some(seen)) => all.push(seen??),
             _ => bail!(
                 "{} readers had not caught up {} s after the last commit",
                 readers.len(),
-                CAUGHT_UP_WITHIN.as_secs()
+                CATCH_UP_TIMEOUT.as_secs()
             ),
         }
     }
-    let sums: BTreeSet<[u8; 32]> = all.iter().map(|seen| *seen.sum.finalize().as_bytes()).collect();
+    let digests: BTreeSet<[u8; 32]> = all.iter().map(|seen| *seen.hasher.finalize().as_bytes()).collect();
     let connections: u64 = all.iter().map(|seen| seen.connections).sum();
     println!(
         "{} readers, {} commits, {killed} leaders killed, {connections} connections: {} events each, up to seq {last}",
@@ -214,7 +214,7 @@ pub async fn run(args: &ReadersArgs, dir: &Path) -> anyhow::Result<()> {
         committed.load(Ordering::SeqCst),
         all.iter().map(|seen| seen.events).min().unwrap_or(0),
     );
-    ensure!(sums.len() == 1, "histories differ: {} kinds of them", sums.len());
+    ensure!(digests.len() == 1, "the readers saw {} different histories", digests.len());
     println!("readers: ok, all histories are the same");
     Ok(())
 }

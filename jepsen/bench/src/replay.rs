@@ -1,4 +1,4 @@
-//! One host alone with a long log: how fast it decides, stores, starts again, reads its stream and folds it.
+//! A single host with a long log: the speed of deciding, storing, restarting, reading the stream and folding it.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -27,20 +27,20 @@ type C = TypeConfig<TokioRuntime>;
 
 const READ_BATCHES: usize = 4096;
 const READ_BYTES: usize = 4 << 20;
-/// The log is cut behind a snapshot this often, as a host does it.
-const SNAPSHOT_EVERY: u64 = 20_000;
+/// Batches between snapshots, after which the log is purged as on a real host.
+const SNAPSHOT_INTERVAL: u64 = 20_000;
 
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
     /// Batches of one event each
     #[arg(long, default_value_t = 1_000_000)]
     events: u64,
-    /// Bytes that each carries
+    /// Payload bytes per event
     #[arg(long, default_value_t = 256)]
     bytes: usize,
 }
 
-/// What was measured, for people.
+/// The result table.
 struct Rows(Table);
 
 impl Rows {
@@ -85,7 +85,7 @@ impl Writer {
                 Ok(sealed)
             }
             Decision::Settled(_) => bail!("a command that changes nothing"),
-            Decision::Rejected(why) => bail!("refused: {why}"),
+            Decision::Rejected(why) => bail!("rejected: {why}"),
         }
     }
 
@@ -152,7 +152,7 @@ pub async fn run(args: &ReplayArgs, dir: &Path) -> anyhow::Result<()> {
         written += count;
         index += 1;
         put(&mut store, index, next).await?;
-        if written - cut >= SNAPSHOT_EVERY {
+        if written - cut >= SNAPSHOT_INTERVAL {
             snapshot(&mut store, index).await?;
             cut = written;
         }
@@ -163,12 +163,12 @@ pub async fn run(args: &ReplayArgs, dir: &Path) -> anyhow::Result<()> {
     let began = Instant::now();
     let mut store = Store::open(Platform::real(), &dir).await?;
     let mut reader = store.log.reader();
-    // What lies behind the snapshot is applied again, as openraft does it at a start.
+    // Reapply the entries after the snapshot, as openraft does at startup.
     let applied = RaftStateMachine::<C>::applied_state(&mut store.state_machine).await?.0.map_or(0, |last| last.index);
     let rest = openraft::storage::RaftLogReader::<C>::try_get_log_entries(&mut reader, applied + 1..).await?;
     let items = futures::stream::iter(rest.into_iter().map(|entry| Ok((entry, None))));
     RaftStateMachine::<C>::apply(&mut store.state_machine, items).await?;
-    rows.row("start again, up to the head", 0, began.elapsed());
+    rows.row("restart and catch up", 0, began.elapsed());
 
     let (began, mut after, mut bytes) = (Instant::now(), Seq(0), 0);
     while after.0 < args.events {
@@ -189,7 +189,7 @@ pub async fn run(args: &ReplayArgs, dir: &Path) -> anyhow::Result<()> {
     }
     rows.row("decode, verify the chain and evolve", args.events, evolving);
     if fold.state.digest() != store.fold.borrow().state.digest() {
-        bail!("the stream folds to another state than the host has");
+        bail!("folding the stream gives a different state than the host's");
     }
     store.close().await;
     rows.print();

@@ -1,4 +1,4 @@
-//! Three processes that agree, of either kind.
+//! A three-process cluster of either Quorate or etcd.
 
 use std::path::Path;
 
@@ -11,9 +11,9 @@ use super::quorate::Quorate;
 
 /// How many processes a site has.
 pub const MEMBERS: usize = 3;
-/// Words that a watcher has not taken yet.
+/// Capacity of a watcher's channel.
 pub const WATCH_AHEAD: usize = 1024;
-/// Commits change one of so many things.
+/// Number of distinct objects that commits change.
 pub const SUBJECTS: usize = 64;
 
 pub enum Site {
@@ -36,7 +36,7 @@ impl Kind {
         }
     }
 
-    /// Quorate first, then who is measured beside it.
+    /// Quorate, followed by the peer if there is one.
     pub fn beside(peer: Option<Peer>) -> Vec<Kind> {
         let peer = peer.map(|Peer::Etcd| Kind::Etcd);
         std::iter::once(Kind::Quorate).chain(peer).collect()
@@ -44,7 +44,7 @@ impl Kind {
 }
 
 impl Site {
-    /// Begins a new site in a directory that is emptied for it.
+    /// Starts a new site in an emptied directory.
     pub async fn start(kind: Kind, dir: &Path) -> anyhow::Result<Site> {
         let dir = std::path::absolute(dir)?.join(kind.name());
         if dir.exists() {
@@ -58,10 +58,10 @@ impl Site {
     }
 
     /// One commit, acknowledged. Clients are spread over the members.
-    pub async fn commit(&self, client: usize, words: &str) -> anyhow::Result<()> {
+    pub async fn commit(&self, client: usize, payload: &str) -> anyhow::Result<()> {
         match self {
-            Site::Quorate(site) => site.commit(client, words).await,
-            Site::Etcd(site) => site.commit(client, words).await,
+            Site::Quorate(site) => site.commit(client, payload).await,
+            Site::Etcd(site) => site.commit(client, payload).await,
         }
     }
 
@@ -96,7 +96,7 @@ impl Site {
         }
     }
 
-    /// Starts a killed member again, and waits until it answers.
+    /// Restarts a killed member and waits until it responds.
     pub async fn restart(&mut self, member: usize) -> anyhow::Result<()> {
         match self {
             Site::Quorate(site) => site.restart(member).await,

@@ -1,4 +1,4 @@
-//! What one commit costs a disk: strace counts the syncs of every member while one client commits, one commit after the other.
+//! Syncs per commit: strace counts the syncs of every member while one client commits sequentially.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,8 +15,8 @@ use super::process::Process;
 use super::site::{Kind, MEMBERS, Site};
 
 const PROGRAM: &str = "/usr/bin/strace";
-/// So long after it was started, a strace has attached and seen a sync.
-const ATTACHED_WITHIN: Duration = Duration::from_secs(20);
+/// Timeout for strace to attach and see a sync.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub struct SyncsArgs {
@@ -25,7 +25,7 @@ pub struct SyncsArgs {
     commits: usize,
 }
 
-/// One strace on one member; it lets go when it is dropped.
+/// A strace on one member; it detaches on drop.
 struct Tracer {
     output: PathBuf,
     _strace: Process,
@@ -42,23 +42,23 @@ impl Tracer {
 
     fn syncs(&self) -> usize {
         let text = std::fs::read_to_string(&self.output).unwrap_or_default();
-        // A call that was interrupted by another thread's line is told twice; the second time without its bracket.
+        // A call that another thread's output interrupts is printed twice, the second time without the parenthesis.
         text.lines().filter(|line| line.contains("sync(")).count()
     }
 }
 
 pub async fn run(args: &SyncsArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Result<()> {
     if !Path::new(PROGRAM).exists() {
-        bail!("{PROGRAM} is not here: apt-get install strace");
+        bail!("{PROGRAM} not found; run `apt-get install strace`");
     }
     let mut table = Table::new();
     table.load_preset(ASCII_MARKDOWN);
     table.set_header([
         "site",
         "commits",
-        "syncs a commit: leader",
+        "syncs per commit: leader",
         "followers",
-        "syncs a second, idle: leader",
+        "idle syncs per second: leader",
         "followers",
     ]);
     for kind in Kind::beside(peer) {
@@ -70,7 +70,7 @@ pub async fn run(args: &SyncsArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
             .collect::<anyhow::Result<_>>()?;
         let began = Instant::now();
         while tracers.iter().any(|tracer| tracer.syncs() == 0) {
-            if began.elapsed() > ATTACHED_WITHIN {
+            if began.elapsed() > ATTACH_TIMEOUT {
                 bail!("strace saw no sync; see {}", dir.join("strace.log").display());
             }
             site.commit(leader, &format!("attached? {:?}", began.elapsed())).await?;

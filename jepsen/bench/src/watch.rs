@@ -1,4 +1,4 @@
-//! Watchers of the stream while others commit: how many events reach them all, and how long after the question of its client.
+//! Watchers under commit load: the number of delivered events, and their latency from the client's request.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use super::site::{Kind, Site};
 
 #[derive(Debug, Args)]
 pub struct WatchArgs {
-    /// Watchers at once, one measurement each
+    /// Numbers of concurrent watchers; one measurement for each
     #[arg(long, value_delimiter = ',', default_values_t = [1, 100])]
     watchers: Vec<usize>,
     /// Clients that commit meanwhile
     #[arg(long, default_value_t = 16)]
     clients: usize,
-    /// Commits a second, of all clients together; without it as many as the site takes
+    /// Total commits per second; unlimited by default
     #[arg(long)]
     rate: Option<u32>,
     /// Seconds that clients commit
     #[arg(long, default_value_t = 6)]
     seconds: u64,
-    /// Rounds; with a peer both take turns in each
+    /// Number of rounds; with a peer, each round measures both
     #[arg(long, default_value_t = 3)]
     rounds: usize,
 }
@@ -41,15 +41,15 @@ pub async fn run(args: &WatchArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
         for &watchers in &args.watchers {
             for kind in Kind::beside(peer) {
                 let site = Arc::new(Site::start(kind, dir).await?);
-                let (heard, mut lags) = mpsc::channel(1 << 16);
+                let (lag_tx, mut lags) = mpsc::channel(1 << 16);
                 let mut tasks = tokio::task::JoinSet::new();
                 for watcher in 0..watchers {
-                    let mut words = site.watch(watcher).await?;
-                    let heard = heard.clone();
+                    let mut payloads = site.watch(watcher).await?;
+                    let lag_tx = lag_tx.clone();
                     tasks.spawn(async move {
-                        while let Some(word) = words.recv().await {
-                            let Some(asked_ns) = load::asked_ns(&word) else { continue };
-                            if heard.send(load::now_ns().saturating_sub(asked_ns)).await.is_err() {
+                        while let Some(payload) = payloads.recv().await {
+                            let Some(sent_ns) = load::sent_ns(&payload) else { continue };
+                            if lag_tx.send(load::now_ns().saturating_sub(sent_ns)).await.is_err() {
                                 return;
                             }
                         }
@@ -77,7 +77,7 @@ pub async fn run(args: &WatchArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
                     kind.name().to_owned(),
                     format!("{:.0}", written.rate()),
                     took_us.len().to_string(),
-                    (written.answers * watchers as u64).to_string(),
+                    (written.responses * watchers as u64).to_string(),
                     format!("{:.1}", ms(0.5)),
                     format!("{:.1}", ms(0.99)),
                 ]);

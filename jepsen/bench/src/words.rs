@@ -1,4 +1,4 @@
-//! What a bench says to a log that it makes itself: hosts that exist on paper, and VMs that change.
+//! Synthetic hosts and commands for benchmarks that build their own log.
 
 use consensus::types::TokioRuntime;
 use statemachine::command::{Command, HostCandidate, HostFacts, VmChange, VmSpecChange};
@@ -38,7 +38,7 @@ pub fn vm_define(number: usize) -> Command {
     Command::VmDefine { name: format!("vm{number}"), cluster: None, spec, run_strategy: RunStrategy::Manual }
 }
 
-/// A change that carries so many bytes, different for each `n`.
+/// A change with a payload of this size that is unique for each `n`.
 pub fn vm_change(vm: VmId, n: u64, bytes: usize) -> Command {
     let spec = VmSpecChange { cmdline: Some(format!("{n:x<bytes$}")), ..VmSpecChange::default() };
     Command::VmChange { vm, change: VmChange { spec, ..VmChange::default() } }

@@ -1,4 +1,4 @@
-//! A guest moves (docs/protocol/migration.md): its source, its target, and the log between them.
+//! Model of a live migration (docs/protocol/migration.md): the source, the target and the log.
 
 use stateright::{Model, Property};
 
@@ -6,7 +6,7 @@ use super::Rule;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Migration {
-    /// The one rule that does not hold.
+    /// The rule to omit.
     pub without: Option<Rule>,
 }
 
@@ -19,7 +19,7 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Source {
     Runs,
-    /// For the last of its memory.
+    /// Paused for the final memory copy.
     Stands,
     Ended,
 }
@@ -35,7 +35,7 @@ pub enum Target {
 pub struct State {
     source: Source,
     target: Target,
-    /// What is on its way to the leader: the target has all of it; the source gives up.
+    /// Reports in flight to the leader: the target has loaded the guest; the source has given up.
     loaded: bool,
     given_up: bool,
     outcomes: Vec<Outcome>,
@@ -81,7 +81,7 @@ impl Model for Migration {
 
     fn next_state(&self, before: &State, action: Action) -> Option<State> {
         let mut state = before.clone();
-        let says = |outcome| before.outcomes.contains(&outcome);
+        let is_logged = |outcome| before.outcomes.contains(&outcome);
         match action {
             Action::Stand if before.source == Source::Runs && before.outcomes.is_empty() => {
                 state.source = Source::Stands;
@@ -98,17 +98,17 @@ impl Model for Migration {
                 state.given_up = false;
                 self.decide(&mut state, Outcome::Aborted);
             }
-            // Without the rule it looks whether the log has given its guest away yet.
+            // Without the rule, the source only checks that the migration has not been committed yet.
             Action::SourceGoesOn if before.source == Source::Stands => {
                 let may = match self.holds(Rule::GoOnWhenAborted) {
-                    true => says(Outcome::Aborted),
-                    false => !says(Outcome::Committed),
+                    true => is_logged(Outcome::Aborted),
+                    false => !is_logged(Outcome::Committed),
                 };
                 may.then(|| state.source = Source::Runs)?;
             }
-            Action::SourceEnds if says(Outcome::Committed) => state.source = Source::Ended,
+            Action::SourceEnds if is_logged(Outcome::Committed) => state.source = Source::Ended,
             Action::TargetRuns if before.target == Target::HoldsAll => {
-                (says(Outcome::Committed) || !self.holds(Rule::RunWhenCommitted))
+                (is_logged(Outcome::Committed) || !self.holds(Rule::RunWhenCommitted))
                     .then(|| state.target = Target::Runs)?;
             }
             _ => return None,

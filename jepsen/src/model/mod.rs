@@ -1,7 +1,8 @@
-//! The rules of permits, leases and fencing, in models so small that every order of events is tried (stateright).
+//! Models of the permit, lease and fencing rules, small enough to check every order of events (stateright).
 //!
-//! Each [`Rule`] answers a hazard of docs/design/hazards.md. With all of them nothing breaks; without one of them there is a way to break
-//! something, and [`run`] shows the shortest. What the product does by these rules is in `statemachine::decide` and `hostd_node::grants`.
+//! Each [`Rule`] addresses a hazard in docs/design/hazards.md. With all rules, every property holds. Without any one of
+//! them, a property fails, and [`run`] shows the shortest counterexample. The rules are implemented in
+//! `statemachine::decide` and `hostd_node::grants`.
 
 pub mod migration;
 pub mod permits;
@@ -20,38 +21,38 @@ use self::storage::Storage;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// A leader grants by a round to a majority that began after the heartbeat came.
+    /// A leader grants only after a quorum round that started after the heartbeat arrived.
     RoundAfterHeartbeat,
     LostHostsGetNoGrant,
-    /// A lease counts from when its host asked.
+    /// A lease counts from the time that the heartbeat was sent.
     LeaseFromSend,
-    /// A guest starts when a grant names its epoch, once, and on a log as new as that grant.
+    /// A guest starts only once per epoch, when a grant names that epoch and the local log is as new as the grant.
     StartAsGranted,
-    /// A guest's process has its lock for life.
+    /// A guest's process holds its lock for its whole lifetime.
     OneProcess,
-    /// Evidence by lease is good only of hosts whose clocks run while they do not.
+    /// Lease expiry is evidence only for hosts whose clocks keep running while they are stopped.
     ClocksThatRun,
-    /// It waits for a guest's disks and the watchdog too.
+    /// Lease evidence also waits for disk I/O to drain and for the watchdog.
     WaitForQuiet,
-    /// It is good for the loss that it was made of, and no later one.
+    /// Lease evidence is valid only for the host loss that it was collected for.
     LeaseNamesLoss,
-    /// So is evidence by a fence device.
+    /// Power evidence is valid only for the host loss that it was collected for.
     PowerNamesLoss,
-    /// Which is not believed before leases are over.
+    /// Power evidence is not accepted before the leases have expired.
     PowerWaitsForLease,
-    /// While most of a site is silent, nobody concludes anything from silence.
+    /// While most of a site is unreachable, lease expiry is not used as evidence.
     StormsWait,
-    /// Guests that no other host would start again run on without a leader.
+    /// Guests that no other host would restart keep running without a leader.
     OnlyLeasesStop,
-    /// A leader that cannot write gives up the lead.
+    /// A leader that cannot write steps down.
     HungLeadersFallSilent,
     /// A migration has one outcome.
     OneOutcome,
-    /// Its source goes on when the log says that it came to nothing.
+    /// The source resumes only when the log records the migration as aborted.
     GoOnWhenAborted,
-    /// Its target runs when the log says that the guest is its own.
+    /// The target runs only when the log records the migration as committed.
     RunWhenCommitted,
-    /// What a storage manager writes has its token in its name, and readers take the highest.
+    /// Object names include the storage manager's token, and readers use the highest.
     ObjectsNameToken,
 }
 
@@ -96,7 +97,7 @@ impl Rule {
         }
     }
 
-    /// The world in which it matters.
+    /// The fault assumptions under which the rule matters.
     fn world(self) -> World {
         match self {
             Rule::ClocksThatRun => World { clocks_stop: true, ..World::default() },
@@ -108,26 +109,26 @@ impl Rule {
         }
     }
 
-    /// Looks for what breaks in this rule's world, with the rule or without.
+    /// Checks the rule's model, with or without the rule.
     pub fn try_all(self, holds: bool) -> Tried {
         let without = (!holds).then_some(self);
         match self {
-            Rule::OneOutcome | Rule::GoOnWhenAborted | Rule::RunWhenCommitted => tried(Migration { without }),
-            Rule::ObjectsNameToken => tried(Storage { without }),
-            _ => tried(Permits { world: self.world(), without }),
+            Rule::OneOutcome | Rule::GoOnWhenAborted | Rule::RunWhenCommitted => check_model(Migration { without }),
+            Rule::ObjectsNameToken => check_model(Storage { without }),
+            _ => check_model(Permits { world: self.world(), without }),
         }
     }
 }
 
-/// What came of trying every order of events.
+/// The result of an exhaustive check.
 #[derive(Debug)]
 pub struct Tried {
     pub states: usize,
-    /// The property that broke, and the shortest way there; none where something that must be possible never was.
+    /// The failed property and its shortest counterexample, which is empty for a reachability property.
     pub broken: Option<(&'static str, Vec<String>)>,
 }
 
-fn tried<M>(model: M) -> Tried
+fn check_model<M>(model: M) -> Tried
 where
     M: Model + Send + Sync + 'static,
     M::State: Clone + std::fmt::Debug + std::hash::Hash + PartialEq + Send + Sync,
@@ -151,12 +152,13 @@ where
 
 #[derive(Debug, Args)]
 pub struct ModelArgs {
-    /// Print the way to what breaks without each rule
+    /// Print the counterexample for each omitted rule
     #[arg(long)]
     trace: bool,
 }
 
-/// Tries every rule, and prints what each prevents. False when something breaks with the rule, or nothing without.
+/// Checks every rule and prints what it prevents. Returns false if a property fails with the rule, or none fails
+/// without it.
 pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
     let mut table = Table::new();
     let header = ["hazard", "rule", "without it", "steps", "with it: states, all tried", "seconds"];

@@ -1,8 +1,8 @@
-//! Permits, leases and fencing (docs/design/permits.md): one guest, two hosts for it, two leaders, a fence device.
+//! Model of permits, leases and fencing (docs/design/permits.md): one guest, two hosts, two leaders and a fence device.
 //!
-//! The guest runs at [`HOME`], where everything may go wrong; [`ELSEWHERE`] is a host that only goes silent. A tick is a third of what
-//! evidence by lease waits for: a lease lasts two, and one more is what a guest's disks or the host's watchdog may take after it. All else
-//! happens in any order between two ticks, or never.
+//! The guest runs on [`HOME`], where any fault can occur; [`ELSEWHERE`] can only become unreachable. Lease evidence
+//! waits for three ticks: two for the lease, and one for disk I/O to drain or the watchdog to fire. All other actions
+//! happen in any order between two ticks, or never.
 
 use stateright::{Model, Property};
 
@@ -11,28 +11,28 @@ use super::Rule;
 const HOME: usize = 0;
 const ELSEWHERE: usize = 1;
 const LEASE: u8 = 2;
-/// From the end of a lease until nothing of the guest is written any more.
+/// Ticks from lease expiry until the guest can no longer write.
 const QUIET: u8 = 1;
 
-/// What is so in a run, whatever the rules are.
+/// The fault assumptions of a run.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct World {
-    /// The clocks of a host stop while it does not execute: it is itself a virtual machine.
+    /// A host's clocks stop while it is halted, because it is itself a VM.
     pub clocks_stop: bool,
-    /// The fence device says that a host is off, and it is not.
+    /// The fence device falsely reports that a host is off.
     pub device_lies: bool,
-    /// The guest is not highly available: its permit ends by its host's word alone.
+    /// The guest is not highly available, so only a report from its host ends its permit.
     pub plain_guest: bool,
-    /// The disk of the first leader hangs; its heartbeats go out all the same.
+    /// The first leader's disk hangs, but it still sends heartbeats.
     pub leader_hangs: bool,
-    /// Both hosts may be silent at once.
+    /// Both hosts may be unreachable at once.
     pub storms: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct Permits {
     pub world: World,
-    /// The one rule that does not hold.
+    /// The rule to omit.
     pub without: Option<Rule>,
 }
 
@@ -51,7 +51,7 @@ enum Guest {
     Runs {
         epoch: u8,
     },
-    /// Its vCPUs stand, its writes are still on their way.
+    /// The vCPUs are paused, but writes are still in flight.
     Stopping {
         epoch: u8,
     },
@@ -69,33 +69,33 @@ impl Guest {
     }
 }
 
-/// A lease on its way to its host.
+/// A grant in flight to its host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Grant {
-    /// Ticks since the host asked.
+    /// Ticks since the heartbeat was sent.
     age: u8,
     epoch: Option<u8>,
 }
 
-/// The host where things go wrong.
+/// The faulty host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Home {
     has_rebooted: bool,
     /// Nothing on it executes.
     is_halted: bool,
     grant: Option<Grant>,
-    /// Ticks that its lease still lasts, and the epoch that it names.
+    /// Remaining ticks of the lease, and the epoch that it names.
     lease: u8,
     named: Option<u8>,
-    /// hostd began again with an old snapshot, in which the first permit is current.
+    /// hostd restarted from an old snapshot, in which the first permit is current.
     is_behind: bool,
     /// A second process runs the same guest.
     has_twin: bool,
-    /// The newest epoch that was started here: a mark on its disk.
+    /// The newest epoch that was started here, as recorded on disk.
     started: u8,
 }
 
-/// What the leader concluded of a silent host, on its way to whoever decides.
+/// Fencing evidence about an unreachable host, in flight to the decider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Evidence {
     loss: u8,
@@ -105,20 +105,20 @@ struct Evidence {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
     permit: Option<Permit>,
-    /// The newest that was given.
+    /// The newest epoch that was issued.
     epoch: u8,
-    /// How often the log called a host lost; and whether it does now.
+    /// How often the log has declared `HOME` lost, and which hosts are lost now.
     losses: u8,
     is_lost: [bool; 2],
-    /// The log knows that the home of the guest has booted anew.
+    /// The log has recorded the reboot of `HOME`.
     knows_reboot: bool,
-    /// Ticks since the present leader granted that host something, or was elected.
+    /// Ticks since the current leader's last grant to `HOME`, or since its election.
     since: u8,
     was_elected: bool,
     home: Home,
     guests: [Guest; 2],
     evidence: Option<Evidence>,
-    /// A permit was released by lease while the whole site was silent.
+    /// A permit was released by lease expiry while all hosts were unreachable.
     has_stormed: bool,
 }
 
@@ -128,9 +128,9 @@ pub enum Action {
     Tick,
     /// A majority follows the second leader.
     Elect,
-    /// The leader answers the heartbeat of the guest's home.
+    /// The leader responds to a heartbeat of `HOME`.
     Grant,
-    /// The leader that was deposed does, as it saw the log last.
+    /// The deposed leader responds, based on its stale log.
     GrantByDeposed,
     HearGrant,
     /// hostd starts again, with the state of its last snapshot.
@@ -138,9 +138,9 @@ pub enum Action {
     CatchUp,
     Start(usize),
     FallQuiet,
-    /// Its permit is another's: the process ends.
+    /// The permit has moved, so the process exits.
     End(usize),
-    /// The guest powers itself off, and its host says so.
+    /// The guest powers itself off, and its host reports that.
     PowerOff(usize),
     Halt,
     GoOn,
@@ -149,7 +149,7 @@ pub enum Action {
     Lose(usize),
     Recover(usize),
     ConcludeByLease,
-    /// The fence device does as it is told, or only says so.
+    /// The fence device powers the host off, or falsely reports that it did.
     SwitchOff,
     Decide,
     Place(usize),
@@ -176,7 +176,7 @@ impl Permits {
         let again = guest == (Guest::Runs { epoch }) && !self.holds(Rule::OneProcess);
         let is_granted = home.named == Some(epoch) && !home.is_behind && home.started < epoch;
         let may = again || guest == Guest::Absent && (is_granted || !self.holds(Rule::StartAsGranted));
-        // What a host that rebooted was given before is over, and it knows.
+        // A rebooted host knows that permits from its previous boot are void.
         let is_own = home.has_rebooted == state.knows_reboot;
         (may && is_own && !home.is_halted && home.lease > 0).then_some(epoch)
     }
@@ -192,7 +192,7 @@ impl Permits {
         let stops = !self.world.plain_guest || !self.holds(Rule::OnlyLeasesStop);
         match state.guests[HOME] {
             Guest::Runs { epoch } if home.lease == 0 && stops => state.guests[HOME] = Guest::Stopping { epoch },
-            // The watchdog was not fed.
+            // The watchdog fires.
             Guest::Stopping { .. } => reboot(state),
             _ => {}
         }
@@ -211,7 +211,7 @@ impl Permits {
 }
 
 fn reboot(state: &mut State) {
-    // Marks are on its disk.
+    // The epoch marker survives on disk.
     let started = state.home.started;
     state.home = Home { has_rebooted: true, started, ..Home::new() };
     state.guests[HOME] = Guest::Absent;
@@ -337,8 +337,8 @@ impl Model for Permits {
             }
             Action::PowerOff(host) => {
                 let Guest::Runs { epoch } = before.guests[host] else { return None };
-                let is_heard = decides && before.permit == Some(Permit { epoch, host });
-                (is_heard && (host == ELSEWHERE || !home.is_halted && !home.has_twin)).then_some(())?;
+                let is_accepted = decides && before.permit == Some(Permit { epoch, host });
+                (is_accepted && (host == ELSEWHERE || !home.is_halted && !home.has_twin)).then_some(())?;
                 (state.guests[host], state.permit) = (Guest::Absent, None);
             }
             Action::Halt => home.is_halted = true,
@@ -390,13 +390,13 @@ impl Model for Permits {
     fn properties(&self) -> Vec<Property<Permits>> {
         vec![
             Property::<Permits>::always("R1: one writer", |model, state| {
-                // Of a device that lies no more can be asked than that no second processor enters the guest.
+                // With a lying fence device, the only guarantee is that no two hosts execute the guest.
                 let writers = if model.world.device_lies { state.runners() } else { state.writers() };
                 writers <= 1
             }),
             Property::<Permits>::always("a plain guest never stops", |model, state| {
-                let stands = matches!(state.guests[HOME], Guest::Stopping { .. } | Guest::Quiet { .. });
-                !model.world.plain_guest || !stands
+                let is_paused = matches!(state.guests[HOME], Guest::Stopping { .. } | Guest::Quiet { .. });
+                !model.world.plain_guest || !is_paused
             }),
             Property::<Permits>::always("a silent site restarts nothing", |_, state| !state.has_stormed),
             Property::<Permits>::sometimes("the guest runs elsewhere", |_, state| {
@@ -405,7 +405,7 @@ impl Model for Permits {
         ]
     }
 
-    /// Two losses, and a guest that comes back home, are as many as any rule needs.
+    /// No rule needs more than two losses and a guest that returns to `HOME`.
     fn within_boundary(&self, state: &State) -> bool {
         state.losses <= 2 && state.epoch <= 3
     }

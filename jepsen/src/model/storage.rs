@@ -1,4 +1,5 @@
-//! The storage manager's token: a server that compares nothing, and a manager that was stopped in the middle of a write.
+//! Model of the storage manager's fencing token, with a server that checks nothing and a manager that was stopped
+//! during a write.
 
 use stateright::{Model, Property};
 
@@ -6,18 +7,18 @@ use super::Rule;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Storage {
-    /// The one rule that does not hold.
+    /// The rule to omit.
     pub without: Option<Rule>,
 }
 
-/// Two managers, one after the other; each has the seq of its grant for a token.
+/// Two successive managers. Each token is the seq of the manager's grant.
 const TOKENS: [u8; 2] = [1, 2];
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct State {
-    /// The newest token that was given.
+    /// The newest token that was issued.
     granted: u8,
-    /// Whose write was sent, and has not arrived.
+    /// Which managers have a write in flight.
     under_way: [bool; 2],
     /// Objects that the storage holds, in the order in which they arrived.
     objects: Vec<u8>,
@@ -32,7 +33,7 @@ pub enum Action {
 }
 
 impl Storage {
-    /// What a reader takes for current.
+    /// The object that a reader considers current.
     fn current(&self, state: &State) -> Option<u8> {
         match self.without == Some(Rule::ObjectsNameToken) {
             // One object, which each write replaces.

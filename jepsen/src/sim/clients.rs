@@ -1,5 +1,5 @@
-//! Clients: they define, start and stop VMs through whatever host answers, keep their idempotency keys while they retry, and
-//! remember what they were told.
+//! Simulated clients. They define, start and stop VMs through any available host, retry with the same idempotency key,
+//! and pass the responses to the checker.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,44 +17,44 @@ use super::random::Dice;
 use super::trace::Trace;
 
 const RETRY_MS: u64 = 400;
-/// A client that got no answer for so long asks another host.
-const PATIENCE_MS: u64 = 6_000;
-const GIVE_UP: u32 = 12;
-const AT_ONCE: usize = 6;
+/// After this long without a response, a client retries on another host.
+const TIMEOUT_MS: u64 = 6_000;
+const MAX_ATTEMPTS: u32 = 12;
+const MAX_PENDING: usize = 6;
 const BURST: usize = 30;
 
-enum News {
+enum Completion {
     Answered { id: u64, through: HostId, outcome: Result<Answer, ProposeError> },
     Read { host: HostId, seen: Seq, acknowledged: Seq },
 }
 
-struct Asked {
+struct PendingRequest {
     request: Request,
     tries: u32,
-    /// When to ask (again).
+    /// Time of the next attempt.
     due_ms: u64,
-    under_way: bool,
-    asked_ms: u64,
-    /// Where the log was when it was first asked.
-    asked_at: Seq,
-    /// What it defines, if it defines something: then an acceptance has a batch of its own.
+    in_flight: bool,
+    sent_ms: u64,
+    /// The log head at the first attempt.
+    first_sent_seq: Seq,
+    /// The name of the VM that the request defines. An accepted definition always has its own batch.
     name: Option<String>,
 }
 
 #[derive(Default)]
 pub struct Clients {
-    open: BTreeMap<u64, Asked>,
-    news: Arc<Mutex<Vec<News>>>,
+    open: BTreeMap<u64, PendingRequest>,
+    completions: Arc<Mutex<Vec<Completion>>>,
     next: u64,
     next_at_ms: u64,
     acknowledged: Seq,
-    /// Whose name they bear; root makes it first.
+    /// The API token that the clients use. Root creates it first.
     pub token: TokenId,
-    /// They wish for new things, besides asking again for old ones.
+    /// Generate new requests, in addition to retrying old ones.
     pub wishes: bool,
-    /// Among them, that guests move.
+    /// Generate migrations.
     pub moves: bool,
-    /// Or that they sleep.
+    /// Generate suspensions.
     pub sleeps: bool,
 }
 
@@ -72,14 +72,14 @@ fn define(dice: &mut Dice, id: u64) -> Command {
         release: Some(release),
         ..VmSpec::default()
     };
-    // Some names are wanted twice: whoever comes second is refused, and must be refused on grounds that stay.
+    // Reuse some names: the second definition must be rejected, based on committed state.
     let id = if dice.one_in(3) { id.saturating_sub(dice.below(4)) } else { id };
     let run_strategy = if dice.one_in(2) { RunStrategy::Always } else { RunStrategy::Manual };
     Command::VmDefine { name: format!("vm{id}"), cluster: None, spec, run_strategy }
 }
 
-/// What somebody might want next of a site in this state.
-fn wish(dice: &mut Dice, fold: &Fold, id: u64) -> Command {
+/// A random command for a site in this state.
+fn random_command(dice: &mut Dice, fold: &Fold, id: u64) -> Command {
     let vms: Vec<_> = fold.state.vms.iter().map(|(vm, _)| *vm).collect();
     let Some(vm) = dice.pick(&vms).copied().filter(|_| vms.len() >= 3) else { return define(dice, id) };
     match dice.below(12) {
@@ -98,8 +98,8 @@ fn wish(dice: &mut Dice, fold: &Fold, id: u64) -> Command {
     }
 }
 
-/// A guest that is up should run elsewhere, or one on its way should stay after all.
-fn wish_move(dice: &mut Dice, fold: &Fold) -> Option<Command> {
+/// Migrates a running guest, or cancels a migration.
+fn random_migration(dice: &mut Dice, fold: &Fold) -> Option<Command> {
     if dice.one_in(12) {
         let moving: Vec<_> = fold.state.all_moving().map(|(vm, _)| vm).collect();
         return dice.pick(&moving).map(|vm| Command::VmCancelMigration { vm: *vm });
@@ -112,8 +112,8 @@ fn wish_move(dice: &mut Dice, fold: &Fold) -> Option<Command> {
     dice.pick(&up).map(|vm| Command::VmMigrate { vm: *vm, host: None })
 }
 
-/// A guest that is up should sleep, or one that is suspended should go on, or be given up.
-fn wish_sleep(dice: &mut Dice, fold: &Fold) -> Option<Command> {
+/// Suspends a running guest, or resumes or powers off a suspended one.
+fn random_suspension(dice: &mut Dice, fold: &Fold) -> Option<Command> {
     let suspended: Vec<_> =
         fold.state.suspensions.iter().filter(|(_, it)| it.suspended().is_some()).map(|(vm, _)| *vm).collect();
     let wakes = dice.one_in(2);
@@ -142,15 +142,23 @@ impl Clients {
         let body_hash = *blake3::hash(format!("{command:?}").as_bytes()).as_bytes();
         let idempotency = Some(IdempotencyKey { key: format!("k{id}"), body_hash });
         let request = Request { actor: Actor::Token(self.token), origin: HostId(1), idempotency, command };
-        let asked = Asked { request, tries: 0, due_ms: now_ms, under_way: false, asked_ms: 0, asked_at: Seq(0), name };
-        self.open.insert(id, asked);
+        let pending = PendingRequest {
+            request,
+            tries: 0,
+            due_ms: now_ms,
+            in_flight: false,
+            sent_ms: 0,
+            first_sent_seq: Seq(0),
+            name,
+        };
+        self.open.insert(id, pending);
     }
 
     pub fn is_idle(&self) -> bool {
         self.open.is_empty()
     }
 
-    /// Hears answers, asks again, and wishes for more.
+    /// Processes responses, retries, and generates new requests.
     pub fn step(
         &mut self,
         hosts: &BTreeMap<HostId, Host>,
@@ -159,14 +167,14 @@ impl Clients {
         trace: &Trace,
         now_ms: u64,
     ) {
-        self.hear(checker, trace, now_ms);
-        if self.wishes && now_ms >= self.next_at_ms && self.open.len() < AT_ONCE {
+        self.process_completions(checker, trace, now_ms);
+        if self.wishes && now_ms >= self.next_at_ms && self.open.len() < MAX_PENDING {
             self.next_at_ms = now_ms + dice.range(20..500);
-            // Now and then many at once, so that a leader has several entries in flight when something breaks.
+            // Occasional bursts give the leader several entries in flight when a fault occurs.
             for _ in 0..if dice.one_in(12) { BURST } else { 1 } {
-                let moved = if self.moves { wish_move(dice, &checker.fold) } else { None };
-                let slept = if self.sleeps { wish_sleep(dice, &checker.fold) } else { None };
-                let command = moved.or(slept).unwrap_or_else(|| wish(dice, &checker.fold, self.next));
+                let moved = if self.moves { random_migration(dice, &checker.fold) } else { None };
+                let slept = if self.sleeps { random_suspension(dice, &checker.fold) } else { None };
+                let command = moved.or(slept).unwrap_or_else(|| random_command(dice, &checker.fold, self.next));
                 self.ask(command, now_ms);
             }
             if dice.one_in(3) {
@@ -174,28 +182,32 @@ impl Clients {
             }
         }
         let up: Vec<&Host> = hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
-        for (id, asked) in &mut self.open {
-            if asked.under_way && now_ms > asked.asked_ms + PATIENCE_MS {
-                // Its host may be gone; the answer, if it ever comes, is as good as another's.
-                asked.under_way = false;
-                asked.due_ms = now_ms;
+        for (id, pending) in &mut self.open {
+            if pending.in_flight && now_ms > pending.sent_ms + TIMEOUT_MS {
+                // The host may be gone. A late response is still valid.
+                pending.in_flight = false;
+                pending.due_ms = now_ms;
             }
-            if asked.under_way || now_ms < asked.due_ms {
+            if pending.in_flight || now_ms < pending.due_ms {
                 continue;
             }
             let Some(host) = dice.pick(&up) else { continue };
             let Some(hostd) = host.hostd() else { continue };
-            if asked.tries == 0 {
-                asked.asked_at = checker.fold.head.seq;
+            if pending.tries == 0 {
+                pending.first_sent_seq = checker.fold.head.seq;
             }
-            asked.tries += 1;
-            asked.under_way = true;
-            asked.asked_ms = now_ms;
-            let request = Request { origin: host.id, ..asked.request.clone() };
-            let (news, id, through) = (self.news.clone(), *id, host.id);
+            pending.tries += 1;
+            pending.in_flight = true;
+            pending.sent_ms = now_ms;
+            let request = Request { origin: host.id, ..pending.request.clone() };
+            let (completions, id, through) = (self.completions.clone(), *id, host.id);
             host.spawn(async move {
                 let outcome = hostd.node.propose(request).await;
-                news.lock().unwrap_or_else(PoisonError::into_inner).push(News::Answered { id, through, outcome });
+                completions.lock().unwrap_or_else(PoisonError::into_inner).push(Completion::Answered {
+                    id,
+                    through,
+                    outcome,
+                });
             });
         }
     }
@@ -204,26 +216,28 @@ impl Clients {
         let up: Vec<&Host> = hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
         let Some(host) = dice.pick(&up) else { return };
         let Some(hostd) = host.hostd() else { return };
-        let (news, acknowledged, host_id) = (self.news.clone(), self.acknowledged, host.id);
+        let (completions, acknowledged, host_id) = (self.completions.clone(), self.acknowledged, host.id);
         host.spawn(async move {
             if let Ok(seen) = hostd.node.read_index().await {
-                let read = News::Read { host: host_id, seen, acknowledged };
-                news.lock().unwrap_or_else(PoisonError::into_inner).push(read);
+                let read = Completion::Read { host: host_id, seen, acknowledged };
+                completions.lock().unwrap_or_else(PoisonError::into_inner).push(read);
             }
         });
     }
 
-    fn hear(&mut self, checker: &mut Checker, trace: &Trace, now_ms: u64) {
-        let news = std::mem::take(&mut *self.news.lock().unwrap_or_else(PoisonError::into_inner));
-        for news in news {
-            match news {
-                News::Read { host, seen, acknowledged } => checker.read(host, seen, acknowledged),
-                News::Answered { id, through, outcome } => self.answered(id, through, outcome, checker, trace, now_ms),
+    fn process_completions(&mut self, checker: &mut Checker, trace: &Trace, now_ms: u64) {
+        let completions = std::mem::take(&mut *self.completions.lock().unwrap_or_else(PoisonError::into_inner));
+        for completions in completions {
+            match completions {
+                Completion::Read { host, seen, acknowledged } => checker.read(host, seen, acknowledged),
+                Completion::Answered { id, through, outcome } => {
+                    self.handle_response(id, through, outcome, checker, trace, now_ms)
+                }
             }
         }
     }
 
-    fn answered(
+    fn handle_response(
         &mut self,
         id: u64,
         through: HostId,
@@ -232,29 +246,29 @@ impl Clients {
         trace: &Trace,
         now_ms: u64,
     ) {
-        let Some(asked) = self.open.get_mut(&id) else { return };
+        let Some(pending) = self.open.get_mut(&id) else { return };
         match outcome {
             Ok(answer) => {
-                trace.note(now_ms, format_args!("{} is {}", key(&asked.request), answer.seq));
-                // What changed nothing has no batch of its own.
-                if asked.name.is_some() {
-                    checker.acknowledged(key(&asked.request), answer.seq);
+                trace.note(now_ms, format_args!("{} is {}", key(&pending.request), answer.seq));
+                // A command that changed nothing has no batch.
+                if pending.name.is_some() {
+                    checker.acknowledged(key(&pending.request), answer.seq);
                 }
-                checker.answered(key(&asked.request), asked.asked_at, answer.seq);
+                checker.answered(key(&pending.request), pending.first_sent_seq, answer.seq);
                 self.acknowledged = self.acknowledged.max(answer.seq);
                 self.open.remove(&id);
             }
             Err(ProposeError::Rejected(why)) => {
-                trace.note(now_ms, format_args!("{} is refused: {why}", key(&asked.request)));
-                let request = Request { origin: through, ..asked.request.clone() };
-                checker.refused(&request, asked.asked_at, &why);
+                trace.note(now_ms, format_args!("{} is refused: {why}", key(&pending.request)));
+                let request = Request { origin: through, ..pending.request.clone() };
+                checker.refused(&request, pending.first_sent_seq, &why);
                 self.open.remove(&id);
             }
             Err(_) => {
                 checker.coverage.add(Met::UnknownOutcomes, 1);
-                asked.under_way = false;
-                asked.due_ms = now_ms + RETRY_MS;
-                if asked.tries >= GIVE_UP {
+                pending.in_flight = false;
+                pending.due_ms = now_ms + RETRY_MS;
+                if pending.tries >= MAX_ATTEMPTS {
                     self.open.remove(&id);
                 }
             }

@@ -1,14 +1,14 @@
-//! A host's clock: its own rate, its own idea of the date, and boots.
+//! A simulated host clock, with drift, a wall clock offset and reboots.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus::platform::Clock;
 
-/// 2026-01-01, where every simulated calendar begins.
+/// 2026-01-01, the start of simulated wall clock time.
 const CALENDAR_MS: u64 = 1_767_225_600_000;
 const MILLION: u64 = 1_000_000;
 
-/// What the code on a host reads. The simulator moves it between turns.
+/// The clock that a host's code reads. The simulator advances it between steps.
 #[derive(Default)]
 pub struct HostClock {
     boottime_ns: AtomicU64,
@@ -37,19 +37,19 @@ impl HostClock {
 pub struct SimulatedClock {
     /// Parts per million; a million is exact.
     pub rate_ppm: u64,
-    /// The calendar's error; jumps change it.
+    /// Wall clock error; changed by clock jumps.
     pub wall_offset_ms: i64,
     /// True time at which this boot began.
     pub booted_ms: u64,
 }
 
 impl SimulatedClock {
-    /// Nanoseconds since boot as this host counts them. A boot takes a while before anything of ours runs.
+    /// Nanoseconds since boot on this host's clock, including one second of boot time.
     pub fn local_ns(&self, true_ms: u64) -> u64 {
         (true_ms.saturating_sub(self.booted_ms) + 1_000) * self.rate_ppm
     }
 
-    /// The true time, rounded down, at which this host counts so many nanoseconds since boot.
+    /// The true time, rounded down, at which this host's clock reads `local_ns`.
     pub fn true_ms(&self, local_ns: u64) -> u64 {
         (local_ns / self.rate_ppm).saturating_sub(1_000) + self.booted_ms
     }

@@ -1,4 +1,4 @@
-//! What a run must have met to prove anything. A campaign whose counters stay at zero fails.
+//! Counters of the situations that a run has reached. A campaign fails if a required counter stays at zero.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Met {
     LeaderChanges,
-    /// A leader that died and came back before anybody else was elected.
+    /// A leader that died and returned before another was elected.
     RestoredLeaders,
     /// Decider sessions that ended on a host that still led.
     RefusedProposals,
@@ -18,7 +18,7 @@ pub enum Met {
     LateAnswers,
     LapsedLeases,
     ResumedLeases,
-    // What makes the rest worth something.
+    // General activity, without which the other counters mean little.
     AcceptedCommands,
     UnknownOutcomes,
     GuestStarts,
@@ -31,20 +31,20 @@ pub enum Met {
     Pauses,
     Partitions,
     HostsLost,
-    /// Lost hosts whose guests were let start elsewhere.
+    /// Unreachable hosts whose guests were released to start elsewhere.
     HostsFenced,
-    /// By their fence devices.
+    /// Hosts powered off by their fence devices.
     SwitchedOff,
     HostsRemoved,
     /// Batches that hosts outside the Raft group took from a member.
     PulledBatches,
     /// Hosts that pulled first and became members.
     PullersTakenIn,
-    /// Guests that went on running on another host.
+    /// Guests that continued on another host.
     Migrations,
-    /// Guests that went on from a file.
+    /// Guests that resumed from a file.
     Wakings,
-    /// Guests that stood still for a migration or a suspension, and went on where they were.
+    /// Guests that paused for a migration or suspension and resumed on the same host.
     MigrationsUndone,
 }
 

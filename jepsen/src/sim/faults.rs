@@ -1,11 +1,11 @@
-//! What goes wrong in a run, as a list made from the seed: so that a failing run can be told again with fewer faults.
+//! The faults of a run, generated from the seed as a list, so that a failing run can be replayed with fewer faults.
 
 use std::fmt;
 
 use super::hardware::OwnEnd;
 use super::random::Dice;
 
-/// One thing that goes wrong, with its end. Hosts are numbered by their age in the site.
+/// A fault and its duration. Hosts are numbered in the order in which they joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     PowerCut {
@@ -21,7 +21,7 @@ pub enum Fault {
         host: usize,
         for_ms: u64,
     },
-    /// Guests end by themselves, and hostd dies a moment later, with or without having said so.
+    /// Guests exit by themselves, and hostd dies shortly afterwards, before or after reporting that.
     GuestsEnd {
         host: usize,
         how: OwnEnd,
@@ -39,7 +39,7 @@ pub enum Fault {
         host: usize,
         for_ms: u64,
     },
-    /// A host is heard and hears nobody, while guests end on it: its reports arrive, and it learns nothing of what becomes of them.
+    /// A host can send but not receive while its guests exit: its reports arrive, but it never learns their outcome.
     EndsUnheard {
         host: usize,
         how: OwnEnd,
@@ -52,11 +52,11 @@ pub enum Fault {
         to: usize,
         for_ms: u64,
     },
-    /// Each host hears and is heard by its two neighbours alone.
+    /// Each host can reach only its two neighbors.
     Ring {
         for_ms: u64,
     },
-    /// Two sides that do not hear each other.
+    /// A partition into two sides.
     Split {
         at: usize,
         for_ms: u64,
@@ -81,25 +81,25 @@ pub enum Fault {
     Remove {
         host: usize,
     },
-    /// The disk fails after so many more changes; hostd must end, and its machine gets power and a whole disk again.
+    /// The disk fails after this many more changes. hostd must exit, and the machine restarts with a working disk.
     DiskFails {
         host: usize,
         after_changes: u64,
     },
-    /// Nothing that is asked of the disk ends, until it goes on.
+    /// All disk operations block until the fault ends.
     DiskHangs {
         host: usize,
         for_ms: u64,
     },
-    /// The lead is wherever it is: its machine loses power and returns at once.
+    /// The current leader loses power and restarts immediately.
     RestartLeader {
         for_ms: u64,
     },
-    /// All that the leader sends is lost: it leads on in its own eyes.
+    /// Everything that the leader sends is lost, while it still considers itself the leader.
     MuteLeader {
         for_ms: u64,
     },
-    /// Gone for longer than the leases of its guests last.
+    /// A host is away for longer than its guests' leases.
     Gone {
         host: usize,
         how: Gone,
@@ -122,7 +122,7 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// Until when other things are to go on as before.
+    /// The time until which the workload must continue.
     pub fn lasts_until_ms(&self) -> u64 {
         match self.fault {
             Fault::Gone { for_ms, .. } => self.at_ms + for_ms,
@@ -137,7 +137,8 @@ impl fmt::Display for Planned {
     }
 }
 
-/// The faults of a run of `hosts` hosts, between `from_ms` and `until_ms`. Where hosts can be switched off, one gives reason for it.
+/// Plans the faults for `hosts` hosts between `from_ms` and `until_ms`. With `is_gone`, one host is away long enough to
+/// be fenced.
 pub fn plan(dice: &mut Dice, hosts: usize, from_ms: u64, until_ms: u64, is_gone: bool) -> Vec<Planned> {
     let mut planned = Vec::new();
     let mut at_ms = from_ms;
@@ -147,14 +148,14 @@ pub fn plan(dice: &mut Dice, hosts: usize, from_ms: u64, until_ms: u64, is_gone:
         planned.push(Planned { at_ms, fault: one(dice, hosts) });
         at_ms += dice.range(pace_ms / 4..2 * pace_ms);
     }
-    // Kinds that came later have dice of their own, so that older seeds keep their faults.
+    // Fault kinds that were added later use a separate RNG, so that older seeds keep their faults.
     let mut later = Dice::new(pace_ms << 32 ^ from_ms);
     let mut at_ms = from_ms + later.below(3 * pace_ms);
     while at_ms < until_ms {
         planned.push(Planned { at_ms, fault: one_of_disks_and_guests(&mut later, hosts) });
         at_ms += later.range(pace_ms..5 * pace_ms);
     }
-    // Nobody is fenced while leaders change: each counts anew. So this comes when all else is over.
+    // Each new leader restarts the fencing timers, so this fault comes after all others.
     if later.one_in(6) || is_gone {
         let host = later.below(hosts as u64) as usize;
         let how = [Gone::CutOff, Gone::Stopped, Gone::PoweredOff, Gone::WithoutHostd][later.below(4) as usize];
@@ -199,11 +200,11 @@ fn one_of_disks_and_guests(dice: &mut Dice, hosts: usize) -> Fault {
     let number = dice.below(2);
     match dice.below(8) {
         0 => Fault::DiskFails { host, after_changes: dice.below(40) },
-        // Around what makes a leader gray: two seconds, and two more.
+        // Around the gray leader threshold of two plus two seconds.
         1..3 => Fault::DiskHangs { host, for_ms: dice.range(50..8_000) },
         3..5 => Fault::EndsUnheard { host, how, number, for_ms: dice.range(500..9_000) },
         _ => {
-            // From before hostd has seen it until its report is in the log.
+            // Ranges from before hostd notices the exit until after its report is committed.
             let kill_after_ms = if dice.one_in(3) { 0 } else { dice.below(400) };
             Fault::GuestsEnd { host, how, number, kill_after_ms, for_ms: dice.range(20..1_500) }
         }

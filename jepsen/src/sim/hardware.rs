@@ -1,5 +1,5 @@
-//! What survives a hostd: the machine's clock and disk, and the processes of its guests. A power cut takes the processes and
-//! what was not synced; a SIGKILL of hostd takes neither; a stopped machine runs nothing while its clocks go on.
+//! State that outlives hostd: the machine's clock, its disk and its guests' processes. A power cut loses the processes
+//! and unsynced writes; killing hostd loses neither. A stopped machine runs nothing, but its clocks advance.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,16 +16,16 @@ use tokio::sync::oneshot;
 use super::clock::HostClock;
 use super::equipment::Equipment;
 
-/// A vmm stand-in: the part of a vmm that permits are about, its deadline.
+/// A fake VMM that models only what matters for permits, mainly the lease deadline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vmm {
     pub epoch: Epoch,
     pub release: ReleaseClass,
     pub deadline: Boottime,
     pub state: VmmState,
-    /// True time at which it will have obeyed the power button.
+    /// True time at which the guest powers off after the power button.
     pub off_at_ms: Option<u64>,
-    /// The migration or suspension for which it stands still.
+    /// The migration or suspension for which the guest is paused.
     pub stands_for: Option<MigrationId>,
 }
 
@@ -34,7 +34,7 @@ pub enum VmmState {
     Running,
     /// Quiesced at its deadline.
     Lapsed,
-    /// It takes in a guest; its epoch is the number of the migration until it runs.
+    /// Receiving a guest. Until it runs, its epoch is the migration id.
     Incoming {
         loaded: bool,
     },
@@ -58,7 +58,7 @@ impl Vmm {
     }
 }
 
-/// A vmm that was asked for and has not started yet. It starts whether hostd lives to see it or not.
+/// A pending VMM launch. It proceeds even if hostd dies.
 pub struct Launch {
     pub at_ms: u64,
     pub vm: VmId,
@@ -66,18 +66,18 @@ pub struct Launch {
     pub launched: oneshot::Sender<bool>,
 }
 
-/// How a guest's process ends without hostd's doing.
+/// How a guest's process exits without hostd's involvement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OwnEnd {
     /// The guest powers itself off; its vmm writes the exit report.
     PowersOff,
-    /// Its vmm is killed; its configuration tells which epoch it was.
+    /// The VMM is killed; its configuration still identifies the epoch.
     Killed,
-    /// The same, and somebody clears `/run` of it: its mark alone is left.
+    /// The VMM is killed and its files in `/run` are deleted, leaving only the epoch marker.
     Traceless,
 }
 
-/// What the observer outside sees of guests; the checker takes it after each step.
+/// A guest event, which the checker collects after each step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sight {
     Launched {
@@ -95,7 +95,7 @@ pub enum Sight {
         epoch: Epoch,
         suspension: MigrationId,
     },
-    /// It stood still for a migration that came to nothing.
+    /// Resumed after an aborted migration.
     WentOn {
         vm: VmId,
     },
@@ -150,7 +150,7 @@ impl Hardware {
         Boottime::from_ns(self.clock.boottime_ns())
     }
 
-    /// The power goes and comes back: no process is left, and a part of what was not synced.
+    /// Cuts the power: all processes and some unsynced writes are lost.
     pub fn power_cut(&mut self, seed: u64, next_boot: BootId) -> u64 {
         let lost = self.disk.power_cut(seed);
         self.boot = next_boot;
@@ -176,7 +176,7 @@ impl Machine {
         let now_ms = self.now_ms;
         for launch in self.launches.extract_if(.., |launch| launch.at_ms <= now_ms).collect::<Vec<_>>() {
             let Launch { vm, vmm, launched, .. } = launch;
-            // The lock that a vmm holds for life, then the mark, before the first instruction.
+            // As in the real VMM: take the lock, then create the marker before the first instruction.
             let taken = self.vmms.contains_key(&vm);
             let incoming = matches!(vmm.state, VmmState::Incoming { .. });
             let starts = !taken && (incoming || self.marks.insert((vm, vmm.epoch)));
@@ -209,7 +209,8 @@ impl Machine {
         }
     }
 
-    /// hostd runs what was taken in, under the permit that the migration ended with. The mark comes before the first instruction.
+    /// Runs an incoming guest under the permit that its migration produced. The marker is created before the first
+    /// instruction.
     pub fn run_incoming(&mut self, vm: VmId, migration: Epoch, epoch: Epoch, deadline: Boottime) {
         let Some(vmm) = self.vmms.get_mut(&vm).filter(|vmm| vmm.epoch == migration) else { return };
         if vmm.state == (VmmState::Incoming { loaded: true }) && self.marks.insert((vm, epoch)) {
@@ -222,7 +223,7 @@ impl Machine {
         }
     }
 
-    /// The guest stood still for a migration that came to nothing.
+    /// Resumes a guest after an aborted migration.
     pub fn go_on(&mut self, vm: VmId, migration: MigrationId) {
         if let Some(vmm) = self.vmms.get_mut(&vm).filter(|vmm| vmm.stands_for == Some(migration)) {
             vmm.stands_for = None;
@@ -240,7 +241,7 @@ impl Machine {
         }
     }
 
-    /// Every second guest's process ends, as the number says.
+    /// Ends about half of the guests, selected by `number`.
     pub fn guests_end(&mut self, how: OwnEnd, number: u64) {
         let due: Vec<VmId> = self.vmms.keys().copied().filter(|vm| (vm.0.as_u128() as u64 ^ number) & 1 == 0).collect();
         for vm in due {

@@ -1,5 +1,5 @@
-//! One simulated host: hardware, and the life of a hostd on it. Each life has a tokio runtime of its own, whose clock is the
-//! host's; dropping it is a SIGKILL.
+//! One simulated host: its hardware and its hostd process. Each process (a "life") has its own tokio runtime on the
+//! host's clock; dropping the runtime simulates SIGKILL.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -44,11 +44,11 @@ pub type SimNode = NodeOn<SimRuntime>;
 /// The lease of the product.
 pub const LEASE: Duration = Duration::from_secs(12);
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Short, so that a short life trims.
+/// Short, so that trimming occurs within a run.
 const RETENTION: Retention =
     Retention { keep_for: Duration::from_secs(25), keep_batches: 250, look_every: Duration::from_secs(3) };
 
-/// Why the process had to end, if it had to.
+/// The reason for a fatal exit, if any.
 #[derive(Clone, Default)]
 pub struct Ending(Arc<Mutex<Option<String>>>);
 
@@ -84,13 +84,13 @@ pub struct Process {
     runtime: Runtime,
     began: tokio::time::Instant,
     began_local_ns: u64,
-    /// The machine did not run since then; its clock did.
-    stood_still: bool,
+    /// The machine was stopped since its last step, while its clock advanced.
+    was_stopped: bool,
 }
 
 pub struct Host {
     pub id: HostId,
-    /// Whom it was told of when it joined.
+    /// The peers that the host was given when it joined.
     peers: Vec<HostId>,
     pub hardware: Hardware,
     migration_links: MigrationLinks,
@@ -102,7 +102,7 @@ pub struct Host {
     pub is_stopped: bool,
     /// Its disk is failing, or will soon.
     pub disk_fails: bool,
-    /// Its disk hung until lately: hostd may end for it.
+    /// Until this time, hostd may exit because of a recent disk hang.
     pub excused_until_ms: u64,
     pub lives: u64,
     pub boots: u64,
@@ -127,7 +127,7 @@ pub fn facts(boot: BootId) -> HostFacts {
     }
 }
 
-/// The node holds its peer handler, which holds the node: a process that dies must not stay in memory for it.
+/// The node and its peer handler form a reference cycle. Break it, so that a killed process is freed.
 impl Drop for Process {
     fn drop(&mut self) {
         if let Some(hostd) = &*self.started.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -232,7 +232,7 @@ impl Host {
             }
         });
         let began_local_ns = self.clock.local_ns(now_ms);
-        self.process = Some(Process { life, started, ending, runtime, began, began_local_ns, stood_still: false });
+        self.process = Some(Process { life, started, ending, runtime, began, began_local_ns, was_stopped: false });
     }
 
     /// hostd dies; its runtime goes with every task and handle. Guests live on.
@@ -267,7 +267,7 @@ impl Host {
     pub fn go_on(&mut self) {
         self.is_stopped = false;
         if let Some(process) = &mut self.process {
-            process.stood_still = true;
+            process.was_stopped = true;
         }
     }
 
@@ -275,7 +275,7 @@ impl Host {
         self.is_powered && !self.is_stopped
     }
 
-    /// Lets the host run until its clock shows what it shows at `now_ms`.
+    /// Runs the host until true time `now_ms`.
     pub fn run(&mut self, now_ms: u64) {
         self.set_clock(now_ms);
         if !self.runs() {
@@ -285,10 +285,10 @@ impl Host {
         let local_ns = self.clock.local_ns(now_ms);
         let Some(process) = &mut self.process else { return };
         let until = process.began + Duration::from_nanos(local_ns.saturating_sub(process.began_local_ns));
-        let stood_still = std::mem::take(&mut process.stood_still);
+        let was_stopped = std::mem::take(&mut process.was_stopped);
         process.runtime.block_on(async move {
-            if stood_still {
-                // All that time passed at once: every timer is late together.
+            if was_stopped {
+                // Jump over the whole gap, so that all timers fire late together.
                 let gap = until.saturating_duration_since(tokio::time::Instant::now());
                 tokio::time::advance(gap).await;
             }
@@ -304,16 +304,16 @@ impl Host {
     }
 }
 
-/// A clock that stands until it is moved, and wakes in an order that follows from who it is.
+/// A runtime with a paused clock, whose scheduling order depends only on the host and life.
 fn process_runtime(host: HostId, life: u64) -> std::io::Result<Runtime> {
     let seed = RngSeed::from_bytes(&[host.0.to_le_bytes(), life.to_le_bytes()].concat());
     tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).rng_seed(seed).build()
 }
 
-/// A host that has all that any VM wants.
-struct Able;
+/// A preflight handler that accepts every VM.
+struct AcceptAll;
 
-impl PeerHandler for Able {
+impl PeerHandler for AcceptAll {
     fn call(&self, _: HostId, _: PeerKind, _: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         async { Ok(Bytes::from(codec::encode(&None::<String>))) }.boxed()
     }
@@ -324,7 +324,7 @@ async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: Fenc
     let cluster: Arc<dyn Cluster> = Arc::new(node.clone());
     let grants = Grants::spawn(grants::keeper::Timers::default(), cluster.clone());
     let router = hostd_node::peer::Router::new().route(HEARTBEATS, Arc::new(grants::HeartbeatHandler(grants.clone())));
-    node.set_peer_handler(Arc::new(router.route(hostd_node::peer::kind::MAY_RUN, Arc::new(Able))));
+    node.set_peer_handler(Arc::new(router.route(hostd_node::peer::kind::MAY_RUN, Arc::new(AcceptAll))));
     let checked_devices = devices.clone();
     tokio::spawn(power::obey(cluster.clone(), Arc::new(Outlets { node: node.clone(), devices })));
     tokio::spawn(super::power::verify_devices(cluster.clone(), checked_devices));

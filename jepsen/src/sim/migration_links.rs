@@ -1,5 +1,5 @@
-//! The ways that guests take between machines: the bytes of a migration, which the product carries over TLS. What matters of them
-//! here is what stands still when, and what arrives.
+//! Simulated migration connections between machines. They replace the TLS stream and model only when a guest pauses and
+//! whether its state arrives.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,7 +24,7 @@ impl MigrationLinks {
         self.machines.lock().unwrap_or_else(PoisonError::into_inner).insert(host, hardware);
     }
 
-    /// The machine at the other end, if bytes get there now: both directions are open and its hostd lives.
+    /// The destination machine, if both directions are open and its hostd is running.
     pub fn far(&self, from: HostId, to: HostId) -> Option<Hardware> {
         let open = self.network.carries(from, to) && self.network.carries(to, from);
         let machines = self.machines.lock().unwrap_or_else(PoisonError::into_inner);

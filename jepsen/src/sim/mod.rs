@@ -1,20 +1,23 @@
-//! A whole site in one process and on one thread: the real state machine, consensus, event store, decider, grants, leases,
-//! duties and agent loop of every host, on a clock, network, disk and power that the seed commands.
+//! Deterministic simulation of a whole site on one thread. Every host runs the real state machine, consensus, event
+//! store, decider, grants, leases, leader tasks and agent loop, on a clock, network, disk and power supply that the
+//! seed controls.
 //!
 //! ```text
 //! seed -> faults + clients -> hosts (hostd over simulated processes) -> network -> hosts ... -> checker
 //! ```
 //!
-//! - [`world`]: the loop, a step of [`STEP_MS`] at a time; start there.
-//! - [`host`]: one machine and the lives of its hostd; [`hardware`]: what outlives a hostd; [`processes`]: its guests; [`power`]: what can switch it off.
-//! - [`network`], [`clock`], [`runtime`], [`random`]: what lies.
-//! - [`faults`]: what goes wrong; [`clients`]: who asks; [`checker`]: what must hold; [`coverage`]: what was met.
+//! - [`world`]: the main loop, in steps of [`STEP_MS`]. Start reading here.
+//! - [`host`]: one machine and its hostd processes. [`hardware`]: state that outlives hostd. [`processes`]: guests.
+//!   [`power`]: fence devices.
+//! - [`network`], [`clock`], [`runtime`], [`random`]: the simulated environment.
+//! - [`faults`]: the fault plan. [`clients`]: the workload. [`checker`]: the invariants. [`coverage`]: the situations
+//!   reached.
 //! - `scenario`, `prediction`: the sites of `jepsen failover`, and what the product predicts for their VMs.
-//! - [`trace`]: one hash of all that happened. [`shrink`]: a failing run with fewer faults.
+//! - [`trace`]: a hash of the whole run. [`shrink`]: minimizes a failing run.
 //!
-//! Each host has a tokio runtime of its own with a paused clock (`docs/adr/0009-a-runtime-for-each-simulated-host.md`): a
-//! SIGKILL drops it, a stopped machine is not driven, a drifting clock is driven by more or less. Within a step the hosts run
-//! one after the other in an order of the seed.
+//! Each host has its own tokio runtime with a paused clock (`docs/adr/0009-a-runtime-for-each-simulated-host.md`). A
+//! SIGKILL drops the runtime, a stopped machine is not driven, and a drifting clock is advanced by more or less than
+//! true time. Within a step, the hosts run sequentially in an order that the seed determines.
 
 pub mod checker;
 pub mod clients;
@@ -46,14 +49,14 @@ use self::prediction::Predicted;
 use self::scenario::Scenario;
 use self::trace::Prints;
 
-/// True milliseconds between two looks of the checker.
+/// True milliseconds between two invariant checks.
 pub const STEP_MS: u64 = 2;
 
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     pub mutant: Option<Mutant>,
     pub prints: Prints,
-    /// Instead of the seed's own.
+    /// Overrides the seed's fault plan.
     pub faults: Option<Vec<Planned>>,
 }
 

@@ -1,5 +1,6 @@
-//! The wires between simulated hosts. Every message waits here until its time; links are cut one way or both, lose, and
-//! delay. Streams keep their order and live through a short cut, as QUIC's do; requests do not.
+//! The simulated network. Messages are queued until their delivery time, and links can be cut in one or both
+//! directions, lose messages and add delay. Like QUIC streams, streams keep their order and survive a short cut;
+//! requests do not.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -21,16 +22,16 @@ use super::clock::HostClock;
 use super::random::Dice;
 use super::trace::Trace;
 
-/// A stream's record meets a cut link: it is tried again after this long.
+/// Retransmission delay of a stream record on a cut link.
 const RETRANSMIT_MS: u64 = 200;
-/// A connection that is silent for so long is lost, with its streams and open requests (the product's idle timeout).
+/// The product's idle timeout, after which a connection is lost with its streams and pending requests.
 const IDLE_MS: u64 = 1_500;
 const HEARTBEATS_KEPT: usize = 256;
 
 #[derive(Clone)]
 pub struct Network(Arc<Mutex<Wires>>);
 
-/// One life of a host's process: what was meant for an earlier one is lost.
+/// One life of a host's process. Messages for an earlier life are lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life {
     pub host: HostId,
@@ -51,11 +52,11 @@ struct Wires {
     cut: BTreeSet<(HostId, HostId)>,
     /// Extra delay of a host's links.
     slow: BTreeMap<HostId, u64>,
-    /// One message in so many is lost; 0 is none.
+    /// One in this many messages is lost; 0 disables loss.
     loss_one_in: u64,
     dice: Dice,
     trace: Trace,
-    /// When each host's heartbeats left it, by its own clock: what its leases may count from.
+    /// Send times of each host's heartbeats on its own clock, from which its leases may count.
     heartbeats: BTreeMap<HostId, VecDeque<u64>>,
     pub late_answers: u64,
     pub delivered: u64,
@@ -74,9 +75,9 @@ type Answer = Result<Bytes, TransportError>;
 
 enum Load {
     Request { channel: Channel, body: Bytes, reply: oneshot::Sender<Answer> },
-    Answer { reply: oneshot::Sender<Answer>, answer: Answer },
+    Answer { reply: oneshot::Sender<Answer>, response: Answer },
     Open { channel: Channel, far: StreamEnd, reply: oneshot::Sender<Result<(), TransportError>> },
-    Opened { reply: oneshot::Sender<Result<(), TransportError>>, answer: Result<(), TransportError> },
+    Opened { reply: oneshot::Sender<Result<(), TransportError>>, response: Result<(), TransportError> },
     Record { record: Record },
 }
 
@@ -134,7 +135,7 @@ impl Network {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A host's process begins a life; its transport speaks for that life alone.
+    /// Registers a new life of a host's process and returns its transport.
     pub fn attach(&self, life: Life, runtime: Handle, clock: Arc<HostClock>) -> Arc<SimTransport> {
         let endpoint = Endpoint { life: life.number, runtime, handler: None };
         self.wires().endpoints.insert(life.host, endpoint);
@@ -230,14 +231,14 @@ impl Wires {
     }
 
     fn arrive(&mut self, packet: Packet) -> Option<Arrival> {
-        // A process that is gone sends nothing more, and hears nothing that was meant for it.
+        // A cut link drops the packet.
         if self.cut.contains(&(packet.from.host, packet.to)) {
             return self.lose(packet);
         }
         if let Load::Record { record } = &packet.load
             && record.number != record.expected.load(Atomic::Relaxed)
         {
-            // One before it is still being sent again.
+            // An earlier record is still being retransmitted.
             let at_ms = self.now_ms + 1;
             self.queue.push(Packet { at_ms, ..packet });
             return None;
@@ -249,11 +250,11 @@ impl Wires {
         self.delivered += 1;
         self.trace.packet(self.now_ms, packet.from.host, packet.to, &packet.load.summary());
         match packet.load {
-            Load::Answer { reply, answer } => {
+            Load::Answer { reply, response } => {
                 self.late_answers += u64::from(reply.is_closed());
-                Some(Arrival::Answer { reply, answer })
+                Some(Arrival::Answer { reply, response })
             }
-            Load::Opened { reply, answer } => Some(Arrival::Opened { reply, answer }),
+            Load::Opened { reply, response } => Some(Arrival::Opened { reply, response }),
             Load::Record { record } => {
                 record.expected.fetch_add(1, Atomic::Relaxed);
                 Some(Arrival::Record { wire: record.wire, payload: record.payload })
@@ -266,17 +267,18 @@ impl Wires {
         let endpoint = self.endpoints.get(&to);
         let Some((endpoint, handler)) = endpoint.and_then(|it| Some((it, it.handler.clone()?))) else {
             let error = TransportError::Unreachable { host: to, why: "it is not running".to_owned() };
-            return Some(load.refuse(error));
+            return Some(load.reject(error));
         };
         if !handler.admits(from.host) {
             let why = format!("host {} was removed from this site", from.host);
-            return Some(load.refuse(TransportError::Refused { host: to, why }));
+            return Some(load.reject(TransportError::Refused { host: to, why }));
         }
         let life = Life { host: to, number: endpoint.life };
         Some(Arrival::Call { from, life, runtime: endpoint.runtime.clone(), handler, load })
     }
 
-    /// A cut link loses requests and answers. A stream's record is sent again, in its place, until the stream is broken.
+    /// A cut link drops requests and responses. A stream record is retransmitted in order until the idle timeout breaks
+    /// the stream.
     fn lose(&mut self, packet: Packet) -> Option<Arrival> {
         let Packet { first_try_ms, from, to, load, order, .. } = packet;
         let Load::Record { record } = load else { return None };
@@ -293,18 +295,18 @@ impl Load {
     fn summary(&self) -> (u8, u16, usize) {
         match self {
             Load::Request { channel, body, .. } => (1, channel.to_wire().0, body.len()),
-            Load::Answer { answer, .. } => (2, u16::from(answer.is_ok()), answer.as_ref().map_or(0, Bytes::len)),
+            Load::Answer { response, .. } => (2, u16::from(response.is_ok()), response.as_ref().map_or(0, Bytes::len)),
             Load::Open { channel, .. } => (3, channel.to_wire().0, 0),
-            Load::Opened { answer, .. } => (4, u16::from(answer.is_ok()), 0),
+            Load::Opened { response, .. } => (4, u16::from(response.is_ok()), 0),
             Load::Record { record } => (5, 0, record.payload.len()),
         }
     }
 
-    /// A connection that nobody accepts is refused at once, as a port without a listener is.
-    fn refuse(self, error: TransportError) -> Arrival {
+    /// Fails the call immediately, like a connection to a port without a listener.
+    fn reject(self, error: TransportError) -> Arrival {
         match self {
-            Load::Request { reply, .. } => Arrival::Answer { reply, answer: Err(error) },
-            Load::Open { reply, .. } => Arrival::Opened { reply, answer: Err(error) },
+            Load::Request { reply, .. } => Arrival::Answer { reply, response: Err(error) },
+            Load::Open { reply, .. } => Arrival::Opened { reply, response: Err(error) },
             Load::Answer { .. } | Load::Opened { .. } | Load::Record { .. } => Arrival::Nothing,
         }
     }
@@ -312,8 +314,8 @@ impl Load {
 
 enum Arrival {
     Nothing,
-    Answer { reply: oneshot::Sender<Answer>, answer: Answer },
-    Opened { reply: oneshot::Sender<Result<(), TransportError>>, answer: Result<(), TransportError> },
+    Answer { reply: oneshot::Sender<Answer>, response: Answer },
+    Opened { reply: oneshot::Sender<Result<(), TransportError>>, response: Result<(), TransportError> },
     Record { wire: mpsc::UnboundedSender<Result<Bytes, TransportError>>, payload: Bytes },
     Broken { wire: mpsc::UnboundedSender<Result<Bytes, TransportError>>, host: HostId },
     Call { from: Life, life: Life, runtime: Handle, handler: Arc<dyn Handler>, load: Load },
@@ -323,8 +325,8 @@ impl Arrival {
     fn act(self, network: &Network) {
         match self {
             Arrival::Nothing => {}
-            Arrival::Answer { reply, answer } => drop(reply.send(answer)),
-            Arrival::Opened { reply, answer } => drop(reply.send(answer)),
+            Arrival::Answer { reply, response } => drop(reply.send(response)),
+            Arrival::Opened { reply, response } => drop(reply.send(response)),
             Arrival::Record { wire, payload } => drop(wire.send(Ok(payload))),
             Arrival::Broken { wire, host } => {
                 let why = "its link is cut".to_owned();
@@ -332,16 +334,16 @@ impl Arrival {
             }
             Arrival::Call { from, life, runtime, handler, load: Load::Request { channel, body, reply } } => {
                 let network = network.clone();
-                // As over a real network, a caller that gives up does not stop the work that it asked for.
+                // As on a real network, the handler keeps running if the caller gives up.
                 runtime.spawn(async move {
                     let served = handler.call(from.host, channel, body).await;
-                    let answer =
+                    let response =
                         served.map_err(|refusal| TransportError::Refused { host: life.host, why: refusal.why });
-                    network.send(life, from.host, Load::Answer { reply, answer });
+                    network.send(life, from.host, Load::Answer { reply, response });
                 });
             }
             Arrival::Call { from, life, runtime, handler, load: Load::Open { channel, far, reply } } => {
-                network.send(life, from.host, Load::Opened { reply, answer: Ok(()) });
+                network.send(life, from.host, Load::Opened { reply, response: Ok(()) });
                 let StreamEnd { mut wire, receiver } = far;
                 wire.from = life;
                 let stream =
@@ -415,20 +417,20 @@ impl Transport for SimTransport {
     }
 
     fn call(&self, to: Peer, channel: Channel, body: Bytes, timeout: Duration) -> BoxFuture<'static, Answer> {
-        let (reply, answered) = oneshot::channel();
+        let (reply, pending_response) = oneshot::channel();
         if channel == Channel::Peer(HEARTBEAT) {
             self.network.note_heartbeat(self.life.host, self.clock.boottime_ns());
         }
         self.network.send(self.life, to.host, Load::Request { channel, body, reply });
         async move {
-            let answer = async {
-                match answered.await {
-                    Ok(answer) => answer,
+            let response = async {
+                match pending_response.await {
+                    Ok(response) => response,
                     Err(_) => Err(silence(to.host).await),
                 }
             };
             let late = || Err(timed_out(to.host, timeout));
-            tokio::time::timeout(timeout, answer).await.unwrap_or_else(|_| late())
+            tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| late())
         }
         .boxed()
     }
@@ -459,13 +461,13 @@ impl Transport for SimTransport {
         let (reply, opened) = oneshot::channel();
         self.network.send(self.life, to.host, Load::Open { channel, far, reply });
         async move {
-            let answer = async {
+            let response = async {
                 match opened.await {
-                    Ok(answer) => answer,
+                    Ok(response) => response,
                     Err(_) => Err(silence(to.host).await),
                 }
             };
-            match tokio::time::timeout(timeout, answer).await {
+            match tokio::time::timeout(timeout, response).await {
                 Ok(Ok(())) => Ok(near),
                 Ok(Err(error)) => Err(error),
                 Err(_) => Err(timed_out(to.host, timeout)),
@@ -498,7 +500,7 @@ impl Transport for SimTransport {
     }
 }
 
-/// A message was lost, or the process that worked on it died: the connection says so once it was silent for long.
+/// A message was lost or its handler died. The connection reports that after the idle timeout.
 async fn silence(host: HostId) -> TransportError {
     tokio::time::sleep(Duration::from_millis(IDLE_MS)).await;
     TransportError::Closed { host, why: "the connection was silent for too long".to_owned() }

@@ -8,14 +8,14 @@ thread_local! {
     static SEEN: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// From here on panics of this process are remembered by the thread that had them, and not printed.
+/// Installs a hook that records panics of simulated hosts per thread instead of printing them.
 pub fn watch() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let before = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if tokio::runtime::Handle::try_current().is_err() {
-                // Not a simulated host's: the simulator's own, or a test's.
+                // A panic outside a runtime belongs to the simulator or a test.
                 before(info);
                 return;
             }

@@ -1,4 +1,4 @@
-//! Fence devices of simulated hosts: they switch a host off and on for others, and some do not do what they say.
+//! Simulated fence devices, some of which misbehave.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,10 +17,10 @@ use super::host::SimNode;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mood {
     Obeys,
-    /// It says that it did, and does nothing.
+    /// Reports success and does nothing.
     Lies,
     Slow,
-    /// It says no, and does it when nobody waits any more.
+    /// Reports failure, and acts after the caller has given up.
     Late,
     Dead,
 }
@@ -28,7 +28,7 @@ pub enum Mood {
 impl Mood {
     pub const ALL: [Mood; 6] = [Mood::Obeys, Mood::Lies, Mood::Lies, Mood::Slow, Mood::Late, Mood::Dead];
 
-    /// When it answers, whether it says yes, and when it does it.
+    /// Returns the response delay, whether it reports success, and the delay of the action.
     fn plan(self) -> (u64, bool, Option<u64>) {
         match self {
             Mood::Obeys => (300, true, Some(300)),
@@ -51,21 +51,21 @@ pub(crate) enum Wiring {
     Disconnected,
 }
 
-/// What a device is to do, and to say.
+/// A scheduled action or response of a device.
 enum Due {
     Act { host: HostId, action: PowerAction },
-    Answer { says_yes: bool, to: oneshot::Sender<bool> },
+    Answer { succeeds: bool, to: oneshot::Sender<bool> },
 }
 
 #[derive(Default)]
 struct Inner {
     now_ms: u64,
-    moods: BTreeMap<HostId, Mood>,
+    behaviors: BTreeMap<HostId, Mood>,
     wiring: BTreeMap<HostId, Wiring>,
     due: Vec<(u64, Due)>,
 }
 
-/// All of them, for the world that they are in and for the hosts that use them.
+/// All fence devices, shared by the world and its hosts.
 #[derive(Clone, Default)]
 pub struct FenceDevices(Arc<Mutex<Inner>>);
 
@@ -74,8 +74,8 @@ impl FenceDevices {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn is(&self, host: HostId, mood: Mood) {
-        self.inner().moods.insert(host, mood);
+    pub fn is(&self, host: HostId, behavior: Mood) {
+        self.inner().behaviors.insert(host, behavior);
     }
 
     pub(crate) fn wire(&self, host: HostId, wiring: Wiring) {
@@ -91,7 +91,7 @@ impl FenceDevices {
         }
     }
 
-    /// What the devices do up to now; the answers go out.
+    /// Sends the responses that are due, and returns the power actions that are due.
     pub fn run(&self, now_ms: u64) -> Vec<(HostId, PowerAction)> {
         let mut inner = self.inner();
         inner.now_ms = now_ms;
@@ -99,31 +99,31 @@ impl FenceDevices {
         for (_, due) in inner.due.extract_if(.., |(at_ms, _)| *at_ms <= now_ms) {
             match due {
                 Due::Act { host, action } => done.push((host, action)),
-                Due::Answer { says_yes, to } => drop(to.send(says_yes)),
+                Due::Answer { succeeds, to } => drop(to.send(succeeds)),
             }
         }
         done
     }
 
-    fn ask(&self, host: HostId, action: PowerAction) -> oneshot::Receiver<bool> {
+    fn request(&self, host: HostId, action: PowerAction) -> oneshot::Receiver<bool> {
         let mut inner = self.inner();
         let (to, answer) = oneshot::channel();
-        let (mood, host) = match inner.wiring.get(&host) {
-            None => (inner.moods.get(&host).copied().unwrap_or(Mood::Obeys), host),
+        let (behavior, host) = match inner.wiring.get(&host) {
+            None => (inner.behaviors.get(&host).copied().unwrap_or(Mood::Obeys), host),
             Some(Wiring::Host(other)) => (Mood::Obeys, *other),
             // Switching the spare succeeds, and changes nothing in the site.
             Some(Wiring::Spare) => (Mood::Lies, host),
             Some(Wiring::Disconnected) => (Mood::Dead, host),
         };
-        let (answers_ms, says_yes, acts_ms) = mood.plan();
+        let (responds_ms, succeeds, acts_ms) = behavior.plan();
         let now_ms = inner.now_ms;
         inner.due.extend(acts_ms.map(|after_ms| (now_ms + after_ms, Due::Act { host, action })));
-        inner.due.push((now_ms + answers_ms, Due::Answer { says_yes, to }));
+        inner.due.push((now_ms + responds_ms, Due::Answer { succeeds, to }));
         answer
     }
 }
 
-/// A host's way to them.
+/// A host's access to the fence devices.
 pub struct Outlets {
     pub node: SimNode,
     pub devices: FenceDevices,
@@ -137,12 +137,12 @@ impl Switch for Outlets {
         order: &'a PowerOrder,
     ) -> BoxFuture<'a, Result<(), String>> {
         async move {
-            // As a voter does before it tells a secret: an order that a host remembers may be long over.
+            // Like a voter before it reveals a secret, check that the order is still current.
             self.node.read_index().await.map_err(|error| error.to_string())?;
             if cluster.fold().state.power_orders.get(&host).is_none_or(|known| known.at != order.at) {
                 return Err("the order is over".to_owned());
             }
-            match self.devices.ask(host, order.action).await {
+            match self.devices.request(host, order.action).await {
                 Ok(true) => Ok(()),
                 _ => Err("it does not answer".to_owned()),
             }

@@ -1,4 +1,4 @@
-//! What the product predicts for each VM if a host is lost, from the functions behind `quorate rehearse host-loss` and
+//! What the product predicts for each VM if a host fails, from the functions behind `quorate simulate host-failure` and
 //! `quorate vm show`.
 
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ fn classify(gap: Option<&Gap>, fate: Option<&Fate>) -> Result<Predicted, String>
         (None, Some(Fate::Starts(_))) => Ok(Predicted::Restarts),
         (None, Some(Fate::Waits(_))) => Ok(Predicted::NoCapacity),
         (None, _) | (_, Some(Fate::Starts(_) | Fate::Moves(_))) => {
-            Err(format!("`vm show` reports the gap {gap:?}, but `rehearse` reports {fate:?}"))
+            Err(format!("`vm show` reports the gap {gap:?}, but `simulate` reports {fate:?}"))
         }
         (Some(Gap::NotHighlyAvailable), _) => Ok(Predicted::NotHighlyAvailable),
         (Some(Gap::StorageClass), _) => Ok(Predicted::StorageClass),

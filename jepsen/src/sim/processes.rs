@@ -28,11 +28,11 @@ use super::hardware::{Hardware, Launch, Machine, Vmm, VmmState};
 use super::migration_links::MigrationLinks;
 use super::random::Seeded;
 
-/// Between two looks of an attendant.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const AGAIN: Duration = Duration::from_secs(1);
-/// As the product's carrier waits for the other end.
-const TARGET_READY: Duration = Duration::from_secs(60);
+/// Poll interval of an attendant.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Timeout for the migration target to become ready, as in the product.
+const TARGET_READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub struct SimulatedProcesses {
@@ -41,7 +41,7 @@ pub struct SimulatedProcesses {
     pub migration_links: MigrationLinks,
 }
 
-/// Some milliseconds, from the product's generator: what a real process would take.
+/// A random duration from the product's RNG, to simulate the latency of a real process.
 fn some_ms(least: u64, most: u64) -> Duration {
     Duration::from_millis(least + Seeded.next_u64() % (most - least))
 }
@@ -85,8 +85,8 @@ async fn launch(hardware: Hardware, identity: GuestIdentity) -> Worked {
     }
 }
 
-/// Rounds over the memory of a guest that runs, then the rest of a guest that stands still: at each step hostd may die, and at each
-/// the other end may be gone.
+/// Simulates pre-copy rounds and then the final copy of the paused guest. At each step, hostd may die or the target may
+/// be unreachable.
 async fn send(from: SimulatedProcesses, transfer: Transfer) -> Result<(), String> {
     let Transfer { vm, migration, to, .. } = transfer;
     let far = || from.migration_links.far(from.host, to).ok_or_else(|| "the other host is not reached".to_owned());
@@ -94,12 +94,12 @@ async fn send(from: SimulatedProcesses, transfer: Transfer) -> Result<(), String
         let waiting = machine.vmms.get(&vm).filter(|vmm| vmm.epoch == Epoch(migration.0));
         waiting.is_some_and(|vmm| vmm.state == VmmState::Incoming { loaded: false })
     };
-    let patience = tokio::time::Instant::now() + TARGET_READY;
+    let deadline = tokio::time::Instant::now() + TARGET_READY_TIMEOUT;
     while !far().is_ok_and(|far| waits(&far.machine())) {
-        if tokio::time::Instant::now() > patience {
+        if tokio::time::Instant::now() > deadline {
             return Err("the other host is not ready".to_owned());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     for _ in 0..Seeded.next_u64() % 4 {
         tokio::time::sleep(some_ms(20, 800)).await;
@@ -121,8 +121,8 @@ async fn send(from: SimulatedProcesses, transfer: Transfer) -> Result<(), String
     Ok(())
 }
 
-/// The guest stands, then its file is on the disk, then that is known: hostd or its machine may be gone at each step, and now and then there
-/// is no space.
+/// Pauses the guest, writes its file and returns. hostd or the machine may die at each step, and the disk is sometimes
+/// full.
 async fn save(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<u64, String> {
     match hardware.machine().vmms.get_mut(&vm) {
         Some(vmm) if vmm.state == VmmState::Running => vmm.stands_for = Some(suspension),
@@ -144,7 +144,7 @@ async fn save(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<u
     Ok(1)
 }
 
-/// The process that was started for it takes the guest in.
+/// Loads a suspended guest into the process that was started for it.
 async fn feed(hardware: Hardware, vm: VmId, suspension: MigrationId) -> Result<(), String> {
     tokio::time::sleep(some_ms(20, 800)).await;
     let mut machine = hardware.machine();
@@ -197,7 +197,7 @@ impl Processes for SimulatedProcesses {
         future::ready(Ok(())).boxed()
     }
 
-    /// All hosts of the simulation are alike, and none says so.
+    /// Simulated hosts are identical and report no CPU.
     fn processor(&self) -> BoxFuture<'static, Option<HostProcessor>> {
         future::ready(None).boxed()
     }
@@ -229,7 +229,7 @@ impl Processes for SimulatedProcesses {
                     Worked::Ended { epoch, release, ended }
                 }
                 Found::Unclear(_) => {
-                    tokio::time::sleep(AGAIN).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     Worked::Again
                 }
                 Found::Gone { .. } | Found::NeverRan { .. } | Found::Nothing => {
@@ -244,7 +244,7 @@ impl Processes for SimulatedProcesses {
     fn look_again(&self, vm: VmId) -> BoxFuture<'static, Worked> {
         let hardware = self.hardware.clone();
         async move {
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             Worked::Found { instead_of: None, found: found(&hardware.machine(), vm) }
         }
         .boxed()
@@ -277,7 +277,7 @@ impl Processes for SimulatedProcesses {
         }
         async move {
             if taken {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 return Worked::Again;
             }
             Worked::Forgotten
@@ -292,10 +292,10 @@ impl Processes for SimulatedProcesses {
         futures::future::ready(Ok(())).boxed()
     }
 
-    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, told: News) -> BoxFuture<'static, ()> {
+    fn attend(&self, who: Attended, orders: mpsc::Receiver<Order>, reports: News) -> BoxFuture<'static, ()> {
         let Attended { vm, epoch, incoming, .. } = who;
         let hardware = self.hardware.clone();
-        Attendant { hardware, vm, epoch, incoming, orders, told, seen: None }.run().boxed()
+        Attendant { hardware, vm, epoch, incoming, orders, reports, seen: None }.run().boxed()
     }
 }
 
@@ -305,35 +305,35 @@ struct Attendant {
     epoch: Epoch,
     incoming: Option<MigrationId>,
     orders: mpsc::Receiver<Order>,
-    told: News,
+    reports: News,
     seen: Option<Seen>,
 }
 
 impl Attendant {
     async fn run(mut self) {
-        let mut look = tokio::time::interval(LOOK_EVERY);
+        let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 biased;
                 order = self.orders.recv() => match order {
                     Some(order) => {
                         tokio::time::sleep(some_ms(1, 5)).await;
-                        self.carry_out(order);
+                        self.execute(order);
                     }
                     None => return,
                 },
-                _ = look.tick() => {}
+                _ = poll_timer.tick() => {}
             }
             let by = self.epoch;
             let Some(news) = self.news() else { continue };
             let gone = matches!(news, Told::Gone { .. });
-            if self.told.send((self.vm, by, news)).await.is_err() || gone {
+            if self.reports.send((self.vm, by, news)).await.is_err() || gone {
                 return;
             }
         }
     }
 
-    fn carry_out(&self, order: Order) {
+    fn execute(&self, order: Order) {
         let now = self.hardware.now();
         let mut machine = self.hardware.machine();
         match order {
@@ -347,7 +347,7 @@ impl Attendant {
             Order::PowerOff | Order::Kill => machine.end(self.vm, ExitReason::PoweredOff, "powered off"),
             Order::Run { epoch, deadline } => machine.run_incoming(self.vm, self.epoch, epoch, deadline),
             Order::GoOn { migration } => machine.go_on(self.vm, migration),
-            // No client of the simulation asks for these.
+            // Simulated clients never request these.
             Order::ArmLease { .. }
             | Order::Reset { .. }
             | Order::Pause
@@ -356,7 +356,7 @@ impl Attendant {
         }
     }
 
-    /// What is new since the last look.
+    /// The change since the last poll.
     fn news(&mut self) -> Option<Told> {
         let machine = self.hardware.machine();
         if let Some(vmm) = machine.vmms.get(&self.vm)

@@ -1,5 +1,5 @@
-//! All chance of a run comes from its seed. One generator serves the simulator, another the code under test, so that a
-//! fault that is left out while a failure is minimised does not change who wins an election by itself.
+//! All randomness of a run derives from its seed. The simulator and the code under test use separate generators, so
+//! that removing a fault during minimization does not by itself change who wins an election.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -9,7 +9,7 @@ use consensus::platform::Entropy;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng, TryRng};
 
-/// The simulator's own dice.
+/// The simulator's RNG.
 pub struct Dice(Xoshiro256PlusPlus);
 
 impl Dice {
@@ -45,7 +45,7 @@ thread_local! {
     static PRODUCT: RefCell<Xoshiro256PlusPlus> = RefCell::new(Xoshiro256PlusPlus::seed_from_u64(0));
 }
 
-/// Seeds what the code under test draws from, on this thread: a run stays on one.
+/// Seeds the RNG of the code under test. It is thread-local, because a run stays on one thread.
 pub fn seed_product(seed: u64) {
     PRODUCT.with_borrow_mut(|random| *random = Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x9e37_79b9_7f4a_7c15));
 }

@@ -1,6 +1,6 @@
-//! openraft's runtime in a simulation: tokio's, on one thread with a clock that stands until it is moved, and with chance
-//! from the seed. Each host has a tokio runtime of its own, so that it can be stopped, paused and slowed alone; dropping it
-//! is a SIGKILL.
+//! openraft's runtime in a simulation: single-threaded tokio with a paused clock and a seeded RNG. Each host has its
+//! own tokio runtime, so that it can be stopped, paused and slowed independently; dropping the runtime simulates
+//! SIGKILL.
 
 use std::future::Future;
 use std::time::Duration;

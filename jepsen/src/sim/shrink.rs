@@ -1,13 +1,14 @@
-//! A failing run told again with fewer faults, as long as it breaks the same invariant (delta debugging, Zeller 1999).
+//! Minimizes a failing run by removing faults while it still violates the same invariant (delta debugging, Zeller
+//! 1999).
 
 use super::faults::Planned;
 use super::{Options, Outcome, run};
 
-/// Runs that a minimisation may take.
+/// Maximum number of runs per minimization.
 const RUNS: usize = 60;
 
 /// Fewer faults that still break the invariant that `found` broke.
-pub fn shrink(found: &Outcome, options: &Options, mut tell: impl FnMut(usize)) -> Outcome {
+pub fn shrink(found: &Outcome, options: &Options, mut on_progress: impl FnMut(usize)) -> Outcome {
     let Some(broken) = found.violation.as_ref().map(|violation| violation.invariant) else { return found.clone() };
     let mut best = found.clone();
     let mut runs = 0;
@@ -17,15 +18,15 @@ pub fn shrink(found: &Outcome, options: &Options, mut tell: impl FnMut(usize)) -
         let without = (0..best.faults.len()).step_by(size.max(1)).find_map(|from| {
             let faults: Vec<Planned> = leave_out(&best.faults, from, size);
             runs += 1;
-            let told = run(found.seed, &Options { faults: Some(faults), ..options.clone() });
-            let same = told.violation.as_ref().is_some_and(|violation| violation.invariant == broken);
-            (same && runs <= RUNS).then_some(told)
+            let outcome = run(found.seed, &Options { faults: Some(faults), ..options.clone() });
+            let same = outcome.violation.as_ref().is_some_and(|violation| violation.invariant == broken);
+            (same && runs <= RUNS).then_some(outcome)
         });
         match without {
-            Some(told) => {
-                best = told;
+            Some(outcome) => {
+                best = outcome;
                 pieces = 2.max(pieces - 1);
-                tell(best.faults.len());
+                on_progress(best.faults.len());
             }
             None => pieces *= 2,
         }

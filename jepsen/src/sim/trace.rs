@@ -1,4 +1,4 @@
-//! What happened, as one hash: two runs of a seed that differ anywhere differ here. With `--trace` it is also printed.
+//! A hash of everything that happened in a run, to detect nondeterminism. With `--trace`, the events are also printed.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,7 +35,7 @@ impl Trace {
         }
     }
 
-    /// Something that people would want to read.
+    /// Records a human-readable event.
     pub fn note(&self, now_ms: u64, what: impl Display) {
         let line = format!("{:>9.3} {what}", now_ms as f64 / 1000.0);
         self.hasher.lock().unwrap_or_else(PoisonError::into_inner).update(line.as_bytes());

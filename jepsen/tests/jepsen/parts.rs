@@ -1,4 +1,5 @@
-//! The simulation's own parts. They are tested from outside: a second build of the whole simulation, for tests inside, takes a minute.
+//! Tests of the simulator's parts. They are integration tests, because building the simulation again for unit tests
+//! takes a minute.
 
 use jepsen::model::Rule;
 use jepsen::sim::clock::SimulatedClock;
@@ -32,7 +33,7 @@ fn faults_are_left_out_piece_by_piece() {
 }
 
 #[test]
-fn a_fast_clock_counts_more_and_a_boot_starts_it_anew() {
+fn clock_drifts_and_restarts_at_boot() {
     const SECOND_NS: u64 = 1_000_000_000;
     let exact = SimulatedClock { rate_ppm: 1_000_000, wall_offset_ms: 0, booted_ms: 0 };
     let fast = SimulatedClock { rate_ppm: 1_010_000, ..exact };

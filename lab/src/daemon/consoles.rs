@@ -1,5 +1,5 @@
-//! Collects the lines of guests' consoles: in each host `lab in-host consoles` sends them through
-//! a virtio port, here they get the lab's clock and go to the host's console witness.
+//! Collects guest console lines. `lab in-host consoles` sends them from each host through a virtio port; this module
+//! timestamps them and appends them to the host's console witness file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use crate::clock;
 use crate::state::HostId;
 use crate::witness::{ConsoleRecord, Witness};
 
-/// The sender cuts lines below this; a guest can make no line that grows without end here.
+/// Bounds a line here too. The sender splits lines well below this.
 const MAX_LINE: u64 = 16 << 10;
 const CONNECT_ATTEMPTS: u32 = 100;
 
-/// Reads until the emulator ends. The socket appears shortly after the emulator started.
+/// Reads until the emulator exits. The socket appears shortly after the emulator starts.
 pub async fn collect(host: HostId, socket: PathBuf, witness: Arc<Witness>) {
     let Some(stream) = connect(&socket).await else {
-        tracing::error!(%host, "no console port: guests' lines of this host are not recorded");
+        tracing::error!(%host, "cannot connect to the console port; guest console lines of this host are not recorded");
         return;
     };
     let mut reader = BufReader::new(stream);

@@ -1,4 +1,4 @@
-//! The hosts of a lab: power, network and what they answer.
+//! Operations on the lab's hosts: power, network faults and status.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -21,11 +21,11 @@ use crate::state::{HostId, HostState, LabState, Power};
 use crate::witness::Witness;
 use crate::{machine, net, qmp};
 
-const POLL: Duration = Duration::from_millis(100);
-/// Lines of the serial console that go into an error.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Number of log lines included in an error.
 const TAIL_LINES: usize = 12;
-/// The emulator breaks off by itself in one of some dozens of starts (docs/operations/lab.md).
-const STARTS: u32 = 3;
+/// Start attempts. QEMU crashes in about one of several dozen starts (docs/development/lab.md).
+const MAX_START_ATTEMPTS: u32 = 3;
 
 pub struct Hosts {
     dir: LabDir,
@@ -37,7 +37,7 @@ pub struct Hosts {
 struct Host {
     agent: Agent,
     console_witness: Arc<Witness>,
-    /// Held while the power of this host changes: changes happen one after the other.
+    /// Serializes this host's power changes.
     power: tokio::sync::Mutex<()>,
 }
 
@@ -87,17 +87,17 @@ impl Hosts {
         let changing = host.power.lock().await;
         let state = self.host_state(id)?;
         let qmp_socket = self.dir.host_socket(id, "qmp");
-        let mut answer = Value::Null;
+        let mut response = Value::Null;
         match action {
             PowerAction::Off => {
                 let lost = self.blocks.lose_power(id);
-                // Before the emulator ends: its end is then no news.
+                // Record this before killing the emulator, so that its exit is not handled as unexpected.
                 self.set_power(id, Power::Off, None)?;
                 if let Some(qemu) = state.qemu {
                     tokio::task::spawn_blocking(move || qemu.end()).await??;
                 }
                 host.agent.disconnect().await;
-                answer = json!({"unflushed_bytes_lost": lost});
+                response = json!({"unflushed_bytes_lost": lost});
             }
             PowerAction::On => {
                 drop(changing);
@@ -125,14 +125,14 @@ impl Hosts {
                     _ => (Power::Stalled, Power::On, Signal::SIGCONT),
                 };
                 state.expect(id, from)?;
-                state.qemu.context("a host that is on has a process")?.signal(signal)?;
+                state.qemu.context("the host is powered on but has no process")?.signal(signal)?;
                 self.set_power(id, to, state.qemu)?;
             }
         }
         if let Some(timeout) = wait.filter(|_| matches!(action, PowerAction::On | PowerAction::Reset)) {
             self.wait_until_up(id, timeout, progress).await?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     pub async fn change_link(&self, id: HostId, change: LinkChange) -> Result<Value> {
@@ -160,7 +160,7 @@ impl Hosts {
         let state = self.state().clone();
         let mut rows = Vec::new();
         for host in &state.hosts {
-            let answers = match (host.power, self.hosts.get(&host.id)) {
+            let agent_up = match (host.power, self.hosts.get(&host.id)) {
                 (Power::On, Some(known)) => known.agent.answers(Duration::from_secs(2)).await,
                 _ => false,
             };
@@ -168,7 +168,7 @@ impl Hosts {
                 "host": host.id.to_string(),
                 "address": host.id.address(),
                 "power": host.power,
-                "agent": answers,
+                "agent": agent_up,
                 "pid": host.qemu.map(|qemu| qemu.pid),
                 "link": host.link,
                 "unflushed_bytes": self.blocks.volatile_bytes(host.id),
@@ -178,7 +178,7 @@ impl Hosts {
         Ok(json!({"config": state.config, "hosts": rows}))
     }
 
-    /// Starts the emulator of a host that is off; one that runs is left as it is.
+    /// Starts a host's emulator unless it is already running.
     async fn start(self: &Arc<Self>, id: HostId) -> Result<()> {
         let host = self.host(id)?;
         let _changing = host.power.lock().await;
@@ -188,18 +188,19 @@ impl Hosts {
         let config = self.state().config.clone();
         let images = Images::current(&self.dir)?;
         for kind in ["qmp", "serial", "agent", "console"] {
-            // A killed emulator leaves its sockets behind; connecting to one would hide the new.
+            // Remove the stale sockets of a killed emulator, so that no client connects to them instead of the new
+            // ones.
             let _ = std::fs::remove_file(self.dir.host_socket(id, kind));
         }
         let log_path = self.dir.qemu_log(id);
         let log = OpenOptions::new().create(true).append(true).open(&log_path).context("open the emulator's log")?;
-        // So that its last line is never that of an earlier one.
+        // Add a marker, so that the log's last line is never from an earlier emulator.
         std::io::Write::write_all(&mut &log, b"power on\n").context("write the emulator's log")?;
         let mut command = net::inside(&config.netns, machine::EMULATOR);
         command.args(machine::arguments(&self.dir, &config, &images, id));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = tokio::process::Command::from(command).spawn().context("start the emulator")?;
-        let qemu = ProcessId::of(child.id().context("the emulator ended at once")?)?;
+        let qemu = ProcessId::of(child.id().context("the emulator exited immediately")?)?;
         self.set_power(id, Power::On, Some(qemu))?;
         let hosts = Arc::clone(self);
         tokio::spawn(async move {
@@ -212,10 +213,10 @@ impl Hosts {
         Ok(())
     }
 
-    /// However it ended (power off, poweroff in the host, a crash), its disks have lost power.
+    /// Handles an emulator's exit. Whatever the cause (power off, poweroff on the host, a crash), its disks lose power.
     fn emulator_ended(&self, id: HostId, qemu: ProcessId, how: std::io::Result<String>) {
         let is_current = self.host_state(id).is_ok_and(|state| state.qemu == Some(qemu));
-        tracing::info!(host = %id, pid = qemu.pid, ?how, is_current, "emulator ended");
+        tracing::info!(host = %id, pid = qemu.pid, ?how, is_current, "emulator exited");
         if is_current {
             self.blocks.lose_power(id);
             if let Err(error) = self.set_power(id, Power::Off, None) {
@@ -232,39 +233,39 @@ impl Hosts {
         loop {
             let state = self.host_state(id)?;
             if state.qemu.is_none() {
-                if starts == STARTS || !machine::broke_off(&self.dir, id) {
-                    bail!("{id} ended before it was up\n{}", self.last_words(id));
+                if starts == MAX_START_ATTEMPTS || !machine::broke_off(&self.dir, id) {
+                    bail!("{id} exited before it was up\n{}", self.log_tails(id));
                 }
                 starts += 1;
-                let text = format!("the emulator of {id} broke off: {}; starting it again", self.emulator_words(id));
+                let text = format!("the emulator of {id} crashed: {}; restarting it", self.last_emulator_line(id));
                 let _ = progress.try_send(Reply::Progress { text });
                 self.start(id).await?;
                 continue;
             }
             let open = state.power == Power::On && qmp::frontend_is_open(&socket, "agent").await.unwrap_or(false);
             if open && host.agent.answers(Duration::from_secs(2)).await {
-                let text = format!("{id} answers after {:.1} s", start.elapsed().as_secs_f64());
+                let text = format!("{id} responds after {:.1} s", start.elapsed().as_secs_f64());
                 let _ = progress.try_send(Reply::Progress { text });
                 return Ok(());
             }
             if start.elapsed() > timeout {
-                bail!("{id} is not up after {} s\n{}", timeout.as_secs(), self.last_words(id));
+                bail!("{id} is not up after {} s\n{}", timeout.as_secs(), self.log_tails(id));
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// After a reset the old agent may seem open for a moment.
+    /// After a reset, the old agent's port may still appear open for a moment.
     async fn until_agent_closed(&self, id: HostId) -> Result<()> {
         let socket = self.dir.host_socket(id, "qmp");
         let deadline = Instant::now() + Duration::from_secs(5);
         while qmp::frontend_is_open(&socket, "agent").await? && Instant::now() < deadline {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// A delay inside a host is lost with each boot, so it is set again.
+    /// Reapplies the delay after a boot, which clears a delay set inside the host.
     fn restore_delay_when_up(self: &Arc<Self>, id: HostId) {
         if self.host_state(id).is_ok_and(|state| state.link.delay_ms == 0) {
             return;
@@ -278,7 +279,7 @@ impl Hosts {
                 hosts.apply_delay(&netns, &hosts.host_state(id)?).await
             };
             if let Err(error) = restored.await {
-                tracing::error!(host = %id, error = format!("{error:#}"), "the delay of this host is not set");
+                tracing::error!(host = %id, error = format!("{error:#}"), "cannot reapply this host's network delay");
             }
         });
     }
@@ -288,25 +289,25 @@ impl Hosts {
         if on_tap && host.link.delay_ms > 0 {
             return Ok(());
         }
-        // No netem here, or nothing to delay any more: the host's own side follows.
+        // This machine has no netem, or the delay is being cleared; update the host's side.
         if host.power != Power::On {
             return Ok(());
         }
         let argv = net::delay_inside_host(host.link.delay_ms);
         let done = self.host(host.id)?.agent.run(&argv, &[], Duration::from_secs(20)).await?;
         if done.exit_code != 0 {
-            bail!("tc in {} refused the delay: {}", host.id, String::from_utf8_lossy(&done.stderr).trim());
+            bail!("tc on {} cannot set the delay: {}", host.id, String::from_utf8_lossy(&done.stderr).trim());
         }
         Ok(())
     }
 
-    fn emulator_words(&self, id: HostId) -> String {
+    fn last_emulator_line(&self, id: HostId) -> String {
         let text = std::fs::read(self.dir.qemu_log(id)).unwrap_or_default();
         String::from_utf8_lossy(&text).lines().last().unwrap_or_default().to_owned()
     }
 
-    /// The end of the serial log and of the emulator's log, for an error's reader.
-    fn last_words(&self, id: HostId) -> String {
+    /// The tails of the serial log and the emulator log, for error messages.
+    fn log_tails(&self, id: HostId) -> String {
         let tail = |path: std::path::PathBuf| {
             let text = std::fs::read(&path).unwrap_or_default();
             let text = String::from_utf8_lossy(&text).into_owned();

@@ -1,8 +1,7 @@
-//! The lab's daemon (`lab serve`): owns the hosts' processes, their disks and the witnesses, and
-//! does what the command line asks on the control socket. It ends by signal (`lab down`); all that
-//! must be cleaned up then is in state.json.
+//! The lab's daemon (`lab serve`). It owns the hosts' processes, their disks and the witness files, and serves CLI
+//! requests on the control socket. `lab down` kills it; everything needed for cleanup is in state.json.
 //!
-//! `hosts` holds what can be done to a host, `consoles` collects guests' console lines.
+//! `hosts` implements the operations on a host, and `consoles` collects guest console lines.
 
 mod consoles;
 mod hosts;
@@ -26,10 +25,10 @@ use hosts::Hosts;
 
 /// A request holds at most a command line and its input.
 const MAX_REQUEST: u64 = 32 << 20;
-/// Progress lines that a slow client has not read yet.
+/// Progress lines buffered for a slow client.
 const PROGRESS_BUFFER: usize = 64;
 
-/// Sends progress; lines that find no room are left out, since the last word says it all.
+/// Sends progress lines. They are dropped if the buffer is full, because only the final reply matters.
 type Progress = mpsc::Sender<Reply>;
 
 pub async fn serve(dir: LabDir) -> Result<()> {
@@ -43,7 +42,7 @@ pub async fn serve(dir: LabDir) -> Result<()> {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
-                tokio::spawn(converse(Arc::clone(&hosts), stream));
+                tokio::spawn(serve_connection(Arc::clone(&hosts), stream));
             }
             Err(error) => {
                 tracing::error!(%error, "cannot accept a control connection");
@@ -53,14 +52,14 @@ pub async fn serve(dir: LabDir) -> Result<()> {
     }
 }
 
-async fn converse(hosts: Arc<Hosts>, stream: UnixStream) {
+async fn serve_connection(hosts: Arc<Hosts>, stream: UnixStream) {
     let (reader, mut writer) = stream.into_split();
     let (progress, mut replies) = mpsc::channel(PROGRESS_BUFFER);
     let work = async {
         let mut line = Vec::new();
         BufReader::new(reader).take(MAX_REQUEST).read_until(b'\n', &mut line).await?;
-        let request = serde_json::from_slice(&line).context("a request that this lab does not know")?;
-        perform(&hosts, request, &progress).await
+        let request = serde_json::from_slice(&line).context("unknown request")?;
+        handle_request(&hosts, request, &progress).await
     };
     let work = async {
         let last = match work.await {
@@ -69,7 +68,7 @@ async fn converse(hosts: Arc<Hosts>, stream: UnixStream) {
         };
         let _ = progress.send(last).await;
     };
-    // A client that has gone stops reading; what it asked for is finished all the same.
+    // The request is completed even if the client has disconnected.
     let write = async {
         while let Some(reply) = replies.recv().await {
             let last = !matches!(reply, Reply::Progress { .. });
@@ -84,13 +83,13 @@ async fn converse(hosts: Arc<Hosts>, stream: UnixStream) {
     tokio::join!(work, write);
 }
 
-async fn perform(hosts: &Arc<Hosts>, request: Request, progress: &Progress) -> Result<Value> {
+async fn handle_request(hosts: &Arc<Hosts>, request: Request, progress: &Progress) -> Result<Value> {
     match request {
         Request::Hello => Ok(Value::Null),
         Request::Up { timeout_s } => hosts.up(Duration::from_secs(timeout_s), progress).await,
         Request::Status => hosts.status().await,
         Request::Exec { host, argv, input, timeout_s } => {
-            let input = BASE64.decode(input).context("input is no base64")?;
+            let input = BASE64.decode(input).context("input is not base64")?;
             let done = hosts.agent(host)?.run(&argv, &input, Duration::from_secs(timeout_s)).await?;
             Ok(json!({
                 "exit_code": done.exit_code,

@@ -1,6 +1,5 @@
-//! Archives in cpio's `newc` form, which the kernel unpacks as its first file system. Written here
-//! rather than by cpio(1): no staging tree, every file owned by root, no time stamps, so that the
-//! same inputs give the same bytes and images can be cached by content.
+//! Writes cpio `newc` archives for an initramfs. Unlike cpio(1), it needs no staging tree, makes root own every file
+//! and omits timestamps, so equal inputs give equal bytes and images can be cached by content.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,7 @@ const REGULAR: u32 = 0o100_000;
 const SYMLINK: u32 = 0o120_000;
 const CHARACTER: u32 = 0o020_000;
 
-/// An archive being written. Parent directories appear by themselves.
+/// An archive being written. Parent directories are added automatically.
 #[derive(Default)]
 pub struct Archive {
     bytes: Vec<u8>,
@@ -49,7 +48,7 @@ impl Archive {
 
     pub fn finish(mut self) -> Vec<u8> {
         self.entry("TRAILER!!!", 0, (0, 0), &[]);
-        // Segments may follow one another; each starts on a block of 512 bytes.
+        // Segments may be concatenated; each starts on a 512-byte boundary.
         self.pad(512);
         self.bytes
     }

@@ -1,5 +1,5 @@
-//! A host as users have it: Debian with systemd, made of its own packages alone. What is ours comes as our package, by the hands of a
-//! story. Name and address come from outside, as systemd takes them from a machine's firmware (`machine.rs`).
+//! Builds a stock Debian host with systemd, as users have it. A scenario installs the Quorate package later. The
+//! hostname and address are passed as systemd credentials (`machine.rs`).
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -17,39 +17,39 @@ use crate::state::System;
 
 const RELEASE: &str = "trixie";
 
-/// Beside the essential ones: an init, a kernel with KVM, the network, and the agent through which the lab types.
-/// Firmware and TPM are what apt takes along with our package, where it has an archive.
+/// Packages beyond the essential set: init, a kernel with KVM, networking, and the agent through which the lab runs
+/// commands. The firmware and swtpm are what apt would install with the Quorate package if it had an archive.
 const PACKAGES: &str =
     "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs-tools,iproute2,qemu-guest-agent,seabios,ovmf,swtpm";
 
-/// What apt takes along for storage, the other ends of that, and what the scripts of `lab/domains` need.
+/// The storage clients that apt would install, their servers, and the tools that the scripts in `lab/domains` need.
 const STORAGE: &str =
     ",qemu-utils,nfs-common,lvm2,open-iscsi,multipath-tools,nfs-kernel-server,tgt,e2fsprogs,python3,jq,curl";
 
 const SETTLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/host/settle"));
 
-/// How their names begin, before the version.
+/// File name prefixes, before the version.
 const KERNEL: &str = "vmlinuz-";
 const INITRD: &str = "initrd.img-";
 
-/// What nobody reads in a lab.
+/// Paths that are not needed in a lab.
 const LEFT_OUT: &[&str] = &["/usr/share/doc/*", "/usr/share/man/*", "/usr/share/locale/*"];
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DebianHost {
     pub kernel: PathBuf,
     pub initrd: PathBuf,
-    /// The host's own disk as it begins.
+    /// The initial contents of the host's local disk.
     pub disk: PathBuf,
 }
 
-/// Made once (two minutes), and kept with the lab's downloads.
-pub fn build(dir: &LabDir, system: System, say: &mut dyn FnMut(&str)) -> Result<DebianHost> {
+/// Builds the image once (two minutes) and caches it with the lab's downloads.
+pub fn build(dir: &LabDir, system: System, on_progress: &mut dyn FnMut(&str)) -> Result<DebianHost> {
     let packages = [PACKAGES, if system == System::DebianWithStorage { STORAGE } else { "" }].concat();
-    let made_of = format!("{RELEASE} {packages} {SETTLE} {LEFT_OUT:?} {OWN_DISK_BYTES}");
-    let home = dir.cache().join(format!("debian-host-{}", &blake3::hash(made_of.as_bytes()).to_hex()[..16]));
+    let inputs = format!("{RELEASE} {packages} {SETTLE} {LEFT_OUT:?} {OWN_DISK_BYTES}");
+    let home = dir.cache().join(format!("debian-host-{}", &blake3::hash(inputs.as_bytes()).to_hex()[..16]));
     if !home.exists() {
-        say(&format!("making a host of Debian {RELEASE}, once"));
+        on_progress(&format!("building a Debian {RELEASE} host image (first run only)"));
         make(dir, &packages, &home)?;
     }
     let kernel = kernel::unpacked(dir, &newest(&home, KERNEL)?)?;
@@ -58,11 +58,12 @@ pub fn build(dir: &LabDir, system: System, say: &mut dyn FnMut(&str)) -> Result<
 
 fn make(dir: &LabDir, packages: &str, home: &Path) -> Result<()> {
     std::fs::create_dir_all(dir.cache()).with_context(|| format!("create {}", dir.cache().display()))?;
-    let work = tempfile::tempdir_in(dir.cache()).context("make a directory for a host")?;
-    // apt downloads as a user of its own.
-    std::fs::set_permissions(work.path(), Permissions::from_mode(0o755)).context("open a directory to apt")?;
+    let work = tempfile::tempdir_in(dir.cache()).context("create a work directory for the host image")?;
+    // apt downloads as a separate user.
+    std::fs::set_permissions(work.path(), Permissions::from_mode(0o755))
+        .context("make the work directory readable for apt")?;
     let (root, files) = (work.path().join("root"), work.path().join("files"));
-    std::fs::create_dir(&files).context("make a directory for a host's files")?;
+    std::fs::create_dir(&files).context("create a directory for the host's files")?;
     let mut bootstrap = Command::new(program("mmdebstrap")?);
     bootstrap.args(["--quiet", "--mode=root", "--variant=minbase"]).arg(format!("--include={packages}"));
     bootstrap.args(LEFT_OUT.iter().map(|path| format!("--dpkgopt=path-exclude={path}")));
@@ -70,8 +71,8 @@ fn make(dir: &LabDir, packages: &str, home: &Path) -> Result<()> {
     std::fs::write(&settle, SETTLE).with_context(|| format!("write {}", settle.display()))?;
     bootstrap.arg(r#"--customize-hook=chroot "$1" sh <"$1/../settle""#).arg(RELEASE).arg(&root);
     run(&mut bootstrap)?;
-    for beginning in [KERNEL, INITRD] {
-        let found = newest(&root.join("boot"), beginning)?;
+    for prefix in [KERNEL, INITRD] {
+        let found = newest(&root.join("boot"), prefix)?;
         std::fs::copy(&found, files.join(found.file_name().unwrap_or_default()))
             .with_context(|| format!("copy {}", found.display()))?;
     }
@@ -81,9 +82,9 @@ fn make(dir: &LabDir, packages: &str, home: &Path) -> Result<()> {
     std::fs::rename(&files, home).with_context(|| format!("move a host's files to {}", home.display()))
 }
 
-fn newest(directory: &Path, beginning: &str) -> Result<PathBuf> {
+fn newest(directory: &Path, prefix: &str) -> Result<PathBuf> {
     let entries = std::fs::read_dir(directory).with_context(|| format!("list {}", directory.display()))?;
     let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
-    let is_one = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(beginning));
-    paths.filter(is_one).max().with_context(|| format!("{} holds no {beginning}*", directory.display()))
+    let is_one = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix));
+    paths.filter(is_one).max().with_context(|| format!("{} contains no {prefix}*", directory.display()))
 }

@@ -1,5 +1,5 @@
-//! The guest image: a stock Debian cloud kernel, busybox and the scripts in `lab/guest`. A second one, with QEMU's guest agent in it,
-//! is for the stories that need it: its libraries take an emulated guest a second to unpack.
+//! The guest image: a stock Debian cloud kernel, busybox and the scripts in `lab/guest`. A second image adds the QEMU
+//! guest agent for the scenarios that need it, because its libraries take an emulated guest a second to unpack.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use super::packages::Packages;
 use super::{packed, tree};
 use crate::paths::LabDir;
 
-/// KVM too, as distributions load it at boot where they can: what a guest turns on by that must not keep it from moving.
+/// Includes KVM, which distributions load at boot if they can; the state that this enables must not prevent migration.
 const MODULES: &[&str] =
     &["virtio_pci", "virtio_console", "virtio_blk", "virtio_net", "virtio_rng", "button", "evdev", "kvm_amd"];
 
@@ -26,11 +26,11 @@ macro_rules! script {
 pub struct GuestImage {
     pub kernel: PathBuf,
     pub initrd: PathBuf,
-    /// With `qemu-ga`, which the guest's init starts where it finds it.
+    /// The initrd with `qemu-ga`, which the guest's init starts if present.
     pub agent_initrd: PathBuf,
 }
 
-pub fn build(dir: &LabDir, packages: &Packages, say: &mut dyn FnMut(&str)) -> Result<GuestImage> {
+pub fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnMut(&str)) -> Result<GuestImage> {
     let kernel = &packages.guest_kernel;
     let mut archive = Archive::default();
     for directory in ["proc", "sys", "dev", "run", "tmp"] {
@@ -46,10 +46,10 @@ pub fn build(dir: &LabDir, packages: &Packages, say: &mut dyn FnMut(&str)) -> Re
     archive.file("etc/acpi/PWRF/00000080", 0o755, script!("power-button").as_bytes());
     let initrd = packed(dir, "guest-initrd.gz", &archive.finish(), GZIP)?;
     let agent = packed(dir, "guest-agent.gz", &agent(packages)?, GZIP)?;
-    // The kernel unpacks one archive after the other.
+    // The kernel unpacks concatenated archives in order.
     let both = [tree::read(&initrd)?, tree::read(&agent)?].concat();
     let agent_initrd = packed(dir, "guest-agent-initrd.gz", &both, &["cat"])?;
-    say(&format!("guest image: kernel {}, {}", kernel.version, super::host::size_text(&initrd)));
+    on_progress(&format!("guest image: kernel {}, {}", kernel.version, super::host::size_text(&initrd)));
     Ok(GuestImage { kernel: kernel.image.clone(), initrd, agent_initrd })
 }
 
@@ -57,7 +57,7 @@ fn agent(packages: &Packages) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let libraries: BTreeSet<PathBuf> = tree::add_program(&mut archive, "usr/sbin/qemu-ga", &packages.guest_agent)?;
     tree::add_libraries(&mut archive, &libraries)?;
-    // With it the agent sets the clock of the machine as well.
+    // The agent uses hwclock to set the RTC as well.
     archive.symlink("sbin/hwclock", "../bin/busybox");
     archive.file("sbin/shutdown", 0o755, script!("shutdown").as_bytes());
     let release = "ID=debian\nVERSION_ID=12\nPRETTY_NAME=\"Debian GNU/Linux 12, the lab's guest\"\n";

@@ -14,7 +14,7 @@ use super::packages::{Packages, Qemu, program};
 use super::{Images, kernel, packed, tree};
 use crate::paths::LabDir;
 
-/// What a host needs of its kernel. Order matters where two modules could serve one device.
+/// The kernel modules that a host needs. Order matters where two modules could serve one device.
 const MODULES: &[&str] = &[
     "virtio_pci",
     "virtio_blk",
@@ -32,19 +32,19 @@ const MODULES: &[&str] = &[
     "sch_netem",
 ];
 
-/// A watchdog that was armed stays armed; the hardware one comes first, as /dev/watchdog. A nested guest with a fast
-/// periodic tick ends the emulator: it sets the task priority while an interrupt waits, and QEMU asserts a lock that it
-/// does not hold there.
+/// The watchdogs cannot be disarmed, and the hardware one comes first, as /dev/watchdog. The kvm parameter slows a
+/// nested guest's periodic tick, which would otherwise crash QEMU: the guest sets the task priority while an interrupt
+/// is pending, and QEMU asserts a lock that it does not hold.
 const PARAMETERS: &[(&str, &str)] = &[
     ("kvm", "min_timer_period_us=100000"),
     ("i6300esb", "nowayout=1 heartbeat=10"),
     ("softdog", "nowayout=1 soft_margin=10"),
 ];
 
-/// Our programs in a host. `lab` itself follows guests' consoles there.
+/// The Quorate binaries on a host. `lab` itself forwards guest consoles there.
 const BINARIES: &[&str] = &["hostd", "quorate", "quorate-watchdog", "vmm", "lab"];
 
-/// What boots guests from their disks: this machine's.
+/// Guest firmware, copied from this machine.
 const FIRMWARE: &[&str] = &[
     "usr/share/seabios/bios-256k.bin",
     "usr/share/seabios/vgabios-stdvga.bin",
@@ -70,19 +70,19 @@ pub fn build(
     root_disk: &Path,
     qemu: Option<&Qemu>,
     binaries: &Path,
-    say: &mut dyn FnMut(&str),
+    on_progress: &mut dyn FnMut(&str),
 ) -> Result<Images> {
     let base = packed(dir, "host-base.lz4", &base(packages, guest)?, LZ4)?;
-    let product = packed(dir, "host-product.lz4", &product(dir, binaries, say)?, LZ4)?;
+    let product = packed(dir, "host-product.lz4", &product(dir, binaries, on_progress)?, LZ4)?;
     let mut all = [tree::read(&base)?, tree::read(&product)?].concat();
     if let Some(qemu) = qemu {
-        all.extend(tree::read(&packed(dir, "host-qemu.lz4", &beside(qemu)?, LZ4)?)?);
+        all.extend(tree::read(&packed(dir, "host-qemu.lz4", &qemu_segment(qemu)?, LZ4)?)?);
     }
     let initrd = dir.images().join(format!("host-initrd-{}", &blake3::hash(&all).to_hex()[..16]));
     if !initrd.exists() {
         crate::paths::write_atomically(&initrd, &all)?;
     }
-    say(&format!("host image: kernel {}, {}", packages.host_kernel.version, size_text(&initrd)));
+    on_progress(&format!("host image: kernel {}, {}", packages.host_kernel.version, size_text(&initrd)));
     Ok(Images {
         host_kernel: kernel::unpacked(dir, &packages.host_kernel.image)?,
         host_initrd: initrd,
@@ -105,9 +105,9 @@ fn base(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
     tree::add_modules(&mut archive, &packages.host_kernel.modules.closure(MODULES)?, PARAMETERS);
     let mut libraries = BTreeSet::new();
     libraries.extend(tree::add_program(&mut archive, "usr/sbin/qemu-ga", &packages.guest_agent)?);
-    // tc: delay and loss inside a host, where the lab's own kernel has no netem.
-    for (place, tool) in [("sbin", "mke2fs"), ("sbin", "tc"), ("bin", "swtpm")] {
-        libraries.extend(tree::add_program(&mut archive, &format!("usr/{place}/{tool}"), &program(tool)?)?);
+    // tc provides delay and loss inside a host if the lab machine's kernel has no netem.
+    for (bin_dir, tool) in [("sbin", "mke2fs"), ("sbin", "tc"), ("bin", "swtpm")] {
+        libraries.extend(tree::add_program(&mut archive, &format!("usr/{bin_dir}/{tool}"), &program(tool)?)?);
     }
     tree::add_libraries(&mut archive, &libraries)?;
     archive.file("etc/mke2fs.conf", 0o644, &tree::read(Path::new("/etc/mke2fs.conf"))?);
@@ -122,13 +122,16 @@ fn base(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
     Ok(archive.finish())
 }
 
-fn product(dir: &LabDir, binaries: &Path, say: &mut dyn FnMut(&str)) -> Result<Vec<u8>> {
+fn product(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let mut libraries = BTreeSet::new();
     for name in BINARIES {
         let binary = binaries.join(name);
         if !binary.exists() {
-            say(&format!("no {}: the image goes without it (build it with `cargo build`)", binary.display()));
+            on_progress(&format!(
+                "{} not found; omitting it from the image (build it with `cargo build`)",
+                binary.display()
+            ));
             continue;
         }
         let slim = stripped(dir, &binary)?;
@@ -144,7 +147,7 @@ fn product(dir: &LabDir, binaries: &Path, say: &mut dyn FnMut(&str)) -> Result<V
 }
 
 /// QEMU with its libraries, which an emulated host unpacks in a second.
-fn beside(qemu: &Qemu) -> Result<Vec<u8>> {
+fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
     let mut archive = Archive::default();
     let program = format!("usr/bin/{}", crate::machine::EMULATOR);
     let libraries = tree::add_program(&mut archive, &program, &qemu.program)?;
@@ -170,7 +173,7 @@ fn stripped(dir: &LabDir, binary: &Path) -> Result<PathBuf> {
     Ok(slim)
 }
 
-/// Keeps what the current images are made of and the newest few of each kind; drops the rest.
+/// Deletes old images, keeping the current ones and the newest few of each kind.
 pub fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
     const KEEP: usize = 3;
     for kind in [

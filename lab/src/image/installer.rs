@@ -1,4 +1,5 @@
-//! An ISO image as people download it: Debian's installer, which BIOS and UEFI boot, and which asks its questions on the serial console.
+//! Builds a typical installation ISO: Debian's installer, bootable by BIOS and UEFI, with its prompts on the serial
+//! console.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,26 +12,28 @@ use crate::paths::LabDir;
 const MENU: &str = "set timeout=0\nserial --unit=0\nterminal_output serial console\n\
     menuentry install {\n linux /linux quiet console=ttyS0 DEBIAN_FRONTEND=text\n initrd /initrd.gz\n}\n";
 
-/// The image, or the copy that was made before.
-pub fn build(dir: &LabDir, say: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+/// Builds the image, or returns the cached one.
+pub fn build(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let release = std::fs::read_to_string("/etc/os-release").context("read /etc/os-release")?;
-    let version =
-        release.lines().find_map(|line| line.strip_prefix("VERSION_ID=")).context("a Debian without a version")?;
+    let version = release
+        .lines()
+        .find_map(|line| line.strip_prefix("VERSION_ID="))
+        .context("/etc/os-release has no VERSION_ID")?;
     let version = version.trim_matches('"');
     let package = format!("debian-installer-{version}-netboot-amd64");
     let image = dir.cache().join(format!("{package}-{}.iso", &blake3::hash(MENU.as_bytes()).to_hex()[..8]));
     if !image.exists() {
-        let files = unpacked(dir, &package, say)?.join("usr/lib/debian-installer/images").join(version);
-        say("making an installer's ISO image");
+        let files = unpacked(dir, &package, on_progress)?.join("usr/lib/debian-installer/images").join(version);
+        on_progress("building the installer ISO image");
         make(dir, &files.join("amd64/text/debian-installer/amd64"), &image)?;
     }
     Ok(image)
 }
 
 fn make(dir: &LabDir, files: &Path, image: &Path) -> Result<()> {
-    let work = tempfile::tempdir_in(dir.cache()).context("make a directory for the ISO image")?;
+    let work = tempfile::tempdir_in(dir.cache()).context("create a directory for the ISO image")?;
     let (root, made) = (work.path().join("root"), work.path().join("iso"));
-    std::fs::create_dir_all(root.join("boot/grub")).context("make a directory for GRUB")?;
+    std::fs::create_dir_all(root.join("boot/grub")).context("create a directory for GRUB")?;
     std::fs::write(root.join("boot/grub/grub.cfg"), MENU).context("write GRUB's menu")?;
     for name in ["linux", "initrd.gz"] {
         std::fs::copy(files.join(name), root.join(name)).with_context(|| format!("copy {name} of the installer"))?;

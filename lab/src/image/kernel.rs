@@ -1,6 +1,6 @@
-//! The kernel proper out of a bzImage. An emulated processor takes four seconds to unpack Debian's
-//! xz-packed kernel, and this machine a tenth of one: hosts boot the ELF file inside by its PVH
-//! entry. Source of the header's fields: the kernel's Documentation/arch/x86/boot.rst.
+//! Extracts the ELF kernel from a bzImage, so that hosts can boot it through its PVH entry. An emulated CPU takes four
+//! seconds to decompress Debian's xz kernel, and this machine a tenth of a second. The header fields are from the
+//! kernel's Documentation/arch/x86/boot.rst.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use super::{pipe, tree};
 use crate::paths::LabDir;
 
-/// How payloads begin, and what unpacks them.
+/// Magic bytes of each compression format, with its decompressor.
 const PACKERS: &[(&[u8], &[&str])] = &[
     (b"\xfd7zXZ", &["xz", "-dc", "--single-stream"]),
     (b"\x1f\x8b", &["gzip", "-dc"]),
@@ -17,15 +17,15 @@ const PACKERS: &[(&[u8], &[&str])] = &[
     (b"\x28\xb5\x2f\xfd", &["zstd", "-dcq"]),
 ];
 
-/// The unpacked kernel, kept among the images; the bzImage itself where its packing is not known.
+/// Returns the cached, decompressed kernel, or the bzImage itself if its compression is unknown.
 pub fn unpacked(dir: &LabDir, bz_image: &Path) -> Result<PathBuf> {
-    let name = bz_image.file_name().context("a kernel without a name")?.to_string_lossy();
+    let name = bz_image.file_name().context("the kernel path has no file name")?.to_string_lossy();
     let path = dir.images().join(format!("{name}.elf"));
     if path.exists() {
         return Ok(path);
     }
     let image = tree::read(bz_image)?;
-    let payload = payload(&image).with_context(|| format!("{} is no bzImage", bz_image.display()))?;
+    let payload = payload(&image).with_context(|| format!("{} is not a bzImage", bz_image.display()))?;
     let Some((_, packer)) = PACKERS.iter().find(|(magic, _)| payload.starts_with(magic)) else {
         return Ok(bz_image.to_owned());
     };
@@ -34,7 +34,7 @@ pub fn unpacked(dir: &LabDir, bz_image: &Path) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// The packed kernel: it lies behind the setup sectors, and its size follows it in four bytes.
+/// The compressed kernel. It follows the setup sectors and ends with a four-byte size, which is stripped.
 fn payload(image: &[u8]) -> Option<&[u8]> {
     let word = |at: usize| {
         let bytes = image.get(at..at + 4)?;
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_points_outside_is_refused() {
+    fn out_of_bounds_header_is_rejected() {
         for length in [u32::MAX, 3, 11] {
             assert_eq!(payload(&image(b"kernel\0\0\0\0", length)), None, "{length}");
         }

@@ -1,6 +1,6 @@
-//! Images: the kernels and first file systems of hosts and guests, made from Debian packages,
-//! this machine's libraries and our own binaries, and cached by content below `.lab/images`.
-//! Start reading at [`build`]; `host`, `guest` and `root_disk` say what goes in.
+//! Builds the kernels and initramfs images of hosts and guests from Debian packages, this machine's libraries and the
+//! Quorate binaries. They are cached by content hash in `.lab/images`. Start reading at [`build`]; `host`, `guest` and
+//! `root_disk` define the contents.
 
 mod cpio;
 mod debian;
@@ -26,8 +26,8 @@ use crate::state::System;
 pub use debian::DebianHost;
 pub use packages::run;
 
-/// What a host boots. Kept in `images/current.json` and read at each power on, so that a rebuilt
-/// image is picked up by the next power cycle.
+/// The current boot images. Stored in `images/current.json` and read at each power-on, so that the next power cycle
+/// picks up a rebuilt image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Images {
     pub host_kernel: PathBuf,
@@ -36,9 +36,9 @@ pub struct Images {
     pub guest_initrd: PathBuf,
     #[serde(default)]
     pub guest_agent_initrd: PathBuf,
-    /// What the shared disk `root` holds when a lab begins.
+    /// The initial contents of the shared disk `root`.
     pub root_disk: PathBuf,
-    /// Of a lab whose hosts run Debian.
+    /// Set if the hosts run Debian.
     #[serde(default)]
     pub debian: Option<DebianHost>,
 }
@@ -48,31 +48,31 @@ impl Images {
         let path = dir.images().join("current.json");
         let text = std::fs::read(&path)
             .with_context(|| format!("no images in {}: run `lab image`", dir.images().display()))?;
-        serde_json::from_slice(&text).with_context(|| format!("{} is damaged: run `lab image`", path.display()))
+        serde_json::from_slice(&text).with_context(|| format!("{} is corrupt: run `lab image`", path.display()))
     }
 }
 
-/// Builds what is missing and answers the set to boot. `binaries` is where cargo put ours.
-pub fn build(dir: &LabDir, binaries: &Path, system: System, say: &mut dyn FnMut(&str)) -> Result<Images> {
+/// Builds any missing images and returns the set to boot. `binaries` is the directory of the Quorate binaries.
+pub fn build(dir: &LabDir, binaries: &Path, system: System, on_progress: &mut dyn FnMut(&str)) -> Result<Images> {
     std::fs::create_dir_all(dir.images()).with_context(|| format!("create {}", dir.images().display()))?;
-    let packages = packages::fetch(dir, say)?;
-    let guest = guest::build(dir, &packages, say)?;
-    let root = root_disk::build(dir, &packages, root_disk::Kind::Cloud, say)?;
-    let qemu = (system == System::SmallWithQemu).then(|| packages::fetch_qemu(dir, say)).transpose()?;
-    let mut images = host::build(dir, &packages, &guest, &root, qemu.as_ref(), binaries, say)?;
-    images.debian = system.is_debian().then(|| debian::build(dir, system, say)).transpose()?;
+    let packages = packages::fetch(dir, on_progress)?;
+    let guest = guest::build(dir, &packages, on_progress)?;
+    let root = root_disk::build(dir, &packages, root_disk::Kind::Cloud, on_progress)?;
+    let qemu = (system == System::SmallWithQemu).then(|| packages::fetch_qemu(dir, on_progress)).transpose()?;
+    let mut images = host::build(dir, &packages, &guest, &root, qemu.as_ref(), binaries, on_progress)?;
+    images.debian = system.is_debian().then(|| debian::build(dir, system, on_progress)).transpose()?;
     let text = serde_json::to_vec_pretty(&images)?;
     crate::paths::write_atomically(&dir.images().join("current.json"), &text)?;
     host::remove_old(dir, &images)?;
     Ok(images)
 }
 
-/// Another root disk than the one that each lab has.
-pub fn root_disk(dir: &LabDir, kind: root_disk::Kind, say: &mut dyn FnMut(&str)) -> Result<PathBuf> {
-    root_disk::build(dir, &packages::fetch(dir, say)?, kind, say)
+/// Builds a root disk of another kind than the default.
+pub fn root_disk(dir: &LabDir, kind: root_disk::Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    root_disk::build(dir, &packages::fetch(dir, on_progress)?, kind, on_progress)
 }
 
-/// Lays a fresh copy of a disk where the block server looks for it; a disk that a lab has used stays as it is.
+/// Copies a disk image to the block server's path, unless a disk already exists there.
 pub fn lay_disk(disk: &Path, at: &Path) -> Result<()> {
     if at.exists() {
         return Ok(());
@@ -82,7 +82,7 @@ pub fn lay_disk(disk: &Path, at: &Path) -> Result<()> {
     std::fs::rename(&copy, at).with_context(|| format!("move a disk to {}", at.display()))
 }
 
-/// Packs an archive, or finds the copy that was packed before. The name holds the content's hash.
+/// Compresses an archive, or reuses the cached result. The file name contains the content hash.
 fn packed(dir: &LabDir, name: &str, archive: &[u8], packer: &[&str]) -> Result<PathBuf> {
     let hash = blake3::hash(archive).to_hex();
     let path = dir.images().join(format!("{name}-{}", &hash[..16]));
@@ -92,7 +92,7 @@ fn packed(dir: &LabDir, name: &str, archive: &[u8], packer: &[&str]) -> Result<P
     Ok(path)
 }
 
-/// Runs a filter over bytes.
+/// Pipes `input` through a command.
 fn pipe(command: &[&str], input: &[u8]) -> Result<Vec<u8>> {
     let mut child = Command::new(command[0])
         .args(&command[1..])

@@ -1,6 +1,5 @@
-//! Which kernel modules an image needs, and in which order they load. The distribution's package
-//! holds no modules.dep (depmod runs at installation), so the order comes from the modules
-//! themselves: `depends` and `softdep` of their `.modinfo` section.
+//! Resolves the kernel modules of an image and their load order. The distribution's package has no modules.dep (depmod
+//! runs at installation), so the order comes from `depends` and `softdep` in each module's `.modinfo` section.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -8,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-/// What a module says of itself.
+/// The fields of a module's `.modinfo` section.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct ModuleInfo {
     pub depends: Vec<String>,
@@ -44,7 +43,7 @@ fn module_name(path: &str) -> Option<String> {
 impl ModuleTree {
     pub fn open(root: &Path) -> Result<Self> {
         let builtin = std::fs::read_to_string(root.join("modules.builtin"))
-            .with_context(|| format!("{} is no kernel module tree", root.display()))?;
+            .with_context(|| format!("{} is not a kernel module tree", root.display()))?;
         let builtin = builtin.lines().filter_map(module_name).collect();
         let mut files = BTreeMap::new();
         let mut directories = vec![root.join("kernel")];
@@ -61,8 +60,8 @@ impl ModuleTree {
         Ok(Self { files, builtin })
     }
 
-    /// The modules named and all they need, dependencies first. Names that the kernel has built in
-    /// need no file; names that it lacks altogether are an error, since the image would not work.
+    /// The named modules and their dependencies, in load order. Built-in modules need no file. A module that the kernel
+    /// lacks is an error, because the image would not work.
     pub fn closure(&self, wanted: &[&str]) -> Result<Vec<Module>> {
         for name in wanted.iter().map(|name| normal(name)) {
             if !self.files.contains_key(&name) && !self.builtin.contains(&name) {
@@ -78,7 +77,7 @@ impl ModuleTree {
                 continue;
             }
             let content = read_module(path)?;
-            let info = parse_modinfo(&content).with_context(|| format!("{} is no kernel module", path.display()))?;
+            let info = parse_modinfo(&content).with_context(|| format!("{} is not a kernel module", path.display()))?;
             queue.extend(info.depends.iter().cloned());
             queue.extend(info.wants.iter().flat_map(|want| self.providers(want)));
             bytes.insert(name.clone(), without_signature(content));
@@ -88,8 +87,8 @@ impl ModuleTree {
         Ok(order.into_iter().filter_map(|name| bytes.remove(&name).map(|bytes| Module { name, bytes })).collect())
     }
 
-    /// Modules that may answer to a soft dependency: the name itself, or for `crypto-X` all whose
-    /// name begins with X. Which of them really carry the alias is decided in `load_order`.
+    /// Candidates for a soft dependency: the name itself or, for `crypto-X`, all modules whose name starts with X.
+    /// `load_order` checks which of them have the alias.
     fn providers(&self, want: &str) -> Vec<String> {
         let want = normal(want);
         let stem = want.strip_prefix("crypto_").unwrap_or(&want);
@@ -108,16 +107,15 @@ fn read_module(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("read {}", path.display()))
 }
 
-/// A module's signature stands at its end: the signature, twelve bytes about it (the last four are
-/// its length), a mark. Checking RSA costs an emulated processor a tenth of a second a module, and
-/// the kernel loads unsigned modules as well.
+/// Strips a module's trailer: the signature, a twelve-byte descriptor that ends with its length, and a marker. An RSA
+/// check costs an emulated CPU a tenth of a second per module, and the kernel also loads unsigned modules.
 fn without_signature(mut module: Vec<u8>) -> Vec<u8> {
     const MARK: &[u8] = b"~Module signature appended~\n";
-    const ABOUT: usize = 12;
+    const DESCRIPTOR_BYTES: usize = 12;
     let content = module.strip_suffix(MARK).and_then(|signed| {
         let (_, length) = signed.split_last_chunk::<4>()?;
         let signature = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-        signed.len().checked_sub(ABOUT)?.checked_sub(signature)
+        signed.len().checked_sub(DESCRIPTOR_BYTES)?.checked_sub(signature)
     });
     if let Some(length) = content {
         module.truncate(length);
@@ -125,7 +123,7 @@ fn without_signature(mut module: Vec<u8>) -> Vec<u8> {
     module
 }
 
-/// Depth-first order over what is known: every module after all that it needs.
+/// Sorts the modules depth-first, each after its dependencies.
 pub fn load_order(infos: &BTreeMap<String, ModuleInfo>, wanted: &[&str]) -> Vec<String> {
     let mut by_alias: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for (name, info) in infos {
@@ -273,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_object_is_refused_and_never_read_past_its_end() {
+    fn corrupt_object_is_rejected_without_overread() {
         let whole = object(b"depends=a\0");
         for length in 0..whole.len() {
             let _ = parse_modinfo(&whole[..length]);

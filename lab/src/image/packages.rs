@@ -9,14 +9,15 @@ use anyhow::{Context, Result, bail};
 use super::modules::ModuleTree;
 use crate::paths::LabDir;
 
-/// What the root disk of a guest is made of: a shell and its tools, ssh in and out, the guest agent, a reader of JSON.
+/// The packages of a guest's root disk: a shell and tools, an SSH client and server, the guest agent, and jq.
 const ROOT_PACKAGES: &[&str] = &["base-files", "busybox-static", "bash", "dropbear-bin", "qemu-guest-agent", "jq"];
 
-/// Beginnings of names that apt adds for installing and configuring, which is not done here. Perl goes too.
+/// Name prefixes of packages that apt adds only for installing and configuring, which is skipped here. Perl is omitted
+/// too.
 const LEFT_OUT: &[&str] =
     &["debianutils", "dpkg", "gcc-", "init-system-helpers", "libdb", "libgdbm", "mawk", "tar", "usrmerge"];
 
-/// In each tree: the packages that it was unpacked from, with their versions.
+/// A file in each tree that lists the packages and versions that it was unpacked from.
 pub const LIST: &str = "etc/packages";
 
 /// Kernels and files unpacked from packages.
@@ -24,20 +25,20 @@ pub struct Packages {
     pub host_kernel: Kernel,
     pub guest_kernel: Kernel,
     pub guest_agent: PathBuf,
-    /// Debian's files for a root disk, before ours are added.
+    /// Debian's files for a root disk, before the lab's are added.
     pub root_files: PathBuf,
 }
 
-/// QEMU as Debian ships it, for hosts in which it runs beside the vmm.
+/// Debian's QEMU, for hosts that compare it with the VMM.
 pub struct Qemu {
     pub program: PathBuf,
-    /// Firmware that machine types load, by the name that QEMU looks for.
+    /// Firmware files, by the name under which QEMU loads them.
     pub firmware: Vec<(&'static str, PathBuf)>,
 }
 
 /// From SeaBIOS's package. QEMU's own has a `bios-microvm.bin` too, which is qboot: with that a `microvm` has no ACPI, and so no PCI.
 const SEABIOS: &[&str] = &["bios-256k.bin", "bios-microvm.bin"];
-/// What boots a kernel without a disk, and what every machine type with a local APIC loads.
+/// Option ROMs for direct kernel boot, and the one that every machine type with a local APIC loads.
 const OPTION_ROMS: &[&str] = &["linuxboot.bin", "linuxboot_dma.bin", "pvh.bin", "kvmvapic.bin"];
 
 /// One unpacked kernel package.
@@ -50,40 +51,40 @@ pub struct Kernel {
 /// Downloads and unpacks what is not in the cache yet.
 ///
 /// Hosts run the full kernel, since only it has the i6300esb watchdog; guests run the cloud kernel.
-pub fn fetch(dir: &LabDir, say: &mut dyn FnMut(&str)) -> Result<Packages> {
+pub fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Packages> {
     Ok(Packages {
-        host_kernel: kernel(dir, "linux-image-amd64", say)?,
-        guest_kernel: kernel(dir, "linux-image-cloud-amd64", say)?,
-        guest_agent: unpacked(dir, "qemu-guest-agent", say)?.join("usr/sbin/qemu-ga"),
-        root_files: root_files(dir, say)?,
+        host_kernel: kernel(dir, "linux-image-amd64", on_progress)?,
+        guest_kernel: kernel(dir, "linux-image-cloud-amd64", on_progress)?,
+        guest_agent: unpacked(dir, "qemu-guest-agent", on_progress)?.join("usr/sbin/qemu-ga"),
+        root_files: root_files(dir, on_progress)?,
     })
 }
 
-/// QEMU's program and the few files of its packages that the machine types `pc`, `q35` and `microvm` need.
-pub fn fetch_qemu(dir: &LabDir, say: &mut dyn FnMut(&str)) -> Result<Qemu> {
-    let program = unpacked(dir, "qemu-system-x86", say)?.join("usr/bin").join(crate::machine::EMULATOR);
-    let seabios = unpacked(dir, "seabios", say)?.join("usr/share/seabios");
-    let data = unpacked(dir, "qemu-system-data", say)?.join("usr/share/qemu");
+/// The QEMU binary and the few files that the machine types `pc`, `q35` and `microvm` need.
+pub fn fetch_qemu(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Qemu> {
+    let program = unpacked(dir, "qemu-system-x86", on_progress)?.join("usr/bin").join(crate::machine::EMULATOR);
+    let seabios = unpacked(dir, "seabios", on_progress)?.join("usr/share/seabios");
+    let data = unpacked(dir, "qemu-system-data", on_progress)?.join("usr/share/qemu");
     let bios = SEABIOS.iter().map(|name| (*name, seabios.join(name)));
     let roms = OPTION_ROMS.iter().map(|name| (*name, data.join(name)));
     Ok(Qemu { program, firmware: bios.chain(roms).collect() })
 }
 
-fn kernel(dir: &LabDir, meta_package: &str, say: &mut dyn FnMut(&str)) -> Result<Kernel> {
-    // The choice is kept, so that a lab works on without the archive and its images stay the same.
+fn kernel(dir: &LabDir, meta_package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<Kernel> {
+    // Cache the choice, so that a lab keeps working without the archive and its images stay the same.
     let choice = dir.cache().join(format!("{meta_package}.choice"));
     let package = match std::fs::read_to_string(&choice) {
         Ok(package) => package,
         Err(_) => newest_kernel(meta_package)?,
     };
-    let root = unpacked(dir, &package, say)?;
+    let root = unpacked(dir, &package, on_progress)?;
     crate::paths::write_atomically(&choice, package.as_bytes())?;
     let version = package.strip_prefix("linux-image-").unwrap_or(&package).to_owned();
     let modules = [root.join("lib/modules"), root.join("usr/lib/modules")]
         .into_iter()
         .map(|path| path.join(&version))
         .find(|path| path.exists())
-        .with_context(|| format!("{package} holds no modules for {version}"))?;
+        .with_context(|| format!("{package} contains no modules for {version}"))?;
     Ok(Kernel { image: root.join(format!("boot/vmlinuz-{version}")), modules: ModuleTree::open(&modules)?, version })
 }
 
@@ -94,14 +95,14 @@ fn newest_kernel(meta_package: &str) -> Result<String> {
         .filter_map(|line| line.trim().strip_prefix("Depends: "))
         .find(|package| package.starts_with("linux-image-"))
         .map(str::to_owned)
-        .with_context(|| format!("apt knows no {meta_package}: run `apt-get update`"))
+        .with_context(|| format!("apt cannot find {meta_package}: run `apt-get update`"))
 }
 
 /// The files of a small Debian and all libraries that they need, in one tree.
-fn root_files(dir: &LabDir, say: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+fn root_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = root_files_of(dir);
     if !root.exists() {
-        unpack(dir, &with_dependencies(ROOT_PACKAGES)?, &root, say)?;
+        unpack(dir, &with_dependencies(ROOT_PACKAGES)?, &root, on_progress)?;
     }
     Ok(root)
 }
@@ -110,9 +111,9 @@ pub fn root_files_of(dir: &LabDir) -> PathBuf {
     dir.cache().join("root-files")
 }
 
-/// What apt would install where nothing is installed, less what only its own scripts need.
+/// The packages that apt would install on an empty system, without those that only maintainer scripts need.
 fn with_dependencies(wanted: &[&str]) -> Result<Vec<String>> {
-    let nothing = tempfile::NamedTempFile::new().context("make an empty list of packages")?;
+    let nothing = tempfile::NamedTempFile::new().context("create an empty package status file")?;
     let mut apt = Command::new("apt-get");
     apt.args(["-s", "install", "--no-install-recommends", "-o"]);
     apt.arg(format!("Dir::State::status={}", nothing.path().display())).args(wanted);
@@ -124,7 +125,7 @@ fn with_dependencies(wanted: &[&str]) -> Result<Vec<String>> {
     Ok(packages)
 }
 
-/// The packages of lines as `Inst bash (5.2 Debian:12 [amd64])`.
+/// Parses package names from lines like `Inst bash (5.2 Debian:12 [amd64])`.
 fn installed_by(simulated: &str) -> Vec<String> {
     let is_left_out = |name: &&str| name.contains("perl") || LEFT_OUT.iter().any(|left| name.starts_with(left));
     simulated
@@ -136,26 +137,26 @@ fn installed_by(simulated: &str) -> Vec<String> {
 }
 
 /// The directory that holds a package's files.
-pub fn unpacked(dir: &LabDir, package: &str, say: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+pub fn unpacked(dir: &LabDir, package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let root = dir.cache().join(package);
     if !root.exists() {
-        unpack(dir, &[package.to_owned()], &root, say)?;
+        unpack(dir, &[package.to_owned()], &root, on_progress)?;
     }
     Ok(root)
 }
 
-/// Downloads packages and lays their files at `root`, which is there only when all are in it.
-fn unpack(dir: &LabDir, packages: &[String], root: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
-    say(&format!("fetching {}", packages.join(" ")));
+/// Downloads packages and unpacks them to `root`, which appears only when complete.
+fn unpack(dir: &LabDir, packages: &[String], root: &Path, on_progress: &mut dyn FnMut(&str)) -> Result<()> {
+    on_progress(&format!("fetching {}", packages.join(" ")));
     std::fs::create_dir_all(dir.cache()).with_context(|| format!("create {}", dir.cache().display()))?;
-    let work = tempfile::tempdir_in(dir.cache()).context("make a directory for the download")?;
+    let work = tempfile::tempdir_in(dir.cache()).context("create a directory for the download")?;
     run(Command::new("apt-get").args(["download", "-qq"]).args(packages).current_dir(work.path()))?;
     let mut archives: Vec<PathBuf> = std::fs::read_dir(work.path())?
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| path.extension().is_some_and(|extension| extension == "deb"))
         .collect();
     if archives.len() != packages.len() {
-        bail!("apt-get download left {} of {} packages", archives.len(), packages.len());
+        bail!("apt-get download fetched {} of {} packages", archives.len(), packages.len());
     }
     archives.sort();
     let files = work.path().join("files");
@@ -170,7 +171,7 @@ fn unpack(dir: &LabDir, packages: &[String], root: &Path, say: &mut dyn FnMut(&s
     std::fs::rename(&files, root).with_context(|| format!("move files to {}", root.display()))
 }
 
-/// Runs a command to its end, and answers what it printed; its error text becomes ours.
+/// Runs a command and returns its stdout. On failure, its stderr becomes the error.
 pub fn run(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("run {program}"))?;
@@ -180,7 +181,7 @@ pub fn run(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// A program of this machine, looked up in the usual places.
+/// Finds a binary in this machine's standard directories.
 pub fn program(name: &str) -> Result<PathBuf> {
     ["/usr/sbin", "/usr/bin", "/sbin", "/bin"]
         .iter()

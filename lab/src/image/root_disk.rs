@@ -1,5 +1,6 @@
-//! A disk that a guest boots by itself, as those are that people bring: GRUB in its first sectors for a BIOS and in an EFI system partition for UEFI,
-//! Debian's kernel, Debian's files on ext4, and the scripts in `lab/guest-disk`, a small stand-in for cloud-init among them.
+//! Builds a self-booting guest disk like those that users import. It has GRUB for BIOS in its first sectors and for
+//! UEFI in an EFI system partition, Debian's kernel and files on ext4, and the scripts in `lab/guest-disk`, including a
+//! minimal cloud-init substitute.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -16,30 +17,31 @@ use crate::paths::LabDir;
 /// Debian's files take 25 MiB, its kernel 10.
 pub const ROOT_DISK_BYTES: u64 = 128 << 20;
 const SECTOR: u64 = 512;
-/// Where Linux's partition begins. The GRUB of a BIOS is before it.
+/// Start of the Linux partition. GRUB for BIOS precedes it.
 const PARTITION: u64 = 1 << 20;
-/// The EFI system partition is the last, so that a BIOS finds Linux where it would be without.
+/// The EFI system partition comes last, so that it does not move the Linux partition.
 const EFI_BYTES: u64 = 4 << 20;
 const EFI_PARTITION: u64 = ROOT_DISK_BYTES - EFI_BYTES;
-/// The table in the first sector.
+/// Offset of the partition table in the first sector.
 const PARTITION_TABLE: usize = 446;
-const BOOTED: u8 = 0x80;
+const BOOTABLE: u8 = 0x80;
 const LINUX: u8 = 0x83;
 const EFI_SYSTEM: u8 = 0xef;
 
 const GRUB_FILES: &str = "/usr/lib/grub/i386-pc";
 const GRUB_MODULES: &[&str] = &["part_msdos", "ext2", "linux", "search_fs_file"];
-/// From GRUB 2.12 on Linux learns of the firmware's screen, and would clear it: it is to show what firmware and boot loader said.
+/// With GRUB 2.12 and later, Linux detects the firmware's framebuffer and would clear it. Disable that, so that the
+/// firmware and boot loader output stays visible.
 const GRUB_COMMANDS: &str = "search.file /boot/vmlinuz root\nlinux /boot/vmlinuz console=ttyS0 video=efifb:off quiet mitigations=off cryptomgr.notests root=LABEL=root\ninitrd /boot/initrd.gz\nboot\n";
 
-/// Whose disk it is like.
+/// The kind of system that the disk imitates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A cloud image: its kernel knows virtual hardware alone.
+    /// A cloud image, whose kernel supports only virtual hardware.
     Cloud,
-    /// The same, of Proxmox VE or oVirt: it brings no driver of disks but virtio-scsi's, and boots on no other.
+    /// A cloud image from Proxmox VE or oVirt, whose only disk driver is virtio-scsi.
     Scsi,
-    /// An installed system, whose kernel also has a keyboard and a screen.
+    /// An installed system, whose kernel also has keyboard and display drivers.
     Desktop,
 }
 
@@ -74,10 +76,10 @@ const MODULES: &[&str] = &[
     "ext4",
 ];
 
-/// Of Debian's files, what nobody reads here.
+/// Debian files that are not needed.
 const NOT_KEPT: &[&str] = &["usr/share/doc", "usr/share/man", "usr/share/locale", "usr/lib/x86_64-linux-gnu/gconv"];
 
-const PLACES_OF_PROGRAMS: &[&str] = &["bin", "sbin", "usr/bin", "usr/sbin"];
+const BIN_DIRS: &[&str] = &["bin", "sbin", "usr/bin", "usr/sbin"];
 
 macro_rules! script {
     ($name:literal) => {
@@ -85,7 +87,7 @@ macro_rules! script {
     };
 }
 
-/// Ours on the disk: where, whether it is run, and what is in it.
+/// The lab's files on the disk: path, mode and content.
 const FILES: &[(&str, u32, &str)] = &[
     ("sbin/init", 0o755, script!("init")),
     ("sbin/shutdown", 0o755, script!("shutdown")),
@@ -95,32 +97,32 @@ const FILES: &[(&str, u32, &str)] = &[
     ("etc/acpi/PWRF/00000080", 0o755, script!("power-button")),
     ("etc/passwd", 0o644, "root:x:0:0:root:/root:/bin/bash\nnobody:x:65534:65534::/:/bin/false\n"),
     ("etc/group", 0o644, "root:x:0:\nnogroup:x:65534:\n"),
-    // Of the shells that are not here ssh lets nobody in.
+    // The SSH server denies login with a shell that is not listed here.
     ("etc/shells", 0o644, "/bin/sh\n/bin/bash\n"),
     ("etc/hostname", 0o644, "unnamed\n"),
 ];
 
-/// Mount points, and where programs keep what they make.
+/// Mount points and state directories.
 const DIRECTORIES: &[&str] = &["proc", "sys", "dev", "run", "tmp", "mnt", "home", "root", "var/lib", "etc/dropbear"];
 
-/// The disk, or the copy that was made before of the same.
-pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, say: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+/// Builds the disk, or returns the cached one for the same inputs.
+pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let initrd = packed(dir, "guest-root-initrd.gz", &initrd(packages, kind)?, GZIP)?;
     let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
     let disk = dir.images().join(format!("root-disk-{}", &inputs(&packages.root_files, &boot)?[..16]));
     if !disk.exists() {
-        say("making a disk that guests boot");
+        on_progress("building the guest root disk");
         make(dir, &packages.root_files, &boot, &disk)?;
     }
     Ok(disk)
 }
 
-/// A program of the disk, run on this machine with the disk's own libraries.
+/// The command line that runs one of the disk's binaries on this machine, with the disk's libraries.
 pub fn tool(dir: &LabDir, path: &str) -> Result<Vec<String>> {
     let root = packages::root_files_of(dir);
     let libraries = ["lib", "usr/lib"].map(|place| root.join(place).join("x86_64-linux-gnu"));
     let loader = libraries.iter().map(|place| place.join("ld-linux-x86-64.so.2")).find(|path| path.exists());
-    let loader = loader.with_context(|| format!("{} holds no loader: run `lab image`", root.display()))?;
+    let loader = loader.with_context(|| format!("{} contains no dynamic loader: run `lab image`", root.display()))?;
     let libraries = libraries.map(|path| path.display().to_string()).join(":");
     let program = root.join(path).display().to_string();
     Ok(vec![loader.display().to_string(), "--library-path".to_owned(), libraries, program])
@@ -138,7 +140,7 @@ fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
     Ok(archive.finish())
 }
 
-/// A digest of what the disk is made of: our files, the kernel, and which packages were fetched.
+/// A digest of the disk's inputs: the lab's files, the kernel and the package list.
 fn inputs(root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
     let mut hasher = blake3::Hasher::new();
     hasher.update(
@@ -150,26 +152,26 @@ fn inputs(root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
     Ok(hasher.finalize().to_hex().to_string())
 }
 
-/// A GRUB that knows what to boot.
+/// Builds a GRUB image with the boot commands embedded.
 fn grub(work: &Path, format: &str, more: &[&str]) -> Result<PathBuf> {
     let (commands, image) = (work.join("grub.cfg"), work.join(format));
-    std::fs::write(&commands, GRUB_COMMANDS).context("write the commands of GRUB")?;
+    std::fs::write(&commands, GRUB_COMMANDS).context("write the GRUB configuration")?;
     let mut grub = Command::new("grub-mkimage");
     grub.args(["-O", format, "-p", "/boot", "-c"]).arg(&commands).arg("-o").arg(&image);
     run(grub.args(GRUB_MODULES).args(more))?;
     Ok(image)
 }
 
-/// What is before the partitions: the table, and GRUB.
+/// The sectors before the first partition: the partition table and GRUB.
 fn boot_sectors(work: &Path) -> Result<Vec<u8>> {
     let core = grub(work, "i386-pc", &["biosdisk"])?;
     let mut sectors = tree::read(&Path::new(GRUB_FILES).join("boot.img"))?;
-    // Cylinders are of no meaning any more. On a floppy disk GRUB has code in place of the table.
+    // The CHS fields are unused. The table overwrites GRUB's floppy-only code.
     let entry = |state: u8, kind: u8, first: u64, end: u64| {
         let [first, count] = [first, end - first].map(|bytes| ((bytes / SECTOR) as u32).to_le_bytes());
         [&[state, 0, 0, 0, kind, 0, 0, 0][..], &first, &count].concat()
     };
-    let linux = entry(BOOTED, LINUX, PARTITION, EFI_PARTITION);
+    let linux = entry(BOOTABLE, LINUX, PARTITION, EFI_PARTITION);
     let table = [linux, entry(0, EFI_SYSTEM, EFI_PARTITION, ROOT_DISK_BYTES), vec![0; 32]].concat();
     sectors[PARTITION_TABLE..][..table.len()].copy_from_slice(&table);
     sectors.extend(tree::read(&core)?);
@@ -177,7 +179,7 @@ fn boot_sectors(work: &Path) -> Result<Vec<u8>> {
     Ok(sectors)
 }
 
-/// Makes the EFI system partition, with GRUB where UEFI looks on a disk that it does not know.
+/// Creates the EFI system partition, with GRUB at UEFI's fallback boot path.
 fn make_efi_partition(work: &Path, disk: &Path) -> Result<()> {
     let grub = grub(work, "x86_64-efi", &["efi_gop"])?;
     let place = format!("{}@@{EFI_PARTITION}", disk.display());
@@ -187,9 +189,9 @@ fn make_efi_partition(work: &Path, disk: &Path) -> Result<()> {
     run(Command::new("mcopy").args(["-i", &place]).arg(&grub).arg("::/EFI/BOOT/BOOTX64.EFI")).map(drop)
 }
 
-/// Lays the tree out in a directory, and has mke2fs copy it: no mount, no loop device.
+/// Assembles the tree in a directory and lets mke2fs copy it, which needs no mount or loop device.
 fn make(dir: &LabDir, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) -> Result<()> {
-    let work = tempfile::tempdir_in(dir.images()).context("make a directory for the root disk")?;
+    let work = tempfile::tempdir_in(dir.images()).context("create a directory for the root disk")?;
     let root = work.path().join("root");
     run(Command::new("cp").args(["-a", "--"]).arg(root_files).arg(&root))?;
     for path in NOT_KEPT {
@@ -215,11 +217,11 @@ fn make(dir: &LabDir, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) ->
     let image = work.path().join("disk");
     std::fs::write(&image, boot_sectors(work.path())?).context("create the root disk")?;
     let file = std::fs::File::options().write(true).open(&image);
-    file.and_then(|file| file.set_len(ROOT_DISK_BYTES)).context("give the root disk its size")?;
+    file.and_then(|file| file.set_len(ROOT_DISK_BYTES)).context("resize the root disk")?;
     let mut mke2fs = Command::new(packages::program("mke2fs")?);
     let options = format!("lazy_itable_init=0,lazy_journal_init=0,offset={PARTITION}");
     mke2fs.args(["-q", "-F", "-t", "ext4", "-m", "0", "-L", "root", "-E", &options, "-d"]);
-    // GRUB of Debian 12 does not know the newest features.
+    // Debian 12's GRUB does not support the newest ext4 features.
     mke2fs.arg(&root).args(["-O", "^metadata_csum_seed,^orphan_file"]).arg(&image);
     run(mke2fs.arg(format!("{}k", (EFI_PARTITION - PARTITION) >> 10)))?;
     make_efi_partition(work.path(), &image)?;
@@ -237,11 +239,11 @@ fn link_merged_directories(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A link to busybox for every program that it can be and that the disk does not have.
+/// Adds a busybox link for every applet that the disk lacks.
 fn link_applets(root: &Path) -> Result<()> {
     let listed = run(Command::new(packages::program("busybox")?).arg("--list"))?;
     for applet in listed.lines() {
-        if !PLACES_OF_PROGRAMS.iter().any(|place| root.join(place).join(applet).symlink_metadata().is_ok()) {
+        if !BIN_DIRS.iter().any(|place| root.join(place).join(applet).symlink_metadata().is_ok()) {
             link("busybox", &root.join("bin").join(applet))?;
         }
     }
@@ -257,7 +259,7 @@ fn create_directory(path: &Path) -> Result<()> {
 }
 
 fn write_file(path: &Path, mode: u32, content: &str) -> Result<()> {
-    create_directory(path.parent().context("a file without a directory")?)?;
+    create_directory(path.parent().context("the path has no parent directory")?)?;
     std::fs::write(path, content).with_context(|| format!("write {}", path.display()))?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
         .with_context(|| format!("set the mode of {}", path.display()))

@@ -1,5 +1,5 @@
-//! Pieces that both images share: busybox with its names, modules in load order, programs with
-//! the shared libraries that they need.
+//! Content shared by the host and guest images: busybox and its applets, modules in load order, and binaries with their
+//! shared libraries.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ pub fn add_busybox(archive: &mut Archive) -> Result<()> {
     Ok(())
 }
 
-/// Modules below /lib/modules, with the file `load-order`: a line a module, `FILE [PARAMETERS]`.
+/// Adds modules under /lib/modules, and a `load-order` file with one `FILE [PARAMETERS]` line per module.
 pub fn add_modules(archive: &mut Archive, modules: &[Module], parameters: &[(&str, &str)]) {
     let mut order = String::new();
     for module in modules {
@@ -37,13 +37,13 @@ pub fn add_modules(archive: &mut Archive, modules: &[Module], parameters: &[(&st
     archive.file("lib/modules/load-order", 0o644, order.as_bytes());
 }
 
-/// A program at `path` in the image; answers the libraries that it needs on this machine.
+/// Adds a binary at `path`, and returns the shared libraries that it needs.
 pub fn add_program(archive: &mut Archive, path: &str, source: &Path) -> Result<BTreeSet<PathBuf>> {
     archive.file(path, 0o755, &read(source)?);
     shared_libraries(source)
 }
 
-/// Libraries at the same paths as here, so that the loader finds them.
+/// Adds libraries at their paths on this machine, so that the loader finds them.
 pub fn add_libraries(archive: &mut Archive, libraries: &BTreeSet<PathBuf>) -> Result<()> {
     for library in libraries {
         archive.file(&library.to_string_lossy(), 0o755, &read(library)?);
@@ -51,7 +51,7 @@ pub fn add_libraries(archive: &mut Archive, libraries: &BTreeSet<PathBuf>) -> Re
     Ok(())
 }
 
-/// Asks ldd; an empty set means a static program.
+/// Lists a binary's libraries with ldd. An empty set means that it is static.
 fn shared_libraries(program: &Path) -> Result<BTreeSet<PathBuf>> {
     let output = Command::new("ldd").arg(program).output().context("run ldd")?;
     let text = String::from_utf8_lossy(&output.stdout);

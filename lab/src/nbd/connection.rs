@@ -18,12 +18,12 @@ use crate::state::HostId;
 type Exports = BTreeMap<&'static str, Arc<Export>>;
 type Reader = BufReader<OwnedReadHalf>;
 
-/// Requests that wait for a hanging disk, a connection. A virtio queue holds 256.
+/// Maximum of requests per connection that wait for a hung disk. A virtio queue holds 256.
 const MAX_WAITING: usize = 512;
-/// Options a client may negotiate before it is sent away.
+/// Maximum of options that a client may negotiate before it is disconnected.
 const MAX_OPTIONS: usize = 32;
 
-/// The host as it was when it connected.
+/// A host and its power generation at connection time.
 #[derive(Clone)]
 struct Client {
     host: HostId,
@@ -47,19 +47,19 @@ pub async fn serve(
     let client = Client { host, connected_as, incarnation: incarnation.clone() };
     let (reader, mut writer) = stream.into_split();
     let mut reader = BufReader::with_capacity(1 << 16, reader);
-    let talk = async {
+    let session = async {
         match handshake(&mut reader, &mut writer, &exports).await? {
             Some(export) => transmission(client, export, reader, writer).await,
             None => Ok(()),
         }
     };
     tokio::select! {
-        result = talk => result,
+        result = session => result,
         _ = incarnation.changed() => Ok(()),
     }
 }
 
-/// Answers options until the client chooses an export (GO) or leaves.
+/// Handles options until the client selects an export (GO) or aborts.
 async fn handshake(reader: &mut Reader, writer: &mut OwnedWriteHalf, exports: &Exports) -> Result<Option<Arc<Export>>> {
     writer.write_all(&proto::greeting()).await?;
     let mut flags = [0; 4];
@@ -96,11 +96,11 @@ async fn handshake(reader: &mut Reader, writer: &mut OwnedWriteHalf, exports: &E
             }
         }
     }
-    bail!("a client that negotiates {MAX_OPTIONS} options and chooses no export");
+    bail!("the client sent {MAX_OPTIONS} options without selecting an export");
 }
 
-/// Serves requests. They are answered in order while the disk answers; when it hangs they wait
-/// aside, so that the connection stays readable and reads after it heals are not behind writes.
+/// Serves requests in order. While the disk hangs they wait in separate tasks, so that the connection stays readable
+/// and, after recovery, reads are not queued behind writes.
 async fn transmission(client: Client, export: Arc<Export>, mut reader: Reader, writer: OwnedWriteHalf) -> Result<()> {
     let writer = Arc::new(Mutex::new(writer));
     let waiting = Arc::new(Semaphore::new(MAX_WAITING));
@@ -108,7 +108,7 @@ async fn transmission(client: Client, export: Arc<Export>, mut reader: Reader, w
     loop {
         let mut header = [0; proto::REQUEST_HEADER];
         if let Err(error) = reader.read_exact(&mut header).await {
-            // A client that closes between requests has simply gone (its emulator ended).
+            // EOF between requests is a normal disconnect: the emulator exited.
             return if error.kind() == std::io::ErrorKind::UnexpectedEof { Ok(()) } else { Err(error.into()) };
         }
         let request = proto::parse_request(&header)?;
@@ -118,11 +118,11 @@ async fn transmission(client: Client, export: Arc<Export>, mut reader: Reader, w
         let mut data = Vec::new();
         if matches!(request.command, Command::Write { .. }) {
             data.resize(request.length as usize, 0);
-            reader.read_exact(&mut data).await.context("the data of a write")?;
+            reader.read_exact(&mut data).await.context("read the write payload")?;
         }
         let data = Bytes::from(data);
         if !export.is_hung(client.host) {
-            let reply = answer(&client, &export, request, &data);
+            let reply = build_reply(&client, &export, request, &data);
             writer.lock().await.write_all(&reply).await?;
             continue;
         }
@@ -131,15 +131,15 @@ async fn transmission(client: Client, export: Arc<Export>, mut reader: Reader, w
         while waiters.try_join_next().is_some() {}
         waiters.spawn(async move {
             export.until_it_answers(client.host).await;
-            let reply = answer(&client, &export, request, &data);
-            // When the client has gone meanwhile, its connection's loop sees that too.
+            let reply = build_reply(&client, &export, request, &data);
+            // If the client has disconnected meanwhile, the connection loop notices too.
             let _ = writer.lock().await.write_all(&reply).await;
             drop(permit);
         });
     }
 }
 
-fn answer(client: &Client, export: &Export, request: Request, data: &Bytes) -> Vec<u8> {
+fn build_reply(client: &Client, export: &Export, request: Request, data: &Bytes) -> Vec<u8> {
     match perform(client, export, request, data) {
         Ok(read) => [&proto::reply_header(request.cookie, None)[..], &read].concat(),
         Err(error) => proto::reply_header(request.cookie, Some(error)).to_vec(),

@@ -1,4 +1,4 @@
-//! A client that speaks frames by hand, over a pair of sockets.
+//! NBD connection tests with a hand-written client over a socket pair.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::*;
 const HOST: HostId = HostId(1);
 const SIZE: u64 = 1 << 20;
 /// Far longer than anything takes here; only a failure waits for it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 const READ: u16 = 0;
 const WRITE: u16 = 1;
@@ -57,7 +57,7 @@ impl Client {
         Self { stream, server }
     }
 
-    /// Sends GO; answers the kinds of the replies up to the last.
+    /// Sends GO and returns the reply types up to the final one.
     async fn go(&mut self, name: &str) -> Vec<u32> {
         let data = [&(name.len() as u32).to_be_bytes()[..], name.as_bytes(), &[0, 0]].concat();
         let option = [&b"IHAVEOPT"[..], &7u32.to_be_bytes(), &(data.len() as u32).to_be_bytes(), &data].concat();
@@ -93,7 +93,10 @@ impl Client {
     /// The error number of the next reply.
     async fn reply(&mut self) -> u32 {
         let mut header = [0; 16];
-        tokio::time::timeout(PATIENCE, self.stream.read_exact(&mut header)).await.expect("in time").expect("a reply");
+        tokio::time::timeout(TEST_TIMEOUT, self.stream.read_exact(&mut header))
+            .await
+            .expect("in time")
+            .expect("a reply");
         u32::from_be_bytes(header[4..8].try_into().expect("four bytes"))
     }
 
@@ -116,7 +119,7 @@ impl Client {
     }
 
     async fn ended(self) -> Result<()> {
-        tokio::time::timeout(PATIENCE, self.server).await.expect("in time").expect("no panic")
+        tokio::time::timeout(TEST_TIMEOUT, self.server).await.expect("in time").expect("no panic")
     }
 }
 
@@ -134,14 +137,14 @@ async fn power_loss_ends_the_connection_and_keeps_what_was_flushed() {
 }
 
 #[tokio::test]
-async fn a_hanging_disk_answers_after_it_heals() {
+async fn hung_disk_replies_after_recovery() {
     let mut lab = Fixture::connected().await;
     lab.disk.hang(HOST, true);
     lab.client.send(WRITE, 0, 512, &[b'a'; 512]).await;
-    // An answer would be here at once; that none came is what a short wait can show.
+    // A reply would arrive immediately, so a short wait shows that none was sent.
     let mut byte = [0];
     let silent = tokio::time::timeout(Duration::from_millis(100), lab.client.stream.read(&mut byte)).await;
-    assert!(silent.is_err(), "a hanging disk must not answer");
+    assert!(silent.is_err(), "a hung disk must not reply");
     lab.disk.hang(HOST, false);
     assert_eq!(lab.client.reply().await, 0);
     assert_eq!(lab.client.read(0).await, b'a');
@@ -160,7 +163,7 @@ async fn a_write_that_hung_when_power_was_lost_never_happens() {
 }
 
 #[tokio::test]
-async fn requests_outside_the_disk_are_refused_and_the_connection_goes_on() {
+async fn invalid_requests_are_rejected_and_the_connection_survives() {
     let mut lab = Fixture::connected().await;
     lab.client.send(READ, SIZE, 512, &[]).await;
     assert_eq!(lab.client.reply().await, ReplyError::Invalid as u32);
@@ -170,15 +173,15 @@ async fn requests_outside_the_disk_are_refused_and_the_connection_goes_on() {
 }
 
 #[tokio::test]
-async fn a_frame_that_is_none_ends_the_connection_in_words() {
+async fn bad_magic_closes_the_connection_with_an_error() {
     let mut lab = Fixture::connected().await;
     lab.client.stream.write_all(&[0; 28]).await.expect("bytes");
-    let error = lab.client.ended().await.expect_err("a refusal");
+    let error = lab.client.ended().await.expect_err("a protocol error");
     assert_eq!(error.to_string(), "request magic 0x0 is wrong");
 }
 
 #[tokio::test]
-async fn an_unknown_export_is_refused_and_a_known_one_can_follow() {
+async fn unknown_export_is_rejected_and_a_known_one_can_follow() {
     let lab = Fixture::connected().await;
     let mut client = Client::connect(&lab.disk, &lab.power).await;
     assert_eq!(client.go("nothing").await, [proto::ERROR_UNKNOWN]);

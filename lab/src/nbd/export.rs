@@ -1,4 +1,4 @@
-//! One disk of the block server: a sparse file with the durable bytes, a volatile layer over it.
+//! One disk of the block server: a sparse file with the durable data, and a volatile write cache over it.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -17,10 +17,10 @@ use crate::clock;
 use crate::state::HostId;
 use crate::witness::{Witness, WriteRecord, head_text};
 
-/// A disk's cache is not endless: above this a host's oldest promise is kept early, as real disks
-/// do. A lying disk (`--ignore-flush`) holds more before it gives in.
+/// Cache limit per host, above which its writes are flushed early, as on a real disk. A disk with `--ignore-flush` has
+/// a larger limit.
 const VOLATILE_LIMIT: usize = 64 << 20;
-const LYING_LIMIT: usize = 1 << 30;
+const IGNORE_FLUSH_LIMIT: usize = 1 << 30;
 
 pub struct Export {
     name: String,
@@ -32,7 +32,7 @@ pub struct Export {
     witness: Option<Witness>,
 }
 
-/// Proof that a host still had power when the layer's lock was taken.
+/// Checks that a host still has power while the overlay's lock is held.
 pub trait Powered {
     fn is_powered(&self) -> bool;
 }
@@ -76,7 +76,7 @@ impl Export {
     pub fn write(&self, id: HostId, host: &impl Powered, offset: u64, data: &Bytes, force: bool) -> io::Result<()> {
         let mut overlay = self.lock(host)?;
         overlay.write(id, offset, data);
-        // Under the lock: records stand in the order in which writes became visible.
+        // Record under the lock, so that records are in the order in which writes became visible.
         self.record(&WriteRecord {
             t_ns: clock::now_ns(),
             host: id.0,
@@ -87,12 +87,12 @@ impl Export {
         });
         if force && !self.ignore_flush {
             let extents = overlay.flush_range(id, offset, data.len());
-            self.settle(extents)?;
+            self.persist(extents)?;
         }
-        let limit = if self.ignore_flush { LYING_LIMIT } else { VOLATILE_LIMIT };
+        let limit = if self.ignore_flush { IGNORE_FLUSH_LIMIT } else { VOLATILE_LIMIT };
         if overlay.volatile_bytes(id) > limit {
             let extents = overlay.flush(id);
-            self.settle(extents)?;
+            self.persist(extents)?;
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ impl Export {
             return Ok(());
         }
         let extents = overlay.flush(id);
-        self.settle(extents)
+        self.persist(extents)
     }
 
     pub fn lose_power(&self, host: HostId) -> usize {
@@ -123,10 +123,10 @@ impl Export {
         self.hung.borrow().contains(&host)
     }
 
-    /// Returns when the disk does not hang for this host (any more).
+    /// Waits until the disk is not hung for this host.
     pub async fn until_it_answers(&self, host: HostId) {
         let mut hung = self.hung.subscribe();
-        // The sender lives as long as the export, so waiting cannot fail while we are here.
+        // Cannot fail: the sender lives as long as the export.
         let _ = hung.wait_for(|hosts| !hosts.contains(&host)).await;
     }
 
@@ -136,9 +136,9 @@ impl Export {
         }
     }
 
-    /// The lab models power loss of hosts, not of the machine it runs on: reaching the page cache
-    /// is durable here, and a sync would only slow the emulated disks down.
-    fn settle(&self, extents: Vec<Extent>) -> io::Result<()> {
+    /// Writes extents to the file without a sync. The lab models power loss of hosts, not of this machine, so the page
+    /// cache counts as durable and a sync would only slow the disks down.
+    fn persist(&self, extents: Vec<Extent>) -> io::Result<()> {
         for extent in extents {
             self.durable.write_all_at(&extent.data, extent.offset)?;
         }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_lies_about_flush_loses_what_it_promised() {
+    fn ignore_flush_loses_acknowledged_writes() {
         let directory = tempfile::tempdir().expect("a directory");
         let disk = disk(directory.path(), true);
         disk.write(HOST, &On, 0, &sector(b'a'), true).expect("write");

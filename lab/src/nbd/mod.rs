@@ -1,8 +1,8 @@
-//! The lab's block server: NBD over a Unix socket a host, disks that lose what was not flushed
-//! when their host loses power, and a witness of every write to a shared disk.
+//! The lab's block server: NBD on one Unix socket per host. Its disks lose a host's unflushed writes when that host
+//! loses power, and every write to a shared disk is recorded in a witness file.
 //!
-//! Path of a write: `connection` parses the frame (`proto`) -> [`export::Export`] puts it in its
-//! volatile layer (`overlay`) and records it -> FLUSH or FUA moves it to the file.
+//! `connection` parses a write (`proto`), and [`export::Export`] stores it in the volatile cache (`overlay`) and
+//! records it. FLUSH or FUA moves it to the file.
 
 mod connection;
 pub mod export;
@@ -23,14 +23,14 @@ use crate::state::{HostId, LabConfig};
 use crate::witness::EventRecord;
 use export::Export;
 
-/// Name of the export that each host has for itself; the file behind it is the host's own.
+/// The export name of each host's local disk, which is backed by a per-host file.
 pub const OWN_DISK: &str = "disk";
 pub const OWN_DISK_BYTES: u64 = 4 << 30;
 
-/// A guest's root disk; its file is laid before the server starts.
+/// A guest's root disk. Its file is installed before the server starts.
 pub const ROOT_DISK: &str = "root";
 
-/// Where UEFI keeps what belongs to that disk.
+/// The UEFI variable store for that disk.
 pub const VARIABLES: &str = "efivars";
 
 /// Shared exports, attached to every host in this order.
@@ -44,15 +44,15 @@ pub const SHARED: &[(&str, u64)] = &[
     (VARIABLES, 2 << 20),
 ];
 
-/// A host's power as its connections see it: the number changes when power is lost, and with it
-/// every connection made before ends and everything that it still asks is refused.
+/// A host's power generation, incremented on power loss. That closes all earlier connections and rejects their pending
+/// requests.
 pub type Incarnation = u64;
 
 pub struct BlockServer {
     hosts: BTreeMap<HostId, HostDisks>,
 }
 
-/// One host's way to its disks.
+/// The disks as one host sees them.
 struct HostDisks {
     incarnation: watch::Sender<Incarnation>,
     /// `disk` and the shared exports, by the names that this host uses.
@@ -60,7 +60,7 @@ struct HostDisks {
 }
 
 impl BlockServer {
-    /// Opens all files and starts to listen on every host's socket.
+    /// Opens all files and listens on every host's socket.
     pub fn start(dir: &LabDir, config: &LabConfig) -> Result<Arc<Self>> {
         std::fs::create_dir_all(dir.disks()).with_context(|| format!("create {}", dir.disks().display()))?;
         let mut shared = BTreeMap::new();
@@ -106,12 +106,12 @@ impl BlockServer {
         }
     }
 
-    /// The host's power is gone, now: answers the bytes that were never flushed. Its connections
-    /// end, and nothing that they still hold reaches a disk.
+    /// Cuts a host's power and returns the number of unflushed bytes lost. Its connections close, and none of their
+    /// pending requests reaches a disk.
     pub fn lose_power(&self, host: HostId) -> usize {
         let Some(disks) = self.hosts.get(&host) else { return 0 };
-        // First the number, then the layers: an operation checks the number under the layer's
-        // lock, so it either came before and is dropped here, or is refused.
+        // Increment first, then drop the cached writes. An operation checks the generation under the overlay's lock, so
+        // it is either dropped here or rejected.
         disks.incarnation.send_modify(|number| *number += 1);
         let mut lost = 0;
         for export in disks.exports.values() {
@@ -121,7 +121,7 @@ impl BlockServer {
         lost
     }
 
-    /// Requests of this host to the export wait until it is set back: a disk that hangs.
+    /// Makes this host's requests to the export hang, or resumes them.
     pub fn hang(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
         let disks = self.hosts.get(&host).with_context(|| format!("this lab has no {host}"))?;
         let names = || disks.exports.keys().copied().collect::<Vec<_>>().join(", ");
@@ -132,7 +132,7 @@ impl BlockServer {
         Ok(())
     }
 
-    /// Bytes of a host on all its disks that a power loss would take.
+    /// The host's unflushed bytes on all disks.
     pub fn volatile_bytes(&self, host: HostId) -> usize {
         let Some(disks) = self.hosts.get(&host) else { return 0 };
         disks.exports.values().map(|export| export.volatile_bytes(host)).sum()

@@ -1,10 +1,9 @@
-//! The volatile part of a disk: sectors that were written and not flushed, by the host that wrote
-//! them. Pure; the server applies what [`Overlay::flush`] answers to the durable file.
+//! A disk's volatile write cache: unflushed sectors, by the host that wrote them. It does no I/O; the server writes the
+//! result of [`Overlay::flush`] to the durable file.
 //!
-//! A shared disk has several writers. All see the newest write at once; power loss of one host
-//! takes away that host's unflushed sectors alone, and an older write of another host below them
-//! comes back. At most one version a host is kept for a sector, because a host's flush or loss
-//! always covers all of its versions.
+//! A shared disk has several writers, and all see the newest write at once. A host's power loss drops only its
+//! unflushed sectors, which exposes any older write of another host. At most one version per host is kept for a sector,
+//! because a flush or power loss always covers all of that host's versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +11,7 @@ use bytes::Bytes;
 
 use crate::state::HostId;
 
-/// Requests are aligned to it; the handshake tells clients so.
+/// The request alignment, which the handshake advertises.
 pub const SECTOR: usize = 512;
 
 struct Version {
@@ -27,19 +26,19 @@ pub struct Extent {
     pub data: Vec<u8>,
 }
 
-/// Extents are joined up to this size, so that one flush needs no buffer of its own size.
+/// Extents are merged up to this size, so that a flush needs no single huge buffer.
 const MAX_EXTENT: usize = 1 << 20;
 
 #[derive(Default)]
 pub struct Overlay {
-    /// Versions of a sector, oldest first, each of another writer.
+    /// Versions of each sector, oldest first, at most one per writer.
     sectors: BTreeMap<u64, Vec<Version>>,
     dirty: BTreeMap<HostId, BTreeSet<u64>>,
 }
 
 impl Overlay {
-    /// Takes a write in; it is visible to every reader from now on. `offset` and the length are
-    /// multiples of [`SECTOR`], checked where the request was parsed.
+    /// Caches a write, which is visible to all readers at once. `offset` and the length are multiples of [`SECTOR`], as
+    /// checked when the request was parsed.
     pub fn write(&mut self, writer: HostId, offset: u64, data: &Bytes) {
         debug_assert!(offset.is_multiple_of(SECTOR as u64) && data.len().is_multiple_of(SECTOR));
         let dirty = self.dirty.entry(writer).or_default();
@@ -52,20 +51,20 @@ impl Overlay {
         }
     }
 
-    /// Lays what is volatile over `buffer`, which holds the durable bytes from `offset` on.
+    /// Overlays the cached sectors on `buffer`, which holds the durable data from `offset` on.
     pub fn read_over(&self, offset: u64, buffer: &mut [u8]) {
         let first = offset / SECTOR as u64;
         let end = first + (buffer.len() / SECTOR) as u64;
         for (sector, versions) in self.sectors.range(first..end) {
             let Some(newest) = versions.last() else { continue };
             let at = usize::try_from(sector - first).unwrap_or(usize::MAX) * SECTOR;
-            if let Some(place) = buffer.get_mut(at..at + SECTOR) {
-                place.copy_from_slice(&newest.data);
+            if let Some(target) = buffer.get_mut(at..at + SECTOR) {
+                target.copy_from_slice(&newest.data);
             }
         }
     }
 
-    /// Makes all of a host's completed writes durable: the extents must reach the file.
+    /// Flushes all of a host's writes. The caller must write the returned extents to the file.
     pub fn flush(&mut self, writer: HostId) -> Vec<Extent> {
         let sectors = self.dirty.remove(&writer).unwrap_or_default();
         self.settle(writer, sectors)
@@ -83,7 +82,7 @@ impl Overlay {
         self.settle(writer, sectors)
     }
 
-    /// The host lost power: what it did not flush never was.
+    /// Drops a host's unflushed writes and returns their size in bytes.
     pub fn lose_power(&mut self, writer: HostId) -> usize {
         let lost = self.dirty.remove(&writer).unwrap_or_default();
         for sector in &lost {
@@ -97,13 +96,12 @@ impl Overlay {
         lost.len() * SECTOR
     }
 
-    /// Bytes that a power loss of this host would take.
+    /// The host's unflushed bytes.
     pub fn volatile_bytes(&self, writer: HostId) -> usize {
         self.dirty.get(&writer).map_or(0, |sectors| sectors.len() * SECTOR)
     }
 
-    /// Takes the writer's versions of `sectors` out, with every older version below them: durable
-    /// bytes replace those for good.
+    /// Removes the writer's versions of `sectors` and all older ones, which the durable data supersedes.
     fn settle(&mut self, writer: HostId, sectors: BTreeSet<u64>) -> Vec<Extent> {
         let mut extents: Vec<Extent> = Vec::new();
         for sector in sectors {
@@ -166,7 +164,7 @@ mod tests {
             self.apply(extents);
         }
 
-        /// One letter a sector, as every host reads them.
+        /// One letter per sector, as every host reads them.
         fn text(&self) -> String {
             let mut bytes = self.durable.clone();
             self.overlay.read_over(0, &mut bytes);

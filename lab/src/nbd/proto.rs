@@ -1,6 +1,5 @@
-//! The NBD protocol's frames: newstyle fixed handshake and simple replies. Pure parsing of bytes
-//! that a peer sent; every length is bounded before anything is allocated.
-//! Source: the protocol document of the NetworkBlockDevice project.
+//! NBD wire format: the fixed newstyle handshake and simple replies. Parsing is pure, and every length is bounded
+//! before any allocation. Source: the protocol document of the NetworkBlockDevice project.
 
 use thiserror::Error;
 
@@ -20,9 +19,9 @@ const TRANSMISSION_FLAGS: u16 = 1 | 4 | 8;
 
 pub const OPTION_HEADER: usize = 16;
 pub const REQUEST_HEADER: usize = 28;
-/// Names are short; nothing else of an option's data is used.
+/// Only the export name in an option's data is used, and names are short.
 pub const MAX_OPTION_DATA: u32 = 4096;
-/// Told to clients as the maximum block size.
+/// Advertised to clients as the maximum block size.
 pub const MAX_REQUEST: u32 = 32 << 20;
 
 pub const REPLY_ACK: u32 = 1;
@@ -37,9 +36,9 @@ pub enum ProtocolError {
     OptionMagic(u64),
     #[error("option data of {0} bytes is over the limit of {MAX_OPTION_DATA}")]
     OptionTooLong(u32),
-    #[error("option data ends early or names the export wrongly")]
+    #[error("option data is truncated or has an invalid export name")]
     OptionData,
-    #[error("client flags {0:#x} ask for what the server did not offer")]
+    #[error("client flags {0:#x} include flags that the server did not offer")]
     ClientFlags(u32),
     #[error("request magic {0:#x} is wrong")]
     RequestMagic(u32),
@@ -71,8 +70,8 @@ pub enum Command {
     Other(u16),
 }
 
-/// A request of the transmission phase. `offset` and `length` are as the client sent them; ask
-/// [`Request::fits`] before using them.
+/// A request of the transmission phase. `offset` and `length` are unvalidated; call [`Request::fits`] before using
+/// them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Request {
     pub command: Command,
@@ -98,7 +97,7 @@ pub fn greeting() -> [u8; 18] {
     bytes
 }
 
-/// Checks what the client answered to the greeting.
+/// Validates the client's handshake flags.
 pub fn check_client_flags(bytes: [u8; 4]) -> Result<(), ProtocolError> {
     let flags = u32::from_be_bytes(bytes);
     if flags & !u32::from(FLAG_FIXED_NEWSTYLE | FLAG_NO_ZEROES) != 0 {
@@ -125,12 +124,12 @@ pub fn parse_option_header(bytes: &[u8; OPTION_HEADER]) -> Result<OptionHeader, 
     Ok(OptionHeader { raw, kind, length })
 }
 
-/// The export's name in the data of INFO and GO: length, name, count of information requests, those.
+/// Parses the export name from INFO or GO data: name length, name, request count, information requests.
 pub fn parse_export_name(data: &[u8]) -> Result<&str, ProtocolError> {
-    let (length, rest) = data.split_first_chunk::<4>().ok_or(ProtocolError::OptionData)?;
+    let (length, remaining) = data.split_first_chunk::<4>().ok_or(ProtocolError::OptionData)?;
     let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| ProtocolError::OptionData)?;
-    let (name, rest) = rest.split_at_checked(length).ok_or(ProtocolError::OptionData)?;
-    let (count, requests) = rest.split_first_chunk::<2>().ok_or(ProtocolError::OptionData)?;
+    let (name, remaining) = remaining.split_at_checked(length).ok_or(ProtocolError::OptionData)?;
+    let (count, requests) = remaining.split_first_chunk::<2>().ok_or(ProtocolError::OptionData)?;
     if requests.len() != usize::from(u16::from_be_bytes(*count)) * 2 {
         return Err(ProtocolError::OptionData);
     }
@@ -147,7 +146,7 @@ pub fn option_reply(option: u32, reply: u32, data: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Information about an export: size and flags, then block sizes (least, preferred, most).
+/// The export's INFO replies: size and flags, then the minimum, preferred and maximum block sizes.
 pub fn export_information(size: u64) -> [Vec<u8>; 2] {
     let mut export = vec![0, 0];
     export.extend_from_slice(&size.to_be_bytes());
@@ -174,7 +173,7 @@ pub fn parse_request(bytes: &[u8; REQUEST_HEADER]) -> Result<Request, ProtocolEr
         other => Command::Other(other),
     };
     let request = Request { command, cookie: u64_at(bytes, 8), offset: u64_at(bytes, 16), length: u32_at(bytes, 24) };
-    // The data of a write follows on the wire: one that is too long cannot be skipped, only left.
+    // A write's payload follows on the wire, so an oversized one cannot be skipped; close the connection.
     if matches!(command, Command::Write { .. }) && request.length > MAX_REQUEST {
         return Err(ProtocolError::WriteTooLong(request.length));
     }
@@ -233,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_outside_the_disk_or_its_sectors_are_refused() {
+    fn out_of_range_and_unaligned_requests_are_rejected() {
         const SIZE: u64 = 1 << 20;
         let fits = |kind, offset, length| parse_request(&request(kind, offset, length)).unwrap().fits(SIZE);
         assert_eq!(fits(0, SIZE - 512, 512), Ok(()));
@@ -252,19 +251,19 @@ mod tests {
     }
 
     #[test]
-    fn frames_with_wrong_magic_are_refused() {
+    fn frames_with_wrong_magic_are_rejected() {
         assert_eq!(parse_request(&[0; REQUEST_HEADER]), Err(ProtocolError::RequestMagic(0)));
         assert_eq!(parse_option_header(&[0; OPTION_HEADER]), Err(ProtocolError::OptionMagic(0)));
     }
 
     #[test]
-    fn hostile_option_lengths_are_refused() {
+    fn invalid_option_lengths_are_rejected() {
         let mut header = [0; OPTION_HEADER];
         header[..8].copy_from_slice(&OPTION_MAGIC.to_be_bytes());
         header[12..].copy_from_slice(&u32::MAX.to_be_bytes());
         assert_eq!(parse_option_header(&header), Err(ProtocolError::OptionTooLong(u32::MAX)));
 
-        let data = |name_length: u32, rest: &[u8]| [&name_length.to_be_bytes()[..], rest].concat();
+        let data = |name_length: u32, remaining: &[u8]| [&name_length.to_be_bytes()[..], remaining].concat();
         assert_eq!(parse_export_name(&data(4, b"disk\0\0")), Ok("disk"));
         assert_eq!(parse_export_name(&data(4, b"disk\0\x01\0\x03")), Ok("disk"));
         for wrong in [

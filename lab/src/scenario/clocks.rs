@@ -1,5 +1,5 @@
-//! `lab show clocks`: the clocks of three hosts run through 400 days, then hostd is off for two years. The site commits at every step,
-//! and each host always has a certificate that is good.
+//! `lab show clocks`: advances the clocks of three hosts by 400 days, then stops hostd for two years. At every step the
+//! site must commit and each host must have a valid certificate.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::state::HostId;
 
 const STEPS: u32 = 10;
 const STEP_DAYS: u32 = 40;
-/// Away from every host: no certificate that was made before is good.
+/// Long enough for every earlier certificate to expire.
 const OFF_DAYS: u32 = 730;
-const RENEWED_WITHIN: Duration = Duration::from_secs(60);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.form_cluster().await?;
@@ -24,49 +24,50 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         day += STEP_DAYS;
         stage.say(&format!("day {day}"));
         for host in stage.hosts() {
-            pass(stage, host, STEP_DAYS).await?;
+            advance_clock(stage, host, STEP_DAYS).await?;
         }
-        // Whoever starts shakes hands with all others anew.
+        // A restart forces new TLS handshakes with all peers.
         let restarted = HostId((step % 3 + 1) as u8);
         stage.sh(restarted, "service hostd stop; service hostd start").await?;
-        goes_on(stage, restarted, day).await?;
+        verify_site(stage, restarted, day).await?;
     }
-    table.row("days with hostd restarted by turns", day.to_string(), "400");
+    table.row("days with rotating hostd restarts", day.to_string(), "400");
 
     stage.say("hostd is off on all hosts, for two years");
     for host in stage.hosts() {
         stage.sh(host, "service hostd stop").await?;
     }
     for host in stage.hosts() {
-        pass(stage, host, OFF_DAYS).await?;
+        advance_clock(stage, host, OFF_DAYS).await?;
         stage.sh(host, "service hostd start").await?;
     }
-    goes_on(stage, HostId(2), day + OFF_DAYS).await?;
+    verify_site(stage, HostId(2), day + OFF_DAYS).await?;
     let log = stage.quorate(HostId(1), &["events", "--from", "oldest"]).await?;
     let issued = log.lines().filter(|line| line.contains("CertificateIssued")).count();
-    // Each host's first, one at two thirds of its year, one after the two years. A host that its answer did not reach asks once more.
+    // Per host: the initial certificate, a renewal after two thirds of a year, and one after the two years. A lost
+    // response adds a retry.
     let (least, most) = (3 * stage.host_count(), 4 * stage.host_count());
-    table.row("certificates issued", issued.to_string(), "three a host, and one for an answer that was lost");
+    table.row("certificates issued", issued.to_string(), "three per host, plus one per lost response");
     ensure!((least..=most).contains(&issued), "{issued} certificates were issued");
     table.print();
     Ok(())
 }
 
-async fn pass(stage: &Stage, host: HostId, days: u32) -> Result<()> {
+async fn advance_clock(stage: &Stage, host: HostId, days: u32) -> Result<()> {
     stage.sh(host, &format!("date -s @$(($(date +%s) + {days} * 86400))")).await?;
     Ok(())
 }
 
-/// There is a leader, all hosts are up, something is committed, every certificate is good, and nobody has an alarm.
-async fn goes_on(stage: &Stage, asked: HostId, day: u32) -> Result<()> {
-    stage.hostd_answers(asked).await?;
-    stage.leader(asked).await?;
+/// Checks that there is a leader, all hosts are up, a write commits, and no host has an alarm.
+async fn verify_site(stage: &Stage, via: HostId, day: u32) -> Result<()> {
+    stage.hostd_answers(via).await?;
+    stage.leader(via).await?;
     stage.hosts_are_up().await?;
-    stage.quorate(asked, &["host", "set", "host1", "--failure-domain", &format!("day{day}")]).await?;
+    stage.quorate(via, &["host", "set", "host1", "--failure-domain", &format!("day{day}")]).await?;
     for host in stage.hosts() {
-        let what = format!("{host} has a good certificate and no alarm");
+        let what = format!("{host} has a valid certificate and no alarm");
         stage
-            .until(&what, RENEWED_WITHIN, async || {
+            .until(&what, RENEWAL_TIMEOUT, async || {
                 let status = stage.query(host, &["status"]).await?;
                 let alarms = status["member"]["alarms"].as_array().context("no alarms in the status")?;
                 // The lab's links are slow, which has nothing to do with its clocks.
@@ -77,6 +78,6 @@ async fn goes_on(stage: &Stage, asked: HostId, day: u32) -> Result<()> {
             })
             .await?;
     }
-    println!("  {}", stage.sh(asked, "date -u").await?.trim());
+    println!("  {}", stage.sh(via, "date -u").await?.trim());
     Ok(())
 }

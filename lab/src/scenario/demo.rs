@@ -1,4 +1,4 @@
-//! `lab demo`: the main job from nothing to the loss of a host, which leads and runs a highly available guest.
+//! `lab demo`: forms a cluster, then powers off the leader while it runs an HA guest.
 
 use std::time::{Duration, Instant};
 
@@ -13,13 +13,13 @@ use crate::control::PowerAction;
 use crate::nbd::ROOT_DISK;
 use crate::state::HostId;
 
-/// Of a guest whose host is gone: until the last lease there is over, and its boot.
-const ELSEWHERE_WITHIN: Duration = Duration::from_secs(150);
+/// Covers lease expiry on the lost host and the guest's boot.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(150);
 
 pub async fn tell(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
 
-    stage.say("three hosts become one cluster");
+    stage.say("form a cluster of three hosts");
     stage.hosts_are_watched().await?;
     let joins = stage.form_cluster().await?;
     for (took, host) in joins.iter().zip(2..) {
@@ -29,92 +29,89 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.quorate(HostId(3), &["host", "list"]).await?;
     portal::open(stage, HostId(3)).await?;
 
-    stage.say("a highly available VM is defined on one host, and boots its disk on the one that leads");
+    stage.say("create an HA VM and boot it on the leader");
     let leader = stage.leader(HostId(1)).await?;
     let others: Vec<HostId> = stage.hosts().filter(|host| *host != leader).collect();
-    let [asker, runner] = others[..] else { anyhow::bail!("three hosts are up") };
+    let [via, runner] = others[..] else { anyhow::bail!("expected three hosts") };
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{ROOT_DISK}");
     let web1 =
-        define(stage, asker, "web1", &["--firmware", "bios", "--disk", &disk, "--host-name", "web1", "--ha"]).await?;
-    let asked_ns = stage.now_ns();
-    stage.quorate(asker, &["vm", "start", "web1", "--host", &leader.to_string()]).await?;
-    let up = web1.boots(stage, leader, asked_ns).await?;
-    table.seconds("vm start -> Linux guest in userland", (up.t_ns - asked_ns) as f64 / 1e9, "");
-    stage.quorate(asker, &["why", "web1"]).await?;
+        define(stage, via, "web1", &["--firmware", "bios", "--disk", &disk, "--host-name", "web1", "--ha"]).await?;
+    let requested_ns = stage.now_ns();
+    stage.quorate(via, &["vm", "start", "web1", "--host", &leader.to_string()]).await?;
+    let up = web1.boots(stage, leader, requested_ns).await?;
+    table.seconds("vm start -> Linux guest in userland", (up.t_ns - requested_ns) as f64 / 1e9, "");
+    stage.quorate(via, &["why", "web1"]).await?;
 
-    stage.say("another runs elsewhere, from a kernel file of the hosts");
+    stage.say("boot a second VM from a kernel file on another host");
     let kernel =
         ["--kernel", KERNEL, "--initrd", INITRD, "--cmdline", "console=ttyS0 quiet mitigations=off cryptomgr.notests"];
-    let web2 = define(stage, asker, "web2", &kernel).await?;
-    let calm = web2.start(stage, asker, runner).await?;
+    let web2 = define(stage, via, "web2", &kernel).await?;
+    let calm = web2.start(stage, via, runner).await?;
     let counts = |line: &ConsoleLine| line.vm == web2.id && line.t_ns >= calm.t_ns && Counter::parse(line).is_some();
     stage
         .until("web2 counts", BOOT_LIMIT, async || Ok(stage.console(runner)?.iter().any(counts).then_some(())))
         .await?;
-    stage.quorate(asker, &["vm", "list"]).await?;
+    stage.quorate(via, &["vm", "list"]).await?;
 
-    stage.say("what the guest says, seen from outside");
+    stage.say("the guest's console output");
     stage.console_says(leader, "quorate-guest first boot host=web1", up.t_ns, BOOT_LIMIT).await?;
-    let said = stage.console(leader)?;
-    for line in said.iter().filter(|line| line.t_ns >= asked_ns && line.line.contains("quorate-guest")) {
+    let console_lines = stage.console(leader)?;
+    for line in console_lines.iter().filter(|line| line.t_ns >= requested_ns && line.line.contains("quorate-guest")) {
         println!("  {leader} | {}", line.line);
     }
 
-    stage.say(&format!("{leader} loses its power: the leader, and the host of web1"));
+    stage.say(&format!("power off {leader}, the leader and the host of web1"));
     let lost = Instant::now();
     let lost_ns = stage.now_ns();
     stage.power(leader, PowerAction::Off).await?;
-    // A write that is refused or answered late is asked again, as its key allows.
+    // Retry a write that is rejected or times out.
     stage.echo = false;
     stage
         .until("the next commit", Duration::from_secs(60), async || {
             let done = stage
-                .try_quorate(asker, &["vm", "create", "web3", "--vcpus", "1", "--memory", "64MiB", "--kernel", KERNEL])
+                .try_quorate(via, &["vm", "create", "web3", "--vcpus", "1", "--memory", "64MiB", "--kernel", KERNEL])
                 .await?;
-            Ok((done.code == 0 || done.stderr.contains("exists already")).then_some(()))
+            Ok((done.code == 0 || done.stderr.contains("already exists")).then_some(()))
         })
         .await?;
     let commit = lost.elapsed().as_secs_f64();
     stage.echo = true;
-    table.seconds("leader's power off -> next commit (by the command line)", commit, "");
-    let next = stage.leader(asker).await?;
-    ensure!(next != leader, "{leader} is without power and cannot lead");
+    table.seconds("leader power-off -> next commit (via the CLI)", commit, "");
+    let next = stage.leader(via).await?;
+    ensure!(next != leader, "{leader} is powered off but still the leader");
     table.row("new leader", next.to_string(), "another host");
 
-    stage.say("web1 starts again, on a host that is there");
+    stage.say("web1 restarts on a surviving host");
     stage.echo = false;
     let home = stage
-        .until("web1 has another host", ELSEWHERE_WITHIN, async || {
-            Ok(web1.home(stage, asker).await.ok().filter(|home| *home != leader))
+        .until("web1 has another host", FAILOVER_TIMEOUT, async || {
+            Ok(web1.home(stage, via).await.ok().filter(|home| *home != leader))
         })
         .await?;
-    table.seconds("host's power off -> web1 is started elsewhere", lost.elapsed().as_secs_f64(), "<= 40 s");
+    table.seconds("host power-off -> web1 starts elsewhere", lost.elapsed().as_secs_f64(), "<= 40 s");
     let again = web1.boots(stage, home, lost_ns).await?;
     stage.echo = true;
     table.seconds("  -> and its userland is reached", (again.t_ns - lost_ns) as f64 / 1e9, "");
-    stage.quorate(asker, &["host", "show", &leader.to_string()]).await?;
-    stage.quorate(asker, &["vm", "list"]).await?;
-    stage.quorate(asker, &["events", "--from", "oldest", "--entity", "vm/web1"]).await?;
+    stage.quorate(via, &["host", "show", &leader.to_string()]).await?;
+    stage.quorate(via, &["vm", "list"]).await?;
+    stage.quorate(via, &["events", "--from", "oldest", "--entity", "vm/web1"]).await?;
 
-    stage.say("web2 did not notice");
+    stage.say("web2 is unaffected");
     let lines = stage.console(runner)?;
     let mine = lines.iter().filter(|line| line.vm == web2.id && line.t_ns >= calm.t_ns);
     let counters: Vec<Counter> = mine.filter_map(Counter::parse).collect();
     let before = counters.iter().rfind(|counter| counter.t_ns < lost_ns);
     let after = counters.last();
     let (Some(before), Some(after)) = (before, after) else { anyhow::bail!("the guest's counter was never seen") };
-    ensure!(
-        after.n > before.n && after.boot == before.boot,
-        "the counter stood still or began anew: {before:?}, {after:?}"
-    );
+    ensure!(after.n > before.n && after.boot == before.boot, "the counter stalled or restarted: {before:?}, {after:?}");
     table.row("its counter when the leader was lost", before.n.to_string(), "");
-    table.row("its counter now, same boot", after.n.to_string(), "goes on");
+    table.row("its counter now, same boot", after.n.to_string(), "increasing");
     if let Some((gap, from, to)) = largest_gap(&counters) {
         table.row("largest gap between two lines", format!("{gap:.2} s ({from} -> {to})"), "");
     }
 
-    stage.say("its own history: who was where and for how long, and who led");
-    Access::of(stage, asker).await?.ask_history(stage, &others, &[VMS, LEADERS])?;
+    stage.say("history: VM placements and leaders");
+    Access::of(stage, via).await?.ask_history(stage, &others, &[VMS, LEADERS])?;
 
     table.print();
     Ok(())
@@ -125,9 +122,9 @@ const VMS: &str = "SELECT name, status, host_name, ROUND((to_ms - from_ms) / 100
 const LEADERS: &str =
     "SELECT host_name AS leader, ROUND((to_ms - from_ms) / 1000.0, 1) AS seconds FROM v1_leaders ORDER BY from_ms";
 
-async fn define(stage: &Stage, asked: HostId, name: &str, more: &[&str]) -> Result<Guest> {
+async fn define(stage: &Stage, via: HostId, name: &str, more: &[&str]) -> Result<Guest> {
     let words: Vec<&str> =
         ["vm", "create", name, "--vcpus", "1", "--memory", "256MiB"].iter().chain(more).copied().collect();
-    stage.quorate(asked, &words).await?;
-    Guest::defined(stage, asked, name).await
+    stage.quorate(via, &words).await?;
+    Guest::defined(stage, via, name).await
 }

@@ -1,6 +1,6 @@
-//! `lab show domains`: storage domains on three Debian hosts with our package, a kernel NFS server, shared LUNs and an iSCSI target. What an
-//! administrator types is in the scripts of `lab/domains`; [`spm`] takes the storage manager away in the middle of its work, and
-//! [`lease`] the host of a guest.
+//! `lab show domains`: storage domains on three Debian hosts with a kernel NFS server, shared LUNs and an iSCSI target.
+//! The admin commands are in the scripts of `lab/domains`. [`spm`] fails the SPM during jobs, and [`lease`] fails a
+//! guest's host.
 
 mod lease;
 mod multipath;
@@ -24,9 +24,9 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/domains");
 const SCRIPT_TIMEOUT_S: u64 = 3600;
 /// The smoke test takes a minute or two.
 const SMOKE_TIMEOUT_S: u64 = 480;
-/// It has the exports and the target, and nothing happens to it.
+/// Serves the exports and the iSCSI target. No fault is injected on it.
 const SERVER: HostId = HostId(1);
-const TYPIST: HostId = HostId(2);
+const CLIENT_HOST: HostId = HostId(2);
 /// Lines for hostd.toml: storage work starves an emulated host for longer than the default election timeout.
 pub const SLOW_TIMERS: &str = "[timers]\nheartbeat_ms = 500\nelection_min_ms = 2500\nelection_max_ms = 3900\n";
 /// Loading one stops an emulated host for seconds, so that is done before it is a member of a cluster.
@@ -34,7 +34,7 @@ const STORAGE_MODULES: &str = "nfsv3 nfsv4 rpcsec_gss_krb5 iscsi_tcp sd_mod dm_m
 /// Extracts what [`bundle`] packed into /root/domains.
 pub const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root";
 
-/// All of them take an hour, and none needs another.
+/// The parts are independent and take an hour in total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
     /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.
@@ -45,19 +45,19 @@ pub enum Part {
     Types,
     /// A guest fills a thin disk and its LUN.
     Growth,
-    /// The SPM is paused, cut off and switched off in the middle of its jobs.
+    /// The SPM is paused, partitioned and powered off during its jobs.
     Spm,
     /// Snapshots and merges under a busy guest.
     Snapshots,
-    /// The site is destroyed; a new one takes its domains, and two of oVirt.
+    /// Destroy the site, then import its domains and two oVirt domains into a new one.
     Import,
 }
 
-/// Without `parts`, all.
+/// Runs all parts if `parts` is empty.
 pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
     prepare(stage, "").await?;
     if parts != [Part::Multipath] {
-        script(stage, TYPIST, "add").await?;
+        script(stage, CLIENT_HOST, "add").await?;
     }
     for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
         stage.hosts_are_up().await?;
@@ -68,12 +68,12 @@ pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<(
             }
             Part::Types => {
                 for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
-                    script(stage, TYPIST, &format!("life {domain}")).await?;
+                    script(stage, CLIENT_HOST, &format!("life {domain}")).await?;
                 }
             }
-            Part::Growth => script(stage, TYPIST, "fill").await?,
+            Part::Growth => script(stage, CLIENT_HOST, "fill").await?,
             Part::Spm => spm::tell(stage).await?,
-            Part::Snapshots => script(stage, TYPIST, &format!("load {snapshots}")).await?,
+            Part::Snapshots => script(stage, CLIENT_HOST, &format!("load {snapshots}")).await?,
             Part::Multipath => multipath::run(stage).await?,
             Part::Import => import(stage).await?,
         }
@@ -91,15 +91,18 @@ pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId,
 }
 
 async fn import(stage: &Stage) -> Result<()> {
-    script(stage, TYPIST, "stock").await?;
+    script(stage, CLIENT_HOST, "stock").await?;
     stage.say("the site is destroyed");
     stage.sh(SERVER, "systemctl stop hostd; cd /root/domains; ./make-ovirt-domain /srv/nas/ovirt writer.raw").await?;
-    stage.power(TYPIST, PowerAction::Off).await?;
-    let heir = HostId(3);
+    stage.power(CLIENT_HOST, PowerAction::Off).await?;
+    let successor = HostId(3);
     stage
-        .sh(heir, "systemctl stop hostd; find /var/lib/quorate -mindepth 1 -maxdepth 1 ! -name images -exec rm -r {} +")
+        .sh(
+            successor,
+            "systemctl stop hostd; find /var/lib/quorate -mindepth 1 -maxdepth 1 ! -name images -exec rm -r {} +",
+        )
         .await?;
-    script(stage, heir, "import").await
+    script(stage, successor, "import").await
 }
 
 async fn script(stage: &Stage, host: HostId, line: &str) -> Result<()> {
@@ -118,7 +121,7 @@ async fn script_within(stage: &Stage, host: HostId, line: &str, timeout_s: u64) 
 
 /// Installs the package and forms the site. `settings` are top-level lines for hostd.toml.
 async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
-    stage.say("our package, the scripts and their guests come to each host");
+    stage.say("copy the package, scripts and guest images to each host");
     bundle(stage, &install::package(&stage.dir.root().join("package"))?)?;
     try_join_all(stage.hosts().map(async |host| {
         let address = host.address();
@@ -143,7 +146,7 @@ async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
     stage.sh(SERVER, hand_over).await.map(drop)
 }
 
-/// On a disk that all hosts see, which is quicker than their agents.
+/// Writes the bundle to a shared disk, which is faster than pushing it through the agents.
 pub fn bundle(stage: &Stage, package: &Path) -> Result<()> {
     let (work, images) = (package.parent().context("the package has no directory")?, Images::current(&stage.dir)?);
     let lines = r#"rm -rf domains; cp -r "$1" domains; cd domains; cp "$2" quorate.deb; cp "$3" guest-vmlinuz; cp "$4" guest-initrd.gz

@@ -1,5 +1,5 @@
-//! `lab show failover`: the leader loses its power, or its disk hangs, again and again; how long until the next commit? With
-//! `--delay-ms` on slow links.
+//! `lab show failover`: repeatedly powers off the leader or hangs its disk, and measures the time to the next commit.
+//! `--delay-ms` adds link latency.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use crate::control::{LinkChange, PowerAction};
 use crate::nbd::OWN_DISK;
 use crate::state::HostId;
 
-/// `election_min_ms` of `lab/hostd.toml.in`, less what clocks are apart.
+/// `election_min_ms` of `lab/hostd.toml.in`, minus clock skew.
 const ELECTION_MIN_NS: u64 = 500_000_000;
 
 /// How the leader is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Blow {
+enum Fault {
     PowerOff,
-    /// Its own disk takes no write and answers nothing: a gray leader.
+    /// Its system disk hangs (a gray leader).
     DiskHangs,
 }
 
 pub async fn tell(stage: &mut Stage, runs: u32, options: &StoryOptions) -> Result<()> {
-    let blow = if options.hang { Blow::DiskHangs } else { Blow::PowerOff };
+    let fault = if options.hang { Fault::DiskHangs } else { Fault::PowerOff };
     stage.form_cluster().await?;
     if options.delay_ms > 0 {
         let timers = Timers::for_links(options.delay_ms);
@@ -39,12 +39,12 @@ pub async fn tell(stage: &mut Stage, runs: u32, options: &StoryOptions) -> Resul
     stage.echo = false;
     let (mut seconds, mut emulator_stops) = (Vec::new(), 0);
     while seconds.len() < runs as usize {
-        match lose_the_leader(stage, &probe, blow).await {
+        match lose_the_leader(stage, &probe, fault).await {
             Ok(Failover { lost, next, took_s }) => {
                 seconds.push(took_s);
                 println!("  run {:2}: {lost} lost, {next} leads, next commit after {took_s:.2} s", seconds.len());
             }
-            // Known of the emulator, see docs/operations/lab.md. Hosts that all answer have broken a promise instead.
+            // Known emulator hang, see docs/development/lab.md. If all hosts respond, the failure is real.
             Err(error) if emulator_stops < runs / 5 && stage.revive(None).await? => {
                 emulator_stops += 1;
                 println!("  this run does not count: {}", first_line(&error));
@@ -55,25 +55,25 @@ pub async fn tell(stage: &mut Stage, runs: u32, options: &StoryOptions) -> Resul
         caught_up(stage).await?;
     }
     let mut table = Table::default();
-    let what = match blow {
-        Blow::PowerOff => "leader's power off -> next commit",
-        Blow::DiskHangs => "leader's disk hangs: largest gap between commits",
+    let what = match fault {
+        Fault::PowerOff => "leader power-off -> next commit",
+        Fault::DiskHangs => "leader's disk hangs: largest gap between commits",
     };
     table.row(what, spread(&mut seconds), "max <= 1.5 s at the default timers");
-    table.row("commits answered in all", probe.commits().to_string(), "");
-    table.row("runs that the emulator stopped, not counted", emulator_stops.to_string(), "");
+    table.row("total commits acknowledged", probe.commits().to_string(), "");
+    table.row("runs discarded after an emulator hang", emulator_stops.to_string(), "");
     table.print();
     Ok(())
 }
 
-/// Raft's times. On slow links an operator sets longer ones, as hostd's log asks for: a heartbeat is three round trips. Leases bound the
-/// others (three elections fit into one).
+/// Raft timers for slow links, as hostd's log recommends: a heartbeat is three round trips, and three elections fit
+/// into one lease.
 struct Timers {
     heartbeat_ms: u32,
 }
 
 impl Timers {
-    /// `heartbeat_ms` of `lab/hostd.toml.in`, and what a round trip between emulated hosts may take by itself.
+    /// `heartbeat_ms` of `lab/hostd.toml.in`, and the base round-trip time between emulated hosts.
     const SHORTEST_MS: u32 = 200;
     const OWN_ROUND_TRIP_MS: u32 = 60;
 
@@ -86,7 +86,7 @@ impl Timers {
         [("heartbeat_ms", heartbeat), ("election_min_ms", 2 * heartbeat), ("election_max_ms", 4 * heartbeat)]
     }
 
-    /// Kept on the host's disk, where they win over the image's.
+    /// Persisted on the host's disk, where they override the image's.
     async fn set(&self, stage: &Stage, host: HostId) -> Result<()> {
         let edits: Vec<String> = self.lines().map(|(name, ms)| format!("-e 's/^{name} = .*/{name} = {ms}/'")).into();
         let file = "/etc/quorate/hostd.toml";
@@ -106,38 +106,38 @@ impl std::fmt::Display for Timers {
 struct Failover {
     lost: HostId,
     next: HostId,
-    /// From the power off to the next commit's answer; the largest gap between two answers when the disk hung.
+    /// Time from power-off to the next commit or, for a hung disk, the largest gap between commits.
     took_s: f64,
 }
 
-/// Waits for a commit, strikes the leader, waits for the next commit and leader, and makes the one that was lost whole again.
-async fn lose_the_leader(stage: &Stage, probe: &Probe, blow: Blow) -> Result<Failover> {
+/// Injects the fault on the leader, waits for the next commit and leader, and restores the host.
+async fn lose_the_leader(stage: &Stage, probe: &Probe, fault: Fault) -> Result<Failover> {
     let begun_ns = stage.now_ns();
     stage.until("commits", Duration::from_secs(30), async || Ok(probe.first_after(begun_ns))).await?;
     let lost = stage.leader(stage.hosts().next().expect("a lab has hosts")).await?;
     let off_ns = stage.now_ns();
-    match blow {
-        Blow::PowerOff => stage.power(lost, PowerAction::Off).await?,
-        Blow::DiskHangs => stage.hang_disk(lost, OWN_DISK, true).await?,
+    match fault {
+        Fault::PowerOff => stage.power(lost, PowerAction::Off).await?,
+        Fault::DiskHangs => stage.hang_disk(lost, OWN_DISK, true).await?,
     }
-    // An answer that was under way when the power went is not the next commit, and no follower campaigns sooner than this.
+    // Skips responses that were in flight at power-off. No follower campaigns sooner than this.
     let soonest_ns = stage.now_ns() + ELECTION_MIN_NS;
     let next_commit = async |after_ns| {
         stage.until("the next commit", Duration::from_secs(30), async || Ok(probe.first_after(after_ns))).await
     };
     let next_ns = next_commit(soonest_ns).await;
-    let asked = stage.hosts().find(|host| *host != lost).expect("a lab has hosts");
+    let via = stage.hosts().find(|host| *host != lost).expect("a lab has hosts");
     let next = stage
         .until("another leader", Duration::from_secs(30), async || {
-            Ok(Some(stage.leader(asked).await?).filter(|next| *next != lost))
+            Ok(Some(stage.leader(via).await?).filter(|next| *next != lost))
         })
         .await;
-    // A leader whose own disk hangs may go on with the disks of two others: the gap comes when it hands over.
-    let took_ns = match (blow, next_ns) {
-        (Blow::PowerOff, next_ns) => next_ns.map(|next_ns| next_ns - off_ns),
-        (Blow::DiskHangs, _) => next_commit(stage.now_ns()).await.map(|last_ns| probe.largest_gap_ns(off_ns, last_ns)),
+    // A leader with a hung disk can still commit through its followers, so the gap occurs at the leadership transfer.
+    let took_ns = match (fault, next_ns) {
+        (Fault::PowerOff, next_ns) => next_ns.map(|next_ns| next_ns - off_ns),
+        (Fault::DiskHangs, _) => next_commit(stage.now_ns()).await.map(|last_ns| probe.largest_gap_ns(off_ns, last_ns)),
     };
-    if blow == Blow::DiskHangs {
+    if fault == Fault::DiskHangs {
         stage.power(lost, PowerAction::Off).await?;
         stage.hang_disk(lost, OWN_DISK, false).await?;
     }
@@ -146,7 +146,7 @@ async fn lose_the_leader(stage: &Stage, probe: &Probe, blow: Blow) -> Result<Fai
     Ok(Failover { lost, next: next?, took_s: took_ns? as f64 / 1e9 })
 }
 
-/// All hosts tell the same digest at the same seq at least once: the one that was away follows again.
+/// Waits until the restored host has nearly caught up.
 async fn caught_up(stage: &Stage) -> Result<()> {
     stage
         .until("every host applies what is committed", Duration::from_secs(60), async || {

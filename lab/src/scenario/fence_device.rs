@@ -1,5 +1,5 @@
-//! The service processors of the lab's hosts: one listener for all, at the lab's own address. In a host the agent `fence_lab` speaks to it, and it may
-//! be in any mood.
+//! Simulated BMCs for the lab's hosts: one listener at the lab's address, used by the `fence_lab` agent, with
+//! configurable faults.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -22,34 +22,34 @@ const PASSWORD: &str = "lab-s3cret";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mood {
     Obeys,
-    /// It takes the connection and says nothing.
+    /// Accepts the connection and never responds.
     Dead,
-    /// Each answer takes some seconds.
+    /// Each response takes several seconds.
     Slow,
-    /// It says that it did, and does nothing.
+    /// Reports success but does nothing.
     Lies,
-    /// Somebody changed its password.
+    /// Rejects the password.
     Locked,
 }
 
 pub struct FenceDevices {
-    mood: Arc<Mutex<Mood>>,
+    behavior: Arc<Mutex<Mood>>,
 }
 
 impl FenceDevices {
-    /// Starts them, and gives each of these hosts its own.
-    pub async fn install(stage: &Stage, asked: HostId, hosts: impl Iterator<Item = HostId>) -> Result<FenceDevices> {
+    /// Starts the listener and configures a device for each host.
+    pub async fn install(stage: &Stage, via: HostId, hosts: impl Iterator<Item = HostId>) -> Result<FenceDevices> {
         let netns = format!("quorate-lab-{}", stage.dir.tag());
         let listener = std::thread::spawn(move || listen_inside(&netns)).join();
-        let listener = listener.map_err(|_| anyhow::anyhow!("the thread of the fence devices ended"))??;
+        let listener = listener.map_err(|_| anyhow::anyhow!("the fence device thread panicked"))??;
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let mood = Arc::new(Mutex::new(Mood::Obeys));
-        let (socket, now) = (stage.dir.control_socket(), mood.clone());
+        let behavior = Arc::new(Mutex::new(Mood::Obeys));
+        let (socket, now) = (stage.dir.control_socket(), behavior.clone());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (socket, mood) = (socket.clone(), *now.lock().unwrap_or_else(PoisonError::into_inner));
+                let (socket, behavior) = (socket.clone(), *now.lock().unwrap_or_else(PoisonError::into_inner));
                 tokio::spawn(async move {
-                    if let Err(error) = converse(stream, socket, mood).await {
+                    if let Err(error) = serve_connection(stream, socket, behavior).await {
                         println!("  a fence device: {error:#}");
                     }
                 });
@@ -59,14 +59,14 @@ impl FenceDevices {
             let add = format!(
                 "echo {PASSWORD} | quorate fencing add {host} bmc --agent fence_lab --option ip={ADDRESS} --option plug={host} --password-file -"
             );
-            stage.sh(asked, &add).await?;
-            verify(stage, asked, host).await?;
+            stage.sh(via, &add).await?;
+            verify(stage, via, host).await?;
         }
-        Ok(FenceDevices { mood })
+        Ok(FenceDevices { behavior })
     }
 
-    pub fn are(&self, mood: Mood) {
-        *self.mood.lock().unwrap_or_else(PoisonError::into_inner) = mood;
+    pub fn are(&self, behavior: Mood) {
+        *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
     }
 }
 
@@ -75,7 +75,7 @@ pub async fn verify(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
     stage.quorate(via, &["fencing", "test", &host.to_string()]).await.map(drop)
 }
 
-/// A socket stays in the network namespace in which it was made. The thread ends with it.
+/// Runs on its own thread. The socket stays in the network namespace in which it was created.
 fn listen_inside(netns: &str) -> Result<TcpListener> {
     net::enter(netns)?;
     let listener = TcpListener::bind((ADDRESS, PORT)).context("listen for fence agents")?;
@@ -83,7 +83,7 @@ fn listen_inside(netns: &str) -> Result<TcpListener> {
     Ok(listener)
 }
 
-async fn converse(mut stream: TcpStream, socket: PathBuf, mood: Mood) -> Result<()> {
+async fn serve_connection(mut stream: TcpStream, socket: PathBuf, behavior: Mood) -> Result<()> {
     let (reader, mut writer) = stream.split();
     let mut lines = BufReader::new(reader).lines();
     let (mut action, mut plug, mut password) = (String::new(), String::new(), String::new());
@@ -97,7 +97,7 @@ async fn converse(mut stream: TcpStream, socket: PathBuf, mood: Mood) -> Result<
         }
     }
     let host: HostId = plug.parse().map_err(anyhow::Error::msg)?;
-    let (code, words) = match mood {
+    let (code, message) = match behavior {
         Mood::Dead => {
             tokio::time::sleep(Duration::from_secs(60)).await;
             return Ok(());
@@ -106,28 +106,28 @@ async fn converse(mut stream: TcpStream, socket: PathBuf, mood: Mood) -> Result<
         _ if password != PASSWORD => (1, "Unable to connect/login to fencing device"),
         Mood::Lies => (if action == "status" { 2 } else { 0 }, "Success"),
         Mood::Obeys | Mood::Slow => {
-            if mood == Mood::Slow {
+            if behavior == Mood::Slow {
                 tokio::time::sleep(Duration::from_secs(4)).await;
             }
-            (obey(&socket, host, &action).await?, "Success")
+            (execute(&socket, host, &action).await?, "Success")
         }
     };
-    writer.write_all(format!("{code}\n{words}\n").as_bytes()).await?;
+    writer.write_all(format!("{code}\n{message}\n").as_bytes()).await?;
     Ok(())
 }
 
-async fn obey(socket: &Path, host: HostId, action: &str) -> Result<u8> {
-    let ask = async |request| control::ask(socket, &request, &mut |_| {}).await;
-    let power = async |action| ask(Request::Power { host, action, wait_s: None }).await;
+async fn execute(socket: &Path, host: HostId, action: &str) -> Result<u8> {
+    let send = async |request| control::ask(socket, &request, &mut |_| {}).await;
+    let power = async |action| send(Request::Power { host, action, wait_s: None }).await;
     match action {
         "off" => power(PowerAction::Off).await.map(|_| 0),
         "on" => power(PowerAction::On).await.map(|_| 0),
         "status" => {
-            let status = ask(Request::Status).await?;
+            let status = send(Request::Status).await?;
             let hosts = status["hosts"].as_array().context("the lab lists no hosts")?;
             let known = hosts.iter().find(|it| it["host"] == host.to_string()).context("the lab has no such host")?;
             Ok(if known["power"] == "off" { 2 } else { 0 })
         }
-        other => bail!("{other} is no action that a fence agent is asked for here"),
+        other => bail!("unsupported fence action {other}"),
     }
 }

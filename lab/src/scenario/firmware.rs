@@ -1,5 +1,5 @@
-//! `lab show firmware`: the vmm and Debian's QEMU boot the same disk by the same firmware in the same emulated host, by turns: how long until
-//! GRUB greets, and until userland.
+//! `lab show firmware`: the VMM and Debian's QEMU alternately boot the same disk with the same firmware on one emulated
+//! host. Measures the time to GRUB and to userland.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,9 +16,9 @@ use crate::state::HostId;
 
 const HOST: HostId = HostId(1);
 const MEMORY_MIB: u64 = 256;
-const WITHIN: Duration = Duration::from_secs(240);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The emulator stops a host now and then.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(240);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The emulator occasionally hangs a host.
 const TRIES: u32 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ enum Firmware {
 }
 
 impl Firmware {
-    /// What the serial port says when the boot loader begins, which is silent there under UEFI, and in userland.
+    /// Serial markers for the start of the boot loader and for userland. GRUB prints nothing there under UEFI.
     fn marks(self) -> [&'static str; 2] {
         let boot_loader = match self {
             Firmware::Bios => "Welcome to GRUB",
@@ -67,12 +67,12 @@ pub async fn tell(stage: &mut Stage, rounds: u32) -> Result<()> {
     for (((firmware, program), mark), seconds) in &mut times {
         table.row(&format!("{firmware:?}, {program:?}: until {:?}", firmware.marks()[*mark]), spread(seconds), "");
     }
-    table.row("turns that the emulator broke off, taken again", broken.to_string(), "");
+    table.row("runs retried after an emulator failure", broken.to_string(), "");
     table.print();
     Ok(())
 }
 
-/// Each in a host that has just booted: one that has run guests is slower.
+/// Reboots the host first, because one that has run guests is slower.
 async fn take_turn(stage: &Stage, turn: Turn, broken: &mut u32) -> Result<[f64; 2]> {
     for _ in 0..TRIES {
         stage.power(HOST, PowerAction::Off).await?;
@@ -80,11 +80,11 @@ async fn take_turn(stage: &Stage, turn: Turn, broken: &mut u32) -> Result<[f64; 
         stage.sh(HOST, "[ -x /usr/bin/hostd ] && /sbin/service hostd stop; true").await?;
         match boot(stage, turn).await {
             Ok(seconds) => return Ok(seconds),
-            Err(error) => println!("  broke off ({})", first_line(&error)),
+            Err(error) => println!("  failed ({})", first_line(&error)),
         }
         *broken += 1;
     }
-    bail!("each of {TRIES} tries broke off")
+    bail!("all {TRIES} attempts failed")
 }
 
 async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
@@ -114,14 +114,14 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
         Program::Qemu => {
             let flash = |path: &str, more: &str| format!("-drive if=pflash,format=raw,file={path}{more}");
             let (machine, more) = match firmware {
-                // Without graphics SeaBIOS speaks through the serial port, as it does in the vmm.
+                // Without graphics SeaBIOS uses the serial port, as it does in the VMM.
                 Firmware::Bios => ("pc,graphics=off", String::new()),
                 Firmware::Uefi => {
                     let code = flash("/usr/share/OVMF/OVMF_CODE_4M.fd", ",readonly=on");
                     ("q35", format!("{code} {}", flash(variables, "")))
                 }
             };
-            // The guest would drive a transitional disk as before virtio 1.0, and the vmm's is none.
+            // The guest would use the legacy interface of a transitional disk, and the VMM's disk is modern-only.
             format!(
                 "{EMULATOR} -M {machine} -accel kvm -cpu host -m {MEMORY_MIB} -nodefaults -display none {more} \
                  -serial file:/tmp/run/console.log -global virtio-blk-pci.disable-legacy=on \
@@ -130,29 +130,29 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
         }
     };
     let marks = firmware.marks().map(|mark| format!("'{mark}'")).join(" ");
-    let looks = WITHIN.as_secs();
+    let polls = BOOT_TIMEOUT.as_secs();
     // Firmware moves the cursor in the middle of words.
-    let said = r#"said() { sed "s/$(printf '\033')\[[0-9;?]*[a-zA-Z]//g" /tmp/run/console.log 2>/dev/null | grep -c "$mark"; }"#;
+    let output = r#"said() { sed "s/$(printf '\033')\[[0-9;?]*[a-zA-Z]//g" /tmp/run/console.log 2>/dev/null | grep -c "$mark"; }"#;
     let script = format!(
         "rm -rf /tmp/run /tmp/times; mkdir /tmp/run; cp /usr/share/OVMF/OVMF_VARS_4M.fd {variables}; sync; \
-         now() {{ cut -d' ' -f1 /proc/uptime; }}; {said}; begun=$(now); ({command}) </dev/null & \
-         for mark in {marks}; do for i in $(seq {looks}); do [ $(said) = 0 ] || break; usleep 500000; done; \
+         now() {{ cut -d' ' -f1 /proc/uptime; }}; {output}; begun=$(now); ({command}) </dev/null & \
+         for mark in {marks}; do for i in $(seq {polls}); do [ $(said) = 0 ] || break; usleep 500000; done; \
          echo \"$begun $(now) $(said)\"; done >/tmp/run/times; killall vmm {EMULATOR}; mv /tmp/run/times /tmp/times"
     );
     let script_file = tempfile::NamedTempFile::new().context("a file for the script")?;
     std::fs::write(script_file.path(), script).context("write the script")?;
     stage.push(HOST, script_file.path(), "/tmp/boot").await?;
     stage.sh(HOST, "setsid sh /tmp/boot </dev/null >/dev/null 2>&1 &").await?;
-    // Rarely, as each look takes time of the host's only processor.
-    let deadline = Instant::now() + WITHIN + LOOK_EVERY;
-    let said = loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let said = stage.sh(HOST, "cat /tmp/times 2>/dev/null || true").await?;
-        if !said.is_empty() || Instant::now() > deadline {
-            break said;
+    // Poll rarely: each poll takes time from the host's only CPU.
+    let deadline = Instant::now() + BOOT_TIMEOUT + POLL_INTERVAL;
+    let output = loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let output = stage.sh(HOST, "cat /tmp/times 2>/dev/null || true").await?;
+        if !output.is_empty() || Instant::now() > deadline {
+            break output;
         }
     };
-    let seconds: Vec<f64> = said
+    let seconds: Vec<f64> = output
         .lines()
         .take(2)
         .filter_map(|line| {
@@ -163,7 +163,7 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
     let seconds: Option<[f64; 2]> = seconds.try_into().ok();
     if seconds.is_none() {
         let errors = stage.sh(HOST, "cat /tmp/run/errors /tmp/run/console.log 2>/dev/null | tail -n 5").await?;
-        bail!("the guest did not boot: {said}{errors}");
+        bail!("the guest did not boot: {output}{errors}");
     }
     seconds.context("no times")
 }

@@ -1,5 +1,5 @@
-//! `lab show first-boot`: a Debian disk is booted by UEFI, and takes name, user with key, address and a script from the seed of its guest, once. Its
-//! user logs in with the key, its agent reports the address, and a later boot on another host, by BIOS, finds what the first one left.
+//! `lab show first-boot`: a Debian disk boots with UEFI and applies the hostname, user, SSH key, address and script
+//! from its cloud-init seed. A later BIOS boot on another host must keep them without applying the seed again.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -20,14 +20,14 @@ use crate::state::{HostId, LabState};
 const NAME: &str = "web1";
 const USER: &str = "alice";
 const ADDRESS: &str = "10.77.0.105";
-const ASKER: HostId = HostId(1);
-/// A dark screen compresses better than any text on it.
+const CLIENT_HOST: HostId = HostId(1);
+/// A blank display compresses to less than any display with text.
 pub const DARK_PNG_BYTES: u32 = 6000;
 const LOGIN_LIMIT: Duration = Duration::from_secs(150);
-/// Of one that hangs, because the emulator stood when its packets came.
+/// Per attempt. An attempt hangs if the emulator was stalled when its packets arrived.
 const TRY_LIMIT: Duration = Duration::from_secs(30);
 
-/// Says who runs it, and leaves a mark that a second run would lengthen.
+/// Prints the hostname and appends a marker, which reveals a second run.
 const USER_DATA: &str = "#!/bin/bash\necho \"$(hostname) is set up by bash\"\necho ran >>/var/lib/ran\n";
 const USER_DATA_ON_HOST: &str = "/tmp/user-data";
 
@@ -39,29 +39,29 @@ pub async fn tell(stage: &mut Stage, first_host: HostId, second_host: Option<Hos
     let key = Key::make(stage, &keys, "own").await?;
     let guest = define(stage, &keys, &key).await?;
 
-    stage.say("a Debian disk boots by UEFI, and takes what the seed says");
-    let asked_ns = stage.now_ns();
-    guest.start(stage, ASKER, first_host).await?;
-    let first = says(stage, &guest, first_host, "quorate-guest first boot", asked_ns).await?;
+    stage.say("boot a Debian disk with UEFI and a cloud-init seed");
+    let requested_ns = stage.now_ns();
+    guest.start(stage, CLIENT_HOST, first_host).await?;
+    let first = wait_for_line(stage, &guest, first_host, "quorate-guest first boot", requested_ns).await?;
     println!("  {first_host} | {}", first.line);
     let expected = format!("host={NAME} key={} address={ADDRESS}/24", key.fingerprint);
-    ensure!(first.line.contains(&expected), "the seed said {expected}, and the guest says {}", first.line);
-    says(stage, &guest, first_host, &format!("user-data: {NAME} is set up by bash"), asked_ns).await?;
-    table.seconds("vm start -> first boot done", (first.t_ns - asked_ns) as f64 / 1e9, "");
+    ensure!(first.line.contains(&expected), "expected {expected} from the seed, got {}", first.line);
+    wait_for_line(stage, &guest, first_host, &format!("user-data: {NAME} is set up by bash"), requested_ns).await?;
+    table.seconds("vm start -> first boot done", (first.t_ns - requested_ns) as f64 / 1e9, "");
 
-    stage.say("its screen shows what firmware and boot loader said");
-    let picture = format!("quorate vm screen {NAME} --picture /tmp/{NAME}.png && wc -c </tmp/{NAME}.png");
-    let bytes = stage.sh(ASKER, &picture).await?;
+    stage.say("the graphical console shows firmware and boot loader output");
+    let screenshot = format!("quorate vm screen {NAME} --picture /tmp/{NAME}.png && wc -c </tmp/{NAME}.png");
+    let bytes = stage.sh(CLIENT_HOST, &screenshot).await?;
     println!("  {} bytes of PNG", bytes.trim());
-    ensure!(bytes.trim().parse::<u32>().is_ok_and(|bytes| bytes > DARK_PNG_BYTES), "the screen is dark");
+    ensure!(bytes.trim().parse::<u32>().is_ok_and(|bytes| bytes > DARK_PNG_BYTES), "the screenshot is blank");
 
-    stage.say("its user logs in with the key, and with no other");
+    stage.say("log in with the right key, then try a wrong one");
     let begun = Instant::now();
-    let said = login(stage, &key).await?;
-    ensure!(said == format!("{USER}@{NAME} ran"), "the login says {said}");
+    let output = login(stage, &key).await?;
+    ensure!(output == format!("{USER}@{NAME} ran"), "unexpected login output: {output}");
     table.seconds("login with the key", begun.elapsed().as_secs_f64(), "");
     let other = Key::make(stage, &keys, "other").await?;
-    ensure!(ssh(stage, &other, "true").await?.is_none(), "another key opened the guest");
+    ensure!(ssh(stage, &other, "true").await?.is_none(), "the guest accepted a wrong key");
 
     stage.say("its agent reports the address");
     agent::facts(stage, &guest, ADDRESS).await?;
@@ -73,18 +73,18 @@ pub async fn tell(stage: &mut Stage, first_host: HostId, second_host: Option<Hos
         return Ok(());
     };
 
-    stage.say("on another host and by BIOS the disk is as it was left, and the seed is not applied again");
-    guest.stop(stage, ASKER).await?;
-    stage.quorate(ASKER, &["vm", "change", NAME, "--firmware", "bios"]).await?;
+    stage.say("boot with BIOS on another host: the disk is unchanged and the seed is not reapplied");
+    guest.stop(stage, CLIENT_HOST).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "change", NAME, "--firmware", "bios"]).await?;
     let again_ns = stage.now_ns();
-    guest.start(stage, ASKER, second_host).await?;
-    let later = says(stage, &guest, second_host, "quorate-guest later boot", again_ns).await?;
+    guest.start(stage, CLIENT_HOST, second_host).await?;
+    let later = wait_for_line(stage, &guest, second_host, "quorate-guest later boot", again_ns).await?;
     println!("  {second_host} | {}", later.line);
-    ensure!(later.line.contains(&expected), "a later boot says {}", later.line);
-    let said = login(stage, &key).await?;
-    ensure!(said == format!("{USER}@{NAME} ran"), "the script ran again, or the disk is another: {said}");
-    table.row("first boots of two boots", "1", "1");
-    guest.stop(stage, ASKER).await?;
+    ensure!(later.line.contains(&expected), "unexpected output from the second boot: {}", later.line);
+    let output = login(stage, &key).await?;
+    ensure!(output == format!("{USER}@{NAME} ran"), "the script ran again, or this is a different disk: {output}");
+    table.row("cloud-init runs in two boots", "1", "1");
+    guest.stop(stage, CLIENT_HOST).await?;
     table.print();
     Ok(())
 }
@@ -92,7 +92,7 @@ pub async fn tell(stage: &mut Stage, first_host: HostId, second_host: Option<Hos
 async fn define(stage: &Stage, keys: &TempDir, key: &Key) -> Result<Guest> {
     let user_data = keys.path().join("user-data");
     std::fs::write(&user_data, USER_DATA).context("write the user data")?;
-    stage.push(ASKER, &user_data, USER_DATA_ON_HOST).await?;
+    stage.push(CLIENT_HOST, &user_data, USER_DATA_ON_HOST).await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{ROOT_DISK}");
     let address = format!("lan={ADDRESS}/24");
     let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
@@ -100,18 +100,18 @@ async fn define(stage: &Stage, keys: &TempDir, key: &Key) -> Result<Guest> {
     words.extend(["--uefi-variables", &variables]);
     words.extend(["--nic", "id=lan,bridge=br0", "--address", &address, "--host-name", NAME]);
     words.extend(["--user", USER, "--ssh-key", &key.public, "--user-data", USER_DATA_ON_HOST]);
-    stage.quorate(ASKER, &words).await?;
-    Guest::defined(stage, ASKER, NAME).await
+    stage.quorate(CLIENT_HOST, &words).await?;
+    Guest::defined(stage, CLIENT_HOST, NAME).await
 }
 
 /// Waits for a line of the guest's console, at or after `since_ns`.
-async fn says(stage: &Stage, guest: &Guest, host: HostId, text: &str, since_ns: u64) -> Result<ConsoleLine> {
-    let what = format!("{} says {text:?}", guest.name);
+async fn wait_for_line(stage: &Stage, guest: &Guest, host: HostId, text: &str, since_ns: u64) -> Result<ConsoleLine> {
+    let what = format!("{} prints {text:?}", guest.name);
     let is_it = |line: &ConsoleLine| line.vm == guest.id && line.t_ns >= since_ns && line.line.contains(text);
     stage.until(&what, BOOT_LIMIT, async || Ok(stage.console(host)?.into_iter().find(is_it))).await
 }
 
-/// A key pair of the lab's operator.
+/// An SSH key pair.
 struct Key {
     private: String,
     public: String,
@@ -121,30 +121,30 @@ struct Key {
 impl Key {
     async fn make(stage: &Stage, directory: &TempDir, name: &str) -> Result<Key> {
         let private = directory.path().join(name).display().to_string();
-        let said = outside(stage, "usr/bin/dropbearkey", &["-t", "ed25519", "-f", &private]).await?;
-        let said = said.context("dropbearkey made no key")?;
-        let line = |start: &str| said.lines().find_map(|line| line.strip_prefix(start).map(str::to_owned));
-        let public = line("ssh-ed25519 ").context("dropbearkey names no public key")?;
-        let fingerprint = line("Fingerprint: ").context("dropbearkey names no fingerprint")?;
+        let output = outside(stage, "usr/bin/dropbearkey", &["-t", "ed25519", "-f", &private]).await?;
+        let output = output.context("dropbearkey made no key")?;
+        let line = |start: &str| output.lines().find_map(|line| line.strip_prefix(start).map(str::to_owned));
+        let public = line("ssh-ed25519 ").context("dropbearkey printed no public key")?;
+        let fingerprint = line("Fingerprint: ").context("dropbearkey printed no fingerprint")?;
         Ok(Key { private, public: format!("ssh-ed25519 {public}"), fingerprint })
     }
 }
 
-/// Logs in as soon as somebody listens: who one is there, where, and how often the script ran.
+/// Logs in once SSH is up. Returns the user, the hostname and the script's markers.
 async fn login(stage: &Stage, key: &Key) -> Result<String> {
     let command = "echo \"$(id -un)@$(hostname) $(cat /var/lib/ran)\"";
-    let said = stage.until("the key opens the guest", LOGIN_LIMIT, async || ssh(stage, key, command).await).await?;
-    Ok(said.trim().to_owned())
+    let output = stage.until("SSH login succeeds", LOGIN_LIMIT, async || ssh(stage, key, command).await).await?;
+    Ok(output.trim().to_owned())
 }
 
-/// Runs a command in the guest, from outside the hosts. Without an answer the login was refused, or nobody listens.
+/// Runs a command in the guest from outside the hosts. Returns `None` if the login or the connection fails.
 async fn ssh(stage: &Stage, key: &Key, command: &str) -> Result<Option<String>> {
     let there = format!("{USER}@{ADDRESS}");
-    // Twice `-y`: the guest's own key is made at its first boot, and nobody has seen it before.
+    // `-y` twice skips the host key check: the guest generates its key at first boot.
     outside(stage, "usr/bin/dbclient", &["-y", "-y", "-i", &key.private, &there, command]).await
 }
 
-/// Runs a program of the root disk in the lab's network; what it printed if it ended well.
+/// Runs a program from the root disk in the lab's network. Returns its stdout on success.
 async fn outside(stage: &Stage, program: &str, arguments: &[&str]) -> Result<Option<String>> {
     let Some(state) = LabState::load(&stage.dir)? else { bail!("the lab is gone") };
     let tool = root_disk::tool(&stage.dir, program)?;
@@ -152,6 +152,6 @@ async fn outside(stage: &Stage, program: &str, arguments: &[&str]) -> Result<Opt
     let mut command = Command::from(net::inside(&state.config.netns, loader));
     command.args(before).args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     let done = tokio::time::timeout(TRY_LIMIT, command.output()).await;
-    let done = done.with_context(|| format!("{program} does not end"))?.with_context(|| format!("run {program}"))?;
+    let done = done.with_context(|| format!("{program} timed out"))?.with_context(|| format!("run {program}"))?;
     Ok(done.status.success().then(|| String::from_utf8_lossy(&done.stdout).into_owned()))
 }

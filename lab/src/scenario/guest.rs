@@ -1,4 +1,4 @@
-//! A guest as stories use it: a stock Debian kernel that counts on its console and on a shared disk.
+//! The test guest: a stock Debian kernel that writes a counter to its console and to a shared disk.
 
 use std::time::{Duration, Instant};
 
@@ -11,14 +11,14 @@ use crate::state::HostId;
 
 pub const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
 pub const INITRD: &str = "/usr/share/quorate/images/guest-initrd.gz";
-/// The same with QEMU's guest agent in it.
+/// The same initrd with the QEMU guest agent.
 pub const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz";
-/// Emulated hosts that boot guests while others do are slow.
+/// Emulated hosts are slow when several boot guests at once.
 pub const BOOT_LIMIT: Duration = Duration::from_secs(180);
 
-/// Of a guest that has booted: until its vmm has let go of what only the boot needed, which it does when hostd has asked it for a sample.
-const AT_REST_WITHIN: Duration = Duration::from_secs(60);
-const WEIGH_EVERY: Duration = Duration::from_secs(3);
+/// Time for the VMM to release its boot-only memory, which it does after hostd's first metrics request.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A defined guest.
 pub struct Guest {
@@ -27,7 +27,7 @@ pub struct Guest {
     pub id: String,
 }
 
-/// What a guest is made of, beside the images that all share.
+/// Guest configuration, apart from the shared images.
 pub struct Shape<'a> {
     pub vcpus: u32,
     /// `shared1` to `shared4`: small disks that all hosts see. The guest stamps the first.
@@ -41,12 +41,12 @@ pub struct Shape<'a> {
 }
 
 impl Guest {
-    pub async fn define(stage: &Stage, asked: HostId, name: &str, shape: &Shape<'_>) -> Result<Guest> {
+    pub async fn define(stage: &Stage, via: HostId, name: &str, shape: &Shape<'_>) -> Result<Guest> {
         let vcpus = shape.vcpus.to_string();
         let disk = |export: &&str| format!("id={export},path=/dev/disk/by-id/virtio-{export}");
         let disks: Vec<String> = shape.disks.iter().map(disk).collect();
         let network = shape.address.map(|address| format!(" address={address}/24")).unwrap_or_default();
-        // Memory that it has given back is zero, and costs a migration nothing.
+        // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
         let command_line = format!("console=ttyS0 quiet init_on_free=1 hostname={name}{network}");
         let initrd = if shape.agent { AGENT_INITRD } else { INITRD };
         let mut words = vec!["vm", "create", name, "--vcpus", &vcpus, "--memory", "192MiB"];
@@ -60,21 +60,21 @@ impl Guest {
         if shape.lease {
             words.push("--ha");
         }
-        stage.quorate(asked, &words).await?;
-        Guest::defined(stage, asked, name).await
+        stage.quorate(via, &words).await?;
+        Guest::defined(stage, via, name).await
     }
 
-    /// One that was defined in other words.
-    pub async fn defined(stage: &Stage, asked: HostId, name: &str) -> Result<Guest> {
-        let shown = stage.query(asked, &["vm", "show", name]).await?;
-        let id = field(&shown, "id").and_then(Value::as_str).context("`vm show` names no id")?;
+    /// Looks up an existing VM.
+    pub async fn defined(stage: &Stage, via: HostId, name: &str) -> Result<Guest> {
+        let shown = stage.query(via, &["vm", "show", name]).await?;
+        let id = field(&shown, "id").and_then(Value::as_str).context("`vm show` has no ID")?;
         Ok(Guest { name: name.to_owned(), id: id.to_owned() })
     }
 
-    /// Starts it on a host and waits for its userland. The line that says so.
-    pub async fn start(&self, stage: &Stage, asked: HostId, host: HostId) -> Result<ConsoleLine> {
+    /// Starts the guest on a host and returns the console line that marks userland.
+    pub async fn start(&self, stage: &Stage, via: HostId, host: HostId) -> Result<ConsoleLine> {
         let since_ns = stage.now_ns();
-        stage.quorate(asked, &["vm", "start", &self.name, "--host", &host.to_string()]).await?;
+        stage.quorate(via, &["vm", "start", &self.name, "--host", &host.to_string()]).await?;
         self.boots(stage, host, since_ns).await
     }
 
@@ -94,61 +94,62 @@ impl Guest {
         Ok(up)
     }
 
-    /// How many MiB its process on `host` has beyond the guest's RAM, once it has let go of what only the boot of the guest needed. Every story ends
-    /// with this for the guests that still run; one that has done more than to boot its guest can ask before it stops it.
+    /// Returns the VMM's memory overhead in MiB, after it has released its boot-only memory. Runs for all remaining
+    /// guests at the end of a scenario; call it explicitly before stopping a guest that did more than boot.
     pub async fn weigh(&self, stage: &Stage, host: HostId) -> Result<f64> {
         let mine =
             format!("for p in $(pidof vmm); do grep -q {} /proc/$p/cmdline && cat /proc/$p/smaps; done; true", self.id);
         let shown = self.show(stage, host).await?;
-        let ram_mib =
-            field(&shown, "spec").and_then(|spec| spec["memory_mib"].as_u64()).context("`vm show` names no memory")?;
-        let deadline = Instant::now() + AT_REST_WITHIN;
+        let ram_mib = field(&shown, "spec")
+            .and_then(|spec| spec["memory_mib"].as_u64())
+            .context("`vm show` has no memory size")?;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             let beyond_mib = beyond_ram(&stage.sh(host, &mine).await?, ram_mib)?.pss_mib();
             if beyond_mib <= MOST_BEYOND_RAM_MIB || Instant::now() > deadline {
                 stage.weighed(beyond_mib);
                 return Ok(beyond_mib);
             }
-            // A look takes the host a third of a second.
-            tokio::time::sleep(WEIGH_EVERY).await;
+            // Each measurement costs the host about 0.3 s.
+            tokio::time::sleep(MEASURE_INTERVAL).await;
         }
     }
 
-    pub async fn show(&self, stage: &Stage, asked: HostId) -> Result<Value> {
-        stage.query(asked, &["vm", "show", &self.name]).await
+    pub async fn show(&self, stage: &Stage, via: HostId) -> Result<Value> {
+        stage.query(via, &["vm", "show", &self.name]).await
     }
 
-    pub async fn status(&self, stage: &Stage, asked: HostId) -> Result<String> {
-        let shown = self.show(stage, asked).await?;
+    pub async fn status(&self, stage: &Stage, via: HostId) -> Result<String> {
+        let shown = self.show(stage, via).await?;
         Ok(field(&shown, "status").and_then(Value::as_str).unwrap_or_default().to_owned())
     }
 
-    /// Epoch of its present permit.
-    pub async fn epoch(&self, stage: &Stage, asked: HostId) -> Result<u64> {
-        let shown = self.show(stage, asked).await?;
+    /// The epoch of its current permit.
+    pub async fn epoch(&self, stage: &Stage, via: HostId) -> Result<u64> {
+        let shown = self.show(stage, via).await?;
         let epoch = field(&shown, "epoch").and_then(Value::as_u64);
         epoch.with_context(|| format!("{} has no permit", self.name))
     }
 
     /// Where it runs.
-    pub async fn home(&self, stage: &Stage, asked: HostId) -> Result<HostId> {
-        let shown = self.show(stage, asked).await?;
+    pub async fn home(&self, stage: &Stage, via: HostId) -> Result<HostId> {
+        let shown = self.show(stage, via).await?;
         let name = field(&shown, "host_name").and_then(Value::as_str).context("the guest has no host")?;
         name.parse().map_err(anyhow::Error::msg)
     }
 
-    pub async fn reaches(&self, stage: &Stage, asked: HostId, status: &str, limit: Duration) -> Result<()> {
+    pub async fn reaches(&self, stage: &Stage, via: HostId, status: &str, limit: Duration) -> Result<()> {
         let what = format!("{} is {status}", self.name);
-        stage.until(&what, limit, async || Ok((self.status(stage, asked).await? == status).then_some(()))).await
+        stage.until(&what, limit, async || Ok((self.status(stage, via).await? == status).then_some(()))).await
     }
 
-    /// Types lines on its console from `host`, which need not run it, and returns what it said from the first to the end of the last; what
-    /// it has said by then if that takes longer than 75 seconds. A session begins with what was said before it, so marks tell.
+    /// Types lines on the console from any `host` and returns their output, or the partial output after 75 s. A session
+    /// replays earlier output, so markers delimit the result.
     pub async fn console(&self, stage: &Stage, host: HostId, lines: &[&str]) -> Result<String> {
         let mark = format!("said-{}", stage.now_ns());
         ensure!(!lines.iter().any(|line| line.contains('\'')), "a line with a quote cannot be typed: {lines:?}");
         let typed: String = lines.iter().map(|line| format!(" '{line}'")).collect();
-        // The end of what is typed ends no session: its output goes on. So the session is ended when the answer is there.
+        // EOF on stdin does not end the session, so kill it once the end marker appears.
         let script = format!(
             "rm -f /tmp/said; (sleep 1; printf '%s\\n' 'sh echo {mark} begins'{typed} 'sh echo {mark} ends') \
              | timeout 80 quorate vm console {} >/tmp/said 2>&1 & \
@@ -159,9 +160,9 @@ impl Guest {
         stage.sh(host, &script).await
     }
 
-    pub async fn stop(&self, stage: &Stage, asked: HostId) -> Result<()> {
-        stage.quorate(asked, &["vm", "stop", &self.name]).await?;
-        self.reaches(stage, asked, "Down", Duration::from_secs(90)).await
+    pub async fn stop(&self, stage: &Stage, via: HostId) -> Result<()> {
+        stage.quorate(via, &["vm", "stop", &self.name]).await?;
+        self.reaches(stage, via, "Down", Duration::from_secs(90)).await
     }
 }
 

@@ -1,6 +1,6 @@
-//! `lab show host-loss`: a host is lost under highly available guests, in one way or another. They run elsewhere half a minute later, and a witness
-//! outside sees that no disk ever has two writers, also when the host is back. With `--fence-devices` each host can be switched off by the others,
-//! whose devices are in every mood.
+//! `lab show host-loss`: fails a host under HA guests in several ways. The guests must restart elsewhere in about 30 s,
+//! and no disk may have two writers, even after the host returns. `--fence-devices` adds power fencing with healthy and
+//! faulty devices.
 
 use std::time::Duration;
 
@@ -14,28 +14,28 @@ use super::table::{Table, spread};
 use crate::control::{LinkChange, PowerAction};
 use crate::state::HostId;
 
-/// Each guest stamps one of its own, every second.
+/// Each guest stamps its own disk every second.
 const DISKS: [&str; 4] = ["shared1", "shared2", "shared3", "shared4"];
-/// From the loss of a host until its guests are started elsewhere.
+/// Limit from the loss of a host until its guests start elsewhere.
 const PROMISED_S: f64 = 40.0;
-/// The same, and all of them boot at once on two processors that three hosts share.
-const WRITES_WITHIN: Duration = Duration::from_secs(240);
-/// How long a host is stopped by a signal at least.
+/// Also covers all guests booting at once on two CPUs shared by three hosts.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(240);
+/// Minimum duration of a stall.
 const STALLED: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Blow {
     PowerOff,
-    /// It lives under load, and reaches its storage, and nobody.
+    /// Runs under load and reaches its storage, but no other host.
     CutOff,
     HostdStopped,
-    /// Nothing on it executes, and its clock runs on.
+    /// Executes nothing while its clock keeps running.
     Stalled,
-    /// Its clock stands still as well: no lease proves anything then.
+    /// Its clock stops too, so lease expiry proves nothing.
     Paused,
 }
 
-/// What happens to a host, and how its fence device is, if it has one.
+/// The fault, and the behavior of the host's fence device if it has one.
 type Case = (Blow, Option<Mood>);
 
 const BY_LEASE: [Case; 4] =
@@ -62,7 +62,7 @@ impl Blow {
         }
     }
 
-    async fn strike(self, stage: &Stage, host: HostId) -> Result<()> {
+    async fn inject(self, stage: &Stage, host: HostId) -> Result<()> {
         match self {
             Blow::PowerOff => stage.power(host, PowerAction::Off).await,
             Blow::CutOff => {
@@ -76,8 +76,8 @@ impl Blow {
         }
     }
 
-    /// A fence device may have switched it off and on meanwhile: then nothing is left to mend but its network.
-    async fn mend(self, stage: &Stage, host: HostId, has_device: bool) -> Result<()> {
+    /// A fence device may have power-cycled the host, in which case only its network needs repair.
+    async fn repair(self, stage: &Stage, host: HostId, has_device: bool) -> Result<()> {
         if has_device {
             stage.link(host, LinkChange::Heal).await?;
             return stage.power(host, PowerAction::On).await;
@@ -92,7 +92,7 @@ impl Blow {
     }
 }
 
-/// `only`: hosts are lost in this way alone.
+/// `only` restricts the run to one fault.
 pub async fn tell(stage: &mut Stage, runs: u32, fence_devices: bool, only: Option<Blow>) -> Result<()> {
     stage.hosts_are_watched().await?;
     stage.form_cluster().await?;
@@ -103,13 +103,13 @@ pub async fn tell(stage: &mut Stage, runs: u32, fence_devices: bool, only: Optio
     };
     let all: &[Case] = if devices.is_some() { &BY_POWER } else { &BY_LEASE };
     let cases: Vec<Case> = all.iter().copied().filter(|(blow, _)| only.is_none_or(|only| only == *blow)).collect();
-    ensure!(!cases.is_empty(), "a host without a fence device is not lost so");
+    ensure!(!cases.is_empty(), "this fault requires --fence-devices");
     let mut guests = Vec::new();
     for (number, disk) in DISKS.iter().enumerate() {
         let shape = Shape { vcpus: 1, disks: &[disk], address: None, agent: false, lease: true };
         guests.push(Guest::define(stage, first, &format!("db{number}"), &shape).await?);
     }
-    // The leader's own host first: the site has to find another before anybody counts.
+    // Start with the leader's host: the site must elect a new leader before the lease timeout starts.
     let leader = stage.leader(first).await?;
     for guest in &guests {
         guest.start(stage, first, leader).await?;
@@ -118,17 +118,17 @@ pub async fn tell(stage: &mut Stage, runs: u32, fence_devices: bool, only: Optio
     let since_ns = stage.now_ns();
     let mut started: Vec<Vec<f64>> = vec![Vec::new(); cases.len()];
     for run in 0..runs as usize {
-        let (blow, mood) = cases[run % cases.len()];
-        if let (Some(devices), Some(mood)) = (&devices, mood) {
-            devices.are(mood);
+        let (blow, behavior) = cases[run % cases.len()];
+        if let (Some(devices), Some(behavior)) = (&devices, behavior) {
+            devices.are(behavior);
         }
-        started[run % cases.len()].push(lose(stage, &guests, (blow, mood)).await?);
+        started[run % cases.len()].push(lose(stage, &guests, (blow, behavior)).await?);
         if let Some(devices) = &devices {
             devices.are(Mood::Obeys);
         }
         settle(stage, &guests).await?;
         // A leader that was elected while the devices lied has disqualified them.
-        for host in stage.hosts().filter(|_| mood == Some(Mood::Lies)) {
+        for host in stage.hosts().filter(|_| behavior == Some(Mood::Lies)) {
             fence_device::verify(stage, first, host).await?;
         }
     }
@@ -142,59 +142,59 @@ pub async fn tell(stage: &mut Stage, runs: u32, fence_devices: bool, only: Optio
     for disk in DISKS {
         changes += one_writer(&stage.writes(disk)?, since_ns).with_context(|| format!("{disk} had two writers"))?;
     }
-    table.row("times that a disk's writer changed, never back to an older one", changes.to_string(), "");
+    table.row("disk writer changes (never back to an older writer)", changes.to_string(), "");
     table.print();
     ensure!(late.is_empty(), "guests were started elsewhere too late: {}", late.join("; "));
     Ok(())
 }
 
-fn name((blow, mood): Case) -> String {
-    match mood {
+fn name((blow, behavior): Case) -> String {
+    match behavior {
         None => blow.name().to_owned(),
-        Some(mood) => format!("{}, its fence device {}", blow.name(), format!("{mood:?}").to_lowercase()),
+        Some(behavior) => format!("{}, its fence device {}", blow.name(), format!("{behavior:?}").to_lowercase()),
     }
 }
 
-/// Seconds from the loss of the host with the most guests until the last of them has a place elsewhere. Returns when they write there, and the
-/// host is back.
+/// Fails the host with the most guests and returns the seconds until the last is placed elsewhere. Waits until they
+/// write there, then restores the host.
 async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
-    let (blow, mood) = case;
+    let (blow, behavior) = case;
     let mut homes = Vec::new();
     for guest in guests {
         homes.push(guest.home(stage, HostId(1)).await?);
     }
     let lost = stage.hosts().max_by_key(|host| homes.iter().filter(|home| *home == host).count());
     let lost = lost.context("a lab has hosts")?;
-    let asker = stage.hosts().find(|host| *host != lost).context("a lab has three hosts")?;
+    let via = stage.hosts().find(|host| *host != lost).context("a lab has three hosts")?;
     let moved: Vec<_> = guests.iter().zip(&homes).zip(DISKS).filter(|((_, home), _)| **home == lost).collect();
     stage.say(&format!("{lost} is lost under {} guests: {}", moved.len(), name(case)));
-    blow.strike(stage, lost).await?;
+    blow.inject(stage, lost).await?;
     let lost_ns = stage.now_ns();
     let mut last_ns = lost_ns;
     for ((guest, _), _) in &moved {
         let what = format!("{} has another host", guest.name);
-        let placed = async || Ok(guest.home(stage, asker).await.ok().filter(|home| *home != lost));
-        stage.until(&what, WRITES_WITHIN, placed).await?;
+        let placed = async || Ok(guest.home(stage, via).await.ok().filter(|home| *home != lost));
+        stage.until(&what, WRITE_TIMEOUT, placed).await?;
         last_ns = last_ns.max(stage.now_ns());
     }
-    if mood.is_some() {
-        let shown = stage.query(asker, &["host", "show", &lost.to_string()]).await?;
+    if behavior.is_some() {
+        let shown = stage.query(via, &["host", "show", &lost.to_string()]).await?;
         println!("  `quorate host show {lost}`: {}; {}", shown["item"]["fencing"], shown["item"]["power_order"]);
     }
     for ((guest, _), disk) in &moved {
         let elsewhere = |write: &DiskWrite| write.t_ns > lost_ns && write.host != lost.0;
         let writes = async || Ok(stage.writes(disk)?.into_iter().find(elsewhere));
-        let write = stage.until(&format!("{} writes elsewhere", guest.name), WRITES_WITHIN, writes).await?;
+        let write = stage.until(&format!("{} writes elsewhere", guest.name), WRITE_TIMEOUT, writes).await?;
         println!("  {} writes on host{} after {:.1} s", guest.name, write.host, (write.t_ns - lost_ns) as f64 / 1e9);
     }
     if blow == Blow::Stalled {
         tokio::time::sleep(STALLED.saturating_sub(Duration::from_nanos(stage.now_ns() - lost_ns))).await;
     }
-    blow.mend(stage, lost, mood.is_some()).await?;
+    blow.repair(stage, lost, behavior.is_some()).await?;
     Ok((last_ns - lost_ns) as f64 / 1e9)
 }
 
-/// Everybody is back, and each guest up.
+/// Waits until all hosts and guests are up.
 async fn settle(stage: &Stage, guests: &[Guest]) -> Result<()> {
     for host in stage.hosts() {
         stage.hostd_answers(host).await?;

@@ -1,5 +1,5 @@
-//! `lab show import`: machines of libvirt, Proxmox VE and VMware, described as their programs do it, are imported and boot. What `quorate import` asks for is
-//! done to the letter, on this machine, which has the old disks. And an installer's ISO image boots.
+//! `lab show import`: imports and boots libvirt, Proxmox VE and VMware VMs, running the conversion commands that
+//! `quorate import` prints on this machine. Then boots an installer ISO.
 
 use std::path::Path;
 use std::process::Command;
@@ -53,7 +53,7 @@ const OVF: &str = r#"<?xml version="1.0"?>
 </Envelope>
 "#;
 
-/// `is_short`: one of the machines alone, and the installer.
+/// With `is_short`, imports only one VM.
 pub async fn tell(stage: &mut Stage, is_short: bool) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
@@ -61,8 +61,8 @@ pub async fn tell(stage: &mut Stage, is_short: bool) -> Result<()> {
     let by_scsi = image::root_disk(&stage.dir, Kind::Scsi, &mut |text| println!("{text}"))?;
     let old = work.path();
     let up = import(stage, old, "db1", ("101.conf", PROXMOX), &by_scsi).await?;
-    ensure!(up.contains(" virtio=0.9"), "its drivers are not those from before virtio 1.0: {up}");
-    table.row("Proxmox VE: a disk whose initramfs has only virtio_scsi, driven as before virtio 1.0", "boots", "");
+    ensure!(up.contains(" virtio=0.9"), "the guest does not use legacy virtio: {up}");
+    table.row("Proxmox VE: initramfs with only virtio_scsi, legacy virtio", "boots", "");
     if !is_short {
         let by_blk = Images::current(&stage.dir)?.root_disk;
         let vmdk = old.join("app-disk1.vmdk");
@@ -70,34 +70,34 @@ pub async fn tell(stage: &mut Stage, is_short: bool) -> Result<()> {
             .args(["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized"])
             .args([&by_blk, &vmdk]))?;
         import(stage, old, "old-web", ("old-web.xml", LIBVIRT), &by_blk).await?;
-        ensure!(card(stage, "old-web").await? == MAC, "its card has another address");
+        ensure!(nic_mac(stage, "old-web").await? == MAC, "the NIC has a different MAC address");
         table.row("libvirt: its disk stays where it is", "boots", "");
         import(stage, old, "app", ("app.ovf", OVF), &by_blk).await?;
         table.row("OVF with a compressed VMDK", "boots", "");
     }
     let seconds = installer::boots(stage, HOST).await?;
-    table.seconds("vm start -> the installer's first question", seconds, "");
+    table.seconds("vm start -> the installer's first prompt", seconds, "");
     table.print();
     Ok(())
 }
 
-async fn card(stage: &Stage, vm: &str) -> Result<String> {
+async fn nic_mac(stage: &Stage, vm: &str) -> Result<String> {
     let shown = stage.query(HOST, &["vm", "show", vm]).await?;
     Ok(shown["item"]["spec"]["nics"][0]["mac"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Imports a definition, makes the disks that this asks for out of `disk`, and boots the machine. What that says of itself.
+/// Imports a definition, converts `disk` as instructed, and boots the VM. Returns its userland console line.
 async fn import(stage: &Stage, old: &Path, vm: &str, (file, text): (&str, &str), disk: &Path) -> Result<String> {
-    stage.say(&format!("{file}: imported, its disk converted if that is asked for, and booted"));
+    stage.say(&format!("{file}: import, convert the disk if needed, and boot"));
     std::fs::write(old.join(file), text).context("write a definition")?;
     stage.push(HOST, &old.join(file), &format!("/tmp/{file}")).await?;
     let bridges = "--bridge virbr0=br0 --bridge vmbr0=br0";
-    let said = stage.sh(HOST, &format!("cd /tmp && quorate import {file} {bridges} 2>&1")).await?;
-    said.lines().for_each(|line| println!("  {line}"));
-    for line in said.lines().filter(|line| line.trim_start().starts_with("qemu-img ")) {
+    let output = stage.sh(HOST, &format!("cd /tmp && quorate import {file} {bridges} 2>&1")).await?;
+    output.lines().for_each(|line| println!("  {line}"));
+    for line in output.lines().filter(|line| line.trim_start().starts_with("qemu-img ")) {
         let (_, target) = line.rsplit_once(' ').context("a conversion without a target")?;
         let made = old.join(target.rsplit('/').next().unwrap_or_default());
-        // The old host's program, which knows where its volumes are.
+        // Stubs Proxmox's `pvesm`, which resolves volume paths.
         let old_host =
             format!("pvesm() {{ echo {}; }}\n{}", disk.display(), line.replace(target, &made.display().to_string()));
         run(Command::new("bash").args(["-ec", &old_host]).current_dir(old))?;

@@ -1,7 +1,7 @@
-//! `lab show install`: the README's first cluster, typed line by line on three Debian hosts with systemd on which nothing of ours is, and
-//! then what a site lives through: the package comes again, the leader loses its power. `lab show reboot` has an installer and a reboot besides.
+//! `lab show install`: runs the README's first cluster on three clean Debian hosts with systemd, then upgrades the
+//! package and powers off the leader. `lab show reboot` adds an installer and a host reboot.
 //!
-//! [`readme`] types the lines, and [`installer`] those that boot an ISO image.
+//! [`readme`] runs the commands, and [`installer`] those that boot an ISO image.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,13 +34,13 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     let is_long = extra == Extra::InstallerAndReboot;
     let mut table = Table::default();
 
-    // Nobody logs in before a host has booted; its agent answers earlier.
+    // The host's agent responds before the boot has finished.
     for host in stage.hosts() {
         stage.sh(host, "systemctl is-system-running --wait || systemctl --failed").await?;
     }
-    stage.say("our package is made, and comes to each host as a file");
+    stage.say("build the package and copy it to each host");
     let package = package(&stage.dir.root().join("package"))?;
-    let name = package.file_name().context("a package without a name")?.to_string_lossy().into_owned();
+    let name = package.file_name().context("the package path has no file name")?.to_string_lossy().into_owned();
     let there = format!("/root/{name}");
     if extra == Extra::SharedStorage {
         domains::bundle(stage, &package)?;
@@ -50,26 +50,26 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
         try_join_all(stage.hosts().map(|host| stage.push(host, &package, &there))).await?;
     }
 
-    stage.say("the README's lines, as they are written");
+    stage.say("run the README's commands");
     readme::tell(stage, SECTION).await?;
     if is_long {
         installer::tell(stage, &mut table).await?;
     }
 
     stage.say("the guest after its migration, as its host sees it");
-    let asker = HostId(1);
-    let runner = runner(stage, asker).await?;
+    let via = HostId(1);
+    let runner = runner(stage, via).await?;
     answers(stage, runner, 2).await?;
     let scope = format!("systemctl show -p Description,MemoryMax,TasksMax 'quorate-vm-*.scope'; {OOM_SCORE}");
     let scope = stage.sh(runner, &scope).await?;
     scope.lines().for_each(|line| println!("  {line}"));
     ensure!(scope.contains(&format!("Description=Quorate guest {VM}")), "systemd does not know the guest by its name");
-    ensure!(!scope.contains("MemoryMax=infinity"), "the guest's scope has no limit of memory");
-    ensure!(scope.lines().last() == Some("0"), "the guest inherited hostd's place among the victims of the kernel");
+    ensure!(!scope.contains("MemoryMax=infinity"), "the guest's scope has no memory limit");
+    ensure!(scope.lines().last() == Some("0"), "the guest inherited hostd's oom_score_adj");
 
-    stage.say("all hosts are upgraded, by one command: hostd restarts, the guest does not");
+    stage.say("upgrade all hosts: hostd restarts, the guest does not");
     let processes = "pidof hostd; pidof vmm";
-    // Where time counts, the package itself comes only to the host of the guest.
+    // The short variant reinstalls the package only on the guest's host.
     let upgrade = |host| match is_long || host == runner {
         true => format!("apt-get install -qy --reinstall {there}"),
         false => "systemctl restart hostd".to_owned(),
@@ -84,9 +84,9 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage.hosts_are_up().await?;
     let before = stage.sh(runner, processes).await?;
     let begun = Instant::now();
-    stage.quorate(asker, &["site", "upgrade"]).await?;
+    stage.quorate(via, &["site", "upgrade"]).await?;
     let upgraded = async || {
-        let listed = stage.query(asker, &["host", "list"]).await?;
+        let listed = stage.query(via, &["host", "list"]).await?;
         let hosts = listed["items"].as_array().context("`host list` lists nothing")?;
         let failed = hosts.iter().find_map(|host| host["upgrade"]["failed"].as_str());
         ensure!(failed.is_none(), "an upgrade failed: {failed:?}");
@@ -97,15 +97,15 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     let after = stage.sh(runner, processes).await?;
     let (before, after): (Vec<_>, Vec<_>) = (before.lines().collect(), after.lines().collect());
     ensure!(before.len() == 2 && after.len() == 2, "hostd or the guest is gone: {before:?}, {after:?}");
-    ensure!(before[0] != after[0] && before[1] == after[1], "not hostd alone restarted: {before:?}, {after:?}");
+    ensure!(before[0] != after[0] && before[1] == after[1], "expected only hostd to restart: {before:?}, {after:?}");
 
     if is_long {
         let host = stage.hosts().find(|host| *host != runner).context("a lab of one host")?;
         reboot::under_five_guests(stage, host, runner, &mut table).await?;
     }
 
-    stage.say("the leader loses its power");
-    let leader = stage.leader(asker).await?;
+    stage.say("power off the leader");
+    let leader = stage.leader(via).await?;
     if leader == runner {
         stage.quorate(runner, &["vm", "migrate", VM, "--wait"]).await?;
     }
@@ -118,14 +118,14 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage
         .until("the next commit", Duration::from_secs(60), async || {
             let done = stage.try_quorate(runner, &create).await?;
-            Ok((done.code == 0 || done.stderr.contains("exists already")).then_some(()))
+            Ok((done.code == 0 || done.stderr.contains("already exists")).then_some(()))
         })
         .await?;
     stage.echo = true;
-    table.seconds("leader's power off -> next commit", lost.elapsed().as_secs_f64(), "");
+    table.seconds("leader power-off -> next commit", lost.elapsed().as_secs_f64(), "");
     answers(stage, runner, 3).await?;
     stage.quorate(runner, &["vm", "list"]).await?;
-    table.row("the guest", "answers on its console".to_owned(), "goes on");
+    table.row("the guest", "responds on its console".to_owned(), "keeps running");
 
     stage.say("the remaining hosts have the history without any setup");
     for host in stage.hosts().filter(|host| *host != leader) {
@@ -148,17 +148,17 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
 
 const OOM_SCORE: &str = "cat /proc/$(pidof vmm)/oom_score_adj";
 
-/// Made of the programs beside this one.
+/// Builds the package from the binaries next to this one.
 pub fn package(to: &Path) -> Result<PathBuf> {
-    let said = run(Command::new(PACKAGER).arg(lifecycle::own_directory()?).arg(to))?;
-    said.lines().last().map(PathBuf::from).context("the packager names no package")
+    let output = run(Command::new(PACKAGER).arg(lifecycle::own_directory()?).arg(to))?;
+    output.lines().last().map(PathBuf::from).context("the packaging script printed no path")
 }
 
 /// The host on which the README's VM runs.
-async fn runner(stage: &Stage, asked: HostId) -> Result<HostId> {
+async fn runner(stage: &Stage, via: HostId) -> Result<HostId> {
     stage
         .until("the guest is up", Duration::from_secs(60), async || {
-            let shown = stage.query(asked, &["vm", "show", VM]).await?;
+            let shown = stage.query(via, &["vm", "show", VM]).await?;
             let host = shown["item"]["host_name"].as_str().and_then(|name| name.parse().ok());
             Ok(host.filter(|_| shown["item"]["status"] == "Up"))
         })

@@ -1,7 +1,7 @@
-//! `lab show lease`: a host is cut off; when did its `lease` guest last write, against the last grant?
+//! `lab show lease`: partitions a host and measures its `lease` guest's last write relative to the last grant.
 //!
-//! The send time of the last grant is taken from the vmm itself: its deadline on the host's `CLOCK_BOOTTIME`, less the
-//! lease. Both clocks are compared through the guest agent, and the comparison's own error is part of the result.
+//! The grant's send time is the VMM's deadline on the host's `CLOCK_BOOTTIME` minus the lease duration. The clocks are
+//! compared through the guest agent, and the result includes the error of that comparison.
 
 use std::time::Duration;
 
@@ -17,28 +17,28 @@ const LEASE_S: f64 = 12.0;
 /// Issue: *at most 12.1 s after the last grant's send time*.
 const LAST_WRITE_MAX_S: f64 = 12.1;
 const RUNNER: HostId = HostId(3);
-const ASKER: HostId = HostId(1);
+const CLIENT_HOST: HostId = HostId(1);
 /// The guest stamps this one every second.
 const DISK: &str = "shared1";
 /// This one hangs in one variant, while the guest writes to it as fast as it can.
 const OTHER_DISK: &str = "shared2";
 
-/// What is done to the host beside cutting its network.
+/// The fault injected in addition to the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Blow {
+enum Fault {
     Nothing,
     HostdStopped,
     HostdDead,
     DiskHangs,
 }
 
-impl Blow {
+impl Fault {
     fn name(self) -> &'static str {
         match self {
-            Blow::Nothing => "network cut, CPU load",
-            Blow::HostdStopped => "network cut, hostd stopped (SIGSTOP)",
-            Blow::HostdDead => "network cut, hostd dead and not restarted",
-            Blow::DiskHangs => "network cut, a disk of the guest hangs",
+            Fault::Nothing => "network cut, CPU load",
+            Fault::HostdStopped => "network cut, hostd stopped (SIGSTOP)",
+            Fault::HostdDead => "network cut, hostd dead and not restarted",
+            Fault::DiskHangs => "network cut, a disk of the guest hangs",
         }
     }
 }
@@ -47,54 +47,55 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let leases = Guest::define(
         stage,
-        ASKER,
+        CLIENT_HOST,
         "lease1",
         &Shape { vcpus: 1, disks: &[DISK, OTHER_DISK], address: None, agent: false, lease: true },
     )
     .await?;
     let plain = Guest::define(
         stage,
-        ASKER,
+        CLIENT_HOST,
         "operator1",
         &Shape { vcpus: 1, disks: &[], address: None, agent: false, lease: false },
     )
     .await?;
-    // The leader stays out of it: only the runner is cut.
-    ensure!(stage.leader(ASKER).await? != RUNNER, "the runner of this story must not lead");
-    leases.start(stage, ASKER, RUNNER).await?;
-    plain.start(stage, ASKER, RUNNER).await?;
+    // Only the guest's host is partitioned, never the leader.
+    ensure!(stage.leader(CLIENT_HOST).await? != RUNNER, "the guest's host must not be the leader in this scenario");
+    leases.start(stage, CLIENT_HOST, RUNNER).await?;
+    plain.start(stage, CLIENT_HOST, RUNNER).await?;
     stage.echo = false;
     let mut table = Table::default();
-    let mut blows = vec![Blow::Nothing; runs as usize];
-    blows.extend([Blow::HostdStopped, Blow::HostdDead, Blow::DiskHangs]);
-    let mut worst: Vec<(Blow, f64, f64)> = Vec::new();
-    for (run, blow) in blows.into_iter().enumerate() {
-        stage.say(&format!("run {}: {}", run + 1, blow.name()));
-        let cut = cut_off(stage, &leases, &plain, blow).await?;
+    let mut faults = vec![Fault::Nothing; runs as usize];
+    faults.extend([Fault::HostdStopped, Fault::HostdDead, Fault::DiskHangs]);
+    let mut worst: Vec<(Fault, f64, f64)> = Vec::new();
+    for (run, fault) in faults.into_iter().enumerate() {
+        stage.say(&format!("run {}: {}", run + 1, fault.name()));
+        let cut = cut_off(stage, &leases, &plain, fault).await?;
         println!(
-            "  last write {:.3} s after the last grant was asked for (clocks compared within {:.3} s); back {:.1} s after the network",
+            "  last write {:.3} s after the last grant was requested (clock error {:.3} s); resumed {:.1} s after \
+             the network",
             cut.last_write_s, cut.uncertainty_s, cut.resumed_s
         );
         ensure!(
             cut.last_write_s <= LAST_WRITE_MAX_S + cut.uncertainty_s,
             "{}: a write {:.3} s after the last grant's send time",
-            blow.name(),
+            fault.name(),
             cut.last_write_s
         );
-        match worst.iter_mut().find(|(known, ..)| *known == blow) {
+        match worst.iter_mut().find(|(known, ..)| *known == fault) {
             Some((_, write, resumed)) => {
                 *write = write.max(cut.last_write_s);
                 *resumed = resumed.max(cut.resumed_s);
             }
-            None => worst.push((blow, cut.last_write_s, cut.resumed_s)),
+            None => worst.push((fault, cut.last_write_s, cut.resumed_s)),
         }
     }
-    for (blow, write, resumed) in worst {
-        table.row(&format!("{}: last write after grant, max", blow.name()), format!("{write:.3} s"), "<= 12.1 s");
+    for (fault, write, resumed) in worst {
+        table.row(&format!("{}: last write after grant, max", fault.name()), format!("{write:.3} s"), "<= 12.1 s");
         table.row(
             "  network back -> guest counts again, max",
             format!("{resumed:.1} s"),
-            "goes on, same boot and epoch",
+            "resumes, same boot and epoch",
         );
     }
     table.row("operator guest on the same host", "never stopped", "never stops");
@@ -108,53 +109,53 @@ struct CutOff {
     resumed_s: f64,
 }
 
-async fn cut_off(stage: &Stage, leases: &Guest, plain: &Guest, blow: Blow) -> Result<CutOff> {
-    let epoch = leases.epoch(stage, ASKER).await?;
-    if blow == Blow::DiskHangs {
+async fn cut_off(stage: &Stage, leases: &Guest, plain: &Guest, fault: Fault) -> Result<CutOff> {
+    let epoch = leases.epoch(stage, CLIENT_HOST).await?;
+    if fault == Fault::DiskHangs {
         let flood = "sh (while :; do dd if=/dev/zero of=/dev/vdb bs=4096 count=8 oflag=direct conv=notrunc; done) >/dev/null 2>&1 &";
-        leases.console(stage, ASKER, &[flood]).await?;
+        leases.console(stage, CLIENT_HOST, &[flood]).await?;
         stage.hang_disk(RUNNER, OTHER_DISK, true).await?;
     }
     let begun_ns = stage.now_ns();
     stage.sh(RUNNER, "for i in 1 2; do setsid timeout 17 sh -c 'while :; do :; done' >/dev/null 2>&1 & done").await?;
     stage.link(RUNNER, LinkChange::Cut).await?;
     let cut_ns = stage.now_ns();
-    let (strike, mend) = match blow {
-        Blow::Nothing | Blow::DiskHangs => ("true", "true"),
-        Blow::HostdStopped => ("kill -STOP $(cat /run/service/hostd/pid)", "kill -CONT $(cat /run/service/hostd/pid)"),
-        Blow::HostdDead => {
+    let (inject, repair) = match fault {
+        Fault::Nothing | Fault::DiskHangs => ("true", "true"),
+        Fault::HostdStopped => ("kill -STOP $(cat /run/service/hostd/pid)", "kill -CONT $(cat /run/service/hostd/pid)"),
+        Fault::HostdDead => {
             ("rm /run/service/hostd/wanted; kill -9 $(cat /run/service/hostd/pid)", "service hostd start")
         }
     };
-    stage.sh(RUNNER, strike).await?;
+    stage.sh(RUNNER, inject).await?;
     tokio::time::sleep(Duration::from_secs(18)).await;
     let status = stage.sh(RUNNER, &format!("lab in-host vmm-status --vm {}", leases.id)).await?;
     let status: serde_json::Value = serde_json::from_str(&status).context("the vmm's status is JSON")?;
     let deadline_ns = status["deadline_ns"].as_u64().context("a lease guest has a deadline")?;
     ensure!(status["state"] == "paused", "the lease ended and the guest runs: {status}");
-    // What is in flight on a disk that hangs cannot be called back: paused, and not yet quiesced.
-    ensure!(status["quiesced"] == (blow != Blow::DiskHangs), "{}: {status}", blow.name());
-    if blow == Blow::DiskHangs {
+    // I/O in flight on a hung disk cannot be canceled, so the guest is paused but not quiesced.
+    ensure!(status["quiesced"] == (fault != Fault::DiskHangs), "{}: {status}", fault.name());
+    if fault == Fault::DiskHangs {
         stage.hang_disk(RUNNER, OTHER_DISK, false).await?;
     }
-    // The load has ended by now; and both clocks run by the same crystal.
+    // The load has ended by now, and both clocks have the same source.
     let clocks = compare_clocks(stage).await?;
     let last_write_s = last_write(stage, epoch, begun_ns, &clocks, deadline_ns)?;
     stage.link(RUNNER, LinkChange::Heal).await?;
     let healed_ns = stage.now_ns();
-    stage.sh(RUNNER, mend).await?;
+    stage.sh(RUNNER, repair).await?;
     let boot_before = boot_of(stage, leases, begun_ns, cut_ns)?;
     let resumed = stage
-        .until("the guest goes on", Duration::from_secs(90), async || {
+        .until("the guest resumes", Duration::from_secs(90), async || {
             Ok(stage.counters(RUNNER, &leases.id, healed_ns)?.first().cloned())
         })
         .await?;
-    ensure!(resumed.boot == boot_before, "the guest booted anew: {} -> {}", boot_before, resumed.boot);
-    leases.reaches(stage, ASKER, "Up", Duration::from_secs(60)).await?;
-    ensure!(leases.epoch(stage, ASKER).await? == epoch, "another epoch: the permit was not kept");
+    ensure!(resumed.boot == boot_before, "the guest rebooted: {} -> {}", boot_before, resumed.boot);
+    leases.reaches(stage, CLIENT_HOST, "Up", Duration::from_secs(60)).await?;
+    ensure!(leases.epoch(stage, CLIENT_HOST).await? == epoch, "the epoch changed: the permit was not kept");
     let counters = stage.counters(RUNNER, &plain.id, begun_ns)?;
-    let widest = super::stage::largest_gap(&counters).context("the operator guest fell silent")?;
-    ensure!(widest.0 < 5.0, "the operator guest stood still for {:.1} s", widest.0);
+    let widest = super::stage::largest_gap(&counters).context("no counter output from the operator guest")?;
+    ensure!(widest.0 < 5.0, "the operator guest stalled for {:.1} s", widest.0);
     Ok(CutOff { last_write_s, uncertainty_s: clocks.uncertainty_s, resumed_s: (resumed.t_ns - healed_ns) as f64 / 1e9 })
 }
 
@@ -183,14 +184,14 @@ struct Clocks {
     uncertainty_s: f64,
 }
 
-/// Reads the host's clock between two readings of ours; the tightest of twenty counts.
+/// Reads the host's clock between two readings of ours, and keeps the tightest of twenty samples.
 async fn compare_clocks(stage: &Stage) -> Result<Clocks> {
     let mut best: Option<Clocks> = None;
     for _ in 0..20 {
         let before_ns = stage.now_ns();
-        let said = stage.sh(RUNNER, "lab in-host clock").await?;
+        let output = stage.sh(RUNNER, "lab in-host clock").await?;
         let after_ns = stage.now_ns();
-        let host_ns: u64 = said.trim().parse().context("the host's clock is a number")?;
+        let host_ns: u64 = output.trim().parse().context("the host's clock is a number")?;
         let middle_s = (before_ns + after_ns) as f64 / 2e9;
         let uncertainty_s = (after_ns - before_ns) as f64 / 2e9;
         if best.as_ref().is_none_or(|best| uncertainty_s < best.uncertainty_s) {

@@ -1,12 +1,10 @@
-//! Memory of a process beyond the RAM of its guest, from /proc/PID/smaps: the sums of `Pss` (its share of each page that it maps:
-//! a page of libc in five processes counts as a fifth) and of `Private_Clean` and `Private_Dirty` over all mappings but guest RAM.
-//! Guest RAM is the mapping of exactly its size; both programs ask the kernel for one of its own. So is the memory of a screen, which the guest
-//! draws on.
+//! Memory overhead of a VMM process, from /proc/PID/smaps: the sums of `Pss` and of `Private_Clean` and `Private_Dirty`
+//! over all mappings except guest RAM and video memory. Those two are identified by their exact sizes.
 
 use anyhow::{Result, ensure};
 
 const SCREEN_KIB: u64 = 16 << 10;
-/// What a vmm may take beside the RAM of its guest.
+/// The VMM's maximum memory overhead.
 pub const MOST_BEYOND_RAM_MIB: f64 = 5.0;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +19,7 @@ impl BeyondRam {
     }
 }
 
-/// Of a process whose smaps these are.
+/// Computes the overhead from a process's smaps.
 pub fn beyond_ram(smaps: &str, ram_mib: u64) -> Result<BeyondRam> {
     let ram_kib = ram_mib << 10;
     let (mut sum, mut rams, mut is_ram) = (BeyondRam::default(), 0, false);
@@ -78,7 +76,7 @@ VmFlags: rd wr mr mw me ac
     }
 
     #[test]
-    fn a_process_whose_guest_ram_cannot_be_told_apart_is_not_measured() {
+    fn ambiguous_guest_ram_mapping_is_an_error() {
         beyond_ram(SMAPS, 128).expect_err("no mapping of that size");
         beyond_ram(&SMAPS.repeat(2), 192).expect_err("two mappings of that size");
     }

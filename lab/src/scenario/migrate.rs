@@ -1,6 +1,5 @@
-//! `lab show migrate`: a guest that writes to its shared disk and answers pings moves between two hosts, back and forth, while it writes to
-//! its memory faster than that may be copied. Witnesses outside see one writer at a time, no stamp that is lost, and how long nobody
-//! answered.
+//! `lab show migrate`: migrates a guest back and forth while it writes to a shared disk, responds to pings and dirties
+//! memory faster than it can be copied. Verifies a single writer and no lost stamps, and measures the downtime.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,24 +17,24 @@ use crate::state::HostId;
 
 const DISK: &str = "shared1";
 const ADDRESS: &str = "10.77.0.104";
-const PING_EVERY_MS: u32 = 100;
-/// MiB a second that a migration may take. The second is for a machine that emulates too slowly for the guest to outrun the first.
+const PING_INTERVAL_MS: u32 = 100;
+/// Bandwidth limits in MiB/s. The second is for machines on which the guest is too slow to outrun the first.
 const CAPS: [&str; 2] = ["4", "2"];
-/// Writes 8 MiB round and round, 4 MiB at a time. Not zeros: those cost nothing.
+/// Rewrites 8 MiB in a loop, 4 MiB at a time, with random data because zero pages are free to migrate.
 const WRITER: &str = "dd if=/dev/urandom of=/run/pattern bs=1M count=4 2>/dev/null; \
     (i=0; while :; do dd if=/run/pattern of=/run/dirt bs=1M count=4 seek=$((i * 4)) conv=notrunc 2>/dev/null; \
     i=$(((i + 1) % 2)); usleep 20000; done) </dev/null >/dev/null 2>&1 & echo writes";
-/// Asked, and pinging, from the host that never runs the guest.
-const ASKER: HostId = HostId(1);
+/// Runs the CLI and ping, and never the guest.
+const CLIENT_HOST: HostId = HostId(1);
 const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
-const WITHIN: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let shape = Shape { vcpus: stage.cpus.min(2), disks: &[DISK], address: Some(ADDRESS), agent: false, lease: true };
-    let guest = Guest::define(stage, ASKER, "web1", &shape).await?;
-    stage.quorate(ASKER, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[0]]).await?;
-    let up = guest.start(stage, ASKER, HOMES[0]).await?;
+    let guest = Guest::define(stage, CLIENT_HOST, "web1", &shape).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[0]]).await?;
+    let up = guest.start(stage, CLIENT_HOST, HOMES[0]).await?;
     println!("  {} | {}", HOMES[0], up.line);
 
     let (mut legs, mut seen, mut stops) = (Vec::new(), Seen::default(), 0);
@@ -44,11 +43,11 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         let (since_ns, before) = (stage.now_ns(), legs.len());
         let end = back_and_forth(stage, &guest, runs as usize, &mut legs).await;
         if let Some(last) = legs[before..].last() {
-            seen = seen.and(Seen::look(stage, &guest, since_ns..last.at_ns, legs.len() - before).await?);
+            seen = seen.and(Seen::collect(stage, &guest, since_ns..last.at_ns, legs.len() - before).await?);
         }
         match end {
             Ok(()) => {}
-            // Known of the emulator, see docs/operations/lab.md. Hosts that all answer have broken a promise instead.
+            // Known emulator hang, see docs/development/lab.md. If all hosts respond, the failure is real.
             Err(error) if stops < runs / 5 + 1 && stage.revive(None).await? => {
                 stops += 1;
                 println!("  this migration does not count: {}", first_line(&error));
@@ -58,102 +57,102 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         }
     }
 
-    stage.say("the disk holds what it should, and the guest shuts down in order");
-    let said = guest.console(stage, ASKER, &["disk-check"]).await?;
-    ensure!(said.contains("disk-check ok"), "the disk is not as it was written: {said}");
-    guest.stop(stage, ASKER).await?;
-    let pressed = legs.iter().filter(|leg| leg.is_pressed()).count();
-    table(&legs, pressed, runs, &seen, stops).print();
-    ensure!(pressed == runs as usize, "in some migrations the guest was not written to faster than it was copied");
+    stage.say("verify the disk and shut the guest down");
+    let output = guest.console(stage, CLIENT_HOST, &["disk-check"]).await?;
+    ensure!(output.contains("disk-check ok"), "the disk is not as it was written: {output}");
+    guest.stop(stage, CLIENT_HOST).await?;
+    let throttled = legs.iter().filter(|leg| leg.was_throttled()).count();
+    table(&legs, throttled, runs, &seen, stops).print();
+    ensure!(throttled == runs as usize, "in some migrations the dirty rate did not exceed the copy rate");
     Ok(())
 }
 
-fn table(legs: &[Leg], pressed: usize, runs: u32, seen: &Seen, stops: u32) -> Table {
+fn table(legs: &[Leg], throttled: usize, runs: u32, seen: &Seen, stops: u32) -> Table {
     let mut table = Table::default();
     table.row("migrations", legs.len().to_string(), "");
     let mut column = |name: &str, of: fn(&Leg) -> f64| {
         table.row(name, spread(&mut legs.iter().map(of).collect::<Vec<_>>()), "");
     };
     column("vm migrate --wait", |leg| leg.took_s);
-    column("  to stand: vCPUs, disks, states", |leg| leg.settled_s);
-    column("  then its last memory", |leg| leg.copied_s);
-    column("  then until the commit", |leg| leg.to_commit_s);
-    column("  then until it ran", |leg| leg.to_run_s);
+    column("  pause: vCPUs, disks, device state", |leg| leg.settled_s);
+    column("  final memory copy", |leg| leg.copied_s);
+    column("  until the commit", |leg| leg.to_commit_s);
+    column("  until it resumed", |leg| leg.to_run_s);
     let span = |of: fn(&Leg) -> u64| {
         let all = || legs.iter().map(of);
         format!("{} to {}", all().min().unwrap_or_default(), all().max().unwrap_or_default())
     };
     table.row("rounds", span(|leg| leg.rounds), "at least 3");
-    table.row("held back at the end, %", span(|leg| leg.throttle_percent), "more than 0");
-    table.row("written to faster than it was copied", pressed.to_string(), &runs.to_string());
-    table.row("times that the disk's writer changed", seen.hands.to_string(), &legs.len().to_string());
-    table.row("stamps that are missing in a row, at most", seen.stamps_missing.to_string(), "");
+    table.row("final throttle, %", span(|leg| leg.throttle_percent), "more than 0");
+    table.row("migrations with throttling", throttled.to_string(), &runs.to_string());
+    table.row("times that the disk's writer changed", seen.writer_changes.to_string(), &legs.len().to_string());
+    table.row("most consecutive stamps missing", seen.stamps_missing.to_string(), "");
     table.seconds("longest time between two writes (one a second)", seen.silent_s, "");
-    table.row("numbers that it counted meanwhile, none twice", seen.counted.to_string(), "");
-    table.row("  of which a line was cut in two by a move", seen.cut.to_string(), "");
-    table.row("longest time without an answer to a ping", format!("{:.1} s", seen.unanswered_s), "");
-    table.row("migrations that the emulator stopped, not counted", stops.to_string(), "");
+    table.row("counter values seen, none repeated", seen.counted.to_string(), "");
+    table.row("  lines split by a migration", seen.cut.to_string(), "");
+    table.row("longest ping outage", format!("{:.1} s", seen.unanswered_s), "");
+    table.row("migrations discarded after an emulator hang", stops.to_string(), "");
     table
 }
 
-/// Has the guest write to its memory, and somebody ping it.
+/// Starts the memory writer in the guest, and ping.
 async fn busy(stage: &Stage, guest: &Guest) -> Result<()> {
     until_pings(stage).await?;
-    guest.console(stage, ASKER, &[&format!("sh {WRITER}")]).await?;
-    let interval = f64::from(PING_EVERY_MS) / 1000.0;
+    guest.console(stage, CLIENT_HOST, &[&format!("sh {WRITER}")]).await?;
+    let interval = f64::from(PING_INTERVAL_MS) / 1000.0;
     let ping = format!("rm -f /tmp/pings; (ping -i {interval} {ADDRESS} >/tmp/pings 2>&1 </dev/null &)");
-    stage.sh(ASKER, &ping).await.map(drop)
+    stage.sh(CLIENT_HOST, &ping).await.map(drop)
 }
 
-/// One in which the guest wrote too slowly is done again.
+/// A migration without throttling is repeated.
 fn is_more_due(legs: &[Leg], runs: usize) -> bool {
-    legs.iter().filter(|leg| leg.is_pressed()).count() < runs && legs.len() <= runs
+    legs.iter().filter(|leg| leg.was_throttled()).count() < runs && legs.len() <= runs
 }
 
-/// Until there were so many in all, or one does not come about.
+/// Migrates until there are enough runs or one fails.
 async fn back_and_forth(stage: &mut Stage, guest: &Guest, runs: usize, legs: &mut Vec<Leg>) -> Result<()> {
     while is_more_due(legs, runs) {
-        let from = guest.home(stage, ASKER).await?;
+        let from = guest.home(stage, CLIENT_HOST).await?;
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
         stage.say(&format!("migration {} of {runs}, to {to}", legs.len() + 1));
         let begun = Instant::now();
         let line =
             ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=3m"];
-        let said = stage.run_within(ASKER, &line, 200).await?;
-        ensure!(said.code == 0, "the migration to {to} failed: {}", said.stderr.trim());
+        let output = stage.run_within(CLIENT_HOST, &line, 200).await?;
+        ensure!(output.code == 0, "the migration to {to} failed: {}", output.stderr.trim());
         let took_s = begun.elapsed().as_secs_f64();
         writes_from(stage, to).await?;
-        let leg = Leg::of(stage, guest, from, to, seq_of(&said.stdout)?).await?;
+        let leg = Leg::of(stage, guest, from, to, seq_of(&output.stdout)?).await?;
         println!("  {leg}");
-        if !leg.is_pressed() {
-            stage.quorate(ASKER, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[1]]).await?;
+        if !leg.was_throttled() {
+            stage.quorate(CLIENT_HOST, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[1]]).await?;
         }
         legs.push(Leg { took_s, ..leg });
     }
     Ok(())
 }
 
-/// The cluster has started the guest again, or not lost it; the story goes on from one of its two homes.
+/// Waits until the guest is up again on one of its two hosts.
 async fn settle(stage: &Stage, guest: &Guest) -> Result<()> {
     stage.voters_reach(stage.host_count()).await?;
     stage.hosts_are_up().await?;
-    stage.sh(ASKER, "kill -INT $(pidof ping); true").await?;
-    guest.reaches(stage, ASKER, "Up", WITHIN).await?;
-    if !HOMES.contains(&guest.home(stage, ASKER).await?) {
+    stage.sh(CLIENT_HOST, "kill -INT $(pidof ping); true").await?;
+    guest.reaches(stage, CLIENT_HOST, "Up", TIMEOUT).await?;
+    if !HOMES.contains(&guest.home(stage, CLIENT_HOST).await?) {
         let to = HOMES[0].to_string();
-        stage.quorate(ASKER, &["vm", "migrate", &guest.name, "--to", &to, "--wait"]).await?;
+        stage.quorate(CLIENT_HOST, &["vm", "migrate", &guest.name, "--to", &to, "--wait"]).await?;
     }
     Ok(())
 }
 
-/// What the two hosts say of one migration.
+/// Statistics of one migration, from both hosts' logs.
 struct Leg {
     rounds: u64,
     throttle_percent: u64,
     sent_mib: u64,
-    /// Of the whole command.
+    /// Duration of the whole command.
     took_s: f64,
-    /// From the order to stop until its states were read, and from there to the end of its stream.
+    /// Time from the pause request until the device state was read, and from then to the end of the stream.
     settled_s: f64,
     copied_s: f64,
     to_commit_s: f64,
@@ -163,24 +162,24 @@ struct Leg {
 }
 
 impl Leg {
-    /// The guest wrote faster than it was copied.
-    fn is_pressed(&self) -> bool {
+    /// Whether the guest dirtied memory faster than it was copied.
+    fn was_throttled(&self) -> bool {
         self.rounds >= 3 && self.throttle_percent > 0
     }
 
     async fn of(stage: &Stage, guest: &Guest, from: HostId, to: HostId, migration: u64) -> Result<Leg> {
-        let sent = log_line(stage, from, "all of the guest was sent", migration).await?;
-        let runs = log_line(stage, to, "a guest from another host runs here", migration).await?;
+        let sent = log_line(stage, from, "sent the whole guest state", migration).await?;
+        let runs = log_line(stage, to, "the incoming guest now runs on this host", migration).await?;
         let events =
-            stage.sh(ASKER, &format!("quorate -o json events --entity vm/{} --from oldest", guest.name)).await?;
+            stage.sh(CLIENT_HOST, &format!("quorate -o json events --entity vm/{} --from oldest", guest.name)).await?;
         let events = events.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let mut commits = events.filter(|event| {
             event["kind"] == "MigrationCommitted" && event["data"]["migration"].as_u64() == Some(migration)
         });
-        let commit = commits.next().context("no event says that it was committed")?;
+        let commit = commits.next().context("no MigrationCommitted event")?;
         let committed: Timestamp = commit["at"].as_str().context("the commit has no time")?.parse()?;
         let number = |name: &str| value_of(&sent, name).and_then(|value| value.parse::<u64>().ok());
-        let number = |name: &str| number(name).with_context(|| format!("{sent:?} says no {name}"));
+        let number = |name: &str| number(name).with_context(|| format!("{sent:?} has no {name}"));
         let seconds = |from: Timestamp, to: Timestamp| to.duration_since(from).as_secs_f64();
         Ok(Leg {
             rounds: number("rounds")?,
@@ -201,17 +200,17 @@ impl fmt::Display for Leg {
         let Leg { rounds, throttle_percent, sent_mib, settled_s, copied_s, to_commit_s, to_run_s, .. } = self;
         write!(
             f,
-            "{rounds} rounds, {sent_mib} MiB, held back {throttle_percent} % at the end; \
-             states {settled_s:.3} s, memory {copied_s:.3} s, commit {to_commit_s:.3} s, runs {to_run_s:.3} s"
+            "{rounds} rounds, {sent_mib} MiB, final throttle {throttle_percent} %; state {settled_s:.3} s, memory \
+             {copied_s:.3} s, commit {to_commit_s:.3} s, resume {to_run_s:.3} s"
         )
     }
 }
 
 /// The line of a host's log about this migration.
-async fn log_line(stage: &Stage, host: HostId, words: &str, migration: u64) -> Result<String> {
-    let find = format!("grep '{words}' /var/log/hostd.log | grep -w 'migration={migration}' | tail -n 1");
+async fn log_line(stage: &Stage, host: HostId, message: &str, migration: u64) -> Result<String> {
+    let find = format!("grep '{message}' /var/log/hostd.log | grep -w 'migration={migration}' | tail -n 1");
     let line = stage.sh(host, &find).await?;
-    ensure!(!line.trim().is_empty(), "{host} does not log {words:?} of migration {migration}");
+    ensure!(!line.trim().is_empty(), "{host} does not log {message:?} of migration {migration}");
     Ok(line.trim().to_owned())
 }
 
@@ -226,17 +225,17 @@ fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// `... (seq 17)`.
-fn seq_of(said: &str) -> Result<u64> {
-    let seq = said.rsplit_once("(seq ").and_then(|(_, end)| end.split(')').next());
-    seq.and_then(|seq| seq.parse().ok()).with_context(|| format!("{said:?} names no seq"))
+fn seq_of(output: &str) -> Result<u64> {
+    let seq = output.rsplit_once("(seq ").and_then(|(_, end)| end.split(')').next());
+    seq.and_then(|seq| seq.parse().ok()).with_context(|| format!("{output:?} has no seq"))
 }
 
 async fn until_pings(stage: &Stage) -> Result<()> {
-    let answers = async || {
-        let done = stage.run(ASKER, &["ping", "-c", "1", "-W", "2", ADDRESS]).await?;
+    let responds = async || {
+        let done = stage.run(CLIENT_HOST, &["ping", "-c", "1", "-W", "2", ADDRESS]).await?;
         Ok((done.code == 0).then_some(()))
     };
-    stage.until("the guest answers pings", WITHIN, answers).await
+    stage.until("the guest answers pings", TIMEOUT, responds).await
 }
 
 /// Waits until a write of `host` has reached the disk.
@@ -244,7 +243,7 @@ async fn writes_from(stage: &Stage, host: HostId) -> Result<()> {
     let since_ns = stage.now_ns();
     let what = format!("{host} writes for the guest");
     stage
-        .until(&what, WITHIN, async || {
+        .until(&what, TIMEOUT, async || {
             let writes = stage.writes(DISK)?;
             Ok(writes.iter().any(|write| write.host == host.0 && write.t_ns >= since_ns).then_some(()))
         })
@@ -256,16 +255,16 @@ fn seq(line: &str) -> Option<u32> {
     line.split_whitespace().find_map(|word| word.strip_prefix("seq="))?.parse().ok()
 }
 
-/// What witnesses saw from outside, of migrations that followed each other.
+/// External observations of consecutive migrations.
 #[derive(Debug, Default, Clone, Copy)]
 struct Seen {
     /// How often the disk's writer changed.
-    hands: usize,
+    writer_changes: usize,
     stamps_missing: u64,
     /// Longest time between two writes.
     silent_s: f64,
     counted: usize,
-    /// Lines of its console that have their ends on two hosts.
+    /// Console lines split across two hosts.
     cut: usize,
     /// Longest time without an answer to a ping.
     unanswered_s: f64,
@@ -274,7 +273,7 @@ struct Seen {
 impl Seen {
     fn and(self, other: Seen) -> Seen {
         Seen {
-            hands: self.hands + other.hands,
+            writer_changes: self.writer_changes + other.writer_changes,
             stamps_missing: self.stamps_missing.max(other.stamps_missing),
             silent_s: self.silent_s.max(other.silent_s),
             counted: self.counted + other.counted,
@@ -283,7 +282,7 @@ impl Seen {
         }
     }
 
-    async fn look(stage: &Stage, guest: &Guest, when: Range<u64>, migrations: usize) -> Result<Seen> {
+    async fn collect(stage: &Stage, guest: &Guest, when: Range<u64>, migrations: usize) -> Result<Seen> {
         let mut writes = stage.writes(DISK)?;
         writes.retain(|write| when.contains(&write.t_ns));
         let mut counters: Vec<Counter> = Vec::new();
@@ -297,20 +296,23 @@ impl Seen {
     }
 }
 
-/// The disk was written by one host at a time: it changed hands as often as the guest did.
+/// Checks that the disk's writer changed exactly once per migration.
 fn one_writer(mut writes: Vec<DiskWrite>, migrations: usize) -> Result<Seen> {
     writes.sort_by_key(|write| write.t_ns);
-    let hands = writes.windows(2).filter(|pair| pair[0].host != pair[1].host).count();
-    ensure!(hands == migrations, "the disk changed hands {hands} times in {migrations} migrations");
+    let writer_changes = writes.windows(2).filter(|pair| pair[0].host != pair[1].host).count();
+    ensure!(
+        writer_changes == migrations,
+        "the disk's writer changed {writer_changes} times in {migrations} migrations"
+    );
     let stamps: Vec<u64> = writes.iter().filter_map(|write| write.stamp()).map(|(_, _, n)| n).collect();
     ensure!(stamps.windows(2).all(|pair| pair[0] <= pair[1]), "an older stamp came after a newer one");
     let stamps_missing = stamps.windows(2).map(|pair| pair[1].saturating_sub(pair[0] + 1)).max().unwrap_or_default();
     let gap_ns = writes.windows(2).map(|pair| pair[1].t_ns - pair[0].t_ns).max().unwrap_or_default();
-    Ok(Seen { hands, stamps_missing, silent_s: gap_ns as f64 / 1e9, ..Seen::default() })
+    Ok(Seen { writer_changes, stamps_missing, silent_s: gap_ns as f64 / 1e9, ..Seen::default() })
 }
 
-/// The guest counted on: one boot, no number twice, and none left out but for the line in whose middle it moved, which has its beginning in
-/// one host's log and its end in another's. Numbers that were counted, and lines that were cut.
+/// Checks for a single boot and for no repeated or missing counter value, except a line split across two hosts by a
+/// migration. Returns the numbers of values and of split lines.
 fn counted_on(counters: &[Counter], migrations: usize) -> Result<(usize, usize)> {
     let boots: BTreeSet<&str> = counters.iter().map(|counter| counter.boot.as_str()).collect();
     ensure!(boots.len() == 1, "the guest booted again: {boots:?}");
@@ -322,15 +324,15 @@ fn counted_on(counters: &[Counter], migrations: usize) -> Result<(usize, usize)>
     Ok((numbers.len(), cut))
 }
 
-/// The longest time without an answer to a ping, in seconds. A host that was lost has taken its record along.
+/// The longest ping outage in seconds. The ping log is lost if its host was reset.
 async fn unanswered(stage: &Stage, when: &Range<u64>) -> Result<f64> {
-    let said = stage.sh(ASKER, "kill -INT $(pidof ping); cat /tmp/pings; true").await.unwrap_or_default();
-    let sent = (when.end - when.start) / 1_000_000 / u64::from(PING_EVERY_MS);
-    let heard: BTreeSet<u32> = said.lines().filter_map(seq).filter(|seq| u64::from(*seq) <= sent).collect();
+    let output = stage.sh(CLIENT_HOST, "kill -INT $(pidof ping); cat /tmp/pings; true").await.unwrap_or_default();
+    let sent = (when.end - when.start) / 1_000_000 / u64::from(PING_INTERVAL_MS);
+    let heard: BTreeSet<u32> = output.lines().filter_map(seq).filter(|seq| u64::from(*seq) <= sent).collect();
     let all: Vec<u32> = heard.into_iter().collect();
     let silence = all.windows(2).map(|pair| pair[1] - pair[0] - 1).max().unwrap_or_default();
-    println!("  {} pings answered, at most {silence} in a row were not", all.len());
-    Ok(f64::from(silence * PING_EVERY_MS) / 1000.0)
+    println!("  {} ping replies, at most {silence} lost in a row", all.len());
+    Ok(f64::from(silence * PING_INTERVAL_MS) / 1000.0)
 }
 
 #[cfg(test)]
@@ -351,7 +353,7 @@ mod tests {
         let write = |t_ns: u64, host: u8, n: u64| DiskWrite { t_ns, host, head: format!("epoch=1 boot=a n={n}") };
         let good = vec![write(1, 2, 1), write(2, 3, 2), write(3, 3, 4)];
         let seen = one_writer(good.clone(), 1).unwrap();
-        assert_eq!((seen.hands, seen.stamps_missing), (1, 1));
+        assert_eq!((seen.writer_changes, seen.stamps_missing), (1, 1));
         assert!(one_writer(good.clone(), 2).is_err());
         assert!(one_writer([good, vec![write(4, 2, 5)]].concat(), 1).is_err());
         assert!(one_writer(vec![write(1, 2, 5), write(2, 3, 4)], 1).is_err());

@@ -1,5 +1,5 @@
-//! `lab show migrate-failures`: a guest sets out for another host, and on the way its source, its target or the leader loses its power.
-//! A witness outside sees one writer at a time, and the guest go on, or come back, within a minute.
+//! `lab show migrate-failures`: powers off the source, the target or the leader during a migration. The disk must have
+//! one writer at a time, and the guest must continue or restart within a minute.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -14,9 +14,9 @@ use crate::control::PowerAction;
 use crate::state::HostId;
 
 const DISK: &str = "shared1";
-/// The promise.
-const BACK_WITHIN: Duration = Duration::from_secs(60);
-const SETTLES_WITHIN: Duration = Duration::from_secs(120);
+/// The guaranteed recovery time.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Victim {
@@ -25,10 +25,10 @@ enum Victim {
     Leader,
 }
 
-/// When it loses its power.
+/// When the victim loses power.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Moment {
-    /// Right after the log took the migration.
+    /// Right after the migration is in the log.
     Begun,
     /// While memory is copied.
     Copying,
@@ -41,7 +41,7 @@ enum Moment {
 const VICTIMS: [Victim; 3] = [Victim::Source, Victim::Target, Victim::Leader];
 const MOMENTS: [Moment; 4] = [Moment::Begun, Moment::Copying, Moment::Sent, Moment::Committed];
 
-/// How one ended.
+/// The outcome of one run.
 struct Outcome {
     /// From the loss to the next write of the guest.
     silent_s: f64,
@@ -62,7 +62,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     let shape = Shape { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: true };
     let first = HostId(1);
     let guest = Guest::define(stage, first, "web1", &shape).await?;
-    // Slow enough for there to be a moment in which it is copied.
+    // Slow enough to inject a fault during the copy.
     stage.quorate(first, &["vm", "change", &guest.name, "--migrate-bandwidth", "12"]).await?;
     guest.start(stage, first, HostId(2)).await?;
     stage.echo = false;
@@ -71,14 +71,14 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     while done < runs {
         let victim = VICTIMS[done as usize % VICTIMS.len()];
         let moment = MOMENTS[done as usize / VICTIMS.len() % MOMENTS.len()];
-        match strike(stage, &guest, victim, moment).await {
+        match inject_fault(stage, &guest, victim, moment).await {
             Ok(outcome) => {
                 done += 1;
                 println!("  run {done:3}: {victim:?} lost when {moment:?}: {outcome}");
                 silent.push(outcome.silent_s);
                 restarts += u32::from(outcome.restarted);
             }
-            // Known of the emulator, see docs/operations/lab.md. Hosts that all answer have broken a promise instead.
+            // Known emulator hang, see docs/development/lab.md. If all hosts respond, the failure is real.
             Err(error) if stops < runs / 5 + 1 && stage.revive(None).await? => {
                 stops += 1;
                 println!("  this run does not count: {}", first_line(&error));
@@ -92,12 +92,12 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     table.row("migrations on which a host was lost", done.to_string(), "");
     table.row("loss -> next write of the guest", spread(&mut silent), "max <= 60 s");
     table.row("guests that started again from their disk", restarts.to_string(), "");
-    table.row("times that the disk's writer changed, never back to an older epoch", changes.to_string(), "");
-    table.row("runs that the emulator stopped, not counted", stops.to_string(), "");
+    table.row("disk writer changes (never back to an older epoch)", changes.to_string(), "");
+    table.row("runs discarded after an emulator hang", stops.to_string(), "");
     table.print();
-    let asker = alive(stage, None).await?;
-    let said = guest.console(stage, asker, &["disk-check"]).await?;
-    ensure!(said.contains("disk-check ok"), "the disk is not as it was written: {said}");
+    let via = alive(stage, None).await?;
+    let output = guest.console(stage, via, &["disk-check"]).await?;
+    ensure!(output.contains("disk-check ok"), "the disk is not as it was written: {output}");
     Ok(())
 }
 
@@ -106,10 +106,10 @@ async fn alive(stage: &Stage, lost: Option<HostId>) -> Result<HostId> {
     stage.hosts().find(|host| Some(*host) != lost).context("a lab has hosts")
 }
 
-async fn strike(stage: &Stage, guest: &Guest, victim: Victim, moment: Moment) -> Result<Outcome> {
+async fn inject_fault(stage: &Stage, guest: &Guest, victim: Victim, moment: Moment) -> Result<Outcome> {
     let source = guest.home(stage, HostId(1)).await?;
     let leader = stage.leader(HostId(1)).await?;
-    // Away from the leader where that is what is lost, so that source and target both live.
+    // If the leader is the victim, avoid it as the target.
     let target = stage.hosts().find(|host| *host != source && (victim != Victim::Leader || *host != leader));
     let target = target.context("a lab has three hosts")?;
     let lost = match victim {
@@ -117,32 +117,32 @@ async fn strike(stage: &Stage, guest: &Guest, victim: Victim, moment: Moment) ->
         Victim::Target => target,
         Victim::Leader => leader,
     };
-    let asker = alive(stage, Some(lost)).await?;
+    let via = alive(stage, Some(lost)).await?;
     let boot = last_boot(stage, guest).await?;
-    stage.quorate(asker, &["vm", "migrate", &guest.name, "--to", &target.to_string()]).await?;
-    wait_for(stage, guest, asker, moment, source, target).await;
+    stage.quorate(via, &["vm", "migrate", &guest.name, "--to", &target.to_string()]).await?;
+    wait_for(stage, guest, via, moment, source, target).await;
     stage.power(lost, PowerAction::Off).await?;
-    // It writes nothing more, so what comes now is somebody else's.
+    // Any later write comes from another host.
     let lost_ns = stage.now_ns();
-    // Its new incarnation is the evidence by which its guests are released: sooner than by the end of its lease.
+    // The host's new incarnation releases its guests sooner than lease expiry would.
     stage.power(lost, PowerAction::On).await?;
     let writes = async || {
         let writes = stage.writes(DISK)?;
         Ok(writes.into_iter().find(|write| write.t_ns > lost_ns))
     };
-    let next = stage.until("the guest writes again", BACK_WITHIN, writes).await?;
+    let next = stage.until("the guest writes again", RECOVERY_TIMEOUT, writes).await?;
     stage.hostd_answers(lost).await?;
     let restarted = next.stamp().is_some_and(|(_, now, _)| Some(now) != boot.as_deref());
     Ok(Outcome { silent_s: (next.t_ns - lost_ns) as f64 / 1e9, moved: next.host == target.0, restarted })
 }
 
-/// Until the migration is so far, or over: how far it gets before the blow is the run's luck, and said by what becomes of it.
-async fn wait_for(stage: &Stage, guest: &Guest, asker: HostId, moment: Moment, source: HostId, target: HostId) {
+/// Waits until the migration reaches `moment` or ends. The exact point of the fault varies between runs.
+async fn wait_for(stage: &Stage, guest: &Guest, via: HostId, moment: Moment, source: HostId, target: HostId) {
     let begun = Instant::now();
-    let sent = "grep -c 'all of the guest was sent' /var/log/hostd.log; true";
+    let sent = "grep -c 'sent the whole guest state' /var/log/hostd.log; true";
     let before = stage.sh(source, sent).await.unwrap_or_default();
     while begun.elapsed() < Duration::from_secs(40) {
-        let Ok(shown) = guest.show(stage, asker).await else { continue };
+        let Ok(shown) = guest.show(stage, via).await else { continue };
         let migration = field(&shown, "migration").filter(|migration| !migration.is_null());
         let there = field(&shown, "host_name").and_then(Value::as_str) == Some(&target.to_string());
         let reached = match moment {
@@ -164,12 +164,12 @@ async fn last_boot(stage: &Stage, guest: &Guest) -> Result<Option<String>> {
     Ok(stamp)
 }
 
-/// All hosts vote and are up, the guest is up, and nothing is on its way.
+/// Waits until all hosts vote and are up, and the guest is up and not migrating.
 async fn settle(stage: &Stage, guest: &Guest) -> Result<()> {
     stage.voters_reach(stage.host_count()).await?;
     stage.hosts_are_up().await?;
     stage
-        .until("the guest is up and stays where it is", SETTLES_WITHIN, async || {
+        .until("the guest is up and stays where it is", SETTLE_TIMEOUT, async || {
             let shown = guest.show(stage, HostId(1)).await?;
             let up = field(&shown, "status").and_then(Value::as_str) == Some("Up");
             let still = field(&shown, "migration").is_none_or(Value::is_null);
@@ -178,13 +178,13 @@ async fn settle(stage: &Stage, guest: &Guest) -> Result<()> {
         .await?;
     let since_ns = stage.now_ns();
     stage
-        .until("the guest writes", SETTLES_WITHIN, async || {
+        .until("the guest writes", SETTLE_TIMEOUT, async || {
             Ok(stage.writes(DISK)?.iter().any(|write| write.t_ns > since_ns).then_some(()))
         })
         .await
 }
 
-/// One writer at a time: within a boot of the guest its numbers only grow, whoever wrote; and no boot writes once a later one has.
+/// Checks for a single writer: stamps increase within a boot, and no boot writes after a later one has.
 pub(super) fn one_writer(writes: &[DiskWrite], since_ns: u64) -> Result<usize> {
     let mut writes: Vec<&DiskWrite> = writes.iter().filter(|write| write.t_ns >= since_ns).collect();
     writes.sort_by_key(|write| write.t_ns);

@@ -1,11 +1,10 @@
-//! Whole stories told by a lab: `lab demo`, and `lab show NAME`, which measure what the product promises.
+//! End-to-end scenarios (`lab demo` and `lab show NAME`) that measure the product's guarantees.
 //!
-//! A story drives hosts as an operator would (the `quorate` program, through the host's guest agent), disturbs
-//! them as the world would (power, network, disks), and believes only witnesses outside the hosts: console lines
-//! and disk writes stamped by the lab's clock. Each ends with a table of what was measured and `NAME: ok`, or with
-//! the first promise that was broken.
+//! A scenario drives hosts through the `quorate` CLI, injects power, network and disk faults, and trusts only evidence
+//! from outside the hosts: console lines and disk writes timestamped by the lab. It ends with a table of measurements
+//! and `NAME: ok`, or with the first violated guarantee.
 //!
-//! [`stage`] is what every story stands on; each other file is a story.
+//! [`stage`] is the shared harness.
 
 mod agent;
 pub mod beside;
@@ -53,34 +52,34 @@ use crate::machine::AcceleratorChoice;
 use crate::paths::LabDir;
 use crate::state::{HostId, System};
 
-/// What `lab show` can show.
+/// The scenarios of `lab show`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Story {
-    /// The main job: three hosts, a guest, the loss of the leader.
+    /// Three hosts, a guest, and the loss of the leader.
     Demo,
-    /// The README's first cluster, typed line by line on three Debian hosts with systemd; then an upgrade.
+    /// Run the README's first cluster on three Debian hosts with systemd, then upgrade it.
     Install,
-    /// The same; then the guest gets disks on NFS and on a LUN, a snapshot, and migrates with them.
+    /// Like `install`, plus disks on NFS and a LUN, a snapshot and a migration.
     InstallStorage,
-    /// As `install`; an installer's ISO image boots, and a host is rebooted under five guests.
+    /// Like `install`, plus an installer ISO and a host reboot under five guests.
     Reboot,
-    /// How a host gets in, who is refused and in what words, and that no secret leaks.
+    /// Host joins, rejected tokens, and a search for leaked secrets.
     Join,
     /// A Linux guest: console, vCPUs, ACPI shutdown, disk.
     Guest,
-    /// A Debian root disk takes name, key and address from a seed at its first boot.
+    /// cloud-init sets the hostname, SSH key and address of a Debian disk.
     FirstBoot,
     /// The UEFI half of `first-boot`, on one host.
     UefiBoot,
-    /// UEFI variables, whole at every moment, while their guest writes them, moves and loses its host.
+    /// UEFI variables stay consistent during writes, migration and host loss.
     Uefi,
-    /// Machines of libvirt, Proxmox VE and VMware are imported and boot, with `--runs 1` one of them; an installer's ISO image boots.
+    /// Import and boot libvirt, Proxmox VE and VMware VMs (only one with `--runs 1`), then boot an installer ISO.
     Import,
-    /// A VM with an empty disk boots what its network offers.
+    /// A VM with an empty disk boots from the network.
     Netboot,
-    /// Somebody looks at a guest's screen and types there, while the guest moves.
+    /// A VNC session survives migrations.
     Screen,
-    /// A guest with QEMU's guest agent: its facts as events, programs, freezing.
+    /// The QEMU guest agent: guest information, command execution, freezing.
     Agent,
     /// A guest on a qcow2 image over a base, and one whose storage is full.
     Storage,
@@ -88,42 +87,42 @@ pub enum Story {
     Domains,
     /// Debian hosts lose the network and their NFS server for a minute, with fencing armed and disarmed.
     Outage,
-    /// A guest moves between two hosts while it runs, back and forth.
+    /// Live-migrate a guest back and forth between two hosts.
     Migrate,
-    /// Its source, its target or the leader loses its power on the way.
+    /// The source, the target or the leader loses power during a migration.
     MigrateFailures,
-    /// A disk and a network card come to a guest that runs, move with it, and leave it.
+    /// Hot-plug a disk and a NIC, migrate, and unplug them.
     Plug,
-    /// Highly available guests run elsewhere when their host is lost, and no disk has two writers.
+    /// HA guests restart elsewhere after a host loss, and no disk has two writers.
     HostLoss,
-    /// Three of five hosts fall silent at once; and fencing is disarmed.
+    /// Three of five hosts become unreachable at once; then fencing is disarmed.
     Storm,
-    /// A guest becomes a file of its host, which loses its power, and goes on where it was.
+    /// Suspend a guest to disk, power-cycle its host, and resume it.
     Suspend,
     /// hostd dies or restarts under a guest, and during starts.
     Restart,
-    /// The leader loses its power.
+    /// The leader loses power.
     Failover,
-    /// A host is cut off: its lease guests pause in time and go on later.
+    /// A host is partitioned: its lease guests pause in time and resume later.
     Lease,
-    /// Two of three hosts are cut off for a minute.
+    /// Two of three hosts are partitioned for a minute.
     Minority,
-    /// All hosts lose their power at once while commands are written.
+    /// All hosts lose power at once during writes.
     Poweroff,
-    /// Two of three hosts are lost for good, and the third goes on.
+    /// Recover the cluster after the permanent loss of two of three hosts.
     Recover,
-    /// The clocks of all hosts run through 400 days, then hostd is off for two years.
+    /// Advance all clocks by 400 days, then stop hostd for two years.
     Clocks,
-    /// The vmm and QEMU run the same guest in one host, by turns.
+    /// Benchmark the VMM against QEMU with the same guest on one host.
     Beside,
-    /// The vmm and QEMU boot the same disk by the same firmware, by turns.
+    /// Compare the firmware boot times of the VMM and QEMU.
     Firmware,
 }
 
 impl Story {
     fn hosts(self) -> u8 {
         match self {
-            // The fourth is another cluster.
+            // The fourth host forms a second cluster.
             Story::Join => 4,
             Story::Storm => 5,
             Story::Beside | Story::Firmware | Story::Import | Story::Netboot | Story::UefiBoot => 1,
@@ -140,7 +139,7 @@ impl Story {
         }
     }
 
-    /// With two processors the emulator stops hosts that run guests in many runs, with one in hardly any.
+    /// With two CPUs the emulator often hangs hosts that run guests; with one it rarely does.
     fn cpus(self) -> u32 {
         match self {
             Story::Demo
@@ -162,75 +161,78 @@ impl Story {
             Story::Migrate | Story::MigrateFailures | Story::Plug | Story::Suspend | Story::HostLoss | Story::Storm => {
                 1
             }
-            // Times that were always measured so.
+            // Keeps the timings comparable with earlier measurements.
             _ => 2,
         }
     }
 }
 
-/// How a story is told.
+/// Scenario options.
 #[derive(Debug, Clone, clap::Args)]
 pub struct StoryOptions {
     #[arg(long, value_enum, default_value = "auto")]
     pub accel: AcceleratorChoice,
-    /// Processors of a host; left out, as the story needs them.
+    /// CPUs per host [default: depends on the scenario].
     #[arg(long)]
     pub cpus: Option<u32>,
-    /// How often a story with repetitions repeats itself.
+    /// Number of repetitions, for scenarios that repeat.
     #[arg(long)]
     pub runs: Option<u32>,
-    /// Slow links between all hosts, one way, in milliseconds (story `failover`).
+    /// One-way delay between all hosts, in milliseconds (scenario `failover`).
     #[arg(long, default_value_t = 0)]
     pub delay_ms: u32,
-    /// The leader's disk hangs, instead of losing power (story `failover`).
+    /// Hang the leader's disk instead of powering it off (scenario `failover`).
     #[arg(long)]
     pub hang: bool,
-    /// Hosts can be switched off by each other (story `host-loss`).
+    /// Give each host a fence device (scenario `host-loss`).
     #[arg(long)]
     pub fence_devices: bool,
-    /// Hosts are lost in this way alone (story `host-loss`).
+    /// Inject only this fault (scenario `host-loss`).
     #[arg(long, value_enum)]
     pub blow: Option<host_loss::Blow>,
-    /// These parts alone, separated by commas (story `domains`).
+    /// Run only these comma-separated parts (scenario `domains`).
     #[arg(long, value_enum, value_delimiter = ',')]
     pub parts: Vec<domains::Part>,
-    /// Disks that lie: FLUSH is answered and nothing becomes durable by it. Stories of power must then break off.
+    /// Make disks acknowledge FLUSH without persisting data. Power-loss scenarios must then fail.
     #[arg(long)]
     pub ignore_flush: bool,
-    /// Leave the lab up afterwards, to look around.
+    /// Leave the lab running afterwards.
     #[arg(long)]
     pub keep: bool,
 }
 
-/// Tells stories on a fresh lab, and takes the lab down after them.
-pub async fn tell(dir: &LabDir, stories: &[Story], options: &StoryOptions) -> Result<()> {
-    let needs = |story: &Story| (story.system(), options.cpus.unwrap_or(story.cpus()));
-    let first = stories.first().context("no story")?;
+/// Runs scenarios on a fresh lab, then shuts it down.
+pub async fn tell(dir: &LabDir, scenarios: &[Story], options: &StoryOptions) -> Result<()> {
+    let needs = |scenario: &Story| (scenario.system(), options.cpus.unwrap_or(scenario.cpus()));
+    let first = scenarios.first().context("no scenario given")?;
     let (system, cpus) = needs(first);
-    ensure!(stories.iter().all(|story| needs(story) == (system, cpus)), "these stories need labs of their own");
-    let hosts = match (stories, &options.parts[..]) {
+    ensure!(
+        scenarios.iter().all(|scenario| needs(scenario) == (system, cpus)),
+        "these scenarios need different lab configurations"
+    );
+    let hosts = match (scenarios, &options.parts[..]) {
         ([Story::Domains], [domains::Part::Multipath]) => 2,
-        _ => stories.iter().map(|story| story.hosts()).max().unwrap_or_default(),
+        _ => scenarios.iter().map(|scenario| scenario.hosts()).max().unwrap_or_default(),
     };
     let mut stage = stage::Stage::set(dir, hosts, cpus, system, options).await?;
-    let mut told = Ok(());
-    for story in stories {
-        if story != first && told.is_ok() {
-            told = stage.clear().await;
+    let mut result = Ok(());
+    for scenario in scenarios {
+        if scenario != first && result.is_ok() {
+            result = stage.clear().await;
         }
-        if told.is_ok() {
-            told = act(&mut stage, *story, options).await;
+        if result.is_ok() {
+            result = run_one(&mut stage, *scenario, options).await;
         }
-        if let (Ok(()), Some(name)) = (&told, clap::ValueEnum::to_possible_value(story)) {
+        if let (Ok(()), Some(name)) = (&result, clap::ValueEnum::to_possible_value(scenario)) {
             println!("\n{}: ok", name.get_name());
         }
     }
-    stage.leave(told, options.keep).await
+    stage.leave(result, options.keep).await
 }
 
-async fn act(stage: &mut stage::Stage, story: Story, options: &StoryOptions) -> Result<()> {
+async fn run_one(stage: &mut stage::Stage, scenario: Story, options: &StoryOptions) -> Result<()> {
     let runs = |default: u32| options.runs.unwrap_or(default);
-    let told = match story {
+    let result = match scenario {
         Story::Demo => demo::tell(stage).await,
         Story::Install => install::tell(stage, Extra::None).await,
         Story::InstallStorage => install::tell(stage, Extra::SharedStorage).await,
@@ -263,9 +265,9 @@ async fn act(stage: &mut stage::Stage, story: Story, options: &StoryOptions) -> 
         Story::Firmware => firmware::tell(stage, runs(5)).await,
         Story::Poweroff => poweroff::tell(stage, runs(20)).await,
     };
-    match told {
-        Ok(()) if options.ignore_flush => anyhow::bail!("the disks lied, and nothing was found missing"),
+    match result {
+        Ok(()) if options.ignore_flush => anyhow::bail!("the disks ignored FLUSH, but no data loss was detected"),
         Ok(()) => stage.vmms_are_light().await,
-        told => told,
+        result => result,
     }
 }

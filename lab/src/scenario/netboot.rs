@@ -1,5 +1,4 @@
-//! `lab show netboot`: a VM without anything on its disk boots what its network offers, as an installation server does: an address by DHCP, and a boot
-//! loader by HTTP.
+//! `lab show netboot`: a VM with an empty disk gets an address by DHCP and a boot loader by HTTP.
 
 use std::process::Command;
 
@@ -13,7 +12,7 @@ use crate::state::HostId;
 const HOST: HostId = HostId(1);
 const VM: &str = "bare1";
 /// Of the boot loader, which is nowhere else.
-const WORDS: &str = "Welcome to GRUB";
+const BANNER: &str = "Welcome to GRUB";
 /// Neither of a host nor of another guest.
 const ADDRESS: &str = "10.77.0.190";
 const SERVER: &str = "mkdir -p /tmp/boot && mv /tmp/loader /tmp/boot/loader && httpd -p 8080 -h /tmp/boot && touch /tmp/leases && \
@@ -30,8 +29,8 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.quorate(HOST, &[&words[..], &["--nic", "id=lan,bridge=br0"]].concat()).await?;
     let since_ns = stage.now_ns();
     stage.quorate(HOST, &["vm", "start", VM, "--host", &HOST.to_string()]).await?;
-    let said = stage.console_says(HOST, WORDS, since_ns, BOOT_LIMIT).await?;
-    println!("  {HOST} | {}", said.line.trim());
+    let banner = stage.console_says(HOST, BANNER, since_ns, BOOT_LIMIT).await?;
+    println!("  {HOST} | {}", banner.line.trim());
     stage.quorate(HOST, &["vm", "stop", VM, "--power-off", "--wait"]).await.map(drop)
 }
 

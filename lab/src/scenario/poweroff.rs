@@ -1,6 +1,5 @@
-//! `lab show poweroff`: all hosts lose their power at once while commands are written, again and again. Whatever was
-//! acknowledged is there afterwards, and all hosts believe the same. With `--ignore-flush` the disks lie, and the story must
-//! break off: else it would prove nothing.
+//! `lab show poweroff`: repeatedly powers off all hosts at once during writes. Every acknowledged write must survive,
+//! and all hosts must agree. With `--ignore-flush` the scenario must fail, which shows that it detects loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +27,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         let more_ms = rand::rng().random_range(300..3_000);
         tokio::time::sleep(Duration::from_millis(more_ms)).await;
         try_join_all(stage.hosts().map(|host| stage.power(host, PowerAction::Off))).await?;
-        let told = probe.end();
+        let commits = probe.end();
         let on_ns = stage.now_ns();
         try_join_all(stage.hosts().map(|host| stage.power(host, PowerAction::On))).await?;
         for host in stage.hosts() {
@@ -36,13 +35,13 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         }
         let seq = one_digest(stage).await?;
         let took = (stage.now_ns() - on_ns) as f64 / 1e9;
-        let asked = HostId(1 + (run % u32::from(stage.host_count() as u8)) as u8);
-        cursor = all_are_there(stage, asked, &told, cursor).await?;
+        let via = HostId(1 + (run % u32::from(stage.host_count() as u8)) as u8);
+        cursor = all_are_there(stage, via, &commits, cursor).await?;
         println!(
             "  run {run:2}: {} acknowledged, all there; one digest at {seq} {took:.1} s after power on",
-            told.len()
+            commits.len()
         );
-        acknowledged += told.len();
+        acknowledged += commits.len();
         seconds.push(took);
     }
     let mut table = Table::default();
@@ -54,7 +53,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     Ok(())
 }
 
-/// hostd answers while it starts, and where it lost what it had flushed, as one that belongs to no site.
+/// hostd also responds while starting, and as a non-member if it lost flushed data.
 async fn still_a_member(stage: &Stage, host: HostId) -> Result<()> {
     stage
         .until(&format!("{host} is a member as before"), Duration::from_secs(60), async || {
@@ -64,42 +63,48 @@ async fn still_a_member(stage: &Stage, host: HostId) -> Result<()> {
         .await
 }
 
-/// Waits until all hosts tell their digests at one seq, which must be one digest.
+/// Waits until all hosts report the same seq, and checks that their digests match.
 async fn one_digest(stage: &Stage) -> Result<u64> {
-    // A write that is acknowledged first: equal seqs may else be those from before the last entries were applied again.
+    // Commit a write first. Otherwise equal seqs could predate the replay of the last entries.
     stage
         .until("a write is acknowledged", Duration::from_secs(90), async || {
             stage.query(HostId(1), &["token", "create", "--ttl", "1m"]).await.map(Some)
         })
         .await?;
-    let told = stage
+    let digests = stage
         .until("all hosts are at one seq", Duration::from_secs(90), async || {
-            let told = stage.query(HostId(1), &["state", "digest"]).await?;
-            let hosts = told["hosts"].as_array().context("no hosts in the digests")?;
+            let digests = stage.query(HostId(1), &["state", "digest"]).await?;
+            let hosts = digests["hosts"].as_array().context("no hosts in the digests")?;
             let mut seqs = hosts.iter().map(|host| host["digest"]["seq"].as_u64());
             let first = seqs.next().flatten();
-            Ok((hosts.len() == stage.host_count() && first.is_some() && seqs.all(|seq| seq == first)).then_some(told))
+            Ok((hosts.len() == stage.host_count() && first.is_some() && seqs.all(|seq| seq == first))
+                .then_some(digests))
         })
         .await?;
-    let hosts = told["hosts"].as_array().context("no hosts in the digests")?;
+    let hosts = digests["hosts"].as_array().context("no hosts in the digests")?;
     let first = &hosts[0]["digest"];
-    ensure!(hosts.iter().all(|host| host["digest"] == *first), "hosts believe different things at one seq: {told}");
+    ensure!(hosts.iter().all(|host| host["digest"] == *first), "the hosts' digests differ at the same seq: {digests}");
     first["seq"].as_u64().context("no seq in a digest")
 }
 
 /// Every commit is in the stream of this host at its seq. Returns the cursor behind what was read.
-async fn all_are_there(stage: &Stage, host: HostId, told: &[Commit], cursor: Option<String>) -> Result<Option<String>> {
+async fn all_are_there(
+    stage: &Stage,
+    host: HostId,
+    commits: &[Commit],
+    cursor: Option<String>,
+) -> Result<Option<String>> {
     let begin: &[&str] = match &cursor {
         Some(cursor) => &["--after", cursor],
         None => &["--from", "oldest"],
     };
-    let asked = [&["-o", "json", "events", "--kind", "VmSpecChanged"], begin].concat();
-    let said = stage.quorate(host, &asked).await?;
-    let events = said.lines().map(serde_json::from_str::<Value>).collect::<Result<Vec<_>, _>>();
+    let arguments = [&["-o", "json", "events", "--kind", "VmSpecChanged"], begin].concat();
+    let output = stage.quorate(host, &arguments).await?;
+    let events = output.lines().map(serde_json::from_str::<Value>).collect::<Result<Vec<_>, _>>();
     let events = events.context("`quorate events` printed what is no JSON")?;
     let written = |event: &Value| Some((event["seq"].as_u64()?, event["data"]["spec"]["cmdline"].as_str()?.to_owned()));
     let there: BTreeMap<u64, String> = events.iter().filter_map(written).collect();
-    for commit in told {
+    for commit in commits {
         let found = there.get(&commit.seq);
         ensure!(
             found == Some(&commit.wrote),

@@ -1,5 +1,5 @@
-//! A client of the cluster beside the hosts, in the lab's network: it writes through every host without pause and
-//! prints each answered commit: when, by the lab's clock, its seq, and what it wrote. `lab probe` is the process; [`Probe`] is its reader.
+//! A cluster client in the lab's network. It writes continuously through every host and prints the time, seq and value
+//! of each acknowledged commit. `lab probe` is the process, and [`Probe`] reads its output.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ use super::stage::Stage;
 use crate::state::{HostId, LabState};
 use crate::{clock, net};
 
-/// An attempt that takes longer is given up; the next one asks again. On slow links it has this many crossings more.
+/// Timeout per attempt. Slow links add `CROSSINGS` one-way delays.
 const ATTEMPT_MS: u64 = 400;
 const CROSSINGS: u64 = 10;
 /// Between two attempts through one host.
@@ -51,7 +51,7 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
         .no_proxy()
         .timeout(Duration::from_millis(options.attempt_ms));
     let http = builder.add_root_certificate(Certificate::from_pem(&pem)?).build()?;
-    // No two processes write the same words: what changes nothing has no batch.
+    // Makes the values unique per process, because a no-op write produces no batch.
     let run = clock::now_ns();
     let tasks = options.servers.into_iter().map(|server| {
         let (http, token) = (http.clone(), token.trim().to_owned());
@@ -63,8 +63,8 @@ pub async fn run(options: ProbeOptions) -> Result<()> {
                     .bearer_auth(&token)
                     .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string())
                     .json(&json!({"spec": {"cmdline": wrote}}));
-                if let Some(answer) = attempt.send().await.ok().filter(|answer| answer.status().is_success())
-                    && let Ok(WriteAnswer { seq, .. }) = answer.json().await
+                if let Some(response) = attempt.send().await.ok().filter(|response| response.status().is_success())
+                    && let Ok(WriteAnswer { seq, .. }) = response.json().await
                 {
                     println!("{} {seq} {wrote}", clock::now_ns());
                 }
@@ -99,7 +99,7 @@ pub struct Probe {
     reader: Option<JoinHandle<()>>,
 }
 
-/// What a probe needs to be let in.
+/// The probe's credentials.
 pub struct Access {
     ca_file: PathBuf,
     token_file: PathBuf,
@@ -114,10 +114,10 @@ impl Access {
         Access::of(stage, first).await
     }
 
-    /// A token, and whom to trust.
+    /// Creates a token and fetches the CA certificate.
     pub async fn of(stage: &Stage, first: HostId) -> Result<Access> {
-        let said = stage.query(first, &["token", "create", "--purpose", "admin", "--ttl", "3h"]).await?;
-        let token = said["token"].as_str().context("no token was printed")?;
+        let created = stage.query(first, &["token", "create", "--purpose", "admin", "--ttl", "3h"]).await?;
+        let token = created["token"].as_str().context("no token was printed")?;
         let ca = stage.sh(first, "cat /var/lib/quorate/identity/ca.pem").await?;
         let (ca_file, token_file) = (stage.dir.root().join("probe-ca.pem"), stage.dir.root().join("probe-token"));
         std::fs::write(&ca_file, ca).context("keep the CA")?;
@@ -133,26 +133,26 @@ impl Access {
         files.chain(servers).collect()
     }
 
-    /// Has `dwhd` write down what the site has had, and asks it. Prints both.
-    pub fn ask_history(&self, stage: &Stage, hosts: &[HostId], questions: &[&str]) -> Result<()> {
+    /// Loads the site's history with `dwhd`, runs the queries, and prints the output.
+    pub fn ask_history(&self, stage: &Stage, hosts: &[HostId], queries: &[&str]) -> Result<()> {
         let state = LabState::load(&stage.dir)?.context("the lab is up")?;
         let program =
             std::env::current_exe().context("find this program")?.with_file_name("dwhd").display().to_string();
         let database = stage.dir.root().join("history.db");
         let _ = std::fs::remove_file(&database);
-        let ask = |words: &[&str]| -> Result<()> {
+        let run_dwhd = |words: &[&str]| -> Result<()> {
             let mut command = net::inside(&state.config.netns, &program);
             command.arg("--database").arg(format!("sqlite:{}", database.display()));
-            let asked =
+            let result =
                 command.args(self.arguments(hosts.iter().copied())).args(words).output().context("start dwhd")?;
             println!("# dwhd {}", words.join(" "));
-            String::from_utf8_lossy(&asked.stdout).lines().for_each(|line| println!("  {line}"));
-            ensure!(asked.status.success(), "dwhd failed: {}", String::from_utf8_lossy(&asked.stderr));
+            String::from_utf8_lossy(&result.stdout).lines().for_each(|line| println!("  {line}"));
+            ensure!(result.status.success(), "dwhd failed: {}", String::from_utf8_lossy(&result.stderr));
             Ok(())
         };
-        ask(&["catchup"])?;
-        ask(&["verify"])?;
-        questions.iter().try_for_each(|question| ask(&["query", question]))
+        run_dwhd(&["catchup"])?;
+        run_dwhd(&["verify"])?;
+        queries.iter().try_for_each(|query| run_dwhd(&["query", query]))
     }
 
     /// Starts writing through all hosts.
@@ -204,7 +204,7 @@ impl Probe {
         self.commits.lock().map_or(0, |seen| seen.len())
     }
 
-    /// Ends it; everything that it was told.
+    /// Stops the probe and returns all acknowledged commits.
     pub fn end(mut self) -> Vec<Commit> {
         let _ = self.child.kill();
         if let Some(reader) = self.reader.take() {

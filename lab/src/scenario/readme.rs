@@ -1,7 +1,7 @@
-//! The README as a script: its command lines, typed on the hosts that their prompts name.
+//! Runs the README's commands on the hosts that their prompts name.
 //!
-//! A line is `PROMPT# COMMAND`, with the prompt `host1` to `host3`, or `each` for all. What a person decides or reads off the screen is filled in
-//! by [`typed`]; everything else is run as it is written.
+//! A line is `PROMPT# COMMAND`, where the prompt is `host1` to `host3`, or `each`. [`typed`] fills in what a user would
+//! supply; everything else runs verbatim.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::state::HostId;
 
 const README: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md"));
 
-/// What the README has in the place of a token.
+/// The README's token placeholder.
 const TOKEN: &str = "qrt1.…";
 /// The VM whose console the README opens.
 pub const VM: &str = "web1";
-/// For a guest's console to answer. A guest in an emulated host is slow.
+/// A guest on an emulated host is slow.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(600);
 
 /// Types the lines of a section, in order.
@@ -32,26 +32,26 @@ pub async fn tell(stage: &Stage, section: &str) -> Result<()> {
             answers(stage, hosts[0], 1).await?;
             continue;
         }
-        // Who has as many terminals open types into all of them at once.
+        // Runs on all of the line's hosts concurrently.
         let typed = hosts
             .iter()
             .map(async |host| stage.sh(*host, &format!("cd /root && {}", typed(&line.command, *host, &token))).await);
-        for (host, said) in hosts.iter().zip(try_join_all(typed).await?) {
+        for (host, output) in hosts.iter().zip(try_join_all(typed).await?) {
             println!("{host}# {}", line.command);
-            said.lines().for_each(|line| println!("  {line}"));
-            token = said.split_whitespace().find(|word| word.starts_with("qrt1.")).unwrap_or(&token).to_owned();
+            output.lines().for_each(|line| println!("  {line}"));
+            token = output.split_whitespace().find(|word| word.starts_with("qrt1.")).unwrap_or(&token).to_owned();
         }
     }
     Ok(())
 }
 
-/// A shell in the guest does a sum, asked through its console.
-pub async fn answers(stage: &Stage, asked: HostId, number: u32) -> Result<()> {
-    let ask = format!("echo 'echo sum-{number}-$((6*7))' | timeout 20 quorate vm console {VM} --for 5s");
+/// Waits until a shell on the guest's console evaluates an expression.
+pub async fn answers(stage: &Stage, via: HostId, number: u32) -> Result<()> {
+    let command_line = format!("echo 'echo sum-{number}-$((6*7))' | timeout 20 quorate vm console {VM} --for 5s");
     let sum = format!("sum-{number}-42");
     stage
-        .until(&format!("{VM} answers on its console"), ANSWER_WITHIN, async || {
-            Ok(stage.sh(asked, &ask).await?.contains(&sum).then_some(()))
+        .until(&format!("{VM} responds on its console"), ANSWER_WITHIN, async || {
+            Ok(stage.sh(via, &command_line).await?.contains(&sum).then_some(()))
         })
         .await
 }
@@ -79,7 +79,7 @@ fn lines(readme: &str, section: &str) -> Vec<Line> {
     body.lines().filter_map(line).collect()
 }
 
-/// A command as a person types it: with the host's own name and address, the token that was shown, and an end to what has none.
+/// Fills in the host's name, its address and the token, and adds a timeout to commands that never exit.
 fn typed(command: &str, host: HostId, token: &str) -> String {
     if let Some(file) = command.strip_prefix("editor ") {
         let set = |key: &str, value: &str| format!("-e 's/^#{key} = .*/{key} = \"{value}\"/'");
@@ -89,7 +89,7 @@ fn typed(command: &str, host: HostId, token: &str) -> String {
     if command.contains(" --follow") {
         return format!("timeout 5 {command}; test $? = 124");
     }
-    // UEFI ends the lab's emulator now and then (docs/operations/lab.md); `lab show first-boot` and `uefi` boot by it.
+    // UEFI occasionally crashes the emulator (docs/development/lab.md). `lab show first-boot` and `uefi` cover it.
     command.replace(TOKEN, token).replace(" --cdrom ", " --firmware bios --cdrom ")
 }
 

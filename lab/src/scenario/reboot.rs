@@ -1,5 +1,5 @@
-//! A host is rebooted as administrators do it, `systemctl reboot`, under five guests: those that can go to other hosts go on there, the
-//! others get their power button and start again, elsewhere or after the boot. `lab show reboot`, on hosts that have our package.
+//! `lab show reboot`: runs `systemctl reboot` on a host with five guests. Migratable guests migrate. The others shut
+//! down by ACPI and restart, elsewhere or after the reboot.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,27 +18,27 @@ const INITRD: &str = "/var/lib/quorate/images/guest-initrd.gz";
 const OWN_INITRD: &str = "/var/lib/quorate/images/own-initrd.gz";
 
 /// Five guests that boot at once share one emulated processor.
-const UP_WITHIN: Duration = Duration::from_secs(400);
+const UP_TIMEOUT: Duration = Duration::from_secs(400);
 /// To empty the host, to shut it down, and to boot it.
-const REBOOTED_WITHIN: Duration = Duration::from_secs(600);
+const REBOOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What a guest is expected to do when its host shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    GoesOn,
+    Migrates,
     StartsElsewhere,
     StartsHereAgain,
 }
 
 const GUESTS: [(&str, Fate); 5] = [
-    ("move1", Fate::GoesOn),
-    ("move2", Fate::GoesOn),
-    ("move3", Fate::GoesOn),
+    ("move1", Fate::Migrates),
+    ("move2", Fate::Migrates),
+    ("move3", Fate::Migrates),
     ("stay1", Fate::StartsElsewhere),
     ("local1", Fate::StartsHereAgain),
 ];
 
-pub async fn under_five_guests(stage: &mut Stage, host: HostId, asker: HostId, table: &mut Table) -> Result<()> {
+pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, table: &mut Table) -> Result<()> {
     stage.say(&format!("{host} is rebooted under five guests"));
     let images = Images::current(&stage.dir)?;
     for host in stage.hosts() {
@@ -53,12 +53,12 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, asker: HostId, t
         if fate == Fate::StartsElsewhere {
             words.extend(["--migrate-automatically", "false"]);
         }
-        stage.quorate(asker, &words).await?;
-        stage.quorate(asker, &["vm", "start", name, "--host", &host.to_string(), "--wait", "--timeout", "3m"]).await?;
+        stage.quorate(via, &words).await?;
+        stage.quorate(via, &["vm", "start", name, "--host", &host.to_string(), "--wait", "--timeout", "3m"]).await?;
     }
     let mut before = BTreeMap::new();
     for (name, _) in GUESTS {
-        before.insert(name, boot_of(stage, asker, name).await?);
+        before.insert(name, boot_of(stage, via, name).await?);
     }
 
     let boot_id = "cat /proc/sys/kernel/random/boot_id";
@@ -66,62 +66,56 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, asker: HostId, t
     println!("{host}# systemctl reboot");
     stage.sh(host, "systemctl reboot --no-block").await?;
     stage
-        .until(&format!("{host} has booted"), REBOOTED_WITHIN, async || {
+        .until(&format!("{host} has booted"), REBOOT_TIMEOUT, async || {
             Ok((stage.sh(host, boot_id).await? != host_boot).then_some(()))
         })
         .await?;
     table.seconds("reboot under five guests -> booted", began.elapsed().as_secs_f64(), "");
 
     for (name, fate) in GUESTS {
-        let after = boot_of(stage, asker, name).await?;
-        let home = home(stage, asker, name).await?;
-        let went_on = after == before[name];
-        println!("  {name}: {}, on {home}", if went_on { "went on" } else { "shut down and started again" });
-        ensure!(went_on == (fate == Fate::GoesOn), "{name} was to be one that {fate:?}");
-        ensure!(
-            (home == host) == (fate == Fate::StartsHereAgain),
-            "{name} was to be one that {fate:?}, and is on {home}"
-        );
+        let after = boot_of(stage, via, name).await?;
+        let home = home(stage, via, name).await?;
+        let migrated = after == before[name];
+        println!("  {name}: {}, on {home}", if migrated { "migrated" } else { "shut down and started again" });
+        ensure!(migrated == (fate == Fate::Migrates), "{name}: expected {fate:?}");
+        ensure!((home == host) == (fate == Fate::StartsHereAgain), "{name}: expected {fate:?}, but it is on {home}");
     }
-    let ended = ends(stage, asker).await?;
-    let obeyed = ended.iter().filter(|reason| *reason == "guest_powered_off").count();
-    ensure!(ended.len() == 2 && obeyed == 2, "not each of two guests obeyed its power button: {ended:?}");
-    table.row(
-        "guests that moved, obeyed their power button",
-        format!("{}, {obeyed}", GUESTS.len() - ended.len()),
-        "3, 2",
-    );
-    stage.quorate(asker, &["host", "list"]).await?;
+    let ended = ends(stage, via).await?;
+    let shut_down = ended.iter().filter(|reason| *reason == "guest_powered_off").count();
+    ensure!(ended.len() == 2 && shut_down == 2, "expected two ACPI shutdowns: {ended:?}");
+    table.row("guests migrated, shut down by ACPI", format!("{}, {shut_down}", GUESTS.len() - ended.len()), "3, 2");
+    stage.quorate(via, &["host", "list"]).await?;
     for (name, _) in GUESTS {
-        stage.quorate(asker, &["vm", "stop", name]).await?;
+        stage.quorate(via, &["vm", "stop", name]).await?;
     }
     Ok(())
 }
 
 /// The boot in which a guest counts on its console.
-async fn boot_of(stage: &Stage, asked: HostId, name: &str) -> Result<String> {
+async fn boot_of(stage: &Stage, via: HostId, name: &str) -> Result<String> {
     let listen = format!("timeout 20 quorate vm console {name} --for 4s </dev/null");
     stage
-        .until(&format!("{name} counts on its console"), UP_WITHIN, async || {
-            let said = stage.sh(asked, &listen).await?;
-            let mut boots = said.lines().filter_map(|line| line.trim().strip_prefix("counter boot=")?.split_once(' '));
+        .until(&format!("{name} counts on its console"), UP_TIMEOUT, async || {
+            let output = stage.sh(via, &listen).await?;
+            let mut boots =
+                output.lines().filter_map(|line| line.trim().strip_prefix("counter boot=")?.split_once(' '));
             Ok(boots.next_back().map(|(boot, _)| boot.to_owned()))
         })
         .await
 }
 
-async fn home(stage: &Stage, asked: HostId, name: &str) -> Result<HostId> {
-    let shown = stage.query(asked, &["vm", "show", name]).await?;
+async fn home(stage: &Stage, via: HostId, name: &str) -> Result<HostId> {
+    let shown = stage.query(via, &["vm", "show", name]).await?;
     let home = shown["item"]["host_name"].as_str().with_context(|| format!("{name} has no host"))?;
     home.parse().map_err(anyhow::Error::msg)
 }
 
 /// The reasons of all guests' ends since the site began.
-async fn ends(stage: &Stage, asked: HostId) -> Result<Vec<String>> {
-    let said = stage.sh(asked, "quorate -o json events --kind VmObservedExit --from oldest").await?;
+async fn ends(stage: &Stage, via: HostId) -> Result<Vec<String>> {
+    let output = stage.sh(via, "quorate -o json events --kind VmObservedExit --from oldest").await?;
     let reason = |line: &str| -> Result<String> {
         let event: Value = serde_json::from_str(line)?;
         Ok(event["data"]["reason"].as_str().with_context(|| format!("an end without a reason: {line}"))?.to_owned())
     };
-    said.lines().map(reason).collect()
+    output.lines().map(reason).collect()
 }

@@ -11,32 +11,35 @@ use super::stage::{Counter, Stage, first_line, largest_gap};
 use super::table::Table;
 use crate::state::HostId;
 
-/// The promise for a guest whose hostd restarts: it does not notice.
+/// A guest must not notice a hostd restart.
 const GAP_MAX_S: f64 = 1.5;
 
 pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
-    let (asker, runner) = (HostId(1), HostId(2));
+    let (via, runner) = (HostId(1), HostId(2));
     let guest = Guest::define(
         stage,
-        asker,
+        via,
         "web1",
         &Shape { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
     )
     .await?;
     let mut emulator_stops = 0;
 
-    for (name, blow) in [
+    for (name, fault) in [
         ("kill -9 of hostd", "kill -9 $(cat /run/service/hostd/pid)"),
         ("service hostd restart", "service hostd restart"),
     ] {
         stage.say(&format!("{name}, under a running guest"));
         let (gap, from, to) = loop {
             let boots = stage.boots().await.unwrap_or_default();
-            match under_a_guest(stage, &guest, asker, runner, blow).await {
+            match under_a_guest(stage, &guest, via, runner, fault).await {
                 Ok(gap) => break gap,
-                Err(error) => emulator_stops += mend(stage, &guest, asker, error, &boots, emulator_stops, runs).await?,
+                Err(error) => {
+                    emulator_stops +=
+                        recover_from_emulator_hang(stage, &guest, via, error, &boots, emulator_stops, runs).await?
+                }
             }
         };
         table.row(&format!("{name}: largest gap"), format!("{gap:.2} s ({from} -> {to})"), "<= 1.5 s");
@@ -48,8 +51,8 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     let (mut up, mut lost, mut most) = (0, 0, 0);
     while up + lost < runs {
         let boots = stage.boots().await.unwrap_or_default();
-        let told = kill_during_start(stage, &guest, asker, runner).await;
-        match told {
+        let result = kill_during_start(stage, &guest, via, runner).await;
+        match result {
             Ok(Killed { settled, vmms }) => {
                 most = most.max(vmms);
                 if settled == "Up" {
@@ -59,26 +62,29 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
                 }
                 println!("  kill {:2}: {settled}, vmm processes seen at once: {vmms}", up + lost);
             }
-            Err(error) => emulator_stops += mend(stage, &guest, asker, error, &boots, emulator_stops, runs).await?,
+            Err(error) => {
+                emulator_stops +=
+                    recover_from_emulator_hang(stage, &guest, via, error, &boots, emulator_stops, runs).await?
+            }
         }
     }
     table.row(&format!("{runs} kills during start: VM up afterwards"), up.to_string(), "");
-    table.row("its epoch lost with the start, told as such", lost.to_string(), "");
+    table.row("start lost, and reported as lost", lost.to_string(), "");
     table.row("most vmm processes seen at once", most.to_string(), "1");
-    table.row("starts that the emulator stopped, not counted", emulator_stops.to_string(), "");
-    ensure!(most == 1, "two vmm of one VM were seen at once");
+    table.row("starts discarded after an emulator hang", emulator_stops.to_string(), "");
+    ensure!(most == 1, "two VMM processes ran for one VM");
     one_boot_an_epoch(stage)?;
     table.row("boots that wrote the disk under one epoch", "1", "1");
     table.print();
     Ok(())
 }
 
-/// If the emulator stopped a host (known of it, see docs/operations/lab.md), gives that host its power again and the guest its
-/// rest; then what was under way does not count. Hosts that all answer have broken a promise: that is the error.
-async fn mend(
+/// If the emulator hung a host (see docs/development/lab.md), power-cycles it, stops the guest and discards the run. If
+/// all hosts respond, returns the error.
+async fn recover_from_emulator_hang(
     stage: &Stage,
     guest: &Guest,
-    asker: HostId,
+    via: HostId,
     error: Error,
     boots: &BTreeMap<HostId, String>,
     stops: u32,
@@ -88,25 +94,25 @@ async fn mend(
         return Err(error);
     }
     println!("  this does not count: {}", first_line(&error));
-    stage.quorate(asker, &["vm", "stop", &guest.name, "--power-off"]).await?;
-    guest.reaches(stage, asker, "Down", Duration::from_secs(90)).await?;
+    stage.quorate(via, &["vm", "stop", &guest.name, "--power-off"]).await?;
+    guest.reaches(stage, via, "Down", Duration::from_secs(90)).await?;
     Ok(1)
 }
 
-/// Strikes hostd under a running guest, which must go on in its boot and under its permit. The largest gap of its counter, and
-/// between which lines.
+/// Injects a hostd fault under a running guest, which must keep its boot and permit. Returns the largest counter gap
+/// and its bounds.
 async fn under_a_guest(
     stage: &Stage,
     guest: &Guest,
-    asker: HostId,
+    via: HostId,
     runner: HostId,
-    blow: &str,
+    fault: &str,
 ) -> Result<(f64, u64, u64)> {
-    guest.start(stage, asker, runner).await?;
-    let epoch = guest.epoch(stage, asker).await?;
+    guest.start(stage, via, runner).await?;
+    let epoch = guest.epoch(stage, via).await?;
     let since_ns = stage.now_ns();
     let before = hostd_pid(stage, runner).await?;
-    stage.sh(runner, blow).await?;
+    stage.sh(runner, fault).await?;
     stage
         .until("a new hostd", Duration::from_secs(30), async || {
             Ok((hostd_pid(stage, runner).await? != before).then_some(()))
@@ -114,13 +120,13 @@ async fn under_a_guest(
         .await?;
     stage.hostd_answers(runner).await?;
     guest.reaches(stage, runner, "Up", Duration::from_secs(60)).await?;
-    // Long enough for a lease that nobody renews to end.
+    // Long enough for an unrenewed lease to expire.
     tokio::time::sleep(Duration::from_secs(16)).await;
     let counters = stage.counters(runner, &guest.id, since_ns)?;
-    ensure!(same_boot(&counters), "the guest booted anew: {counters:?}");
-    ensure!(guest.epoch(stage, asker).await? == epoch, "a new permit was granted");
-    let gap = largest_gap(&counters).context("the guest fell silent")?;
-    guest.stop(stage, asker).await?;
+    ensure!(same_boot(&counters), "the guest rebooted: {counters:?}");
+    ensure!(guest.epoch(stage, via).await? == epoch, "a new permit was granted");
+    let gap = largest_gap(&counters).context("no counter output from the guest")?;
+    guest.stop(stage, via).await?;
     Ok(gap)
 }
 
@@ -132,23 +138,23 @@ struct Killed {
 }
 
 /// Starts the VM, kills hostd at a random moment of that, waits for the outcome, and stops the VM.
-async fn kill_during_start(stage: &Stage, guest: &Guest, asker: HostId, runner: HostId) -> Result<Killed> {
+async fn kill_during_start(stage: &Stage, guest: &Guest, via: HostId, runner: HostId) -> Result<Killed> {
     let watcher = "setsid lab in-host most-vmm --enough /tmp/enough >/tmp/most-vmm 2>&1 </dev/null &";
     stage.sh(runner, &format!("rm -f /tmp/enough; {watcher}")).await?;
     let delay_ms = rand::rng().random_range(0..1500);
     let since_ns = stage.now_ns();
-    stage.quorate(asker, &["vm", "start", &guest.name, "--host", &runner.to_string()]).await?;
-    let first = guest.epoch(stage, asker).await?;
+    stage.quorate(via, &["vm", "start", &guest.name, "--host", &runner.to_string()]).await?;
+    let first = guest.epoch(stage, via).await?;
     tokio::time::sleep(Duration::from_millis(delay_ms)).await;
     stage.sh(runner, "kill -9 $(cat /run/service/hostd/pid)").await?;
     let settled = stage
         .until("the VM is up, or down with its reason", Duration::from_secs(120), async || {
-            let status = guest.status(stage, asker).await?;
+            let status = guest.status(stage, via).await?;
             Ok(["Up", "Down"].contains(&status.as_str()).then_some(status))
         })
         .await?;
     if settled == "Up" {
-        ensure!(guest.epoch(stage, asker).await? >= first, "epochs never fall");
+        ensure!(guest.epoch(stage, via).await? >= first, "the epoch decreased");
         stage
             .until("its disk is written", Duration::from_secs(90), async || {
                 let writes = stage.writes("shared1")?;
@@ -156,10 +162,10 @@ async fn kill_during_start(stage: &Stage, guest: &Guest, asker: HostId, runner: 
             })
             .await?;
     }
-    stage.quorate(asker, &["vm", "stop", &guest.name, "--power-off"]).await?;
-    guest.reaches(stage, asker, "Down", Duration::from_secs(90)).await?;
+    stage.quorate(via, &["vm", "stop", &guest.name, "--power-off"]).await?;
+    guest.reaches(stage, via, "Down", Duration::from_secs(90)).await?;
     let seen = stage.sh(runner, "touch /tmp/enough; sleep 1; cat /tmp/most-vmm").await?;
-    let vmms = seen.trim().parse().with_context(|| format!("the watcher said {seen:?}"))?;
+    let vmms = seen.trim().parse().with_context(|| format!("unexpected watcher output {seen:?}"))?;
     Ok(Killed { settled, vmms })
 }
 
@@ -171,7 +177,7 @@ fn same_boot(counters: &[Counter]) -> bool {
     counters.windows(2).all(|pair| pair[0].boot == pair[1].boot)
 }
 
-/// R1 as the disk saw it: under one epoch, one boot of the guest wrote, and boots never interleave.
+/// Checks R1 from the disk's writes: one boot per epoch, and boots never interleave.
 pub fn one_boot_an_epoch(stage: &Stage) -> Result<()> {
     let writes = stage.writes("shared1")?;
     let stamps: Vec<(u64, &str)> =

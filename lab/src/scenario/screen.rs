@@ -1,5 +1,5 @@
-//! `lab show screen`: somebody looks at a guest that its firmware booted, and types there, while it moves back and forth between two hosts. The connection
-//! stays, the picture is the same, keys arrive, UEFI variables are written, the TPM knows what it has measured, and the clock goes on.
+//! `lab show screen`: a VNC client types into a UEFI guest while it migrates back and forth. The connection, display
+//! contents, keyboard, UEFI variables, TPM state and clock must all survive.
 
 use std::time::{Duration, Instant};
 
@@ -16,13 +16,13 @@ use crate::image::root_disk::Kind;
 use crate::nbd::VARIABLES;
 use crate::state::HostId;
 
-const ASKER: HostId = HostId(1);
+const CLIENT_HOST: HostId = HostId(1);
 const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
 const VM: &str = "web1";
-/// Large enough for a disk, and nobody else's.
+/// Large enough for a root disk, and otherwise unused.
 const DISK: &str = "shared";
 const VARIABLE: &str = "Typed";
-/// A shell on the screen, and a word that writes what is typed behind it to a variable, and has the TPM measure it (TPM2_PCR_Extend of register 16).
+/// Starts a shell on tty1 and installs `v`, which writes its argument to a UEFI variable and extends PCR 16 with it.
 const USER_DATA: &str = r#"#!/bin/bash
 mount -t efivarfs none /sys/firmware/efi/efivars || exit 1
 cat >/usr/bin/v <<'END'
@@ -48,43 +48,43 @@ echo a shell is on the screen >/dev/console
 "#;
 /// The clock has whole seconds, and typing takes one.
 const CLOCK_MAY_LAG_S: i64 = 5;
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let guest = define(stage).await?;
     let begun_ns = stage.now_ns();
-    stage.quorate(ASKER, &["vm", "start", VM, "--host", &HOMES[0].to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &HOMES[0].to_string()]).await?;
     stage.console_says(HOMES[0], "a shell is on the screen", begun_ns, BOOT_LIMIT).await?;
-    let mut viewer = Viewer::open(stage, ASKER, VM).await?;
-    println!("  a viewer is there, and has {} tiles of the picture", viewer.tiles);
+    let mut viewer = Viewer::open(stage, CLIENT_HOST, VM).await?;
+    println!("  the VNC client is connected and has {} tiles", viewer.tiles);
     let beyond_mib = guest.weigh(stage, HOMES[0]).await?;
 
     let (mut waits, mut lags, mut measured) = (Vec::new(), Vec::new(), None);
     for run in 1..=runs {
-        let from = guest.home(stage, ASKER).await?;
+        let from = guest.home(stage, CLIENT_HOST).await?;
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
         stage.say(&format!("migration {run} of {runs}, to {to}"));
-        let before = picture(stage).await?;
-        stage.quorate(ASKER, &["vm", "migrate", VM, "--to", &to.to_string(), "--wait"]).await?;
-        ensure!(picture(stage).await? == before, "the guest shows another picture than before");
+        let before = screenshot(stage).await?;
+        stage.quorate(CLIENT_HOST, &["vm", "migrate", VM, "--to", &to.to_string(), "--wait"]).await?;
+        ensure!(screenshot(stage).await? == before, "the screenshot changed during the migration");
 
         let (tiles, since_ns, begun) = (viewer.tiles, stage.now_ns(), Instant::now());
         let value = format!("{run:03}");
         viewer.type_line(&format!("v {value}")).await?;
         while viewer.tiles == tiles {
-            viewer.update().await.context("the open viewer does not see what it types")?;
+            viewer.update().await.context("the VNC client got no update after typing")?;
         }
         waits.push(begun.elapsed().as_secs_f64());
-        let said = stage.console_says(to, &format!("typed {value} measured "), since_ns, WITHIN).await?;
-        println!("  {to} | {}", said.line.trim());
-        let sums: Vec<&str> = said.line.split(' ').filter(|word| word.len() == 64).collect();
+        let console_line = stage.console_says(to, &format!("typed {value} measured "), since_ns, TIMEOUT).await?;
+        println!("  {to} | {}", console_line.line.trim());
+        let sums: Vec<&str> = console_line.line.split(' ').filter(|word| word.len() == 64).collect();
         ensure!(sums.len() == 2 && sums[0] != sums[1], "the TPM has measured nothing");
-        ensure!(measured.is_none_or(|last| last == sums[0]), "the TPM has forgotten what it measured");
+        ensure!(measured.is_none_or(|last| last == sums[0]), "the TPM lost its PCR value");
         measured = Some(sums[1].to_owned());
-        let clock = said.line.rsplit(' ').next().and_then(|seconds| seconds.trim().parse::<i64>().ok());
-        let since_s = (stage.now_ns() - said.t_ns) / 1_000_000_000;
-        let lag_s = jiff::Timestamp::now().as_second() - since_s as i64 - clock.context("the guest says no time")?;
+        let clock = console_line.line.rsplit(' ').next().and_then(|seconds| seconds.trim().parse::<i64>().ok());
+        let since_s = (stage.now_ns() - console_line.t_ns) / 1_000_000_000;
+        let lag_s = jiff::Timestamp::now().as_second() - since_s as i64 - clock.context("the guest printed no time")?;
         ensure!(lag_s.abs() <= CLOCK_MAY_LAG_S, "the guest's clock is {lag_s} s behind");
         lags.push(lag_s as f64);
         let disk = stage.dir.shared_disk(VARIABLES);
@@ -92,13 +92,13 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
             let image = uefi::image(&disk)?;
             Ok((uefi::variable(&image, VARIABLE, value.len()) == Some(value.as_bytes())).then_some(()))
         };
-        stage.until("the variable that was typed is in its file", WITHIN, written).await?;
+        stage.until("the variable that was typed is in its file", TIMEOUT, written).await?;
     }
     let mut table = Table::default();
     let promise = format!("{MOST_BEYOND_RAM_MIB} MiB");
-    table.row("memory beyond guest RAM and the screen's, with a viewer", format!("{beyond_mib:.2} MiB"), &promise);
-    table.row("migrations with an open screen", runs.to_string(), "");
-    table.row("tiles that the one viewer got", viewer.tiles.to_string(), "");
+    table.row("memory overhead with a VNC client", format!("{beyond_mib:.2} MiB"), &promise);
+    table.row("migrations with an open VNC session", runs.to_string(), "");
+    table.row("tiles received", viewer.tiles.to_string(), "");
     table.row("typing a line until it is seen", spread(&mut waits), "");
     table.row("the guest's clock behind ours", spread(&mut lags), "");
     table.print();
@@ -110,16 +110,16 @@ async fn define(stage: &Stage) -> Result<Guest> {
     stage.fill_shared_disk(DISK, &disk)?;
     let script = tempfile::NamedTempFile::new().context("a file for the user data")?;
     std::fs::write(&script, USER_DATA).context("write the user data")?;
-    stage.push(ASKER, script.path(), "/tmp/user-data").await?;
+    stage.push(CLIENT_HOST, script.path(), "/tmp/user-data").await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{DISK}");
     let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
     let words = ["vm", "create", VM, "--vcpus", "1", "--memory", "512MiB", "--disk", &disk];
     let more = ["--uefi-variables", &variables, "--tpm", "--host-name", VM, "--user-data", "/tmp/user-data"];
-    stage.quorate(ASKER, &[&words[..], &more].concat()).await?;
-    Guest::defined(stage, ASKER, VM).await
+    stage.quorate(CLIENT_HOST, &[&words[..], &more].concat()).await?;
+    Guest::defined(stage, CLIENT_HOST, VM).await
 }
 
-/// What it shows, as PNG: the same bytes for the same pixels.
-async fn picture(stage: &Stage) -> Result<String> {
-    stage.sh(ASKER, &format!("quorate vm screen {VM} --picture /tmp/{VM}.png && sha256sum </tmp/{VM}.png")).await
+/// Hashes a screenshot. Equal pixels give equal PNG bytes.
+async fn screenshot(stage: &Stage) -> Result<String> {
+    stage.sh(CLIENT_HOST, &format!("quorate vm screen {VM} --picture /tmp/{VM}.png && sha256sum </tmp/{VM}.png")).await
 }

@@ -1,4 +1,4 @@
-//! A fresh lab with an operator on it: commands in hosts, disturbances, witnesses, and waiting with a deadline.
+//! The scenario harness: a fresh lab, commands on hosts, fault injection, witnesses and polling.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,20 +22,19 @@ use crate::paths::LabDir;
 use crate::state::{HostId, LabConfig, System};
 use crate::{clock, lifecycle, machine};
 
-/// Of a site, where there are as many hosts.
+/// Voters in a site with enough hosts.
 const VOTERS: usize = 3;
-/// Between two looks at something that is awaited.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A host boots in 15 to 20 s on two cores; a boot that takes longer than this has been stopped by the emulator.
-const UP_WITHIN_S: u64 = 90;
+const BOOT_TIMEOUT_S: u64 = 90;
 /// All hosts at once; three that run Debian take 130 to 200 s on two cores.
-const UP_AT_FIRST_S: u64 = 480;
+const FIRST_BOOT_TIMEOUT_S: u64 = 480;
 /// Three emulated hosts that install the package at once can take over 90 s on two cores.
 const COMMAND_TIMEOUT_S: u64 = 240;
 const BOOT_TRIES: u32 = 3;
-/// What a host's kernel writes to its serial line when the emulation of nested guests has broken it.
-const EMULATOR_SAYS: [&str; 2] = ["Kernel panic", "soft lockup"];
+/// Kernel messages on a host's serial line that indicate an emulator failure.
+const EMULATOR_FAILURE_MARKERS: [&str; 2] = ["Kernel panic", "soft lockup"];
 
 /// What a program in a host printed, and its exit code.
 pub struct Finished {
@@ -80,9 +79,9 @@ pub struct Stage {
     /// Of each host.
     pub cpus: u32,
     started: Instant,
-    /// Print each command and what it said, as a terminal would show it.
+    /// Print each command and its output.
     pub echo: bool,
-    /// The most that a vmm had beyond its guest's RAM when the guest was up, MiB. `None`: no guest was.
+    /// The largest VMM memory overhead measured so far, in MiB.
     beyond_ram_mib: Cell<Option<f64>>,
     /// The hosts are one cluster.
     is_formed: Cell<bool>,
@@ -94,10 +93,10 @@ impl Stage {
         self.beyond_ram_mib.set(Some(most));
     }
 
-    /// The promise that holds of every story with a guest.
+    /// Checks the memory overhead limit. Runs after every scenario.
     pub async fn vmms_are_light(&self) -> Result<()> {
         for host in self.hosts().filter(|_| self.is_formed.get()) {
-            // A story may have left it without power, or asleep.
+            // The scenario may have left the host powered off or paused.
             let Ok(listed) = self.query(host, &["vm", "list"]).await else { continue };
             for vm in listed["items"].as_array().context("`vm list` lists nothing")? {
                 if vm["status"] == "Up" && vm["host_name"] == host.to_string() {
@@ -107,7 +106,7 @@ impl Stage {
             }
         }
         let Some(most) = self.beyond_ram_mib.get() else { return Ok(()) };
-        println!("\nmost beyond guest RAM in a vmm: {most:.2} MiB, promised {MOST_BEYOND_RAM_MIB} MiB");
+        println!("\nlargest VMM memory overhead: {most:.2} MiB, limit {MOST_BEYOND_RAM_MIB} MiB");
         ensure!(most <= MOST_BEYOND_RAM_MIB, "a vmm has {most:.2} MiB beyond guest RAM");
         Ok(())
     }
@@ -133,28 +132,28 @@ impl Stage {
             beyond_ram_mib: Cell::new(None),
             is_formed: Cell::new(false),
         };
-        lifecycle::up(dir, config, &lifecycle::own_directory()?, UP_AT_FIRST_S).await?;
+        lifecycle::up(dir, config, &lifecycle::own_directory()?, FIRST_BOOT_TIMEOUT_S).await?;
         Ok(stage)
     }
 
-    /// For the next story: no VM is left of the last.
+    /// Deletes all VMs before the next scenario.
     pub async fn clear(&self) -> Result<()> {
-        let asked = HostId(1);
-        let listed = self.query(asked, &["vm", "list"]).await?;
+        let via = HostId(1);
+        let listed = self.query(via, &["vm", "list"]).await?;
         for vm in listed["items"].as_array().context("`vm list` lists nothing")? {
             let name = vm["name"].as_str().context("a VM without a name")?;
             if vm["status"] != "Down" {
-                self.quorate(asked, &["vm", "stop", name, "--power-off", "--wait"]).await?;
+                self.quorate(via, &["vm", "stop", name, "--power-off", "--wait"]).await?;
             }
-            self.quorate(asked, &["vm", "delete", name]).await?;
+            self.quorate(via, &["vm", "delete", name]).await?;
         }
         Ok(())
     }
 
-    /// Takes the lab down; a story that failed says so after showing what its hosts logged last.
-    pub async fn leave(self, told: Result<()>, keep: bool) -> Result<()> {
-        if let Err(error) = &told {
-            eprintln!("\nlab: the story broke off: {error:#}");
+    /// Shuts the lab down. After a failure, first prints the end of each host's logs.
+    pub async fn leave(self, result: Result<()>, keep: bool) -> Result<()> {
+        if let Err(error) = &result {
+            eprintln!("\nlab: the scenario failed: {error:#}");
             for host in self.hosts() {
                 let log = std::fs::read_to_string(self.dir.serial_log(host)).unwrap_or_default();
                 let tail: Vec<&str> = log.lines().rev().take(15).collect();
@@ -163,11 +162,11 @@ impl Stage {
                 let logs = "tail -n 20 /var/log/hostd.log /run/quorate/vm/*/vmm.log 2>/dev/null | cut -c1-300; \
                             journalctl -n 20 -o cat -u hostd 2>/dev/null; systemctl --failed --no-legend 2>/dev/null";
                 match self.run(host, &["/bin/sh", "-c", logs]).await {
-                    Ok(said) => eprint!("{}", said.stdout),
+                    Ok(output) => eprint!("{}", output.stdout),
                     Err(error) => eprintln!("its logs cannot be read: {error:#}"),
                 }
-                let said = self.console(host).unwrap_or_default();
-                said.iter().rev().take(8).rev().for_each(|line| eprintln!("a guest | {}", line.line));
+                let output = self.console(host).unwrap_or_default();
+                output.iter().rev().take(8).rev().for_each(|line| eprintln!("a guest | {}", line.line));
             }
         }
         if keep {
@@ -175,7 +174,7 @@ impl Stage {
         } else {
             lifecycle::down(&self.dir, false)?;
         }
-        told
+        result
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = HostId> + use<> {
@@ -190,28 +189,28 @@ impl Stage {
         println!("\n[{:6.1} s] {text}", self.started.elapsed().as_secs_f64());
     }
 
-    async fn ask(&self, request: Request) -> Result<Value> {
+    async fn send(&self, request: Request) -> Result<Value> {
         control::ask(&self.dir.control_socket(), &request, &mut |_| {}).await
     }
 
-    /// Changes a host's power, and waits until it is up if that is where it goes. The emulator now and then stops a host
-    /// in its boot (docs/operations/lab.md): its power is then cycled, and said.
+    /// Changes a host's power state, and waits for the boot after power-on. Power-cycles a host that the emulator hangs
+    /// during boot (docs/development/lab.md).
     pub async fn power(&self, host: HostId, action: PowerAction) -> Result<()> {
         if !matches!(action, PowerAction::On | PowerAction::Reset) {
-            self.ask(Request::Power { host, action, wait_s: None }).await?;
+            self.send(Request::Power { host, action, wait_s: None }).await?;
             return Ok(());
         }
-        let mut come_up = self.ask(Request::Power { host, action, wait_s: Some(UP_WITHIN_S) }).await;
+        let mut come_up = self.send(Request::Power { host, action, wait_s: Some(BOOT_TIMEOUT_S) }).await;
         for _ in 1..BOOT_TRIES {
             let Err(error) = &come_up else { break };
-            println!("  {host} did not come up ({}); its power is cycled", first_line(error));
-            self.ask(Request::Power { host, action: PowerAction::Off, wait_s: None }).await?;
-            come_up = self.ask(Request::Power { host, action: PowerAction::On, wait_s: Some(UP_WITHIN_S) }).await;
+            println!("  {host} did not come up ({}); power-cycling it", first_line(error));
+            self.send(Request::Power { host, action: PowerAction::Off, wait_s: None }).await?;
+            come_up = self.send(Request::Power { host, action: PowerAction::On, wait_s: Some(BOOT_TIMEOUT_S) }).await;
         }
         come_up.map(drop)
     }
 
-    /// The boot in which each host is, for [`Self::revive`].
+    /// Each host's boot ID, for [`Self::revive`].
     pub async fn boots(&self) -> Result<BTreeMap<HostId, String>> {
         let mut boots = BTreeMap::new();
         for host in self.hosts() {
@@ -220,23 +219,23 @@ impl Stage {
         Ok(boots)
     }
 
-    /// Cycles the power of each host that the emulator stopped, which shows in that nothing in it answers; one whose kernel
-    /// panicked for it has booted by itself since `before`, where no story did it. Whether there was any.
+    /// Power-cycles each host that the emulator hung. Also detects hosts that panicked and rebooted since `before`.
+    /// Returns whether there were any.
     pub async fn revive(&self, before: Option<&BTreeMap<HostId, String>>) -> Result<bool> {
         let mut revived = false;
         for host in self.hosts() {
             if let Ok(boot) = self.sh(host, "cat /proc/sys/kernel/random/boot_id").await {
                 let log = std::fs::read_to_string(self.dir.serial_log(host)).unwrap_or_default();
-                let panicked = EMULATOR_SAYS.iter().any(|words| log.contains(words));
+                let panicked = EMULATOR_FAILURE_MARKERS.iter().any(|words| log.contains(words));
                 if panicked && before.is_some_and(|before| before.get(&host) != Some(&boot)) {
                     revived = true;
-                    println!("  the emulator stopped {host}, whose kernel panicked and booted again");
+                    println!("  {host} panicked in the emulator and rebooted");
                     self.hostd_answers(host).await?;
                 }
                 continue;
             }
             revived = true;
-            println!("  the emulator stopped {host}; its power is cycled");
+            println!("  the emulator hung {host}; power-cycling it");
             self.power(host, PowerAction::Off).await?;
             self.power(host, PowerAction::On).await?;
             self.hostd_answers(host).await?;
@@ -245,19 +244,19 @@ impl Stage {
     }
 
     pub async fn link(&self, host: HostId, change: LinkChange) -> Result<()> {
-        self.ask(Request::Net { host, change }).await?;
+        self.send(Request::Net { host, change }).await?;
         Ok(())
     }
 
     pub async fn hang_disk(&self, host: HostId, export: &str, hang: bool) -> Result<()> {
-        self.ask(Request::Disk { host, export: export.to_owned(), hang }).await?;
+        self.send(Request::Disk { host, export: export.to_owned(), hang }).await?;
         Ok(())
     }
 
     /// Copies a file into a host.
     pub async fn push(&self, host: HostId, from: &Path, to: &str) -> Result<()> {
         let source = from.display().to_string();
-        self.ask(Request::Push { host, source, destination: to.to_owned() }).await?;
+        self.send(Request::Push { host, source, destination: to.to_owned() }).await?;
         Ok(())
     }
 
@@ -269,14 +268,14 @@ impl Stage {
     pub async fn run_within(&self, host: HostId, argv: &[&str], timeout_s: u64) -> Result<Finished> {
         let argv: Vec<String> = argv.iter().map(|word| (*word).to_owned()).collect();
         let what = argv.join(" ");
-        let answer = self.ask(Request::Exec { host, argv, input: String::new(), timeout_s }).await;
-        let answer = answer.with_context(|| format!("run on {host}: {what}"))?;
+        let response = self.send(Request::Exec { host, argv, input: String::new(), timeout_s }).await;
+        let response = response.with_context(|| format!("run on {host}: {what}"))?;
         let text = |field: &str| -> Result<String> {
-            let bytes = BASE64.decode(answer[field].as_str().unwrap_or_default())?;
+            let bytes = BASE64.decode(response[field].as_str().unwrap_or_default())?;
             Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
         Ok(Finished {
-            code: answer["exit_code"].as_i64().context("no exit code")?,
+            code: response["exit_code"].as_i64().context("no exit code")?,
             stdout: text("stdout")?,
             stderr: text("stderr")?,
         })
@@ -286,12 +285,12 @@ impl Stage {
     pub async fn sh(&self, host: HostId, line: &str) -> Result<String> {
         let done = self.run(host, &["/bin/sh", "-c", line]).await?;
         if done.code != 0 {
-            bail!("{line:?} on {host} ended with {}: {}{}", done.code, done.stdout, done.stderr);
+            bail!("{line:?} on {host} exited with {}: {}{}", done.code, done.stdout, done.stderr);
         }
         Ok(done.stdout)
     }
 
-    /// Runs `quorate` in a host as an operator would, shows it, and lets it succeed or fail.
+    /// Runs `quorate` on a host and prints the command and its output. The command may fail.
     pub async fn try_quorate(&self, host: HostId, arguments: &[&str]) -> Result<Finished> {
         let done = self.try_quorate_quietly(host, arguments).await?;
         if self.echo {
@@ -301,59 +300,59 @@ impl Stage {
         Ok(done)
     }
 
-    /// The same, shown to nobody.
+    /// Like [`Self::try_quorate`], without printing.
     pub async fn try_quorate_quietly(&self, host: HostId, arguments: &[&str]) -> Result<Finished> {
         let argv: Vec<&str> = std::iter::once("/usr/bin/quorate").chain(arguments.iter().copied()).collect();
         self.run(host, &argv).await
     }
 
-    /// The same, which must succeed; its output.
+    /// Like [`Self::try_quorate`], but requires success and returns stdout.
     pub async fn quorate(&self, host: HostId, arguments: &[&str]) -> Result<String> {
         let done = self.try_quorate(host, arguments).await?;
         if done.code != 0 {
-            bail!("`quorate {}` on {host} ended with {}: {}", arguments.join(" "), done.code, done.stderr.trim());
+            bail!("`quorate {}` on {host} exited with {}: {}", arguments.join(" "), done.code, done.stderr.trim());
         }
         Ok(done.stdout)
     }
 
-    /// Runs `quorate -o json` quietly and decodes what it says.
+    /// Runs `quorate -o json` quietly and parses the output.
     pub async fn query(&self, host: HostId, arguments: &[&str]) -> Result<Value> {
         let argv: Vec<&str> = ["/usr/bin/quorate", "-o", "json"].into_iter().chain(arguments.iter().copied()).collect();
         let done = self.run(host, &argv).await?;
         if done.code != 0 {
-            bail!("`quorate {}` on {host} ended with {}: {}", arguments.join(" "), done.code, done.stderr.trim());
+            bail!("`quorate {}` on {host} exited with {}: {}", arguments.join(" "), done.code, done.stderr.trim());
         }
         serde_json::from_str(&done.stdout).with_context(|| format!("`quorate {}` printed no JSON", arguments.join(" ")))
     }
 
-    /// Looks again and again until there is an answer; an error of a look is an answer that is not there yet.
+    /// Polls until there is a value. Errors are retried until the deadline.
     pub async fn until<T>(
         &self,
         what: &str,
         limit: Duration,
-        mut look: impl AsyncFnMut() -> Result<Option<T>>,
+        mut poll: impl AsyncFnMut() -> Result<Option<T>>,
     ) -> Result<T> {
         let deadline = Instant::now() + limit;
         loop {
-            let last = match look().await {
+            let last = match poll().await {
                 Ok(Some(found)) => return Ok(found),
                 Ok(None) => None,
                 Err(error) => Some(error),
             };
             if let Some(host) = self.hosts().find(|host| machine::broke_off(&self.dir, *host)) {
-                bail!("{what}: the emulator of {host} broke off (docs/operations/lab.md, Limits of the emulator)");
+                bail!("{what}: the emulator of {host} crashed (docs/development/lab.md, Limits of the emulator)");
             }
             if Instant::now() > deadline {
                 let why = last.map(|error| format!(" ({error:#})")).unwrap_or_default();
-                bail!("{what}: not within {:.0} s{why}", limit.as_secs_f64());
+                bail!("{what}: timed out after {:.0} s{why}", limit.as_secs_f64());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until hostd on this host answers.
+    /// Waits until hostd responds on this host.
     pub async fn hostd_answers(&self, host: HostId) -> Result<()> {
-        let what = format!("hostd on {host} answers");
+        let what = format!("hostd on {host} responds");
         self.until(&what, Duration::from_secs(60), async || self.query(host, &["status"]).await.map(Some)).await?;
         Ok(())
     }
@@ -390,8 +389,8 @@ impl Stage {
 
     /// A fresh join token, as `quorate token create` prints it on its own line.
     pub async fn new_token(&self, host: HostId) -> Result<String> {
-        let said = self.quorate(host, &["token", "create", "--ttl", "3h"]).await?;
-        let token = said.split_whitespace().find(|word| word.starts_with("qrt1."));
+        let output = self.quorate(host, &["token", "create", "--ttl", "3h"]).await?;
+        let token = output.split_whitespace().find(|word| word.starts_with("qrt1."));
         token.map(str::to_owned).context("`quorate token create` printed no token")
     }
 
@@ -404,7 +403,7 @@ impl Stage {
         .await
     }
 
-    /// No host is missed by the leader: each can be given a guest.
+    /// Waits until the leader sees all hosts as up.
     pub async fn hosts_are_up(&self) -> Result<()> {
         self.until("all hosts are up", Duration::from_secs(60), async || {
             let listed = self.query(HostId(1), &["host", "list"]).await?;
@@ -414,10 +413,10 @@ impl Stage {
         .await
     }
 
-    /// The host that leads, as `asked` sees it.
-    pub async fn leader(&self, asked: HostId) -> Result<HostId> {
+    /// The leader according to the given host.
+    pub async fn leader(&self, via: HostId) -> Result<HostId> {
         self.until("there is a leader", Duration::from_secs(30), async || {
-            let status = self.query(asked, &["status"]).await?;
+            let status = self.query(via, &["status"]).await?;
             Ok(status["member"]["leader_name"].as_str().and_then(|name| name.parse().ok()))
         })
         .await
@@ -430,7 +429,7 @@ impl Stage {
 
     /// Waits for a console line that holds `text`, at or after `since_ns` of the lab's clock.
     pub async fn console_says(&self, host: HostId, text: &str, since_ns: u64, limit: Duration) -> Result<ConsoleLine> {
-        let what = format!("a guest on {host} says {text:?}");
+        let what = format!("a guest on {host} prints {text:?}");
         self.until(&what, limit, async || {
             let lines = self.console(host)?;
             Ok(lines.into_iter().find(|line| line.t_ns >= since_ns && line.line.contains(text)))
@@ -438,7 +437,7 @@ impl Stage {
         .await
     }
 
-    /// Puts an image on a disk that all hosts see, before one of them has looked at it.
+    /// Writes an image to a shared disk. Call it before any host has read the disk.
     pub fn fill_shared_disk(&self, export: &str, image: &Path) -> Result<()> {
         let files = [format!("if={}", image.display()), format!("of={}", self.dir.shared_disk(export).display())];
         run(Command::new("dd").args(["bs=1M", "conv=notrunc", "status=none"]).args(files)).map(drop)
@@ -449,7 +448,7 @@ impl Stage {
         read_witness(&self.dir.write_witness(export))
     }
 
-    /// One counter a line that a guest of `host` printed, at or after `since_ns`.
+    /// The counter lines that a guest printed on `host` at or after `since_ns`.
     pub fn counters(&self, host: HostId, vm: &str, since_ns: u64) -> Result<Vec<Counter>> {
         let lines = self.console(host)?;
         Ok(lines.iter().filter(|line| line.t_ns >= since_ns && line.vm == vm).filter_map(Counter::parse).collect())
@@ -460,7 +459,7 @@ impl Stage {
     }
 }
 
-/// Records of a witness file; none where it does not exist yet, and a last line in the making is left out.
+/// Reads a witness file. A missing file is empty, and an incomplete last line is skipped.
 pub fn read_witness<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Vec<T>> {
     let Ok(file) = std::fs::File::open(path) else { return Ok(Vec::new()) };
     let mut records = Vec::new();
@@ -473,7 +472,7 @@ pub fn read_witness<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<Vec<T>> {
     Ok(records)
 }
 
-/// `counter boot=1a2b3c4d n=12 up=13.37`, taken apart.
+/// A parsed `counter boot=1a2b3c4d n=12 up=13.37` line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counter {
     pub t_ns: u64,
@@ -495,7 +494,7 @@ pub fn largest_gap(counters: &[Counter]) -> Option<(f64, u64, u64)> {
     counters.windows(2).map(gap).max_by(|a, b| a.0.total_cmp(&b.0))
 }
 
-/// An error's first line: those of the lab carry the ends of logs after it.
+/// The first line of an error. Lab errors append log excerpts.
 pub fn first_line(error: &anyhow::Error) -> String {
     format!("{error:#}").lines().next().unwrap_or_default().to_owned()
 }

@@ -1,5 +1,5 @@
-//! `lab show storage`: a guest on a qcow2 image over a base that others could share, and what an error of the storage does to a guest:
-//! it stands still and goes on, or is told, as its disk's policy says.
+//! `lab show storage`: a guest on a qcow2 overlay, and storage errors, which pause the guest or are reported to it
+//! according to the disk's policy.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,10 +17,10 @@ use crate::state::HostId;
 
 const IMAGES: &str = "/var/lib/quorate/images";
 const RUNNER: HostId = HostId(2);
-const ASKER: HostId = HostId(1);
+const CLIENT_HOST: HostId = HostId(1);
 const GUEST_SIZE: &str = "64M";
-/// The longest distance between two tries of the host, and a little.
-const TRIED_AGAIN_WITHIN: Duration = Duration::from_secs(75);
+/// The host's longest retry interval, plus a margin.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(75);
 
 pub async fn tell(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
@@ -43,12 +43,12 @@ async fn image(stage: &Stage, table: &mut Table) -> Result<()> {
 
     let disk = format!("id=root,path={IMAGES}/top.qcow2,format=qcow2,backing={IMAGES}/base.raw:raw");
     let guest = define(stage, "chain", &disk).await?;
-    guest.start(stage, ASKER, RUNNER).await?;
-    let said = guest.console(stage, HostId(3), &["disk-check"]).await?;
+    guest.start(stage, CLIENT_HOST, RUNNER).await?;
+    let output = guest.console(stage, HostId(3), &["disk-check"]).await?;
     let check =
-        said.lines().find(|line| line.contains("disk-check ok")).context("the disk was not written and read")?;
+        output.lines().find(|line| line.contains("disk-check ok")).context("the disk was not written and read")?;
     println!("  {check}");
-    guest.stop(stage, ASKER).await?;
+    guest.stop(stage, CLIENT_HOST).await?;
 
     let written = stage.sh(RUNNER, &format!("base64 {IMAGES}/top.qcow2")).await?;
     let written: String = written.split_whitespace().collect();
@@ -72,53 +72,54 @@ async fn full(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.sh(RUNNER, &format!("truncate -s {GUEST_SIZE} {place}/disk.raw")).await?;
     let disk = format!("id=root,path={place}/disk.raw");
     let guest = define(stage, "thin", &disk).await?;
-    guest.start(stage, ASKER, RUNNER).await?;
+    guest.start(stage, CLIENT_HOST, RUNNER).await?;
 
-    stage.say("no space is left where its disk lies: it stands still, and says why");
+    stage.say("the file system is full: the guest pauses and the reason is reported");
     write(stage, &guest, 2, 16).await?;
-    stands_still(stage, &guest).await?;
+    wait_for_enospc_pause(stage, &guest).await?;
     print!("{}", stage.quorate(HostId(3), &["vm", "show", &guest.name]).await?);
-    stage.say("with more space it goes on by itself");
+    stage.say("with more space it resumes automatically");
     stage.sh(RUNNER, &format!("mount -o remount,size=4m {place}")).await?;
     let begun = Instant::now();
-    guest.reaches(stage, ASKER, "Up", TRIED_AGAIN_WITHIN).await?;
+    guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
     table.seconds("more space -> Up, by itself", begun.elapsed().as_secs_f64(), "at most 60");
     written(stage, &guest, 2, 16).await?;
 
-    stage.say("and at once when somebody says so");
+    stage.say("`vm resume` resumes it immediately");
     write(stage, &guest, 3, 64).await?;
-    stands_still(stage, &guest).await?;
+    wait_for_enospc_pause(stage, &guest).await?;
     stage.sh(RUNNER, &format!("mount -o remount,size=12m {place}")).await?;
     let begun = Instant::now();
-    stage.quorate(ASKER, &["vm", "resume", &guest.name]).await?;
-    guest.reaches(stage, ASKER, "Up", TRIED_AGAIN_WITHIN).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "resume", &guest.name]).await?;
+    guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
     table.seconds("vm resume -> Up", begun.elapsed().as_secs_f64(), "");
     written(stage, &guest, 3, 64).await?;
     table.row("what it wrote meanwhile, 2 and 3 MiB", "checksums equal", "equal");
 
-    stage.say("its user lets it stand and go");
-    stage.quorate(ASKER, &["vm", "pause", &guest.name]).await?;
-    guest.reaches(stage, ASKER, "Paused", TRIED_AGAIN_WITHIN).await?;
-    stage.quorate(ASKER, &["vm", "resume", &guest.name]).await?;
-    guest.reaches(stage, ASKER, "Up", TRIED_AGAIN_WITHIN).await?;
+    stage.say("pause and resume by the user");
+    stage.quorate(CLIENT_HOST, &["vm", "pause", &guest.name]).await?;
+    guest.reaches(stage, CLIENT_HOST, "Paused", RETRY_TIMEOUT).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "resume", &guest.name]).await?;
+    guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
 
-    stage.say("the same disk under `report`: the guest is told");
-    guest.stop(stage, ASKER).await?;
-    stage.quorate(ASKER, &["vm", "change", &guest.name, "--disk", &format!("{disk},on-error=report")]).await?;
-    guest.start(stage, ASKER, RUNNER).await?;
-    let said = guest.console(stage, ASKER, &[&to_disk(16, 128)]).await?;
-    let told = said.lines().find(|line| line.starts_with("wrote ")).context("the guest says nothing")?.trim();
-    ensure!(told != "wrote 0", "16 MiB were written where 12 fit");
-    let status = guest.status(stage, ASKER).await?;
+    stage.say("with `on-error=report` the guest sees the error");
+    guest.stop(stage, CLIENT_HOST).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "change", &guest.name, "--disk", &format!("{disk},on-error=report")]).await?;
+    guest.start(stage, CLIENT_HOST, RUNNER).await?;
+    let output = guest.console(stage, CLIENT_HOST, &[&to_disk(16, 128)]).await?;
+    let result_line =
+        output.lines().find(|line| line.starts_with("wrote ")).context("no output from the guest")?.trim();
+    ensure!(result_line != "wrote 0", "16 MiB were written where 12 fit");
+    let status = guest.status(stage, CLIENT_HOST).await?;
     ensure!(status == "Up", "the guest is {status}");
     table.row("guest under `report`", "an error, and Up", "");
-    guest.stop(stage, ASKER).await
+    guest.stop(stage, CLIENT_HOST).await
 }
 
 async fn define(stage: &Stage, name: &str, disk: &str) -> Result<Guest> {
     let shape = Shape { vcpus: 1, disks: &[], address: None, agent: false, lease: false };
-    let guest = Guest::define(stage, ASKER, name, &shape).await?;
-    stage.quorate(ASKER, &["vm", "change", name, "--disk", disk]).await?;
+    let guest = Guest::define(stage, CLIENT_HOST, name, &shape).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "change", name, "--disk", disk]).await?;
     Ok(guest)
 }
 
@@ -129,14 +130,14 @@ fn to_disk(mib: u32, at: u32) -> String {
     )
 }
 
-/// Has the guest write random bytes behind its back: to a file in its memory, and from there to the disk. It answers when it can.
+/// Makes the guest write random bytes to a file in memory, then to the disk in the background.
 async fn write(stage: &Stage, guest: &Guest, mib: u32, at: u32) -> Result<()> {
     let make = format!("sh dd if=/dev/urandom of=/run/blob.{at} bs=64k count={} 2>/dev/null; echo made", mib * 16);
-    guest.console(stage, ASKER, &[&make]).await?;
+    guest.console(stage, CLIENT_HOST, &[&make]).await?;
     let write = format!(
         "sh (dd if=/run/blob.{at} of=/dev/vda bs=64k seek={at} oflag=direct conv=notrunc,fsync) >/dev/null 2>&1 &"
     );
-    guest.console(stage, ASKER, &[&write]).await?;
+    guest.console(stage, CLIENT_HOST, &[&write]).await?;
     Ok(())
 }
 
@@ -149,16 +150,16 @@ async fn written(stage: &Stage, guest: &Guest, mib: u32, at: u32) -> Result<()> 
     );
     stage
         .until("what the guest wrote is on its disk", Duration::from_secs(120), async || {
-            let said = guest.console(stage, ASKER, &[&check]).await?;
-            Ok(said.lines().any(|line| line.trim() == "same").then_some(()))
+            let output = guest.console(stage, CLIENT_HOST, &[&check]).await?;
+            Ok(output.lines().any(|line| line.trim() == "same").then_some(()))
         })
         .await
 }
 
-async fn stands_still(stage: &Stage, guest: &Guest) -> Result<()> {
-    guest.reaches(stage, ASKER, "Paused", TRIED_AGAIN_WITHIN).await?;
+async fn wait_for_enospc_pause(stage: &Stage, guest: &Guest) -> Result<()> {
+    guest.reaches(stage, CLIENT_HOST, "Paused", RETRY_TIMEOUT).await?;
     let fault = stage
-        .until("the reason is known", TRIED_AGAIN_WITHIN, async || {
+        .until("the reason is known", RETRY_TIMEOUT, async || {
             let shown = guest.show(stage, HostId(3)).await?;
             Ok(field(&shown, "disk_fault").filter(|fault| !fault.is_null()).cloned())
         })
@@ -169,7 +170,7 @@ async fn stands_still(stage: &Stage, guest: &Guest) -> Result<()> {
 
 fn qemu_img(dir: &Path, arguments: &[&str]) -> Result<()> {
     let done = Command::new("qemu-img").current_dir(dir).args(arguments).output().context("run qemu-img")?;
-    let said = String::from_utf8_lossy(&done.stderr).into_owned() + &String::from_utf8_lossy(&done.stdout);
-    ensure!(done.status.success(), "`qemu-img {}` says: {}", arguments.join(" "), said.trim());
+    let output = String::from_utf8_lossy(&done.stderr).into_owned() + &String::from_utf8_lossy(&done.stdout);
+    ensure!(done.status.success(), "`qemu-img {}` failed: {}", arguments.join(" "), output.trim());
     Ok(())
 }

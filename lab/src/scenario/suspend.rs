@@ -1,4 +1,4 @@
-//! `lab show suspend`: a guest becomes a file of its host, its host loses its power meanwhile, and the guest goes on where it was.
+//! `lab show suspend`: suspends a guest to disk, power-cycles its host, and resumes it.
 
 use std::time::{Duration, Instant};
 
@@ -11,36 +11,36 @@ use crate::control::PowerAction;
 use crate::state::HostId;
 
 const DISK: &str = "shared1";
-/// Asked from another host than the guest's.
-const ASKER: HostId = HostId(1);
+/// Runs the CLI. Not the guest's host.
+const CLIENT_HOST: HostId = HostId(1);
 const HOME: HostId = HostId(2);
 const ELSEWHERE: HostId = HostId(3);
-const WITHIN: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const FILES: &str = "ls /var/lib/quorate/asleep";
 
 pub async fn tell(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let shape = Shape { vcpus: stage.cpus.min(2), disks: &[DISK], address: None, agent: false, lease: true };
-    let guest = Guest::define(stage, ASKER, "web1", &shape).await?;
-    guest.start(stage, ASKER, HOME).await?;
-    guest.reaches(stage, ASKER, "Up", WITHIN).await?;
+    let guest = Guest::define(stage, CLIENT_HOST, "web1", &shape).await?;
+    guest.start(stage, CLIENT_HOST, HOME).await?;
+    guest.reaches(stage, CLIENT_HOST, "Up", TIMEOUT).await?;
     let before = counts(stage, &guest, 0).await?;
 
     stage.say("it is suspended");
     let begun = Instant::now();
-    stage.quorate(ASKER, &["vm", "suspend", &guest.name, "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "suspend", &guest.name, "--wait"]).await?;
     table.seconds("vm suspend --wait", begun.elapsed().as_secs_f64(), "");
     nothing_runs(stage).await?;
     table.row("its process is gone, a file of its host is there", "yes", "yes");
     let slept_ns = stage.now_ns();
 
-    stage.say("its disk is its own, it resumes nowhere else, and nobody hears its power button");
+    stage.say("it keeps its disk, cannot resume elsewhere, and cannot be shut down by ACPI");
     let other = Shape { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: false };
-    Guest::define(stage, ASKER, "thief", &other).await?;
-    refused(stage, &["vm", "start", "thief"], "web1").await?;
-    refused(stage, &["vm", "start", &guest.name, "--host", &ELSEWHERE.to_string()], "only there").await?;
-    refused(stage, &["vm", "stop", &guest.name], "--power-off").await?;
+    Guest::define(stage, CLIENT_HOST, "thief", &other).await?;
+    assert_rejected(stage, &["vm", "start", "thief"], "web1").await?;
+    assert_rejected(stage, &["vm", "start", &guest.name, "--host", &ELSEWHERE.to_string()], "only there").await?;
+    assert_rejected(stage, &["vm", "stop", &guest.name], "--power-off").await?;
 
     stage.say("its host loses its power and comes back");
     stage.power(HOME, PowerAction::Off).await?;
@@ -48,32 +48,32 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.hostd_answers(HOME).await?;
     stage.voters_reach(stage.host_count()).await?;
     stage.hosts_are_up().await?;
-    ensure!(guest.status(stage, ASKER).await? == "Suspended", "it does not sleep on");
+    ensure!(guest.status(stage, CLIENT_HOST).await? == "Suspended", "the VM is no longer suspended");
     nothing_runs(stage).await?;
 
     stage.say("it resumes");
     let begun = Instant::now();
-    stage.quorate(ASKER, &["vm", "start", &guest.name, "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--wait"]).await?;
     table.seconds("vm start --wait of a guest that is suspended", begun.elapsed().as_secs_f64(), "");
     let after = counts(stage, &guest, slept_ns).await?;
     ensure!(after.boot == before.boot, "it has booted: {} is not {}", after.boot, before.boot);
     table.row("it counts on in the same boot, through a loss of power of its host", "yes", "yes");
     let cleared = async || Ok(stage.sh(HOME, FILES).await?.trim().is_empty().then_some(()));
-    stage.until("its file is gone", WITHIN, cleared).await?;
-    let said = guest.console(stage, ASKER, &["disk-check"]).await?;
-    ensure!(said.contains("disk-check ok"), "the disk is not as it was written: {said}");
+    stage.until("its file is gone", TIMEOUT, cleared).await?;
+    let output = guest.console(stage, CLIENT_HOST, &["disk-check"]).await?;
+    ensure!(output.contains("disk-check ok"), "the disk is not as it was written: {output}");
 
-    stage.say("a pulled plug throws its memory away");
-    stage.quorate(ASKER, &["vm", "suspend", &guest.name, "--wait"]).await?;
-    stage.quorate(ASKER, &["vm", "stop", &guest.name, "--power-off"]).await?;
-    guest.reaches(stage, ASKER, "Down", WITHIN).await?;
-    stage.until("its file is gone", WITHIN, cleared).await?;
+    stage.say("a power-off discards the saved memory");
+    stage.quorate(CLIENT_HOST, &["vm", "suspend", &guest.name, "--wait"]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "stop", &guest.name, "--power-off"]).await?;
+    guest.reaches(stage, CLIENT_HOST, "Down", TIMEOUT).await?;
+    stage.until("its file is gone", TIMEOUT, cleared).await?;
     let since_ns = stage.now_ns();
-    guest.start(stage, ASKER, HOME).await?;
+    guest.start(stage, CLIENT_HOST, HOME).await?;
     let cold = counts(stage, &guest, since_ns).await?;
-    ensure!(cold.boot != after.boot, "it has not booted anew");
-    guest.stop(stage, ASKER).await?;
-    table.row("after a pulled plug it boots from its disk", "yes", "yes");
+    ensure!(cold.boot != after.boot, "the guest did not reboot");
+    guest.stop(stage, CLIENT_HOST).await?;
+    table.row("after a power-off it boots from its disk", "yes", "yes");
     table.print();
     Ok(())
 }
@@ -81,23 +81,23 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
 /// A number of the guest since then.
 async fn counts(stage: &Stage, guest: &Guest, since_ns: u64) -> Result<Counter> {
     let number = async || Ok(stage.counters(HOME, &guest.id, since_ns)?.into_iter().next_back());
-    stage.until("the guest counts", WITHIN, number).await
+    stage.until("the guest counts", TIMEOUT, number).await
 }
 
 /// No process, and one file.
 async fn nothing_runs(stage: &Stage) -> Result<()> {
     let gone = async || Ok(stage.sh(HOME, "pidof vmm; true").await?.trim().is_empty().then_some(()));
-    stage.until("its process is gone", WITHIN, gone).await?;
+    stage.until("its process is gone", TIMEOUT, gone).await?;
     let files = stage.sh(HOME, FILES).await?;
     ensure!(files.lines().count() == 1, "there are {files:?}, and one guest is suspended");
     Ok(())
 }
 
-/// `quorate` says no, and why.
-async fn refused(stage: &Stage, arguments: &[&str], words: &str) -> Result<()> {
-    let done = stage.try_quorate(ASKER, arguments).await?;
-    ensure!(done.code != 0, "{arguments:?} was done");
-    let said = done.stderr.lines().next().context("it says nothing")?;
-    ensure!(done.stderr.contains(words), "{arguments:?}: {said:?} does not say {words:?}");
+/// Checks that `quorate` fails with the expected message.
+async fn assert_rejected(stage: &Stage, arguments: &[&str], expected: &str) -> Result<()> {
+    let done = stage.try_quorate(CLIENT_HOST, arguments).await?;
+    ensure!(done.code != 0, "{arguments:?} was not rejected");
+    let output = done.stderr.lines().next().context("no error message")?;
+    ensure!(done.stderr.contains(expected), "{arguments:?}: {output:?} does not contain {expected:?}");
     Ok(())
 }

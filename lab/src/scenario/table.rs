@@ -1,4 +1,4 @@
-//! Measured times as a table for people.
+//! The table of measurements that a scenario prints.
 
 /// Rows of (what, measured, promised); prints them aligned.
 #[derive(Default)]

@@ -1,6 +1,6 @@
-//! `lab show uefi`: a guest that its firmware booted writes UEFI variables without end, while it moves between two hosts. At many moments the lab
-//! looks at what a loss of power would have left of them: the value before or the next one, whole, and some of these boot in an emulator. Then
-//! the power is lost indeed, and the guest boots elsewhere.
+//! `lab show uefi`: a guest writes UEFI variables continuously while it migrates. The lab samples what a power loss
+//! would leave, checks that each value is intact, and boots some samples in an emulator. Then the host loses power and
+//! the guest boots elsewhere.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -19,13 +19,13 @@ use crate::machine::EMULATOR;
 use crate::nbd::{ROOT_DISK, VARIABLES};
 use crate::state::HostId;
 
-const ASKER: HostId = HostId(1);
+const CLIENT_HOST: HostId = HostId(1);
 const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
-/// Of those that Linux lets everybody write (`efivarfs`), and that no firmware reads.
+/// A variable that `efivarfs` allows writing and that no firmware reads.
 const NAME: &str = "Quorate";
 const VENDOR: &str = "cfc8fc79-be2e-4ddc-97f0-9f98bfe298a0";
 const VALUE_BYTES: usize = 300;
-/// One letter of the alphabet after the other, in the whole value.
+/// Fills the whole value with each letter of the alphabet in turn.
 const USER_DATA: &str = "#!/bin/bash
 mount -t efivarfs none /sys/firmware/efi/efivars || exit 1
 write() {
@@ -38,56 +38,56 @@ write() {
 }
 write </dev/null >/dev/console 2>&1 &
 ";
-const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
-/// Moments whose variables are booted: an emulator takes seconds for each.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of samples to boot. Each boot takes seconds.
 const BOOTS: usize = 3;
 
 pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let guest = define(stage).await?;
-    stage.say("a guest writes variables without end");
+    stage.say("a guest writes variables continuously");
     let begun_ns = stage.now_ns();
-    stage.quorate(ASKER, &["vm", "start", &guest.name, "--host", &HOMES[0].to_string()]).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--host", &HOMES[0].to_string()]).await?;
     stage.console_says(HOMES[0], "variables: 20", begun_ns, BOOT_LIMIT).await?;
 
-    stage.say("what a loss of power would leave, while the guest moves");
-    let moments = looks(stage, &guest, runs).await?;
-    let values = moments.iter().filter_map(|image| value(image).transpose()).collect::<Result<Vec<_>>>()?;
-    ensure!(values.len() == moments.len(), "{} moments have no value", moments.len() - values.len());
-    table.row("moments with a whole value", values.len().to_string(), &runs.to_string());
+    stage.say("sample the variables during migrations");
+    let samples = sample_variables(stage, &guest, runs).await?;
+    let values = samples.iter().filter_map(|image| value(image).transpose()).collect::<Result<Vec<_>>>()?;
+    ensure!(values.len() == samples.len(), "{} samples have no value", samples.len() - values.len());
+    table.row("samples with an intact value", values.len().to_string(), &runs.to_string());
     let changes = values.windows(2).filter(|pair| pair[0] != pair[1]).count();
-    // It does while the guest stands for its move, or while the emulator is slow.
+    // The value is constant while the guest is paused for migration or the emulator is slow.
     ensure!(changes >= values.len() / 10, "the value changed only {changes} times: nothing was seen");
-    table.row("  at which it was another than before", changes.to_string(), "");
+    table.row("  that differ from the previous one", changes.to_string(), "");
 
-    stage.say("the host that it moved to writes on");
+    stage.say("writes continue on the target host");
     let disk = stage.dir.shared_disk(VARIABLES);
     let before = value(&image(&disk)?)?;
     let changed = async || Ok((value(&image(&disk)?)? != before).then_some(()));
     stage.until("the variable has another value", BOOT_LIMIT, changed).await?;
 
-    stage.say("some of them boot");
-    for image in moments.iter().step_by((moments.len() / BOOTS).max(1)) {
+    stage.say("boot some of the samples");
+    for image in samples.iter().step_by((samples.len() / BOOTS).max(1)) {
         boots(&stage.dir.shared_disk(ROOT_DISK), image).await?;
     }
 
     stage.say("the host loses its power, and the guest boots elsewhere");
-    let lost = guest.home(stage, ASKER).await?;
+    let lost = guest.home(stage, CLIENT_HOST).await?;
     stage.power(lost, PowerAction::Off).await?;
     let image = image(&stage.dir.shared_disk(VARIABLES))?;
     let left = value(&image)?.context("the variable is gone")?;
     let since_ns = stage.now_ns();
-    // No watchdog resets an emulated host, so a person says that it is off.
+    // No watchdog resets an emulated host, so confirm manually that it is off.
     stage
-        .until("the cluster takes the host for lost", BOOT_LIMIT, async || {
-            let told = stage.quorate(ASKER, &["host", "fence", &lost.to_string(), "--is-off"]).await;
-            Ok(told.is_ok().then_some(()))
+        .until("the host is fenced", BOOT_LIMIT, async || {
+            let result = stage.quorate(CLIENT_HOST, &["host", "fence", &lost.to_string(), "--is-off"]).await;
+            Ok(result.is_ok().then_some(()))
         })
         .await?;
     let elsewhere = stage
         .until("the guest has another host", BOOT_LIMIT, async || {
-            Ok(guest.home(stage, ASKER).await.ok().filter(|home| *home != lost))
+            Ok(guest.home(stage, CLIENT_HOST).await.ok().filter(|home| *home != lost))
         })
         .await?;
     stage.console_says(elsewhere, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
@@ -102,24 +102,24 @@ async fn define(stage: &Stage) -> Result<Guest> {
     let script = tempfile::NamedTempFile::new().context("a file for the user data")?;
     std::fs::write(&script, USER_DATA.replace("NAME", NAME).replace("VENDOR", VENDOR))
         .context("write the user data")?;
-    stage.push(ASKER, script.path(), "/tmp/user-data").await?;
+    stage.push(CLIENT_HOST, script.path(), "/tmp/user-data").await?;
     let disk = format!("id=root,path=/dev/disk/by-id/virtio-{ROOT_DISK}");
     let variables = format!("/dev/disk/by-id/virtio-{VARIABLES}");
     let words = ["vm", "create", "web1", "--vcpus", "1", "--memory", "256MiB", "--disk", &disk];
     let more = ["--uefi-variables", &variables, "--host-name", "web1", "--user-data", "/tmp/user-data", "--ha"];
-    stage.quorate(ASKER, &[&words[..], &more].concat()).await?;
-    Guest::defined(stage, ASKER, "web1").await
+    stage.quorate(CLIENT_HOST, &[&words[..], &more].concat()).await?;
+    Guest::defined(stage, CLIENT_HOST, "web1").await
 }
 
-/// The variables as the storage has them at many moments. The guest is sent to its other host meanwhile.
-async fn looks(stage: &Stage, guest: &Guest, runs: u32) -> Result<Vec<Vec<u8>>> {
+/// Samples the stored variables while the guest migrates.
+async fn sample_variables(stage: &Stage, guest: &Guest, runs: u32) -> Result<Vec<Vec<u8>>> {
     let disk = stage.dir.shared_disk(VARIABLES);
-    let mut moments = Vec::new();
-    while moments.len() < runs as usize {
-        let from = guest.home(stage, ASKER).await?;
+    let mut samples = Vec::new();
+    while samples.len() < runs as usize {
+        let from = guest.home(stage, CLIENT_HOST).await?;
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
         let move_it = async {
-            stage.quorate(ASKER, &["vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait"]).await?;
+            stage.quorate(CLIENT_HOST, &["vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait"]).await?;
             let since_ns = stage.now_ns();
             stage.console_says(to, "variables: ", since_ns, BOOT_LIMIT).await
         };
@@ -130,20 +130,20 @@ async fn looks(stage: &Stage, guest: &Guest, runs: u32) -> Result<Vec<Vec<u8>>> 
                     moved?;
                     break;
                 }
-                () = tokio::time::sleep(BETWEEN_LOOKS) => moments.push(image(&disk)?),
+                () = tokio::time::sleep(SAMPLE_INTERVAL) => samples.push(image(&disk)?),
             }
         }
     }
-    Ok(moments)
+    Ok(samples)
 }
 
 /// What a guest that starts now would find.
 pub fn image(disk: &Path) -> Result<Vec<u8>> {
     let copy = tempfile::tempfile().context("a file for a copy")?;
-    // At one moment, as near as a copy of 2 MiB comes to one.
+    // Copy first, to get close to an atomic snapshot.
     let bytes = std::fs::read(disk).with_context(|| format!("read {}", disk.display()))?;
     std::io::Write::write_all(&mut &copy, &bytes).context("copy the variables")?;
-    let (_, image) = VariableFile::open(copy).context("the variables are not whole")?;
+    let (_, image) = VariableFile::open(copy).context("the variable file is corrupt")?;
     image.context("there are no variables")
 }
 
@@ -170,8 +170,8 @@ pub fn variable<'a>(image: &'a [u8], name: &str, bytes: usize) -> Option<&'a [u8
     None
 }
 
-/// Boots the disk with these variables in an emulator of this machine. What is kept in them says where the firmware's own words go, so it is the
-/// system's that count.
+/// Boots the disk with these variables in a local emulator. The variables control where firmware output goes, so only
+/// the OS output is checked.
 async fn boots(disk: &Path, image: &[u8]) -> Result<()> {
     let variables = tempfile::NamedTempFile::new().context("a file for variables")?;
     std::fs::write(&variables, image).context("write the variables")?;
@@ -186,11 +186,11 @@ async fn boots(disk: &Path, image: &[u8]) -> Result<()> {
     emulator.args(["-device", "virtio-blk-pci,drive=root,bootindex=0"]);
     emulator.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut emulator = emulator.spawn().context("start an emulator")?;
-    let mut said = BufReader::new(emulator.stdout.take().context("no pipe")?).split(b'\n');
-    let mut heard = Vec::new();
+    let mut serial_lines = BufReader::new(emulator.stdout.take().context("no pipe")?).split(b'\n');
+    let mut output = Vec::new();
     let up = async {
-        while let Some(line) = said.next_segment().await? {
-            heard.extend_from_slice(&line);
+        while let Some(line) = serial_lines.next_segment().await? {
+            output.extend_from_slice(&line);
             if String::from_utf8_lossy(&line).contains("quorate-guest up") {
                 return Ok(());
             }
@@ -198,5 +198,5 @@ async fn boots(disk: &Path, image: &[u8]) -> Result<()> {
         bail!("the emulator ended before the system was up")
     };
     let ended = tokio::time::timeout(BOOT_LIMIT, up).await.context("no system is up with these variables").flatten();
-    ended.with_context(|| format!("the emulator said: {}", String::from_utf8_lossy(&heard).escape_debug()))
+    ended.with_context(|| format!("emulator output: {}", String::from_utf8_lossy(&output).escape_debug()))
 }

@@ -1,5 +1,4 @@
-//! Somebody who looks at a guest's screen: `quorate vm screen` on a workstation, and behind it a viewer that knows just enough of RFB (RFC 6143) to type
-//! and to say whether its picture goes on.
+//! A minimal RFB (RFC 6143) client behind `quorate vm vnc`. It types keys and checks that updates keep arriving.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,13 +15,13 @@ use crate::state::{HostId, LabState};
 
 const ZRLE: i32 = 16;
 const DESKTOP_SIZE: i32 = -223;
-/// The whole screen, whatever its size. News alone, or everything.
-const NEWS: [u8; 10] = [3, 1, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
-const EVERYTHING: [u8; 10] = [3, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
+/// Update requests for the whole framebuffer, whatever its size.
+const INCREMENTAL_UPDATE: [u8; 10] = [3, 1, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
+const FULL_UPDATE: [u8; 10] = [3, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
 const RETURN: u32 = 0xff0d;
 /// Between two keys. A guest that reads more slowly than that loses some, as of a person.
-const KEY_EVERY: Duration = Duration::from_millis(60);
-const WITHIN: Duration = Duration::from_secs(60);
+const KEY_INTERVAL: Duration = Duration::from_millis(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Viewer {
     /// Ends the connection when it is dropped.
@@ -35,32 +34,32 @@ pub struct Viewer {
 }
 
 impl Viewer {
-    /// Looks at the screen through `asked`, as somebody outside the hosts.
-    pub async fn open(stage: &Stage, asked: HostId, vm: &str) -> Result<Viewer> {
+    /// Connects from outside the hosts, through the given host.
+    pub async fn open(stage: &Stage, via: HostId, vm: &str) -> Result<Viewer> {
         let LabState { config, .. } = LabState::load(&stage.dir)?.context("the lab is gone")?;
         let files = stage.dir.root().join("viewer");
         std::fs::create_dir_all(&files).context("make a directory for a viewer")?;
         let (authority, token) = (files.join("ca.pem"), files.join("token"));
-        std::fs::write(&authority, stage.sh(asked, "cat /var/lib/quorate/identity/ca.pem").await?)?;
-        std::fs::write(&token, stage.sh(asked, "quorate token create --purpose admin --ttl 3h").await?)?;
+        std::fs::write(&authority, stage.sh(via, "cat /var/lib/quorate/identity/ca.pem").await?)?;
+        std::fs::write(&token, stage.sh(via, "quorate token create --purpose admin --ttl 3h").await?)?;
 
         let quorate = lifecycle::own_directory()?.join("quorate").display().to_string();
         // No window opens where `remote-viewer` is installed.
         let mut screen = Command::from(net::inside(&config.netns, "env"));
         screen
-            .args(["PATH=/nonexistent", &quorate, "--server", &format!("https://{}:7443", asked.address()), "--ca"])
+            .args(["PATH=/nonexistent", &quorate, "--server", &format!("https://{}:7443", via.address()), "--ca"])
             .arg(&authority);
         screen.arg("--token-file").arg(&token).args(["vm", "screen", vm]).kill_on_drop(true);
         let mut screen = screen.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().context("start quorate")?;
-        let mut said = BufReader::new(screen.stderr.take().context("no pipe")?).lines();
+        let mut stderr_lines = BufReader::new(screen.stderr.take().context("no pipe")?).lines();
         let port = loop {
-            let line = said.next_line().await?.context("`quorate vm screen` names no port")?;
+            let line = stderr_lines.next_line().await?.context("`quorate vm vnc` printed no port")?;
             if let Some((_, port)) = line.split_once("127.0.0.1:") {
                 break port.chars().take_while(char::is_ascii_digit).collect::<String>();
             }
         };
         tokio::spawn(async move {
-            while let Ok(Some(line)) = said.next_line().await {
+            while let Ok(Some(line)) = stderr_lines.next_line().await {
                 println!("  viewer | {line}")
             }
         });
@@ -71,35 +70,35 @@ impl Viewer {
         let (to_screen, from_screen) = join.stdin.take().zip(join.stdout.take()).context("no pipes")?;
         let zlib = Decompress::new(true);
         let mut viewer = Viewer { _programs: [screen, join], to_screen, from_screen, zlib, tiles: 0 };
-        viewer.greet().await?;
+        viewer.handshake().await?;
         Ok(viewer)
     }
 
-    async fn greet(&mut self) -> Result<()> {
+    async fn handshake(&mut self) -> Result<()> {
         self.read::<12>().await?;
         self.to_screen.write_all(b"RFB 003.008\n").await?;
-        ensure!(self.read().await? == [1, 1], "the screen wants a password");
+        ensure!(self.read().await? == [1, 1], "the VNC server requires a password");
         self.to_screen.write_all(&[1]).await?;
-        ensure!(self.read().await? == [0; 4], "the screen refuses a viewer");
+        ensure!(self.read().await? == [0; 4], "the VNC server rejected the client");
         self.to_screen.write_all(&[1]).await?;
         let greeting = self.read::<24>().await?;
         let mut name = vec![0; usize::from(greeting[23])];
         self.from_screen.read_exact(&mut name).await?;
         let encodings = [ZRLE, DESKTOP_SIZE].map(i32::to_be_bytes).concat();
-        self.to_screen.write_all(&[&[2, 0, 0, 2][..], &encodings, &EVERYTHING].concat()).await?;
+        self.to_screen.write_all(&[&[2, 0, 0, 2][..], &encodings, &FULL_UPDATE].concat()).await?;
         self.update().await
     }
 
     async fn read<const N: usize>(&mut self) -> Result<[u8; N]> {
         let mut bytes = [0; N];
-        let read = tokio::time::timeout(WITHIN, self.from_screen.read_exact(&mut bytes)).await;
-        read.context("the screen shows nothing new")?.context("the connection to the screen is lost")?;
+        let read = tokio::time::timeout(TIMEOUT, self.from_screen.read_exact(&mut bytes)).await;
+        read.context("timed out waiting for the VNC server")?.context("the VNC connection was lost")?;
         Ok(bytes)
     }
 
-    /// Takes one update that was asked for, and asks for the next.
+    /// Reads one update and requests the next.
     pub async fn update(&mut self) -> Result<()> {
-        let [0, _, high, low] = self.read().await? else { bail!("the screen sends something else than a picture") };
+        let [0, _, high, low] = self.read().await? else { bail!("expected a framebuffer update") };
         let mut is_resized = false;
         for _ in 0..u16::from_be_bytes([high, low]) {
             let head: [u8; 12] = self.read().await?;
@@ -107,21 +106,21 @@ impl Viewer {
             match encoding {
                 DESKTOP_SIZE => is_resized = true,
                 ZRLE => self.tile().await?,
-                other => bail!("the screen sends encoding {other}, for which nobody asked"),
+                other => bail!("the VNC server sent unrequested encoding {other}"),
             }
         }
-        self.to_screen.write_all(if is_resized { &EVERYTHING } else { &NEWS }).await?;
+        self.to_screen.write_all(if is_resized { &FULL_UPDATE } else { &INCREMENTAL_UPDATE }).await?;
         Ok(())
     }
 
-    /// It can be read only if the stream goes on where it was, wherever the guest is now.
+    /// Decodes only if the zlib stream continued across the migration.
     async fn tile(&mut self) -> Result<()> {
         let mut compressed = vec![0; u32::from_be_bytes(self.read().await?) as usize];
         self.from_screen.read_exact(&mut compressed).await?;
         let mut pixels = Vec::with_capacity(64 << 10);
         let before = self.zlib.total_in();
-        self.zlib.decompress_vec(&compressed, &mut pixels, FlushDecompress::Sync).context("the picture is damaged")?;
-        ensure!(self.zlib.total_in() - before == compressed.len() as u64, "the picture is damaged");
+        self.zlib.decompress_vec(&compressed, &mut pixels, FlushDecompress::Sync).context("corrupt ZRLE data")?;
+        ensure!(self.zlib.total_in() - before == compressed.len() as u64, "corrupt ZRLE data");
         self.tiles += 1;
         Ok(())
     }
@@ -133,7 +132,7 @@ impl Viewer {
                 let [a, b, c, d] = key.to_be_bytes();
                 self.to_screen.write_all(&[4, is_down, 0, 0, a, b, c, d]).await?;
             }
-            tokio::time::sleep(KEY_EVERY).await;
+            tokio::time::sleep(KEY_INTERVAL).await;
         }
         Ok(())
     }

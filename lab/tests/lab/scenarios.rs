@@ -1,16 +1,16 @@
-//! The product as a whole, in emulated hosts: what `lab demo` and the shorter stories of `lab show` promise, as tests.
+//! End-to-end tests in emulated hosts: `lab demo` and the shorter scenarios of `lab show`.
 //!
-//! They need root (a network namespace) and the programs beside this one: `make test` builds them first. Those that do not fit
-//! into CI's time are `make test-lab`; the long stories (20 and 50 runs), and all others, are `make shows`.
+//! They need root for a network namespace, and the product's binaries, which `make test` builds first. Those too slow
+//! for CI run with `make test-lab`. The long scenarios (20 and 50 runs) and all others run with `make shows`.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Short, because sockets live below it; one lab at a time (see .config/nextest.toml).
+/// Short, because it contains sockets. Only one lab runs at a time (see .config/nextest.toml).
 const LAB_DIR: &str = "/tmp/quorate-lab-test";
-/// QEMU's SVM emulation hits an assertion of its own in some UEFI boots (docs/operations/lab.md). That says nothing
-/// about Quorate, so such a run is repeated.
+/// QEMU's SVM emulation hits an internal assertion in some UEFI boots (docs/development/lab.md). That is not a Quorate
+/// failure, so the run is repeated.
 const EMULATOR_CRASHED: &str = "Limits of the emulator";
 const EMULATOR_TRIES: u32 = 6;
 
@@ -20,13 +20,13 @@ fn echo(output: impl Read) -> Vec<String> {
     lines.map(|line| String::from_utf8_lossy(&line).into_owned()).inspect(|line| println!("{line}")).collect()
 }
 
-fn tell(arguments: &[&str], last_line: &str) {
+fn run_scenario(arguments: &[&str], last_line: &str) {
     let lab = Path::new(env!("CARGO_BIN_EXE_lab"));
     for program in ["dwhd", "hostd", "quorate", "quorate-watchdog", "vmm"] {
-        let beside = lab.with_file_name(program);
-        assert!(beside.exists(), "{} is not built; run `make test`", beside.display());
+        let binary_path = lab.with_file_name(program);
+        assert!(binary_path.exists(), "{} is not built; run `make test`", binary_path.display());
     }
-    assert!(rustix::process::geteuid().is_root(), "a lab makes a network namespace: run `sudo make test`");
+    assert!(rustix::process::geteuid().is_root(), "a lab needs root for its network namespace: run `sudo make test`");
     for _ in 0..EMULATOR_TRIES {
         // A run that was interrupted leaves its lab up.
         let down = Command::new(lab).args(["--dir", LAB_DIR, "down"]).status().expect("lab starts");
@@ -48,42 +48,42 @@ fn tell(arguments: &[&str], last_line: &str) {
 
 #[test]
 fn three_hosts_form_a_cluster_run_a_guest_and_lose_their_leader() {
-    tell(&["demo"], "demo: ok");
+    run_scenario(&["demo"], "demo: ok");
 }
 
 #[test]
 fn the_package_makes_the_readme_cluster_and_a_guest_migrates_on_nfs_and_a_lun() {
-    tell(&["show", "install-storage"], "install-storage: ok");
+    run_scenario(&["show", "install-storage"], "install-storage: ok");
 }
 
 #[test]
 fn a_debian_disk_boots_by_uefi_and_applies_its_seed() {
-    tell(&["show", "uefi-boot"], "uefi-boot: ok");
+    run_scenario(&["show", "uefi-boot"], "uefi-boot: ok");
 }
 
 /// These hosts lack the storage packages that our package recommends.
 #[test]
 #[ignore = "`make test-lab`"]
 fn the_package_makes_the_readme_cluster_on_minimal_hosts() {
-    tell(&["show", "install"], "install: ok");
+    run_scenario(&["show", "install"], "install: ok");
 }
 
 #[test]
 #[ignore = "`make test-lab`"]
 fn a_disk_that_booted_by_uefi_boots_by_bios_on_another_host() {
-    tell(&["show", "first-boot"], "first-boot: ok");
+    run_scenario(&["show", "first-boot"], "first-boot: ok");
 }
 
 /// The imported VM has a disk whose initramfs has no driver but virtio-scsi.
 #[test]
 #[ignore = "5 minutes: `make test-lab`"]
 fn an_imported_vm_and_an_installer_boot_unchanged() {
-    tell(&["show", "import", "--runs", "1"], "import: ok");
+    run_scenario(&["show", "import", "--runs", "1"], "import: ok");
 }
 
-/// One lab for all: to boot its hosts takes as long as a story.
+/// The scenarios share one lab, because booting its hosts takes as long as a scenario.
 #[test]
 #[ignore = "8 to 13 minutes: `make test-lab`"]
 fn a_guest_moves_while_it_writes_takes_devices_and_sleeps_through_a_loss_of_power() {
-    tell(&["show", "migrate", "plug", "suspend", "--runs", "2"], "suspend: ok");
+    run_scenario(&["show", "migrate", "plug", "suspend", "--runs", "2"], "suspend: ok");
 }

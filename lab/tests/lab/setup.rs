@@ -1,11 +1,11 @@
-//! `lab/setup.sh` on machines that are only told: programs of the test's own stand for apt, dpkg and cargo.
+//! Tests `lab/setup.sh` on fake machines, with stub scripts in place of apt, dpkg and cargo.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// A machine: a directory of programs, and a file `installed` with a package and its version a line.
+/// A fake machine: a directory of stubs, and an `installed` file with one package and version per line.
 struct Machine(tempfile::TempDir);
 
 impl Machine {
@@ -16,7 +16,7 @@ impl Machine {
         installed.iter().for_each(|(package, version)| machine.install(package, version));
         let dpkg_query = "while [ $# -gt 1 ]; do shift; done\n\
             sed -n \"s/^$1 /install ok installed|/p\" installed | grep .";
-        // What it is told to install it has afterwards, unless this machine's apt does not know it.
+        // The stub installs every requested package except the one in `UNKNOWN`.
         let apt_get = "echo \"$*\" >>asked\ncase \" $* \" in *' install '*) ;; *) exit 0 ;; esac\n\
             case \" $* \" in *bookworm-backports*) version=10.0 ;; *) version=7.2 ;; esac\n\
             for word; do case $word in -*|*-backports|install|$UNKNOWN) ;; *) echo \"$word 1:$version\" ;; esac; done >>installed";
@@ -83,7 +83,7 @@ fn an_older_emulator_takes_its_tools_along_to_the_newer_release() {
 }
 
 #[test]
-fn a_package_that_did_not_come_is_named() {
+fn package_that_failed_to_install_is_named() {
     let done = Machine::new("trixie", &[]).set_up("mtools");
     assert!(!done.status.success());
     assert!(String::from_utf8_lossy(&done.stderr).contains("mtools is not installed"), "{done:?}");

@@ -1,4 +1,4 @@
-//! What clients were told.
+//! Checks the responses that clients receive.
 
 use statemachine::command::Request;
 use statemachine::fold::Decision;
@@ -9,7 +9,7 @@ use super::Checker;
 use crate::sim::coverage::Met;
 
 impl Checker {
-    /// A client was told that its command is in the log (D1).
+    /// An acknowledged command must be in the log (D1).
     pub fn acknowledged(&mut self, key: &str, seq: Seq) {
         self.coverage.add(Met::AcceptedCommands, 1);
         if seq <= self.fold.head.seq {
@@ -28,24 +28,25 @@ impl Checker {
         }
     }
 
-    /// A client was told yes. What changed nothing rests on a state that is no older than the question.
-    pub fn answered(&mut self, key: &str, asked_at: Seq, seq: Seq) {
-        if seq < asked_at {
-            self.violate("D1", format!("{key} was answered as of {seq}, asked when the log was at {asked_at}"));
+    /// A successful response must be based on a state that is no older than the request.
+    pub fn answered(&mut self, key: &str, sent_seq: Seq, seq: Seq) {
+        if seq < sent_seq {
+            self.violate("D1", format!("{key} succeeded as of {seq}, but was sent when the log was at {sent_seq}"));
         }
     }
 
-    /// A client was told no. At some moment since it asked, the log says so too.
-    pub fn refused(&mut self, request: &Request, asked_at: Seq, why: &Rejection) {
-        let reaches_back = self.recent.front().is_some_and(|oldest| oldest.head.seq <= asked_at);
-        let says_so = |fold: &Fold| match fold.decide(request, fold.stamp.wall_ms) {
-            Decision::Rejected(said) => said == *why,
+    /// A rejection must be valid for some committed state since the request was sent.
+    pub fn refused(&mut self, request: &Request, sent_seq: Seq, why: &Rejection) {
+        let reaches_back = self.recent.front().is_some_and(|oldest| oldest.head.seq <= sent_seq);
+        let rejects_alike = |fold: &Fold| match fold.decide(request, fold.stamp.wall_ms) {
+            Decision::Rejected(reason) => reason == *why,
             _ => false,
         };
-        let since = self.recent.iter().rev().take_while(|fold| fold.head.seq >= asked_at);
-        if reaches_back && !since.into_iter().any(says_so) {
+        let since = self.recent.iter().rev().take_while(|fold| fold.head.seq >= sent_seq);
+        if reaches_back && !since.into_iter().any(rejects_alike) {
             let key = request.idempotency.as_ref().map_or("", |idempotency| &idempotency.key);
-            let what = format!("{key} was refused on grounds that never were since it was asked at {asked_at}: {why}");
+            let what =
+                format!("{key} was rejected for a reason that never held since it was sent at {sent_seq}: {why}");
             self.violate("D1", what);
         }
     }

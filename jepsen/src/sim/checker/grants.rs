@@ -1,4 +1,5 @@
-//! Leases as hosts hold them: each rests on a heartbeat of its own, on a log no older than that, and on a host that is not lost.
+//! Checks leases: each must be based on the host's own heartbeat and on a log that is no older, in which the host is
+//! not unreachable.
 
 use consensus::decider::Leadership;
 use statemachine::Seq;
@@ -9,12 +10,13 @@ use crate::sim::host::{Host, Hostd, LEASE};
 use crate::sim::network::Network;
 
 impl Checker {
-    /// R4 (docs/design/permits.md, *Grant*): a lease ends one lease after the send of the heartbeat that it answers, by
-    /// the host's own clock; its ground is no older than that heartbeat, and the host was not lost there.
-    pub(super) fn look_at_lease(&mut self, host: &Host, hostd: &Hostd, network: &Network) {
+    /// R4 (docs/design/permits.md, *Grant*): a lease ends one lease duration after its heartbeat was sent, on the
+    /// host's clock. The grant's log position is no older than that heartbeat, and the host was not unreachable at that
+    /// position.
+    pub(super) fn check_lease(&mut self, host: &Host, hostd: &Hostd, network: &Network) {
         let Some(seen) = self.seen.get_mut(&host.id) else { return };
-        // A leader's own heartbeats do not cross the network. One that stood still may be deposed in the moment in which it is
-        // granted what it asked for while it led.
+        // A leader's own heartbeats do not cross the network. A leader that was stopped may be deposed just as it
+        // receives the grant that it requested as leader.
         let leads = matches!(*hostd.node.leadership().borrow(), Leadership::Leading { .. });
         if leads {
             seen.led_ms = Some(self.now_ms);
@@ -28,27 +30,29 @@ impl Checker {
         seen.granted_deadline_ns = deadline.as_ns();
         let unreachable = seen.unreachable.clone();
         let sent_ns = deadline.as_ns().saturating_sub(LEASE.as_nanos() as u64);
-        let asked_itself = led_ms.is_some_and(|led_ms| host.clock.true_ms(sent_ns) <= led_ms + STEP_MS);
-        if !asked_itself && !network.heartbeat_left(host.id, sent_ns) {
-            let what =
-                format!("host {} holds a lease until {deadline} that no heartbeat of its own asked for", host.id);
+        let is_self_granted = led_ms.is_some_and(|led_ms| host.clock.true_ms(sent_ns) <= led_ms + STEP_MS);
+        if !is_self_granted && !network.heartbeat_left(host.id, sent_ns) {
+            let what = format!("host {} holds a lease until {deadline} that matches none of its heartbeats", host.id);
             return self.violate("R4", what);
         }
-        let is_in = grant.applied;
-        if unreachable.iter().any(|(from, to)| *from <= is_in && to.is_none_or(|to| is_in < to)) {
-            let what = format!("host {} was granted a lease at {is_in}, where the log calls it unreachable", host.id);
+        let grant_seq = grant.applied;
+        if unreachable.iter().any(|(from, to)| *from <= grant_seq && to.is_none_or(|to| grant_seq < to)) {
+            let what =
+                format!("host {} was granted a lease at {grant_seq}, where the log marks it unreachable", host.id);
             return self.violate("R4", what);
         }
         let head = self.head_at(host.clock.true_ms(sent_ns));
-        if is_in < head {
-            let what =
-                format!("host {} was granted a lease as of {is_in}, asked for when the log was at {head}", host.id);
+        if grant_seq < head {
+            let what = format!(
+                "host {} was granted a lease as of {grant_seq}, but requested it when the log was at {head}",
+                host.id
+            );
             return self.violate("R4", what);
         }
         self.granted.extend(grant.epochs.iter().map(|epoch| (host.id, *epoch)));
     }
 
-    /// What was surely in the log before this moment.
+    /// The highest seq that was certainly committed before this time.
     fn head_at(&self, at_ms: u64) -> Seq {
         let older = self.heads.partition_point(|(seen_ms, _)| seen_ms + STEP_MS <= at_ms);
         older.checked_sub(1).and_then(|last| self.heads.get(last)).map_or(Seq(0), |(_, seq)| *seq)

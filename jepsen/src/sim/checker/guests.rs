@@ -1,4 +1,4 @@
-//! Guests as an observer outside sees them.
+//! Checks that guests run only under valid permits, and never twice.
 
 use statemachine::HostId;
 use statemachine::ids::{Epoch, VmId};
@@ -14,8 +14,8 @@ use crate::sim::host::{Host, LEASE};
 const RESOLUTION_MS: u64 = 4;
 
 impl Checker {
-    /// `runners` are the guests that were seen to run on hosts that were looked at before this one.
-    pub(super) fn look_at_guests(&mut self, host: &Host, runners: &mut BTreeMap<VmId, HostId>) {
+    /// `runners` holds the running guests of the hosts that were already checked in this step.
+    pub(super) fn check_guests(&mut self, host: &Host, runners: &mut BTreeMap<VmId, HostId>) {
         let sights = std::mem::take(&mut host.hardware.machine().sights);
         for sight in sights {
             match sight {

@@ -1,4 +1,4 @@
-//! The one log: every host's copy of it, who leads it, and what is kept of it on disk.
+//! Checks the log: each host's copy, leadership, and the on-disk store.
 
 use consensus::decider::Leadership;
 use futures::FutureExt;
@@ -7,27 +7,27 @@ use statemachine::fold::Applied;
 use statemachine::state::Liveness;
 use statemachine::{Event, Fold, HostId, invariants};
 
-use super::{Checker, Place, Seen};
+use super::{Checker, HostObservation, LogPoint};
 use crate::sim::coverage::Met;
 use crate::sim::host::{Host, SimNode};
 
 /// Batches taken from a host at a time.
 pub(super) const READ_BATCHES: usize = 256;
 pub(super) const READ_BYTES: usize = 4 << 20;
-/// States that are kept, for answers that rest on them.
+/// Number of recent states that are kept for checking rejections.
 const RECENT: usize = 512;
 
 impl Checker {
-    pub(super) fn look_at_log(&mut self, host: &Host) {
+    pub(super) fn check_log(&mut self, host: &Host) {
         let (Some(process), Some(hostd)) = (&host.process, host.hostd()) else { return };
         let seen = self.seen.entry(host.id).or_default();
         if seen.life != process.life.number {
-            // Volatile things of the life before.
-            *seen = Seen {
+            // Reset the volatile observations of the previous life.
+            *seen = HostObservation {
                 life: process.life.number,
                 unreachable_since_ms: seen.unreachable_since_ms,
                 unreachable: std::mem::take(&mut seen.unreachable),
-                ..Seen::default()
+                ..HostObservation::default()
             };
         }
         let fold = hostd.node.fold();
@@ -38,7 +38,7 @@ impl Checker {
         }
     }
 
-    /// Extends the one true log by what this host has applied.
+    /// Extends the reference log with the batches that this host has applied.
     fn follow(&mut self, node: &SimNode, host: HostId) {
         while self.fold.head.seq < node.fold().head.seq {
             let read = node.events().read(self.fold.head.seq, READ_BATCHES, READ_BYTES).now_or_never();
@@ -64,7 +64,7 @@ impl Checker {
                             .violate("E1", format!("batch {} of host {host} does not follow: {other:?}", stored.seq));
                     }
                 }
-                self.take(&batch, &before);
+                self.record_batch(&batch, &before);
                 if self.violation.is_some() {
                     return;
                 }
@@ -72,9 +72,9 @@ impl Checker {
         }
     }
 
-    fn take(&mut self, batch: &Batch, before: &statemachine::state::State) {
+    fn record_batch(&mut self, batch: &Batch, before: &statemachine::state::State) {
         let seq = self.fold.head.seq;
-        self.places.push(Place { hash: self.fold.head.hash, digest: self.fold.state.digest() });
+        self.log_points.push(LogPoint { hash: self.fold.head.hash, digest: self.fold.state.digest() });
         let mut found = invariants::check_step(before, &self.fold.state);
         found.extend(invariants::check(&self.fold.state));
         if let Some(broken) = found.into_iter().next() {
@@ -114,19 +114,19 @@ impl Checker {
 
     /// E2: equal seq, equal chain, equal digest.
     fn agrees(&mut self, host: HostId, fold: &Fold) {
-        let Some(place) = self.places.get(fold.head.seq.0 as usize).copied() else { return };
+        let Some(place) = self.log_points.get(fold.head.seq.0 as usize).copied() else { return };
         if place.hash != fold.head.hash {
-            self.violate("E2", format!("host {host} has another batch {} than the log", fold.head.seq));
+            self.violate("E2", format!("batch {} of host {host} differs from the log", fold.head.seq));
         } else if place.digest != fold.state.digest() {
-            self.violate("E2", format!("host {host} has another state at {} than the log", fold.head.seq));
+            self.violate("E2", format!("the state of host {host} at {} differs from the log", fold.head.seq));
         }
     }
 
-    pub(super) fn look_at_lead(&mut self, host: &Host, node: &SimNode) {
+    pub(super) fn check_leadership(&mut self, host: &Host, node: &SimNode) {
         let Leadership::Leading { session, ready } = *node.leadership().borrow() else { return };
         let metrics = node.metrics();
         if !metrics.is_leader {
-            // Deposed in this moment, and its term is already the next one's; the decider has not looked yet.
+            // Just deposed: the term has already advanced, but the decider has not noticed yet.
             return;
         }
         let term = metrics.term;
@@ -148,7 +148,7 @@ impl Checker {
         }
     }
 
-    pub(super) fn look_at_store(&mut self, host: HostId, node: &SimNode) {
+    pub(super) fn check_store(&mut self, host: HostId, node: &SimNode) {
         let metrics = node.metrics();
         let Some(seen) = self.seen.get_mut(&host) else { return };
         let installs = metrics.disk.snapshots_installed;

@@ -1,6 +1,6 @@
-//! The observer: sees every host at once, keeps the one true log, and says which invariant broke
-//! (docs/design/README.md, *Invariants*). What can be said of a state alone is [`statemachine::invariants`], which its
-//! own tests check too.
+//! The invariant checker. It observes all hosts, keeps a reference copy of the log, and reports the first violation
+//! (docs/design/README.md, *Invariants*). Invariants of a single state are in [`statemachine::invariants`], which that
+//! crate's tests also check.
 
 mod answers;
 mod grants;
@@ -20,7 +20,7 @@ use crate::sim::coverage::Coverage;
 use crate::sim::host::Host;
 use crate::sim::network::Network;
 
-const STORE_LOOK_MS: u64 = 50;
+const STORE_CHECK_INTERVAL_MS: u64 = 50;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
@@ -36,14 +36,14 @@ impl fmt::Display for Violation {
 }
 
 #[derive(Clone, Copy)]
-struct Place {
+struct LogPoint {
     hash: ChainHash,
     digest: Digest,
 }
 
-/// What was seen of one host.
+/// The checker's observations of one host.
 #[derive(Default)]
-struct Seen {
+struct HostObservation {
     life: u64,
     head: Seq,
     session: u64,
@@ -53,9 +53,9 @@ struct Seen {
     purged: u64,
     pulled: u64,
     was_taken_in: bool,
-    /// Since when the log calls it unreachable.
+    /// Since when the log has marked the host unreachable.
     unreachable_since_ms: Option<u64>,
-    /// Where in the log it was unreachable: from a seq, before a seq.
+    /// Half-open seq ranges in which the host was unreachable.
     unreachable: Vec<(Seq, Option<Seq>)>,
     granted_deadline_ns: u64,
     /// When it was last seen leading, in this life of its hostd.
@@ -64,8 +64,8 @@ struct Seen {
 
 pub struct Checker {
     pub fold: Fold,
-    places: Vec<Place>,
-    /// What the log was lately, newest last.
+    log_points: Vec<LogPoint>,
+    /// Recent folds, newest last.
     recent: VecDeque<Fold>,
     /// When the log was first seen at a seq.
     heads: Vec<(u64, Seq)>,
@@ -73,11 +73,11 @@ pub struct Checker {
     granted: BTreeSet<(HostId, Epoch)>,
     /// Key of an accepted command, by the seq of its batch.
     keys: BTreeMap<Seq, String>,
-    /// Acknowledged by somebody, and not yet in the log as this checker knows it.
+    /// Acknowledged commands that are not yet in the reference log.
     unproven: BTreeMap<Seq, String>,
-    seen: BTreeMap<HostId, Seen>,
+    seen: BTreeMap<HostId, HostObservation>,
     launched: BTreeSet<(VmId, Epoch)>,
-    /// Files that guests went on from.
+    /// Suspension files from which a guest has resumed.
     woken: BTreeSet<(VmId, MigrationId)>,
     /// Which life of which host led in a term.
     led: BTreeMap<u64, (HostId, u64)>,
@@ -90,10 +90,10 @@ pub struct Checker {
 impl Default for Checker {
     fn default() -> Self {
         let fold = Fold::default();
-        let origin = Place { hash: fold.head.hash, digest: fold.state.digest() };
+        let origin = LogPoint { hash: fold.head.hash, digest: fold.state.digest() };
         Checker {
             fold,
-            places: vec![origin],
+            log_points: vec![origin],
             recent: VecDeque::new(),
             heads: Vec::new(),
             granted: BTreeSet::new(),
@@ -117,41 +117,41 @@ impl Checker {
         self.violation.get_or_insert(Violation { invariant, what, at_ms });
     }
 
-    /// Looks at everything after a step.
+    /// Checks all invariants after a step.
     pub fn look(&mut self, hosts: &BTreeMap<HostId, Host>, network: &Network, now_ms: u64) {
         self.now_ms = now_ms;
         for host in hosts.values() {
-            self.look_at_log(host);
+            self.check_log(host);
         }
         for host in hosts.values() {
-            self.look_at_node(host, network);
+            self.check_node(host, network);
         }
         let mut runners = BTreeMap::new();
         for host in hosts.values() {
-            self.look_at_guests(host, &mut runners);
+            self.check_guests(host, &mut runners);
         }
     }
 
-    fn look_at_node(&mut self, host: &Host, network: &Network) {
+    fn check_node(&mut self, host: &Host, network: &Network) {
         let Some(hostd) = host.hostd() else { return };
-        self.look_at_lead(host, &hostd.node);
-        if self.now_ms.is_multiple_of(STORE_LOOK_MS) {
-            self.look_at_store(host.id, &hostd.node);
+        self.check_leadership(host, &hostd.node);
+        if self.now_ms.is_multiple_of(STORE_CHECK_INTERVAL_MS) {
+            self.check_store(host.id, &hostd.node);
         }
-        self.look_at_lease(host, &hostd, network);
+        self.check_lease(host, &hostd, network);
     }
 
-    /// A process that may end only for a broken disk, on a disk that is whole.
+    /// Records a fatal exit of hostd on a healthy disk, which is a violation.
     pub fn ended(&mut self, host: HostId, why: &str) {
         self.violate("D1", format!("host {host} gave up: {why}"));
     }
 
-    pub fn panicked(&mut self, words: &str) {
-        self.violate("panic", words.to_owned());
+    pub fn panicked(&mut self, message: &str) {
+        self.violate("panic", message.to_owned());
     }
 
     pub fn never_came(&mut self, what: &str) {
-        self.violate("L1", format!("in vain: {what}"));
+        self.violate("L1", format!("timed out: {what}"));
     }
 
     /// A host that was removed before it ever ran stays away.

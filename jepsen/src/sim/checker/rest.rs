@@ -1,4 +1,4 @@
-//! What must be so when the faults have ended (L1).
+//! Checks that the site converges after the faults have ended (L1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::sim::hardware::{Vmm, VmmState};
 use crate::sim::host::{Host, SimNode};
 
 impl Checker {
-    /// L1, and what can be judged only at the end. `None` while it does not hold yet.
+    /// Checks L1 and the end-of-run invariants. Returns the reason while the site has not converged.
     pub fn at_rest(&mut self, hosts: &BTreeMap<HostId, Host>) -> Result<(), String> {
         let mut folds = Vec::new();
         for host in hosts.values() {
@@ -62,7 +62,7 @@ impl Checker {
                 return self.violate("E1", format!("host {host} serves nothing after {after}"));
             }
             for stored in batches {
-                let place = self.places.get(stored.seq.0 as usize);
+                let place = self.log_points.get(stored.seq.0 as usize);
                 if stored.seq != after.next() || place.is_none_or(|place| place.hash != stored.sealed.hash()) {
                     return self.violate("E1", format!("host {host} serves another batch {} than the log", stored.seq));
                 }
@@ -79,14 +79,16 @@ impl Checker {
     }
 
     /// Each guest that is suspended on this host has its file, and nothing else is kept.
-    fn files_are_sleepers(&self, host: &Host) -> Result<(), String> {
-        let sleepers =
+    fn check_suspension_files(&self, host: &Host) -> Result<(), String> {
+        let suspended_guests =
             self.fold.state.suspensions.iter().filter(|(_, it)| it.host == host.id && it.suspended().is_some());
-        let sleepers: BTreeSet<_> = sleepers.map(|(vm, it)| (*vm, it.id)).collect();
+        let suspended_guests: BTreeSet<_> = suspended_guests.map(|(vm, it)| (*vm, it.id)).collect();
         let files = host.hardware.machine().suspended.clone();
-        match sleepers == files {
+        match suspended_guests == files {
             true => Ok(()),
-            false => Err(format!("on host {} sleep {sleepers:?}, and there are files of {files:?}", host.id)),
+            false => {
+                Err(format!("host {} has the suspended guests {suspended_guests:?}, but files for {files:?}", host.id))
+            }
         }
     }
 
@@ -98,11 +100,11 @@ impl Checker {
         }
         let mut running = BTreeMap::new();
         for host in hosts.values() {
-            self.files_are_sleepers(host)?;
+            self.check_suspension_files(host)?;
             let machine = host.hardware.machine();
             let moves = |vmm: &Vmm| vmm.stands_for.is_some() || matches!(vmm.state, VmmState::Incoming { .. });
             if let Some((vm, _)) = machine.vmms.iter().find(|(_, vmm)| moves(vmm)) {
-                return Err(format!("vm {vm} is still on its way, and part of it on host {}", host.id));
+                return Err(format!("VM {vm} is still being migrated or suspended on host {}", host.id));
             }
             running.extend(machine.vmms.iter().map(|(vm, vmm)| (*vm, vmm.may_enter(host.hardware.now()))));
         }
@@ -110,7 +112,7 @@ impl Checker {
             let wanted = vm.desired == statemachine::state::Desired::Running;
             match (wanted, running.get(id)) {
                 (true, Some(true)) | (false, None) => {}
-                // Nowhere is room for it, as the decider would say again.
+                // No host has capacity for the VM, as the decider confirms.
                 (true, None) if vm.permit.is_none() && !self.can_be_placed(*id) => {}
                 (true, state) => return Err(format!("vm {} should run, and is {state:?}", vm.name)),
                 (false, Some(_)) => return Err(format!("vm {} should not run, and does", vm.name)),

@@ -60,7 +60,7 @@ impl World {
         // The run never calls `end_due`, so the failure does not end.
         let (host, for_ms) = (scenario.victim, OBSERVATION_MS);
         self.trace.note(self.now_ms, format_args!("{:?} of host {victim}", scenario.failure));
-        self.happen(&match scenario.failure {
+        self.inject(&match scenario.failure {
             Failure::Isolation => Fault::Isolate { host, for_ms },
             Failure::PowerLoss | Failure::PowerLossInMaintenance => Fault::PowerCut { host, for_ms, seed: self.seed },
         });

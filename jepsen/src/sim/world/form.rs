@@ -1,4 +1,4 @@
-//! How a site comes together, and how machines come into it later.
+//! Forms the simulated site, and joins further hosts later.
 
 use std::sync::PoisonError;
 
@@ -15,7 +15,7 @@ use crate::sim::host::{Host, address, boot_id, facts};
 use crate::sim::power::Mood;
 use crate::sim::random::Dice;
 
-/// A site must have come together by then.
+/// Timeout of each setup step.
 const FORMED_MS: u64 = 60_000;
 
 impl World {
@@ -63,7 +63,7 @@ impl World {
             ttl_ms: 30 * 24 * 3_600_000,
             note: String::new(),
         };
-        // The first word after the birth of a site, so that its id is known.
+        // Create the token first, so that its id is known.
         if let Some((host, hostd)) = self.hosts.get(&first).and_then(|host| Some((host, host.hostd()?))) {
             let request = by_root(admin);
             host.spawn(async move { drop(hostd.node.propose(request).await) });
@@ -82,7 +82,7 @@ impl World {
         self.until("all hosts are alive", alive);
     }
 
-    /// In some sites five vote, and in some the hosts stand in two racks, so that voters are exchanged for others.
+    /// Some sites have five voters and some have two racks, so that voters get replaced.
     pub(super) fn spread_votes(&mut self) {
         if self.seed % 7 == 3 {
             self.clients.ask(Command::VoterCount { voters: 5 }, self.now_ms);
@@ -96,21 +96,21 @@ impl World {
         }
     }
 
-    /// In every fourth site a host can be switched off by others, and its device may be in any mood.
+    /// Every fourth site has fence devices, each with a random behavior.
     pub(super) fn install_fence_devices(&mut self) {
         if self.seed % 4 != 2 {
             return;
         }
-        let mut moods = Dice::new(self.seed);
+        let mut dice = Dice::new(self.seed);
         for host in self.hosts.keys().copied().collect::<Vec<_>>() {
-            self.devices.is(host, *moods.pick(&Mood::ALL).unwrap_or(&Mood::Obeys));
+            self.devices.is(host, *dice.pick(&Mood::ALL).unwrap_or(&Mood::Obeys));
             let (name, agent) = ("bmc".to_owned(), "fence_lab".to_owned());
             let device = FenceDevice { name, agent, options: [].into(), secrets: [].into(), order: 1 };
             self.clients.ask(Command::FenceDeviceSet { host, device: Box::new(device) }, self.now_ms);
         }
     }
 
-    /// Runs until it holds; a site that does not come together is a violation of L1.
+    /// Steps until the condition holds. A timeout violates L1.
     pub(super) fn until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
         let deadline_ms = self.now_ms + FORMED_MS;
         while !self.broke() && !holds(self) {
@@ -135,10 +135,10 @@ impl World {
         self.joining.push(number);
     }
 
-    /// What a machine that joins does: shows its token once the site knows it, and starts once it is a host.
-    pub(super) fn take_in_joined(&mut self) {
-        let refused = std::mem::take(&mut *self.refused.lock().unwrap_or_else(PoisonError::into_inner));
-        self.joining.retain(|number| !refused.contains(number));
+    /// Advances pending joins: presents the token once it exists, and starts the machine once it has joined.
+    pub(super) fn advance_joins(&mut self) {
+        let rejected = std::mem::take(&mut *self.rejected.lock().unwrap_or_else(PoisonError::into_inner));
+        self.joining.retain(|number| !rejected.contains(number));
         for number in self.joining.clone() {
             let state = &self.checker.fold.state;
             let key = candidate(number).public_key;
@@ -152,23 +152,23 @@ impl World {
             }
             let has_token = state.tokens.iter().any(|(_, token)| token.secret_hash == secret_hash(number));
             if has_token && self.now_ms.is_multiple_of(400) {
-                self.show_token(number);
+                self.present_token(number);
             }
         }
     }
 
-    fn show_token(&mut self, number: u64) {
+    fn present_token(&mut self, number: u64) {
         let command =
             Command::HostJoin { secret_hash: secret_hash(number), candidate: self.equipped_candidate(number) };
         let up: Vec<&Host> = self.hosts.values().filter(|host| host.runs() && host.hostd().is_some()).collect();
         let Some(host) = self.dice.pick(&up) else { return };
         let Some(hostd) = host.hostd() else { return };
         let request = Request { actor: Actor::Joiner, origin: host.id, idempotency: None, command };
-        let refused = self.refused.clone();
+        let rejected = self.rejected.clone();
         host.spawn(async move {
-            // Full, expired: a machine that is told so does not ask again.
+            // A machine that is rejected (site full, token expired) does not retry.
             if let Err(ProposeError::Rejected(_)) = hostd.node.propose(request).await {
-                refused.lock().unwrap_or_else(PoisonError::into_inner).push(number);
+                rejected.lock().unwrap_or_else(PoisonError::into_inner).push(number);
             }
         });
     }
@@ -180,7 +180,7 @@ pub(super) fn secret_hash(number: u64) -> [u8; 32] {
     hash
 }
 
-/// The machine that is the nth to ask for a place in the site. Its address is its host id's, which is known once it is one.
+/// The nth join candidate. Its address is derived from a host id, which is assigned only when it joins.
 fn candidate(number: u64) -> HostCandidate {
     HostCandidate {
         name: format!("host{number}"),

@@ -1,4 +1,4 @@
-//! What goes wrong, and its end.
+//! Injects faults and ends them.
 
 use statemachine::HostId;
 use statemachine::command::Command;
@@ -10,27 +10,27 @@ use crate::sim::faults::{Fault, Gone};
 use crate::sim::host::Host;
 use crate::sim::network::Network;
 
-/// Three more than openraft carries.
+/// Three more than the Raft group's maximum size.
 const HOSTS: usize = 10;
-/// Longer than the leader takes to switch a host on again.
+/// Longer than the leader takes to power a host on again.
 const FOUND_OFF_MS: u64 = 60_000;
-/// What a leader whose disk hung may decide about itself, it decides within this time.
+/// A leader whose disk hung exits within this time, if at all.
 const AFTER_HANG_MS: u64 = 1_000;
 
-/// What ends later.
+/// The scheduled end of a fault.
 pub(super) enum End {
     PowerOn(HostId),
     StartHostd(HostId),
     KillHostd { host: HostId, for_ms: u64 },
-    GoOn(HostId),
-    DiskGoesOn(HostId),
+    Resume(HostId),
+    DiskResumes(HostId),
     Heal(Vec<(HostId, HostId)>),
     Fast(HostId),
     NoLoss,
 }
 
 impl World {
-    /// Ends what is due, or all there is.
+    /// Ends the faults that are due, or all of them.
     pub(super) fn end_due(&mut self, all: bool) {
         let now_ms = self.now_ms;
         let due: Vec<_> = self.ends.extract_if(.., |(at, _)| all || *at <= now_ms).collect();
@@ -47,8 +47,8 @@ impl World {
                     }
                 }),
                 End::KillHostd { host, for_ms } => self.kill_hostd(host, for_ms),
-                End::GoOn(id) => self.on_host(id, |host, _| host.go_on()),
-                End::DiskGoesOn(id) => self.on_host(id, |host, _| host.hardware.disk.hang(false)),
+                End::Resume(id) => self.on_host(id, |host, _| host.go_on()),
+                End::DiskResumes(id) => self.on_host(id, |host, _| host.hardware.disk.hang(false)),
                 End::Heal(links) => links.into_iter().for_each(|(from, to)| self.network.heal(from, to)),
                 End::Fast(id) => self.network.slow(id, 0),
                 End::NoLoss => self.network.lose_one_in(0),
@@ -73,7 +73,7 @@ impl World {
         self.ends.push((self.now_ms + for_ms, end));
     }
 
-    pub(super) fn happen(&mut self, fault: &Fault) {
+    pub(super) fn inject(&mut self, fault: &Fault) {
         match *fault {
             Fault::PowerCut { host, for_ms, seed } => {
                 if let Some(id) = self.nth(host) {
@@ -105,7 +105,7 @@ impl World {
                 let Some(id) = self.nth(host) else { return };
                 self.checker.coverage.add(Met::Pauses, 1);
                 self.on_host(id, |host, _| host.stop());
-                self.after(for_ms, End::GoOn(id));
+                self.after(for_ms, End::Resume(id));
             }
             Fault::Isolate { host, for_ms } => {
                 let Some(id) = self.nth(host) else { return };
@@ -152,7 +152,7 @@ impl World {
                     self.on_host(id, |host, _| host.clock.wall_offset_ms += by_ms);
                 }
             }
-            Fault::Gone { host, how, for_ms } => self.happen(&match how {
+            Fault::Gone { host, how, for_ms } => self.inject(&match how {
                 Gone::CutOff => Fault::Isolate { host, for_ms },
                 Gone::Stopped => Fault::Stop { host, for_ms },
                 Gone::PoweredOff => Fault::PowerCut { host, for_ms, seed: for_ms },
@@ -174,7 +174,7 @@ impl World {
                     host.excused_until_ms = excused_until_ms;
                     host.hardware.disk.hang(true);
                 });
-                self.after(for_ms, End::DiskGoesOn(id));
+                self.after(for_ms, End::DiskResumes(id));
             }
             Fault::TransferLead { to } => self.transfer_lead(to),
             Fault::Join if self.hosts.len() + self.joining.len() < HOSTS => self.begin_join(),
@@ -197,7 +197,7 @@ impl World {
         self.after(for_ms, End::PowerOn(id));
     }
 
-    /// What fence devices did. Somebody switches a host on that they leave off.
+    /// Applies the fence devices' actions. A host that they leave off is powered on later.
     pub(super) fn switch_power(&mut self) {
         for (id, action) in self.devices.run(self.now_ms) {
             self.trace.note(self.now_ms, format_args!("host {id} is switched {action:?}"));
@@ -244,7 +244,7 @@ impl World {
         let Some(id) = self.removing else { return };
         if self.checker.fold.state.removed_hosts.contains(&id) {
             self.removing = None;
-            self.bury_removed(id);
+            self.drop_removed_host(id);
             return;
         }
         let empty = self.checker.fold.state.permits_on(id).next().is_none();

@@ -1,4 +1,5 @@
-//! The loop of a run: faults, network, hosts, clients, checker; then the faults end and everything must come to rest (L1).
+//! The main loop of a run: faults, network, hosts, clients and checker. After the faults end, the site must converge
+//! (L1).
 
 mod failover;
 mod form;
@@ -25,18 +26,18 @@ use crate::sim::random::{Dice, seed_product};
 use crate::sim::trace::Trace;
 use crate::sim::{Options, Outcome, STEP_MS, panics};
 
-/// Faults begin this long after the site is formed, and go on for so long.
+/// Delay from the formation of the site to the first fault, and the duration of the fault phase.
 const CALM_MS: u64 = 2_000;
 const STORM_MS: u64 = 45_000;
 /// L1: after the last fault has ended, everything is as desired within this time.
-const REST_MS: u64 = 120_000;
-/// A machine whose disk failed is back after this.
-const DISK_MENDED_MS: u64 = 1_500;
-/// What a host says that ends for a disk that failed, and one whose disk hangs while it leads.
+const CONVERGENCE_TIMEOUT_MS: u64 = 120_000;
+/// Downtime of a machine whose disk failed.
+const DISK_REPAIR_MS: u64 = 1_500;
+/// Substrings of hostd's exit reason after a disk failure, and after a disk hang on the leader.
 const POWER_GONE: &str = "the power is gone";
 const GRAY: &str = "this leader's disk hangs";
-/// A quiet site is looked at no more often.
-const REST_LOOK_MS: u64 = 100;
+/// Interval between convergence checks.
+const CONVERGENCE_POLL_MS: u64 = 100;
 
 pub struct World {
     seed: u64,
@@ -52,10 +53,10 @@ pub struct World {
     faults: Option<Vec<Planned>>,
     ends: Vec<(u64, End)>,
     joins: u64,
-    /// Joins asked for and not answered: the candidate's number.
+    /// Candidate numbers of pending joins.
     joining: Vec<u64>,
-    /// Of those, the ones that were told no.
-    refused: Arc<Mutex<Vec<u64>>>,
+    /// The pending joins that were rejected.
+    rejected: Arc<Mutex<Vec<u64>>>,
     removing: Option<HostId>,
     /// The last host that led, in which life.
     led: Option<(HostId, u64)>,
@@ -86,7 +87,7 @@ impl World {
             ends: Vec::new(),
             joins: 0,
             joining: Vec::new(),
-            refused: Arc::default(),
+            rejected: Arc::default(),
             removing: None,
             led: None,
             equipment: Vec::new(),
@@ -96,22 +97,22 @@ impl World {
 
     pub fn run(mut self) -> Outcome {
         let size = [3, 3, 4, 5, 7][self.dice.below(5) as usize];
-        // Beyond seven openraft carries no host: the others pull.
+        // The Raft group has at most seven members; the other hosts pull.
         let size = if self.seed % 5 == 4 { 9 } else { size };
         self.form(size);
         self.spread_votes();
         self.install_fence_devices();
-        // Made even when they are given, so that all that comes after draws the same.
+        // Generate the plan even if it is overridden, so that later random draws are the same.
         let (from_ms, until_ms) = (self.now_ms + CALM_MS, self.now_ms + CALM_MS + STORM_MS);
         let own = faults::plan(&mut self.dice, size, from_ms, until_ms, self.seed % 4 == 2);
         let planned = self.faults.take().unwrap_or(own);
         self.clients.wishes = true;
-        // The others draw as they did before guests moved.
+        // Other seeds keep the random draws that they had before migration was added.
         self.clients.moves = self.seed % 3 == 1;
         self.clients.sleeps = self.seed % 6 == 5;
         let until_ms = planned.iter().map(Planned::lasts_until_ms).fold(until_ms, u64::max);
         self.storm(&planned, until_ms);
-        self.rest();
+        self.converge();
         let mut coverage = self.checker.coverage.clone();
         coverage.add(Met::LateAnswers, self.network.late_answers());
         self.trace.note(self.now_ms, format_args!("digest {:?}", self.checker.fold.state.digest()));
@@ -145,26 +146,26 @@ impl World {
         if let Some(panic) = panics::take() {
             self.checker.panicked(&panic);
         }
-        // First seen, then buried: what a host did in its last turn counts.
+        // Check before reaping, so that a host's last step counts.
         self.checker.look(&self.hosts, &self.network, self.now_ms);
-        self.bury();
+        self.reap();
         self.clients.step(&self.hosts, &mut self.checker, &mut self.dice, &self.trace, self.now_ms);
         self.watch_lead();
-        self.take_in_joined();
+        self.advance_joins();
     }
 
-    /// A process that found that it may not go on has ended; the service manager starts another.
-    fn bury(&mut self) {
+    /// Reaps hostd processes that have exited, and schedules their restart as the service manager would.
+    fn reap(&mut self) {
         let ended = self.hosts.values().filter_map(|host| Some((host.id, host.process.as_ref()?.ending.why()?)));
         for (id, why) in ended.collect::<Vec<_>>() {
             self.trace.note(self.now_ms, format_args!("host {id} ended: {why}"));
             if self.checker.fold.state.removed_hosts.contains(&id) {
-                self.bury_removed(id);
+                self.drop_removed_host(id);
                 continue;
             }
             if why.contains(POWER_GONE) && self.hosts.get(&id).is_some_and(|host| host.disk_fails) {
                 self.checker.coverage.add(Met::DiskFailures, 1);
-                self.cut_power(id, DISK_MENDED_MS, self.now_ms);
+                self.cut_power(id, DISK_REPAIR_MS, self.now_ms);
                 continue;
             }
             let hung = self.hosts.get(&id).is_some_and(|host| self.now_ms <= host.excused_until_ms);
@@ -197,7 +198,7 @@ impl World {
         self.hosts.values().find(leads).map(|host| host.id)
     }
 
-    /// What every host says of itself, for whoever reads the trace of a run that never came to rest.
+    /// Traces every host's status, to help debug a run that did not converge.
     fn describe(&self) {
         for host in self.hosts.values() {
             let Some(hostd) = host.hostd() else {
@@ -214,7 +215,7 @@ impl World {
             while let Some(due) = planned.get(next).filter(|due| due.at_ms <= self.now_ms) {
                 next += 1;
                 self.trace.note(self.now_ms, format_args!("fault {:?}", due.fault));
-                self.happen(&due.fault.clone());
+                self.inject(&due.fault.clone());
             }
             self.end_due(false);
             self.remove_in_maintenance();
@@ -222,23 +223,23 @@ impl World {
         }
     }
 
-    fn bury_removed(&mut self, id: HostId) {
+    fn drop_removed_host(&mut self, id: HostId) {
         if let Some(mut host) = self.hosts.remove(&id) {
             host.kill(&self.network);
         }
     }
 
-    /// No fault any more: everything must come to rest.
-    fn rest(&mut self) {
+    /// Ends all faults and waits for the site to converge.
+    fn converge(&mut self) {
         if self.broke() {
             return;
         }
         self.trace.note(self.now_ms, "the faults end");
         self.clients.wishes = false;
-        // Whoever is half out of the site comes back into it.
+        // Reactivate a host whose removal is incomplete.
         if let Some(id) = self.removing.take() {
             if self.checker.fold.state.removed_hosts.contains(&id) {
-                self.bury_removed(id);
+                self.drop_removed_host(id);
             } else {
                 self.clients.ask(Command::HostActivate { host: id }, self.now_ms);
             }
@@ -248,30 +249,30 @@ impl World {
             host.hardware.disk.mend();
             host.disk_fails = false;
         }
-        let deadline_ms = self.now_ms + REST_MS;
+        let deadline_ms = self.now_ms + CONVERGENCE_TIMEOUT_MS;
         loop {
             self.end_due(false);
             self.step();
             if self.broke() {
                 return;
             }
-            if !self.now_ms.is_multiple_of(REST_LOOK_MS) {
+            if !self.now_ms.is_multiple_of(CONVERGENCE_POLL_MS) {
                 continue;
             }
             for id in self.checker.fold.state.removed_hosts.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
-                self.bury_removed(id);
+                self.drop_removed_host(id);
             }
             if self.clients.is_idle() {
-                // Whose token was never made has nothing to show.
+                // A candidate whose token was never created cannot join.
                 let tokens = &self.checker.fold.state.tokens;
                 self.joining.retain(|number| tokens.values().any(|token| token.secret_hash == secret_hash(*number)));
             }
-            let rest = if self.clients.is_idle() && self.joining.is_empty() {
+            let converge = if self.clients.is_idle() && self.joining.is_empty() {
                 self.checker.at_rest(&self.hosts)
             } else {
                 Err("clients wait".to_owned())
             };
-            match rest {
+            match converge {
                 Ok(()) => return,
                 Err(why) if self.now_ms > deadline_ms => {
                     self.describe();

@@ -13,8 +13,8 @@ use super::peer::{self, Peer};
 use super::wire;
 
 /// The time of a line is known this well.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
-const PATIENCE: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Typed as two words, so that only the answer is one.
 const TYPED_END: &str = "all-''done";
@@ -34,7 +34,7 @@ impl Log {
 
     /// Waits until the log holds `text` behind what was read; what came up to it and in its line, and when it was seen.
     pub fn until(&mut self, text: &str, child: &mut Child) -> Result<(Instant, String)> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let bytes = std::fs::read(&self.path).unwrap_or_default();
             let at = Instant::now();
@@ -43,13 +43,13 @@ impl Log {
                 self.read += whole.len();
                 return Ok((at, whole.to_owned()));
             }
-            if let Some(status) = child.try_wait().context("look after the program")? {
-                bail!("the program ended ({status}) before its guest said {text:?}; the last that it said: {new}");
+            if let Some(status) = child.try_wait().context("check the process status")? {
+                bail!("the program exited ({status}) before its guest printed {text:?}; last output: {new}");
             }
             if at > deadline {
-                bail!("the guest did not say {text:?} in {} s; the last that it said: {new}", PATIENCE.as_secs());
+                bail!("the guest did not print {text:?} within {} s; last output: {new}", TIMEOUT.as_secs());
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -61,8 +61,8 @@ fn up_to<'a>(text: &'a str, wanted: &str) -> Option<&'a str> {
     text.get(..=end)
 }
 
-/// The serial line of a guest, for typing. What the guest says is read and dropped, as it is in the log: a program waits for a
-/// console that does not read.
+/// Input to a guest's serial line. Output is read and discarded, because the program blocks on a console that does not
+/// read.
 pub struct Keyboard {
     stream: UnixStream,
 }
@@ -74,10 +74,10 @@ impl Keyboard {
             Peer::Pc | Peer::Q35 | Peer::Microvm => wire::connect(&peer::serial(directory))?,
         };
         stream.set_read_timeout(None)?;
-        let mut said = stream.try_clone().context("duplicate a console")?;
+        let mut reader = stream.try_clone().context("duplicate a console")?;
         std::thread::spawn(move || {
             let mut dropped = [0; 4096];
-            while said.read(&mut dropped).is_ok_and(|count| count > 0) {}
+            while reader.read(&mut dropped).is_ok_and(|count| count > 0) {}
         });
         Ok(Self { stream })
     }
@@ -89,7 +89,7 @@ impl Keyboard {
     }
 }
 
-/// What a typed line said.
+/// Waits for a typed line to finish and returns its output.
 pub fn finished(log: &mut Log, child: &mut Child) -> Result<String> {
     Ok(log.until(END, child)?.1)
 }

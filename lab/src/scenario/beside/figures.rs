@@ -44,7 +44,7 @@ impl Measure {
     ];
 
     /// What, and in which unit.
-    fn words(self) -> (&'static str, &'static str) {
+    fn label(self) -> (&'static str, &'static str) {
         match self {
             Self::InitS => ("process start to guest init", "s"),
             Self::PssMib => ("memory beyond guest RAM, Pss", "MiB"),
@@ -65,7 +65,7 @@ impl Measure {
             value if value < 100.0 => 1,
             _ => 0,
         };
-        format!("{value:.decimals$} {}", self.words().1)
+        format!("{value:.decimals$} {}", self.label().1)
     }
 }
 
@@ -82,7 +82,7 @@ pub struct Turn {
 
 /// All figures of a turn, for the eye.
 pub fn line(figures: &Figures) -> String {
-    let text = |(measure, value): (&Measure, &f64)| format!("{}: {}", measure.words().0, measure.text(*value));
+    let text = |(measure, value): (&Measure, &f64)| format!("{}: {}", measure.label().0, measure.text(*value));
     figures.iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
@@ -99,7 +99,7 @@ pub fn table(turns: &[Turn]) -> String {
     for vcpus in vcpus {
         for measure in Measure::ALL {
             let of = |peer| values(turns, vcpus, peer, measure);
-            let mut row = vec![vcpus.to_string(), measure.words().0.to_owned()];
+            let mut row = vec![vcpus.to_string(), measure.label().0.to_owned()];
             let middle = |peer| median(of(peer).into_values().collect());
             row.extend(Peer::ALL.map(|peer| middle(peer).map_or_else(String::new, |value| measure.text(value))));
             row.extend(others().map(|peer| spread(ratios(&of(Peer::Vmm), &of(peer)))));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_go_from_the_host_to_the_story_as_json() {
+    fn figures_round_trip_through_json() {
         let figures = Figures::from([(Measure::InitS, 1.5), (Measure::NetworkMibS, 20.0)]);
         let text = serde_json::to_string(&figures).expect("JSON");
         assert_eq!(text, r#"{"init_s":1.5,"network_mib_s":20.0}"#);

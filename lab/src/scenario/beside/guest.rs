@@ -1,5 +1,5 @@
-//! What this program does inside a guest of the story: requests to its disk, and bytes to its host. It comes into the guest on
-//! the disk, so that the guest's own image is the one that every story boots.
+//! The in-guest disk and network benchmarks. This binary reaches the guest on its disk, so the guest image stays the
+//! one that all scenarios use.
 
 use std::fs::File;
 use std::io::Write;
@@ -55,7 +55,7 @@ pub fn perform(task: &InGuestTask) -> Result<String> {
     }
 }
 
-/// Aligned as O_DIRECT asks for.
+/// Aligned for O_DIRECT.
 #[repr(align(4096))]
 struct Block([u8; BLOCK_BYTES]);
 
@@ -104,11 +104,11 @@ fn send(to: SocketAddr, seconds: u64) -> Result<()> {
     Ok(())
 }
 
-/// The figures in what a guest's console said.
-pub fn figures_in(said: &str) -> Result<Figures> {
-    let line = said.lines().find_map(|line| line.split_once(ANSWER)).map(|(_, figures)| figures.trim());
-    let figures: Figures = serde_json::from_str(line.with_context(|| format!("no figures in {said:?}"))?)?;
-    ensure!(!figures.is_empty(), "no figures in {said:?}");
+/// Parses the figures from console output.
+pub fn figures_in(output: &str) -> Result<Figures> {
+    let line = output.lines().find_map(|line| line.split_once(ANSWER)).map(|(_, figures)| figures.trim());
+    let figures: Figures = serde_json::from_str(line.with_context(|| format!("no figures in {output:?}"))?)?;
+    ensure!(!figures.is_empty(), "no figures in {output:?}");
     Ok(figures)
 }
 
@@ -125,8 +125,8 @@ mod tests {
 
     #[test]
     fn figures_are_found_among_the_lines_of_a_console() {
-        let said = "counter boot=ab n=3\r\nbeside-figures {\"random_reads\":812.5}\r\nsh exit 0\r\n";
-        assert_eq!(figures_in(said).expect("figures"), Figures::from([(Measure::RandomReads, 812.5)]));
+        let output = "counter boot=ab n=3\r\nbeside-figures {\"random_reads\":812.5}\r\nsh exit 0\r\n";
+        assert_eq!(figures_in(output).expect("figures"), Figures::from([(Measure::RandomReads, 812.5)]));
         figures_in("open /dev/vda: no such device").expect_err("an error is no figure");
     }
 }

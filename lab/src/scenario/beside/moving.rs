@@ -1,4 +1,4 @@
-//! A guest moves from one process to another of the same kind in this host, over a Unix socket, while it runs.
+//! Live migration between two processes of the same program on this host, over a Unix socket.
 
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
@@ -16,7 +16,7 @@ use super::wire::{self, Wire};
 const DOWNTIME_MS: u64 = 300;
 /// QEMU's default is 128 MiB a second, and the vmm's none.
 const QEMU_BYTES_PER_SECOND: u64 = 1 << 40;
-const QEMU_LOOK_EVERY: Duration = Duration::from_millis(20);
+const QEMU_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const QEMU_LIMIT: Duration = Duration::from_secs(240);
 /// A pipe's usual size.
 const PIPE_BYTES: usize = 64 << 10;
@@ -26,7 +26,7 @@ pub struct Moved {
     pub downtime: Duration,
 }
 
-/// Both ends are told apart by their directories. Times are those at which the programs' own words arrive here.
+/// The directories identify the two ends. Times are taken when the programs' events arrive here.
 pub fn move_guest(peer: Peer, from: &Path, to: &Path) -> Result<Moved> {
     match peer {
         Peer::Vmm => vmm(from, to),
@@ -49,12 +49,12 @@ fn vmm(from: &Path, to: &Path) -> Result<Moved> {
     std::io::copy(&mut into, &mut std::io::sink()).context("hear the target")?;
     let marker = peer::started_marker(to, EPOCHS[1]);
     target_wire.ask(json!({"method": "run", "params": {"epoch": EPOCHS[1], "started_marker": marker}}))?;
-    let (resumed, _) = target_wire.wait("the guest to go on", notice("resumed"))?;
+    let (resumed, _) = target_wire.wait("the guest to resume", notice("resumed"))?;
     let (paused, _) = source_wire.wait("the guest's stop", notice("paused"))?;
     Ok(Moved { total: resumed - begun, downtime: resumed - paused })
 }
 
-/// Two processes of QEMU are connected without anybody between them; here the bytes are at least not copied on their way.
+/// Two QEMU processes connect directly, so splice to avoid an extra copy for the VMM.
 fn carry(from: &UnixStream, to: &UnixStream) -> std::io::Result<()> {
     let (out, into) = rustix::pipe::pipe()?;
     loop {
@@ -81,7 +81,7 @@ fn qemu(from: &Path, to: &Path) -> Result<Moved> {
     let uri = format!("unix:{}", peer::incoming(to).display());
     source.ask(json!({"execute": "migrate", "arguments": {"uri": uri}}))?;
     until_sent(&mut source, begun)?;
-    let (resumed, _) = target.wait("the guest to go on", event("RESUME"))?;
+    let (resumed, _) = target.wait("the guest to resume", event("RESUME"))?;
     let (paused, _) = source.wait("the guest's stop", event("STOP"))?;
     Ok(Moved { total: resumed - begun, downtime: resumed - paused })
 }
@@ -93,7 +93,7 @@ fn until_sent(source: &mut Wire, begun: Instant) -> Result<()> {
             Some("completed") => return Ok(()),
             Some("failed" | "cancelled") => bail!("QEMU gave the migration up: {state}"),
             _ if begun.elapsed() > QEMU_LIMIT => bail!("QEMU did not end the migration: {state}"),
-            _ => std::thread::sleep(QEMU_LOOK_EVERY),
+            _ => std::thread::sleep(QEMU_POLL_INTERVAL),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The programs that are compared, and how each is told to run the same guest.
+//! The compared programs and their command lines for the same guest.
 
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,7 @@ pub struct Order<'a> {
 }
 
 impl Order<'_> {
-    /// What the guest says on its serial line.
+    /// The guest's serial output.
     pub fn console_log(&self) -> PathBuf {
         console_log(self.directory)
     }
@@ -153,10 +153,14 @@ mod tests {
             Order { vcpus: 2, directory: directory.path(), disk: Path::new("/dev/loop7"), tap: 9, incoming: true };
         for peer in Peer::ALL {
             let command = peer.command(&order).expect("a command");
-            let mut told: Vec<String> = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect();
-            told.extend(std::fs::read_to_string(directory.path().join("config.json")));
+            let mut arguments: Vec<String> =
+                command.get_args().map(|word| word.to_string_lossy().into_owned()).collect();
+            arguments.extend(std::fs::read_to_string(directory.path().join("config.json")));
             for word in [KERNEL, INITRD, CMDLINE, "/dev/loop7", MAC, "incoming"] {
-                assert!(told.iter().any(|argument| argument.contains(word)), "{peer:?} is not told {word}: {told:?}");
+                assert!(
+                    arguments.iter().any(|argument| argument.contains(word)),
+                    "{peer:?} lacks {word}: {arguments:?}"
+                );
             }
             std::fs::remove_file(directory.path().join("config.json")).ok();
         }

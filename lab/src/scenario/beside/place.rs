@@ -24,7 +24,7 @@ mod ioctl {
     nix::ioctl_readwrite_bad!(set_iff, nix::request_code_write!(b'T', 202, size_of::<c_int>()), nix::libc::ifreq);
 }
 
-/// A file in the host's memory as a block device: what is behind it is as fast as it can be, and what is before it shows.
+/// A RAM-backed block device, so that the benchmark measures the VMM and not the storage.
 pub struct Disk {
     pub device: PathBuf,
     /// Length of the archive behind [`PROGRAM_AT_MIB`] that holds this program and its libraries, for the guest.
@@ -35,7 +35,7 @@ impl Disk {
     pub fn make(directory: &Path) -> Result<Disk> {
         let path = directory.join("disk");
         let file = File::create(&path).context("create the disk")?;
-        file.set_len(DISK_MIB << 20).context("make the disk as long as it is")?;
+        file.set_len(DISK_MIB << 20).context("set the disk size")?;
         let archive = directory.join("program.tar");
         let mut tar = Command::new("tar");
         tar.args(["-c", "-h", "-f"]).arg(&archive).args(own_files()?);
@@ -96,7 +96,7 @@ impl Tap {
         Ok(Tap { descriptor: file.into() })
     }
 
-    /// Its number, under which a child has it too. The tap is this process's until it is dropped.
+    /// Makes the descriptor inheritable and returns its number. This process still owns the tap.
     pub fn hand_over(&self) -> Result<RawFd> {
         fcntl_setfd(&self.descriptor, FdFlags::empty()).context("hand a tap over")?;
         Ok(self.descriptor.as_raw_fd())

@@ -1,4 +1,4 @@
-//! One turn, inside the host: a guest is started under one of the programs, measured from all sides, moved, and ended.
+//! One turn, inside the host: starts a guest under one of the programs, benchmarks it, migrates it and stops it.
 
 use std::fs::File;
 use std::io::Read;
@@ -24,9 +24,9 @@ use crate::scenario::memory::{BeyondRam, beyond_ram};
 pub const DIRECTORY: &str = "/run/beside";
 /// For each pattern of requests, and for the network.
 const SECONDS: u64 = 3;
-/// The guest counts once a second: by then it has come to rest.
+/// The guest counts once a second and is idle by then.
 const AT_REST: &str = " n=15 ";
-const DOOR: &str = "10.77.0.1:9000";
+const RECEIVER_ADDRESS: &str = "10.77.0.1:9000";
 
 #[derive(Debug, clap::Args)]
 pub struct TurnOptions {
@@ -46,8 +46,8 @@ impl Running {
     fn start(peer: Peer, order: &Order<'_>) -> Result<Running> {
         std::fs::create_dir_all(order.directory).context("make the program's directory")?;
         let mut command: Command = peer.command(order)?;
-        let said = File::create(order.directory.join("said")).context("keep what the program says")?;
-        command.stdin(Stdio::null()).stdout(said.try_clone()?).stderr(said);
+        let output = File::create(order.directory.join("said")).context("create the output file")?;
+        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let started = Instant::now();
         let child = command.spawn().with_context(|| format!("start {command:?}"))?;
         Ok(Running { child, started })
@@ -65,8 +65,8 @@ impl Drop for Running {
 pub fn take(options: &TurnOptions) -> Result<String> {
     let directory = Path::new(DIRECTORY);
     let taken = measured(options, directory);
-    let said = |name: &str| std::fs::read_to_string(directory.join(name).join("said")).unwrap_or_default();
-    let figures = taken.with_context(|| format!("{:?}: {}{}", options.peer, said("first"), said("second")))?;
+    let output = |name: &str| std::fs::read_to_string(directory.join(name).join("said")).unwrap_or_default();
+    let figures = taken.with_context(|| format!("{:?}: {}{}", options.peer, output("first"), output("second")))?;
     Ok(serde_json::to_string(&figures)?)
 }
 
@@ -94,7 +94,7 @@ fn measured(options: &TurnOptions, directory: &Path) -> Result<Figures> {
     figures.insert(Measure::InitS, (up - source.started).as_secs_f64());
 
     if peer == Peer::Vmm {
-        // As hostd does, four times a minute; a vmm lets go of what the boot needed after its answer.
+        // Like hostd's periodic request, this makes the VMM release its boot-only memory.
         Wire::connect(&peer::control(&first))?.ask(json!({"method": "metrics"}))?;
     }
     log.until(AT_REST, &mut source.child)?;
@@ -111,10 +111,10 @@ fn measured(options: &TurnOptions, directory: &Path) -> Result<Figures> {
     figures.extend(guest::figures_in(&finished(&mut log, &mut source.child)?)?);
 
     let receiver = receive()?;
-    keyboard.type_line(&format!("/usr/bin/lab in-guest send --to {DOOR} --seconds {SECONDS}"))?;
-    let said = finished(&mut log, &mut source.child)?;
-    ensure!(said.contains("sent"), "the guest sent nothing: {said}");
-    let rate = receiver.join().map_err(|_| anyhow!("the receiver broke"))??;
+    keyboard.type_line(&format!("/usr/bin/lab in-guest send --to {RECEIVER_ADDRESS} --seconds {SECONDS}"))?;
+    let output = finished(&mut log, &mut source.child)?;
+    ensure!(output.contains("sent"), "the guest sent nothing: {output}");
+    let rate = receiver.join().map_err(|_| anyhow!("the receiver thread panicked"))??;
     figures.insert(Measure::NetworkMibS, rate);
 
     let tap = Tap::plug()?;
@@ -123,16 +123,16 @@ fn measured(options: &TurnOptions, directory: &Path) -> Result<Figures> {
     let moved = move_guest(peer, &first, &second)?;
     figures.insert(Measure::MigrationS, moved.total.as_secs_f64());
     figures.insert(Measure::DowntimeMs, moved.downtime.as_secs_f64() * 1000.0);
-    // It counts on there, or it was not moved.
+    // Counter output on the target confirms the migration.
     Log::of(&second).until("counter boot=", &mut target.child)?;
     Ok(figures)
 }
 
-/// Takes one connection, and what it brings; MiB a second from its first byte to its end.
+/// Accepts one connection and returns its throughput in MiB/s.
 fn receive() -> Result<JoinHandle<Result<f64>>> {
-    let listener = TcpListener::bind(DOOR).with_context(|| format!("listen on {DOOR}"))?;
+    let listener = TcpListener::bind(RECEIVER_ADDRESS).with_context(|| format!("listen on {RECEIVER_ADDRESS}"))?;
     Ok(std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().context("hear the guest")?;
+        let (mut stream, _) = listener.accept().context("accept the guest's connection")?;
         let mut buffer = vec![0; 256 << 10];
         let (begun, mut bytes) = (Instant::now(), 0);
         loop {

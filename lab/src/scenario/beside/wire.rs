@@ -1,5 +1,5 @@
-//! One connection to a control socket of a vmm or to a monitor of QEMU: JSON lines, each stamped when it comes. Both protocols
-//! answer a request with its `id` and tell events in between.
+//! A connection to a VMM control socket or a QEMU monitor: JSON lines, timestamped on arrival. Both protocols match
+//! responses by `id` and interleave events.
 
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -11,16 +11,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
-/// A step of a migration on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(240);
+/// Long enough for a migration step on a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(240);
 const MAX_LINE_BYTES: u64 = 1 << 20;
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const ID: u64 = 7;
 
 pub struct Wire {
     writer: UnixStream,
     lines: Receiver<(Instant, Value)>,
-    /// Came while something else was waited for.
+    /// Messages received while waiting for another.
     kept: VecDeque<(Instant, Value)>,
 }
 
@@ -44,30 +44,30 @@ impl Wire {
         Ok(Self { writer, lines, kept: VecDeque::new() })
     }
 
-    /// Asks, and answers what was answered. One question at a time, so that one id is enough.
+    /// Sends a request and returns its result. Requests are sequential, so one ID suffices.
     pub fn ask(&mut self, mut request: Value) -> Result<Value> {
         request["id"] = ID.into();
-        self.writer.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("ask {request}"))?;
-        let (_, mut answer) = self.wait(&format!("the answer to {request}"), |message| message["id"] == ID)?;
-        match answer.get("error") {
+        self.writer.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("send {request}"))?;
+        let (_, mut response) = self.wait(&format!("the answer to {request}"), |message| message["id"] == ID)?;
+        match response.get("error") {
             Some(error) => bail!("{request} was refused: {error}"),
-            None => Ok(match answer["result"].take() {
-                // QEMU's word.
-                Value::Null => answer["return"].take(),
+            None => Ok(match response["result"].take() {
+                // QEMU's name for the result field.
+                Value::Null => response["return"].take(),
                 result => result,
             }),
         }
     }
 
-    /// The next message that fits, of those that came or will come, and when it came.
+    /// Returns the next matching message, buffered or new, and its arrival time.
     pub fn wait(&mut self, what: &str, fits: impl Fn(&Value) -> bool) -> Result<(Instant, Value)> {
         if let Some(at) = self.kept.iter().position(|(_, message)| fits(message)) {
             return self.kept.remove(at).context("a message that is there");
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let message = self.lines.recv_timeout(left).with_context(|| format!("waited in vain for {what}"))?;
+            let message = self.lines.recv_timeout(left).with_context(|| format!("timed out waiting for {what}"))?;
             if fits(&message.1) {
                 return Ok(message);
             }
@@ -76,16 +76,16 @@ impl Wire {
     }
 }
 
-/// Asks on a connection of its own, which carries bytes after the answer.
+/// Sends a request on a new connection, which carries raw bytes after the response.
 pub fn attach(socket: &Path, mut request: Value) -> Result<UnixStream> {
     let mut stream = connect(socket)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     request["id"] = ID.into();
-    stream.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("ask {request}"))?;
+    stream.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("send {request}"))?;
     loop {
-        let answer: Value = serde_json::from_slice(&line(&mut stream)?).context("an answer that is no JSON")?;
-        if answer["id"] == ID {
-            return match answer.get("error") {
+        let response: Value = serde_json::from_slice(&line(&mut stream)?).context("the response is not JSON")?;
+        if response["id"] == ID {
+            return match response.get("error") {
                 Some(error) => bail!("{request} was refused: {error}"),
                 None => Ok(stream),
             };
@@ -93,28 +93,28 @@ pub fn attach(socket: &Path, mut request: Value) -> Result<UnixStream> {
     }
 }
 
-/// Byte by byte, as what follows the line is not ours to take.
+/// Reads byte by byte, so as not to consume the stream after the line.
 fn line(stream: &mut UnixStream) -> Result<Vec<u8>> {
     let (mut line, mut byte) = (Vec::new(), [0]);
     for _ in 0..MAX_LINE_BYTES {
-        stream.read_exact(&mut byte).context("the connection ended in the middle of an answer")?;
+        stream.read_exact(&mut byte).context("the connection closed in the middle of a response")?;
         match byte {
             [b'\n'] => return Ok(line),
             [other] => line.push(other),
         }
     }
-    bail!("an answer of more than {MAX_LINE_BYTES} bytes")
+    bail!("the response exceeds {MAX_LINE_BYTES} bytes")
 }
 
 pub fn connect(socket: &Path) -> Result<UnixStream> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match UnixStream::connect(socket) {
             Ok(stream) => return Ok(stream),
             Err(error) if Instant::now() > deadline => {
                 return Err(error).with_context(|| format!("connect to {}", socket.display()));
             }
-            Err(_) => std::thread::sleep(LOOK_EVERY),
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }
@@ -127,15 +127,15 @@ mod tests {
 
     use super::*;
 
-    /// A program that says `script` to whoever connects, after one line.
+    /// A server that reads one line and replies with `script`.
     fn program(script: &'static str) -> (tempfile::TempDir, std::path::PathBuf) {
         let directory = tempfile::tempdir().expect("a directory");
         let socket = directory.path().join("socket");
         let listener = UnixListener::bind(&socket).expect("a socket");
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().expect("a client");
-            line(&mut stream).expect("a question");
-            stream.write_all(script.as_bytes()).expect("said");
+            line(&mut stream).expect("a request");
+            stream.write_all(script.as_bytes()).expect("write the script");
         });
         (directory, socket)
     }
@@ -145,8 +145,8 @@ mod tests {
         let (_directory, socket) =
             program("{\"event\":\"STOP\"}\n{\"id\":7,\"return\":{\"status\":\"active\"}}\n{\"event\":\"RESUME\"}\n");
         let mut wire = Wire::connect(&socket).expect("a connection");
-        let answer = wire.ask(json!({"execute": "query-migrate"})).expect("an answer");
-        assert_eq!(answer["status"], "active");
+        let response = wire.ask(json!({"execute": "query-migrate"})).expect("an answer");
+        assert_eq!(response["status"], "active");
         let (resumed, _) = wire.wait("RESUME", |message| message["event"] == "RESUME").expect("an event");
         let (stopped, _) = wire.wait("STOP", |message| message["event"] == "STOP").expect("an event");
         assert!(stopped <= resumed);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_carries_its_words() {
+    fn error_response_includes_message() {
         let (_directory, socket) = program("{\"id\":7,\"error\":{\"message\":\"not now\"}}\n");
         let error = attach(&socket, json!({"method": "save_attach"})).expect_err("refused");
         assert!(error.to_string().contains("not now"), "{error}");

@@ -2,34 +2,34 @@
 
 use anyhow::Result;
 
-use super::{SERVER, TYPIST, script};
+use super::{CLIENT_HOST, SERVER, script};
 use crate::scenario::stage::Stage;
 
 pub async fn run(stage: &Stage) -> Result<()> {
-    for host in stage.hosts().filter(|host| *host != TYPIST) {
+    for host in stage.hosts().filter(|host| *host != CLIENT_HOST) {
         script(stage, host, "multipath start-multipathd").await?;
     }
     let steps = [
         (SERVER, "serve"),
-        (TYPIST, "create"),
-        (TYPIST, "start-multipathd"),
-        (TYPIST, "use-map"),
+        (CLIENT_HOST, "create"),
+        (CLIENT_HOST, "start-multipathd"),
+        (CLIENT_HOST, "use-map"),
         // Each portal in turn, because multipath uses one at a time by default.
         (SERVER, "cut 10.77.0.101"),
-        (TYPIST, "survive"),
+        (CLIENT_HOST, "survive"),
         (SERVER, "restore 10.77.0.101"),
-        (TYPIST, "recover"),
+        (CLIENT_HOST, "recover"),
         (SERVER, "cut 10.77.0.102"),
-        (TYPIST, "survive"),
+        (CLIENT_HOST, "survive"),
         (SERVER, "change-password"),
         (SERVER, "restore 10.77.0.102"),
-        (TYPIST, "recover"),
-        (TYPIST, "log-out"),
-        (TYPIST, "recover"),
+        (CLIENT_HOST, "recover"),
+        (CLIENT_HOST, "log-out"),
+        (CLIENT_HOST, "recover"),
         (SERVER, "enlarge"),
         // On another host than the guest's, which has to notice the new size by itself.
         (SERVER, "grow"),
-        (TYPIST, "use-new-space"),
+        (CLIENT_HOST, "use-new-space"),
         (SERVER, "find-new-lun"),
     ];
     for (host, step) in steps {

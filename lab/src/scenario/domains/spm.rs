@@ -1,5 +1,5 @@
-//! The storage manager is lost in the middle of 100 jobs on NFS and on a LUN, and comes back after another has done them. A person's word fences it,
-//! which of a paused or cut host is a lie: it wakes in the middle of its writes.
+//! The SPM is lost during 100 jobs on NFS and a LUN, and returns after its successor has finished them. It is fenced
+//! manually, so a paused or partitioned host resumes in the middle of its writes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::control::{LinkChange, PowerAction};
 use crate::state::HostId;
 
 const JOBS: usize = 100;
-const PATIENCE: Duration = Duration::from_secs(400);
+const TIMEOUT: Duration = Duration::from_secs(400);
 
 #[derive(Debug, Clone, Copy)]
 enum Blow {
@@ -32,7 +32,7 @@ pub async fn tell(stage: &Stage) -> Result<()> {
     Ok(())
 }
 
-async fn strike(stage: &Stage, host: HostId, blow: Blow, begins: bool) -> Result<()> {
+async fn set_fault(stage: &Stage, host: HostId, blow: Blow, begins: bool) -> Result<()> {
     match blow {
         Blow::Paused => stage.power(host, if begins { PowerAction::Pause } else { PowerAction::Resume }).await,
         Blow::Cut => stage.link(host, if begins { LinkChange::Cut } else { LinkChange::Heal }).await,
@@ -41,8 +41,8 @@ async fn strike(stage: &Stage, host: HostId, blow: Blow, begins: bool) -> Result
 }
 
 async fn events(stage: &Stage, after: u64, kind: &str) -> Result<Vec<Value>> {
-    let said = stage.sh(SERVER, &format!("quorate -o json events --kind {kind}")).await?;
-    let all: Vec<Value> = said.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    let output = stage.sh(SERVER, &format!("quorate -o json events --kind {kind}")).await?;
+    let all: Vec<Value> = output.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     Ok(all
         .into_iter()
         .filter(|event| event["seq"].as_u64() > Some(after))
@@ -65,25 +65,25 @@ pub async fn fence(stage: &Stage, host: HostId) -> Result<()> {
 /// Confirms on `via` that `host` is off.
 pub async fn fence_from(stage: &Stage, via: HostId, host: HostId) -> Result<()> {
     let fence = format!("quorate host fence {host} --is-off");
-    stage.until("it is fenced", PATIENCE, async || stage.sh(via, &fence).await.map(|_| Some(()))).await
+    stage.until("it is fenced", TIMEOUT, async || stage.sh(via, &fence).await.map(|_| Some(()))).await
 }
 
 async fn lose(stage: &Stage, blow: Blow) -> Result<String> {
     let (victim, before) = holder(stage).await?;
     script(stage, SERVER, &format!("jobs order {blow:?} {JOBS}")).await?;
-    strike(stage, victim, blow, true).await?;
+    set_fault(stage, victim, blow, true).await?;
     let done_before = events(stage, before, "JobEnded").await?.len();
     fence(stage, victim).await?;
     script(stage, SERVER, &format!("jobs mark {blow:?} {JOBS}")).await?;
 
     let fenced = events(stage, before, "AttemptFenced").await?.len();
-    ensure!(fenced > 0, "{victim} was at no job when it was lost");
-    strike(stage, victim, blow, false).await?;
+    ensure!(fenced > 0, "{victim} was running no job when it was lost");
+    set_fault(stage, victim, blow, false).await?;
     let all_refused = async || {
         let refused = events(stage, before, "StaleWriteRefused").await?;
         Ok((refused.iter().filter(|event| !event["job"].is_null()).count() == fenced).then_some(refused.len()))
     };
-    let records = stage.until("each of its attempts is refused", PATIENCE, all_refused).await? - fenced;
+    let records = stage.until("each of its attempts is refused", TIMEOUT, all_refused).await? - fenced;
     let mut ended = events(stage, before, "JobEnded").await?;
     ended.retain(|job| job["kind"] == "create");
     let made: BTreeSet<_> =
