@@ -1,18 +1,18 @@
-// Typed calls of `/v1`, and how it says no.
+// Typed client for the `/v1` API, and its error types.
 
 import { withoutTurning } from "./clean.ts";
 import type { EventView } from "./events.ts";
 import type { Role } from "./people.ts";
 import { Signal } from "./signal.ts";
 
-/** RFC 9457, as hostd writes it: `detail` says what happened and why, `action` what to do. */
+/** RFC 9457 problem details from hostd: `detail` gives the failure and its cause, `action` the next step. */
 export interface Problem {
   type: string;
   title: string;
   status: number;
   detail: string;
   action?: string;
-  /** What `detail` names; `field` is that of a form. */
+  /** The values that `detail` mentions; `field` identifies a form field. */
   params?: Readonly<Record<string, string>>;
 }
 
@@ -26,12 +26,12 @@ export class Refusal extends Error {
   }
 }
 
-/** No host answered at all. */
+/** No host responded. */
 export class Unreachable extends Error {}
 
 export interface Session {
   name: string;
-  /** Their role on the site; `user`: none, and they see the VMs that they have one on. */
+  /** The user's site role. `user` means no site role: the user sees only the VMs on which they have a role. */
   purpose: Role | "user";
   expires?: string;
   can_sign_out: boolean;
@@ -39,14 +39,14 @@ export interface Session {
   can_create_vms?: true;
 }
 
-/** Names of directories, by how people sign in there. */
+/** Directory names, grouped by sign-in method. */
 export interface Ways {
   password: string[];
   oidc: string[];
 }
 
-/** What a write asks for. */
-export interface Wish {
+/** A write request. */
+export interface WriteRequest {
   method: "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: object;
@@ -54,17 +54,17 @@ export interface Wish {
 
 export interface Written {
   seq: number;
-  /** Of what was created. */
+  /** The ID of the created entity. */
   id: string | null;
-  /** Of a dry run: what would follow. */
+  /** For a dry run: the events that the write would produce. */
   events?: EventView[];
 }
 
-/** The seq of the last write from this page. Not each changes a row, so the stream may say it seconds later. */
+/** The seq of this page's last write. Not every write changes a row, so the stream may report it seconds later. */
 export const written = new Signal(0);
 
 let noWrite = new AbortController();
-/** Ends with the next write from this page, and has ended while one is under way. */
+/** Returns a signal that aborts on this page's next write, and is already aborted while a write is in flight. */
 export const untilWrite = () => noWrite.signal;
 
 const JSON_BODY = { "content-type": "application/json" };
@@ -90,7 +90,7 @@ export async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
   return JSON.parse(withoutTurning(await response.text())) as T;
 }
 
-/** One thing, or a list. */
+/** Reads one entity or a list. */
 export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
   const answer = await read<{ item: T } | { items: T }>(path, signal);
   return "item" in answer ? answer.item : answer.items;
@@ -100,13 +100,13 @@ function post(path: string, body: object): Promise<Response> {
   return call(path, { method: "POST", headers: JSON_BODY, body: JSON.stringify(body) });
 }
 
-/** Has something changed, once: a cluster that is busy, or elects, is asked again with the same key. */
-export function write<T = Written>(wish: Wish): Promise<T> {
+/** Sends an idempotent write. If the cluster is busy or electing a leader, retries with the same key. */
+export function write<T = Written>(writeRequest: WriteRequest): Promise<T> {
   noWrite.abort();
-  return send<T>(wish).finally(() => (noWrite = new AbortController()));
+  return send<T>(writeRequest).finally(() => (noWrite = new AbortController()));
 }
 
-async function send<T>({ method, path, body = {} }: Wish): Promise<T> {
+async function send<T>({ method, path, body = {} }: WriteRequest): Promise<T> {
   const headers = { ...JSON_BODY, "idempotency-key": crypto.randomUUID() };
   for (let tries = 0; ; tries += 1) {
     try {
@@ -123,22 +123,22 @@ async function send<T>({ method, path, body = {} }: Wish): Promise<T> {
   }
 }
 
-/** What a write would do now. Nothing is done. */
-export function tryOut({ path, method, body }: Wish, signal?: AbortSignal): Promise<Written> {
+/** Returns what a write would do now, without applying it. */
+export function dryRun({ path, method, body }: WriteRequest, signal?: AbortSignal): Promise<Written> {
   const init = { method, headers: JSON_BODY, body: JSON.stringify({ ...body, dry_run: true }), ...(signal && { signal }) };
   return call(path, init).then(async (response) => JSON.parse(withoutTurning(await response.text())) as Written);
 }
 
-/** A question that has a body. */
-export async function ask<T>(path: string, body: object): Promise<T> {
+/** Sends a POST request with a JSON body. */
+export async function postJson<T>(path: string, body: object): Promise<T> {
   return JSON.parse(withoutTurning(await (await post(path, body)).text())) as T;
 }
 
 export const session = {
   get: () => read<Session>("/v1/session"),
-  begin: (secret: string) => ask<Session>("/v1/session", { secret }),
+  begin: (secret: string) => postJson<Session>("/v1/session", { secret }),
   ways: () => read<Ways>("/v1/session/ways"),
-  byPassword: (shown: { directory: string; user: string; password: string }) => ask<Session>("/v1/session/password", shown),
+  byPassword: (shown: { directory: string; user: string; password: string }) => postJson<Session>("/v1/session/password", shown),
   changePassword: (change: { old: string; new: string }) =>
     call("/v1/session/password", { method: "PUT", headers: JSON_BODY, body: JSON.stringify(change) }),
   end: async () => {

@@ -1,4 +1,4 @@
-// Disks of storage domains (`hostd/api/src/storage/disk.rs`). A VM has one as the path `disk:<name or id>`.
+// Disks in storage domains (`hostd/api/src/storage/disk.rs`). A VM refers to one by the path `disk:<name or id>`.
 
 import { useEffect, useState } from "react";
 import { item } from "./api.ts";
@@ -26,13 +26,13 @@ export function useDisk(path: string): DiskView | null {
   return useItem<DiskView>(useSeesSite() && isStored(path) ? `/v1/disks/${encodeURIComponent(path.slice(PREFIX.length))}` : null).value;
 }
 
-/** Paths for a form to propose. They are read once: there may be 20,000. */
+/** Disk paths to suggest in a form. Fetched only once, because there may be 20,000. */
 export function useSpareDisks(isWanted = true): string[] {
   const [disks, setDisks] = useState<DiskView[]>([]);
   const isRead = useSeesSite() && isWanted;
   useEffect(() => {
     const stop = new AbortController();
-    // Without an answer a name can still be typed.
+    // If the request fails, the user can still type a name.
     if (isRead) item<DiskView[]>("/v1/disks", stop.signal).then(setDisks, () => undefined);
     return () => stop.abort();
   }, [isRead]);

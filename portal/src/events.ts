@@ -1,4 +1,4 @@
-// The log as commands: what one person or host asked for, and all that followed from it at once.
+// The event log grouped by command: one request from a user or host, with all the events that it produced.
 
 import { useCallback, useEffect, useRef, useState } from "react";
 import { call } from "./api.ts";
@@ -27,20 +27,20 @@ export interface Commanded {
 }
 
 interface Log {
-  /** Newest first; `null` until they were read. */
+  /** Newest first; `null` until loaded. */
   commands: Commanded[] | null;
-  /** There may be older ones. */
+  /** Older commands may exist. */
   hasMore: boolean;
   error: Error | null;
 }
 
-/** Batches that are read at once, and added by "older". */
+/** The number of batches in the first read and in each "older" page. */
 const READ_AT_ONCE = 200;
-const READ_EVERY_MS = 1_000;
-/** More are looked through with `quorate events`. */
+const READ_INTERVAL_MS = 1_000;
+/** Use `quorate events` to search beyond this limit. */
 const SHOWN_MAX = 2_000;
 
-/** The newest part of the log, which grows with it; `older` adds what was before. `term`: only about this entity, as `vm/<id>`, or by this actor. */
+/** Follows the tail of the log; `older` loads earlier commands. `term` filters by entity (`vm/<id>`) or by actor. */
 export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & { older: () => void } {
   const [log, setLog] = useState<Log>({ commands: null, hasMore: false, error: null });
   const oldest = useRef(0);
@@ -51,7 +51,7 @@ export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & 
       const { seq } = site.value;
       if (isWaiting || seq === newest || !isReadable(link.value)) return;
       isWaiting = true;
-      // What is about one thing is little, and its index finds it.
+      // A filtered result is small and is served from an index.
       const after = newest >= 0 ? newest : term ? 0 : Math.max(0, seq - READ_AT_ONCE);
       if (newest < 0) oldest.current = after;
       readAfter(after, term ? { [by]: term } : {}, stop.signal, moment === null ? Infinity : seq)
@@ -70,7 +70,7 @@ export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & 
           setTimeout(() => {
             isWaiting = false;
             if (!stop.signal.aborted) follow();
-          }, READ_EVERY_MS),
+          }, READ_INTERVAL_MS),
         );
     };
     follow();
@@ -96,7 +96,7 @@ function readAfter(after: number, filter: Record<string, string>, signal?: Abort
   return readLog({ after_seq: String(after), ...filter }, signal, last);
 }
 
-/** What `GET /v1/events` has for this query, oldest first, up to batch `last` or to the newest. */
+/** Reads `GET /v1/events` for this query, oldest first, up to batch `last` or the newest batch. */
 export async function readLog(query: Record<string, string>, signal?: AbortSignal, last = Infinity): Promise<Commanded[]> {
   const response = await call(`/v1/events?${new URLSearchParams({ ...query, follow: "false" })}`, signal ? { signal } : {});
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
@@ -124,8 +124,8 @@ function add(commands: Commanded[], event: EventView): void {
   else commands.push({ seq, at: Date.parse(at), actor, address: address ?? null, events: [event] });
 }
 
-/** Somebody's wish, and not what hosts said or did by themselves. */
-export function isByPeople({ actor, events }: Commanded): boolean {
+/** Whether a user issued the command, as opposed to a host's report or automatic action. */
+export function isUserCommand({ actor, events }: Commanded): boolean {
   // The actor of a failed request is the host that recorded it.
   if (events.some(({ kind, data }) => kind === "RequestFailed" && data.caller !== "anonymous")) return true;
   return /^(root@|token\/|user\/)/.test(actor);

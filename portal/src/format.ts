@@ -1,7 +1,8 @@
-// Numbers, sizes and moments as people here write them.
+// Locale-aware formatting of numbers, sizes and timestamps.
 
 import { type Language, settings } from "./settings.ts";
 import { useSignal } from "./signal.ts";
+import { scaled } from "./units.ts";
 
 export interface Format {
   number: (value: number) => string;
@@ -9,23 +10,13 @@ export interface Format {
   mib: (mib: number) => string;
   /** `0 B`, `12 KiB`, `1.5 MiB`. */
   bytes: (bytes: number) => string;
-  /** Two sizes side by side: the unit once where it is the same, as in `17` and `128 GiB`. */
+  /** Formats two sizes and prints a shared unit only once, as in `17` and `128 GiB`. */
   mibOf: (part: number, all: number) => [part: string, all: string];
-  /** The time, with its day where that is not today. */
+  /** The time, with the date unless it is today. */
   moment: (ms: number) => string;
-  /** To the second, for what is compared with other clocks. */
+  /** The time to the second, for comparison with other clocks. */
   exact: (ms: number) => string;
   clock: (ms: number) => string;
-}
-
-const STEPS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"] as const;
-const MIB = 2;
-
-/** `step`: that of the unit which `amount` is in. */
-function scaled(amount: number, step = MIB): [size: number, unit: string] {
-  let size = amount;
-  while (size >= 1024 && step < STEPS.length - 1) [size, step] = [size / 1024, step + 1];
-  return [size, STEPS[step] ?? ""];
 }
 
 function of(language: Language): Format {

@@ -1,4 +1,4 @@
-// Server-Sent Events out of a stream of text, however it is cut.
+// Parses Server-Sent Events from a text stream with arbitrary chunk boundaries.
 
 export interface Frame {
   event: string;
@@ -9,7 +9,7 @@ const END = "\n\n";
 
 export class Frames {
   private rest = "";
-  /** Up to here no end of a frame was found: large frames come in many pieces, and are not searched from their beginning for each. */
+  /** No frame delimiter exists before this offset. Avoids rescanning a large frame for each of its chunks. */
   private searched = 0;
 
   push(text: string): Frame[] {

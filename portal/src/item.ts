@@ -1,4 +1,4 @@
-// One thing with all that is known of it, or a list, read again when the site has moved on.
+// Fetches an entity's details or a list, and refetches when the site changes.
 
 import { useEffect, useState } from "react";
 import { item, written } from "./api.ts";
@@ -11,10 +11,10 @@ interface Reading<T> {
   error: Error | null;
 }
 
-/** At most so often, while much happens elsewhere. */
-const READ_EVERY_MS = 1_000;
-/** A long list less often: 20,000 disks each 10 s. */
-const REST_PER_ENTRY_MS = 0.5;
+/** The minimum interval between reads on a busy site. */
+const READ_INTERVAL_MS = 1_000;
+/** Long lists are read less often: every 10 s for 20,000 disks. */
+const DELAY_PER_ENTRY_MS = 0.5;
 
 /** Without a `path` nothing is read. */
 export function useItem<T>(path: string | null): Reading<T> {
@@ -22,14 +22,14 @@ export function useItem<T>(path: string | null): Reading<T> {
   useEffect(() => {
     if (path === null) return undefined;
     const stop = new AbortController();
-    let [seen, isWaiting, rest] = [-1, false, READ_EVERY_MS];
+    let [seen, isWaiting, rest] = [-1, false, READ_INTERVAL_MS];
     const read = () => {
       const seq = Math.max(site.value.seq, written.value);
       if (isWaiting || seq === seen || !isReadable(link.value)) return;
       [seen, isWaiting] = [seq, true];
       item<T>(then(path), stop.signal)
         .then((value) => {
-          if (Array.isArray(value)) rest = Math.max(READ_EVERY_MS, value.length * REST_PER_ENTRY_MS);
+          if (Array.isArray(value)) rest = Math.max(READ_INTERVAL_MS, value.length * DELAY_PER_ENTRY_MS);
           setReading({ path, value, error: null });
         })
         .catch((error: unknown) => {

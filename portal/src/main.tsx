@@ -1,4 +1,5 @@
-// The portal: signs in, connects, and shows the page that the address names. `stream.ts` has the rows, `pages/` a file a page.
+// Entry point: signs in, connects and renders the page for the URL. `stream.ts` supplies the rows; `pages/` has one
+// file per page.
 
 import "@patternfly/react-core/dist/styles/base.css";
 import "./styles/shell.css";

@@ -1,23 +1,23 @@
-// A past moment of the site, where the address names one: `/at/41/vms/web1`, or a time in place of the seq. Everything is then as it was, and
-// nothing can be done.
+// The historical view selected by the URL: `/at/41/vms/web1`, or a time instead of the seq. It shows the state at that
+// point and is read-only.
 
 const IN_PATH = /^\/at\/([^/]+)/;
 
 const named = typeof location === "undefined" ? null : IN_PATH.exec(location.pathname);
 
-/** `null`: now. */
+/** `null` means the live view. */
 export const moment: string | null = named ? decodeURIComponent(named[1] ?? "") : null;
 
-/** What all pages of that moment have in front of their path. */
+/** The path prefix of all pages in this view. */
 export const base = named?.[0] ?? "";
 
-/** The same page at another moment. */
+/** Returns the URL of the current page at another point in time. */
 export function pageAt(then: string | null): string {
   const page = location.pathname.slice(base.length) || "/";
   return `${then === null ? "" : `/at/${encodeURIComponent(then)}`}${page}${location.search}`;
 }
 
-/** Reads of that moment. */
+/** Adds the selected point in time to an API path. */
 export function then(path: string): string {
   return moment === null ? path : `${path}${path.includes("?") ? "&" : "?"}at=${encodeURIComponent(moment)}`;
 }

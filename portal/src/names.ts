@@ -1,31 +1,31 @@
-// Names of VMs that are no more. Rows do not have them; the log does, as long as it is kept.
+// Resolves the names of deleted VMs. They have no rows, but the log has their names while it is retained.
 
 import { useEffect } from "react";
 import { type Commanded, readLog } from "./events.ts";
 import { Signal, useSignal } from "./signal.ts";
 import { site } from "./stream.ts";
 
-/** A question to the log has at most 64 terms. */
-const ASKED_AT_ONCE = 60;
+/** A log query accepts at most 64 terms. */
+const MAX_IDS_PER_QUERY = 60;
 
 const names = new Signal<ReadonlyMap<string, string>>(new Map());
-const asked = new Set<string>();
+const requested = new Set<string>();
 
 export function useFormerNames(commands: readonly Commanded[] | undefined): ReadonlyMap<string, string> {
   const known = useSignal(names);
   useEffect(() => {
     const events = (commands ?? []).flatMap((command) => command.events);
     const ids = new Set(events.map(({ data }) => data.vm).filter((id) => typeof id === "string"));
-    const unknown = [...ids].filter((id) => !site.value.vms.has(id) && !asked.has(id)).slice(0, ASKED_AT_ONCE);
-    if (unknown.length > 0) void ask(unknown);
+    const unknown = [...ids].filter((id) => !site.value.vms.has(id) && !requested.has(id)).slice(0, MAX_IDS_PER_QUERY);
+    if (unknown.length > 0) void fetchNames(unknown);
   }, [commands, known]);
   return known;
 }
 
-async function ask(ids: string[]): Promise<void> {
-  for (const id of ids) asked.add(id);
+async function fetchNames(ids: string[]): Promise<void> {
+  for (const id of ids) requested.add(id);
   const entity = ids.map((id) => `vm/${id}`).join(",");
-  // Without an answer the page shows ids, which is no reason to disturb anybody.
+  // On failure the page shows IDs, which does not justify an error message.
   const commands = await readLog({ after_seq: "0", kind: "VmDefined,VmRenamed", entity }).catch(() => []);
   const found = commands.flatMap((command) => command.events).map(({ data }) => [String(data.vm), String(data.name)] as const);
   names.set(new Map([...names.value, ...found]));

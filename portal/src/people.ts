@@ -11,7 +11,7 @@ export interface UserView {
   has_password: boolean;
 }
 
-/** Of a user or a group; on a VM, a cluster, or without both on the site. */
+/** A role of a user or group, scoped to a VM, a cluster or, if neither is set, the site. */
 export interface RoleBinding {
   role: Role;
   user?: string | null;
@@ -32,7 +32,7 @@ export interface DirectoryView {
   protocol: { ldap?: { urls: string[] }; oidc?: { issuer: string } };
 }
 
-/** In the place of a directory: the site itself keeps it. */
+/** The directory name for users that the site itself stores. */
 export const LOCAL = "local";
 
 export function isLocal(account: string): boolean {

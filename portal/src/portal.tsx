@@ -1,4 +1,4 @@
-// The frame around all pages, and which page an address names.
+// The application shell and URL routing.
 
 import { useEffect } from "react";
 import { Link, Route, Router, Switch, useLocation } from "wouter";

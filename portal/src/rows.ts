@@ -1,4 +1,4 @@
-// What `GET /v1/rows` sends: the types of hostd/api/src/rows.rs. Rows come finished; nothing here or behind follows from a rule of the product.
+// The types of `GET /v1/rows`, from hostd/api/src/rows.rs. Hosts compute the rows; the portal has no business logic.
 
 export const VM_STATUSES = [
   "Up",
@@ -27,7 +27,7 @@ export const HOST_STATUSES = [
 ] as const;
 export type HostStatus = (typeof HOST_STATUSES)[number];
 
-/** A sentence of the host's; `code` and `params` let another language say it. */
+/** A host message; `code` and `params` allow translation. */
 export interface Message {
   code: string;
   params: Readonly<Record<string, string>>;
@@ -87,7 +87,7 @@ export interface AlarmRow {
   message: Message;
 }
 
-/** Changes of one moment. What is absent is as it was. */
+/** One atomic update. Absent entries are unchanged. */
 export interface Rows {
   seq: number;
   at: number;

@@ -1,10 +1,10 @@
-// Which VMs somebody looks for: `web status:paused host:n2`. All words must be found.
+// VM search, such as `web status:paused host:n2`. All terms must match.
 
 import { type HostRow, VM_STATUSES, type VmRow } from "./rows.ts";
 
 export interface Found {
   rows: VmRow[];
-  /** Of which `rows` are the first. */
+  /** The total number of matches; `rows` holds the first ones. */
   count: number;
 }
 
@@ -19,7 +19,7 @@ type Order = (a: VmRow, b: VmRow) => number;
 
 interface Names {
   hosts: ReadonlyMap<number, HostRow>;
-  /** How the page calls a status; its name in the API is understood too. */
+  /** The displayed status label. The API name of the status also matches. */
   status: (row: VmRow) => string;
 }
 
@@ -37,14 +37,14 @@ export function find(vms: Iterable<VmRow>, query: string, names: Names, order: O
   return firstOf(matching, order, limit);
 }
 
-/** Of 20,000 rows most are compared with the last of the first `limit` alone. */
+/** A partial sort: of 20,000 rows, most are compared only with the last of the first `limit`. */
 export function firstOf(all: readonly VmRow[], order: Order, limit: number): Found {
   const rows: VmRow[] = [];
   for (const row of all) insert(rows, row, order, limit);
   return { rows, count: all.length };
 }
 
-/** As people sort: 2 before 10. */
+/** Natural sort order: 2 before 10. */
 export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
 
 export function orderOf({ by, down }: Sorting, hosts: ReadonlyMap<number, HostRow>): Order {
@@ -93,7 +93,7 @@ function has(row: VmRow, { field, text }: Term, names: Names): boolean {
   }
 }
 
-/** A Korean syllable may be written as one character or as its letters. */
+/** Normalizes text, because a Korean syllable may be precomposed or decomposed. */
 function plain(text: string): string {
   return text.normalize("NFC").toLowerCase();
 }

@@ -1,4 +1,5 @@
-// Who looks: by the link of `quorate web`, whose secret stands behind `#`, by a token, a password or a provider, or by a session of before.
+// The user's session. Sign-in uses a `quorate web` link (secret in the URL fragment), a token, a password, an OIDC
+// provider or an existing session.
 
 import { Refusal, type Session, session } from "./api.ts";
 import { comeBack } from "./oidc.ts";
@@ -9,13 +10,13 @@ export type Visit = { state: "asking" } | { state: "in"; session: Session } | { 
 
 export const visit = new Signal<Visit>({ state: "asking" });
 
-const NOBODY: Session = { name: "", purpose: "user", can_sign_out: false };
+const ANONYMOUS: Session = { name: "", purpose: "user", can_sign_out: false };
 
 export function useSession(): Session {
-  return useSignal(visit, (it) => (it.state === "in" ? it.session : NOBODY));
+  return useSignal(visit, (it) => (it.state === "in" ? it.session : ANONYMOUS));
 }
 
-/** False: they see some VMs, and neither hosts nor events. */
+/** If false, the user sees some VMs but no hosts or events. */
 export function useSeesSite(): boolean {
   return useSession().purpose !== "user";
 }
@@ -24,7 +25,7 @@ const IN_LINK = /^#signin=(.+)$/;
 
 export async function begin(): Promise<void> {
   const secret = IN_LINK.exec(location.hash)?.[1];
-  // Out of the address bar and the history before anything else.
+  // Remove the secret from the address bar and the history first.
   if (secret !== undefined) history.replaceState(null, "", location.pathname + location.search);
   link.subscribe(follow);
   const attempt = secret === undefined ? comeBack() : session.begin(decodeURIComponent(secret));
@@ -34,12 +35,12 @@ export async function begin(): Promise<void> {
 
 let connections = 0;
 
-/** A stream ends with its session, and begins anew when its reader has other roles. */
+/** The stream ends with its session, and restarts when the user's roles change. */
 function follow(): void {
-  const isAnew = link.value.connections > Math.max(1, connections);
+  const isRestart = link.value.connections > Math.max(1, connections);
   ({ connections } = link.value);
-  // Without an answer the stream has ended again, and the next one asks.
-  if (isAnew)
+  // If this request fails, the stream has ended again and the next connection retries it.
+  if (isRestart)
     session.get().then(
       (session) => visit.value.state === "in" && visit.set({ state: "in", session }),
       () => undefined,
@@ -63,7 +64,7 @@ export function stayOut(error: unknown): void {
 }
 
 export async function signOut(): Promise<void> {
-  // The page forgets in any case; the host does when it answers, or after 12 hours.
+  // The page always clears its state. The host ends the session when it responds, or after 12 hours.
   const error = await session.end().then(
     () => null,
     (error: unknown) => error as Error,

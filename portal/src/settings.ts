@@ -1,4 +1,4 @@
-// What a person has chosen here, kept in this browser.
+// User settings, stored in this browser.
 
 import { Signal } from "./signal.ts";
 
@@ -9,7 +9,7 @@ export type Theme = "system" | "light" | "dark";
 export interface Settings {
   theme: Theme;
   language: Language;
-  /** Whether single keys do something, as `/` does: people who dictate switch them off. */
+  /** Enables single-key shortcuts such as `/`. Users of speech input disable them. */
   singleKeys: boolean;
 }
 
@@ -42,11 +42,11 @@ export function choose(choice: Partial<Settings>): void {
   try {
     localStorage.setItem(PLACE, JSON.stringify(settings.value));
   } catch {
-    // A browser that keeps nothing forgets it with the tab.
+    // If browser storage is unavailable, the settings last until the tab closes.
   }
 }
 
-/** Has the document follow them, and the system where it is to choose. */
+/** Applies the settings to the document, following the system preference where selected. */
 export function apply(): void {
   const dark = matchMedia("(prefers-color-scheme: dark)");
   const follow = () => {

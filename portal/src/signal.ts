@@ -1,4 +1,4 @@
-// A value that pages follow.
+// An observable value that components subscribe to.
 
 import { useSyncExternalStore } from "react";
 
@@ -23,7 +23,10 @@ export class Signal<T> {
   };
 }
 
-/** `part` picks what a page shows: it renders again only when that is another value, so it must not make new objects. */
+/**
+ * `part` selects what the component uses. It re-renders only when that value changes, so `part` must not create new
+ * objects.
+ */
 export function useSignal<T, P = T>(signal: Signal<T>, part: (value: T) => P = (value) => value as unknown as P): P {
   return useSyncExternalStore(signal.subscribe, () => part(signal.value));
 }

@@ -1,4 +1,5 @@
-// The site as the page shows it: one map of rows for each kind of thing, replaced as a whole, so that a page never sees half a change.
+// The client-side site state: one map of rows per entity kind, replaced atomically so that a page never sees a partial
+// update.
 
 import type { AlarmRow, ClusterRow, HostRow, Rows, SiteRow, VmRow } from "./rows.ts";
 
@@ -20,7 +21,7 @@ export const EMPTY: Site = {
   seq: 0,
 };
 
-/** What comes of `site` by all of `changes`, in their order. */
+/** Returns `site` with all `changes` applied in order. */
 export function changed(site: Site, changes: readonly Rows[]): Site {
   const last = changes.at(-1);
   if (!last) return site;

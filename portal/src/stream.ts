@@ -1,4 +1,5 @@
-// The live connection: reads `GET /v1/rows` by `fetch`, hands on what comes, and connects again when it ends. It says how old the page is.
+// The live connection: streams `GET /v1/rows` with `fetch`, publishes updates, reconnects when the stream ends, and
+// reports how stale the page is.
 
 import { call, type Problem, Refusal } from "./api.ts";
 import { withoutTurning } from "./clean.ts";
@@ -8,27 +9,29 @@ import type { Rows, Synced } from "./rows.ts";
 import { Signal } from "./signal.ts";
 import { changed, EMPTY, type Site } from "./site.ts";
 
-/** `opening`: nothing was shown yet. `old`: what is shown is as of `heard`. `past`: a moment that somebody chose. */
+/**
+ * `opening`: nothing is shown yet. `old`: the data is as of `heard`. `past`: a historical view that the user selected.
+ */
 export type Freshness = "opening" | "live" | "old" | "paused" | "past" | "signed-out";
 
 export interface Link {
   freshness: Freshness;
-  /** When a host last said that nothing was left out; by the clock of this machine, as people compare it with theirs. */
+  /** When a host last confirmed that the data was current. Uses the local clock, which the user compares it with. */
   heard: number;
   /** Name of the serving host. */
   host: string;
-  /** Why there is no connection now, where that is known. */
+  /** The cause of the disconnection, if known. */
   error: Error | null;
-  /** How often a host answered since the page was loaded. */
+  /** The number of successful connections since the page was loaded. */
   connections: number;
 }
 
-/** Hosts say something every 5 s: a connection that is silent for longer is dead. */
-const SILENT_MS = 8_000;
+/** Hosts send data every 5 s, so a connection that is idle for longer is dead. */
+const IDLE_TIMEOUT_MS = 8_000;
 const OLD_AFTER_MS = 5_000;
 const RETRY_MAX_MS = 8_000;
-/** Pages are drawn at most so often, however much happens. */
-const DRAW_EVERY_MS = 100;
+/** The minimum interval between renders, regardless of the update rate. */
+const RENDER_INTERVAL_MS = 100;
 
 export const site = new Signal<Site>(EMPTY);
 const NOTHING: Link = { freshness: "opening", heard: 0, host: "", error: null, connections: 0 };
@@ -37,28 +40,28 @@ export const link = new Signal<Link>(NOTHING);
 let connection: AbortController | null = null;
 let growingOld: ReturnType<typeof setTimeout> | undefined;
 
-/** Connects, after having been paused or signed out too. The rows of before are shown until all of the new ones are there. */
+/** Connects, also after a pause or sign-out. The previous rows stay visible until the new set is complete. */
 export function connect(): void {
   connection?.abort();
   connection = new AbortController();
   void keep(connection.signal);
 }
 
-/** What is shown stays as it is until the next `connect`. */
+/** Freezes the displayed data until the next `connect`. */
 export function pause(): void {
   connection?.abort();
   stopAgeing();
-  tell({ freshness: "paused" });
+  updateLink({ freshness: "paused" });
 }
 
-/** Nothing is left for who signs in next. */
+/** Clears all data so that the next user to sign in cannot see it. */
 export function forget(): void {
   pause();
   site.set(EMPTY);
   link.set(NOTHING);
 }
 
-function tell(news: Partial<Link>): void {
+function updateLink(news: Partial<Link>): void {
   link.set({ ...link.value, ...news });
 }
 
@@ -68,7 +71,7 @@ function stopAgeing(): void {
 }
 
 function growOld(): void {
-  if (link.value.freshness === "live") tell({ freshness: "old" });
+  if (link.value.freshness === "live") updateLink({ freshness: "old" });
 }
 
 async function keep(signal: AbortSignal): Promise<void> {
@@ -81,15 +84,15 @@ async function keep(signal: AbortSignal): Promise<void> {
       if (isOver()) return;
       if (error instanceof Refusal && error.problem.status === 401) {
         stopAgeing();
-        tell({ freshness: "signed-out", error: null });
+        updateLink({ freshness: "signed-out", error: null });
         return;
       }
-      tell({ error: error as Error });
+      updateLink({ error: error as Error });
     }
     if (isOver() || link.value.freshness === "past") return;
     growingOld ??= setTimeout(growOld, OLD_AFTER_MS);
     if (link.value.heard !== before) tries = 0;
-    // Not all tabs of all people at once, when a host comes back.
+    // Add jitter so that clients do not all reconnect at once when a host recovers.
     await sleep(Math.min(RETRY_MAX_MS, 250 * 2 ** tries) * (0.5 + Math.random() / 2), signal);
   }
 }
@@ -106,7 +109,7 @@ function sleep(ms: number, signal: AbortSignal): Promise<void> {
   });
 }
 
-/** One connection, to its end. */
+/** Runs one connection until it closes. */
 async function listen(signal: AbortSignal): Promise<void> {
   const own = new AbortController();
   signal.addEventListener("abort", () => own.abort(), { signal: own.signal });
@@ -114,7 +117,7 @@ async function listen(signal: AbortSignal): Promise<void> {
     growOld();
     own.abort();
   };
-  let patience = setTimeout(hangUp, SILENT_MS);
+  let idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
   const scene = new Scene();
   try {
     const response = await call(then("/v1/rows"), { signal: own.signal });
@@ -123,12 +126,12 @@ async function listen(signal: AbortSignal): Promise<void> {
     for (;;) {
       const piece = await reader?.read();
       if (!piece || piece.done) return;
-      clearTimeout(patience);
-      patience = setTimeout(hangUp, SILENT_MS);
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
       for (const { event, data } of frames.push(piece.value)) hear(scene, event, JSON.parse(withoutTurning(data)));
     }
   } finally {
-    clearTimeout(patience);
+    clearTimeout(idleTimer);
     scene.close();
     own.abort();
   }
@@ -142,7 +145,7 @@ function hear(scene: Scene, event: string, body: unknown): void {
     case "synced":
       stopAgeing();
       scene.show();
-      tell({
+      updateLink({
         ...(moment === null ? { freshness: "live", heard: Date.now() } : { freshness: "past", heard: (body as Synced).at }),
         host: (body as Synced).host,
         error: null,
@@ -151,7 +154,7 @@ function hear(scene: Scene, event: string, body: unknown): void {
       break;
     case "bookmark":
       if (!scene.isWhole) break;
-      tell({ heard: Date.now() });
+      updateLink({ heard: Date.now() });
       scene.take(body as Rows);
       break;
     case "closed":
@@ -159,12 +162,12 @@ function hear(scene: Scene, event: string, body: unknown): void {
   }
 }
 
-/** Whether hosts can be asked for more of what is shown. */
+/** Whether details of the displayed data can be fetched from a host. */
 export function isReadable({ freshness }: Link): boolean {
   return freshness === "live" || freshness === "past";
 }
 
-/** The rows of one connection: hidden until they are whole, then drawn now and then. */
+/** The rows of one connection: buffered until complete, then rendered at a limited rate. */
 class Scene {
   isWhole = false;
   private readonly waiting: Rows[] = [];
@@ -172,7 +175,7 @@ class Scene {
 
   take(rows: Rows): void {
     this.waiting.push(rows);
-    if (this.isWhole) this.drawing ??= setTimeout(() => this.draw(), DRAW_EVERY_MS);
+    if (this.isWhole) this.drawing ??= setTimeout(() => this.draw(), RENDER_INTERVAL_MS);
   }
 
   show(): void {
@@ -187,7 +190,7 @@ class Scene {
   private draw(): void {
     clearTimeout(this.drawing);
     this.drawing = undefined;
-    tell({ heard: Date.now() });
+    updateLink({ heard: Date.now() });
     site.set(changed(site.value, this.waiting.splice(0)));
   }
 }

@@ -1,4 +1,4 @@
-// Whether the host has another portal than this one: it may have been upgraded while the page was open.
+// Detects that the host serves a different portal version, for example after an upgrade while the page was open.
 
 import { Signal } from "./signal.ts";
 import { link } from "./stream.ts";
@@ -7,7 +7,7 @@ export const isOutdated = new Signal(false);
 
 const own = document.querySelector<HTMLScriptElement>("script[src]")?.getAttribute("src") ?? "";
 
-/** Looks after each connection that came back. */
+/** Checks the version after each reconnection. */
 export function watchVersion(): void {
   let known = 1;
   link.subscribe(() => {

@@ -1,4 +1,4 @@
-// What a VM's and a host's own page show beside their row: the parts of hostd/api's `VmView`, `WhyView` and `HostView` that are shown.
+// The details on the VM and host pages: the displayed subset of `VmView`, `WhyView` and `HostView` in hostd/api.
 
 import type { HostStatus, VmStatus } from "./rows.ts";
 
@@ -79,7 +79,7 @@ export interface HostView {
 }
 
 export interface RehearsalView {
-  /** What holds for all, such as that the site would have no leader. */
+  /** Remarks that apply to all guests, such as that the site would have no leader. */
   remarks: string[];
   vms: { vm: string; name: string; fate: "starts" | "moves" | "waits"; to: string | null; why: string | null }[];
 }

@@ -1,4 +1,4 @@
-// Chromium as a person has it, and what no page may do: complain in the console, or reach for what its policy forbids.
+// Launches Chromium, collects console errors (including content security policy violations), and checks layout and accessibility.
 
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -24,21 +24,24 @@ export function launch(): Promise<Browser> {
 export interface Visitor {
   context: BrowserContext;
   page: Page;
-  /** What the browser complained about since it was asked last. */
-  complaints: () => string[];
+  /** Returns the console errors and warnings since the previous call. */
+  consoleErrors: () => string[];
 }
 
 export type Cookies = Awaited<ReturnType<BrowserContext["cookies"]>>;
 
-interface Wishes {
+interface VisitOptions {
   theme?: "light" | "dark";
   language?: "en" | "ko";
   width?: number;
-  /** Cookies of somebody who signed in. */
+  /** Cookies of a signed-in session. */
   as?: Cookies;
 }
 
-export async function visit(browser: Browser, { theme = "light", language = "en", width = 1280, as = [] }: Wishes = {}): Promise<Visitor> {
+export async function visit(
+  browser: Browser,
+  { theme = "light", language = "en", width = 1280, as = [] }: VisitOptions = {},
+): Promise<Visitor> {
   const context = await browser.newContext({
     ignoreHTTPSErrors: true,
     viewport: { width, height: width < 600 ? 640 : 800 },
@@ -48,17 +51,17 @@ export async function visit(browser: Browser, { theme = "light", language = "en"
   });
   await context.addCookies(as);
   const page = await context.newPage();
-  const heard: string[] = [];
+  const messages: string[] = [];
   page.on("console", (message) => {
-    if (["error", "warning"].includes(message.type())) heard.push(message.text());
+    if (["error", "warning"].includes(message.type())) messages.push(message.text());
   });
-  page.on("pageerror", (error) => heard.push(error.message));
-  return { context, page, complaints: () => heard.splice(0) };
+  page.on("pageerror", (error) => messages.push(error.message));
+  return { context, page, consoleErrors: () => messages.splice(0) };
 }
 
 export const linkOf = (host: Host) => /https:\S+#signin=\S+/.exec(host.quorate("web"))?.[0] ?? "";
 
-/** Of a browser that has opened the link of `quorate web`. */
+/** Returns the cookies of a session that signed in with the link from `quorate web`. */
 export async function rootOn(browser: Browser, host: Host): Promise<Cookies> {
   const { page, context } = await visit(browser);
   await page.goto(linkOf(host));
@@ -72,8 +75,8 @@ export const button = (page: Page, name: string) => page.getByRole("button", { n
 
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-/** What hinders people with a screen reader, without a mouse, or with weak eyes; each with its place. */
-export async function hindrances(page: Page): Promise<string[]> {
+/** Returns the WCAG violations that axe finds, each with its element. */
+export async function axeViolations(page: Page): Promise<string[]> {
   await page.evaluate(axe);
   const found = await page.evaluate(
     (rules) =>
@@ -83,24 +86,24 @@ export async function hindrances(page: Page): Promise<string[]> {
   return found.violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html.slice(0, 160)} ${node.failureSummary ?? ""}`));
 }
 
-export function isSidewaysScrolled(page: Page): Promise<boolean> {
+export function scrollsHorizontally(page: Page): Promise<boolean> {
   return page.evaluate(() => document.documentElement.scrollWidth > document.documentElement.clientWidth);
 }
 
-/** The page's own words that do not fit where they stand. Names and the log's lines may be shortened. */
-export function cutWords(page: Page): Promise<string[]> {
+/** Returns the UI labels that are clipped. Names and log lines may be truncated, so they are not checked. */
+export function clippedText(page: Page): Promise<string[]> {
   return page.evaluate(() => {
-    const own = document.querySelectorAll<HTMLElement>(
+    const labels = document.querySelectorAll<HTMLElement>(
       "nav a, nav span, th, th span, dt, h1, h2, button, label, .state, .figures span, .aside",
     );
-    // What is there for screen readers alone has no size.
-    const isSeen = (element: HTMLElement | null): boolean => !element || (element.clientWidth !== 1 && isSeen(element.parentElement));
-    const cut = [...own].filter((element) => {
+    // Elements that exist only for screen readers are 1 px wide.
+    const isVisible = (element: HTMLElement | null): boolean => !element || (element.clientWidth !== 1 && isVisible(element.parentElement));
+    const clipped = [...labels].filter((element) => {
       const { overflowX, overflowY } = getComputedStyle(element);
       const isWide = overflowX !== "visible" && element.scrollWidth > element.clientWidth + 1;
       const isHigh = overflowY !== "visible" && element.scrollHeight > element.clientHeight + 1;
-      return (isWide || isHigh) && isSeen(element);
+      return (isWide || isHigh) && isVisible(element);
     });
-    return cut.map((element) => element.innerText);
+    return clipped.map((element) => element.innerText);
   });
 }

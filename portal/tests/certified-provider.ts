@@ -34,10 +34,10 @@ export class CertifiedProvider {
     private readonly ca: Buffer,
   ) {}
 
-  /** `folder` has the files of `certify`. */
-  static async start(folder: string, redirectUri: string): Promise<CertifiedProvider> {
+  /** `dir` has the files of `certify`. */
+  static async start(dir: string, redirectUri: string): Promise<CertifiedProvider> {
     if (!installed) throw new Error(String(noCertifiedProvider));
-    const read = (name: string) => readFileSync(join(folder, name));
+    const read = (name: string) => readFileSync(join(dir, name));
     const server = createServer({ cert: read("server.pem"), key: read("server.key") });
     await once(server.listen(0, "127.0.0.1"), "listening");
     const started = new CertifiedProvider(server, read("ca.pem"));

@@ -11,7 +11,7 @@ const point = (at: number, cpu_percent: number): ChartPoint => ({
   sent_bytes_per_s: 0,
 });
 
-test("a line goes from edge to edge, and has a gap where nothing is known", () => {
+test("a line spans the full width and has a gap where samples are missing", () => {
   const points = [point(0, 0), point(10, 100), point(40, 250), point(50, 50)];
   const frame = { from: 0, end: 50, top: 100, width: 100, height: 11 };
   assert.equal(

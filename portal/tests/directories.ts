@@ -11,13 +11,13 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { freePort, until } from "./site.ts";
 
-/** Leaves `ca.pem`, and by that authority `server.pem` and `server.key` for 127.0.0.1. */
-export function certify(folder: string, otherAddress = "127.0.0.1"): void {
+/** Writes `ca.pem`, and `server.pem` and `server.key` for 127.0.0.1, signed by that CA. */
+export function certify(dir: string, otherAddress = "127.0.0.1"): void {
   const make = (name: string, more: string) =>
     execFileSync(
       "openssl",
       `req -x509 -newkey rsa:2048 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.pem ${more}`.trim().split(" "),
-      { cwd: folder, stdio: "ignore" },
+      { cwd: dir, stdio: "ignore" },
     );
   make("ca", "");
   const names = `subjectAltName=IP:127.0.0.1,IP:${otherAddress}`;
@@ -45,12 +45,12 @@ export class Slapd {
   private constructor(
     private readonly process: ChildProcess,
     readonly urls: [startTls: string, tls: string],
-    private readonly folder: string,
+    private readonly dir: string,
   ) {}
 
-  /** It shows nothing to strangers, takes nothing without TLS, and as Active Directory it takes a bind without a password. */
-  static async start(folder: string, name: string): Promise<Slapd> {
-    const [data, config] = [join(folder, name), join(folder, `${name}.conf`)];
+  /** The server denies anonymous reads, requires TLS and, like Active Directory, accepts a bind without a password. */
+  static async start(dir: string, name: string): Promise<Slapd> {
+    const [data, config] = [join(dir, name), join(dir, `${name}.conf`)];
     mkdirSync(data);
     writeFileSync(
       config,
@@ -58,8 +58,8 @@ export class Slapd {
         ...["core", "cosine", "nis", "inetorgperson"].map((schema) => `include /etc/ldap/schema/${schema}.schema`),
         "modulepath /usr/lib/ldap",
         "moduleload back_mdb",
-        `TLSCertificateFile ${folder}/server.pem`,
-        `TLSCertificateKeyFile ${folder}/server.key`,
+        `TLSCertificateFile ${dir}/server.pem`,
+        `TLSCertificateKeyFile ${dir}/server.key`,
         "security tls=1",
         "allow bind_anon_dn",
         "database mdb",
@@ -76,14 +76,14 @@ export class Slapd {
     const urls: [string, string] = [`ldap://127.0.0.1:${ports[0]}`, `ldaps://127.0.0.1:${ports[1]}`];
     const process = spawn("/usr/sbin/slapd", ["-d", "0", "-f", config, "-h", urls.join(" ")], { stdio: "ignore" });
     await until("slapd listens", () => once(connect(ports[1], "127.0.0.1").end(), "connect"));
-    return new Slapd(process, urls, folder);
+    return new Slapd(process, urls, dir);
   }
 
   /** Applies LDIF records, which add entries unless they have a `changetype`. `reader` may write everything. */
   modify(records: string[], uid = "reader"): void {
     execFileSync("ldapmodify", ["-a", "-x", "-H", this.urls[1], "-D", `uid=${uid},${BASE}`, "-w", `${uid}'s password`], {
       input: `${records.join("\n\n")}\n`,
-      env: { ...process.env, LDAPTLS_CACERT: join(this.folder, "ca.pem") },
+      env: { ...process.env, LDAPTLS_CACERT: join(this.dir, "ca.pem") },
     });
   }
 
@@ -95,7 +95,7 @@ export class Slapd {
 export const CLIENT = { id: "quorate", secret: "a secret: with+signs" };
 
 /** How an ID token differs from a good one. */
-export interface Lie {
+export interface TokenOverrides {
   claims?: object;
   alg?: string;
   key?: KeyObject;
@@ -107,18 +107,18 @@ export interface Lie {
 
 export const newKeys = () => generateKeyPairSync("rsa", { modulusLength: 2048 });
 
-/** Everybody who comes is dana. Her groups are told by the userinfo endpoint alone. */
+/** Authenticates every request as dana. Only the userinfo endpoint returns the groups. */
 export class Provider {
-  lie: Lie = {};
+  overrides: TokenOverrides = {};
   private readonly keys = newKeys();
   private readonly codes = new Map<string, URLSearchParams>();
 
   private constructor(private readonly server: Server) {
-    server.on("request", (request: IncomingMessage, response: ServerResponse) => void this.answer(request, response));
+    server.on("request", (request: IncomingMessage, response: ServerResponse) => void this.respond(request, response));
   }
 
-  static async start(folder: string): Promise<Provider> {
-    const server = createServer({ cert: readFileSync(join(folder, "server.pem")), key: readFileSync(join(folder, "server.key")) });
+  static async start(dir: string): Promise<Provider> {
+    const server = createServer({ cert: readFileSync(join(dir, "server.pem")), key: readFileSync(join(dir, "server.key")) });
     await once(server.listen(0, "127.0.0.1"), "listening");
     return new Provider(server);
   }
@@ -127,23 +127,23 @@ export class Provider {
     return `https://127.0.0.1:${(this.server.address() as AddressInfo).port}`;
   }
 
-  /** Where a browser that came to `url` is sent back to. */
+  /** Returns the redirect for the authorization request `url`. */
   authorize(url: string): URL {
-    const [asked, code] = [new URL(url, this.issuer).searchParams, randomUUID()];
-    this.codes.set(code, asked);
-    return new URL(`?${new URLSearchParams({ code, state: asked.get("state") ?? "" })}`, asked.get("redirect_uri") ?? "");
+    const [params, code] = [new URL(url, this.issuer).searchParams, randomUUID()];
+    this.codes.set(code, params);
+    return new URL(`?${new URLSearchParams({ code, state: params.get("state") ?? "" })}`, params.get("redirect_uri") ?? "");
   }
 
   stop(): void {
     this.server.close().closeAllConnections();
   }
 
-  private async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  private async respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const [{ url = "", headers }, { issuer }] = [request, this];
     if (url.startsWith("/authorize")) return void response.writeHead(302, { location: this.authorize(url).href }).end();
-    if (url === "/userinfo" && this.lie.userinfoStatus) return void response.writeHead(this.lie.userinfoStatus).end();
+    if (url === "/userinfo" && this.overrides.userinfoStatus) return void response.writeHead(this.overrides.userinfoStatus).end();
     const form = new URLSearchParams(await text(request));
-    const answers: Record<string, () => object> = {
+    const routes: Record<string, () => object> = {
       "/.well-known/openid-configuration": () => ({
         issuer,
         authorization_endpoint: `${issuer}/authorize`,
@@ -151,27 +151,27 @@ export class Provider {
         userinfo_endpoint: `${issuer}/userinfo`,
         jwks_uri: `${issuer}/keys`,
       }),
-      "/keys": () => ({ keys: [{ kty: "unheard of" }, { ...this.keys.publicKey.export({ format: "jwk" }), kid: "1" }] }),
+      "/keys": () => ({ keys: [{ kty: "unknown" }, { ...this.keys.publicKey.export({ format: "jwk" }), kid: "1" }] }),
       "/token": () => this.tokens(form, headers.authorization),
       "/userinfo": () => (headers.authorization === "Bearer access" ? { sub: "4711", groups: ["Auditors"] } : { error: "invalid_token" }),
     };
-    const body = answers[url]?.() ?? { error: "not_found" };
+    const body = routes[url]?.() ?? { error: "not_found" };
     response.writeHead("error" in body ? 400 : 200, { "content-type": "application/json" }).end(JSON.stringify(body));
   }
 
   private tokens(form: URLSearchParams, authorization = ""): object {
     if (authorization !== `Basic ${btoa(`${CLIENT.id}:${encodeURIComponent(CLIENT.secret)}`)}`) return { error: "invalid_client" };
     const code = form.get("code") ?? "";
-    const asked = this.codes.get(code);
+    const params = this.codes.get(code);
     this.codes.delete(code);
     const challenge = createHash("sha256")
       .update(form.get("code_verifier") ?? "")
       .digest("base64url");
-    if (asked?.get("code_challenge") !== challenge || asked.get("redirect_uri") !== form.get("redirect_uri"))
+    if (params?.get("code_challenge") !== challenge || params.get("redirect_uri") !== form.get("redirect_uri"))
       return { error: "invalid_grant" };
-    const { claims, alg = "RS256", key = this.keys.privateKey, macKey } = this.lie;
+    const { claims, alg = "RS256", key = this.keys.privateKey, macKey } = this.overrides;
     const dana = { sub: "4711", preferred_username: "Dana@example.com", name: "최다나" };
-    const good = { iss: this.issuer, aud: CLIENT.id, exp: Math.floor(Date.now() / 1000) + 300, nonce: asked.get("nonce"), ...dana };
+    const good = { iss: this.issuer, aud: CLIENT.id, exp: Math.floor(Date.now() / 1000) + 300, nonce: params.get("nonce"), ...dana };
     const signed = [
       { alg, kid: "1" },
       { ...good, ...claims },

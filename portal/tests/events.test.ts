@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { ERROR_KINDS, WARNING_KINDS } from "../src/event-filter.ts";
-import { button, hindrances, launch, rootOn, visit } from "./browser.ts";
+import { button, axeViolations, launch, rootOn, visit } from "./browser.ts";
 import { Site, until } from "./site.ts";
 
 test("the portal and SNMP traps give an event the same severity", () => {
@@ -16,7 +16,7 @@ test("the portal and SNMP traps give an event the same severity", () => {
 });
 
 test("a rejected start is a warning that the search, the VM's history and the overview show", async (context) => {
-  const site = await Site.make();
+  const site = await Site.create();
   context.after(() => site.close());
   const browser = await launch();
   context.after(() => browser.close());
@@ -34,8 +34,8 @@ test("a rejected start is a warning that the search, the VM's history and the ov
   await until("only the creation and the start of huge1 are listed", async () => assert.equal(await lines.count(), 2));
   await button(page, "Warnings and errors").click();
   await until("only the start is listed", async () => assert.equal(await lines.count(), 1));
-  assert.match(await failure("huge1").innerText(), /no host can run vm huge1/);
-  assert.deepEqual(await hindrances(page), []);
+  assert.match(await failure("huge1").innerText(), /no host can run VM huge1/);
+  assert.deepEqual(await axeViolations(page), []);
 
   for (const path of ["/vms/huge1", "/"]) {
     await page.goto(site.first.url + path);

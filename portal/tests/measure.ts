@@ -1,5 +1,5 @@
-// measure PROGRAMS VMS TABS HOSTS: a large site in a browser. Prints what a first page costs, how quick a search is, and what many open pages do to a host
-// that commits meanwhile.
+// measure PROGRAMS VMS TABS HOSTS: benchmarks a large site in a browser. Prints the cost of the first page load, the search latency,
+// and the effect of many open tabs on commit latency.
 
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -10,12 +10,12 @@ import { Site } from "./site.ts";
 const VMS = Number(process.argv[2] ?? 20_000);
 const TABS = Number(process.argv[3] ?? 50);
 const HOSTS = Number(process.argv[4] ?? 500);
-/** Voters and their heirs. One machine cannot run the others: they join, and are lost. */
+/** The voters and their replacements. One machine cannot run the other hosts, so they join and are then stopped. */
 const HOSTS_UP = 7;
 const CLIENTS = 8;
 const COMMITS = 400;
 
-const site = await Site.make();
+const site = await Site.create();
 const browser = await launch();
 try {
   const token = site.first.quorate("token", "create", "--purpose", "admin").trim();
@@ -24,10 +24,10 @@ try {
     while (joined < last) {
       const number = (joined += 1);
       const host = await site.add(`n${number}`);
-      await host.quorateBeside("join", (await site.first.quorateBeside("token", "create")).trim());
+      await host.quorateAsync("join", (await site.first.quorateAsync("token", "create")).trim());
       if (number > HOSTS_UP) {
         await host.stop();
-        rmSync(join(site.folder, host.name), { recursive: true });
+        rmSync(join(site.dir, host.name), { recursive: true });
       }
       if (number % 100 === 0) console.log(`${number} hosts`);
     }
@@ -68,34 +68,34 @@ try {
   console.log(`all hosts: ${ms(performance.now() - clicked)}`);
   await page.goBack();
 
-  const alone = await commits(token);
-  // One after the other: the browser shares its processors with the hosts.
+  const baseline = await commits(token);
+  // Open the tabs sequentially, because the browser shares the CPUs with the hosts.
   for (let open = 0; open < TABS; open += 1) {
     const tab = await page.context().newPage();
     await tab.goto(`${site.first.url}/vms`);
     await tab.locator('a[href="/vms/machine-1"]').first().waitFor();
   }
-  const beside = await commits(token);
-  console.log(`commits, p50 and p99: ${alone.map(ms).join(" and ")}; beside ${TABS} open pages ${beside.map(ms).join(" and ")}`);
+  const loaded = await commits(token);
+  console.log(`commits, p50 and p99: ${baseline.map(ms).join(" and ")}; with ${TABS} open pages ${loaded.map(ms).join(" and ")}`);
 } finally {
   await browser.close();
   await site.close();
 }
 
-/** Half and nearly all of them were answered within. */
+/** Returns the p50 and p99 commit latency in ms. */
 async function commits(token: string): Promise<number[]> {
-  const took: number[] = [];
+  const latencies: number[] = [];
   for (let commit = 0; commit < COMMITS; commit += 1) {
-    const began = performance.now();
+    const started = performance.now();
     await post("/v1/vms/machine-1", token, { spec: { vcpus: 1 + (commit % 4) } }, "PATCH");
-    took.push(performance.now() - began);
+    latencies.push(performance.now() - started);
   }
-  took.sort((a, b) => a - b);
-  return [0.5, 0.99].map((part) => took[Math.floor(took.length * part)] ?? 0);
+  latencies.sort((a, b) => a - b);
+  return [0.5, 0.99].map((part) => latencies[Math.floor(latencies.length * part)] ?? 0);
 }
 
 async function post(path: string, token: string, body: object, method = "POST"): Promise<void> {
-  const { detail } = await site.first.ask(method, path, body, { headers: { authorization: `Bearer ${token}` } });
+  const { detail } = await site.first.request(method, path, body, { headers: { authorization: `Bearer ${token}` } });
   if (detail !== undefined) throw new Error(`${path}: ${detail}`);
 }
 

@@ -1,4 +1,4 @@
-// The portal as people use it, against a true host.
+// End-to-end tests of the portal against a real host.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -6,22 +6,22 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
-import { button, type Cookies, cutWords, hindrances, isSidewaysScrolled, launch, linkOf, rootOn, visit } from "./browser.ts";
+import { button, type Cookies, clippedText, axeViolations, scrollsHorizontally, launch, linkOf, rootOn, visit } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { PROGRAMS, Site, until } from "./site.ts";
 
-/** Each with its heading in both languages, and what is there when all of its parts have come. */
+/** Each page with its heading in both languages, and a selector that matches once it has fully loaded. */
 const PAGES = [
-  { path: "/", en: "Overview", ko: "개요", whole: ".log li" },
-  { path: "/vms", en: "VMs", ko: "가상 머신", whole: ".rows .notice" },
-  { path: "/vms/web1", en: "web1", ko: "web1", whole: ".devices li" },
-  { path: "/hosts", en: "Hosts", ko: "호스트", whole: ".rows td" },
-  { path: "/hosts/n1", en: "n1", ko: "n1", whole: ".log li" },
-  { path: "/new-vm", en: "New VM", ko: "새 가상 머신", whole: ".create" },
-  { path: "/rehearse", en: "Rehearse a loss", ko: "장애 예행연습", whole: ".racks label" },
-  { path: "/storage", en: "Storage", ko: "스토리지", whole: ".aside" },
-  { path: "/events", en: "Events", ko: "이벤트", whole: ".log li" },
-  { path: "/people", en: "People", ko: "사용자", whole: ".aside code" },
+  { path: "/", en: "Overview", ko: "개요", loaded: ".log li" },
+  { path: "/vms", en: "VMs", ko: "가상 머신", loaded: ".rows .notice" },
+  { path: "/vms/web1", en: "web1", ko: "web1", loaded: ".devices li" },
+  { path: "/hosts", en: "Hosts", ko: "호스트", loaded: ".rows td" },
+  { path: "/hosts/n1", en: "n1", ko: "n1", loaded: ".log li" },
+  { path: "/new-vm", en: "Create VM", ko: "가상 머신 생성", loaded: ".create" },
+  { path: "/rehearse", en: "Simulate host failure", ko: "호스트 장애 시뮬레이션", loaded: ".racks label" },
+  { path: "/storage", en: "Storage", ko: "스토리지", loaded: ".aside" },
+  { path: "/events", en: "Events", ko: "이벤트", loaded: ".log li" },
+  { path: "/people", en: "Users", ko: "사용자", loaded: ".aside code" },
 ] as const;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202egnp.exe";
 
@@ -31,12 +31,12 @@ let cookies: Cookies;
 const sheet = new Sheet();
 
 before(async () => {
-  site = await Site.make();
+  site = await Site.create();
   browser = await launch();
   const { first } = site;
   const kernel = site.image("kernel");
   first.quorate("vm", "create", "web1", "--kernel", kernel, "--disk", `id=root,path=${site.image(HOSTILE)}`);
-  // No host has so much memory: it waits, and says why.
+  // No host has this much memory, so the VM waits and shows the reason.
   first.quorate("vm", "create", "waits", "--kernel", kernel, "--memory", "1024GiB", "--run-strategy", "always");
   first.quorate("vm", "create", "서버", "--kernel", kernel);
   cookies = await rootOn(browser, site.first);
@@ -48,68 +48,68 @@ after(async () => {
   await site.close();
 });
 
-async function open(page: Page, { path, whole, ...headings }: (typeof PAGES)[number], language: "en" | "ko" = "en"): Promise<void> {
+async function open(page: Page, { path, loaded, ...headings }: (typeof PAGES)[number], language: "en" | "ko" = "en"): Promise<void> {
   await page.goto(site.first.url + path);
   await page.getByRole("heading", { name: headings[language], exact: true, level: 1 }).waitFor();
-  await page.locator(whole).first().waitFor();
+  await page.locator(loaded).first().waitFor();
 }
 
 test("the link of `quorate web` signs in, once", async () => {
   const once = linkOf(site.first);
-  const { page, context, complaints } = await visit(browser);
+  const { page, context, consoleErrors } = await visit(browser);
   await page.goto(once);
   await page.getByRole("heading", { name: "Overview" }).waitFor();
-  assert.equal(new URL(page.url()).hash, "", "the secret is out of the address bar");
-  assert.deepEqual(complaints(), []);
+  assert.equal(new URL(page.url()).hash, "", "the secret is removed from the address bar");
+  assert.deepEqual(consoleErrors(), []);
   await context.close();
 
   const late = await visit(browser);
   await late.page.goto(once);
   await late.page.getByRole("alert").waitFor();
   await sheet.take(late.page, "sign-in");
-  assert.deepEqual(await hindrances(late.page), []);
+  assert.deepEqual(await axeViolations(late.page), []);
   await late.context.close();
 });
 
 for (const theme of ["light", "dark"] as const) {
-  test(`pages are for everybody, ${theme}`, async () => {
-    const { page, context, complaints } = await visit(browser, { theme, as: cookies });
-    for (const place of PAGES) {
-      await open(page, place);
-      await sheet.take(page, `${place.path} ${theme}`);
-      assert.deepEqual(await hindrances(page), [], place.path);
-      assert.deepEqual(complaints(), [], place.path);
+  test(`pages are accessible, ${theme}`, async () => {
+    const { page, context, consoleErrors } = await visit(browser, { theme, as: cookies });
+    for (const entry of PAGES) {
+      await open(page, entry);
+      await sheet.take(page, `${entry.path} ${theme}`);
+      assert.deepEqual(await axeViolations(page), [], entry.path);
+      assert.deepEqual(consoleErrors(), [], entry.path);
     }
     await context.close();
   });
 }
 
 for (const language of ["en", "ko"] as const) {
-  test(`pages fit a phone and a desk, ${language}`, async () => {
+  test(`pages fit phone and desktop widths, ${language}`, async () => {
     for (const width of [320, 1280]) {
-      const { page, context, complaints } = await visit(browser, { language, width, as: cookies });
-      for (const place of PAGES) {
-        await open(page, place, language);
-        if (width === 320 || language === "ko") await sheet.take(page, `${place.path} ${language} ${width}`);
-        assert.equal(await isSidewaysScrolled(page), false, `${place.path} scrolls sideways at ${width} px`);
-        assert.deepEqual(await cutWords(page), [], `${place.path} at ${width} px`);
-        assert.deepEqual(complaints(), [], place.path);
+      const { page, context, consoleErrors } = await visit(browser, { language, width, as: cookies });
+      for (const entry of PAGES) {
+        await open(page, entry, language);
+        if (width === 320 || language === "ko") await sheet.take(page, `${entry.path} ${language} ${width}`);
+        assert.equal(await scrollsHorizontally(page), false, `${entry.path} scrolls sideways at ${width} px`);
+        assert.deepEqual(await clippedText(page), [], `${entry.path} at ${width} px`);
+        assert.deepEqual(consoleErrors(), [], entry.path);
       }
       await context.close();
     }
   });
 }
 
-test("what others named is text", async () => {
+test("user-supplied names are rendered as plain text", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/vms/web1`);
-  // The character that would turn the text around is shown as one that cannot be shown.
+  // The bidi override is shown as the replacement character.
   await page.getByText("<img src=x onerror=alert(1)>\ufffdgnp.exe").first().waitFor();
   assert.equal(await page.locator("img").count(), 0);
   await context.close();
 });
 
-test("a VM that somebody creates appears by itself, and moves no row under the pointer", async () => {
+test("a new VM appears without a reload and shifts no row under the pointer", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/vms`);
   const names = page.locator(".rows td.col-name");
@@ -128,16 +128,16 @@ test("a VM that somebody creates appears by itself, and moves no row under the p
   await context.close();
 });
 
-test("a month comes from the warehouse on another host, and without one the page says what to start", async () => {
+test("monthly charts come from dwhd on another host, and without dwhd the page names the service", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/hosts/n1`);
   await button(page, "Year").click();
   await page.getByText("systemctl status dwhd").waitFor();
 
-  const [file, hourMs] = [join(site.folder, "dwh.db"), 3_600_000];
+  const [file, hourMs] = [join(site.dir, "dwh.db"), 3_600_000];
   const options = ["--socket", site.second.socket, "--database", `sqlite:${file}`];
   execFileSync(join(PROGRAMS, "dwhd"), [...options, "catchup"], { stdio: "ignore" });
-  // No test lasts a month, so its hours are written as they would have been.
+  // Insert a month of hourly samples directly, because the test cannot wait for them.
   const month = `WITH RECURSIVE ago(hours) AS (SELECT 6 UNION SELECT hours + 1 FROM ago WHERE hours < 720)
     INSERT INTO host_hour (at_ms, host, status, status_ms, ms, cpu, memory)
     SELECT (${Date.now()} / ${hourMs} - hours) * ${hourMs}, entity, 1, ${hourMs}, ${hourMs}, 10 + 5 * abs(hours % 24 - 12), 42 FROM ago, entity WHERE name = 'host/1'`;
@@ -150,11 +150,11 @@ test("a month comes from the warehouse on another host, and without one the page
   await page.locator(".charts").hover();
   await page.locator(".charts").getByText("42 %").waitFor();
   await sheet.take(page, "a month");
-  assert.deepEqual(await hindrances(page), []);
+  assert.deepEqual(await axeViolations(page), []);
   await context.close();
 });
 
-test("the keyboard alone leads to a VM's page", async () => {
+test("a VM's page is reachable with the keyboard only", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/vms`);
   await page.getByRole("link", { name: "web1" }).waitFor();
@@ -174,15 +174,15 @@ test("the keyboard alone leads to a VM's page", async () => {
   await context.close();
 });
 
-// The last one: it takes the host away.
-test("without its host the page says how old it is, and goes on when the host is back", async () => {
+// This test must be last, because it stops the host.
+test("the page shows its last update time while its host is down, and reconnects afterwards", async () => {
   const { page, context } = await visit(browser, { as: cookies });
   await page.goto(`${site.first.url}/vms`);
   await page.getByRole("button", { name: /^Live/ }).waitFor();
   await site.first.stop();
-  await page.getByText(/What you see is as of \d\d:\d\d:\d\d/).waitFor({ timeout: 15_000 });
-  await sheet.take(page, "old");
-  assert.deepEqual(await hindrances(page), []);
+  await page.getByText(/Last updated at \d\d:\d\d:\d\d/).waitFor({ timeout: 15_000 });
+  await sheet.take(page, "stale");
+  assert.deepEqual(await axeViolations(page), []);
   assert.equal(await page.getByRole("link", { name: "n2", exact: true }).getAttribute("href"), `${site.hosts[1]?.url ?? ""}/vms`);
   await page.getByRole("link", { name: "web1" }).waitFor();
   await site.first.start();

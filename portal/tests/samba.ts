@@ -1,4 +1,4 @@
-// An Active Directory domain controller by Debian's Samba, with only its LDAP service, on a loopback address of its own.
+// An Active Directory domain controller (Debian's Samba) that runs only its LDAP service, on a dedicated loopback address.
 
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
@@ -15,21 +15,21 @@ export const AD_PASSWORD = "Correct-horse-7";
 export const noSamba =
   (!existsSync("/usr/sbin/samba") && "samba-ad-dc is not installed") || (process.getuid?.() !== 0 && "Samba needs root for port 636");
 
-/** Samba's ports are fixed, so each run has another address. */
+/** Samba's ports are fixed, so each run uses a different address. */
 export const SAMBA_ADDRESS = `127.77.${randomInt(256)}.${randomInt(1, 255)}`;
 
 export class Samba {
   private constructor(
     private readonly process: ChildProcess,
-    private readonly folder: string,
+    private readonly dir: string,
   ) {}
 
-  /** The domain is CORP, or corp.example.com. `folder` has the files of `certify`. */
-  static async start(folder: string): Promise<Samba> {
-    const home = join(folder, "samba");
+  /** The domain is CORP, or corp.example.com. `dir` has the files of `certify`. */
+  static async start(dir: string): Promise<Samba> {
+    const home = join(dir, "samba");
     const config = join(home, "smb.conf");
     mkdirSync(home);
-    chmodSync(join(folder, "server.key"), 0o600);
+    chmodSync(join(dir, "server.key"), 0o600);
     const directories = [
       "private dir",
       "binddns dir",
@@ -52,9 +52,9 @@ export class Samba {
       // Not every file system has the extended attributes that the ACLs of sysvol need.
       "vfs objects = acl_xattr xattr_tdb",
       `xattr_tdb:file = ${home}/xattr.tdb`,
-      `tls certfile = ${folder}/server.pem`,
-      `tls keyfile = ${folder}/server.key`,
-      `tls cafile = ${folder}/ca.pem`,
+      `tls certfile = ${dir}/server.pem`,
+      `tls keyfile = ${dir}/server.key`,
+      `tls cafile = ${dir}/ca.pem`,
     ];
     const shares = ["[sysvol]", `path = ${home}/sysvol`, "[netlogon]", `path = ${home}/sysvol/corp.example.com/scripts`];
     writeFileSync(config, ["[global]", ...settings, ...shares, ""].join("\n"));
@@ -62,7 +62,7 @@ export class Samba {
     execFileSync("samba-tool", [...provision.split(" "), "--adminpass", AD_PASSWORD, "-s", config], { stdio: "pipe" });
     const process = spawn("/usr/sbin/samba", ["--foreground", "--no-process-group", "--model=single", "-s", config], { stdio: "ignore" });
     await until(`Samba listens; its log is ${home}/log`, () => once(connect(636, SAMBA_ADDRESS).end(), "connect"), 120);
-    return new Samba(process, folder);
+    return new Samba(process, dir);
   }
 
   get url(): string {
@@ -73,7 +73,7 @@ export class Samba {
   modify(records: string[]): void {
     execFileSync("ldapmodify", ["-a", "-x", "-H", this.url, "-D", "Administrator@corp.example.com", "-w", AD_PASSWORD], {
       input: `${records.join("\n\n")}\n`,
-      env: { ...process.env, LDAPTLS_CACERT: join(this.folder, "ca.pem") },
+      env: { ...process.env, LDAPTLS_CACERT: join(this.dir, "ca.pem") },
     });
   }
 

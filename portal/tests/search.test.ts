@@ -27,24 +27,24 @@ const found = (query: string, limit = 100, by: "name" | "memory" = "name", down 
   return [rows.map((row) => row.name).join(" "), count];
 };
 
-test("names come as people count, and only the first of them", () => {
+test("names are sorted naturally and limited", () => {
   assert.deepEqual(found("web"), ["web2 web10", 2]);
   assert.deepEqual(found("", 2), ["db1 web2", 4]);
   assert.deepEqual(found("", 1, "memory", true), ["db1", 4]);
 });
 
-test("all words must match, each anywhere or in the field that it names", () => {
+test("all terms must match, in any field or in the named field", () => {
   assert.deepEqual(found("WEB 2001:db8"), ["web2", 1]);
   assert.deepEqual(found("host:n1"), ["web2", 1]);
   assert.deepEqual(found("host:n"), ["", 0]);
   assert.deepEqual(found("debian 13"), ["db1", 1]);
 });
 
-test("a status is found by its name in the API and by the page's", () => {
+test("a status matches by its API name and by its localized name", () => {
   assert.deepEqual(found("status:paused"), ["db1", 1]);
   assert.deepEqual(found("status:일시"), ["db1", 1]);
 });
 
-test("Hangul is found however its syllables are written", () => {
+test("Hangul matches in any Unicode normalization form", () => {
   assert.deepEqual(found("서버".normalize("NFD")), ["서버", 1]);
 });

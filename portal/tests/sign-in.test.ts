@@ -1,4 +1,4 @@
-// Sign-in through the API against OpenLDAP, Samba's Active Directory and two OpenID Connect providers: who gets which account and groups.
+// Sign-in through the API against OpenLDAP, Samba's Active Directory and two OpenID Connect providers: account and group mapping.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -10,9 +10,9 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { createServer, connect as connectTls } from "node:tls";
 import { CertifiedProvider, noCertifiedProvider } from "./certified-provider.ts";
-import { BASE, certify, CLIENT, type Lie, person, Provider, READER, Slapd } from "./directories.ts";
+import { BASE, certify, CLIENT, type TokenOverrides, person, Provider, READER, Slapd } from "./directories.ts";
 import { AD_BASE, AD_PASSWORD, noSamba, Samba, SAMBA_ADDRESS } from "./samba.ts";
-import { type Answer, PROGRAMS, Site, until } from "./site.ts";
+import { type ApiResponse, PROGRAMS, Site, until } from "./site.ts";
 
 const PROXY = "127.0.3.1";
 
@@ -21,19 +21,19 @@ let slapd: Slapd;
 let provider: Provider;
 
 const quorate = (line: string, ...more: string[]) => site.first.quorate(...line.split(" "), ...more);
-const file = (name: string) => join(site.folder, name);
-/** Without blocking this process, whose servers the command needs. */
-const setDirectory = (line: string) => site.first.quorateBeside(...`directory ${line} --ca-file ${file("ca.pem")}`.split(" "));
+const file = (name: string) => join(site.dir, name);
+/** Runs asynchronously, because the command connects to servers in this process. */
+const setDirectory = (line: string) => site.first.quorateAsync(...`directory ${line} --ca-file ${file("ca.pem")}`.split(" "));
 const setLdap = (name: string, urls: string) =>
   setDirectory(`set-ldap ${name} --url ${urls} --base-dn ${BASE} --bind-dn ${READER} --secret-file ${file("bind")}`);
 const setOidc = (issuer: string) =>
   setDirectory(`set-oidc sso --issuer ${issuer} --client-id ${CLIENT.id} --secret-file ${file("client")}`);
 
 before(async () => {
-  site = await Site.make(["ldap_recheck_s = 1", `trusted_proxies = ["${PROXY}"]`]);
-  certify(site.folder, SAMBA_ADDRESS);
-  slapd = await Slapd.start(site.folder, "ldap");
-  provider = await Provider.start(site.folder);
+  site = await Site.create(["ldap_recheck_s = 1", `trusted_proxies = ["${PROXY}"]`]);
+  certify(site.dir, SAMBA_ADDRESS);
+  slapd = await Slapd.start(site.dir, "ldap");
+  provider = await Provider.start(site.dir);
   writeFileSync(file("bind"), "reader's password");
   writeFileSync(file("client"), CLIENT.secret);
   await setLdap("corp", slapd.urls[1]);
@@ -50,23 +50,23 @@ after(async () => {
 
 let attempts = 0;
 
-/** Each from an address of its own, because failures are limited by address. */
-function post(method: string, body: object, localAddress = `127.0.1.${(attempts += 1)}`): Promise<Answer> {
-  return site.second.ask("POST", `/v1/session/${method}`, body, { localAddress });
+/** Each request uses a new source address, because failures are rate-limited by address. */
+function post(method: string, body: object, localAddress = `127.0.1.${(attempts += 1)}`): Promise<ApiResponse> {
+  return site.second.request("POST", `/v1/session/${method}`, body, { localAddress });
 }
 
 /** `USER ROLE`, or the error. */
-const outcome = (answer: Answer) => answer.detail ?? `${answer.name ?? ""} ${answer.purpose ?? ""}`;
+const outcome = (response: ApiResponse) => response.detail ?? `${response.name ?? ""} ${response.purpose ?? ""}`;
 
 async function byPassword(user: string, password = `${user}'s password`, directory = "corp"): Promise<string> {
   return outcome(await post("password", { directory, user, password }));
 }
 
-async function byOidc(sub: string, name: string, claims: object = { groups: ["admins"] }, lie: Lie = {}): Promise<string> {
-  provider.lie = { ...lie, claims: { sub, preferred_username: name, ...claims } };
-  const trip = { directory: "sso", redirect_uri: `${site.second.url}/signed-in` };
-  const { url = "", verifier } = await post("oidc/start", trip);
-  return outcome(await post("oidc", { ...trip, verifier, code: provider.authorize(url).searchParams.get("code") }));
+async function byOidc(sub: string, name: string, claims: object = { groups: ["admins"] }, overrides: TokenOverrides = {}): Promise<string> {
+  provider.overrides = { ...overrides, claims: { sub, preferred_username: name, ...claims } };
+  const flow = { directory: "sso", redirect_uri: `${site.second.url}/signed-in` };
+  const { url = "", verifier } = await post("oidc/start", flow);
+  return outcome(await post("oidc", { ...flow, verifier, code: provider.authorize(url).searchParams.get("code") }));
 }
 
 function groupsOf(name: string): string[] | undefined {
@@ -111,7 +111,7 @@ test("a look-alike name does not get the role that waits for another user", asyn
     [...twin, "userPassword: twin's password"].join("\n"),
   ]);
   quorate("role grant admin --user boss@corp");
-  assert.match(await byPassword("twin"), /twin@corp.*no role here/);
+  assert.match(await byPassword("twin"), /twin@corp.*has no role;/);
 });
 
 test("a disabled LDAP user does not return under another uid", async () => {
@@ -121,7 +121,7 @@ test("a disabled LDAP user does not return under another uid", async () => {
   assert.match(await byPassword("alias", "alice's password"), /alice@corp.*disabled/);
 });
 
-test("disabling a mistyped user fails and creates nobody", () => {
+test("disabling a mistyped user fails and creates no user", () => {
   quorate("user set eve@corp");
   assert.throws(() => quorate("user set eve --disable"), { status: 3, message: /you may mean eve@corp/ });
   assert.throws(() => quorate("user set eve --group ops"), { status: 3 });
@@ -133,25 +133,25 @@ test("disabling a mistyped user fails and creates nobody", () => {
   quorate("user set eve --disable");
 });
 
-test("user add creates a user and never changes one", () => {
-  quorate("user add omar --group ops");
-  assert.throws(() => quorate("user add Omar --group admins"), /exists already/);
+test("user create creates a user and never changes one", () => {
+  quorate("user create omar --group ops");
+  assert.throws(() => quorate("user create Omar --group admins"), /already exists/);
   assert.deepEqual(groupsOf("omar@local"), ["ops@local"]);
 });
 
 test("user set reports that it created a user, and names a similar one", () => {
-  quorate("user add margaret");
+  quorate("user create margaret");
   const run = (name: string) =>
     spawnSync(join(PROGRAMS, "quorate"), ["--socket", site.first.socket, "user", "set", name, "--full-name", "M"], { encoding: "utf8" });
   const [typo, known] = [run("margret"), run("margaret")];
   assert.deepEqual([typo.status, known.status, known.stderr], [0, 0, ""]);
-  assert.match(typo.stdout, /user margret@local is created/);
+  assert.match(typo.stdout, /user margret@local created/);
   assert.match(typo.stderr, /if you meant margaret@local/);
-  assert.match(known.stdout, /user margaret is set/);
+  assert.match(known.stdout, /user margaret updated/);
 });
 
 test("OIDC groups are compared with their case, and the received groups are logged", async () => {
-  assert.match(await byOidc("9", "max", { groups: ["ADMINS"] }), /no role here/);
+  assert.match(await byOidc("9", "max", { groups: ["ADMINS"] }), /has no role;/);
   const log = site.hosts.map(({ name }) => readFileSync(file(`${name}/log`), "utf8")).join("");
   assert.match(log, /a directory authenticated a user.*ADMINS/);
   quorate("role grant viewer --group ADMINS@sso");
@@ -189,7 +189,7 @@ test("a role for a DN applies to that group only", async () => {
   quorate("role grant operator --group", "CN=DBA, DC=example, DC=com@corp");
   assert.equal(await byPassword("pia"), "pia@corp operator");
   assert.deepEqual(groupsOf("pia@corp"), [`${real}@corp`, "dba@corp"]);
-  assert.match(await byPassword("quinn"), /no role here/);
+  assert.match(await byPassword("quinn"), /has no role;/);
   assert.match(quorate("role list"), /cn=dba,/);
   quorate("role revoke --group", "CN=DBA, DC=example, DC=com@corp");
   assert.doesNotMatch(quorate("role list"), /cn=dba,/);
@@ -227,9 +227,9 @@ test("filters restrict the users and groups of an LDAP directory, and directory 
     problems: [],
   });
   assert.match(quorate("directory test bob@it"), /does not match the user filter/);
-  assert.throws(() => quorate("directory test nobody@it"), { status: 3 });
+  assert.throws(() => quorate("directory test unknown@it"), { status: 3 });
   const headers = { authorization: `Bearer ${quorate("token create --purpose operator").trim()}` };
-  const denied = await site.first.ask("GET", "/v1/directories/it/users/rosa", {}, { headers: { ...headers, "content-length": 2 } });
+  const denied = await site.first.request("GET", "/v1/directories/it/users/rosa", {}, { headers: { ...headers, "content-length": 2 } });
   assert.equal(denied.status, 403);
 
   assert.equal(await signIn("sam"), "sam@it viewer");
@@ -266,11 +266,11 @@ test("LDAP groups count through nesting, by their RDN, and by each uid", async (
   assert.deepEqual(groupsOf("frank@corp"), ["inner@corp", "outer@corp", "unix@corp"]);
 });
 
-test("the second LDAP server is used when the first is silent after the TLS handshake", async (context) => {
-  let isSilent = false;
+test("the second LDAP server is used when the first hangs after the TLS handshake", async (context) => {
+  let isHung = false;
   const proxy = createServer({ cert: readFileSync(file("server.pem")), key: readFileSync(file("server.key")) }, (client) => {
     client.on("error", () => client.destroy());
-    if (isSilent) return void client.resume();
+    if (isHung) return void client.resume();
     const socket = connect(Number(new URL(slapd.urls[1]).port), "127.0.0.1");
     const server = connectTls({ socket, host: "127.0.0.1", ca: readFileSync(file("ca.pem")) });
     client.pipe(server.on("error", () => client.destroy())).pipe(client);
@@ -279,9 +279,9 @@ test("the second LDAP server is used when the first is silent after the TLS hand
   context.after(() => proxy.close());
   await setLdap("pair", `ldaps://127.0.0.1:${(proxy.address() as AddressInfo).port},${slapd.urls[1]}`);
   // A grant to a known user skips the lookup, which the proxy could not serve while this process waits.
-  quorate("user add bob@pair");
+  quorate("user create bob@pair");
   quorate("role grant viewer --user bob@pair");
-  isSilent = true;
+  isHung = true;
   assert.equal(await byPassword("bob", "bob's password", "pair"), "bob@pair viewer");
 });
 
@@ -294,7 +294,7 @@ test("only failed sign-ins count towards the limit of an address", async () => {
 });
 
 test("an outage of a directory does not lock out the local users of an address", async () => {
-  const stopped = await Slapd.start(site.folder, "stopped");
+  const stopped = await Slapd.start(site.dir, "stopped");
   await setLdap("down", stopped.urls[1]).finally(() => stopped.stop());
   assert.match(quorate("-o json role grant viewer --group unchecked@down"), /cannot check that group unchecked@down exists/);
   assert.match(quorate("-o json role grant operator --group unchecked@down"), /cannot check that group unchecked@down exists/);
@@ -305,14 +305,14 @@ test("an outage of a directory does not lock out the local users of an address",
   quorate(`user set fallback --password-file ${file("local")}`);
   const from = async (directory: string) =>
     outcome(await post("password", { directory, user: "fallback", password: "a local password" }, "127.0.2.2"));
-  for (let count = 0; count < 12; count += 1) assert.match(await from("down"), /not reached/);
+  for (let count = 0; count < 12; count += 1) assert.match(await from("down"), /cannot reach/);
   assert.equal(await from("local"), "fallback@local user");
 });
 
 test("behind a trusted proxy, each client has its own limit", async () => {
   const from = async (localAddress: string, client: string) => {
     const options = { localAddress, headers: { "x-forwarded-for": client } };
-    return outcome(await site.second.ask("POST", "/v1/session", { secret: "a guess" }, options));
+    return outcome(await site.second.request("POST", "/v1/session", { secret: "a guess" }, options));
   };
   for (let count = 0; count < 10; count += 1) await from(PROXY, "192.0.2.1");
   assert.match(await from(PROXY, "192.0.2.1"), /^192.0.2.1 has made too many/);
@@ -327,7 +327,7 @@ test("a user attribute that no entry has is rejected", async () => {
 });
 
 test("a token follows the groups, the rename and the deletion of its LDAP account, but not an outage", async (context) => {
-  const other = await Slapd.start(site.folder, "outage");
+  const other = await Slapd.start(site.dir, "outage");
   context.after(() => other.stop());
   await setLdap("outage", other.urls[1]);
   quorate("role grant viewer --user bob@outage");
@@ -354,16 +354,16 @@ test("an ID token for other clients, from the future or without a subject is rej
   assert.match(await byOidc("2", "gil", { groups, aud: [CLIENT.id, "wiki"] }), /also for another client/);
   assert.match(await byOidc("2", "gil", { groups, nbf: Math.floor(Date.now() / 1000) + 3600 }), /not valid yet/);
   assert.match(await byOidc("", "gil"), /sub claim is empty/);
-  assert.match(await byOidc("2", "gil", { groups: [" admins"] }), /no role here/);
+  assert.match(await byOidc("2", "gil", { groups: [" admins"] }), /has no role;/);
   assert.equal(await byOidc("2", "gil", { groups, aud: [CLIENT.id, "wiki"], azp: CLIENT.id }), "gil@sso admin");
 });
 
 test("an ID token may be signed with the client secret, and with no other", async () => {
   assert.equal(await byOidc("3", "hana", undefined, { alg: "HS256", macKey: CLIENT.secret }), "hana@sso admin");
-  assert.match(await byOidc("3", "hana", undefined, { alg: "HS256", macKey: "a guess" }), /ID token is refused/);
+  assert.match(await byOidc("3", "hana", undefined, { alg: "HS256", macKey: "a guess" }), /ID token is invalid/);
 });
 
-test("without groups from the provider, a role by name works and others are told the cause", async () => {
+test("without groups from the provider, a role by name works and other users see the cause", async () => {
   const overage = { _claim_names: { groups: "src1" } };
   assert.match(await byOidc("4", "ines", {}, { userinfoStatus: 401 }), /no groups claim.*userinfo/);
   assert.match(await byOidc("4", "ines", overage), /group overage.*assigned to the application/);
@@ -378,12 +378,12 @@ test("without groups from the provider, a role by name works and others are told
 test("an outage of the userinfo endpoint fails the sign-in and keeps the stored groups", async () => {
   quorate("role grant viewer --user lena@sso");
   assert.equal(await byOidc("8", "lena"), "lena@sso admin");
-  assert.match(await byOidc("8", "lena", {}, { userinfoStatus: 503 }), /userinfo answers 503/);
+  assert.match(await byOidc("8", "lena", {}, { userinfoStatus: 503 }), /userinfo returned 503/);
   assert.deepEqual(groupsOf("lena@sso"), ["admins@sso"]);
 });
 
 test("a directory with users cannot be pointed at another issuer", async (context) => {
-  const other = await Provider.start(site.folder);
+  const other = await Provider.start(site.dir);
   context.after(() => other.stop());
   assert.equal(await byOidc("5", "jo"), "jo@sso admin");
   await assert.rejects(setOidc(other.issuer), /their ids are valid only there/);
@@ -391,31 +391,31 @@ test("a directory with users cannot be pointed at another issuer", async (contex
 });
 
 test("a user of oidc-provider gets their groups and keeps the account after a rename", { skip: noCertifiedProvider }, async (context) => {
-  const trip = { directory: "certified", redirect_uri: `${site.second.url}/signed-in` };
-  const certified = await CertifiedProvider.start(site.folder, trip.redirect_uri);
+  const flow = { directory: "certified", redirect_uri: `${site.second.url}/signed-in` };
+  const certified = await CertifiedProvider.start(site.dir, flow.redirect_uri);
   context.after(() => certified.stop());
   const client = `--client-id ${CLIENT.id} --secret-file ${file("client")}`;
   await setDirectory(`set-oidc certified --issuer ${certified.issuer} ${client} --scopes profile,groups`);
   quorate("role grant operator --group /ops@certified");
   const signIn = async (sub: string, name: string, groups: string[]) => {
     certified.accounts.set(sub, { preferred_username: name, groups });
-    const { url = "", state, verifier } = await post("oidc/start", trip);
+    const { url = "", state, verifier } = await post("oidc/start", flow);
     const { searchParams } = await certified.authorize(url, sub);
     assert.equal(searchParams.get("state"), state);
-    return outcome(await post("oidc", { ...trip, verifier, code: searchParams.get("code") }));
+    return outcome(await post("oidc", { ...flow, verifier, code: searchParams.get("code") }));
   };
   assert.equal(await signIn("id-1", "uma", ["/ops", "/lunch"]), "uma@certified operator");
   assert.deepEqual(groupsOf("uma@certified"), ["/lunch@certified", "/ops@certified"]);
   assert.equal(await signIn("id-1", "uma.cho", ["/ops"]), "uma@certified operator");
   assert.deepEqual([groupsOf("uma@certified"), groupsOf("uma.cho@certified")], [["/ops@certified"], undefined]);
-  assert.match(await signIn("id-2", "uma", ["/ops"]), /another person had this name/);
+  assert.match(await signIn("id-2", "uma", ["/ops"]), /belonged to a different directory account/);
 });
 
 test(
   "Active Directory checks the domain, explains account problems and counts security groups only",
   { skip: noSamba },
   async (context) => {
-    const samba = await Samba.start(site.folder);
+    const samba = await Samba.start(site.dir);
     context.after(() => samba.stop());
     const dn = (name: string) => `cn=${name},cn=Users,${AD_BASE}`;
     const entry = (name: string, ...lines: string[]) => [`dn: ${dn(name)}`, `sAMAccountName: ${name}`, ...lines].join("\n");
@@ -447,7 +447,7 @@ test(
       ["alice@example.org", AD_PASSWORD, /password is wrong/],
       ["fresh", AD_PASSWORD, /password must be changed/],
       ["gone", AD_PASSWORD, /account is disabled/],
-      // Without the password, nobody learns the state of an account.
+      // The state of an account is not revealed without its password.
       ["fresh", "a guess", /password is wrong/],
       ["gone", "a guess", /password is wrong/],
     ];

@@ -1,4 +1,4 @@
-// A site of real hosts on this machine's loopback, in a folder of its own, by the programs that were built. Its VMs need not run.
+// A site of real hostd processes on loopback, in a temporary directory, using the built binaries. Its VMs need not run.
 
 import { type ChildProcess, execFile, execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -14,8 +14,8 @@ import { promisify } from "node:util";
 
 export const PROGRAMS = process.env.QUORATE_PROGRAMS ?? "";
 
-/** Runs a program without this machine's control groups and systemd: there a guest's group on one host would be its group on all. */
-const APART = [
+/** Hides this machine's cgroups and systemd from a process. Otherwise all hosts would share the cgroup of a guest. */
+const ISOLATED = [
   "unshare",
   "--mount",
   "sh",
@@ -24,19 +24,19 @@ const APART = [
   "sh",
 ] as const;
 
-/** Why no guest can move between these hosts. */
-export const noMoves = spawnSync(APART[0], [...APART.slice(1), "true"]).status !== 0 && "only root can make mount namespaces";
+/** The skip reason if guests cannot migrate between these hosts. */
+export const noMigration = spawnSync(ISOLATED[0], [...ISOLATED.slice(1), "true"]).status !== 0 && "only root can create mount namespaces";
 
-/** The texts in an answer of the API; a refusal has a `detail`. */
-export type Answer = Partial<Record<string, string>>;
+/** The string fields of an API response. An error has a `detail`. */
+export type ApiResponse = Partial<Record<string, string>>;
 
-const given = new Set<number>();
+const usedPorts = new Set<number>();
 
-/** A host that was stopped keeps its address in the site. */
+/** Never reuses a port, because a stopped host keeps its address in the site. */
 async function newPort(): Promise<number> {
   const port = await freePort();
-  if (given.has(port)) return newPort();
-  given.add(port);
+  if (usedPorts.has(port)) return newPort();
+  usedPorts.add(port);
   return port;
 }
 
@@ -45,7 +45,7 @@ export class Host {
 
   private constructor(
     readonly name: string,
-    private readonly folder: string,
+    private readonly dir: string,
     readonly port: number,
   ) {}
 
@@ -53,14 +53,14 @@ export class Host {
     const host = new Host(name, join(site, name), await newPort());
     const images = join(site, "images");
     mkdirSync(images, { recursive: true });
-    mkdirSync(join(host.folder, "run"), { recursive: true });
+    mkdirSync(join(host.dir, "run"), { recursive: true });
     writeFileSync(
-      join(host.folder, "hostd.toml"),
+      join(host.dir, "hostd.toml"),
       [
         `name = "${name}"`,
         `address = "127.0.0.1:${host.port}"`,
-        `data_dir = "${host.folder}/data"`,
-        `run_dir = "${host.folder}/run"`,
+        `data_dir = "${host.dir}/data"`,
+        `run_dir = "${host.dir}/run"`,
         `allowed_paths = ["${images}"]`,
         `vmm = "${PROGRAMS}/vmm"`,
         "reserved_memory_mib = 256",
@@ -75,66 +75,66 @@ export class Host {
   }
 
   get socket(): string {
-    return join(this.folder, "run/hostd.sock");
+    return join(this.dir, "run/hostd.sock");
   }
 
   async start(): Promise<void> {
-    const log = openSync(join(this.folder, "log"), "a");
-    const [program, ...words] = [...(noMoves ? [] : APART), join(PROGRAMS, "hostd"), "--config", join(this.folder, "hostd.toml")];
-    this.process = spawn(program, words, { stdio: ["ignore", log, log] });
-    await until(`hostd of ${this.name} answers; its log is ${this.folder}/log`, () => this.quorate("status"));
+    const log = openSync(join(this.dir, "log"), "a");
+    const [program, ...args] = [...(noMigration ? [] : ISOLATED), join(PROGRAMS, "hostd"), "--config", join(this.dir, "hostd.toml")];
+    this.process = spawn(program, args, { stdio: ["ignore", log, log] });
+    await until(`hostd of ${this.name} responds; its log is ${this.dir}/log`, () => this.quorate("status"));
   }
 
   async stop(): Promise<void> {
     const { process } = this;
     this.process = null;
     if (process?.exitCode !== null) return;
-    const ended = new Promise((done) => process.once("exit", done));
+    const exited = new Promise((done) => process.once("exit", done));
     process.kill("SIGKILL");
-    await ended;
+    await exited;
   }
 
-  /** It answers nothing any more, and closes nothing. */
+  /** Stops the process, so that it neither responds nor closes its connections. */
   freeze(): void {
     this.process?.kill("SIGSTOP");
   }
 
-  /** What the command line answers here. */
-  quorate(...words: string[]): string {
-    return execFileSync(join(PROGRAMS, "quorate"), ["--socket", this.socket, ...words], {
+  /** Runs the CLI against this host and returns its stdout. */
+  quorate(...args: string[]): string {
+    return execFileSync(join(PROGRAMS, "quorate"), ["--socket", this.socket, ...args], {
       encoding: "utf8",
       stdio: ["ignore", "pipe", "pipe"],
     });
   }
 
-  /** The same while this process goes on, with its servers. */
-  async quorateBeside(...words: string[]): Promise<string> {
-    return (await promisify(execFile)(join(PROGRAMS, "quorate"), ["--socket", this.socket, ...words])).stdout;
+  /** Like `quorate`, but does not block the servers that run in this process. */
+  async quorateAsync(...args: string[]): Promise<string> {
+    return (await promisify(execFile)(join(PROGRAMS, "quorate"), ["--socket", this.socket, ...args])).stdout;
   }
 
-  /** As a program does. */
-  async ask(method: string, path: string, body: object, options: RequestOptions): Promise<Answer> {
+  /** Sends an HTTPS request to the API. */
+  async request(method: string, path: string, body: object, options: RequestOptions): Promise<ApiResponse> {
     const sent = request(this.url + path, { method, rejectUnauthorized: false, ...options }).end(JSON.stringify(body));
     const [response] = (await once(sent, "response")) as [IncomingMessage];
-    return (await json(response)) as Answer;
+    return (await json(response)) as ApiResponse;
   }
 }
 
 export class Site {
-  private readonly programs: ChildProcess[] = [];
+  private readonly children: ChildProcess[] = [];
 
   private constructor(
-    readonly folder: string,
+    readonly dir: string,
     readonly hosts: Host[],
   ) {}
 
   /** `settings` are further lines of `hostd.toml`. */
-  static async make(settings: string[] = []): Promise<Site> {
-    const folder = mkdtempSync(join(tmpdir(), "quorate-portal-"));
-    // Guests run as users of their own, who have to come as far as their disks.
-    chmodSync(folder, 0o755);
-    const [first, second] = [await Host.in(folder, "n1", settings), await Host.in(folder, "n2", settings)];
-    const site = new Site(folder, [first, second]);
+  static async create(settings: string[] = []): Promise<Site> {
+    const dir = mkdtempSync(join(tmpdir(), "quorate-portal-"));
+    // Each guest runs as a separate user, which needs access to its disks.
+    chmodSync(dir, 0o755);
+    const [first, second] = [await Host.in(dir, "n1", settings), await Host.in(dir, "n2", settings)];
+    const site = new Site(dir, [first, second]);
     try {
       await Promise.all([first.start(), second.start()]);
       first.quorate("init", "--name", "berlin", "--wait");
@@ -158,49 +158,49 @@ export class Site {
     return host;
   }
 
-  /** A host that runs, and has not joined. */
+  /** Starts a host that has not joined the site. */
   async add(name: string): Promise<Host> {
-    const host = await Host.in(this.folder, name);
+    const host = await Host.in(this.dir, name);
     this.hosts.push(host);
     await host.start();
     return host;
   }
 
-  /** One of our programs, until the site is closed. What it prints. */
-  run(program: string, ...words: string[]): NodeJS.ReadableStream {
-    const running = spawn(join(PROGRAMS, program), words, { stdio: ["ignore", "pipe", "ignore"] });
-    this.programs.push(running);
+  /** Runs one of the built binaries until the site is closed, and returns its stdout. */
+  run(program: string, ...args: string[]): NodeJS.ReadableStream {
+    const running = spawn(join(PROGRAMS, program), args, { stdio: ["ignore", "pipe", "ignore"] });
+    this.children.push(running);
     return running.stdout;
   }
 
-  /** The address of `quorate web` as an administrator has it on a workstation. */
+  /** Starts `quorate web` as on an administrator's workstation, and returns its URL. */
   async web(): Promise<string> {
-    const [ca, token] = [join(this.folder, "n1/data/identity/ca.pem"), join(this.folder, "token")];
+    const [ca, token] = [join(this.dir, "n1/data/identity/ca.pem"), join(this.dir, "token")];
     writeFileSync(token, this.first.quorate("token", "create", "--purpose", "admin"));
     const options = ["--server", this.hosts.map(({ url }) => url).join(","), "--ca", ca, "--token-file", token];
     for await (const line of createInterface(this.run("quorate", ...options, "web", "--port", "0"))) return line;
-    throw new Error("`quorate web` ended without an address");
+    throw new Error("`quorate web` exited without printing an address");
   }
 
   image(name: string): string {
-    return join(this.folder, "images", name);
+    return join(this.dir, "images", name);
   }
 
   async close(): Promise<void> {
-    for (const program of this.programs) program.kill("SIGKILL");
+    for (const program of this.children) program.kill("SIGKILL");
     for (const host of this.hosts) await host.stop();
-    rmSync(this.folder, { recursive: true, force: true });
+    rmSync(this.dir, { recursive: true, force: true });
   }
 }
 
-/** Asks until `ask` does not throw. */
-export async function until<T>(what: string, ask: () => T | Promise<T>, seconds = 30): Promise<T> {
-  const end = Date.now() + seconds * 1000;
+/** Polls until `check` does not throw. */
+export async function until<T>(what: string, check: () => T | Promise<T>, seconds = 30): Promise<T> {
+  const deadline = Date.now() + seconds * 1000;
   for (;;) {
     try {
-      return await ask();
+      return await check();
     } catch (error) {
-      if (Date.now() > end) throw new Error(`not so after ${seconds} s: ${what}`, { cause: error });
+      if (Date.now() > deadline) throw new Error(`timed out after ${seconds} s waiting until: ${what}`, { cause: error });
     }
     await new Promise((done) => setTimeout(done, 100));
   }
@@ -208,7 +208,7 @@ export async function until<T>(what: string, ask: () => T | Promise<T>, seconds 
 
 let lastPort = 11_000 + Math.floor(Math.random() * 20_000);
 
-/** Below those that the kernel hands out by itself, for UDP too, and never the same twice. */
+/** Returns a new port below the kernel's ephemeral range, so that it is also free for UDP. */
 export function freePort(): Promise<number> {
   const port = (lastPort += 1);
   return new Promise((done) => {

@@ -1,16 +1,16 @@
-// An image's way from the browser to a VM of a template.
+// The lifecycle of an image, from the browser upload to a VM created from a template.
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { gzipSync } from "node:zlib";
-import { button, cutWords, hindrances, isSidewaysScrolled, launch, rootOn, visit } from "./browser.ts";
+import { button, clippedText, axeViolations, scrollsHorizontally, launch, rootOn, visit } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 
 test("an upload is resumed, snapshotted, restored, and becomes a template and a VM", async (t) => {
-  const [site, browser, sheet] = [await Site.make(), await launch(), new Sheet()];
+  const [site, browser, sheet] = [await Site.create(), await launch(), new Sheet()];
   t.after(async () => {
     await sheet.print(browser, "../target/portal-storage-sheet.png");
     await browser.close();
@@ -22,7 +22,7 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   const dialog = page.getByRole("dialog");
   const submit = dialog.locator("[type=submit]");
   const choose = async (row: string, name: string) => {
-    await button(page, `More for ${row}`).click();
+    await button(page, `Actions for ${row}`).click();
     await page.getByRole("menuitem", { name }).click();
   };
   const finish = async (name?: string) => {
@@ -30,7 +30,7 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
     await submit.click();
     await dialog.waitFor({ state: "detached" });
     await until(
-      "no job is under way",
+      "no job is in progress",
       async () => assert.doesNotMatch(await page.evaluate(async () => (await fetch("/v1/jobs")).text()), /"(waiting|running|failed)"/),
       10,
     );
@@ -38,10 +38,10 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   const [file, bytes] = [site.image("os.raw"), randomBytes(17 << 20)];
   writeFileSync(file, bytes);
 
-  const refuses = async (buffer: Buffer, words: string) => {
+  const assertRejected = async (buffer: Buffer, message: string) => {
     writeFileSync(site.image("other"), buffer);
     await dialog.getByLabel("File").setInputFiles(site.image("other"));
-    await dialog.getByText(words).waitFor();
+    await dialog.getByText(message).waitFor();
     assert.ok(await submit.isDisabled());
   };
   const ranges: unknown[] = [];
@@ -49,32 +49,32 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
     ranges.push(route.request().headers()["content-range"]) === 2 ? route.abort() : route.continue(),
   );
   await page.goto(`${first.url}/storage`);
-  await button(page, "Upload an image").click();
-  await refuses(gzipSync("an image"), "Unpack it");
+  await button(page, "Upload image").click();
+  await assertRejected(gzipSync("an image"), "Unsupported image format");
   await sheet.take(page, "an archive");
   await dialog.getByLabel("File").setInputFiles(file);
   await sheet.take(page, "upload");
   await submit.click();
   await dialog.getByRole("alert").waitFor();
-  await sheet.take(page, "broken off");
+  await sheet.take(page, "interrupted");
   await page.reload();
-  await choose("os", "Resume the upload");
-  await refuses(randomBytes(bytes.length), "waits for another file");
+  await choose("os", "Resume upload");
+  await assertRejected(randomBytes(bytes.length), "does not match the interrupted upload");
   await dialog.getByLabel("File").setInputFiles(file);
   await finish();
-  assert.deepEqual(ranges.slice(2), [ranges[1]], "only the missing piece is sent again");
+  assert.deepEqual(ranges.slice(2), [ranges[1]], "only the missing chunk is sent again");
   first.quorate("disk", "download", "os", site.image("back.raw"));
   assert.ok(bytes.equals(readFileSync(site.image("back.raw"))));
 
-  // Like the CLI, this announces no checksum.
+  // Like the CLI, this request sends no checksum.
   await page.evaluate(async () => {
     const body = JSON.stringify({ name: "begun", upload: { format: "raw", bytes: 1024 } });
     await fetch("/v1/disks", { method: "POST", headers: { "content-type": "application/json" }, body });
     const headers = { "content-type": "application/octet-stream" };
     await fetch("/v1/disks/begun/content", { method: "PUT", headers, body: "a".repeat(512) });
   });
-  await choose("begun", "Resume the upload");
-  await refuses(Buffer.alloc(1024, "b"), "waits for another file");
+  await choose("begun", "Resume upload");
+  await assertRejected(Buffer.alloc(1024, "b"), "does not match the interrupted upload");
   writeFileSync(site.image("begun"), "a".repeat(1024));
   await dialog.getByLabel("File").setInputFiles(site.image("begun"));
   await finish();
@@ -83,38 +83,38 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   first.quorate("vm", "create", "web1", "--kernel", site.image("kernel"), "--disk", "id=root,path=disk:os");
   await page.goto(`${first.url}/vms/web1`);
   await page.getByText("os, 17 MiB").waitFor();
-  await button(page, "Take a snapshot").click();
+  await button(page, "Create snapshot").click();
   await finish("fresh");
-  first.quorate("vm", "change", "web1", "--memory", "3GiB");
+  first.quorate("vm", "set", "web1", "--memory", "3GiB");
   await page.getByText("3 GiB").waitFor();
   await choose("fresh", "Restore");
   await finish();
   await page.getByText("512 MiB").waitFor();
   await sheet.take(page, "snapshots");
-  await button(page, "Make a template").click();
+  await button(page, "Create template").click();
   await finish("gold");
 
   await page.goto(`${first.url}/storage`);
-  await choose("gold@1", "Create a VM");
+  await choose("gold@1", "Create VM");
   await finish("web2");
   assert.match(first.quorate("vm", "list"), /web2/);
-  await button(page, "Create a disk").click();
+  await button(page, "Create disk").click();
   const sent: string[] = [];
   await page.route("**/v1/disks", async (route) => {
     const body = route.request().postData();
-    if (body) sent.push(body.includes("dry_run") ? "trial" : "write");
+    if (body) sent.push(body.includes("dry_run") ? "dry-run" : "write");
     if (!body || body.includes("dry_run")) return route.continue();
     const response = await route.fetch({ headers: { ...(await route.request().allHeaders()), "sec-fetch-site": "same-origin" } });
-    // The form's own timer, which is shorter, has gone off by then.
+    // The form's shorter dry-run timer has fired by then.
     await page.evaluate(() => new Promise((done) => setTimeout(done, 500)));
     return route.fulfill({ response });
   });
   await dialog.getByLabel("Name").fill("spare");
   await page.keyboard.press("Enter");
   await dialog.waitFor({ state: "detached" });
-  assert.equal(sent.at(-1), "write", "nothing is tried behind it");
+  assert.equal(sent.at(-1), "write", "no dry run follows the write");
   await page.unroute("**/v1/disks");
-  await until("it is made", () => assert.match(first.quorate("disk", "show", "spare"), /status: +Ok/));
+  await until("the disk is created", () => assert.match(first.quorate("disk", "show", "spare"), /status: +Ok/));
   await choose("spare", "Resize");
   await finish();
   await page
@@ -123,7 +123,7 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
     .waitFor();
   await choose("spare", "Delete");
   await finish();
-  await button(page, "Add a domain").click();
+  await button(page, "Create storage domain").click();
   await dialog.getByLabel("Path").fill(mkdtempSync(site.image("more")));
   await sheet.take(page, "domain");
   await finish("more");
@@ -131,16 +131,16 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   await finish();
   await page.locator(".entries span", { hasText: /^Maintenance/ }).waitFor();
   await sheet.take(page, "storage");
-  assert.deepEqual(await hindrances(page), []);
+  assert.deepEqual(await axeViolations(page), []);
   await page.setViewportSize({ width: 320, height: 640 });
   await sheet.take(page, "320");
-  assert.equal(await isSidewaysScrolled(page), false);
-  assert.deepEqual(await cutWords(page), []);
+  assert.equal(await scrollsHorizontally(page), false);
+  assert.deepEqual(await clippedText(page), []);
 });
 
 // A login needs a kernel with iSCSI, so only the dry run of the form reaches hostd.
 test("an iSCSI domain is added with several portals, which can be changed", async (t) => {
-  const [site, browser, sheet] = [await Site.make(), await launch(), new Sheet()];
+  const [site, browser, sheet] = [await Site.create(), await launch(), new Sheet()];
   t.after(async () => {
     await sheet.print(browser, "../target/portal-iscsi-sheet.png");
     await browser.close();
@@ -171,8 +171,8 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
   };
 
   await page.goto(`${site.first.url}/storage`);
-  await button(page, "Add a domain").click();
-  await dialog.getByLabel("Kind").selectOption("iscsi");
+  await button(page, "Create storage domain").click();
+  await dialog.getByLabel("Type").selectOption("iscsi");
   const fields = { Name: "fast", Target: "iqn.a", "CHAP user": "lab", "CHAP password": "secret", LUNs: "1, 36001405aabbccdd" };
   for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label).fill(value);
   await dialog.getByLabel("Portals").fill("127.0.0.1, 127.0.0.1:3260");
@@ -182,12 +182,12 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
   await sheet.take(page, "iSCSI");
   assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage", body: { name: "fast", place, password: "secret" } });
 
-  await button(page, "More for fast").click();
-  await page.getByRole("menuitem", { name: "Change portals" }).click();
+  await button(page, "Actions for fast").click();
+  await page.getByRole("menuitem", { name: "Edit portals" }).click();
   await sheet.take(page, "portals");
   await dialog.getByRole("textbox").fill("[::1]:3261");
   assert.deepEqual(await submit(), { method: "PUT", path: "/v1/storage/1/portals", body: { portals: ["[::1]:3261"] } });
-  await button(page, "More for fast").click();
-  await page.getByRole("menuitem", { name: "Grow" }).click();
+  await button(page, "Actions for fast").click();
+  await page.getByRole("menuitem", { name: "Extend" }).click();
   assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage/1/grow", body: {} });
 });

@@ -1,4 +1,4 @@
-// The line above a guest: which VM it is, how the connection is, and what can be done.
+// The console toolbar: VM name, connection state and actions.
 
 import { write } from "../api.ts";
 import { button, make } from "./dom.ts";
@@ -8,11 +8,11 @@ import { words } from "./words.ts";
 
 export class Bar {
   readonly element: HTMLElement;
-  private readonly said = make("span", { className: "said", role: "status" });
-  /** Asked for while somebody answers. */
+  private readonly statusElement = make("span", { className: "said", role: "status" });
+  /** Links to other hosts, fetched while a host still responds. */
   private elsewhere: HTMLAnchorElement[] = [];
 
-  /** `connected`: what to say of a connection that is there. */
+  /** `connected`: the status text to show while connected. */
   constructor(
     private readonly part: Part,
     private readonly line: Line,
@@ -34,13 +34,13 @@ export class Bar {
       if (line.state.value.is === "connected") void this.lookElsewhere();
     });
     const toolbar = make("div", { role: "toolbar", ariaLabel: words.tools }, ...tools);
-    // Who clicks goes on typing to the guest.
+    // Keep the keyboard focus on the guest when a button is clicked.
     toolbar.addEventListener("mousedown", (event) => event.preventDefault());
-    this.element = make("header", { className: "bar" }, make("h1", {}, toVm), this.said, toolbar);
+    this.element = make("header", { className: "bar" }, make("h1", {}, toVm), this.statusElement, toolbar);
   }
 
-  /** Says something else of a connection that is there. */
-  sayOnceConnected(text: string): void {
+  /** Replaces the status text shown while connected. */
+  setConnectedText(text: string): void {
     if (text === this.connected) return;
     this.connected = text;
     this.show();
@@ -52,8 +52,8 @@ export class Bar {
 
   private show(): void {
     const { value } = this.line.state;
-    this.said.classList.toggle("bad", value.is === "lost" || value.is === "refused");
-    this.said.replaceChildren(...this.parts());
+    this.statusElement.classList.toggle("bad", value.is === "lost" || value.is === "refused");
+    this.statusElement.replaceChildren(...this.parts());
   }
 
   private parts(): (Node | string)[] {
@@ -68,7 +68,7 @@ export class Bar {
       case "ended":
         return [words.ended, " ", button(words.start, () => void this.start())];
       case "lost":
-        // Guests that boot a kernel have no screen.
+        // Guests that use direct kernel boot have no graphical console.
         if (value.why && this.part === "screen") return [value.why, make("a", { href: this.pageOf("console") }, words.toConsole)];
         if (value.why) return [value.why];
         return this.elsewhere.length === 0 ? [words.lost] : [words.lost, " · ", words.elsewhere, ...this.elsewhere];
@@ -80,7 +80,7 @@ export class Bar {
   private refusal(status: number): (Node | string)[] {
     if (status === 403) return [words.mayOnlyLook];
     if (status === 404) return [words.noSuchVm];
-    // The page of the VM asks who that is.
+    // The VM page prompts for sign-in.
     return [words.signedOut, " ", make("a", { href: this.pageOf("vms") }, words.signIn)];
   }
 
@@ -92,7 +92,7 @@ export class Bar {
     try {
       await write({ method: "POST", path: `${this.line.path}/start` });
     } catch (error) {
-      this.said.replaceChildren((error as Error).message);
+      this.statusElement.replaceChildren((error as Error).message);
     }
   }
 }

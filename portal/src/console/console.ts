@@ -9,7 +9,7 @@ import { Replay } from "./replay.ts";
 import { openTerminal } from "./terminal.ts";
 import { words } from "./words.ts";
 
-/** Hosts refuse longer messages, which only a paste makes. */
+/** Hosts reject longer messages, which only a paste can produce. */
 const MESSAGE_MAX_BYTES = 16 << 10;
 const COPIED_MS = 1_500;
 
@@ -23,28 +23,28 @@ let replay = new Replay();
 const line = new Line("console", vmOfPage(), (next) => {
   socket = next;
   replay = new Replay();
-  bar.sayOnceConnected(words.silent);
+  bar.setConnectedText(words.silent);
   let isFirst = true;
   next.addEventListener("message", ({ data }: MessageEvent<ArrayBuffer>) => {
     if (data.byteLength === 0) return;
-    // What was said before comes again. Until then it can still be read.
+    // The host replays earlier output. Keep the old text readable until the replay starts.
     if (isFirst) terminal.reset();
     isFirst = false;
     replay.hear(data.byteLength, performance.now());
     terminal.write(new Uint8Array(data));
-    bar.sayOnceConnected(words.connected);
+    bar.setConnectedText(words.connected);
   });
 });
 
 const copy = button(words.copy, () => {
   const text = terminal.getSelection();
-  if (text === "") say(words.nothingSelected);
-  else void navigator.clipboard.writeText(text).then(() => say(words.copied));
+  if (text === "") showStatus(words.nothingSelected);
+  else void navigator.clipboard.writeText(text).then(() => showStatus(words.copied));
 });
 const resize = (by: number) => () => resizeLetters((terminal.options.fontSize ?? 0) + by);
 const smaller = Object.assign(button("A−", resize(-1)), { ariaLabel: words.smaller, title: words.smaller });
 const larger = Object.assign(button("A+", resize(1)), { ariaLabel: words.larger, title: words.larger });
-// Seen when it has the focus. The support costs others a way to enter letters that some keyboards of phones have.
+// Visible only when focused. Screen reader mode is opt-in because it breaks an input method of some phone keyboards.
 const readAloud = button(words.readAloud, () => {
   terminal.options.screenReaderMode = !terminal.options.screenReaderMode;
   readAloud.ariaPressed = String(terminal.options.screenReaderMode);
@@ -55,7 +55,7 @@ const bar = new Bar("console", line, [copy, smaller, larger, readAloud], words.s
 document.body.prepend(bar.element);
 leavable(place, copy);
 
-function say(text: string): void {
+function showStatus(text: string): void {
   copy.textContent = text;
   setTimeout(() => (copy.textContent = words.copy), COPIED_MS);
 }
@@ -66,10 +66,10 @@ function send(bytes: Uint8Array<ArrayBuffer>): void {
 }
 
 const encoder = new TextEncoder();
-terminal.onData((said) => {
-  if (!replay.isLateAnswer(said)) send(encoder.encode(said));
+terminal.onData((input) => {
+  if (!replay.isLateAnswer(input)) send(encoder.encode(input));
 });
-// Reports of the mouse in its oldest form, which is no text.
-terminal.onBinary((said) => send(Uint8Array.from(said, (letter) => letter.charCodeAt(0))));
+// Legacy mouse reports, which are binary data.
+terminal.onBinary((input) => send(Uint8Array.from(input, (letter) => letter.charCodeAt(0))));
 terminal.focus();
 void line.keep();

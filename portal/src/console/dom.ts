@@ -1,4 +1,4 @@
-// Elements of these pages, which are too few for a framework.
+// DOM helpers for the console pages, which are too small to need a framework.
 
 export function make<K extends keyof HTMLElementTagNameMap>(
   tag: K,

@@ -1,5 +1,5 @@
-// The same page on other hosts, for when this one is lost. `quorate web` goes on at another host by itself, and people who come by a name of their own
-// have something that does.
+// Links to the same page on other hosts, in case this host fails. Not needed with `quorate web`, which fails over
+// automatically, or behind a custom DNS name, which has separate failover.
 
 import { call, session } from "../api.ts";
 import { withoutTurning } from "../clean.ts";

@@ -1,5 +1,5 @@
-// The connection to a part of a guest, kept up for as long as the page is open: connects again when a host or the connection is lost, and waits for a
-// guest that does not run.
+// The connection to a guest's serial or graphical console, maintained while the page is open. Reconnects after a host
+// or connection failure, and waits if the guest is not running.
 
 import { item, type Problem, Refusal } from "../api.ts";
 import type { VmStatus } from "../rows.ts";
@@ -9,31 +9,31 @@ import type { VmView } from "../views.ts";
 export type Part = "console" | "screen";
 export type State =
   | { is: "connecting" | "connected" | "ended" }
-  /** For a host to start on. */
+  /** The VM is waiting for a host to start on. */
   | { is: "waits" }
-  /** It tries again. `why`: in a host's words, or nothing where none answers. */
+  /** Reconnecting. `why` is the host's error message, or empty if no host responds. */
   | { is: "lost"; why: string }
-  /** Another try would be refused too. */
+  /** A permanent error: a retry would also be rejected. */
   | { is: "refused"; problem: Pick<Problem, "status" | "detail"> };
 
-/** Hosts send something every 5 s, if only an empty frame: a connection that is silent for longer is dead. */
-const SILENT_MS = 12_000;
+/** Hosts send at least an empty frame every 5 s, so a connection that is idle for longer is dead. */
+const IDLE_TIMEOUT_MS = 12_000;
 const LOOK_AGAIN_MS = 2_000;
 const RETRY_MAX_MS = 8_000;
 const AT_REST: Partial<Record<VmStatus, "ended" | "waits">> = { Down: "ended", Suspended: "ended", WaitForLaunch: "waits" };
 const GUEST_ENDED = 1_000;
 const BROKEN = 1_006;
-/** A last frame that says no has this and the status of HTTP for a code. */
+/** The close code of a rejected connection is this value plus the HTTP status. */
 const REFUSED = 4_000;
-/** What another try does not change: nobody is signed in, may not, there is no such VM. */
+/** Statuses that a retry cannot fix: not authenticated, permission denied, VM not found. */
 const FINAL: ReadonlySet<number> = new Set([401, 403, 404]);
 
 export class Line {
   readonly state = new Signal<State>({ is: "connecting" });
-  /** What the VM is called, which may change. */
+  /** The VM's name, which may change. */
   readonly name: Signal<string>;
 
-  /** `vm`: name or id. `join` is given each connection to the guest, before anything of the guest's comes. */
+  /** `vm`: name or ID. `join` is called with each new connection before any guest data is delivered. */
   constructor(
     private readonly part: Part,
     private vm: string,
@@ -42,7 +42,7 @@ export class Line {
     this.name = new Signal(vm);
   }
 
-  /** Of the VM, in the API. */
+  /** The VM's API path. */
   get path(): string {
     return `/v1/vms/${encodeURIComponent(this.vm)}`;
   }
@@ -51,19 +51,19 @@ export class Line {
     for (let tries = 0; this.state.value.is !== "refused"; tries += 1) {
       const runs = await this.look();
       if (runs === false || (runs && (await this.connect()))) tries = 0;
-      // Not all pages of all people at once, when a host comes back.
+      // Add jitter so that clients do not all reconnect at once when a host recovers.
       await sleep(runs === false ? LOOK_AGAIN_MS : Math.min(RETRY_MAX_MS, 250 * 2 ** tries) * (0.5 + Math.random() / 2));
     }
   }
 
-  /** Whether the guest runs. `null`: that is not known. */
+  /** Checks whether the guest is running. Returns `null` if unknown. */
   private async look(): Promise<boolean | null> {
     try {
       const vm = await item<VmView>(this.path);
       this.vm = vm.id;
       this.name.set(vm.name);
       const rest = AT_REST[vm.status];
-      if (rest) this.tell({ is: rest });
+      if (rest) this.updateState({ is: rest });
       return !rest;
     } catch (error) {
       this.lose(error instanceof Refusal ? error.problem : { status: 0, detail: "" });
@@ -71,7 +71,7 @@ export class Line {
     }
   }
 
-  /** One connection, to its end. Whether there was one. */
+  /** Runs one connection until it closes. Returns whether it was established. */
   private connect(): Promise<boolean> {
     const socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}${this.path}/${this.part}`);
     socket.binaryType = "arraybuffer";
@@ -80,25 +80,25 @@ export class Line {
       const { signal } = listening;
       let wasHeard = false;
       const end = (code: number, reason: string) => {
-        clearTimeout(patience);
+        clearTimeout(idleTimer);
         listening.abort();
-        if (code === GUEST_ENDED) this.tell({ is: "ended" });
+        if (code === GUEST_ENDED) this.updateState({ is: "ended" });
         else this.lose({ status: code - REFUSED, detail: code > REFUSED ? reason : "" });
         done(wasHeard);
       };
       const hangUp = () => {
         socket.close();
-        // A host that lost its power does not answer that.
+        // A host that lost power never completes the close handshake.
         end(BROKEN, "");
       };
-      let patience = setTimeout(hangUp, SILENT_MS);
+      let idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
       const hear = () => {
-        // The first frame says that the guest is there, and has no bytes.
+        // The first frame is empty and confirms that the guest is connected.
         if (!wasHeard) this.join(socket);
         wasHeard = true;
-        this.tell({ is: "connected" });
-        clearTimeout(patience);
-        patience = setTimeout(hangUp, SILENT_MS);
+        this.updateState({ is: "connected" });
+        clearTimeout(idleTimer);
+        idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
       };
       socket.addEventListener("message", hear, { signal });
       socket.addEventListener("close", ({ code, reason }) => end(code, reason), { signal });
@@ -106,11 +106,11 @@ export class Line {
   }
 
   private lose({ status, detail }: Pick<Problem, "status" | "detail">): void {
-    this.tell(FINAL.has(status) ? { is: "refused", problem: { status, detail } } : { is: "lost", why: detail });
+    this.updateState(FINAL.has(status) ? { is: "refused", problem: { status, detail } } : { is: "lost", why: detail });
   }
 
-  /** Only news, or a button would be another one under the pointer. */
-  private tell(state: State): void {
+  /** Publishes only changed states, because a redraw would replace the button under the pointer. */
+  private updateState(state: State): void {
     if (JSON.stringify(state) !== JSON.stringify(this.state.value)) this.state.set(state);
   }
 }

@@ -1,18 +1,18 @@
-// What these pages use of noVNC, which has no types of its own: docs/API.md of its package.
+// Types for the parts of noVNC used here, since it ships none. See docs/API.md in its package.
 
 declare module "@novnc/novnc" {
   export default class RFB extends EventTarget {
     constructor(target: HTMLElement, channel: WebSocket);
-    /** Colours around the picture. */
+    /** The background around the framebuffer. */
     background: string;
-    /** Makes the picture as large as its place. */
+    /** Scales the framebuffer to fit its container. */
     scaleViewport: boolean;
-    /** Shows where the pointer is while the guest draws none. */
+    /** Shows a dot cursor while the guest draws no cursor. */
     showDotCursor: boolean;
     disconnect(): void;
     focus(): void;
     sendCtrlAltDel(): void;
-    /** By what the key writes, as the X Window System numbers it. Without `down` it is pressed and released. */
+    /** Sends a key by its X11 keysym. Without `down`, the key is pressed and released. */
     sendKey(keysym: number, code?: string, down?: boolean): void;
   }
 }

@@ -1,23 +1,23 @@
-// What both pages have in common: which VM they are about, and how one gets out by the keyboard.
+// Shared by both console pages: the VM name from the URL, and the keyboard escape sequence.
 
-/** `/console/web1`, `/screen/web1`. */
+/** Returns the VM name from a path such as `/console/web1` or `/screen/web1`. */
 export function vmOfPage(): string {
   const name = location.pathname.split("/")[2] ?? "";
   try {
     return decodeURIComponent(name);
   } catch {
-    // A percent sign of a name that somebody typed.
+    // A hand-typed name may contain an unescaped percent sign.
     return name;
   }
 }
 
-/** All keys are the guest's, Tab too. Ctrl+] leads out, as it does in `quorate vm console`. */
+/** All keys go to the guest, including Tab. Ctrl+] releases the focus, as in `quorate vm console`. */
 export function leavable(place: HTMLElement, next: HTMLElement): void {
   const leave = (event: KeyboardEvent) => {
     if (!event.ctrlKey || event.code !== "BracketRight") return;
     event.preventDefault();
     event.stopPropagation();
-    // The guest would think that Ctrl is still pressed: noVNC releases all keys when the window loses the focus.
+    // Otherwise Ctrl would stay pressed in the guest. noVNC releases all keys when the window loses focus.
     window.dispatchEvent(new Event("blur"));
     next.focus();
   };

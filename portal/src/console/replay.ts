@@ -1,19 +1,23 @@
-// A guest's console begins with what it said before. Programs ask terminals who they are and where the cursor is; what they asked back then was answered
-// back then, and an answer now would be typed into whatever reads the line today.
+// A serial console starts by replaying earlier output, which may contain terminal queries (device attributes, cursor
+// position). These were handled at the time; a new response would become input to whichever process reads the console
+// now.
 
-/** What hosts keep of a console. */
+/** The size of the console history that hosts retain. */
 const KEPT_BYTES = 64 << 10;
 const PAUSE_MS = 250;
-/** What terminals say by themselves: where the cursor is, what they are, their modes and colours. Keys that look alike are function keys with Shift. */
+/**
+ * Automatic terminal responses: cursor position, device attributes, modes and colors. Shifted function keys produce
+ * similar sequences.
+ */
 const ANSWER = /^\x1b(?:\[[?>=]?[\d;]*\$?[Rcnyt]|P|\])/;
 
-/** Of one connection. Times are in milliseconds, from any beginning. */
+/** The replay state of one connection. Times are in milliseconds from an arbitrary origin. */
 export class Replay {
   private received = 0;
   private heard = 0;
   private isOver = false;
 
-  /** What is kept comes in one go. */
+  /** Records received output. The history arrives in a single burst. */
   hear(bytes: number, now: number): void {
     this.isOver ||= this.received > 0 && now - this.heard > PAUSE_MS;
     this.received += bytes;
@@ -21,8 +25,8 @@ export class Replay {
     this.heard = now;
   }
 
-  /** Whether the terminal says this to a question of before. */
-  isLateAnswer(said: string): boolean {
-    return !this.isOver && ANSWER.test(said);
+  /** Whether this input is the terminal's response to a replayed query. */
+  isLateAnswer(input: string): boolean {
+    return !this.isOver && ANSWER.test(input);
   }
 }

@@ -1,4 +1,4 @@
-// `/screen/VM`: what the guest shows on its screen, with keyboard and pointer.
+// `/screen/VM`: the guest's graphical (VNC) console, with keyboard and pointer input.
 
 import RFB from "@novnc/novnc";
 import { apply } from "../settings.ts";
@@ -15,7 +15,7 @@ let rfb: RFB | null = null;
 let isFitted = true;
 
 const line = new Line("screen", vmOfPage(), (socket) => {
-  // A host that fell silent has closed nothing.
+  // An unresponsive host leaves the previous connection open.
   rfb?.disconnect();
   const next = new RFB(place, socket);
   next.background = "transparent";
@@ -39,7 +39,7 @@ fit.ariaPressed = "true";
 const typing = typist((key) => rfb?.sendKey(key));
 const ctrlAltDel = button(words.ctrlAltDel, () => rfb?.sendCtrlAltDel());
 const fullScreen = button(words.fullScreen, () => void place.requestFullscreen());
-// Telephones may have none.
+// Phones may not support full-screen mode.
 fullScreen.hidden = !document.fullscreenEnabled;
 
 const bar = new Bar("screen", line, [ctrlAltDel, typing.button, fit, fullScreen]);

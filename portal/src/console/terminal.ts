@@ -1,13 +1,14 @@
-// The guest's terminal. Whoever writes there may be hostile: it gets letters and colours on its own part of the page, and nothing else of the browser.
+// The guest's terminal. Guest output is untrusted: it may draw text and colors in the terminal area, and has no other
+// access to the browser.
 
 import { FitAddon } from "@xterm/addon-fit";
 import { type ITheme, Terminal } from "@xterm/xterm";
 import { settings } from "../settings.ts";
 
 const SCROLLBACK_LINES = 10_000;
-/** Operating system commands (ECMA-48, 8.3.89) that reach for the browser: titles, links, the clipboard. */
+/** Operating system commands (ECMA-48, 8.3.89) that affect the browser: titles, links, the clipboard. */
 const NOT_FOR_GUESTS = [0, 1, 2, 8, 52];
-/** Serial lines do not tell a guest how wide its terminal is, and this is what it believes. A narrower window scrolls. */
+/** A serial line does not report the terminal width, so the guest assumes this one. A narrower window scrolls. */
 const LEAST_COLUMNS = 80;
 
 const FONT_PX = { least: 8, usual: 14, most: 32 } as const;
@@ -17,11 +18,11 @@ export interface GuestTerminal {
   resizeLetters: (px: number) => void;
 }
 
-/** In a place that is part of the page already. */
+/** Opens the terminal in an element that is already attached to the document. */
 export async function openTerminal(place: HTMLElement, label: string): Promise<GuestTerminal> {
   const style = getComputedStyle(place);
   const fontFamily = style.getPropertyValue("--mono");
-  // A cell is measured once, by letters that have to be there.
+  // The cell size is measured only once, so the font must be loaded first.
   await document.fonts.load(`${FONT_PX.usual}px ${fontFamily}`).catch(() => []);
   const theme = (): ITheme => ({
     background: style.getPropertyValue("background-color"),
@@ -47,7 +48,7 @@ export async function openTerminal(place: HTMLElement, label: string): Promise<G
   terminal.open(place);
   terminal.textarea?.setAttribute("aria-label", label);
   new ResizeObserver(fit).observe(place);
-  // The document's colours have changed by then: `apply` of the settings was there first.
+  // The document's colors are already updated here, because the settings' `apply` subscribed first.
   const repaint = () => (terminal.options.theme = theme());
   settings.subscribe(repaint);
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", repaint);

@@ -1,9 +1,10 @@
-// A text as keys that are pressed one after the other. Guests know keys by their place, so what can be typed is what a US keyboard has.
+// Converts text to a sequence of key presses. Guests identify keys by position, so only the characters of a US keyboard
+// can be typed.
 
 const RETURN = 0xff0d;
 const TAB = 0xff09;
 
-/** Keysyms, or the letters that no key writes. */
+/** Returns the keysyms, or the characters that no key produces. */
 export function keysOf(text: string): { keys: number[] } | { unknown: string } {
   const letters = Array.from(text.replace(/\r\n?/g, "\n"));
   const unknown = letters.filter((letter) => !/[\n\t -~]/.test(letter));

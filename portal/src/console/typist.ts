@@ -1,11 +1,12 @@
-// Types a text into the guest, where there is no clipboard in common: a password into an installer, a command into a rescue shell.
+// Types text into a guest that has no shared clipboard, such as a password in an installer or a command in a rescue
+// shell.
 
 import { button, make } from "./dom.ts";
 import { keysOf } from "./typing.ts";
 import { words } from "./words.ts";
 
-/** Firmware has room for 15 keys, and takes them 18 times a second or oftener. */
-const KEY_EVERY_MS = 20;
+/** Firmware buffers 15 keys and reads them at least 18 times per second. */
+const KEY_INTERVAL_MS = 20;
 
 export function typist(press: (key: number) => void): { button: HTMLButtonElement; form: HTMLFormElement } {
   const text = make("textarea", { spellcheck: false, autocapitalize: "off" });
@@ -26,10 +27,10 @@ export function typist(press: (key: number) => void): { button: HTMLButtonElemen
     send.disabled = true;
     for (const key of found.keys) {
       press(key);
-      await new Promise((done) => setTimeout(done, KEY_EVERY_MS));
+      await new Promise((done) => setTimeout(done, KEY_INTERVAL_MS));
     }
     send.disabled = false;
-    // It may have been a password.
+    // Clear the field, which may have contained a password.
     text.value = "";
   };
   form.addEventListener("submit", (event) => {

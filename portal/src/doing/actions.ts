@@ -1,18 +1,19 @@
-// What can be asked of a VM and of a host: the request, and the command that does the same. Whether it is possible now, the cluster says.
+// VM and host actions, each with its request and equivalent CLI command. The cluster reports which are currently
+// available.
 
-import type { Problem, Wish } from "../api.ts";
+import type { Problem, WriteRequest } from "../api.ts";
 import { shellWord } from "../clean.ts";
 
-/** `GET /v1/vms/{vm}/actions`, and that of hosts. */
+/** From `GET /v1/vms/{vm}/actions` and the equivalent host route. */
 export type Possibility = "possible" | "pointless" | { refused: Problem };
 export type Possibilities<A extends string> = Partial<Record<A, Possibility>>;
 
 export interface Action {
-  method?: Wish["method"];
+  method?: WriteRequest["method"];
   path: string;
   body?: object;
   command: string;
-  /** Something is lost by it, so it is asked about first. */
+  /** The action is destructive and requires confirmation. */
   isLossy?: true;
 }
 
@@ -32,25 +33,25 @@ export type VmAction = keyof typeof VM_ACTIONS;
 
 export const HOST_ACTIONS = {
   maintenance: { path: "/maintenance", command: "maintenance" },
-  call_back: { path: "/call-back", command: "activate --call-back" },
+  call_back: { path: "/call-back", command: "activate --fail-back" },
   activate: { path: "/activate", command: "activate" },
-  confirm_off: { path: "/fence", body: { is_off: true }, command: "fence --is-off", isLossy: true },
-  remove: { method: "DELETE", path: "", command: "remove", isLossy: true },
+  confirm_off: { path: "/fence", body: { is_off: true }, command: "fence --confirm-off", isLossy: true },
+  remove: { method: "DELETE", path: "", command: "delete", isLossy: true },
 } satisfies Record<string, Action>;
 export type HostAction = keyof typeof HOST_ACTIONS;
 
-function wishOf(collection: string, id: string | number, { method = "POST", path, body = {} }: Action): Wish {
+function requestOf(collection: string, id: string | number, { method = "POST", path, body = {} }: Action): WriteRequest {
   return { method, path: `/v1/${collection}/${id}${path}`, body };
 }
 
-export const vmWish = (id: string, action: VmAction): Wish => wishOf("vms", id, VM_ACTIONS[action]);
-export const hostWish = (id: number, action: HostAction): Wish => wishOf("hosts", id, HOST_ACTIONS[action]);
+export const vmRequest = (id: string, action: VmAction): WriteRequest => requestOf("vms", id, VM_ACTIONS[action]);
+export const hostRequest = (id: number, action: HostAction): WriteRequest => requestOf("hosts", id, HOST_ACTIONS[action]);
 
 export function isLossy(action: Action): boolean {
   return action.isLossy === true;
 }
 
-/** `quorate vm stop web1 --power-off`. */
+/** Builds the CLI command, such as `quorate vm stop web1 --power-off`. */
 export function commandOf(noun: "vm" | "host", name: string, { command }: Action): string {
   const [verb = "", ...options] = command.split(" ");
   return ["quorate", noun, verb, shellWord(name), ...options].join(" ");

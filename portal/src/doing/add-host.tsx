@@ -1,4 +1,4 @@
-// A host more: one line to paste there. Its token admits one host, for three hours.
+// The dialog for adding a host: one command to paste on it. The join token is valid for one host and three hours.
 
 import { Modal, ModalBody, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { useState } from "react";
@@ -36,7 +36,7 @@ export function AddHost() {
             </p>
             <p className="same" role="status">
               {token !== null && <Command line={`quorate join ${token}`} />}
-              {token === null && !error && words.doing.asking}
+              {token === null && !error && words.doing.loadingText}
             </p>
             {error && <Refused error={error} />}
             <p className="aside">{words.doing.joinMeans}</p>

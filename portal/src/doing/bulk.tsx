@@ -1,4 +1,4 @@
-// One wish for many VMs. They are asked a few at a time, and what several are refused for is said once.
+// Bulk actions on VMs. Requests are sent a few at a time, and errors are grouped by reason.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useState } from "react";
@@ -6,42 +6,42 @@ import { write } from "../api.ts";
 import { capital } from "../parts/command.tsx";
 import type { VmRow } from "../rows.ts";
 import { useWords } from "../words/index.ts";
-import { type VmAction, vmWish } from "./actions.ts";
+import { type VmAction, vmRequest } from "./actions.ts";
 import { done } from "./deeds.ts";
 import { reasonOf } from "./reason.ts";
 
 const OFFERED: readonly VmAction[] = ["start", "shut_down", "migrate", "suspend"];
 const AT_ONCE = 4;
-/** More names than that say no more. */
+/** The maximum number of VM names to list. */
 const NAMES_SHOWN = 5;
 
 interface Outcome {
   action: VmAction;
-  asked: number;
+  requested: number;
   answered: number;
-  /** By the reason. */
+  /** Rejected VMs, grouped by reason. */
   refused: ReadonlyMap<string, readonly string[]>;
 }
 
 export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => void }) {
   const words = useWords();
   const [outcome, setOutcome] = useState<Outcome | null>(null);
-  const isBusy = outcome !== null && outcome.answered < outcome.asked;
+  const isBusy = outcome !== null && outcome.answered < outcome.requested;
   const run = async (action: VmAction) => {
     const waiting = [...rows];
     const refused = new Map<string, string[]>();
     let answered = 0;
-    const tell = () => setOutcome({ action, asked: rows.length, answered, refused: new Map(refused) });
-    tell();
+    const reportProgress = () => setOutcome({ action, requested: rows.length, answered, refused: new Map(refused) });
+    reportProgress();
     const worker = async () => {
       for (let row = waiting.shift(); row; row = waiting.shift()) {
         const { id, name } = row;
-        await write(vmWish(id, action)).catch((error: unknown) => {
+        await write(vmRequest(id, action)).catch((error: unknown) => {
           const reason = reasonOf(error as Error);
           refused.set(reason, [...(refused.get(reason) ?? []), name]);
         });
         answered += 1;
-        tell();
+        reportProgress();
       }
     };
     await Promise.all(Array.from({ length: AT_ONCE }, worker));
@@ -65,7 +65,7 @@ export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => voi
       )}
       {outcome && (
         <div role="status">
-          <p>{words.doing.bulkDone(words.doing.vm[outcome.action], outcome.answered - count(outcome), outcome.asked)}</p>
+          <p>{words.doing.bulkDone(words.doing.vm[outcome.action], outcome.answered - count(outcome), outcome.requested)}</p>
           {[...outcome.refused].map(([reason, names]) => (
             <p key={reason}>
               <strong>{names.slice(0, NAMES_SHOWN).join(", ")}</strong>

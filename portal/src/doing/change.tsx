@@ -1,15 +1,15 @@
-// What a VM has, changed: name, size, when it runs. A guest that runs gets its new size at its next start.
+// The dialog for editing a VM: name, size and run policy. A running guest gets its new size at its next start.
 
 import { useState } from "react";
 import { useLocation } from "wouter";
-import { type Wish, write } from "../api.ts";
+import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Choice, Field } from "../parts/field.tsx";
 import type { VmView } from "../views.ts";
 import { useWords } from "../words/index.ts";
 import { done } from "./deeds.ts";
 import { FIELDS, GIB, mebibytes, whole } from "./draft.ts";
-import { fieldOf, useOutlook } from "./outlook.tsx";
+import { fieldOf, useDryRun } from "./outlook.tsx";
 import { Refused } from "../parts/refused.tsx";
 
 export function ChangeDialog({ view, close }: { view: VmView; close: () => void }) {
@@ -31,11 +31,11 @@ export function ChangeDialog({ view, close }: { view: VmView; close: () => void 
     ...(Object.keys(spec).length > 0 && { spec }),
   };
   const isNews = Object.keys(body).length > 0;
-  const wish: Wish = { method: "PATCH", path: `/v1/vms/${view.id}`, body };
-  const { error } = useOutlook(isNews ? wish : null);
+  const writeRequest: WriteRequest = { method: "PATCH", path: `/v1/vms/${view.id}`, body };
+  const { error } = useDryRun(isNews ? writeRequest : null);
   const field = FIELDS[fieldOf(error) ?? ""];
   const submit = async () => {
-    await write(wish);
+    await write(writeRequest);
     done.set(words.doing.did(words.doing.change, name));
     if (name !== view.name) go(`/vms/${encodeURIComponent(name.trim())}`, { replace: true });
   };

@@ -1,34 +1,35 @@
-// What people ask for from here. Its results are rows that change; what was refused stands beside what it was about until it is read.
+// Runs user actions. Success appears as changed rows; an error is shown beside the affected entity until it is
+// dismissed.
 
-import { type Wish, write, type Written } from "../api.ts";
+import { type WriteRequest, write, type Written } from "../api.ts";
 import { Signal } from "../signal.ts";
 
 export interface Refused {
-  /** In words: what was to be done. */
+  /** A description of the attempted action. */
   what: string;
   error: Error;
   again: () => void;
 }
 
-/** By what they are about, as `vm/<id>`. */
+/** Errors by entity, such as `vm/<id>`. */
 export const refusals = new Signal<ReadonlyMap<string, Refused>>(new Map());
-/** For screen readers: what was done last. */
+/** For screen readers: the last completed action. */
 export const done = new Signal("");
 
-export function forgive(about: string): void {
+export function dismissError(about: string): void {
   const others = new Map(refusals.value);
   if (others.delete(about)) refusals.set(others);
 }
 
-/** `what`: as people would say it, "Start web1". `null`: it was refused, and that is shown. */
-export async function act(about: string, what: string, wish: Wish): Promise<Written | null> {
-  forgive(about);
+/** `what` is the action's label, such as "Start web1". Returns `null` and displays the error if the request fails. */
+export async function act(about: string, what: string, writeRequest: WriteRequest): Promise<Written | null> {
+  dismissError(about);
   try {
-    const written = await write(wish);
+    const written = await write(writeRequest);
     done.set(what);
     return written;
   } catch (error) {
-    const again = () => void act(about, what, wish);
+    const again = () => void act(about, what, writeRequest);
     refusals.set(new Map(refusals.value).set(about, { what, error: error as Error, again }));
     return null;
   }

@@ -1,4 +1,4 @@
-// A button that changes something. Who may not sees it, and why it does nothing.
+// A button for a write action. Users without permission see it disabled, with the reason.
 
 import { Button, type ButtonProps } from "@patternfly/react-core/dist/esm/components/Button";
 import { Tooltip } from "@patternfly/react-core/dist/esm/components/Tooltip";
@@ -8,11 +8,11 @@ import { useWords } from "../words/index.ts";
 import type { Possibility } from "./actions.ts";
 import { hint } from "./menu.tsx";
 
-/** `may`: what the cluster has said of it. Without that it is for those who administer the site. */
+/** `may`: the action's availability according to the cluster. If omitted, the site admin role is required. */
 export function DoButton({ may, ...props }: ButtonProps & { may?: Possibility | undefined }) {
   const words = useWords();
   const { purpose } = useSession();
-  // What was cannot be changed.
+  // A historical view is read-only.
   if (moment !== null) return null;
   if (purpose === "admin" || may === "possible") return <Button size="sm" {...props} />;
   return (

@@ -1,20 +1,20 @@
-// A new VM as it is typed, and as the cluster is asked for it.
+// The form state for a new VM, and its conversion to a create request.
 
-import type { Wish } from "../api.ts";
+import type { WriteRequest } from "../api.ts";
 import type { VmView } from "../views.ts";
 
 export interface Draft {
   name: string;
-  /** Path of the disk that it boots. */
+  /** The path of the boot disk. */
   disk: string;
-  /** Of an ISO image, for a VM that is to be installed. */
+  /** The path of an ISO image to install from. */
   iso: string;
   memoryGib: string;
   vcpus: string;
   bridge: string;
   firmware: "q-uefi-1" | "q-bios-1";
   os: "other" | "windows";
-  /** Who may log in, where the disk is a cloud image. */
+  /** The login user, if the disk is a cloud image. */
   user: string;
   sshKey: string;
   runs: "now" | "always" | "later";
@@ -34,10 +34,10 @@ export const EMPTY: Draft = {
   runs: "now",
 };
 
-/** MiB. */
+/** MiB per GiB. */
 export const GIB = 1024;
 
-/** What another VM has and a new one like it would have too. Its disk is in the same folder, under the new name. */
+/** Copies the settings of an existing VM. The disk path uses the same directory and the new name. */
 export function like(draft: Draft, { spec }: VmView): Draft {
   const disk = spec.disks[0]?.path ?? "";
   const [, folder = "", ending = ""] = /^(.*\/)[^/]*?(\.[a-z0-9]+)?$/.exec(disk) ?? [];
@@ -52,8 +52,8 @@ export function like(draft: Draft, { spec }: VmView): Draft {
   };
 }
 
-/** `null`: there is no name yet, so nothing to ask. */
-export function createWish(draft: Draft): Wish | null {
+/** Returns `null` while the name is empty. */
+export function createRequest(draft: Draft): WriteRequest | null {
   const { name, disk, iso, bridge, user, sshKey } = draft;
   if (name.trim() === "") return null;
   const path = disk.trim();
@@ -70,17 +70,17 @@ export function createWish(draft: Draft): Wish | null {
   return { method: "POST", path: "/v1/vms", body: { name, run_strategy: draft.runs === "always" ? "Always" : "Manual", spec } };
 }
 
-/** What is no number is left to the rules, which say so. */
+/** Non-numeric input is left for the server's validation to report. */
 export function whole(text: string): number {
   return Math.max(0, Math.trunc(Number(text)) || 0);
 }
 
-/** Guests have whole pages of 2 MiB. */
+/** Guest memory is a multiple of the 2 MiB page size. */
 export function mebibytes(gib: string): number {
   return Math.max(0, Math.round(((Number(gib) || 0) * GIB) / 2) * 2);
 }
 
-/** Which field a refusal stands at, by what the rules call it. */
+/** Maps field names in validation errors to form fields. */
 export const FIELDS: Readonly<Record<string, keyof Draft>> = {
   "vm name": "name",
   memory: "memoryGib",

@@ -1,4 +1,4 @@
-// Buttons and menus of what can be done. What cannot be done now says why, to pointer, keyboard and screen reader alike.
+// Action buttons and menus. An unavailable action shows its reason to pointer, keyboard and screen reader users.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Dropdown, DropdownItem, DropdownList } from "@patternfly/react-core/dist/esm/components/Dropdown";
@@ -12,13 +12,13 @@ import { useWords, type Words } from "../words/index.ts";
 import { type Action, isLossy, type Possibilities } from "./actions.ts";
 import { reasonOf } from "./reason.ts";
 
-/** Something that can be done, or why not. */
+/** An action, with the reason if it is unavailable. */
 export interface Offer {
   id: string;
   text: string;
   refused?: Problem | undefined;
   isLossy?: boolean;
-  /** Another page, rather than something to do. */
+  /** Set if the item links to another page instead of running an action. */
   href?: string;
   choose?: () => void;
 }
@@ -42,15 +42,15 @@ function OfferButton({ offer, isFirst }: { offer: Offer; isFirst: boolean }) {
   return offer.refused ? <Tooltip content={hint(offer.refused, words)}>{button}</Tooltip> : button;
 }
 
-/** What the cluster has said of these actions. What would change nothing is left out. */
+/** Builds the actions from the availability that the cluster reported. Omits actions that would have no effect. */
 export function offersOf<A extends string>(
   actions: Readonly<Record<A, Action>>,
-  said: Possibilities<A>,
+  availability: Possibilities<A>,
   texts: Readonly<Record<A, string>>,
   choose: (action: A) => void,
 ): Offer[] {
   return (Object.keys(actions) as A[]).flatMap((id) => {
-    const possibility = said[id];
+    const possibility = availability[id];
     if (possibility === undefined || possibility === "pointless") return [];
     const refused = possibility === "possible" ? undefined : possibility.refused;
     return [{ id, text: texts[id], refused, isLossy: isLossy(actions[id]), choose: () => choose(id) }];
@@ -58,13 +58,13 @@ export function offersOf<A extends string>(
 }
 
 interface OffersProps {
-  /** Whom they are about. */
+  /** The name of the entity that the actions apply to. */
   name: string;
   offers: readonly Offer[] | null;
-  /** Ids of those that stand on the page while they are possible, in their order; the others are in a menu. */
+  /** IDs of the actions shown as buttons while available, in order. The others appear in a menu. */
   inFront: readonly string[];
   hasFirst?: boolean;
-  /** Between the buttons and the menu. */
+  /** Rendered between the buttons and the menu. */
   children?: ReactNode;
 }
 
@@ -84,7 +84,7 @@ export function Offers({ name, offers, inFront, hasFirst = false, children }: Of
   );
 }
 
-/** `children` is drawn while the menu is open, and so asks then what is possible. */
+/** `children` is rendered only while the menu is open, so availability is fetched on opening. */
 export function OfferMenu({ label, children }: { label: string; children: (close: () => void) => ReactNode }) {
   const [isOpen, setOpen] = useState(false);
   return (
@@ -109,10 +109,10 @@ export function OfferMenu({ label, children }: { label: string; children: (close
   );
 }
 
-/** `null`: the cluster has not said yet. */
+/** `offers` is `null` until the cluster responds. */
 export function OfferItems({ offers, close }: { offers: readonly Offer[] | null; close: () => void }) {
   const words = useWords();
-  if (!offers) return <p className="asking">{words.doing.asking}</p>;
+  if (!offers) return <p className="asking">{words.doing.loadingText}</p>;
   return (
     <DropdownList>
       {offers.map(({ id, text, refused, isLossy = false, href, choose }) => (

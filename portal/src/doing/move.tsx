@@ -1,7 +1,7 @@
-// Where a running VM is to go: the cluster chooses, or a person does. What would follow is tried on each choice.
+// The migration dialog: the cluster or the user selects the destination host. Each selection triggers a dry run.
 
 import { useState } from "react";
-import { type Wish, write } from "../api.ts";
+import { type WriteRequest, write } from "../api.ts";
 import { shellWord } from "../clean.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Choice } from "../parts/field.tsx";
@@ -11,14 +11,14 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
 import { done } from "./deeds.ts";
-import { Outlook, useOutlook } from "./outlook.tsx";
+import { Outlook, useDryRun } from "./outlook.tsx";
 
 export function MoveDialog({ row, close }: { row: VmRow; close: () => void }) {
   const words = useWords();
   const hosts = useSignal(site, (it) => it.hosts);
   const [to, setTo] = useState("");
-  const wish: Wish = { method: "POST", path: `/v1/vms/${row.id}/migrate`, body: to ? { host: to } : {} };
-  const outlook = useOutlook(wish);
+  const writeRequest: WriteRequest = { method: "POST", path: `/v1/vms/${row.id}/migrate`, body: to ? { host: to } : {} };
+  const outlook = useDryRun(writeRequest);
   const others = [...hosts.values()].filter(({ id }) => id !== row.host).sort((a, b) => byName(a.name, b.name));
   return (
     <Dialog
@@ -26,7 +26,7 @@ export function MoveDialog({ row, close }: { row: VmRow; close: () => void }) {
       does={words.doing.vm.migrate}
       command={`quorate vm migrate ${shellWord(row.name)}${to && ` --to ${shellWord(to)}`}`}
       isReady={outlook.error === null}
-      submit={() => write(wish).then(() => done.set(words.doing.did(words.doing.vm.migrate, row.name)))}
+      submit={() => write(writeRequest).then(() => done.set(words.doing.did(words.doing.vm.migrate, row.name)))}
       close={close}
     >
       <Choice

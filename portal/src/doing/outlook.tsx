@@ -1,30 +1,30 @@
-// What a write would do, or why it would be refused, while somebody still fills in a form.
+// Dry-runs a write while the user fills in a form, to show its effects or why it would be rejected.
 
 import { useEffect, useState } from "react";
-import { Refusal, tryOut, untilWrite, type Wish } from "../api.ts";
+import { Refusal, dryRun, untilWrite, type WriteRequest } from "../api.ts";
 import type { EventView } from "../events.ts";
 import { Followed } from "../parts/log.tsx";
 import { Refused } from "../parts/refused.tsx";
 import { useWords } from "../words/index.ts";
 
 export interface Foreseen {
-  /** `null` until it was tried. */
+  /** `null` until the dry run completes. */
   events: readonly EventView[] | null;
   error: Error | null;
 }
 
 const NOTHING: Foreseen = { events: null, error: null };
-/** After the last key. */
-const STILL_MS = 250;
+/** The delay after the last keystroke. */
+const DEBOUNCE_MS = 250;
 
-/** `null`: there is nothing to try yet. */
-export function useOutlook(wish: Wish | null): Foreseen {
+/** Pass `null` while there is no request to check. */
+export function useDryRun(writeRequest: WriteRequest | null): Foreseen {
   const [outlook, setOutlook] = useState<Foreseen>(NOTHING);
-  const text = wish && JSON.stringify(wish);
+  const text = writeRequest && JSON.stringify(writeRequest);
   useEffect(() => {
     if (text === null) return undefined;
     const stop = new AbortController();
-    // Behind the write itself, a trial would be refused for what that has just made.
+    // A dry run that follows the real write would conflict with the entity just created.
     const overtaken = untilWrite();
     overtaken.addEventListener("abort", () => stop.abort(), { signal: stop.signal });
     const timer = setTimeout(() => {
@@ -32,13 +32,13 @@ export function useOutlook(wish: Wish | null): Foreseen {
         setOutlook(NOTHING);
         return;
       }
-      tryOut(JSON.parse(text) as Wish, stop.signal).then(
+      dryRun(JSON.parse(text) as WriteRequest, stop.signal).then(
         ({ events = [] }) => setOutlook({ events, error: null }),
         (error: unknown) => {
           if (!stop.signal.aborted) setOutlook({ events: null, error: error as Error });
         },
       );
-    }, STILL_MS);
+    }, DEBOUNCE_MS);
     return () => {
       clearTimeout(timer);
       stop.abort();
@@ -62,7 +62,7 @@ export function Outlook({ events, error }: Foreseen) {
   );
 }
 
-/** The field of a form that a refusal is about, as the rules call it. */
+/** Returns the field that a validation error refers to, by its server-side name. */
 export function fieldOf(error: Error | null): string | null {
   if (!(error instanceof Refusal)) return null;
   if (error.code === "name-taken") return "vm name";

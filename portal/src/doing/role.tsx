@@ -1,7 +1,7 @@
-// A role is given, or taken away.
+// Dialogs for granting and revoking a role.
 
 import { useState } from "react";
-import { type Wish, write } from "../api.ts";
+import { type WriteRequest, write } from "../api.ts";
 import { shellWord } from "../clean.ts";
 import { useItem } from "../item.ts";
 import { Dialog } from "../parts/dialog.tsx";
@@ -12,15 +12,15 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
 import { done } from "./deeds.ts";
-import { useOutlook } from "./outlook.tsx";
+import { useDryRun } from "./outlook.tsx";
 
-/** The API collections whose members have a `roles` route of their own. */
+/** The API collections whose members have a separate `roles` route. */
 const COLLECTIONS = { storage: "storage", template: "templates", pool: "pools" } as const;
 const STORAGE_SCOPES = ["storage", "template", "pool"] as const;
 type Scope = "vm" | "cluster" | "site" | (typeof STORAGE_SCOPES)[number];
 
 /** Sets the role of the binding's user or group, or revokes it with `null`. */
-function wishOf(binding: ScopedRoleBinding, role: Role | null): Wish {
+function requestOf(binding: ScopedRoleBinding, role: Role | null): WriteRequest {
   const scope = STORAGE_SCOPES.find((it) => binding[it]);
   if (!scope) return { method: "PUT", path: "/v1/roles", body: { ...binding, role } };
   const path = `/v1/${COLLECTIONS[scope]}/${encodeURIComponent(binding[scope] ?? "")}/roles`;
@@ -33,7 +33,7 @@ function optionsOf(binding: ScopedRoleBinding): string {
     .join(" ");
 }
 
-/** `vm`: on this one, and nothing else can be chosen. */
+/** If `vm` is set, the scope is fixed to that VM. */
 export function GrantDialog({ vm, close }: { vm: string | undefined; close: () => void }) {
   const words = useWords();
   const texts = words.people;
@@ -46,7 +46,7 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
   const [what, setWhat] = useState(vm ?? "");
   const binding: ScopedRoleBinding = { role, [kind]: who.trim(), ...(scope !== "site" && { [scope]: what.trim() }) };
   const isWhole = Object.values(binding).every(Boolean);
-  const { error } = useOutlook(isWhole ? wishOf(binding, role) : null);
+  const { error } = useDryRun(isWhole ? requestOf(binding, role) : null);
   const storageScope = STORAGE_SCOPES.find((it) => it === scope);
   const stored = useItem<{ name: string }[]>(storageScope ? `/v1/${COLLECTIONS[storageScope]}` : null).value ?? [];
   const things: { name: string }[] = storageScope ? stored : [...(scope === "vm" ? vms : clusters).values()];
@@ -58,7 +58,7 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
       does={texts.give}
       isReady={isWhole}
       {...(isWhole && { command: `quorate role grant ${role} ${optionsOf(binding)}` })}
-      submit={() => write(wishOf(binding, role)).then(() => done.set(texts.binding(binding)))}
+      submit={() => write(requestOf(binding, role)).then(() => done.set(texts.binding(binding)))}
       close={close}
     >
       <Choice
@@ -110,7 +110,7 @@ export function RevokeDialog({ binding, close }: { binding: ScopedRoleBinding; c
       does={texts.takeAway}
       isLossy
       command={`quorate role revoke ${optionsOf(binding)}`}
-      submit={() => write(wishOf(binding, null)).then(() => done.set(`${texts.takeAway}: ${texts.binding(binding)}`))}
+      submit={() => write(requestOf(binding, null)).then(() => done.set(`${texts.takeAway}: ${texts.binding(binding)}`))}
       close={close}
     >
       <p>

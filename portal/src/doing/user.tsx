@@ -1,4 +1,4 @@
-// A user is added, changed or removed; and one's own password.
+// Dialogs for creating, editing and deleting a user, and for changing the current user's password.
 
 import { useState } from "react";
 import { session, write } from "../api.ts";
@@ -11,7 +11,7 @@ import { done } from "./deeds.ts";
 
 const pathOf = (name: string) => `/v1/users/${encodeURIComponent(name.trim())}`;
 
-/** Without a `user`, a new one, who is none of those `known`. */
+/** Without `user`, creates a user whose name must not be in `known`. */
 export function UserDialog({ user, known, close }: { user: UserView | null; known: readonly UserView[]; close: () => void }) {
   const words = useWords();
   const texts = words.people;
@@ -24,7 +24,7 @@ export function UserDialog({ user, known, close }: { user: UserView | null; know
   const typed = name.trim().toLowerCase();
   const isTaken = !user && known.some((other) => [typed, `${typed}@${LOCAL}`].includes(other.name));
   const title = user ? words.doing.changeOf(name) : texts.addUser;
-  // What was changed here alone: somebody else may have disabled them meanwhile.
+  // Send only the edited fields, because another admin may have disabled the user meanwhile.
   const body = {
     ...(fullName !== user?.full_name && { full_name: fullName }),
     ...(groups !== groupsBefore && { groups: groups.split(",").filter((it) => it.trim()) }),
@@ -34,7 +34,7 @@ export function UserDialog({ user, known, close }: { user: UserView | null; know
   return (
     <Dialog
       title={title}
-      does={words.doing.save}
+      does={user ? words.doing.save : words.doing.create}
       isReady={typed !== "" && !isTaken}
       submit={() => write({ method: "PATCH", path: pathOf(name), body }).then(() => done.set(title))}
       close={close}
@@ -75,9 +75,9 @@ export function RemoveUserDialog({ name, close }: { name: string; close: () => v
   return (
     <Dialog
       title={title}
-      does={words.doing.devices.remove}
+      does={words.doing.vm.delete}
       isLossy
-      command={`quorate user remove ${shellWord(name)}`}
+      command={`quorate user delete ${shellWord(name)}`}
       submit={() => write({ method: "DELETE", path: pathOf(name) }).then(() => done.set(title))}
       close={close}
     >

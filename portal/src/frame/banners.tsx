@@ -1,4 +1,4 @@
-// What holds for every page: that it is old, or that nothing can be changed. Screen readers also hear new alarms here.
+// Banners on every page: stale data, or a read-only site. Also announces new alarms to screen readers.
 
 import { useEffect, useRef, useState } from "react";
 import { useLocation } from "wouter";
@@ -54,7 +54,7 @@ function Old() {
   const [path] = useLocation();
   const { heard, host, error } = useSignal(link);
   const hosts = useSignal(site, (it) => it.hosts);
-  // On a workstation `quorate web` goes on at another host by itself.
+  // On a workstation, `quorate web` fails over to another host automatically.
   const others = location.protocol === "http:" ? [] : [...hosts.values()].filter((other) => other.name !== host && other.status === "Up");
   return (
     <p className="banner">
@@ -76,7 +76,7 @@ function Old() {
   );
 }
 
-/** Sighted people see the row change. */
+/** Announces a completed action to screen readers. Sighted users see the row change. */
 function Done() {
   return (
     <div className="pf-v6-screen-reader" aria-live="polite">

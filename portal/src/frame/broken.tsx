@@ -1,10 +1,10 @@
-// What is left of a page that failed: words, where there would be nothing at all.
+// Error boundary: shows a message instead of a blank page when rendering fails.
 
 import { Component, type ReactNode } from "react";
 import { useWords } from "../words/index.ts";
 
 interface Props {
-  /** Another page is another try. */
+  /** Navigating to another page clears the error. */
   place: string;
   children: ReactNode;
 }

@@ -1,4 +1,4 @@
-// The site as it was: a moment to choose, and the word above each page of it.
+// The historical view: a time picker, and the banner above each historical page.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import ClockIcon from "@patternfly/react-icons/dist/esm/icons/history-icon";
@@ -11,7 +11,7 @@ import { link, site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
 
 const HOUR_MS = 3_600_000;
-/** As the browser's field for a time has it: of this machine's zone, without naming it. */
+/** Formats a time for a `datetime-local` input: local time without a zone. */
 const local = (ms: number) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
 
 export function Clock() {
@@ -45,7 +45,7 @@ function Choose({ close }: { close: () => void }) {
   );
 }
 
-/** Old data never looks new. */
+/** Marks historical data so that it is never mistaken for live data. */
 export function Past() {
   const words = useWords();
   const format = useFormat();

@@ -1,4 +1,4 @@
-// Ctrl+K: one field that leads to every VM, host and page. Later to actions too.
+// Global search (Ctrl+K) for VMs, hosts and pages. Actions are not included yet.
 
 import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type KeyboardEvent, useId, useState } from "react";
@@ -32,7 +32,7 @@ export function Everywhere({ close }: { close: () => void }) {
     go(place.path);
   };
   const keys = (event: KeyboardEvent) => {
-    // Enter and arrows belong to the input method while a syllable is being made.
+    // Enter and the arrow keys belong to the input method during composition.
     if (event.nativeEvent.isComposing) return;
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step !== undefined) setChosen((chosen + step + places.length) % Math.max(1, places.length));

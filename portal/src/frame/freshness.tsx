@@ -1,4 +1,4 @@
-// Whether what is shown is so now. Pressed, it holds the page still.
+// Shows whether the page is live. Clicking it pauses updates.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import PauseIcon from "@patternfly/react-icons/dist/esm/icons/pause-icon";
@@ -11,7 +11,7 @@ import { useWords } from "../words/index.ts";
 export function Freshness() {
   const words = useWords();
   const format = useFormat();
-  // While it is live the moment says nothing, and would have this drawn again and again.
+  // Ignore the timestamp while live: it is not shown and would cause constant re-rendering.
   const freshness = useSignal(link, (it) => it.freshness);
   const heard = useSignal(link, (it) => (it.freshness === "live" ? 0 : it.heard));
   if (freshness === "opening" || freshness === "past" || freshness === "signed-out") return null;

@@ -1,15 +1,15 @@
-// Keys that work on every page: `/` for the page's own search, Ctrl+K for everything.
+// Global shortcuts: `/` for the page's search field, Ctrl+K for global search.
 
 import { useEffect } from "react";
 import { settings } from "../settings.ts";
 
-/** Where `/` leads, on pages that have one. */
+/** The ID of the search field that `/` focuses, on pages that have one. */
 export const SEARCH_ID = "search";
 
 export function useKeys(searchAll: () => void): void {
   useEffect(() => {
     const listen = (event: KeyboardEvent) => {
-      // By its place, not by its letter: a Korean keyboard has ㅏ there.
+      // Match the physical key, not the character: a Korean layout has ㅏ on this key.
       if (event.code === "KeyK" && (event.ctrlKey || event.metaKey) && !event.altKey && !event.shiftKey) {
         event.preventDefault();
         searchAll();
@@ -25,7 +25,7 @@ export function useKeys(searchAll: () => void): void {
   }, [searchAll]);
 }
 
-/** While an input method is on, the key has no name. */
+/** While an input method is active, `key` does not identify the key. */
 function isSlash({ key, code, ctrlKey, altKey, metaKey }: KeyboardEvent): boolean {
   return !ctrlKey && !altKey && !metaKey && (key === "/" || (key === "Process" && code === "Slash"));
 }

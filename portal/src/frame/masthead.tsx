@@ -1,4 +1,4 @@
-// The top line: whose site, search, how fresh the page is, and one's own settings.
+// The masthead: site name, search, connection status and user settings.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import SearchIcon from "@patternfly/react-icons/dist/esm/icons/search-icon";
@@ -47,7 +47,7 @@ export function Masthead({ session }: { session: Session }) {
   );
 }
 
-/** Three voters, of which two agree. */
+/** The logo shows three voters, two of which agree. */
 export function Logo() {
   return (
     <svg className="logo" viewBox="0 0 24 24" role="img" aria-label="Quorate">

@@ -1,4 +1,4 @@
-// Who is signed in, and what they chose for this browser.
+// The user menu: the signed-in user and the settings for this browser.
 
 import { Divider } from "@patternfly/react-core/dist/esm/components/Divider";
 import { Dropdown, DropdownGroup, DropdownItem, DropdownList } from "@patternfly/react-core/dist/esm/components/Dropdown";

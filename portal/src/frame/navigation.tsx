@@ -1,4 +1,4 @@
-// The pages: beside the content on a desk, at the thumb on a phone.
+// Page navigation: a sidebar on desktops, a bottom bar on phones.
 
 import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";

@@ -1,14 +1,14 @@
-// A new VM: one form, checked by the cluster's own rules while it is filled in.
+// The form for creating a VM, validated by the cluster as the user types.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { type SubmitEvent, useState } from "react";
 import { useLocation } from "wouter";
 import { item, write } from "../api.ts";
 import { useSpareDisks } from "../disks.ts";
-import { vmWish } from "../doing/actions.ts";
+import { vmRequest } from "../doing/actions.ts";
 import { act, done } from "../doing/deeds.ts";
-import { createWish, type Draft, EMPTY, FIELDS, like } from "../doing/draft.ts";
-import { fieldOf, useOutlook } from "../doing/outlook.tsx";
+import { createRequest, type Draft, EMPTY, FIELDS, like } from "../doing/draft.ts";
+import { fieldOf, useDryRun } from "../doing/outlook.tsx";
 import { Choice, Field } from "../parts/field.tsx";
 import { Page } from "../parts/page.tsx";
 import { Refused } from "../parts/refused.tsx";
@@ -18,7 +18,7 @@ import { site } from "../stream.ts";
 import type { VmView } from "../views.ts";
 import { useWords } from "../words/index.ts";
 
-/** More are too many to choose from. */
+/** A longer list is not practical to choose from. */
 const MODELS_MAX = 200;
 
 export function CreatePage() {
@@ -30,9 +30,9 @@ export function CreatePage() {
   const [isBusy, setBusy] = useState(false);
   const vms = useSignal(site, (it) => it.vms);
   const spare = useSpareDisks();
-  const wish = createWish(draft);
-  // A disk is asked for last, so its absence is no error while others are still empty.
-  const { error: foreseen } = useOutlook(draft.disk || draft.iso ? wish : null);
+  const writeRequest = createRequest(draft);
+  // The disk field comes last, so a missing disk is not an error while other fields are empty.
+  const { error: foreseen } = useDryRun(draft.disk || draft.iso ? writeRequest : null);
   const error = refusal ?? foreseen;
   const field = FIELDS[fieldOf(error) ?? ""];
   const typed = (name: keyof Draft) => ({
@@ -49,15 +49,16 @@ export function CreatePage() {
     if (id) item<VmView>(`/v1/vms/${id}`).then((view) => setDraft((before) => like(before, view)), setRefusal);
   };
   const create = async () => {
-    if (!wish) return;
-    const { id } = await write(wish);
+    if (!writeRequest) return;
+    const { id } = await write(writeRequest);
     done.set(words.doing.did(words.doing.create, draft.name));
     go(`/vms/${encodeURIComponent(draft.name.trim())}`);
-    if (id !== null && draft.runs === "now") await act(`vm/${id}`, words.doing.did(words.doing.vm.start, draft.name), vmWish(id, "start"));
+    if (id !== null && draft.runs === "now")
+      await act(`vm/${id}`, words.doing.did(words.doing.vm.start, draft.name), vmRequest(id, "start"));
   };
   const send = (event: SubmitEvent) => {
     event.preventDefault();
-    if (isBusy || !wish) return;
+    if (isBusy || !writeRequest) return;
     setBusy(true);
     create()
       .catch((error: unknown) => setRefusal(error as Error))
@@ -130,7 +131,7 @@ export function CreatePage() {
         </details>
         {error && field === undefined && <Refused error={error} />}
         <p className="buttons">
-          <Button type="submit" isLoading={isBusy} isAriaDisabled={isBusy || !wish}>
+          <Button type="submit" isLoading={isBusy} isAriaDisabled={isBusy || !writeRequest}>
             {draft.runs === "later" ? words.doing.create : texts.createAndStart}
           </Button>
           <Button variant="link" onClick={() => go("/vms")}>

@@ -1,4 +1,4 @@
-// What was decided and seen, newest first.
+// The Events page, newest first.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
@@ -6,7 +6,7 @@ import { ToggleGroup, ToggleGroupItem } from "@patternfly/react-core/dist/esm/co
 import { useState } from "react";
 import { Link, useSearchParams } from "wouter";
 import { matches, severityOf } from "../event-filter.ts";
-import { isByPeople, useLog } from "../events.ts";
+import { isUserCommand, useLog } from "../events.ts";
 import { SEARCH_ID } from "../frame/keys.ts";
 import { Log } from "../parts/log.tsx";
 import { Page } from "../parts/page.tsx";
@@ -20,7 +20,7 @@ export function EventsPage() {
   return <Events key={user} user={user} />;
 }
 
-/** With a `user`, all that is kept of what they did. */
+/** With `user`, shows all retained actions of that user. */
 function Events({ user }: { user: string | null }) {
   const words = useWords();
   const { commands, hasMore, error, older } = useLog(user ? `user/${user}` : undefined, "actor");
@@ -34,7 +34,7 @@ function Events({ user }: { user: string | null }) {
   };
   const shown = commands?.filter(
     (command) =>
-      (!onlyPeople || isByPeople(command)) && (!onlyProblems || severityOf(command) !== "normal") && matches(command, query, nameOf),
+      (!onlyPeople || isUserCommand(command)) && (!onlyProblems || severityOf(command) !== "normal") && matches(command, query, nameOf),
   );
   const filter = (
     <ToggleGroup aria-label={words.whose} isCompact>

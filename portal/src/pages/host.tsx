@@ -1,4 +1,4 @@
-// One host: how it is, what it carries, and what becomes of its guests when it is lost.
+// The host page: status, guests, and what happens to the guests if the host fails.
 
 import { useMemo, useState } from "react";
 import { Link } from "wouter";
@@ -12,7 +12,7 @@ import { Charts } from "../parts/charts.tsx";
 import { Commands } from "../parts/commands.tsx";
 import { capital, Sentence } from "../parts/command.tsx";
 import { History } from "../parts/log.tsx";
-import { Said } from "../parts/message.tsx";
+import { HostMessage } from "../parts/message.tsx";
 import { Meter } from "../parts/meter.tsx";
 import { Facts, Page, Section } from "../parts/page.tsx";
 import { Refused } from "../parts/refused.tsx";
@@ -28,7 +28,7 @@ import { useWords, type Words } from "../words/index.ts";
 import { dutiesOf } from "./hosts.tsx";
 
 const GUESTS_SHOWN = 100;
-/** Columns that say nothing here, or need the room. */
+/** Columns hidden on this page because they are redundant or too wide. */
 const HERE = ["host", "address"] as const;
 
 export function HostPage({ host }: { host: string }) {
@@ -68,7 +68,7 @@ function Known({ row }: { row: HostRow }) {
       {row.notice && (
         <p className="banner">
           <span>
-            <Said message={row.notice} />
+            <HostMessage message={row.notice} />
           </span>
         </p>
       )}
@@ -116,7 +116,7 @@ function Guests({ host }: { host: HostRow }) {
   );
 }
 
-/** Of a host that is to be empty: how each guest leaves, or what keeps it. */
+/** For a host being evacuated: how each guest leaves, or what blocks it. */
 function Leaving({ guests }: { guests: HostView["leaving"] }) {
   const words = useWords();
   return (
@@ -203,7 +203,7 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
 function commandsOf(name: string, words: Words) {
   const host = shellWord(name);
   return [
-    [words.does.rehearse, `quorate rehearse host-loss ${host}`],
+    [words.does.rehearse, `quorate simulate host-failure ${host}`],
     [words.does.maintenance, `quorate host maintenance ${host} --wait`],
     [words.does.activate, `quorate host activate ${host} --wait`],
     [words.does.log, `quorate host log ${host}`],

@@ -1,4 +1,4 @@
-// The hosts, by what may fail together.
+// The host list, grouped by failure domain.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
@@ -9,7 +9,7 @@ import { AddHost } from "../doing/add-host.tsx";
 import { moment } from "../moment.ts";
 import { useArrows } from "../parts/arrows.ts";
 import { Empty } from "../parts/empty.tsx";
-import { Said } from "../parts/message.tsx";
+import { HostMessage } from "../parts/message.tsx";
 import { Meter } from "../parts/meter.tsx";
 import { Page } from "../parts/page.tsx";
 import { HostState } from "../parts/status.tsx";
@@ -76,7 +76,7 @@ function Actions() {
   );
 }
 
-/** Hosts by what may fail together; those that share none come last. */
+/** Groups hosts by failure domain; hosts without one come last. */
 export function domainsOf(hosts: Iterable<HostRow>): [domain: string, hosts: HostRow[]][] {
   const domains = Map.groupBy(
     [...hosts].sort((a, b) => byName(a.name, b.name)),
@@ -119,7 +119,7 @@ function Row({ host }: { host: HostRow }) {
       {host.notice && (
         <Tr className="notice">
           <Td colSpan={COLUMNS}>
-            <Said message={host.notice} />
+            <HostMessage message={host.notice} />
           </Td>
         </Tr>
       )}
@@ -127,7 +127,7 @@ function Row({ host }: { host: HostRow }) {
   );
 }
 
-/** What it does for the others. */
+/** The host's roles in the cluster. */
 export function dutiesOf(host: HostRow, words: Words): string[] {
   return [host.leads && words.leads, host.votes && !host.leads && words.votes, host.spm && words.spm].filter((duty) => duty !== false);
 }

@@ -1,11 +1,11 @@
-// The VM portal, for people without a role on the site: a card for each of their few VMs. Who has many gets the table.
+// The VM portal for users without a site role: one card per VM, or the table if there are many.
 
 import { Link } from "wouter";
 import { RefusedHere } from "../doing/refused-here.tsx";
 import { VmButtons } from "../doing/vm-actions.tsx";
 import { useFormat } from "../format.ts";
 import { Empty } from "../parts/empty.tsx";
-import { Said } from "../parts/message.tsx";
+import { HostMessage } from "../parts/message.tsx";
 import { Page } from "../parts/page.tsx";
 import { VmState } from "../parts/status.tsx";
 import type { VmRow } from "../rows.ts";
@@ -25,7 +25,7 @@ export function MinePage() {
   if (vms.size > CARDS_MAX) return <VmsPage />;
   return (
     <Page title={texts.myVms} actions={session.can_create_vms && <CreateButton />}>
-      {vms.size === 0 && <Empty title={texts.noneOfYours} text={texts.askForOne(session.name)} />}
+      {vms.size === 0 && <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />}
       <div className="cards">
         {[...vms.values()]
           .sort((a, b) => byName(a.name, b.name))
@@ -52,7 +52,7 @@ function Card({ row }: { row: VmRow }) {
       <p className="aside">{[...size, row.guest_os, row.addresses[0]].filter(Boolean).join(" · ")}</p>
       {row.notice && (
         <p>
-          <Said message={row.notice} />
+          <HostMessage message={row.notice} />
         </p>
       )}
       <RefusedHere about={`vm/${row.id}`} />

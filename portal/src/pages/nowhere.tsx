@@ -2,7 +2,7 @@ import { Link } from "wouter";
 import { Page } from "../parts/page.tsx";
 import { useWords } from "../words/index.ts";
 
-/** An address that names no page. */
+/** The page for an unknown URL. */
 export function Nowhere() {
   const words = useWords();
   return (

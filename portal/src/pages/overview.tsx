@@ -1,14 +1,14 @@
-// Is all well? What is wrong with what to do, what is under way, what there is, and what happened last.
+// The overview page: alerts with next steps, operations in progress, inventory and recent events.
 
 import { useMemo } from "react";
 import { Link } from "wouter";
 import { VmMenu } from "../doing/vm-actions.tsx";
-import { isByPeople, useLog } from "../events.ts";
+import { isUserCommand, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
 import { moment } from "../moment.ts";
 import { Empty } from "../parts/empty.tsx";
 import { Log } from "../parts/log.tsx";
-import { Said } from "../parts/message.tsx";
+import { HostMessage } from "../parts/message.tsx";
 import { Meter } from "../parts/meter.tsx";
 import { Page, Section } from "../parts/page.tsx";
 import { Shape, toneOf, VmState } from "../parts/status.tsx";
@@ -41,7 +41,7 @@ export function Overview() {
         <ul className="alarms" aria-label={words.alarms(alarms.length)}>
           {alarms.map(({ id, message }) => (
             <li key={id}>
-              <Said message={message} />
+              <HostMessage message={message} />
             </li>
           ))}
         </ul>
@@ -119,7 +119,7 @@ function UnderWay({ vms }: { vms: VmRow[] }) {
   );
 }
 
-/** Where room is short, the fullest first. */
+/** Host capacity, fullest host first. */
 function Rooms({ hosts }: { hosts: HostRow[] }) {
   const words = useWords();
   const format = useFormat();
@@ -148,7 +148,7 @@ function Latest() {
   const { commands } = useLog();
   return (
     <Section title={words.latest} beside={<Link href="/events">{words.allEvents}</Link>}>
-      <Log commands={commands?.filter(isByPeople).slice(0, EVENTS_SHOWN)} />
+      <Log commands={commands?.filter(isUserCommand).slice(0, EVENTS_SHOWN)} />
     </Section>
   );
 }

@@ -1,4 +1,4 @@
-// Who may sign in, and do what.
+// The page for users, roles and directories.
 
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
@@ -23,7 +23,7 @@ export function PeoplePage() {
   const texts = words.people;
   const [query, setQuery] = useState("");
   const commands = [
-    [texts.addUser, "quorate user set alice --password"],
+    [texts.addUser, "quorate user create alice --password"],
     [texts.giveRole, "quorate role grant operator --user alice --vm web1"],
     ["LDAP, Active Directory", "quorate directory set-ldap --help"],
     ["OpenID Connect", "quorate directory set-oidc --help"],
@@ -58,8 +58,8 @@ function Users({ query }: { query: string }) {
   const words = useWords();
   const texts = words.people;
   const users = useItem<UserView[]>("/v1/users");
-  const [asked, ask] = useState<{ set: UserView | null } | { remove: string } | null>(null);
-  const close = () => ask(null);
+  const [dialogFor, setDialogFor] = useState<{ set: UserView | null } | { remove: string } | null>(null);
+  const close = () => setDialogFor(null);
   const groupsOf = ({ groups }: UserView) => [
     ...groups.slice(0, GROUPS_SHOWN),
     ...(groups.length > GROUPS_SHOWN ? [words.more(groups.length - GROUPS_SHOWN)] : []),
@@ -68,7 +68,7 @@ function Users({ query }: { query: string }) {
     <Section
       title={texts.users}
       beside={
-        <DoButton variant="link" isInline onClick={() => ask({ set: null })}>
+        <DoButton variant="link" isInline onClick={() => setDialogFor({ set: null })}>
           {texts.addUser}
         </DoButton>
       }
@@ -86,23 +86,23 @@ function Users({ query }: { query: string }) {
                 variant="plain"
                 icon={<EditIcon />}
                 aria-label={words.doing.changeOf(user.name)}
-                onClick={() => ask({ set: user })}
+                onClick={() => setDialogFor({ set: user })}
               />
               <DoButton
                 variant="plain"
                 icon={<RemoveIcon />}
                 aria-label={texts.removeUser(user.name)}
-                onClick={() => ask({ remove: user.name })}
+                onClick={() => setDialogFor({ remove: user.name })}
               />
             </div>
           </li>
         )}
       </Entries>
-      {asked &&
-        ("set" in asked ? (
-          <UserDialog user={asked.set} known={users.value ?? []} close={close} />
+      {dialogFor &&
+        ("set" in dialogFor ? (
+          <UserDialog user={dialogFor.set} known={users.value ?? []} close={close} />
         ) : (
-          <RemoveUserDialog name={asked.remove} close={close} />
+          <RemoveUserDialog name={dialogFor.remove} close={close} />
         ))}
     </Section>
   );

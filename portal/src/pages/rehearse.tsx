@@ -1,8 +1,8 @@
-// What becomes of the guests when hosts are lost together, as those of a rack. Nothing is done.
+// Simulates the simultaneous failure of several hosts, such as a rack, and shows the effect on guests. Changes nothing.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useState } from "react";
-import { ask } from "../api.ts";
+import { postJson } from "../api.ts";
 import { Page } from "../parts/page.tsx";
 import { Refused } from "../parts/refused.tsx";
 import { Fates } from "../parts/rehearsal.tsx";
@@ -27,7 +27,7 @@ export function RehearsePage() {
   };
   const rehearse = () => {
     setError(null);
-    ask<RehearsalView>("/v1/rehearsals", { host_loss: [...lost] }).then(setAnswer, (error: unknown) => setError(error as Error));
+    postJson<RehearsalView>("/v1/rehearsals", { host_loss: [...lost] }).then(setAnswer, (error: unknown) => setError(error as Error));
   };
   return (
     <Page title={words.rehearse.title} lead={words.rehearse.means}>

@@ -1,4 +1,4 @@
-// The first page of a visit: the ways in that this site has. A link of `quorate web` never shows it.
+// The sign-in page, with the site's sign-in methods. A link from `quorate web` bypasses it.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Form } from "@patternfly/react-core/dist/esm/components/Form";
@@ -63,7 +63,7 @@ function ByPassword({ directories }: { directories: string[] }) {
   const [chosen, setChosen] = useState(directories[0] ?? LOCAL);
   const directory = directories.find((name) => user.trim().endsWith(`@${name}`)) ?? chosen;
   return (
-    <Attempt ask={() => session.byPassword({ directory, user, password })}>
+    <Attempt authenticate={() => session.byPassword({ directory, user, password })}>
       <Field label={texts.userName} value={user} change={setUser} autoComplete="username" autoFocus />
       <Field label={texts.password} type="password" value={password} change={setPassword} autoComplete="current-password" />
       {directories.length > 1 && (
@@ -81,26 +81,26 @@ function ByToken() {
       <p>{words.signInHow}</p>
       <Command line="quorate web" />
       <p>{words.signInLink}</p>
-      <Attempt ask={() => session.begin(secret)}>
+      <Attempt authenticate={() => session.begin(secret)}>
         <Field label={words.token} type="password" value={secret} change={setSecret} means={words.tokenMeans} />
       </Attempt>
     </div>
   );
 }
 
-function Attempt({ ask, children }: { ask: () => Promise<Session>; children: ReactNode }) {
+function Attempt({ authenticate, children }: { authenticate: () => Promise<Session>; children: ReactNode }) {
   const words = useWords();
-  const [isAsking, setAsking] = useState(false);
+  const [isSubmitting, setSubmitting] = useState(false);
   const submit = (event: SyntheticEvent) => {
     event.preventDefault();
-    if (isAsking) return;
-    setAsking(true);
-    void signIn(ask()).finally(() => setAsking(false));
+    if (isSubmitting) return;
+    setSubmitting(true);
+    void signIn(authenticate()).finally(() => setSubmitting(false));
   };
   return (
     <Form onSubmit={submit}>
       {children}
-      <Button type="submit" isLoading={isAsking}>
+      <Button type="submit" isLoading={isSubmitting}>
         {words.signIn}
       </Button>
     </Form>

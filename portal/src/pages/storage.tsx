@@ -1,4 +1,4 @@
-// Where disks are, and what is done with them.
+// The Storage page.
 
 import { Page } from "../parts/page.tsx";
 import { useWords } from "../words/index.ts";

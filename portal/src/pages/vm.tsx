@@ -1,4 +1,4 @@
-// One VM: what it does now in one sentence, why it is there, what it is made of, and what happened to it.
+// The VM page: status summary, placement reasons, configuration and history.
 
 import { useState } from "react";
 import { Link } from "wouter";
@@ -16,7 +16,7 @@ import { BootDoubts } from "../parts/boot-doubts.tsx";
 import { Charts } from "../parts/charts.tsx";
 import { Commands } from "../parts/commands.tsx";
 import { History } from "../parts/log.tsx";
-import { Said } from "../parts/message.tsx";
+import { HostMessage } from "../parts/message.tsx";
 import { Page, Section } from "../parts/page.tsx";
 import { Refused } from "../parts/refused.tsx";
 import { Roles } from "../parts/roles.tsx";
@@ -36,7 +36,7 @@ export function VmPage({ vm }: { vm: string }) {
   const words = useWords();
   const vms = useSignal(site, (it) => it.vms);
   const named = () => [...vms.values()].find(({ name, id }) => name === vm || id === vm);
-  // One that gets another name meanwhile is the same VM.
+  // Track the VM by ID so that the page survives a rename.
   const [id] = useState(() => named()?.id);
   const row = id === undefined ? named() : vms.get(id);
   if (row) return <Known row={row} />;
@@ -60,7 +60,7 @@ function Known({ row }: { row: VmRow }) {
         <p className="banner">
           <Shape tone={toneOf(row.status)} />
           <span>
-            <Said message={row.notice} />
+            <HostMessage message={row.notice} />
           </span>
         </p>
       )}
@@ -110,7 +110,7 @@ function Actions({ row, view, may }: { row: VmRow; view: VmView | null; may: Pos
   );
 }
 
-/** *Up on n2 since 10:04*. */
+/** The status summary, such as *Up on n2 since 10:04*. */
 function Lead({ row }: { row: VmRow }) {
   const words = useWords();
   const format = useFormat();
@@ -136,9 +136,9 @@ function commandsOf(name: string, words: Words) {
     [words.does.start, `quorate vm start ${vm} --wait`],
     [words.does.stop, `quorate vm stop ${vm} --wait`],
     [words.does.console, `quorate vm console ${vm}`],
-    [words.does.screen, `quorate vm screen ${vm}`],
+    [words.does.screen, `quorate vm vnc ${vm}`],
     [words.does.move, `quorate vm migrate ${vm} --wait`],
-    [words.does.change, `quorate vm change ${vm} --memory 2GiB`],
+    [words.does.change, `quorate vm set ${vm} --memory 2GiB`],
     [words.does.delete, `quorate vm delete ${vm}`],
   ] as const;
 }

@@ -1,4 +1,4 @@
-// All VMs, search first: the first 100 that match, and how many more there are.
+// The searchable VM list: the first 100 matches and the number of remaining ones.
 
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import { useCallback, useDeferredValue, useMemo, useState } from "react";
@@ -39,11 +39,11 @@ export function VmsPage() {
       },
       { replace: true },
     );
-  const asked = useDeferredValue(query);
+  const deferredQuery = useDeferredValue(query);
   const found = useMemo(() => {
     const names = { hosts, status: ({ status }: VmRow) => words.vmStatus[status] };
-    return find(vms.values(), asked, names, orderOf(sorting, hosts), SHOWN);
-  }, [vms, hosts, asked, sorting, words]);
+    return find(vms.values(), deferredQuery, names, orderOf(sorting, hosts), SHOWN);
+  }, [vms, hosts, deferredQuery, sorting, words]);
   const create = <CreateButton />;
   const [chosen, setChosen] = useState<ReadonlySet<string>>(NONE);
   const choose = useCallback((ids: readonly string[], isChosen: boolean) => {
@@ -84,7 +84,7 @@ export function VmsPage() {
         <VmTable
           rows={found.rows}
           label={words.vms}
-          question={asked}
+          question={deferredQuery}
           sorting={sorting}
           {...(moment === null && { chosen, choose })}
           sort={({ by, down }) => change("sort", `${down ? "-" : ""}${by}`)}
@@ -108,7 +108,7 @@ export function CreateButton() {
   );
 }
 
-/** How many VMs are how, each of which is a search. */
+/** VM counts by status; each count applies a search filter. */
 function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; choose: (query: string) => void }) {
   const words = useWords();
   const format = useFormat();

@@ -1,4 +1,4 @@
-// Arrow keys go from row to row of a table, on the links of the first column.
+// Arrow-key navigation between table rows, using the links in the first column.
 
 import type { KeyboardEvent } from "react";
 

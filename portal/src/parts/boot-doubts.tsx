@@ -1,10 +1,11 @@
-// Why a VM's firmware will find nothing to boot. Its disks are read for that, so it is asked when the VM has changed and not with each event.
+// Warnings that a VM's firmware will find nothing to boot. The check reads the disks, so it runs when the VM changes,
+// not on every event.
 
 import { useEffect, useState } from "react";
 import { item } from "../api.ts";
 import type { Message, VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
-import { Said } from "./message.tsx";
+import { HostMessage } from "./message.tsx";
 import { Shape } from "./status.tsx";
 
 export function BootDoubts({ row: { id, status }, view }: { row: VmRow; view: VmView }) {
@@ -19,7 +20,7 @@ export function BootDoubts({ row: { id, status }, view }: { row: VmRow; view: Vm
     <p key={doubt.text} className="banner">
       <Shape tone="bad" />
       <span>
-        <Said message={doubt} />
+        <HostMessage message={doubt} />
       </span>
     </p>
   ));

@@ -1,6 +1,6 @@
-// Points as the path of an SVG picture.
+// Converts chart points to an SVG path.
 
-/** `GET /v1/vms/{vm}/usage`, and that of hosts. */
+/** The response of `GET /v1/vms/{vm}/usage` and the equivalent host route. */
 export interface Chart {
   step_ms: number;
   points: readonly ChartPoint[];
@@ -25,7 +25,7 @@ interface Frame {
   height: number;
 }
 
-/** Where nothing is known the line has a gap. */
+/** Missing samples leave a gap in the line. */
 export function lineOf({ points, step_ms }: Chart, of: (point: ChartPoint) => number | undefined, frame: Frame): string {
   const { from, end, top, width, height } = frame;
   let [path, last] = ["", -Infinity];
@@ -33,7 +33,7 @@ export function lineOf({ points, step_ms }: Chart, of: (point: ChartPoint) => nu
     const value = of(point);
     if (value === undefined || point.at < from) continue;
     const x = ((point.at - from) / Math.max(1, end - from)) * width;
-    // Half a pixel, so that a line at the edge is whole.
+    // Inset by half a pixel so that a line at the edge is not clipped.
     const y = height - 0.5 - (Math.min(value, top) / top) * (height - 1);
     path += `${point.at - last > 1.5 * step_ms ? "M" : "L"}${x.toFixed(1)} ${y.toFixed(1)}`;
     last = point.at;

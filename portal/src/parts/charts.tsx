@@ -1,4 +1,4 @@
-// What a VM or a host used lately, as lines. The numbers beside them are those under the pointer, or the newest.
+// Line charts of recent VM or host usage. The numbers show the sample under the pointer, or the newest one.
 
 import { ToggleGroup, ToggleGroupItem } from "@patternfly/react-core/dist/esm/components/ToggleGroup";
 import { type PointerEvent, useEffect, useState } from "react";
@@ -9,11 +9,11 @@ import { type Chart, type ChartPoint, lineOf, nearest } from "./chart-lines.ts";
 import { Section } from "./page.tsx";
 import { Refused } from "./refused.tsx";
 
-/** Of an hour; longer times have longer steps. */
-const READ_EVERY_MS = 15_000;
+/** The interval for the one-hour range; longer ranges have longer steps. */
+const READ_INTERVAL_MS = 15_000;
 const HOUR = 60;
 const DAY = 24 * HOUR;
-/** Hosts remember a day, the warehouse the rest. */
+/** Hosts retain one day; older data comes from the data warehouse. */
 const SPANS = [
   ["hour", HOUR],
   ["day", DAY],
@@ -30,7 +30,7 @@ interface Line {
 interface Drawing {
   title: string;
   lines: readonly Line[];
-  /** The top of the picture; without it, the highest value is. */
+  /** The maximum of the y axis. Defaults to the highest value. */
   most?: number;
   text: (value: number) => string;
 }
@@ -147,11 +147,11 @@ function useChart(of: string, minutes: number): Chart | Error | null {
   const [chart, setChart] = useState<Chart | Error | null>(null);
   useEffect(() => {
     const stop = new AbortController();
-    // One that is shown stays, with its time below it.
+    // On failure, keep the current chart, whose time is shown below it.
     const failed = (error: unknown) => stop.signal.aborted || setChart((shown) => shown ?? (error as Error));
     const look = () => void read<Chart>(`${of}/usage?minutes=${minutes}`, stop.signal).then(setChart, failed);
     look();
-    const timer = setInterval(look, (READ_EVERY_MS * minutes) / HOUR);
+    const timer = setInterval(look, (READ_INTERVAL_MS * minutes) / HOUR);
     return () => {
       stop.abort();
       clearInterval(timer);

@@ -1,4 +1,4 @@
-// A command line to take along.
+// A copyable command line.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import CheckIcon from "@patternfly/react-icons/dist/esm/icons/check-icon";
@@ -35,7 +35,7 @@ export function capital(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** A sentence of a host's, in which commands stand between backticks. */
+/** Renders a host message in which commands are enclosed in backticks. */
 export function Sentence({ text }: { text: string }) {
   const parts = text.split("`");
   return parts.map((part, index) => {

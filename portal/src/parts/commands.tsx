@@ -1,4 +1,4 @@
-// How this is done on the command line; the portal's own buttons come to the same place.
+// The CLI commands that are equivalent to the portal's actions.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Popover } from "@patternfly/react-core/dist/esm/components/Popover";

@@ -1,4 +1,4 @@
-// A question before something is done, or a form: what it does is named by its button, and a refusal stands where it was asked.
+// A confirmation or form dialog. The submit button names the action, and errors appear inside the dialog.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
@@ -9,13 +9,13 @@ import { Refused } from "./refused.tsx";
 
 interface Props {
   title: string;
-  /** What the button does. */
+  /** The label of the submit button. */
   does: string;
   isLossy?: boolean;
   isReady?: boolean;
-  /** The command line that does the same. */
+  /** The equivalent CLI command. */
   command?: string;
-  /** Throws what was refused. */
+  /** Throws if the request is rejected. */
   submit: () => Promise<unknown>;
   close: () => void;
   children?: ReactNode;

@@ -1,4 +1,4 @@
-// A page with nothing on it yet: what to do first, with the command that does it.
+// The empty state of a page: the first step and its CLI command.
 
 import { Command, Sentence } from "./command.tsx";
 

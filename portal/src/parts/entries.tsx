@@ -1,4 +1,4 @@
-// A list that a host was asked for: the first that match a search, and how many more there are.
+// A searchable list fetched from a host: the first matches and the number of remaining ones.
 
 import type { ReactNode } from "react";
 import { useWords } from "../words/index.ts";
@@ -10,9 +10,9 @@ const SHOWN = 50;
 interface Props<T> {
   of: { value: T[] | null; error: Error | null };
   query?: string;
-  /** What is searched. */
+  /** Returns the searchable text of an entry. */
   text: (entry: T) => string;
-  /** What to do first, where there are none at all. */
+  /** The hint shown when the list is empty. */
   none: string;
   children: (entry: T) => ReactNode;
 }

@@ -1,4 +1,4 @@
-// A line of a form: its label, what is typed, and what is wrong with it, or what it means.
+// A form field: label, input, and an error or help text.
 
 import { FormGroup, FormHelperText } from "@patternfly/react-core/dist/esm/components/Form";
 import { FormSelect, FormSelectOption } from "@patternfly/react-core/dist/esm/components/FormSelect";
@@ -8,7 +8,7 @@ import { useId } from "react";
 import { Refusal } from "../api.ts";
 import { useWords } from "../words/index.ts";
 import { capital, Sentence } from "./command.tsx";
-import { refusalInWords } from "./message.tsx";
+import { localizeProblem } from "./message.tsx";
 
 const PROPOSED = 20;
 
@@ -16,17 +16,17 @@ interface Props {
   label: string;
   value: string;
   change: (value: string) => void;
-  /** What it is for; an error takes its place. */
+  /** The help text; an error replaces it. */
   means?: string;
   error?: Error | null;
   type?: "text" | "number" | "password";
-  /** Of a number. */
+  /** The unit of a numeric value. */
   unit?: string;
   isRequired?: boolean;
   placeholder?: string;
   autoFocus?: boolean;
   autoComplete?: "off" | "username" | "current-password" | "new-password";
-  /** What is proposed while somebody types. */
+  /** Autocomplete suggestions. */
   known?: readonly string[];
 }
 
@@ -46,11 +46,11 @@ export function Field({
 }: Props) {
   const id = useId();
   const words = useWords();
-  // The rules name the field too, and it stands above.
+  // The validation error also names the field, which the label already shows.
   const why = error instanceof Refusal && error.code === "invalid" ? error.problem.params?.why : undefined;
-  const said =
-    why !== undefined ? capital(words.reason(why)) : error instanceof Refusal ? refusalInWords(error.problem, error.code, words) : null;
-  const help = said ?? means;
+  const errorText =
+    why !== undefined ? capital(words.reason(why)) : error instanceof Refusal ? localizeProblem(error.problem, error.code, words) : null;
+  const help = errorText ?? means;
   return (
     <FormGroup label={label} fieldId={id} isRequired={isRequired} className={type}>
       <TextInput
@@ -58,7 +58,7 @@ export function Field({
         type={type}
         value={value}
         onChange={(_, value) => change(value)}
-        validated={said ? "error" : "default"}
+        validated={errorText ? "error" : "default"}
         isRequired={isRequired}
         {...(placeholder !== undefined && { placeholder })}
         {...(help !== undefined && { "aria-describedby": `${id}-help` })}
@@ -80,7 +80,7 @@ export function Field({
       {help !== undefined && (
         <FormHelperText>
           <HelperText>
-            <HelperTextItem id={`${id}-help`} variant={said ? "error" : "default"}>
+            <HelperTextItem id={`${id}-help`} variant={errorText ? "error" : "default"}>
               <Sentence text={help} />
             </HelperTextItem>
           </HelperText>

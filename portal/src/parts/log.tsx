@@ -1,4 +1,4 @@
-// One line a command: who asked, what followed. A line opens all that is known of it.
+// The event log with one line per command: the actor and the resulting events. A line expands to show the details.
 
 import AngleIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
 import { Fragment, type ReactNode, useState } from "react";
@@ -14,7 +14,7 @@ import { useWords, type Words } from "../words/index.ts";
 import { Section } from "./page.tsx";
 import { Refused } from "./refused.tsx";
 
-/** What follows beside the first event in a line that is closed. */
+/** The number of events shown after the first one in a collapsed line. */
 const BESIDE = 2;
 const HISTORY_SHOWN = 12;
 const HISTORY_MORE = 100;
@@ -22,23 +22,29 @@ const NO_NAMES: ReadonlyMap<string, string> = new Map();
 
 export function Log({ commands }: { commands: readonly Commanded[] | undefined }) {
   const words = useWords();
-  const tell = useTelling(words, useFormerNames(commands));
+  const formatter = useLogFormatter(words, useFormerNames(commands));
   if (!commands) return null;
   if (commands.length === 0) return <p className="aside">{words.nothingLately}</p>;
   return (
     <ol className="log" aria-label={words.events}>
       {commands.map((command) => (
-        <Line key={command.seq} command={command} tell={tell} />
+        <Line key={command.seq} command={command} formatter={formatter} />
       ))}
     </ol>
   );
 }
 
-function Line({ command, tell }: { command: Commanded; tell: Telling }) {
+/** A start is three events. The summary shows only "VM web1 started on n3"; the details list all three. */
+function summarize(events: readonly EventView[]): EventView[] {
+  const started = events.find(({ kind }) => kind === "VmPermitGranted")?.data.vm;
+  return events.filter(({ kind, data }) => !(["VmDesiredChanged", "VmPlaced"].includes(kind) && data.vm === started));
+}
+
+function Line({ command, formatter }: { command: Commanded; formatter: LogFormatter }) {
   const words = useWords();
   const format = useFormat();
   const [isOpen, setOpen] = useState(false);
-  const [first, ...others] = command.events;
+  const [first, ...others] = summarize(command.events);
   const severity = severityOf(command);
   return (
     <li className={isOpen ? "open" : ""}>
@@ -48,25 +54,25 @@ function Line({ command, tell }: { command: Commanded; tell: Telling }) {
       <time dateTime={new Date(command.at).toISOString()} title={format.exact(command.at)}>
         {format.moment(command.at)}
       </time>
-      <span className="who">{tell.actor(command.actor)}</span>
+      <span className="who">{formatter.actor(command.actor)}</span>
       <span className="what">
         {severity !== "normal" && <strong>{words.severity[severity]}: </strong>}
-        {first && tell.event(first)}
+        {first && formatter.event(first)}
         {!isOpen && others.length > 0 && (
           <span className="followed">
             {others.slice(0, BESIDE).map((event, index) => (
-              <Fragment key={index}> · {tell.event(event)}</Fragment>
+              <Fragment key={index}> · {formatter.event(event)}</Fragment>
             ))}
             {others.length > BESIDE && ` · ${words.more(others.length - BESIDE)}`}
           </span>
         )}
       </span>
-      {isOpen && <Details command={command} tell={tell} />}
+      {isOpen && <Details command={command} formatter={formatter} />}
     </li>
   );
 }
 
-function Details({ command, tell }: { command: Commanded; tell: Telling }) {
+function Details({ command, formatter }: { command: Commanded; formatter: LogFormatter }) {
   const words = useWords();
   const format = useFormat();
   return (
@@ -77,7 +83,7 @@ function Details({ command, tell }: { command: Commanded; tell: Telling }) {
       <ul>
         {command.events.map((event, index) => (
           <li key={index}>
-            {tell.event(event)}
+            {formatter.event(event)}
             <code>{`${event.kind} ${JSON.stringify(event.data)}`}</code>
           </li>
         ))}
@@ -86,25 +92,26 @@ function Details({ command, tell }: { command: Commanded; tell: Telling }) {
   );
 }
 
-/** What one command does, or would do. */
+/** The events that a command produced or would produce. */
 export function Followed({ events }: { events: readonly EventView[] }) {
-  const tell = useTelling(useWords(), NO_NAMES);
+  const formatter = useLogFormatter(useWords(), NO_NAMES);
   return (
     <ul className="followed">
       {events.map((event, index) => (
-        <li key={index}>{tell.event(event)}</li>
+        <li key={index}>{formatter.event(event)}</li>
       ))}
     </ul>
   );
 }
 
-interface Telling {
+interface LogFormatter {
   actor: (actor: string) => ReactNode;
   event: (event: EventView) => ReactNode;
 }
 
-function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
+function useLogFormatter(words: Words, names: ReadonlyMap<string, string>): LogFormatter {
   const { vms, hosts, clusters } = useSignal(site);
+  const format = useFormat();
   const host = (id: unknown) => {
     const name = hosts.get(Number(id))?.name;
     return name === undefined ? String(id) : <Link href={`/hosts/${encodeURIComponent(name)}`}>{name}</Link>;
@@ -136,15 +143,16 @@ function useTelling(words: Words, names: ReadonlyMap<string, string>): Telling {
         const onStorage = { pool: short(pool), storage: short(domain), template: short(template) };
         return words.people.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, ...onStorage });
       };
-      const told = {
+      const eventContext = {
         vm: vm(text("vm")),
         host: host(data.host),
         hostOf: (field: string) => host(within(data, field)),
         text,
+        mib: (field: string) => format.mib(Number(text(field))),
         choice,
         binding,
       };
-      return words.event(kind)?.(told) ?? kind;
+      return words.event(kind)?.(eventContext) ?? kind;
     },
   };
 }
@@ -157,7 +165,7 @@ function textOf(value: unknown): string {
   return typeof value === "string" ? value : value === undefined || value === null ? "" : JSON.stringify(value);
 }
 
-/** What happened to one thing, on its own page. */
+/** The event history on an entity's page. */
 export function History({ entity }: { entity: string }) {
   const words = useWords();
   const { commands, error } = useLog(entity);

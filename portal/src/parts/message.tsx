@@ -1,12 +1,12 @@
-// What a host says of itself or of a VM, in the reader's language where the catalogue has the sentence, else in English.
+// Host messages about a host or VM, translated if the catalog has the message and in English otherwise.
 
 import type { Problem } from "../api.ts";
 import type { Message } from "../rows.ts";
-import type { MessageWords } from "../words/telling.ts";
+import type { MessageWords } from "../words/event-text.ts";
 import { useWords, type Words } from "../words/index.ts";
 import { capital, Sentence } from "./command.tsx";
 
-export function Said({ message }: { message: Message }) {
+export function HostMessage({ message }: { message: Message }) {
   const words = useWords();
   return <Sentence text={inWords(message, words)} />;
 }
@@ -15,14 +15,14 @@ export function inWords(message: Message, words: Words): string {
   return translated(words.messages[message.code], message.params) ?? inEnglish(message);
 }
 
-/** What was refused, why, and what would help. */
-export function refusalInWords({ detail, action, params = {} }: Problem, code: string, words: Words): string {
-  // What storage itself said comes as the detail alone.
+/** Returns the localized text of an API error: the failure, its cause and the next step. */
+export function localizeProblem({ detail, action, params = {} }: Problem, code: string, words: Words): string {
+  // The underlying storage error is available only in `detail`.
   const named = code === "storage-failed" ? { why: detail, ...params } : params;
   return translated(words.problems[code], named) ?? capital([detail, action].filter(Boolean).join("; "));
 }
 
-/** None where the catalogue does not have it, or an older host left out what the sentence names. */
+/** Returns nothing if the catalog lacks the message, or an older host omitted one of its parameters. */
 function translated(sentence: MessageWords[string], params: Message["params"]): string | null {
   if (!sentence) return null;
   const missing: string[] = [];
@@ -33,7 +33,7 @@ function translated(sentence: MessageWords[string], params: Message["params"]): 
   return missing.length === 0 ? text : null;
 }
 
-/** Hosts write sentences to stand behind others; a name at the beginning stays as it is. */
+/** Host messages start in lowercase so that they can be embedded. Capitalize them unless they start with a name. */
 function inEnglish({ text, params }: Message): string {
   const beginsWithName = Object.values(params).some((name) => name !== "" && text.startsWith(name) && !name.includes(" "));
   return beginsWithName ? text : capital(text);

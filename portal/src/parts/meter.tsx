@@ -1,4 +1,4 @@
-// How much of something is taken.
+// A usage meter.
 
 interface Props {
   used: number;

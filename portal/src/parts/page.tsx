@@ -1,4 +1,4 @@
-// What all pages have: a heading that screen readers come to, and a title for the tab.
+// The common page layout: a heading that receives the focus for screen readers, and the tab title.
 
 import { type ReactNode, useEffect, useRef } from "react";
 import { useSignal } from "../signal.ts";
@@ -6,14 +6,14 @@ import { site } from "../stream.ts";
 
 interface Props {
   title: string;
-  /** Beside the heading: where actions are. */
+  /** Actions shown beside the heading. */
   actions?: ReactNode;
-  /** Below it: the page in one sentence. */
+  /** A one-sentence summary below the heading. */
   lead?: ReactNode;
   children: ReactNode;
 }
 
-/** The first page of a visit begins where the browser begins; each later one at its heading. */
+/** The first page keeps the browser's default focus; each later page focuses its heading. */
 let isFirst = true;
 
 export function Page({ title, actions, lead, children }: Props) {
@@ -54,7 +54,7 @@ export function Section({ title, beside, children }: { title: string; beside?: R
   );
 }
 
-/** Names and what they are, aligned. */
+/** An aligned list of labels and values. */
 export function Facts({ of }: { of: readonly (readonly [name: string, value: ReactNode] | null)[] }) {
   const shown = of.filter((fact) => fact !== null);
   return (

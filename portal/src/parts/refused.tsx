@@ -1,15 +1,15 @@
-// What a host refused, where it was asked for.
+// An inline error for a rejected request.
 
 import { Refusal } from "../api.ts";
 import { useWords } from "../words/index.ts";
 import { Sentence } from "./command.tsx";
-import { refusalInWords } from "./message.tsx";
+import { localizeProblem } from "./message.tsx";
 
 export function Refused({ error, again }: { error: Error; again?: () => void }) {
   const words = useWords();
   return (
     <p className="refused" role="alert">
-      {error instanceof Refusal ? <Sentence text={refusalInWords(error.problem, error.code, words)} /> : words.noAnswer}{" "}
+      {error instanceof Refusal ? <Sentence text={localizeProblem(error.problem, error.code, words)} /> : words.noAnswer}{" "}
       {again && (
         <button type="button" className="plain-link" onClick={again}>
           {words.tryAgain}

@@ -1,9 +1,9 @@
-// What would become of a host's guests. Nothing is done.
+// The simulated outcome for a host's guests. Changes nothing.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useState } from "react";
 import { Link } from "wouter";
-import { ask } from "../api.ts";
+import { postJson } from "../api.ts";
 import type { RehearsalView } from "../views.ts";
 import { useWords } from "../words/index.ts";
 import { capital, Sentence } from "./command.tsx";
@@ -19,7 +19,7 @@ export function Rehearsal({ host }: { host: string }) {
     [words.ifItWereEmptied, { maintenance: host }],
   ] as const;
   const rehearse = (title: string, suppose: object) => {
-    ask<RehearsalView>("/v1/rehearsals", suppose)
+    postJson<RehearsalView>("/v1/rehearsals", suppose)
       .then((view) => {
         setAnswer({ title, view });
         setError(null);

@@ -1,4 +1,4 @@
-// Who has which role: all of the site, or those that hold for one VM.
+// Role bindings: all on the site, or those that apply to one VM.
 
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
@@ -19,13 +19,13 @@ export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
   const more = vm ? [] : onStorage.value;
   const value: ScopedRoleBinding[] | null = general.value && more && [...general.value, ...more];
   const bindings = { value, error: general.error ?? onStorage.error };
-  const [asked, ask] = useState<ScopedRoleBinding | "new" | null>(null);
-  const close = () => ask(null);
+  const [dialogFor, setDialogFor] = useState<ScopedRoleBinding | "new" | null>(null);
+  const close = () => setDialogFor(null);
   return (
     <Section
       title={texts.roles}
       beside={
-        <DoButton variant="link" isInline onClick={() => ask("new")}>
+        <DoButton variant="link" isInline onClick={() => setDialogFor("new")}>
           {texts.giveRole}
         </DoButton>
       }
@@ -45,13 +45,14 @@ export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
                 variant="plain"
                 icon={<RemoveIcon />}
                 aria-label={`${texts.takeAway}: ${texts.binding(binding)}`}
-                onClick={() => ask(binding)}
+                onClick={() => setDialogFor(binding)}
               />
             </div>
           </li>
         )}
       </Entries>
-      {asked && (asked === "new" ? <GrantDialog vm={vm?.name} close={close} /> : <RevokeDialog binding={asked} close={close} />)}
+      {dialogFor &&
+        (dialogFor === "new" ? <GrantDialog vm={vm?.name} close={close} /> : <RevokeDialog binding={dialogFor} close={close} />)}
     </Section>
   );
 }

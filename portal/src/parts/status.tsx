@@ -1,9 +1,12 @@
-// A status is a shape and a word, never a colour alone.
+// A status has an icon and a label, never only a color.
 
 import type { HostStatus, VmStatus } from "../rows.ts";
 import { useWords } from "../words/index.ts";
 
-/** `good`: as it should be. `idle`: nothing happens and nothing is wrong. `busy`: on its way. `held`: somebody may have to look. `bad`: look now. */
+/**
+ * `good`: healthy. `idle`: inactive, no error. `busy`: in transition. `held`: may need attention. `bad`: needs
+ * attention now.
+ */
 type Tone = "good" | "idle" | "busy" | "held" | "bad";
 
 const VM_TONES: Record<VmStatus, Tone> = {

@@ -1,10 +1,11 @@
-// Rows that stay where they are while somebody points at them or has the focus there: else the wrong one would be clicked.
+// Freezes the row order while a table is hovered or focused, so that the user does not click the wrong row.
 
 import { type RefObject, useEffect, useState } from "react";
 
 /**
- * The ids of `rows` in the order in which the table inside `place` is to show them. `question` is what was asked for (a search, a sort
- * order): with another one all moves at once, as it was wanted. What is new comes to the end meanwhile, and what is gone keeps its place.
+ * Returns the IDs of `rows` in display order for the table inside `place`. `question` identifies the search and sort
+ * order; changing it reorders immediately. While the order is frozen, new rows are appended and removed rows keep their
+ * position.
  */
 export function useSteady<Id>(rows: readonly { id: Id }[], question: string, place: RefObject<HTMLElement | null>): readonly Id[] {
   const isHeld = useIsHeld(place);

@@ -1,4 +1,4 @@
-// What machine a VM is, and what its guest says of itself.
+// A VM's configuration and the information that its guest reports.
 
 import { useFormat } from "../format.ts";
 import type { VmRow } from "../rows.ts";
@@ -7,14 +7,14 @@ import { useWords } from "../words/index.ts";
 import { Facts, Section } from "./page.tsx";
 
 const MIB = 1024 * 1024;
-/** The priority of a VM for which none was chosen. */
+/** The default VM priority. */
 const MEDIUM = 50;
 
 export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
   const words = useWords();
   const format = useFormat();
   const spec = view?.spec;
-  /** What it runs with now, and what it gets when it starts again. */
+  /** Shows the current value and the value that applies at the next start. */
   const next = (now: string, then: string | undefined) =>
     !view?.spec_pending || then === undefined || then === now ? (
       now

@@ -1,11 +1,11 @@
-// The disks, network cards and CD-ROM drives of a VM, each with what can be done with it.
+// A VM's disks, NICs and CD-ROM drives, each with its actions.
 
 import ChangeIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
 import type { Possibility } from "../doing/actions.ts";
 import { DoButton } from "../doing/do-button.tsx";
-import { DeviceDialog, type DeviceWish } from "../doing/devices.tsx";
+import { DeviceDialog, type DeviceRequest } from "../doing/devices.tsx";
 import { isStored, useDisk } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import type { VmView } from "../views.ts";
@@ -15,7 +15,7 @@ import { Section } from "./page.tsx";
 export function Devices({ view, may }: { view: VmView; may: Possibility | undefined }) {
   const words = useWords();
   const { disks, nics, cdroms = [] } = view.spec;
-  const [asked, ask] = useState<DeviceWish | null>(null);
+  const [dialogFor, setDialogFor] = useState<DeviceRequest | null>(null);
   const texts = words.doing.devices;
   const state = (id: string) => {
     const device = view.devices.find((device) => device.id === id && device.state !== "plugged");
@@ -29,21 +29,21 @@ export function Devices({ view, may }: { view: VmView; may: Possibility | undefi
       more: [!isStored(disk.path) && disk.format, disk.read_only && words.readOnly, disk.shareable && words.shared]
         .filter(Boolean)
         .join(", "),
-      wish: { kind: "remove", id: disk.id } as const,
+      writeRequest: { kind: "remove", id: disk.id } as const,
     })),
     ...cdroms.map((image, index) => ({
       id: `cd-rom ${index + 1}`,
       kind: words.cdrom,
       what: image || words.noMedium,
       more: "",
-      wish: { kind: "medium", drive: index } as const,
+      writeRequest: { kind: "medium", drive: index } as const,
     })),
     ...nics.map((nic) => ({
       id: nic.id,
       kind: words.nic,
       what: nic.bridge,
       more: nic.mac ?? "",
-      wish: { kind: "remove", id: nic.id } as const,
+      writeRequest: { kind: "remove", id: nic.id } as const,
     })),
   ];
   return (
@@ -51,10 +51,10 @@ export function Devices({ view, may }: { view: VmView; may: Possibility | undefi
       title={words.devices}
       beside={
         <span className="beside">
-          <DoButton may={may} variant="link" isInline onClick={() => ask({ kind: "disk" })}>
+          <DoButton may={may} variant="link" isInline onClick={() => setDialogFor({ kind: "disk" })}>
             {texts.addDisk}
           </DoButton>
-          <DoButton may={may} variant="link" isInline onClick={() => ask({ kind: "nic" })}>
+          <DoButton may={may} variant="link" isInline onClick={() => setDialogFor({ kind: "nic" })}>
             {texts.addNic}
           </DoButton>
         </span>
@@ -64,7 +64,7 @@ export function Devices({ view, may }: { view: VmView; may: Possibility | undefi
         <p className="aside">{words.noDevices}</p>
       ) : (
         <ul className="devices">
-          {devices.map(({ id, kind, what, more, wish }) => (
+          {devices.map(({ id, kind, what, more, writeRequest }) => (
             <li key={`${kind} ${id}`}>
               <strong>{id}</strong>
               <span>{kind}</span>
@@ -77,21 +77,21 @@ export function Devices({ view, may }: { view: VmView; may: Possibility | undefi
                 may={may}
                 variant="plain"
                 size="sm"
-                aria-label={wish.kind === "remove" ? texts.removeOf(id) : `${texts.changeMedium}: ${id}`}
-                onClick={() => ask(wish)}
+                aria-label={writeRequest.kind === "remove" ? texts.removeOf(id) : `${texts.changeMedium}: ${id}`}
+                onClick={() => setDialogFor(writeRequest)}
               >
-                {wish.kind === "remove" ? <RemoveIcon /> : <ChangeIcon />}
+                {writeRequest.kind === "remove" ? <RemoveIcon /> : <ChangeIcon />}
               </DoButton>
             </li>
           ))}
         </ul>
       )}
-      {asked && <DeviceDialog view={view} asked={asked} close={() => ask(null)} />}
+      {dialogFor && <DeviceDialog view={view} dialogFor={dialogFor} close={() => setDialogFor(null)} />}
     </Section>
   );
 }
 
-/** A disk of a domain by its name and size, all else as it is written. */
+/** Shows a storage domain disk by name and size, and any other path verbatim. */
 function Source({ path }: { path: string }) {
   const format = useFormat();
   const disk = useDisk(path);

@@ -1,4 +1,4 @@
-// VMs as rows: on the page of all VMs, and on their host's.
+// The VM table, used by the VM list and the host page.
 
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
 import { memo, useRef } from "react";
@@ -14,7 +14,7 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
 import { useArrows } from "./arrows.ts";
-import { Said } from "./message.tsx";
+import { HostMessage } from "./message.tsx";
 import { VmState } from "./status.tsx";
 import { useSteady } from "./steady.ts";
 
@@ -26,12 +26,12 @@ type Choose = (ids: readonly string[], isChosen: boolean) => void;
 interface Props {
   rows: readonly VmRow[];
   label: string;
-  /** What `rows` are the answer to. */
+  /** Identifies the query that produced `rows`. */
   question: string;
   sorting: Sorting;
   sort: (sorting: Sorting) => void;
   without?: readonly Column[];
-  /** Ids of those that are chosen, where rows can be. */
+  /** The IDs of the selected rows, if selection is enabled. */
   chosen?: ReadonlySet<string>;
   choose?: Choose;
 }
@@ -87,7 +87,7 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE, 
   );
 }
 
-/** Its place is kept while somebody points there. */
+/** A placeholder for a removed row while the row order is frozen. */
 function Gone({ columns }: { columns: number }) {
   const words = useWords();
   return (
@@ -166,7 +166,7 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
       {row.notice && (
         <Tr className="notice">
           <Td colSpan={columns}>
-            <Said message={row.notice} />
+            <HostMessage message={row.notice} />
           </Td>
         </Tr>
       )}

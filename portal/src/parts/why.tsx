@@ -1,4 +1,4 @@
-// Why a VM is where it is, or why it waits: reasons first, the table of ranks behind them.
+// Explains a VM's placement or why it is waiting: the reasons first, then the host ranking.
 
 import { ExpandableSection } from "@patternfly/react-core/dist/esm/components/ExpandableSection";
 import { Fragment } from "react";
@@ -40,7 +40,7 @@ function Ranks({ explanation: { best, chosen } }: { explanation: Explanation }) 
             <th scope="col">{words.sum}</th>
             {units.map(({ unit }) => (
               <th key={unit} scope="col">
-                {/* These names are long, and may break between their words. */}
+                {/* These names are long, so allow line breaks between their parts. */}
                 {unit.split(/(?=[A-Z])/).map((part, index) => (
                   <Fragment key={index}>
                     {part}

@@ -1,36 +1,36 @@
-// An empty disk is made; a disk grows.
+// Dialogs for creating and resizing a disk.
 
 import { useState } from "react";
 import type { DiskView } from "../disks.ts";
 import { Field } from "../parts/field.tsx";
 import { useWords } from "../words/index.ts";
-import { type Asked, WishDialog } from "./asking.tsx";
+import { type DialogBaseProps, RequestDialog } from "./dialogs.tsx";
 import { DomainChoice } from "./domains.tsx";
 
 const GIB_BYTES = 2 ** 30;
 const bytesOf = (gib: string) => Math.max(0, Math.round(Number(gib) * 1024) || 0) * 2 ** 20;
 
-export function CreateDisk(asked: Asked) {
+export function CreateDisk(dialogProps: DialogBaseProps) {
   const words = useWords();
   const [name, setName] = useState("");
   const [size, setSize] = useState("20");
   const [storage, setStorage] = useState("");
   const body = { name, bytes: bytesOf(size), ...(storage && { storage }) };
   return (
-    <WishDialog {...asked} wish={name ? { method: "POST", path: "/v1/disks", body } : null}>
+    <RequestDialog {...dialogProps} writeRequest={name ? { method: "POST", path: "/v1/disks", body } : null}>
       <Field label={words.columns.name} value={name} change={setName} autoFocus />
       <Field label={words.storage.size} type="number" unit="GiB" value={size} change={setSize} />
       <DomainChoice value={storage} change={setStorage} />
-    </WishDialog>
+    </RequestDialog>
   );
 }
 
-export function ResizeDisk({ disk, ...asked }: Asked & { disk: DiskView }) {
+export function ResizeDisk({ disk, ...dialogProps }: DialogBaseProps & { disk: DiskView }) {
   const words = useWords();
   const [size, setSize] = useState(String(Math.floor(disk.bytes / GIB_BYTES) + 1));
   return (
-    <WishDialog {...asked} wish={{ method: "POST", path: `/v1/disks/${disk.id}/resize`, body: { bytes: bytesOf(size) } }}>
+    <RequestDialog {...dialogProps} writeRequest={{ method: "POST", path: `/v1/disks/${disk.id}/resize`, body: { bytes: bytesOf(size) } }}>
       <Field label={words.storage.size} type="number" unit="GiB" value={size} change={setSize} autoFocus />
-    </WishDialog>
+    </RequestDialog>
   );
 }

@@ -9,7 +9,7 @@ import { useItem } from "../item.ts";
 import { Entries } from "../parts/entries.tsx";
 import { Section } from "../parts/page.tsx";
 import { useWords } from "../words/index.ts";
-import { Opener, RowMenu, WishDialog } from "./asking.tsx";
+import { Opener, RowMenu, RequestDialog } from "./dialogs.tsx";
 import { CreateDisk, ResizeDisk } from "./disk-dialogs.tsx";
 import { UploadDialog } from "./upload.tsx";
 
@@ -23,8 +23,8 @@ export function Disks() {
       title={words.storage.disks}
       beside={
         <span className="beside">
-          <Opener text={words.storage.createDisk} dialog={(asked) => <CreateDisk {...asked} />} />
-          <Opener text={words.storage.upload} dialog={(asked) => <UploadDialog {...asked} />} />
+          <Opener text={words.storage.createDisk} dialog={(dialogProps) => <CreateDisk {...dialogProps} />} />
+          <Opener text={words.storage.upload} dialog={(dialogProps) => <UploadDialog {...dialogProps} />} />
         </span>
       }
     >
@@ -48,14 +48,18 @@ export function Disks() {
             <span className="aside">{whose(disk)}</span>
             <RowMenu
               name={disk.name}
-              deeds={[
+              rowActions={[
                 disk.upload
-                  ? { text: words.storage.resume, dialog: (asked) => <UploadDialog {...asked} disk={disk} /> }
-                  : { text: words.storage.resize, dialog: (asked) => <ResizeDisk {...asked} disk={disk} /> },
+                  ? { text: words.storage.resume, dialog: (dialogProps) => <UploadDialog {...dialogProps} disk={disk} /> }
+                  : { text: words.storage.resize, dialog: (dialogProps) => <ResizeDisk {...dialogProps} disk={disk} /> },
                 {
                   text: words.doing.vm.delete,
-                  dialog: (asked) => (
-                    <WishDialog {...asked} loses={words.storage.lost} wish={{ method: "DELETE", path: `/v1/disks/${disk.id}` }} />
+                  dialog: (dialogProps) => (
+                    <RequestDialog
+                      {...dialogProps}
+                      loses={words.storage.lost}
+                      writeRequest={{ method: "DELETE", path: `/v1/disks/${disk.id}` }}
+                    />
                   ),
                 },
               ]}

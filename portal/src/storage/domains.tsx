@@ -1,7 +1,7 @@
-// Storage domains: their state and space, and a new one.
+// Storage domains: status, capacity and creation.
 
 import { useState } from "react";
-import type { Wish } from "../api.ts";
+import type { WriteRequest } from "../api.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
 import { Entries } from "../parts/entries.tsx";
@@ -11,7 +11,7 @@ import { Section } from "../parts/page.tsx";
 import { useSignal } from "../signal.ts";
 import { link, site } from "../stream.ts";
 import { useWords } from "../words/index.ts";
-import { type Asked, Opener, RowMenu, WishDialog } from "./asking.tsx";
+import { type DialogBaseProps, Opener, RowMenu, RequestDialog } from "./dialogs.tsx";
 
 interface DomainView {
   id: string;
@@ -27,22 +27,30 @@ interface DomainView {
 export function Domains() {
   const words = useWords();
   const format = useFormat();
-  const phase = (id: string, phase: string): Wish => ({ method: "PATCH", path: `/v1/storage/${id}`, body: { phase } });
+  const phase = (id: string, phase: string): WriteRequest => ({ method: "PATCH", path: `/v1/storage/${id}`, body: { phase } });
   const blockActions = (id: string, portals: string | undefined) => [
     {
       text: words.storage.grow,
-      dialog: (asked: Asked) => (
-        <WishDialog {...asked} wish={{ method: "POST", path: `/v1/storage/${id}/grow`, body: {} }}>
+      dialog: (dialogProps: DialogBaseProps) => (
+        <RequestDialog {...dialogProps} writeRequest={{ method: "POST", path: `/v1/storage/${id}/grow`, body: {} }}>
           {words.storage.growMeans}
-        </WishDialog>
+        </RequestDialog>
       ),
     },
     ...(portals === undefined
       ? []
-      : [{ text: words.storage.setPortals, dialog: (asked: Asked) => <SetPortals {...asked} id={id} current={portals} /> }]),
+      : [
+          {
+            text: words.storage.setPortals,
+            dialog: (dialogProps: DialogBaseProps) => <SetPortals {...dialogProps} id={id} current={portals} />,
+          },
+        ]),
   ];
   return (
-    <Section title={words.storage.domains} beside={<Opener text={words.storage.addDomain} dialog={(asked) => <AddDomain {...asked} />} />}>
+    <Section
+      title={words.storage.domains}
+      beside={<Opener text={words.storage.addDomain} dialog={(dialogProps) => <AddDomain {...dialogProps} />} />}
+    >
       <Entries of={useItem<DomainView[]>("/v1/storage")} none={words.storage.noDomains} text={(it) => it.name}>
         {({ id, name, kind, location, place, status, keeper, space }) => (
           <li key={id}>
@@ -61,16 +69,19 @@ export function Domains() {
             </span>
             <RowMenu
               name={name}
-              deeds={[
+              rowActions={[
                 {
                   text: words.doing.host.maintenance,
-                  dialog: (asked) => (
-                    <WishDialog {...asked} wish={phase(id, "maintenance")}>
+                  dialog: (dialogProps) => (
+                    <RequestDialog {...dialogProps} writeRequest={phase(id, "maintenance")}>
                       {words.storage.maintenanceMeans}
-                    </WishDialog>
+                    </RequestDialog>
                   ),
                 },
-                { text: words.doing.host.activate, dialog: (asked) => <WishDialog {...asked} wish={phase(id, "active")} /> },
+                {
+                  text: words.doing.host.activate,
+                  dialog: (dialogProps) => <RequestDialog {...dialogProps} writeRequest={phase(id, "active")} />,
+                },
                 ...(place.block ? blockActions(id, place.block.iscsi?.portal) : []),
               ]}
             />
@@ -88,7 +99,7 @@ function splitList(text: string): string[] {
   return text.split(/[\s,]+/).filter(Boolean);
 }
 
-/** The API wants `address:port`, with an IPv6 address in brackets. */
+/** The API expects `address:port`, with an IPv6 address in brackets. */
 function parsePortals(text: string): string[] {
   return splitList(text).map((portal) => {
     if (/^(\[.*\]|[^:]*):\d+$/.test(portal)) return portal;
@@ -101,17 +112,20 @@ function PortalsField(props: { value: string; change: (value: string) => void })
   return <Field label={words.storage.portals} means={words.storage.portalsMean} placeholder="192.0.2.7, 198.51.100.7" {...props} />;
 }
 
-function SetPortals({ id, current, ...asked }: Asked & { id: string; current: string }) {
+function SetPortals({ id, current, ...dialogProps }: DialogBaseProps & { id: string; current: string }) {
   const [text, setText] = useState(splitList(current).join(", "));
   const portals = parsePortals(text);
   return (
-    <WishDialog {...asked} wish={portals.length > 0 ? { method: "PUT", path: `/v1/storage/${id}/portals`, body: { portals } } : null}>
+    <RequestDialog
+      {...dialogProps}
+      writeRequest={portals.length > 0 ? { method: "PUT", path: `/v1/storage/${id}/portals`, body: { portals } } : null}
+    >
       <PortalsField value={text} change={setText} />
-    </WishDialog>
+    </RequestDialog>
   );
 }
 
-function AddDomain(asked: Asked) {
+function AddDomain(dialogProps: DialogBaseProps) {
   const words = useWords();
   const [name, setName] = useState("");
   const [kind, setKind] = useState<"local" | "shared" | "nfs" | "block" | "iscsi">("local");
@@ -132,7 +146,7 @@ function AddDomain(asked: Asked) {
   const isComplete = name && (isBlock ? luns : path) && (!isIscsi || (portals && target && !user === !password));
   const body = { name, place, ...(isIscsi && user && { password }) };
   return (
-    <WishDialog {...asked} wish={isComplete ? { method: "POST", path: "/v1/storage", body } : null}>
+    <RequestDialog {...dialogProps} writeRequest={isComplete ? { method: "POST", path: "/v1/storage", body } : null}>
       <Field label={words.columns.name} value={name} change={setName} autoFocus />
       <Choice
         label={words.storage.kind}
@@ -164,7 +178,7 @@ function AddDomain(asked: Asked) {
       ) : (
         <Field label={words.storage.path} value={path} change={setPath} placeholder={kind === "nfs" ? "server:/export" : "/srv/vms"} />
       )}
-    </WishDialog>
+    </RequestDialog>
   );
 }
 

@@ -1,10 +1,10 @@
-// What a file is that somebody wants to upload.
+// Inspects an image file before upload.
 
 import { sha256 } from "@noble/hashes/sha2";
 import { bytesToHex } from "@noble/hashes/utils";
 
 const PIECE_BYTES = 4 << 20;
-/** Where a format has its mark. Hosts never guess, so the form proposes one. */
+/** Format signatures and their offsets. Hosts never probe the format, so the form suggests one. */
 const MARKS = [
   ["qcow2", 0, "QFI\xfb"],
   ["vmdk", 0, "KDMV"],
@@ -44,7 +44,7 @@ export const FORMATS = [...new Set(MARKS.map(([format]) => format))];
 const bytesOf = async (part: Blob) => new Uint8Array(await part.arrayBuffer());
 const textOf = async (part: Blob) => Array.from(await bytesOf(part), (byte) => String.fromCharCode(byte)).join("");
 
-/** None for a file of which no guest could make sense. */
+/** Returns no format for a file that is not a usable image. */
 export async function formatOf(file: Blob): Promise<string | undefined> {
   const start = await textOf(file.slice(0, 1 << 16));
   // A fixed VHD has its signature only in its footer.
@@ -53,10 +53,10 @@ export async function formatOf(file: Blob): Promise<string | undefined> {
   return MARKS.find(([, at, mark]) => start.startsWith(mark, at))?.[0];
 }
 
-export async function checksumOf(file: Blob, signal: AbortSignal, tell: (bytes: number) => void): Promise<string> {
+export async function checksumOf(file: Blob, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<string> {
   const sum = sha256.create();
   for (let at = 0; at < file.size; at += PIECE_BYTES) {
-    tell(at);
+    reportProgress(at);
     sum.update(await bytesOf(file.slice(at, at + PIECE_BYTES)));
     signal.throwIfAborted();
   }

@@ -1,4 +1,4 @@
-// Jobs under way, and those of the latest that failed.
+// Running jobs and recently failed jobs.
 
 import { useItem } from "../item.ts";
 import { Sentence } from "../parts/command.tsx";
@@ -6,7 +6,7 @@ import { Entries } from "../parts/entries.tsx";
 import { Meter } from "../parts/meter.tsx";
 import { Section } from "../parts/page.tsx";
 import { useWords } from "../words/index.ts";
-import { RowMenu, WishDialog } from "./asking.tsx";
+import { RowMenu, RequestDialog } from "./dialogs.tsx";
 
 interface JobView {
   id: number;
@@ -40,11 +40,15 @@ export function Jobs({ vm }: { vm?: string }) {
             {status !== "failed" && (
               <RowMenu
                 name={`${subject} #${id}`}
-                deeds={[
+                rowActions={[
                   {
                     text: words.storage.cancelJob,
-                    dialog: (asked) => (
-                      <WishDialog {...asked} loses={words.storage.cancelMeans} wish={{ method: "POST", path: `/v1/jobs/${id}/cancel` }} />
+                    dialog: (dialogProps) => (
+                      <RequestDialog
+                        {...dialogProps}
+                        loses={words.storage.cancelMeans}
+                        writeRequest={{ method: "POST", path: `/v1/jobs/${id}/cancel` }}
+                      />
                     ),
                   },
                 ]}

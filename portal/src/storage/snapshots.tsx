@@ -1,4 +1,4 @@
-// The snapshots of a VM, newest first, and a template of it.
+// A VM's snapshots, newest first, and template creation.
 
 import type { Possibility } from "../doing/actions.ts";
 import { useFormat } from "../format.ts";
@@ -6,7 +6,7 @@ import { useItem } from "../item.ts";
 import { Entries } from "../parts/entries.tsx";
 import { Section } from "../parts/page.tsx";
 import { useWords } from "../words/index.ts";
-import { NameDialog, Opener, RowMenu, WishDialog } from "./asking.tsx";
+import { NameDialog, Opener, RowMenu, RequestDialog } from "./dialogs.tsx";
 import { Jobs } from "./jobs.tsx";
 
 interface SnapshotView {
@@ -27,8 +27,11 @@ export function Snapshots({ vm, may }: { vm: string; may: Possibility | undefine
         title={words.storage.snapshots}
         beside={
           <span className="beside">
-            <Opener may={may} text={words.storage.take} dialog={(asked) => <NameDialog {...asked} path={path} />} />
-            <Opener text={words.storage.makeTemplate} dialog={(asked) => <NameDialog {...asked} path="/v1/templates" from={{ vm }} />} />
+            <Opener may={may} text={words.storage.take} dialog={(dialogProps) => <NameDialog {...dialogProps} path={path} />} />
+            <Opener
+              text={words.storage.makeTemplate}
+              dialog={(dialogProps) => <NameDialog {...dialogProps} path="/v1/templates" from={{ vm }} />}
+            />
           </span>
         }
       >
@@ -40,17 +43,25 @@ export function Snapshots({ vm, may }: { vm: string; may: Possibility | undefine
               <span className="aside">{note}</span>
               <RowMenu
                 name={name}
-                deeds={[
+                rowActions={[
                   {
                     text: words.storage.restore,
-                    dialog: (asked) => (
-                      <WishDialog {...asked} loses={words.storage.restoreMeans} wish={{ method: "POST", path: `${path}/${id}/restore` }} />
+                    dialog: (dialogProps) => (
+                      <RequestDialog
+                        {...dialogProps}
+                        loses={words.storage.restoreMeans}
+                        writeRequest={{ method: "POST", path: `${path}/${id}/restore` }}
+                      />
                     ),
                   },
                   {
                     text: words.doing.vm.delete,
-                    dialog: (asked) => (
-                      <WishDialog {...asked} loses={words.storage.lost} wish={{ method: "DELETE", path: `${path}/${id}` }} />
+                    dialog: (dialogProps) => (
+                      <RequestDialog
+                        {...dialogProps}
+                        loses={words.storage.lost}
+                        writeRequest={{ method: "DELETE", path: `${path}/${id}` }}
+                      />
                     ),
                   },
                 ]}

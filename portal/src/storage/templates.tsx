@@ -1,11 +1,11 @@
-// Templates, and VMs made of them.
+// Templates, and creating VMs from them.
 
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
 import { Entries } from "../parts/entries.tsx";
 import { Section } from "../parts/page.tsx";
 import { useWords } from "../words/index.ts";
-import { NameDialog, RowMenu, WishDialog } from "./asking.tsx";
+import { NameDialog, RowMenu, RequestDialog } from "./dialogs.tsx";
 
 interface TemplateView {
   id: string;
@@ -33,12 +33,19 @@ export function Templates() {
             <span>{it.ready ? format.mib(it.memory_mib) : words.storage.status("Locked")}</span>
             <RowMenu
               name={`${it.name}@${it.version}`}
-              deeds={[
-                { text: words.doing.createVm, dialog: (asked) => <NameDialog {...asked} path="/v1/clones" from={{ template: it.id }} /> },
+              rowActions={[
+                {
+                  text: words.doing.createVm,
+                  dialog: (dialogProps) => <NameDialog {...dialogProps} path="/v1/clones" from={{ template: it.id }} />,
+                },
                 {
                   text: words.doing.vm.delete,
-                  dialog: (asked) => (
-                    <WishDialog {...asked} loses={words.storage.lost} wish={{ method: "DELETE", path: `/v1/templates/${it.id}` }} />
+                  dialog: (dialogProps) => (
+                    <RequestDialog
+                      {...dialogProps}
+                      loses={words.storage.lost}
+                      writeRequest={{ method: "DELETE", path: `/v1/templates/${it.id}` }}
+                    />
                   ),
                 },
               ]}

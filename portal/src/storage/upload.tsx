@@ -1,4 +1,4 @@
-// An image is sent in pieces, from where the site says that it has arrived.
+// Uploads an image in chunks, resuming at the offset that the site reports.
 
 import { useEffect, useRef, useState } from "react";
 import { call, item, write } from "../api.ts";
@@ -7,7 +7,7 @@ import { done } from "../doing/deeds.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Choice, Field } from "../parts/field.tsx";
 import { useWords } from "../words/index.ts";
-import type { Asked } from "./asking.tsx";
+import type { DialogBaseProps } from "./dialogs.tsx";
 import { DomainChoice } from "./domains.tsx";
 import { FORMATS, checksumOf, formatOf } from "./image.ts";
 
@@ -26,10 +26,10 @@ async function startsWithReceived(path: string, file: File, signal: AbortSignal)
   return true;
 }
 
-async function send(path: string, file: File, signal: AbortSignal, tell: (bytes: number) => void): Promise<void> {
+async function send(path: string, file: File, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<void> {
   let at = (await item<DiskView>(path, signal)).upload?.received_bytes ?? 0;
   while (at < file.size) {
-    tell(at);
+    reportProgress(at);
     const body = file.slice(at, at + PIECE_BYTES);
     const headers = { "content-type": "application/octet-stream", "content-range": `bytes ${at}-${at + body.size - 1}/${file.size}` };
     const answer = await call(`${path}/content`, { method: "PUT", headers, body, signal });
@@ -37,8 +37,8 @@ async function send(path: string, file: File, signal: AbortSignal, tell: (bytes:
   }
 }
 
-/** With a `disk`, its upload goes on. */
-export function UploadDialog({ disk, ...asked }: Asked & { disk?: DiskView }) {
+/** With `disk`, resumes that disk's upload. */
+export function UploadDialog({ disk, ...dialogProps }: DialogBaseProps & { disk?: DiskView }) {
   const words = useWords();
   const [file, setFile] = useState<File>();
   const [name, setName] = useState("");
@@ -78,10 +78,10 @@ export function UploadDialog({ disk, ...asked }: Asked & { disk?: DiskView }) {
     const made = id ?? (await write({ method: "POST", path: "/v1/disks", body })).id ?? name;
     setId(made);
     await send(`/v1/disks/${made}`, file, signal, (bytes) => setProgress({ step: words.storage.sent, bytes }));
-    done.set(asked.title);
+    done.set(dialogProps.title);
   };
   return (
-    <Dialog {...asked} isReady={sum !== undefined} submit={submit}>
+    <Dialog {...dialogProps} isReady={sum !== undefined} submit={submit}>
       <input
         type="file"
         aria-label={words.storage.file}

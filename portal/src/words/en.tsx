@@ -1,13 +1,13 @@
-// English. Whatever stands here, every other catalogue has to have.
+// The English catalog. Every other catalog must have the same keys.
 
 import type { ReactNode } from "react";
 import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { doingInEnglish } from "./doing-en.ts";
-import { eventsInEnglish } from "./events-en.tsx";
+import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { storageInEnglish } from "./storage-en.ts";
 import { peopleInEnglish } from "./people-en.ts";
-import type { MessageWords } from "./telling.ts";
+import type { MessageWords } from "./event-text.ts";
 
 const plural = (count: number, one: string, many: string) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
 
@@ -32,8 +32,8 @@ const hostStatus: Record<HostStatus, string> = {
   PreparingForMaintenance: "Preparing for maintenance",
   Maintenance: "Maintenance",
   Connecting: "Connecting",
-  NonOperational: "Non operational",
-  NonResponsive: "Non responsive",
+  NonOperational: "Non-operational",
+  NonResponsive: "Non-responsive",
 };
 
 const columns: Record<Column, string> = {
@@ -43,13 +43,13 @@ const columns: Record<Column, string> = {
   address: "Address",
   vcpus: "vCPUs",
   memory: "Memory",
-  since: "Since",
+  since: "Last change",
 };
 
 const byCode = (sentences: Record<string, string>): Record<string, string | undefined> => sentences;
 
 export const en = {
-  // The frame.
+  // Application shell.
   navigation: "Pages",
   overview: "Overview",
   vms: "VMs",
@@ -59,58 +59,58 @@ export const en = {
   vm: "VM",
   host: "Host",
   searchAll: "Go to a VM, host or page",
-  found: "Found",
+  found: "Search results",
   live: "Live",
   asOf: (time: string) => `As of ${time}`,
-  holdStill: "Hold the page still",
-  goOn: "Show what is so now",
-  opening: "Reading the site…",
+  holdStill: "Pause live updates",
+  goOn: "Resume live updates",
+  opening: "Loading…",
   menu: "Settings and session",
-  theme: "Colours",
-  themes: { system: "As the system", light: "Light", dark: "Dark" },
+  theme: "Theme",
+  themes: { system: "System", light: "Light", dark: "Dark" },
   language: "Language",
   keyboard: "Keyboard",
-  singleKeys: "Single keys",
-  singleKeysMean: "/ goes to the search",
-  signedInAs: (name: string) => `Signed in: ${name}`,
+  singleKeys: "Single-key shortcuts",
+  singleKeysMean: "Press / to search",
+  signedInAs: (name: string) => `Signed in as ${name}`,
   signOut: "Sign out",
-  cannotSignOut: "This page was opened with a token of the command line",
+  cannotSignOut: "This session uses the CLI’s API token",
   copy: (line: string) => `Copy: ${line}`,
   copied: "Copied",
-  tryAgain: "Try again",
-  noAnswer: "No host answers.",
+  tryAgain: "Retry",
+  noAnswer: "No host is responding.",
   clear: "Clear",
   more: (count: number) => `${count.toLocaleString("en")} more`,
-  nothingFound: "Nothing is found",
-  broken: "This page failed",
-  brokenMeans: "The others work. Loading it anew may help; if not, the command line shows the same.",
-  outdated: "This host has a newer portal.",
-  reload: "Load it",
-  nothingLately: "Nothing of late.",
-  noSuchPage: "There is no such page",
+  nothingFound: "No results",
+  broken: "This page failed to load",
+  brokenMeans: "Other pages are not affected. Reload the page, or use the CLI to get the same information.",
+  outdated: "A newer version of the portal is available.",
+  reload: "Reload",
+  nothingLately: "No recent events.",
+  noSuchPage: "Page not found",
 
-  // What holds for all pages.
-  oldSince: (time: string) => `What you see is as of ${time}.`,
-  silent: (host: string) => `Host ${host} does not answer; the page asks it again and again.`,
-  elsewhere: "This page on other hosts:",
-  noMajority: "Nothing can be changed now:",
-  noMajorityMeans: "no majority of the voting hosts is up and connected. Guests run on.",
+  // Banners on all pages.
+  oldSince: (time: string) => `Last updated at ${time}.`,
+  silent: (host: string) => `Host ${host} is not responding. Reconnecting…`,
+  elsewhere: "Open this page on another host:",
+  noMajority: "No quorum:",
+  noMajorityMeans: "changes are blocked until a majority of the voters is up and connected. Guests without a lease keep running.",
 
   past: {
-    look: "Look at the past",
-    when: "When",
-    means: "Every page is then as it was. Hosts know the last 30 days, unless they were told otherwise.",
-    show: "Show it",
-    was: (time: string) => `The site as it was on ${time}.`,
-    nothingCanBeDone: (seq: number) => `Seq ${seq}: to look at, and not to change.`,
-    now: "Back to now",
-    siteThen: "The site at that moment",
+    look: "View past state",
+    when: "Date and time",
+    means: "All pages show the site as it was at that time. By default, hosts keep 30 days of history.",
+    show: "View",
+    was: (time: string) => `Site state as of ${time}.`,
+    nothingCanBeDone: (seq: number) => `This view (seq ${seq}) is read-only.`,
+    now: "Return to live view",
+    siteThen: "View site at this time",
   },
 
   rehearse: {
-    title: "Rehearse a loss",
-    means: "Choose hosts that might fail together. Nothing is done to them.",
-    lose: (hosts: number) => (hosts === 0 ? "Choose hosts" : `What if ${plural(hosts, "host is", "hosts are")} lost?`),
+    title: "Simulate host failure",
+    means: "Select hosts that could fail together. The simulation changes nothing.",
+    lose: (hosts: number) => (hosts === 0 ? "Select hosts" : `Simulate failure of ${plural(hosts, "host", "hosts")}`),
   },
   charts: {
     title: "Usage",
@@ -118,11 +118,11 @@ export const en = {
     day: "Day",
     month: "Month",
     year: "Year",
-    nothing: "Nothing was measured in this time.",
-    cpu: "Processor",
-    disks: "Disks",
+    nothing: "No data for this period.",
+    cpu: "CPU",
+    disks: "Disk I/O",
     read: "read",
-    written: "written",
+    written: "write",
     network: "Network",
     received: "in",
     sent: "out",
@@ -131,22 +131,22 @@ export const en = {
   // Signing in.
   signIn: "Sign in",
   sessionEnded: "Your session has ended.",
-  signInHow: "On a host, as root, type",
-  signInLink: "and open the link that it prints. It is good once, for 5 minutes.",
+  signInHow: "Run as root on a host:",
+  signInLink: "Then open the printed link. The link works once and expires after 5 minutes.",
   token: "Or paste an API token",
-  tokenMeans: "Of purpose admin, or viewer to look only: `quorate token create --purpose viewer`",
+  tokenMeans: "Use an admin token, or a viewer token for read-only access: `quorate token create --purpose viewer`",
 
   // Overview.
-  allWell: "All is well",
-  alarms: (count: number) => plural(count, "thing needs you", "things need you"),
+  allWell: "No alerts",
+  alarms: (count: number) => plural(count, "alert", "alerts"),
   hostsUp: "Hosts up",
   vmsUp: "VMs up",
-  memoryTaken: "Memory taken",
-  vcpusTaken: "vCPUs taken",
-  underWay: "Under way",
+  memoryTaken: "Memory allocated",
+  vcpusTaken: "vCPUs allocated",
+  underWay: "Running tasks",
   memoryByHost: "Memory by host",
   free: (size: string) => `${size} free`,
-  latest: "What people did last",
+  latest: "Recent activity",
   allEvents: "All events",
 
   // Tables.
@@ -154,7 +154,7 @@ export const en = {
   vmStatus,
   hostStatus,
   usedOf: (used: string, all: string) => `${used} of ${all}`,
-  /** Behind a number, where no column says what it is. */
+  /** Units shown after a number that has no column heading. */
   units: {
     vcpus: (count: number): string => (count === 1 ? "vCPU" : "vCPUs"),
     vms: (count: number): string => (count === 1 ? "VM" : "VMs"),
@@ -162,9 +162,9 @@ export const en = {
   threads: (count: number) => plural(count, "thread", "threads"),
   towards: (host: string, percent: number) => `to ${host}, ${percent} %`,
   deleted: "This VM was deleted.",
-  removed: "This host was removed from the site.",
-  busy: "busy",
-  duties: "Duties",
+  removed: "This host was deleted.",
+  busy: "high load",
+  duties: "Roles",
   leads: "Leader",
   votes: "Voter",
   spm: "SPM",
@@ -173,14 +173,14 @@ export const en = {
   // VMs.
   searchVms: "Name, address, host, status:paused",
   searchHelp:
-    "All words must match. Name, address, host and what the guest says are searched; status:up, host:n1, name: and address: ask for one of them.",
-  moreVms: (shown: string, more: string) => `These are the first ${shown}; ${more} more match.`,
-  noVms: "No VM yet",
-  firstVm: "A VM boots its first disk: a cloud image, or a disk that ran elsewhere. On a host, as root:",
+    "All terms must match. The search covers the name, address, host and guest agent data. To search one field, use status:up, host:n1, name: or address:.",
+  moreVms: (shown: string, more: string) => `Showing the first ${shown}; ${more} more match.`,
+  noVms: "No VMs",
+  firstVm: "A VM boots from its first disk, such as a cloud image or an existing VM disk. To create one, run as root on a host:",
   firstVmCommand: "quorate vm create web1 --disk id=root,path=/var/lib/quorate/images/web1.raw --start",
-  noSuchVm: "No VM is called so.",
+  noSuchVm: "VM not found.",
 
-  // One VM.
+  // VM page.
   vmNow: (status: string, host: ReactNode, since: string | null) => (
     <>
       {status}
@@ -193,21 +193,22 @@ export const en = {
       to {host}, {percent} %
     </>
   ),
-  whyHere: "Why here",
-  whyWaits: "Why it waits",
+  whyHere: "Placement",
+  whyWaits: "Waiting for a host",
   chosen: (host: string, considered: number) =>
-    considered === 1 ? `${host} was the only host to choose.` : `${host} was the best of ${plural(considered, "host", "hosts")}.`,
-  notThere: "It was to move, and has not arrived. For that move:",
+    considered === 1 ? `${host} was the only candidate host.` : `${host} ranked best of ${plural(considered, "host", "hosts")}.`,
+  notThere: "The last migration has not completed. Its target was selected as follows:",
   fitsNowhere: (considered: number) =>
-    `${considered === 0 ? "Its cluster has no host." : considered === 1 ? "The only host cannot run it now." : `None of ${considered} hosts can run it now.`} It starts by itself when one can.`,
-  ranks: "Ranks of the hosts",
-  sum: "Sum",
-  machine: "Machine",
-  boots: "Boots by",
-  firmware: (machine: string) => ({ "q-uefi-1": "UEFI", "q-bios-1": "BIOS", "q-direct-1": "kernel file" })[machine] ?? machine,
+    `${considered === 0 ? "The cluster has no hosts." : considered === 1 ? "The only host cannot run this VM now." : `None of the ${considered} hosts can run this VM now.`} The VM starts automatically when a host can run it.`,
+  ranks: "Host ranking",
+  sum: "Total",
+  machine: "Details",
+  boots: "Firmware",
+  firmware: (machine: string) =>
+    ({ "q-uefi-1": "UEFI", "q-bios-1": "BIOS", "q-direct-1": "None (direct kernel boot)" })[machine] ?? machine,
   cpuModel: "CPU model",
   runStrategy: "Run strategy",
-  runStrategies: byCode({ Manual: "Manual: by command", Always: "Always", Halted: "Halted: never runs" }),
+  runStrategies: byCode({ Manual: "Manual", Always: "Always (restart automatically)", Halted: "Halted (never run)" }),
   highlyAvailable: "Highly available",
   yes: "Yes",
   no: "No",
@@ -215,73 +216,64 @@ export const en = {
   labels: "Labels",
   priority: "Priority",
   lastExit: "Last exit",
-  exits: byCode({
-    guest_powered_off: "the guest shut down",
-    powered_off: "powered off by command",
-    guest_fault: "the guest could not go on",
-    start_failed: "it did not start",
-    lost: "its process was gone",
-    host_rebooted: "its host rebooted",
-    host_gone: "its host is gone",
-    host_fenced: "its host was fenced",
-  }),
+  exits: byCode(EXITS),
   id: "ID",
   atNextStart: (value: string) => `${value} at next start`,
-  pending: "Its settings were changed; some hold from its next start on.",
+  pending: "Pending changes take effect at the next start.",
   devices: "Devices",
-  noDevices: "Neither disks nor network cards.",
+  noDevices: "No disks or NICs.",
   disk: "Disk",
-  nic: "Network card",
+  nic: "NIC",
   cdrom: "CD-ROM",
   noMedium: "empty",
-  readOnly: "read only",
-  shared: "shared",
+  readOnly: "read-only",
+  shared: "shareable",
   deviceStates: byCode({
-    plugging: "is being plugged",
+    plugging: "hot plug in progress",
     not_plugged: "not plugged",
-    leaving: "the guest is to release it",
-    kept: "the guest keeps it",
+    leaving: "hot unplug in progress",
+    kept: "not released by the guest",
   }),
   guest: "Guest",
-  guestsWord: "As the agent in the guest says.",
-  hostName: "Host name",
-  system: "System",
+  guestsWord: "Reported by the guest agent.",
+  hostName: "Hostname",
+  system: "Operating system",
   kernel: "Kernel",
   history: "History",
 
   // Commands.
-  commands: "Commands",
+  commands: "CLI commands",
   does: {
-    start: "Start it",
-    stop: "Shut it down",
-    console: "Its serial console",
-    screen: "Its screen",
-    move: "Move it to another host",
-    change: "Change it",
-    delete: "Delete it, and the disks made with it",
-    rehearse: "What if it were lost?",
-    maintenance: "Empty it for maintenance",
-    activate: "End maintenance",
-    log: "Its log",
-    domain: "Say where it stands",
+    start: "Start",
+    stop: "Shut down",
+    console: "Serial console",
+    screen: "Console (VNC)",
+    move: "Migrate",
+    change: "Edit",
+    delete: "Delete, with the disks created for the VM",
+    rehearse: "Simulate host failure",
+    maintenance: "Evacuate for maintenance",
+    activate: "Activate",
+    log: "Show log",
+    domain: "Set failure domain",
   },
 
   // Hosts.
-  oneHost: "One host alone",
+  oneHost: "Single-host site",
   secondHost:
-    "From three hosts on, a site survives the loss of one. This makes a token, with which the next host joins by `quorate join TOKEN`",
-  noSuchHost: "No host is called so.",
-  guests: (count: number) => plural(count, "guest", "guests"),
-  noGuests: "It runs no guest.",
-  leaving: "Leaving",
+    "A site needs three hosts to survive a host failure. To add a host, create a token with the command below, then run on the new host: `quorate join TOKEN`",
+  noSuchHost: "Host not found.",
+  guests: (count: number) => plural(count, "VM", "VMs"),
+  noGuests: "No VMs are running on this host.",
+  leaving: "Evacuation",
   capacity: "Capacity",
-  ifLost: "If it is lost",
-  ifItWereLost: "Rehearse its loss",
-  ifItWereEmptied: "Rehearse maintenance",
-  wouldFollow: "Nothing was done; this would follow:",
-  nothingWouldMove: "No guest would be touched.",
+  ifLost: "Fencing",
+  ifItWereLost: "Simulate host failure",
+  ifItWereEmptied: "Simulate maintenance",
+  wouldFollow: "Simulation result (nothing was changed):",
+  nothingWouldMove: "No VMs would be affected.",
   fate: (fate: "starts" | "moves" | "waits", host: string, why: string) =>
-    ({ starts: `would start on ${host}`, moves: `would move to ${host}`, waits: `would wait${why && `: ${why}`}` })[fate],
+    ({ starts: `would start on ${host}`, moves: `would migrate to ${host}`, waits: `would wait${why && `: ${why}`}` })[fate],
   failureDomain: "Failure domain",
   fenceDevices: "Fence devices",
   watchdog: "Watchdog",
@@ -289,18 +281,18 @@ export const en = {
   none: "None",
   unknown: "Unknown",
   model: "Model",
-  version: "Quorate",
+  version: "Quorate version",
   certificate: "Certificate",
-  until: (day: string) => `until ${day}`,
+  until: (day: string) => `Valid until ${day}`,
 
   // Events.
   searchEvents: "Search events",
   severity: { title: "Severity", problems: "Warnings and errors", warning: "Warning", error: "Error" },
-  whose: "Whose events",
+  whose: "Event source",
   everybody: "All",
-  onlyPeople: "By people",
-  older: "Older",
-  allOf: (seq: number) => `All of ${seq}`,
+  onlyPeople: "User actions",
+  older: "Load older events",
+  allOf: (seq: number) => `Details of seq ${seq}`,
   batch: (seq: number, time: string, address: string | null) => `Seq ${seq}, ${time}${address === null ? "" : `, from ${address}`}`,
   actor: (kind: string, host: ReactNode, id: string): ReactNode => {
     switch (kind) {
@@ -323,7 +315,7 @@ export const en = {
   storage: storageInEnglish,
   people: peopleInEnglish,
 
-  /** Sentences of hosts come in English. */
+  /** Host messages are already in English. */
   messages: {} as MessageWords,
   problems: {} as MessageWords,
   reason: (why: string) => why,

@@ -1,33 +1,46 @@
-import { sentences } from "./telling.ts";
+import { sentences } from "./event-text.ts";
 
 const STATUSES: Record<string, string> = {
   powering_up: "is powering up",
   up: "is up",
-  paused_lease: "stands still without its lease",
-  paused_io: "stands still: a disk failed",
+  paused_lease: "was paused because its lease expired",
+  paused_io: "was paused by a storage I/O error",
   paused_user: "is paused",
   powering_down: "is powering down",
 };
 
+export const EXITS: Record<string, string> = {
+  guest_powered_off: "the guest shut down",
+  powered_off: "powered off on request",
+  guest_fault: "the guest crashed",
+  start_failed: "failed to start",
+  lost: "the VMM exited unexpectedly",
+  host_rebooted: "the host rebooted",
+  host_gone: "the site was recovered without the host",
+  host_fenced: "the host was fenced",
+};
+
+const LEVELS: Record<string, string> = { enough: "sufficient", low: "low", critical: "critically low" };
+
 const because = (detail: string) => (detail === "" ? "" : `: ${detail}`);
 
 export const eventsInEnglish = sentences({
-  SiteInitialised: ({ text }) => `Site ${text("name")} begins`,
+  SiteInitialised: ({ text }) => `Site ${text("name")} initialized`,
   DataCenterCreated: ({ text }) => `Data center ${text("name")} created`,
   ClusterCreated: ({ text }) => `Cluster ${text("name")} created`,
-  EventsTrimmed: ({ text }) => `Events up to ${text("upto")} need not be kept`,
-  FeatureLevelActivated: ({ text }) => `Feature level ${text("level")} begins`,
-  VoterCountChanged: ({ text }) => `Up to ${text("voters")} hosts vote`,
-  SiteRecovered: ({ host }) => <>Site recovered, going on with {host}</>,
-  ClusterMigrationPolicyChanged: () => "Migration of the cluster’s VMs changed",
+  EventsTrimmed: ({ text }) => `Events up to seq ${text("upto")} expired`,
+  FeatureLevelActivated: ({ text }) => `Feature level ${text("level")} activated`,
+  VoterCountChanged: ({ text }) => `Maximum number of voters set to ${text("voters")}`,
+  SiteRecovered: ({ host }) => <>Site recovered from host {host}</>,
+  ClusterMigrationPolicyChanged: () => "Cluster migration policy updated",
   FencingSwitched: ({ text }) => (text("armed") === "true" ? "Fencing armed" : "Fencing disarmed"),
   TokenCreated: ({ text }) => `Token ${text("token")} created (${text("purpose")})`,
   TokenRevoked: ({ text }) => `Token ${text("token")} revoked`,
-  SignedIn: ({ text }) => `Signed in with a browser (${text("purpose")})`,
-  UserDefined: ({ text }) => `User ${text("user")} set`,
-  UserRemoved: ({ text }) => `User ${text("user")} removed`,
-  TokenAssigned: ({ text }) => `Token ${text("token")} acts as ${text("user")}`,
-  TokenCreatorRecorded: ({ text }) => `Token ${text("token")} was created by ${text("user")}`,
+  SignedIn: ({ text }) => `Signed in to the portal (${text("purpose")})`,
+  UserDefined: ({ text }) => `User ${text("user")} created or updated`,
+  UserRemoved: ({ text }) => `User ${text("user")} deleted`,
+  TokenAssigned: ({ text }) => `Token ${text("token")} assigned to ${text("user")}`,
+  TokenCreatorRecorded: ({ text }) => `Token ${text("token")} created by ${text("user")}`,
   DirectoryEntryChanged: ({ text }) => `Directory entry of ${text("user")} updated: ${text("entry.name")}`,
   UserAccessRevoked: ({ text }) => `Sessions and tokens of ${text("user")} revoked${because(text("reason"))}`,
   RequestFailed: ({ text }) => `Request ${text("operation")} by ${text("caller")} failed${because(text("reason"))}`,
@@ -37,38 +50,38 @@ export const eventsInEnglish = sentences({
       {text("count")} more failed requests on {host} were not recorded
     </>
   ),
-  RoleGranted: ({ binding }) => `Role given: ${binding()}`,
-  RoleRevoked: ({ binding }) => `Role taken away: ${binding()}`,
-  DirectoryDefined: ({ text }) => `Directory ${text("name")} set`,
+  RoleGranted: ({ binding }) => `Permission added: ${binding()}`,
+  RoleRevoked: ({ binding }) => `Permission removed: ${binding()}`,
+  DirectoryDefined: ({ text }) => `Directory ${text("name")} created or updated`,
   DirectoryFiltersChanged: ({ text }) => `Filters of directory ${text("name")} updated`,
   GroupMadeCaseSensitive: ({ text }) => `Group ${text("group")} is matched case-sensitively`,
-  DirectoryRemoved: ({ text }) => `Directory ${text("name")} removed`,
+  DirectoryRemoved: ({ text }) => `Directory ${text("name")} deleted`,
   TokenUsed: ({ text, host }) => (
     <>
-      Token {text("token")} admitted {host}
+      Join token {text("token")} used by host {host}
     </>
   ),
   HostJoined: ({ host }) => <>Host {host} joined</>,
-  CertificateIssued: ({ host }) => <>Certificate for host {host}</>,
-  HostReported: ({ host }) => <>Host {host} reported what it is</>,
+  CertificateIssued: ({ host }) => <>Certificate issued for host {host}</>,
+  HostReported: ({ host }) => <>Host {host} reported its capabilities</>,
   HostRebooted: ({ host }) => <>Host {host} rebooted</>,
-  HostSuspected: ({ host }) => <>Host {host} is silent</>,
-  HostUnreachable: ({ host }) => <>Host {host} does not answer</>,
-  HostRecovered: ({ host }) => <>Host {host} answers again</>,
-  HostMaintenanceRequested: ({ host }) => <>Host {host} goes into maintenance</>,
+  HostSuspected: ({ host }) => <>Host {host} missed heartbeats</>,
+  HostUnreachable: ({ host }) => <>Host {host} is not responding</>,
+  HostRecovered: ({ host }) => <>Host {host} is responding again</>,
+  HostMaintenanceRequested: ({ host }) => <>Host {host} is entering maintenance</>,
   HostActivated: ({ host }) => <>Host {host} activated</>,
-  HostRemoved: ({ host }) => <>Host {host} removed</>,
+  HostRemoved: ({ host }) => <>Host {host} deleted</>,
   HostSpmPriorityChanged: ({ host, text }) => (
     <>
-      SPM priority of host {host} is {text("priority")}
+      SPM priority of host {host} set to {text("priority")}
     </>
   ),
   HostFailureDomainChanged: ({ host, text }) => (
     <>
-      Failure domain of host {host} is {text("domain") || "its own"}
+      Failure domain of host {host} {text("domain") ? `set to ${text("domain")}` : "cleared"}
     </>
   ),
-  HostProcessorReported: ({ host }) => <>Host {host} reported its processor</>,
+  HostProcessorReported: ({ host }) => <>Host {host} reported its CPU capabilities</>,
   HostRenamed: ({ host, text }) => (
     <>
       Host {host} renamed to {text("name")}
@@ -76,20 +89,20 @@ export const eventsInEnglish = sentences({
   ),
   HostAddressChanged: ({ host, text }) => (
     <>
-      Address of host {host} is {text("address")}
+      Address of host {host} set to {text("address")}
     </>
   ),
-  HostShutdownBegan: ({ host }) => <>Host {host} shuts down</>,
+  HostShutdownBegan: ({ host }) => <>Host {host} is shutting down</>,
   HostFenced: ({ host }) => <>Host {host} fenced</>,
-  FenceDevicesChanged: ({ host }) => <>Fence devices of host {host} changed</>,
+  FenceDevicesChanged: ({ host }) => <>Fence devices of host {host} updated</>,
   FenceDeviceChecked: ({ host, text }) => (
     <>
-      Fence device {text("device")} reports the running host {host} as {text("power")}
+      Fence device {text("device")} reported running host {host} as powered {text("power")}
     </>
   ),
   FenceDeviceHealthChanged: ({ host, text }) => (
     <>
-      Fence device {text("device")} of host {host} {text("is_failing") === "true" ? "failed its check" : "works again"}
+      Fence device {text("device")} of host {host} {text("is_failing") === "true" ? "failed its check" : "recovered"}
     </>
   ),
   HostWatchdogChanged: ({ host, text }) => (
@@ -104,52 +117,56 @@ export const eventsInEnglish = sentences({
   ),
   HostPowerOrdered: ({ host, text }) => (
     <>
-      Host {host} is to be switched {text("action")}
+      Power-{text("action")} of host {host} requested
     </>
   ),
-  HostPowerAnswered: ({ host }) => <>Fence devices of host {host} answered</>,
-  HostLabelsChanged: ({ host }) => <>Labels of host {host} changed</>,
+  HostPowerAnswered: ({ host, text }) => (
+    <>
+      Power operation on host {host} {text("outcome") === "done" ? "completed" : `failed${because(text("outcome.failed"))}`}
+    </>
+  ),
+  HostLabelsChanged: ({ host }) => <>Labels of host {host} updated</>,
   HostLoadReported: ({ host, text }) => (
     <>
-      Host {host} is {text("busy") === "true" ? "busy" : "busy no more"}
+      CPU load of host {host} is {text("busy") === "true" ? "high" : "back to normal"}
     </>
   ),
-  HostGuestsCalledBack: ({ host }) => <>Guests of host {host} come back</>,
-  HostUpgradeBegan: ({ host }) => <>Upgrade of host {host} began</>,
+  HostGuestsCalledBack: ({ host }) => <>Failback of VMs to host {host} requested</>,
+  HostUpgradeBegan: ({ host }) => <>Upgrade of host {host} started</>,
   HostUpgradeEnded: ({ host, text }) => (
     <>
-      Upgrade of host {host} {text("failure") ? `failed: ${text("failure")}` : "done"}
+      Upgrade of host {host} {text("failure") ? `failed: ${text("failure")}` : "completed"}
     </>
   ),
-  HostMachineReported: ({ host }) => <>Host {host} reported its machine</>,
-  LeaderChanged: ({ host }) => <>Host {host} leads</>,
+  HostMachineReported: ({ host }) => <>Host {host} reported its hardware</>,
+  LeaderChanged: ({ host }) => <>Host {host} elected leader</>,
   VmDefined: ({ vm }) => <>VM {vm} created</>,
   VmRenamed: ({ vm, text }) => (
     <>
       VM {vm} renamed to {text("name")}
     </>
   ),
-  VmSpecChanged: ({ vm }) => <>VM {vm} changed</>,
+  VmSpecChanged: ({ vm }) => <>VM {vm} updated</>,
   VmRunStrategyChanged: ({ vm, text }) => (
     <>
-      Run strategy of VM {vm} is {text("run_strategy")}
+      Run strategy of VM {vm} set to {text("run_strategy")}
     </>
   ),
   VmDeleted: ({ vm }) => <>VM {vm} deleted</>,
   VmDesiredChanged: ({ vm, choice }) => (
     <>
-      VM {vm} is to {choice("desired") === "Running" ? "run" : "stop"}
+      {choice("desired") === "Running" ? "Start" : "Stop"} of VM {vm} requested
     </>
   ),
-  VmDesiredReset: ({ vm }) => <>VM {vm} is to be reset</>,
-  VmPlaced: ({ vm }) => <>a host was chosen for {vm}</>,
-  VmPermitChanged: ({ vm }) => <>the release class of running VM {vm} changed</>,
+  VmDesiredReset: ({ vm }) => <>Reset of VM {vm} requested</>,
+  VmPlaced: ({ vm }) => <>Host selected for VM {vm}</>,
+  VmPermitChanged: ({ vm }) => <>Release class of running VM {vm} updated</>,
   VmPermitGranted: ({ vm, host }) => (
     <>
-      {vm} may run on {host}
+      VM {vm} started on {host}
     </>
   ),
-  VmPermitReleased: ({ vm }) => <>{vm} has no host any more</>,
+  VmPermitReleased: ({ vm }) => <>VM {vm} released from its host</>,
   VmObservedStatus: ({ vm, text }) => (
     <>
       VM {vm} {STATUSES[text("status")] ?? text("status")}
@@ -157,89 +174,88 @@ export const eventsInEnglish = sentences({
   ),
   VmObservedExit: ({ vm, text }) => (
     <>
-      VM {vm} ended{because(text("detail"))}
+      VM {vm} is down ({EXITS[text("reason")] ?? text("reason")}){because(text("detail"))}
     </>
   ),
-  VmObservedGuest: ({ vm }) => <>The guest of VM {vm} told about itself</>,
+  VmObservedGuest: ({ vm }) => <>Guest agent data of VM {vm} updated</>,
   VmDesiredPause: ({ vm, text }) => (
     <>
-      VM {vm} is to {text("paused") === "true" ? "pause" : "go on"}
+      {text("paused") === "true" ? "Pause" : "Resume"} of VM {vm} requested
     </>
   ),
   VmObservedDiskFault: ({ vm, choice }) => (
     <>
-      {choice("fault") ? "A disk fails" : "No disk fails any more"} for VM {vm}
+      VM {vm} {choice("fault") ? "has" : "recovered from"} a disk I/O error
     </>
   ),
-  VmDesiredDevices: ({ vm }) => <>Devices of VM {vm} are to change</>,
+  VmDesiredDevices: ({ vm }) => <>Device change on VM {vm} requested</>,
   VmObservedDevice: ({ vm, text }) => (
     <>
-      Device {text("device")} of VM {vm} changed
+      Device {text("device")} of VM {vm} changed state
     </>
   ),
-  VmDesiredMemory: ({ vm, text }) => (
+  VmDesiredMemory: ({ vm, mib }) => (
     <>
-      VM {vm} is to make do with {text("mib")} MiB
+      Memory target of VM {vm} set to {mib("mib")}
     </>
   ),
-  VmSchedulingChanged: ({ vm }) => <>What VM {vm} asks of its host changed</>,
+  VmSchedulingChanged: ({ vm }) => <>Scheduling settings of VM {vm} updated</>,
   VmObservedUnwell: ({ vm, text }) => (
     <>
-      VM {vm} answers no more{because(text("detail"))}
+      VM {vm} failed its liveness probe{because(text("detail"))}
     </>
   ),
   MigrationStarted: ({ vm, hostOf }) => (
     <>
-      VM {vm} moves from {hostOf("from")} to {hostOf("to")}
+      Migration of VM {vm} from {hostOf("from")} to {hostOf("to")} started
     </>
   ),
-  MigrationProgressed: ({ vm }) => <>VM {vm} is on its way</>,
+  MigrationProgressed: ({ vm }) => <>Migration of VM {vm} in progress</>,
   MigrationCommitted: ({ vm, hostOf }) => (
     <>
-      VM {vm} arrived on {hostOf("to")}
+      VM {vm} migrated to {hostOf("to")}
     </>
   ),
   MigrationAborted: ({ vm, hostOf, text }) => (
     <>
-      VM {vm} stays on {hostOf("from")}
-      {because(text("detail"))}
+      Migration of VM {vm} from {hostOf("from")} to {hostOf("to")} aborted{because(text("detail"))}
     </>
   ),
   SuspensionStarted: ({ vm }) => <>VM {vm} is being suspended</>,
   SuspensionCompleted: ({ vm }) => <>VM {vm} suspended</>,
   SuspensionAborted: ({ vm, text }) => (
     <>
-      VM {vm} was not suspended{because(text("detail"))}
+      Suspension of VM {vm} aborted{because(text("detail"))}
     </>
   ),
-  SuspensionDiscarded: ({ vm }) => <>Suspended memory of VM {vm} discarded</>,
-  SpmGranted: ({ host }) => <>Host {host} manages the storage</>,
-  SpmReleased: ({ host }) => <>Host {host} no longer manages the storage</>,
-  AffinityGroupDefined: () => "Affinity group changed",
-  AffinityGroupRemoved: () => "Affinity group removed",
-  ClusterSchedulingChanged: () => "Scheduling of the cluster changed",
-  SiteUpgradeOrdered: () => "Upgrade of hosts ordered",
-  WebhookDefined: ({ text }) => `Webhook ${text("name")} set`,
-  WebhookRemoved: ({ text }) => `Webhook ${text("name")} removed`,
-  WebhookDelivered: ({ text }) => `Webhook ${text("name")} is up to date`,
-  DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} set`,
-  DomainRemoved: ({ text }) => `Storage domain ${text("name")} removed`,
+  SuspensionDiscarded: ({ vm }) => <>Saved memory of VM {vm} discarded</>,
+  SpmGranted: ({ host }) => <>Host {host} became the SPM</>,
+  SpmReleased: ({ host }) => <>Host {host} is no longer the SPM</>,
+  AffinityGroupDefined: () => "Affinity group created or updated",
+  AffinityGroupRemoved: () => "Affinity group deleted",
+  ClusterSchedulingChanged: () => "Cluster scheduling policy updated",
+  SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "Rolling upgrade stopped" : "Rolling upgrade requested"),
+  WebhookDefined: ({ text }) => `Webhook ${text("name")} created or updated`,
+  WebhookRemoved: ({ text }) => `Webhook ${text("name")} deleted`,
+  WebhookDelivered: ({ text }) => `Delivery position of webhook ${text("name")} set to seq ${text("upto")}`,
+  DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,
+  DomainRemoved: ({ text }) => `Storage domain ${text("name")} deleted`,
   DomainObserved: ({ host, text }) => (
     <>
-      Host {host} {text("trouble") ? "does not reach" : "reaches"} storage domain {text("name")}
+      Host {host} {text("trouble") ? "cannot" : "can"} access storage domain {text("name")}
       {because(text("trouble"))}
     </>
   ),
-  DomainSpaceReported: ({ text }) => `Free space of storage domain ${text("name")} is ${text("level")}`,
-  DomainKeeperChanged: ({ host }) => <>Host {host} keeps a storage domain’s records</>,
-  StaleWriteRefused: ({ host }) => <>Outdated write of host {host} refused</>,
-  DiskDefined: ({ text }) => `Disk ${text("definition.name")} set`,
+  DomainSpaceReported: ({ text }) => `Free space on storage domain ${text("name")} is ${LEVELS[text("level")] ?? text("level")}`,
+  DomainKeeperChanged: ({ host }) => <>Host {host} became the metadata owner of a storage domain</>,
+  StaleWriteRefused: ({ host }) => <>Stale write from host {host} rejected</>,
+  DiskDefined: ({ text }) => `Disk ${text("definition.name")} created or updated`,
   DiskRemoved: ({ text }) => `Disk ${text("name")} deleted`,
-  VolumeDefined: () => "Volume set",
-  VolumeRemoved: () => "Volume freed",
+  VolumeDefined: () => "Volume created or updated",
+  VolumeRemoved: () => "Volume deleted",
   SnapshotDefined: ({ vm, text }) => (
     <>
-      Snapshot {text("definition.name")} of VM {vm} recorded
+      Snapshot {text("definition.name")} of VM {vm} created or updated
     </>
   ),
   SnapshotRemoved: ({ vm, text }) => (
@@ -247,40 +263,40 @@ export const eventsInEnglish = sentences({
       Snapshot {text("name")} of VM {vm} deleted
     </>
   ),
-  VmGenerationChanged: ({ vm }) => <>VM {vm} gets a new generation ID</>,
+  VmGenerationChanged: ({ vm }) => <>New generation ID assigned to VM {vm}</>,
   SnapshotRestored: ({ vm, text }) => (
     <>
       VM {vm} restored to snapshot {text("name")}
     </>
   ),
-  SnapshotScheduleChanged: ({ vm }) => <>Snapshot schedule of VM {vm} changed</>,
-  TemplateDefined: ({ text }) => `Template ${text("definition.name")}@${text("definition.version")} set`,
+  SnapshotScheduleChanged: ({ vm }) => <>Snapshot schedule of VM {vm} updated</>,
+  TemplateDefined: ({ text }) => `Template ${text("definition.name")}@${text("definition.version")} created or updated`,
   TemplateRemoved: ({ text }) => `Template ${text("name")} deleted`,
-  PoolDefined: ({ text }) => `Pool ${text("name")} set`,
-  PoolRemoved: ({ text }) => `Pool ${text("name")} removed`,
+  PoolDefined: ({ text }) => `Pool ${text("name")} created or updated`,
+  PoolRemoved: ({ text }) => `Pool ${text("name")} deleted`,
   PoolMemberChanged: ({ vm, text }) => (
     <>
-      VM {vm} of pool {text("member.pool")} is {text("member.taken") === "true" ? "taken" : "free"}
+      VM {vm} in pool {text("member.pool")} is {text("member.taken") === "true" ? "allocated" : "available"}
     </>
   ),
-  JobOrdered: ({ text }) => `Job ${text("job")} ordered: ${text("definition.kind")} ${text("definition.subject")}`,
-  JobProgressed: ({ text }) => `Job ${text("job")} is under way`,
-  JobAdvanced: ({ text }) => `Job ${text("job")} finished a step`,
+  JobOrdered: ({ text }) => `Job ${text("job")} queued: ${text("definition.kind")} ${text("definition.subject")}`,
+  JobProgressed: ({ text }) => `Job ${text("job")} in progress`,
+  JobAdvanced: ({ text }) => `Job ${text("job")} completed a step`,
   JobEnded: ({ text }) =>
-    `Job ${text("job")} (${text("kind")} ${text("subject")}) ${text("failure") ? "failed" : "done"}${because(text("failure"))}`,
+    `Job ${text("job")} (${text("kind")} ${text("subject")}) ${text("failure") ? "failed" : "completed"}${because(text("failure"))}`,
   AttemptBegan: ({ hostOf, text }) => (
     <>
-      Host {hostOf("attempt.host")} works on job {text("attempt.job")}
+      Job {text("attempt.job")} started on host {hostOf("attempt.host")}
     </>
   ),
   AttemptFenced: ({ host, text }) => (
     <>
-      Work of host {host} on job {text("job")} counts no more
+      Attempt of job {text("job")} on host {host} fenced
     </>
   ),
   AttemptEnded: ({ host, text }) => (
     <>
-      Host {host} ended its work on job {text("job")}
+      Attempt of job {text("job")} on host {host} {text("failure") ? "failed" : "ended"}
       {because(text("failure"))}
     </>
   ),

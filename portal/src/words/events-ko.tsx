@@ -1,19 +1,30 @@
-import { sentences } from "./telling.ts";
+import { sentences } from "./event-text.ts";
 
 const STATUSES: Record<string, string> = {
-  powering_up: "켜지는 중",
+  powering_up: "전원 켜는 중",
   up: "실행 중",
-  paused_lease: "임대가 없어 멈춤",
-  paused_io: "디스크 오류로 멈춤",
-  paused_user: "일시 정지",
-  powering_down: "꺼지는 중",
+  paused_lease: "리스 만료로 일시 정지됨",
+  paused_io: "스토리지 I/O 오류로 일시 정지됨",
+  paused_user: "일시 정지됨",
+  powering_down: "전원 끄는 중",
+};
+
+export const EXITS: Record<string, string> = {
+  guest_powered_off: "게스트에서 종료",
+  powered_off: "요청에 따라 전원 끔",
+  guest_fault: "게스트 비정상 종료",
+  start_failed: "시작 실패",
+  lost: "VMM 비정상 종료",
+  host_rebooted: "호스트 재부팅",
+  host_gone: "호스트를 제외하고 사이트 복구",
+  host_fenced: "호스트 펜싱",
 };
 
 const LEVELS: Record<string, string> = { enough: "충분", low: "부족", critical: "매우 부족" };
 const JOBS: Record<string, string> = {
   create: "생성",
   upload: "업로드",
-  adopt: "편입",
+  adopt: "등록",
   copy: "복사",
   move: "이동",
   resize: "크기 변경",
@@ -29,24 +40,24 @@ export const job = (kind: string) => JOBS[kind] ?? kind;
 const because = (detail: string) => (detail === "" ? "" : `: ${detail}`);
 
 export const eventsInKorean = sentences({
-  SiteInitialised: ({ text }) => `${text("name")} 사이트 시작`,
+  SiteInitialised: ({ text }) => `${text("name")} 사이트 초기화`,
   DataCenterCreated: ({ text }) => `${text("name")} 데이터 센터 생성`,
   ClusterCreated: ({ text }) => `${text("name")} 클러스터 생성`,
-  EventsTrimmed: ({ text }) => `${text("upto")}번까지의 이벤트는 보관하지 않아도 됨`,
-  FeatureLevelActivated: ({ text }) => `기능 수준 ${text("level")} 시작`,
-  VoterCountChanged: ({ text }) => `투표 호스트 최대 ${text("voters")}개`,
-  SiteRecovered: ({ host }) => <>{host} 호스트로 사이트 복구</>,
-  ClusterMigrationPolicyChanged: () => "클러스터의 이동 설정 변경",
-  FencingSwitched: ({ text }) => (text("armed") === "true" ? "격리 켬" : "격리 끔"),
+  EventsTrimmed: ({ text }) => `seq ${text("upto")}까지의 이벤트 보관 기간 만료`,
+  FeatureLevelActivated: ({ text }) => `기능 수준 ${text("level")} 활성화`,
+  VoterCountChanged: ({ text }) => `최대 투표 호스트 수 변경: ${text("voters")}`,
+  SiteRecovered: ({ host }) => <>{host} 호스트에서 사이트 복구</>,
+  ClusterMigrationPolicyChanged: () => "클러스터 마이그레이션 정책 변경",
+  FencingSwitched: ({ text }) => (text("armed") === "true" ? "펜싱 활성화" : "펜싱 비활성화"),
   TokenCreated: ({ text }) => `토큰 ${text("token")} 생성 (${text("purpose")})`,
-  TokenRevoked: ({ text }) => `토큰 ${text("token")} 취소`,
-  SignedIn: ({ text }) => `브라우저로 로그인 (${text("purpose")})`,
-  UserDefined: ({ text }) => `${text("user")} 사용자 설정`,
-  UserRemoved: ({ text }) => `${text("user")} 사용자 제거`,
-  TokenAssigned: ({ text }) => `토큰 ${text("token")}: ${text("user")} 사용자`,
+  TokenRevoked: ({ text }) => `토큰 ${text("token")} 폐기`,
+  SignedIn: ({ text }) => `포털 로그인 (${text("purpose")})`,
+  UserDefined: ({ text }) => `${text("user")} 사용자 생성 또는 변경`,
+  UserRemoved: ({ text }) => `${text("user")} 사용자 삭제`,
+  TokenAssigned: ({ text }) => `${text("user")} 사용자에게 토큰 ${text("token")} 할당`,
   TokenCreatorRecorded: ({ text }) => `토큰 ${text("token")} 생성자: ${text("user")}`,
   DirectoryEntryChanged: ({ text }) => `${text("user")} 사용자의 디렉터리 항목 갱신: ${text("entry.name")}`,
-  UserAccessRevoked: ({ text }) => `${text("user")} 사용자의 세션과 토큰 취소${because(text("reason"))}`,
+  UserAccessRevoked: ({ text }) => `${text("user")} 사용자의 세션 및 토큰 폐기${because(text("reason"))}`,
   RequestFailed: ({ text }) => `${text("caller")}의 ${text("operation")} 요청 실패${because(text("reason"))}`,
   SignInFailed: ({ text }) => `${text("address")}에서 ${text("user") || "알 수 없는"} 사용자 로그인 실패${because(text("reason"))}`,
   AuditRecordsDropped: ({ text, host }) => (
@@ -54,27 +65,27 @@ export const eventsInKorean = sentences({
       {host} 호스트에서 실패한 요청 {text("count")}건이 기록되지 않음
     </>
   ),
-  RoleGranted: ({ binding }) => `역할 부여: ${binding()}`,
-  RoleRevoked: ({ binding }) => `역할 회수: ${binding()}`,
-  DirectoryDefined: ({ text }) => `${text("name")} 디렉터리 설정`,
+  RoleGranted: ({ binding }) => `권한 추가: ${binding()}`,
+  RoleRevoked: ({ binding }) => `권한 제거: ${binding()}`,
+  DirectoryDefined: ({ text }) => `${text("name")} 디렉터리 생성 또는 변경`,
   DirectoryFiltersChanged: ({ text }) => `${text("name")} 디렉터리의 필터 변경`,
   GroupMadeCaseSensitive: ({ text }) => `${text("group")} 그룹은 대소문자를 구분하여 비교`,
-  DirectoryRemoved: ({ text }) => `${text("name")} 디렉터리 제거`,
+  DirectoryRemoved: ({ text }) => `${text("name")} 디렉터리 삭제`,
   TokenUsed: ({ text, host }) => (
     <>
-      토큰 {text("token")} 사용: {host} 호스트
+      {host} 호스트가 참여 토큰 {text("token")} 사용
     </>
   ),
   HostJoined: ({ host }) => <>{host} 호스트 참여</>,
   CertificateIssued: ({ host }) => <>{host} 호스트의 인증서 발급</>,
-  HostReported: ({ host }) => <>{host} 호스트가 자기 정보를 알림</>,
+  HostReported: ({ host }) => <>{host} 호스트의 기능 정보 갱신</>,
   HostRebooted: ({ host }) => <>{host} 호스트 재부팅</>,
-  HostSuspected: ({ host }) => <>{host} 호스트의 응답이 늦음</>,
+  HostSuspected: ({ host }) => <>{host} 호스트 하트비트 누락</>,
   HostUnreachable: ({ host }) => <>{host} 호스트 응답 없음</>,
-  HostRecovered: ({ host }) => <>{host} 호스트가 다시 응답함</>,
-  HostMaintenanceRequested: ({ host }) => <>{host} 호스트 유지 보수 시작</>,
+  HostRecovered: ({ host }) => <>{host} 호스트 응답 복구</>,
+  HostMaintenanceRequested: ({ host }) => <>{host} 호스트 유지 보수 모드 전환 시작</>,
   HostActivated: ({ host }) => <>{host} 호스트 활성화</>,
-  HostRemoved: ({ host }) => <>{host} 호스트 제거</>,
+  HostRemoved: ({ host }) => <>{host} 호스트 삭제</>,
   HostSpmPriorityChanged: ({ host, text }) => (
     <>
       {host} 호스트의 SPM 우선순위: {text("priority")}
@@ -85,28 +96,28 @@ export const eventsInKorean = sentences({
       {host} 호스트의 장애 도메인: {text("domain") || "없음"}
     </>
   ),
-  HostProcessorReported: ({ host }) => <>{host} 호스트가 프로세서 정보를 알림</>,
+  HostProcessorReported: ({ host }) => <>{host} 호스트의 CPU 정보 갱신</>,
   HostRenamed: ({ host, text }) => (
     <>
-      {host} 호스트의 새 이름: {text("name")}
+      {host} 호스트 이름 변경: {text("name")}
     </>
   ),
   HostAddressChanged: ({ host, text }) => (
     <>
-      {host} 호스트의 새 주소: {text("address")}
+      {host} 호스트 주소 변경: {text("address")}
     </>
   ),
   HostShutdownBegan: ({ host }) => <>{host} 호스트 종료 시작</>,
-  HostFenced: ({ host }) => <>{host} 호스트 격리됨</>,
-  FenceDevicesChanged: ({ host }) => <>{host} 호스트의 전원 차단 장치 변경</>,
+  HostFenced: ({ host }) => <>{host} 호스트 펜싱 완료</>,
+  FenceDevicesChanged: ({ host }) => <>{host} 호스트의 펜스 장치 변경</>,
   FenceDeviceChecked: ({ host, text }) => (
     <>
-      {text("device")} 전원 차단 장치가 실행 중인 {host} 호스트를 {text("power") === "on" ? "켜짐" : "꺼짐"}으로 보고함
+      {text("device")} 펜스 장치가 실행 중인 {host} 호스트를 {text("power") === "on" ? "켜짐" : "꺼짐"}으로 보고함
     </>
   ),
   FenceDeviceHealthChanged: ({ host, text }) => (
     <>
-      {host} 호스트의 {text("device")} 전원 차단 장치 {text("is_failing") === "true" ? "점검 실패" : "복구됨"}
+      {host} 호스트의 {text("device")} 펜스 장치 {text("is_failing") === "true" ? "점검 실패" : "복구됨"}
     </>
   ),
   HostWatchdogChanged: ({ host, text }) => (
@@ -121,35 +132,39 @@ export const eventsInKorean = sentences({
   ),
   HostPowerOrdered: ({ host, text }) => (
     <>
-      {host} 호스트 전원 {text("action") === "on" ? "켜기" : "끄기"}
+      {host} 호스트 전원 {text("action") === "on" ? "켜기" : "끄기"} 요청
     </>
   ),
-  HostPowerAnswered: ({ host }) => <>{host} 호스트의 전원 차단 장치가 응답함</>,
+  HostPowerAnswered: ({ host, text }) => (
+    <>
+      {host} 호스트 전원 작업 {text("outcome") === "done" ? "완료" : `실패${because(text("outcome.failed"))}`}
+    </>
+  ),
   HostLabelsChanged: ({ host }) => <>{host} 호스트의 레이블 변경</>,
   HostLoadReported: ({ host, text }) => (
     <>
-      {host} 호스트의 부하: {text("busy") === "true" ? "높음" : "정상"}
+      {host} 호스트의 CPU 부하: {text("busy") === "true" ? "높음" : "정상"}
     </>
   ),
-  HostGuestsCalledBack: ({ host }) => <>{host} 호스트의 게스트가 돌아옴</>,
+  HostGuestsCalledBack: ({ host }) => <>{host} 호스트로 가상 머신 페일백 요청</>,
   HostUpgradeBegan: ({ host }) => <>{host} 호스트 업그레이드 시작</>,
   HostUpgradeEnded: ({ host, text }) => (
     <>
       {host} 호스트 업그레이드 {text("failure") ? `실패: ${text("failure")}` : "완료"}
     </>
   ),
-  HostMachineReported: ({ host }) => <>{host} 호스트가 하드웨어 정보를 알림</>,
-  LeaderChanged: ({ host }) => <>{host} 호스트가 리더가 됨</>,
+  HostMachineReported: ({ host }) => <>{host} 호스트의 하드웨어 정보 갱신</>,
+  LeaderChanged: ({ host }) => <>{host} 호스트가 리더로 선출됨</>,
   VmDefined: ({ vm }) => <>{vm} 가상 머신 생성</>,
   VmRenamed: ({ vm, text }) => (
     <>
-      {vm} 가상 머신의 새 이름: {text("name")}
+      {vm} 가상 머신 이름 변경: {text("name")}
     </>
   ),
   VmSpecChanged: ({ vm }) => <>{vm} 가상 머신 변경</>,
   VmRunStrategyChanged: ({ vm, text }) => (
     <>
-      {vm} 가상 머신의 실행 방식: {text("run_strategy")}
+      {vm} 가상 머신의 실행 전략 변경: {text("run_strategy")}
     </>
   ),
   VmDeleted: ({ vm }) => <>{vm} 가상 머신 삭제</>,
@@ -159,11 +174,11 @@ export const eventsInKorean = sentences({
     </>
   ),
   VmDesiredReset: ({ vm }) => <>{vm} 가상 머신 재설정 요청</>,
-  VmPlaced: ({ vm }) => <>{vm} 가상 머신의 호스트를 정함</>,
+  VmPlaced: ({ vm }) => <>{vm} 가상 머신의 호스트 선정</>,
   VmPermitChanged: ({ vm }) => <>실행 중인 {vm} 가상 머신의 해제 방식 변경</>,
   VmPermitGranted: ({ vm, host }) => (
     <>
-      {vm} 가상 머신은 {host} 호스트에서 실행
+      {vm} 가상 머신이 {host} 호스트에서 시작됨
     </>
   ),
   VmPermitReleased: ({ vm }) => <>{vm} 가상 머신이 호스트에서 해제됨</>,
@@ -174,88 +189,88 @@ export const eventsInKorean = sentences({
   ),
   VmObservedExit: ({ vm, text }) => (
     <>
-      {vm} 가상 머신 끝남{because(text("detail"))}
+      {vm} 가상 머신 꺼짐({EXITS[text("reason")] ?? text("reason")}){because(text("detail"))}
     </>
   ),
-  VmObservedGuest: ({ vm }) => <>{vm} 가상 머신의 게스트가 자기 정보를 알림</>,
+  VmObservedGuest: ({ vm }) => <>{vm} 가상 머신의 게스트 에이전트 정보 갱신</>,
   VmDesiredPause: ({ vm, text }) => (
     <>
-      {vm} 가상 머신 {text("paused") === "true" ? "일시 정지" : "계속"} 요청
+      {vm} 가상 머신 {text("paused") === "true" ? "일시 정지" : "재개"} 요청
     </>
   ),
   VmObservedDiskFault: ({ vm, choice }) => (
     <>
-      {vm} 가상 머신의 디스크 {choice("fault") ? "오류" : "오류 해결"}
+      {vm} 가상 머신의 디스크 I/O 오류 {choice("fault") ? "발생" : "복구"}
     </>
   ),
   VmDesiredDevices: ({ vm }) => <>{vm} 가상 머신의 장치 변경 요청</>,
   VmObservedDevice: ({ vm, text }) => (
     <>
-      {vm} 가상 머신의 {text("device")} 장치 변경됨
+      {vm} 가상 머신의 {text("device")} 장치 상태 변경
     </>
   ),
-  VmDesiredMemory: ({ vm, text }) => (
+  VmDesiredMemory: ({ vm, mib }) => (
     <>
-      {vm} 가상 머신의 메모리 목표: {text("mib")} MiB
+      {vm} 가상 머신의 목표 메모리 변경: {mib("mib")}
     </>
   ),
-  VmSchedulingChanged: ({ vm }) => <>{vm} 가상 머신의 배치 조건 변경</>,
+  VmSchedulingChanged: ({ vm }) => <>{vm} 가상 머신의 스케줄링 설정 변경</>,
   VmObservedUnwell: ({ vm, text }) => (
     <>
-      {vm} 가상 머신 응답 없음{because(text("detail"))}
+      {vm} 가상 머신 활성 프로브 실패{because(text("detail"))}
     </>
   ),
   MigrationStarted: ({ vm, hostOf }) => (
     <>
-      {vm} 가상 머신 이동 시작: {hostOf("from")} → {hostOf("to")}
+      {vm} 가상 머신 마이그레이션 시작: {hostOf("from")} → {hostOf("to")}
     </>
   ),
-  MigrationProgressed: ({ vm }) => <>{vm} 가상 머신 이동 중</>,
+  MigrationProgressed: ({ vm }) => <>{vm} 가상 머신 마이그레이션 중</>,
   MigrationCommitted: ({ vm, hostOf }) => (
     <>
-      {vm} 가상 머신이 {hostOf("to")} 호스트에 도착
+      {vm} 가상 머신이 {hostOf("to")} 호스트로 마이그레이션됨
     </>
   ),
   MigrationAborted: ({ vm, hostOf, text }) => (
     <>
-      {vm} 가상 머신은 {hostOf("from")} 호스트에 남음{because(text("detail"))}
+      {vm} 가상 머신 마이그레이션 중단({hostOf("from")} → {hostOf("to")}){because(text("detail"))}
     </>
   ),
-  SuspensionStarted: ({ vm }) => <>{vm} 가상 머신 절전 시작</>,
-  SuspensionCompleted: ({ vm }) => <>{vm} 가상 머신 절전됨</>,
+  SuspensionStarted: ({ vm }) => <>{vm} 가상 머신 일시 중단 시작</>,
+  SuspensionCompleted: ({ vm }) => <>{vm} 가상 머신 일시 중단 완료</>,
   SuspensionAborted: ({ vm, text }) => (
     <>
-      {vm} 가상 머신을 절전하지 못함{because(text("detail"))}
+      {vm} 가상 머신이 일시 중단되지 않음{because(text("detail"))}
     </>
   ),
-  SuspensionDiscarded: ({ vm }) => <>{vm} 가상 머신의 절전 메모리 버림</>,
-  SpmGranted: ({ host }) => <>{host} 호스트가 스토리지를 관리함</>,
-  SpmReleased: ({ host }) => <>{host} 호스트가 스토리지 관리를 그만둠</>,
-  AffinityGroupDefined: () => "선호도 그룹 변경",
-  AffinityGroupRemoved: () => "선호도 그룹 제거",
-  ClusterSchedulingChanged: () => "클러스터의 배치 방식 변경",
-  SiteUpgradeOrdered: () => "호스트 업그레이드 요청",
-  WebhookDefined: ({ text }) => `${text("name")} 웹훅 설정`,
-  WebhookRemoved: ({ text }) => `${text("name")} 웹훅 제거`,
-  WebhookDelivered: ({ text }) => `${text("name")} 웹훅 전달 완료`,
-  DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 설정`,
-  DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 제거`,
+  SuspensionDiscarded: ({ vm }) => <>{vm} 가상 머신의 저장된 메모리 폐기</>,
+  SpmGranted: ({ host }) => <>{host} 호스트에 SPM 역할 할당</>,
+  SpmReleased: ({ host }) => <>{host} 호스트의 SPM 역할 해제</>,
+  AffinityGroupDefined: () => "선호도 그룹 생성 또는 변경",
+  AffinityGroupRemoved: () => "선호도 그룹 삭제",
+  ClusterSchedulingChanged: () => "클러스터 스케줄링 정책 변경",
+  SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "롤링 업그레이드 중지" : "롤링 업그레이드 요청"),
+  WebhookDefined: ({ text }) => `${text("name")} 웹훅 생성 또는 변경`,
+  WebhookRemoved: ({ text }) => `${text("name")} 웹훅 삭제`,
+  WebhookDelivered: ({ text }) => `${text("name")} 웹훅의 전송 위치 갱신: seq ${text("upto")}`,
+  DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
+  DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   DomainObserved: ({ host, text }) => (
     <>
-      {host} 호스트가 {text("name")} 스토리지 도메인에 {text("trouble") ? "접근하지 못함" : "접근함"}
+      {host} 호스트에서 {text("name")} 스토리지 도메인 접근 {text("trouble") ? "불가" : "가능"}
       {because(text("trouble"))}
     </>
   ),
   DomainSpaceReported: ({ text }) => `${text("name")} 스토리지 도메인의 여유 공간 ${LEVELS[text("level")] ?? text("level")}`,
-  DomainKeeperChanged: ({ host }) => <>{host} 호스트가 스토리지 도메인의 기록을 맡음</>,
+  DomainKeeperChanged: ({ host }) => <>{host} 호스트가 스토리지 도메인의 메타데이터 소유자로 지정됨</>,
   StaleWriteRefused: ({ host }) => <>{host} 호스트의 만료된 쓰기 거부</>,
-  DiskDefined: ({ text }) => `${text("definition.name")} 디스크 설정`,
+  DiskDefined: ({ text }) => `${text("definition.name")} 디스크 생성 또는 변경`,
   DiskRemoved: ({ text }) => `${text("name")} 디스크 삭제`,
-  VolumeDefined: () => "볼륨 설정",
-  VolumeRemoved: () => "볼륨 해제",
+  VolumeDefined: () => "볼륨 생성 또는 변경",
+  VolumeRemoved: () => "볼륨 삭제",
   SnapshotDefined: ({ vm, text }) => (
     <>
-      {vm} 가상 머신의 {text("definition.name")} 스냅샷 기록
+      {vm} 가상 머신의 {text("definition.name")} 스냅샷 생성 또는 변경
     </>
   ),
   SnapshotRemoved: ({ vm, text }) => (
@@ -270,16 +285,16 @@ export const eventsInKorean = sentences({
     </>
   ),
   SnapshotScheduleChanged: ({ vm }) => <>{vm} 가상 머신의 스냅샷 일정 변경</>,
-  TemplateDefined: ({ text }) => `${text("definition.name")}@${text("definition.version")} 템플릿 설정`,
+  TemplateDefined: ({ text }) => `${text("definition.name")}@${text("definition.version")} 템플릿 생성 또는 변경`,
   TemplateRemoved: ({ text }) => `${text("name")} 템플릿 삭제`,
-  PoolDefined: ({ text }) => `${text("name")} 풀 설정`,
-  PoolRemoved: ({ text }) => `${text("name")} 풀 제거`,
+  PoolDefined: ({ text }) => `${text("name")} 풀 생성 또는 변경`,
+  PoolRemoved: ({ text }) => `${text("name")} 풀 삭제`,
   PoolMemberChanged: ({ vm, text }) => (
     <>
       {text("member.pool")} 풀의 {vm} 가상 머신 {text("member.taken") === "true" ? "할당됨" : "사용 가능"}
     </>
   ),
-  JobOrdered: ({ text }) => `${text("job")}번 작업 요청: ${text("definition.subject")} ${job(text("definition.kind"))}`,
+  JobOrdered: ({ text }) => `${text("job")}번 작업 대기열에 추가: ${text("definition.subject")} ${job(text("definition.kind"))}`,
   JobProgressed: ({ text }) => `${text("job")}번 작업 진행 중`,
   JobAdvanced: ({ text }) => `${text("job")}번 작업의 한 단계 완료`,
   JobEnded: ({ text }) =>
@@ -291,12 +306,13 @@ export const eventsInKorean = sentences({
   ),
   AttemptFenced: ({ host, text }) => (
     <>
-      {host} 호스트의 {text("job")}번 작업 시도 무효화
+      {host} 호스트의 {text("job")}번 작업 시도 펜싱됨
     </>
   ),
   AttemptEnded: ({ host, text }) => (
     <>
-      {host} 호스트의 {text("job")}번 작업 시도 종료{because(text("failure"))}
+      {host} 호스트의 {text("job")}번 작업 시도 {text("failure") ? "실패" : "종료"}
+      {because(text("failure"))}
     </>
   ),
 });

@@ -1,4 +1,4 @@
-// Typed catalogues: a text that one language lacks does not compile.
+// Typed message catalogs: a missing translation is a compile error.
 
 import { type Language, settings } from "../settings.ts";
 import { useSignal } from "../signal.ts";

@@ -1,30 +1,30 @@
-// How storage is changed: a button or a menu opens a dialog, which the cluster tries before it is sent.
+// Shared storage dialogs: a button or menu opens a dialog, which dry-runs its request before sending it.
 
 import { type ReactNode, useState } from "react";
-import { read, type Wish, write, written } from "../api.ts";
+import { read, type WriteRequest, write, written } from "../api.ts";
 import type { Possibility } from "../doing/actions.ts";
 import { done } from "../doing/deeds.ts";
 import { DoButton } from "../doing/do-button.tsx";
 import { OfferItems, OfferMenu } from "../doing/menu.tsx";
-import { useOutlook } from "../doing/outlook.tsx";
+import { useDryRun } from "../doing/outlook.tsx";
 import { moment } from "../moment.ts";
 import { Dialog } from "../parts/dialog.tsx";
 import { Field } from "../parts/field.tsx";
 import { Refused } from "../parts/refused.tsx";
 import { useWords } from "../words/index.ts";
 
-export interface Asked {
+export interface DialogBaseProps {
   title: string;
   does: string;
   close: () => void;
 }
 
-interface Deed {
+interface RowAction {
   text: string;
-  dialog: (asked: Asked) => ReactNode;
+  dialog: (dialogProps: DialogBaseProps) => ReactNode;
 }
 
-export function Opener({ text, dialog, may }: Deed & { may?: Possibility | undefined }) {
+export function Opener({ text, dialog, may }: RowAction & { may?: Possibility | undefined }) {
   const [isOpen, setOpen] = useState(false);
   return (
     <>
@@ -36,32 +36,32 @@ export function Opener({ text, dialog, may }: Deed & { may?: Possibility | undef
   );
 }
 
-export function RowMenu({ name, deeds }: { name: string; deeds: Deed[] }) {
+export function RowMenu({ name, rowActions }: { name: string; rowActions: RowAction[] }) {
   const words = useWords();
-  const [deed, setDeed] = useState<Deed | null>(null);
+  const [rowAction, setRowAction] = useState<RowAction | null>(null);
   if (moment !== null) return null;
-  const offers = deeds.map((it) => ({ id: it.text, text: it.text, choose: () => setDeed(it) }));
+  const offers = rowActions.map((it) => ({ id: it.text, text: it.text, choose: () => setRowAction(it) }));
   return (
     <div>
       <OfferMenu label={words.doing.moreFor(name)}>{(close) => <OfferItems offers={offers} close={close} />}</OfferMenu>
-      {deed?.dialog({ title: `${deed.text}: ${name}`, does: deed.text, close: () => setDeed(null) })}
+      {rowAction?.dialog({ title: `${rowAction.text}: ${name}`, does: rowAction.text, close: () => setRowAction(null) })}
     </div>
   );
 }
 
-interface Props extends Asked {
-  wish: Wish | null;
+interface Props extends DialogBaseProps {
+  writeRequest: WriteRequest | null;
   loses?: string;
   children?: ReactNode;
 }
 
-export function WishDialog({ wish, loses, children, ...asked }: Props) {
-  const { error } = useOutlook(wish);
+export function RequestDialog({ writeRequest, loses, children, ...dialogProps }: Props) {
+  const { error } = useDryRun(writeRequest);
   const submit = async () => {
-    if (!wish) return;
-    const { seq } = await write(wish);
-    done.set(asked.title);
-    // Most jobs end at once and change no row, so the stream would tell seconds later.
+    if (!writeRequest) return;
+    const { seq } = await write(writeRequest);
+    done.set(dialogProps.title);
+    // Most jobs finish immediately and change no row, so the stream would report them seconds later.
     setTimeout(
       () =>
         void read<{ applied_seq: number }>(`/v1/jobs`).then(
@@ -72,7 +72,7 @@ export function WishDialog({ wish, loses, children, ...asked }: Props) {
     );
   };
   return (
-    <Dialog {...asked} isLossy={loses !== undefined} isReady={wish !== null && !error} submit={submit}>
+    <Dialog {...dialogProps} isLossy={loses !== undefined} isReady={writeRequest !== null && !error} submit={submit}>
       {loses && <p>{loses}</p>}
       {children}
       {error && <Refused error={error} />}
@@ -80,12 +80,12 @@ export function WishDialog({ wish, loses, children, ...asked }: Props) {
   );
 }
 
-export function NameDialog({ path, from, ...asked }: Asked & { path: string; from?: object }) {
+export function NameDialog({ path, from, ...dialogProps }: DialogBaseProps & { path: string; from?: object }) {
   const words = useWords();
   const [name, setName] = useState("");
   return (
-    <WishDialog {...asked} wish={name ? { method: "POST", path, body: { name, from } } : null}>
+    <RequestDialog {...dialogProps} writeRequest={name ? { method: "POST", path, body: { name, from } } : null}>
       <Field label={words.columns.name} value={name} change={setName} autoFocus />
-    </WishDialog>
+    </RequestDialog>
   );
 }

@@ -1,23 +1,25 @@
-// What sentences about events are made of.
+// Types and helpers for event descriptions.
 
 import type { ReactNode } from "react";
 
-export interface Told {
+export interface EventContext {
   /** The VM and the host that the event is about, as links. */
   vm: ReactNode;
   host: ReactNode;
   hostOf: (field: string) => ReactNode;
-  /** A field of the event as text, or one within it as `definition.name`; empty where it has none. */
+  /** An event field as text, or a nested one such as `definition.name`. Empty if the field is absent. */
   text: (field: string) => string;
-  /** What a field is, where it is a choice with more in it: `{"Stopped": "shutdown"}` is `Stopped`. */
+  /** A field that counts MiB, formatted in a suitable unit. */
+  mib: (field: string) => string;
+  /** The variant name of an enum field: `Stopped` for `{"Stopped": "shutdown"}`. */
   choice: (field: string) => string;
-  /** Who has which role on what, of an event about that. */
+  /** For a role event: the user or group, the role and its scope. */
   binding: () => string;
 }
 
-export type Sentence = (told: Told) => ReactNode;
+export type Sentence = (eventContext: EventContext) => ReactNode;
 
-/** In hostd they are the kinds of `Event`. One that is not here shows its name. */
+/** The kinds of hostd's `Event`. An unlisted kind is displayed by its name. */
 export type EventKind =
   | "SiteInitialised"
   | "DataCenterCreated"
@@ -144,16 +146,16 @@ export type EventKind =
   | "AttemptFenced"
   | "AttemptEnded";
 
-/** For those of a kind that is not known here there is none. */
+/** Builds the lookup of event descriptions, which returns nothing for an unknown kind. */
 export function sentences(known: Record<EventKind, Sentence>): (kind: string) => Sentence | undefined {
   const all = new Map<string, Sentence>(Object.entries(known));
   return (kind) => all.get(kind);
 }
 
-/** Sentences by the codes of hosts' messages. */
+/** Translations by host message code. */
 export type MessageWords = Readonly<Record<string, ((params: Params) => string) | undefined>>;
 
-/** What a message or a refusal may name. */
+/** The parameters of a message or an error. */
 type Params = Readonly<Record<ParamName, string>>;
 type ParamName =
   | "active"
