@@ -1,10 +1,11 @@
-//! The built programs as users run them: real hostd processes on loopback, driven by `quorate`.
+//! End-to-end tests of the built binaries: real hostd processes on loopback, driven by `quorate`.
 
 mod access;
 mod compat;
 mod disarm;
 mod enable_ha;
 mod fencing;
+mod guides;
 mod ha_warnings;
 mod history;
 mod import;

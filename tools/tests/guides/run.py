@@ -1,0 +1,787 @@
+#!/usr/bin/env python3
+"""Runs the `quorate` and `dwhd` commands in the console blocks of docs/guides.
+
+Each guide has a scenario below and gets a new single-host site. The scenario creates the files and objects that the
+guide assumes, and lists the guide's examples in order: `run` executes one, and `parse` only checks its options and
+records why it cannot run. An example that the scenario does not list fails the test. Other commands, such as
+`systemctl`, are ignored.
+
+The test needs root, because each site runs in private network, mount and PID namespaces. Only loopback is reachable
+there, the bridges of the examples do not touch this machine, and no guest outlives the test.
+"""
+
+import argparse
+import base64
+import hashlib
+import json
+import lzma
+import os
+import re
+import shlex
+import ssl
+import subprocess
+import sys
+import tarfile
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+REPOSITORY = Path(__file__).resolve().parents[3]
+GUIDES = REPOSITORY / "docs/guides"
+PROGRAMS = ("quorate", "dwhd")
+TIMEOUT_S = 30
+PARALLEL_SITES = 3
+
+# Reasons why an example is only parsed.
+SECOND_HOST = "needs a second machine"
+BMC = "needs a BMC"
+NFS = "needs an NFS server"
+SAN = "needs iSCSI or Fibre Channel LUNs"
+LDAP = "needs an LDAP server"
+HOST_ROOT = "upgrades or reboots the machine"
+INTERACTIVE = "is interactive"
+NO_KVM = "/dev/kvm is missing or not accessible"
+HAS_KVM = os.access("/dev/kvm", os.R_OK | os.W_OK)
+
+# The guides use n2 wherever a command names a host.
+HOST = "n2"
+API = "https://127.0.0.1:7443"
+MOCK_PORT = 8443
+MOCK = f"https://127.0.0.1:{MOCK_PORT}"
+# The test guest is a BIOS boot sector, and some nested KVMs cannot run UEFI firmware.
+BIOS = {"--image": "--firmware bios --image"}
+# Errors that clear when a background job, such as the cleanup after a deletion, has finished.
+BUSY = ("is in progress; run", "a job is writing", "the disk has changed;")
+
+# The shell stays PID 1 to reap orphans. When it exits, the kernel kills whatever is left in the namespace.
+NAMESPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec"]
+NAMESPACE_SETUP = """
+mount -t sysfs none /sys
+for dir in /sys/fs/cgroup /run/systemd; do [ ! -d $dir ] || mount -t tmpfs none $dir; done
+ip link set lo up
+for bridge in br0 br1; do ip link add $bridge up type bridge; done
+"$@"
+exit
+"""
+
+PROXMOX_VM = """name: web1
+memory: 128
+scsi0: local-lvm:vm-101-disk-0,size=1M
+net0: virtio=52:54:00:00:01:01,bridge=vmbr0
+"""
+LIBVIRT_VM = """<domain type="kvm">
+  <name>web1</name><memory unit="MiB">128</memory><vcpu>1</vcpu><os><type>hvm</type></os>
+  <devices>
+    <disk type="file" device="disk">
+      <driver type="qcow2"/><source file="/var/lib/libvirt/images/web1.qcow2"/><target dev="vda" bus="virtio"/>
+    </disk>
+    <interface type="network">
+      <mac address="52:54:00:00:01:02"/><source network="default"/><model type="virtio"/>
+    </interface>
+  </devices>
+</domain>
+"""
+VMWARE_VM = """<Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1"
+  xmlns:ovf="http://schemas.dmtf.org/ovf/envelope/1"
+  xmlns:r="http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_ResourceAllocationSettingData">
+  <References><File ovf:href="db1.vmdk" ovf:id="file1"/></References>
+  <DiskSection><Disk ovf:capacity="1048576" ovf:diskId="disk1" ovf:fileRef="file1"/></DiskSection>
+  <VirtualSystem ovf:id="app"><Name>app</Name><VirtualHardwareSection>
+    <Item><r:ResourceType>3</r:ResourceType><r:VirtualQuantity>1</r:VirtualQuantity></Item>
+    <Item><r:AllocationUnits>byte * 2^20</r:AllocationUnits><r:ResourceType>4</r:ResourceType>
+      <r:VirtualQuantity>128</r:VirtualQuantity></Item>
+    <Item><r:HostResource>ovf:/disk/disk1</r:HostResource><r:ResourceType>17</r:ResourceType></Item>
+    <Item><r:Connection>VM Network</r:Connection><r:ResourceType>10</r:ResourceType></Item>
+  </VirtualHardwareSection></VirtualSystem>
+</Envelope>
+"""
+
+
+class Failure(Exception):
+    """An example or a fixture did not have the expected result."""
+
+
+@dataclass
+class Example:
+    location: str
+    command: str
+
+    def invocations(self) -> list[list[str]]:
+        """The arguments of each `quorate` or `dwhd` call in the command, without redirections."""
+        lexer = shlex.shlex(self.command, posix=True, punctuation_chars=True)
+        lexer.whitespace_split = True
+        calls: list[list[str]] = [[]]
+        for token in lexer:
+            if token in ("&&", "||", "|", ";", "<", ">", ">>", "("):
+                calls.append([])
+            elif calls[-1] or not re.fullmatch(r"sudo|\w+=.*", token):
+                calls[-1].append(token)
+        return [call for call in calls if call and call[0] in PROGRAMS]
+
+
+def extract(guide: Path) -> list[Example]:
+    """Returns the examples of a guide. A line without a prompt is output, unless it continues a command."""
+    examples: list[Example] = []
+    in_block = False
+    for number, line in enumerate(map(str.strip, guide.read_text().splitlines()), 1):
+        location = f"docs/guides/{guide.name}:{number}"
+        if line.startswith("```"):
+            in_block = line == "```console"
+        elif in_block and examples and examples[-1].command.endswith("\\"):
+            examples[-1].command = examples[-1].command[:-1] + line
+        elif in_block and (prompt := re.match(r"\w*[#$] ", line)):
+            examples.append(Example(location, line[prompt.end() :]))
+        elif in_block and line.startswith("quorate "):
+            raise Failure(f"{location}: the command has no prompt")
+    return [example for example in examples if example.invocations()]
+
+
+def until(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        if time.monotonic() > deadline:
+            raise Failure(f"timed out after {TIMEOUT_S} s waiting until {what}")
+        time.sleep(0.05)
+
+
+class MockHandler(SimpleHTTPRequestHandler):
+    """Serves images and OpenID Connect metadata from files, and accepts webhook deliveries."""
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(204)
+        self.end_headers()
+
+    def log_message(self, format: str, *args: Any) -> None:
+        pass
+
+
+class Guide:
+    """The remaining examples of one guide, and the site on which they run."""
+
+    def __init__(self, name: str, programs: Path, directory: Path) -> None:
+        self.examples = extract(GUIDES / name)
+        self.location = f"docs/guides/{name}"
+        self.results: list[tuple[str, str, str]] = []
+        self.dir = directory
+        self.hostd: subprocess.Popen[bytes] | None = None
+        self.env = {
+            "PATH": f"{programs}:{os.environ['PATH']}",
+            "HOME": str(directory),
+            "TMPDIR": str(directory),
+            "SSL_CERT_FILE": f"{directory}/mock-ca.pem",
+            "QUORATE_SOCKET": f"{directory}/run/hostd.sock",
+            "QUORATE_DATABASE": f"sqlite:{directory}/dwh.db",
+        }
+        self.replacements = {
+            "/var/lib/quorate": str(directory),
+            "/root/": f"{directory}/root-",
+            "https://example.com": MOCK,
+            "https://id.example.com": MOCK,
+            "https://images.example": MOCK,
+        }
+        self.write(
+            "hostd.toml",
+            f'name = "{HOST}"\naddress = "127.0.0.1:7443"\nvmm = "{programs}/vmm"\nreserved_memory_mib = 256\n'
+            f'data_dir = "{directory}/state"\nrun_dir = "{directory}/run"\nallowed_paths = ["{directory}/images"]\n'
+            # The guests have no operating system, so they ignore the power button.
+            "[timers]\nshutdown_ms = 100\n",
+        )
+
+    # Examples
+
+    def run(
+        self, start: str, prints: str = "", *, status: int = 0, guest: bool = False, swap: dict[str, str] | None = None
+    ) -> None:
+        """Runs the next example, which must exit with `status` and print a match of the regular expression `prints`.
+
+        `guest` marks an example that needs KVM, and `swap` replaces placeholders in the command.
+        """
+        if guest and not HAS_KVM:
+            self.parse(start, NO_KVM, outcome="skipped")
+            return
+        command = self.next_example(start).command
+        for old, new in (self.replacements | (swap or {})).items():
+            command = command.replace(old, new)
+        self.check(command, prints, status)
+        self.results.append(("run", self.location, ""))
+
+    def parse(self, start: str, reason: str, outcome: str = "only parsed") -> None:
+        """Checks the subcommand and options of the next example. `--help` is last, so that they are parsed first."""
+        for call in self.next_example(start).invocations():
+            self.sh(shlex.join([*call, "--help"]))
+        self.results.append((outcome, self.location, reason))
+
+    def next_example(self, start: str) -> Example:
+        if not self.examples:
+            raise Failure(f"the scenario lists `{start}`, but the guide has no more examples")
+        example = self.examples.pop(0)
+        self.location = example.location
+        if not example.command.removeprefix("quorate ").startswith(start):
+            raise Failure(f"the scenario lists `{start}` here; update it to run or parse `{example.command}`")
+        return example
+
+    # Commands and checks
+
+    def attempt(self, command: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["bash", "-eo", "pipefail", "-c", command],
+            cwd=self.dir,
+            env=self.env,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_S,
+            check=False,
+        )
+
+    def sh(self, command: str, status: int = 0) -> str:
+        """Runs a command, checks its exit status and returns its stdout. Retries while a background job blocks it."""
+        attempts = []
+
+        def is_done() -> bool:
+            attempts.append(self.attempt(command))
+            return attempts[-1].returncode == 0 or not any(busy in attempts[-1].stderr for busy in BUSY)
+
+        until(f"no job blocks `{command}`", is_done)
+        result = attempts[-1]
+        if result.returncode != status:
+            raise Failure(f"`{command}` exited with {result.returncode}:\n{result.stdout}{result.stderr}")
+        return result.stdout
+
+    def check(self, command: str, prints: str, status: int = 0) -> None:
+        output = self.sh(command, status)
+        if not re.search(prints, output):
+            raise Failure(f"the output of `{command}` does not match {prints!r}:\n{output}")
+
+    def wait_for(self, command: str, prints: str) -> None:
+        until(f"`{command}` prints {prints!r}", lambda: re.search(prints, self.attempt(command).stdout))
+
+    def json(self, arguments: str) -> Any:
+        return json.loads(self.sh(f"quorate -o json {arguments}"))
+
+    def expect(self, actual: object, expected: object) -> None:
+        if actual != expected:
+            raise Failure(f"expected {expected!r}, found {actual!r}")
+
+    def expect_spec(self, vm: str, **expected: object) -> None:
+        spec = self.json(f"vm show {vm}")["item"]["spec"]
+        self.expect({key: spec.get(key) for key in expected}, expected)
+
+    def names(self, noun: str) -> list[str]:
+        return sorted(item["name"] for item in self.json(f"{noun} list")["items"])
+
+    # Fixtures
+
+    def write(self, name: str, content: str | bytes) -> None:
+        path = self.dir / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content.encode() if isinstance(content, str) else content)
+
+    def start_hostd(self) -> None:
+        with (self.dir / "hostd.log").open("a") as log:
+            command = ["hostd", "--config", str(self.dir / "hostd.toml")]
+            self.hostd = subprocess.Popen(command, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        until("hostd responds", lambda: self.attempt("quorate status").returncode == 0)
+
+    def stop_hostd(self) -> None:
+        if self.hostd:
+            self.hostd.kill()
+            self.hostd.wait()
+
+    def site(self, *vms: str, domain: str = "data") -> None:
+        """Creates the site with a shared domain and stopped VMs, and the disk image `debian-13.qcow2`."""
+        # The boot sector halts: cli; hlt; jmp to the hlt.
+        self.write("boot.raw", (b"\xfa\xf4\xeb\xfd".ljust(510, b"\0") + b"\x55\xaa").ljust(1 << 20, b"\0"))
+        self.sh("mkdir run images shared; qemu-img convert -f raw -O qcow2 boot.raw debian-13.qcow2")
+        self.start_hostd()
+        self.sh("quorate init --wait")
+        if domain:
+            self.sh(f"quorate storage create {domain} --shared ~/shared")
+        for vm in vms:
+            self.bootable_vm(vm)
+
+    def bootable_vm(self, name: str) -> None:
+        self.sh(f"quorate vm create {name} --image boot.raw --firmware bios --memory 64MiB")
+
+    def diskless_vm(self, name: str) -> None:
+        self.sh(f"quorate vm create {name} --kernel ~/images/vmlinuz --memory 64MiB")
+
+    def power_off(self, vm: str) -> None:
+        self.sh(f"quorate vm stop {vm} --power-off --wait")
+
+    def ssh_key(self) -> None:
+        key = base64.b64encode(b"\0\0\0\x0bssh-ed25519\0\0\0\x20" + os.urandom(32)).decode()
+        self.write(".ssh/id_ed25519.pub", f"ssh-ed25519 {key} admin\n")
+
+    def mock_server(self) -> None:
+        """Serves the site's directory at MOCK. Call this before `site`, so that hostd trusts the certificate."""
+        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+        self.sh(f"{request} -subj /CN=ca -keyout mock-ca.key -out mock-ca.pem")
+        self.sh(
+            f"{request} -subj /CN=mock -keyout mock.key -out mock.pem -CA mock-ca.pem -CAkey mock-ca.key"
+            " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+        )
+        endpoints = {key: f"{MOCK}/{key}" for key in ("authorization_endpoint", "token_endpoint", "jwks_uri")}
+        metadata = {"issuer": f"{MOCK}/realms/it"} | endpoints
+        self.write("realms/it/.well-known/openid-configuration", json.dumps(metadata))
+        self.write("jwks_uri", '{"keys": []}')
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.dir / "mock.pem", self.dir / "mock.key")
+        server = ThreadingHTTPServer(("127.0.0.1", MOCK_PORT), partial(MockHandler, directory=str(self.dir)))
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    def corp_directory(self) -> None:
+        """Creates the directory `corp`. The guides use LDAP for it, but roles do not depend on the protocol."""
+        self.sh(f"quorate directory set-oidc corp --issuer {MOCK}/realms/it --client-id quorate")
+
+    def credentials(self, token_file: str) -> str:
+        return f"--server {API} --ca state/identity/ca.pem --token-file {token_file}"
+
+    def as_member(self, user: str, group: str) -> dict[str, str]:
+        """Creates a user in a local group, and returns the `swap` that runs an example as that user."""
+        self.sh(f"quorate user create {user} --group {group}; quorate user token {user} > {user}.token")
+        return {"quorate ": f"quorate {self.credentials(f'{user}.token')} "}
+
+    def new_token_id(self) -> str:
+        return str(self.json("token create --purpose viewer")["id"])
+
+    def parse_nfs(self, start: str, directory: str, prints: str = "") -> None:
+        """Parses an NFS example, then runs it on a shared directory, because later examples need its result."""
+        command = self.examples[0].command if self.examples else ""
+        self.parse(start, NFS)
+        self.check(re.sub(r"--nfs \S+", f"--shared ~/{directory}", command), prints)
+
+    def import_ovirt_domain(self) -> None:
+        self.sh(f"mkdir ovirt; truncate -s 16M base.raw; {REPOSITORY}/lab/domains/make-ovirt-domain ovirt base.raw")
+        self.parse_nfs("--dry-run storage import old", "ovirt", "web, win")
+        self.parse_nfs("storage import old", "ovirt")
+        self.check("quorate vm list", r"\nwin ")
+
+
+def cloud_init(g: Guide) -> None:
+    g.site(domain="")
+    g.ssh_key()
+    g.write("web1.yaml", "#cloud-config\ntimezone: Asia/Seoul\n")
+    g.run("vm create web1", guest=True, swap=BIOS)
+    if HAS_KVM:
+        g.wait_for("quorate vm list", r"web1 +Up")
+        g.check("quorate -o json vm show web1", "Asia/Seoul")
+
+
+def high_availability(g: Guide) -> None:
+    g.site("web1", "test4")
+    g.run("vm set web1 --ha")
+    g.run("vm show web1")
+    g.check("quorate vm list", r"web1 .* yes ")
+    g.run("token create")
+    g.sh("test -s token.txt")
+    g.parse("join --witness", SECOND_HOST)
+    # web1 stays down, so the probe is never sent.
+    g.run("vm set web1 --probe")
+    g.check("quorate vm show web1", "healthz")
+    g.parse("fence-device create n2 ipmi", BMC)
+    g.parse("fence-device test", BMC)
+    g.run("host maintenance", "Maintenance")
+    g.sh(f"quorate host activate {HOST} --wait")
+    g.run("simulate host-failure")
+    g.parse("host fence", SECOND_HOST)
+    g.run("vm start test4", guest=True)
+    g.run("fencing disarm")
+    g.check("quorate status", "disarmed")
+    g.run("fencing arm")
+    g.expect("disarmed" in g.sh("quorate status"), False)
+
+
+def history(g: Guide) -> None:
+    g.site(domain="")
+    g.diskless_vm("web1")
+    g.sh("dwhd catchup")
+    g.run("report uptime", "web1")
+    g.run("report capacity", "CAPACITY")
+    g.run("dwhd query", r"web1.*Down")
+    g.run("token create")
+    g.sh(f"dwhd {g.credentials('history.token')} catchup")
+    g.run('dwhd query "VACUUM')
+    g.check("dwhd --database sqlite:root-dwh.db query 'SELECT name FROM v1_vm_names'", "web1")
+
+
+def hosts(g: Guide) -> None:
+    g.site(domain="")
+    g.run("fence-device create n2 kdump")
+    g.run("host maintenance", "Maintenance")
+    g.parse("site upgrade", HOST_ROOT)
+    g.run("host set n2 --name")
+    g.expect(g.names("host"), ["kvm2"])
+    g.sh(f"quorate host set kvm2 --name {HOST}")
+    g.parse("host set n2 --address", SECOND_HOST)
+    g.parse("host fence", SECOND_HOST)
+    g.sh(f"quorate host activate {HOST} --wait")
+    g.run("host maintenance")
+    g.parse("host delete", SECOND_HOST)
+    g.parse("join", SECOND_HOST)
+    g.run("fence-device test", "kdump")
+
+
+def managing_vms(g: Guide) -> None:
+    g.site()
+    g.ssh_key()
+    g.write("debian-13.iso", (bytes(32768) + b"\x01CD001\x01").ljust(1 << 20, b"\0"))
+    g.run("vm create web1", swap=BIOS)
+    g.expect_spec("web1", vcpus=2, memory_mib=2048)
+    g.run("vm show web1", "br0")
+    g.run("vm create db1", swap=BIOS)
+    g.run("vm start db1", "Up", guest=True)
+    g.parse("vm vnc db1", INTERACTIVE)
+    g.run("vm set db1 --cdrom")
+    g.power_off("db1")
+    g.run("template create")
+    g.run("vm create web2")
+    g.expect_spec("web2", vcpus=2, memory_mib=2048)
+    g.run("vm start web1", "Up", guest=True)
+    g.parse("vm console", INTERACTIVE)
+    g.run("vm vnc web1 --screenshot", guest=True)
+    if HAS_KVM:
+        g.expect((g.dir / "web1.png").read_bytes()[:4], b"\x89PNG")
+    g.run("vm set web1 --vcpus")
+    g.expect_spec("web1", vcpus=4, memory_mib=4096)
+    # A guest cannot have more vCPUs than this machine has threads.
+    g.sh("quorate vm set web1 --vcpus 1")
+    g.run("vm stop", "Down", guest=True)
+    g.run("vm start", "Up", guest=True)
+    g.run("disk create")
+    g.run("disk attach")
+    g.run("vm hotplug")
+    g.run("vm show", "br1")
+    g.run("snapshot create")
+    g.run("vm stop", "Down", guest=True)
+    g.sh("quorate vm set web1 --memory 1GiB")
+    g.run("snapshot restore")
+    g.expect_spec("web1", memory_mib=4096)
+    g.run("vm start", "Up", guest=True)
+    g.run("snapshot delete")
+    g.parse("vm migrate", SECOND_HOST)
+    g.run("vm list", rf"web1 +Up +{HOST}" if HAS_KVM else "web1")
+    g.run("vm stop web1 --wait", "Down", guest=True)
+    g.run("vm stop web1 --power-off", "Down", guest=True)
+    g.run("vm delete")
+    g.run("disk list", "web1-data")
+    g.run("disk delete")
+    g.expect([disk for disk in g.names("disk") if disk.startswith("web1")], [])
+
+
+def monitoring(g: Guide) -> None:
+    g.site(domain="")
+    g.run("token create")
+    bearer = '"Authorization: Bearer $(cat quorate.token)"'
+    g.check(f"curl -fsS --cacert state/identity/ca.pem -H {bearer} {API}/metrics", "quorate_hosts")
+
+
+def moving_to_quorate(g: Guide) -> None:
+    g.site()
+    g.import_ovirt_domain()
+    g.write("101.conf", PROXMOX_VM)
+    g.run("import 101.conf", swap={"vmbr0=br0": "vmbr0=br0 --images ~/images"})
+    g.sh("cp debian-13.qcow2 images/web1-scsi0.qcow2")
+    g.run("disk adopt")
+    g.check("quorate disk list", "web1")
+    g.sh("quorate vm delete web1; qemu-img convert -O vmdk debian-13.qcow2 db1.vmdk")
+    g.write("app.ovf", VMWARE_VM)
+    with tarfile.open(g.dir / "app.ova", "w", format=tarfile.USTAR_FORMAT) as ova:
+        for name in ("app.ovf", "db1.vmdk"):
+            ova.add(g.dir / name, name)
+    g.run("import app.ova", "br0")
+    g.expect("app" in g.names("vm"), False)
+    g.run("import app.ova")
+    g.expect_spec("app", memory_mib=128)
+    g.write("web1.xml", LIBVIRT_VM)
+    g.run("import web1.xml")
+    g.sh("cp debian-13.qcow2 images/web1-vda.qcow2; quorate disk adopt web1 --storage data")
+    g.run("disk upload")
+    g.run("vm create db1")
+    g.check("quorate vm show db1", "00:50:56:12:34:56")
+    g.run("vm show web1", "br0")
+    g.run("vm start", "Up", guest=True)
+    g.run("vm vnc", guest=True)
+    g.run("vm set")
+    g.check("quorate vm list", r"web1 .* Always +yes ")
+
+
+def placement(g: Guide) -> None:
+    g.site(domain="")
+    g.diskless_vm("dns1")
+    g.diskless_vm("dns2")
+    g.run("affinity create")
+    g.check("quorate affinity list", r"apart .* dns., dns.")
+    g.run("affinity status")
+
+
+def portal(g: Guide) -> None:
+    g.site(domain="")
+    g.run("web", re.escape(f"{API}/#signin="))
+    g.run("disk upload", swap={"FILE": "boot.raw", "DISK": "uploaded"})
+    g.expect(g.names("disk"), ["uploaded"])
+
+
+def recovery(g: Guide) -> None:
+    g.site("web1")
+    g.stop_hostd()
+    # A child of hostd holds the lock between its fork and its exec.
+    g.sh("flock state/hostd.lock true")
+    data_dir = {"quorate recover": "quorate recover --data-dir ~/state"}
+    g.run("recover", "last log entry", status=1, swap=data_dir)
+    g.run("recover --all-other-hosts-are-off", swap=data_dir)
+    g.start_hostd()
+    until("the recovery is in the log", lambda: not (g.dir / "state/identity/recovery").exists())
+    g.wait_for("quorate host list", rf"{HOST} .* Up ")
+    g.run("token create")
+    g.parse("join", SECOND_HOST)
+    g.run("storage activate")
+    g.run("vm stop", "Down")
+    g.run("storage delete")
+    g.expect(g.names("disk"), [])
+    g.parse_nfs("storage import", "shared")
+    g.expect(g.names("disk"), ["web1-root"])
+
+
+def san(g: Guide) -> None:
+    for command in ("create san", "create fast", "set-portals", "set fast", "extend", "grow"):
+        g.parse(f"storage {command}", SAN)
+    # Every `parse` relies on this behavior.
+    g.expect(g.attempt("quorate storage grow san --no-such-option --help").returncode, 2)
+
+
+def security(g: Guide) -> None:
+    g.mock_server()
+    g.site(domain="")
+    g.corp_directory()
+    g.diskless_vm("web1")
+    g.parse("site upgrade", HOST_ROOT)
+    g.run("role grant operator")
+    g.run("role grant admin")
+    g.check("quorate role list", r"alice@corp +operator +(?i:vm) web1")
+    g.run("token create")
+    g.run("user set")
+    g.check("quorate user list", "alice@corp.*disabled")
+    g.run("token list", "prometheus")
+    g.run("token revoke", "revoked", swap={"17": g.new_token_id()})
+    g.run("events")
+    g.sh("dwhd catchup")
+    g.run("report changes", "web1")
+    g.write("audit.secret", "0123456789abcdef0123\n")
+    g.run("webhook set")
+    g.expect(g.names("webhook"), ["audit"])
+
+
+def sign_in(g: Guide) -> None:
+    g.mock_server()
+    g.site(domain="")
+    g.corp_directory()
+    token = g.new_token_id()
+    g.run("token list", "viewer")
+    g.run("token revoke", "revoked", swap={"41": token})
+    g.run("events --kind SignedIn")
+    g.parse("directory set-filters", LDAP)
+    g.run("role grant")
+    g.parse("directory test", LDAP)
+    g.run("events --kind RequestFailed")
+    g.sh("quorate user set alice@corp --group ops")
+    g.run("events --entity", "alice@corp")
+
+
+def storage(g: Guide) -> None:
+    g.mock_server()
+    g.site(domain="")
+    g.run("vm create web1", guest=True, swap=BIOS)
+    if HAS_KVM:
+        g.wait_for("quorate vm list", r"web1 +Up")
+        g.power_off("web1")
+        g.sh("quorate vm delete web1")
+    g.parse_nfs("storage create", "shared")
+    g.run("storage show", "Active")
+    compressed = lzma.compress((g.dir / "boot.raw").read_bytes(), preset=0)
+    g.write("debian-13.raw.xz", compressed)
+    g.run("disk upload https", swap={"HEX": hashlib.sha512(compressed).hexdigest()})
+    g.run("vm create web1", swap={"HEX": hashlib.sha256((g.dir / "debian-13.qcow2").read_bytes()).hexdigest()})
+
+    g.bootable_vm("db1")
+    g.sh("quorate snapshot create db1 monday")
+    g.sh("quorate disk download db1-root db1.raw --snapshot monday")
+    g.sh("""qemu-io -f qcow2 -c 'write -P 7 64K 512' "$(quorate disk paths db1-root | sed -n 1p)" """)
+    g.run("snapshot create")
+    g.run("disk download")
+    g.expect((g.dir / "db1.raw").read_bytes()[64 << 10], 7)
+    g.run("snapshot delete")
+
+    g.sh("quorate vm create win1 --image boot.raw --tpm --secure-boot --os windows")
+    g.run("vm export")
+    g.sh("quorate vm delete win1")
+    g.run("import win1.ova")
+    g.expect_spec("win1", tpm=True, secure_boot=True)
+    # The TPM needs UEFI, which may not run here, so this checks only that the start is accepted.
+    g.run("vm start win1", guest=True)
+    g.power_off("win1")
+    for disk in ("win1-root", "win1-efivars"):
+        g.sh(f"quorate disk download {disk} {disk}.raw")
+    g.sh("quorate vm delete win1")
+    g.run("disk upload win1-root")
+    g.run("disk upload win1-efivars")
+    g.run("vm create win1")
+    g.expect_spec("win1", tpm=True, secure_boot=True)
+    g.parse("vm migrate", SECOND_HOST)
+
+    disks = g.names("disk")
+    g.run("storage detach")
+    # This site also plays the new site.
+    g.sh("quorate storage delete data")
+    g.parse_nfs("storage import data", "shared")
+    g.expect(g.names("disk"), disks)
+    g.import_ovirt_domain()
+
+
+def troubleshooting(g: Guide) -> None:
+    g.site("web1")
+    g.run("simulate start", f"start on {HOST}" if HAS_KVM else "web1")
+    g.run("why", "web1")
+    g.run("vm show", "Down")
+    g.run("host list", rf"{HOST} .* Up ")
+    g.run("host show", "fencing")
+    g.run("storage list", "data")
+    g.run("storage show", "Active")
+    g.run("events --entity", f"host/{HOST}")
+    g.run("storage show", "Active")
+    g.run("status", "1 of 1 up")
+    g.run("events --kind")
+    g.run("user list")
+    g.parse("directory test", LDAP)
+    g.sh("dwhd catchup")
+    g.run("dwhd query")
+
+
+def users(g: Guide) -> None:
+    g.mock_server()
+    g.site("web1", domain="san1")
+    g.corp_directory()
+    g.sh("quorate template create web1 debian13")
+    g.sh("quorate pool set lab --template debian13 --size 1")
+    g.parse("user create", INTERACTIVE)
+    g.sh("quorate user create alice")
+    g.run("role grant operator --user")
+    g.check("quorate role list", r"alice@local +operator")
+    g.run("role grant admin --group san-team")
+    g.check("quorate role list --storage san1", r"san-team@corp +admin")
+    # Directory groups get members only through a sign-in, so local groups with the same roles replace them.
+    g.run("role grant operator --group developers")
+    developer = g.as_member("developer", "developers")
+    g.sh("quorate role grant operator --group developers --template debian13")
+    g.run("vm create dev1", swap=developer)
+    g.check("quorate role list --vm dev1", r"developer@local +admin")
+    g.run("role grant operator --group students")
+    student = g.as_member("student", "students")
+    g.sh("quorate role grant operator --group students --pool lab")
+    g.wait_for("quorate vm list", r"\nlab")
+    g.run("pool take", "lab", guest=True, swap=student)
+    g.run("user set")
+    g.check("quorate user list", r"bob@corp .*ops@local")
+    g.parse("directory set-ldap", LDAP)
+    g.run("role grant admin --group 'virt")
+    g.parse("directory test", LDAP)
+    g.write("client.secret", "0123456789abcdef0123\n")
+    g.run("directory set-oidc")
+    g.run("role grant viewer")
+    g.check("quorate role list", r"auditors@sso +viewer")
+    g.sh("quorate user set alice@corp --group ops")
+    g.run("events --actor")
+    g.run("events --entity", "alice@corp")
+    g.sh("dwhd catchup")
+    g.run("report changes", "dev1")
+
+
+def webhooks(g: Guide) -> None:
+    g.mock_server()
+    g.site(domain="")
+    g.run("webhook set")
+    g.run("webhook list", "chat")
+    g.run("webhook list", "chat")
+    g.run("webhook resend", swap={"812": "1"})
+
+
+# The slowest scenarios are first, so that the parallel sites finish at about the same time.
+SCENARIOS: dict[str, Callable[[Guide], None]] = {
+    scenario.__name__.replace("_", "-") + ".md": scenario
+    for scenario in (
+        *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
+        *(monitoring, placement, portal, san, security, sign_in, troubleshooting, webhooks),
+    )
+}
+
+
+def run_scenario(name: str, programs: Path, directory: Path) -> int:
+    """Runs inside the namespaces. Prints the results to stdout as JSON, and a failure to stderr."""
+    guide = Guide(name, programs, directory)
+    try:
+        if name in SCENARIOS:
+            SCENARIOS[name](guide)
+        if guide.examples:
+            guide.location = guide.examples[0].location
+            raise Failure(f"no scenario in tools/tests/guides/run.py runs or parses `{guide.examples[0].command}`")
+    except (Failure, subprocess.TimeoutExpired) as failure:
+        log = guide.attempt("tail -n 8 hostd.log").stdout
+        print(f"FAILED {guide.location}: {failure}\nend of the hostd log:\n{log}", file=sys.stderr)
+        return 1
+    finally:
+        guide.stop_hostd()
+        print(json.dumps(guide.results))
+    return 0
+
+
+def run_in_namespaces(programs: Path, name: str) -> subprocess.CompletedProcess[str]:
+    began = time.monotonic()
+    # Not $TMPDIR, because hostd limits the length of `run_dir`.
+    with tempfile.TemporaryDirectory(prefix="quorate-guide-", dir="/tmp") as directory:
+        # Guests run as separate users and need access.
+        os.chmod(directory, 0o755)
+        script = [sys.executable, __file__, str(programs), name, "--site-dir", directory]
+        command = [*NAMESPACES, NAMESPACE_SETUP, "sh", *script]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+    print(f"{name}: {'FAILED' if result.returncode else 'ok'} in {time.monotonic() - began:.1f} s", flush=True)
+    return result
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("programs", type=Path, metavar="PROGRAMS_DIR", help="directory with the built binaries")
+    parser.add_argument("guides", nargs="*", metavar="GUIDE", help="a file name such as users.md; default: all")
+    parser.add_argument("--site-dir", type=Path, help=argparse.SUPPRESS)
+    args = parser.parse_args()
+    programs = args.programs.resolve()
+    if args.site_dir:
+        return run_scenario(args.guides[0], programs, args.site_dir)
+    if os.geteuid() != 0:
+        sys.exit("cannot create the namespaces for the sites; run this test as root")
+
+    names = args.guides or [*SCENARIOS, *(path.name for path in GUIDES.glob("*.md") if path.name not in SCENARIOS)]
+    with ThreadPoolExecutor(PARALLEL_SITES) as pool:
+        finished = list(pool.map(partial(run_in_namespaces, programs), names))
+    results = sorted(result for process in finished for result in json.loads(process.stdout or "[]"))
+    for outcome, location, reason in results:
+        if reason:
+            print(f"{location}: {outcome}: {reason}")
+    failures = [process.stderr for process in finished if process.returncode]
+    counts = Counter(outcome for outcome, _, _ in results)
+    summary = ", ".join(f"{counts[outcome]} {outcome}" for outcome in ("run", "only parsed", "skipped"))
+    print(*failures, f"examples: {summary}; failed guides: {len(failures)}", sep="\n")
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
