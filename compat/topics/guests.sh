@@ -66,6 +66,8 @@ is_on_same_machine() { # WHAT COMMAND...
     local result different
     result=$(is "$@") && echo "$result" && return
     different=$(machine_fingerprint | grep -vxFf "${pack:?}/answers/machine.txt" | cut -d ' ' -f 1 | paste -sd ,)
+    # The software KVM (PVM) has a read-only MSR whose value differs between machines with the same fingerprint.
+    [[ $result != *"KVM rejected value "*" for MSR 0x4b564d13"* ]] || different=${different:-KVM (read-only MSR 0x4b564d13)}
     [ -n "$different" ] || { echo "$result" && return 1; }
     echo "skip $1: the memory was saved with a different $different"
 }
