@@ -150,7 +150,7 @@ fn bad_input_is_rejected_with_a_message_and_leaves_nothing() {
         ("storage add file --lun ~/secret", "is not a block device"),
         ("storage add option --nfs=-oremount:/x", "must not start with -"),
         ("storage add address --nfs nfs://127.0.0.1/export", "SERVER:/PATH"),
-        ("storage import nothing --path ~/two", "no storage domain"),
+        ("storage import nothing --path ~/two", "no Quorate or oVirt storage domain"),
         ("storage remove one", "quorate storage detach one"),
     ];
     rejections.iter().for_each(|(line, expected)| host.rejects(line, expected));

@@ -221,7 +221,8 @@ const RENAMED: [(&str, &str); 20] = [
 
 #[test]
 fn released_names_are_aliases_of_the_standard_names() {
-    let command = |line: &str| parse(line).unwrap_or_else(|error| panic!("{line}: {error}")).command;
+    let command =
+        |line: &str| parse(&format!("quorate {line}")).unwrap_or_else(|error| panic!("{line}: {error}")).command;
     for (released, standard) in RENAMED {
         assert_eq!(format!("{:?}", command(released)), format!("{:?}", command(standard)));
     }
