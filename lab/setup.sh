@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 sudo=${1:-}
-say() { printf 'setup: %s\n' "$*"; }
+log() { printf 'setup: %s\n' "$*"; }
 
 # What keeps hosts of two processors alive while they run guests: 10.0 does in nearly all runs, 7.2 in few; none between was tried
 # (docs/development/lab.md).
@@ -23,7 +23,7 @@ old_emulator() {
 }
 
 # A source that does not answer is no reason to stop: the other lists are as new as they can be.
-update() { $sudo apt-get update -qq || say "not every list of packages could be read anew; going on" >&2; }
+update() { $sudo apt-get update -qq || log "not every list of packages could be read anew; going on" >&2; }
 
 # All at once, so that apt chooses versions that fit together and fit what is there.
 install() { $sudo env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --no-remove "$@" >/dev/null; }
@@ -41,7 +41,7 @@ know_backports() {
 }
 
 if ! command -v cargo >/dev/null; then
-    say "cargo is missing; install Rust 1.95 or newer first (https://rustup.rs)" >&2
+    log "cargo is missing; install Rust 1.95 or newer first (https://rustup.rs)" >&2
     exit 1
 fi
 
@@ -66,24 +66,24 @@ if [ "${#all[@]}" -gt 0 ] || [ -z "$(apt-cache depends linux-image-cloud-amd64 2
     update
 fi
 if [ "${#all[@]}" -gt 0 ]; then
-    say "installing Debian packages: ${all[*]}"
+    log "installing Debian packages: ${all[*]}"
     if [[ "${all[*]}" != *qemu-* || ${VERSION_CODENAME:-} != bookworm ]]; then
         install "${all[@]}"
     # The emulator's packages are built together, so all come from one release. Asked for one by one (PACKAGE/RELEASE), what they
     # depend on would still come from the older one.
     elif ! know_backports || ! install --target-release bookworm-backports "${all[@]}"; then
-        say "the newer emulator cannot be had: the lab goes on with the older one, which stops hosts now and then" >&2
+        log "the newer emulator cannot be had: the lab goes on with the older one, which stops hosts now and then" >&2
         [ "${#missing[@]}" = 0 ] || install "${missing[@]}"
     fi
 fi
 for package in "${wanted[@]}"; do
     if [ -z "$(version "$package")" ]; then
-        say "$package is not installed, and apt did not say why; see what \`apt-get install $package\` prints" >&2
+        log "$package is not installed, and apt did not say why; see what \`apt-get install $package\` prints" >&2
         exit 1
     fi
 done
 if ! cargo nextest --version >/dev/null 2>&1; then
-    say "installing cargo-nextest (a few minutes, once)"
+    log "installing cargo-nextest (a few minutes, once)"
     cargo install --locked --quiet cargo-nextest
 fi
-say "done"
+log "done"

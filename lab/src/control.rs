@@ -82,7 +82,7 @@ pub enum Reply {
 }
 
 /// Sends a request to the daemon and returns its result. Progress lines go to the callback.
-pub async fn ask(socket: &Path, request: &Request, on_progress: &mut (dyn FnMut(&str) + Send)) -> Result<Value> {
+pub async fn request(socket: &Path, request: &Request, on_progress: &mut (dyn FnMut(&str) + Send)) -> Result<Value> {
     let stream = UnixStream::connect(socket)
         .await
         .context("no lab is running here: run `lab up` (after `lab down` if one crashed)")?;

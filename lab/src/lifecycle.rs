@@ -38,9 +38,9 @@ pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64
     let start = Instant::now();
     let mut log_progress = |line: &str| println!("[{:5.1} s] {line}", start.elapsed().as_secs_f64());
     let images = image::build(dir, binaries, config.system, &mut log_progress)?;
-    image::lay_disk(&images.root_disk, &dir.shared_disk(ROOT_DISK))?;
+    image::install_disk(&images.root_disk, &dir.shared_disk(ROOT_DISK))?;
     for (debian, host) in images.debian.iter().flat_map(|debian| config.host_ids().map(move |host| (debian, host))) {
-        image::lay_disk(&debian.disk, &dir.own_disk(host))?;
+        image::install_disk(&debian.disk, &dir.own_disk(host))?;
     }
     for (lun, gib) in config.system.luns().iter().filter(|(lun, _)| !dir.shared_disk(lun).exists()) {
         std::fs::File::create(dir.shared_disk(lun)).and_then(|file| file.set_len(gib << 30)).context("create a LUN")?;
@@ -50,7 +50,7 @@ pub async fn up(dir: &LabDir, config: LabConfig, binaries: &Path, timeout_s: u64
     net::create(&config)?;
     start_daemon(dir).await?;
     log_progress(&format!("starting {} hosts, accelerator {:?}", config.hosts, config.accelerator).to_lowercase());
-    control::ask(&dir.control_socket(), &Request::Up { timeout_s }, &mut log_progress).await?;
+    control::request(&dir.control_socket(), &Request::Up { timeout_s }, &mut log_progress).await?;
     log_progress("lab is up");
     Ok(())
 }
@@ -65,7 +65,7 @@ async fn start_daemon(dir: &LabDir) -> Result<()> {
     command.process_group(0);
     let mut child = command.spawn().context("start the lab's daemon")?;
     let deadline = Instant::now() + Duration::from_secs(10);
-    while let Err(error) = control::ask(&dir.control_socket(), &Request::Hello, &mut |_| {}).await {
+    while let Err(error) = control::request(&dir.control_socket(), &Request::Hello, &mut |_| {}).await {
         if let Some(status) = child.try_wait()? {
             bail!("the lab's daemon exited with {status}: see {}", path.display());
         }

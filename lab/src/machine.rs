@@ -150,7 +150,7 @@ fn credentials(host: HostId) -> [String; 2] {
 }
 
 /// Whether the most recent emulator exited with a QEMU assertion failure.
-pub fn broke_off(dir: &LabDir, id: HostId) -> bool {
+pub fn emulator_crashed(dir: &LabDir, id: HostId) -> bool {
     let log = std::fs::read_to_string(dir.qemu_log(id)).unwrap_or_default();
     log.lines().last().is_some_and(|line| line.to_lowercase().contains("assertion"))
 }

@@ -52,11 +52,11 @@ struct Cli {
     #[arg(long, env = "QUORATE_LAB_DIR", global = true)]
     dir: Option<PathBuf>,
     #[command(subcommand)]
-    command: Verb,
+    command: LabCommand,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum LabCommand {
     /// Build the host and guest images; a host boots the new image at its next power-on.
     Image {
         /// Directory with hostd, quorate, vmm and lab [default: the directory of this binary].
@@ -118,7 +118,7 @@ enum Verb {
     Net {
         host: HostId,
         #[command(subcommand)]
-        change: NetVerb,
+        change: NetCommand,
     },
     /// Make a host's disk hang, or recover it.
     Disk {
@@ -146,14 +146,14 @@ enum Verb {
     /// Run the main scenario on a fresh lab: form a cluster, start a guest, and fail the leader.
     Demo {
         #[command(flatten)]
-        options: scenario::StoryOptions,
+        options: scenario::ScenarioOptions,
     },
     /// Run scenarios on a fresh lab, one after the other.
     Show {
         #[arg(value_enum, required = true)]
-        stories: Vec<scenario::Story>,
+        scenarios: Vec<scenario::Scenario>,
         #[command(flatten)]
-        options: scenario::StoryOptions,
+        options: scenario::ScenarioOptions,
     },
     /// Write continuously through every host, and print when each commit was acknowledged.
     #[command(hide = true)]
@@ -165,7 +165,7 @@ enum Verb {
     #[command(hide = true)]
     InGuest {
         #[command(subcommand)]
-        task: scenario::beside::guest::InGuestTask,
+        task: scenario::benchmark::guest::InGuestTask,
     },
     /// Helper tasks that run inside a host.
     #[command(hide = true)]
@@ -176,7 +176,7 @@ enum Verb {
 }
 
 #[derive(Subcommand)]
-enum NetVerb {
+enum NetCommand {
     /// Drop all traffic in both directions.
     Cut,
     /// Clear the cut, delay and loss.
@@ -221,7 +221,7 @@ enum InHostTask {
         identity: PathBuf,
     },
     /// Run one round of the `beside` scenario: measure a guest under one of the compared VMMs, and print JSON.
-    Beside(scenario::beside::turn::TurnOptions),
+    Beside(scenario::benchmark::turn::TurnOptions),
     /// Forward guest console lines to the lab.
     Consoles {
         #[arg(long)]
@@ -243,23 +243,23 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    if let Verb::InHost { task } = &cli.command {
+    if let LabCommand::InHost { task } = &cli.command {
         match task {
             InHostTask::Consoles { root, port } => in_host::follow_consoles(root, port)?,
             InHostTask::Secrets(options) => return secrets::search(options),
             InHostTask::Knock { server, identity } => println!("{}", in_host::knock(server, identity)?),
             InHostTask::Clock => println!("{}", in_host::boottime_ns()),
             InHostTask::MostVmm { enough } => println!("{}", in_host::most_vmm_at_once(enough)?),
-            InHostTask::Beside(options) => println!("{}", scenario::beside::turn::take(options)?),
+            InHostTask::Beside(options) => println!("{}", scenario::benchmark::turn::take(options)?),
             InHostTask::VmmStatus { vm } => println!("{}", in_host::vmm_status(vm)?),
         }
         return Ok(ExitCode::SUCCESS);
     }
-    if let Verb::InGuest { task } = &cli.command {
-        println!("{}", scenario::beside::guest::perform(task)?);
+    if let LabCommand::InGuest { task } = &cli.command {
+        println!("{}", scenario::benchmark::guest::perform(task)?);
         return Ok(ExitCode::SUCCESS);
     }
-    if let Verb::Clock = cli.command {
+    if let LabCommand::Clock = cli.command {
         println!("{}", clock::now_ns());
         return Ok(ExitCode::SUCCESS);
     }
@@ -275,15 +275,16 @@ fn run(cli: Cli) -> Result<ExitCode> {
     code
 }
 
-async fn run_command(dir: LabDir, verb: Verb) -> Result<ExitCode> {
-    let send_request =
-        async |request: Request| control::ask(&dir.control_socket(), &request, &mut |line| println!("{line}")).await;
+async fn run_command(dir: LabDir, verb: LabCommand) -> Result<ExitCode> {
+    let send_request = async |request: Request| {
+        control::request(&dir.control_socket(), &request, &mut |line| println!("{line}")).await
+    };
     match verb {
-        Verb::Image { binaries } => {
+        LabCommand::Image { binaries } => {
             let binaries = binaries.map_or_else(lifecycle::own_directory, Ok)?;
             image::build(&dir, &binaries, System::Small, &mut |line| println!("{line}"))?;
         }
-        Verb::Up { hosts, system, accel, memory, cpus, ignore_flush, timeout, binaries } => {
+        LabCommand::Up { hosts, system, accel, memory, cpus, ignore_flush, timeout, binaries } => {
             let config = LabConfig {
                 hosts,
                 system,
@@ -296,11 +297,11 @@ async fn run_command(dir: LabDir, verb: Verb) -> Result<ExitCode> {
             let binaries = binaries.map_or_else(lifecycle::own_directory, Ok)?;
             lifecycle::up(&dir, config, &binaries, timeout).await?;
         }
-        Verb::Status { json } => {
+        LabCommand::Status { json } => {
             let status = send_request(Request::Status).await?;
             println!("{}", if json { serde_json::to_string_pretty(&status)? } else { report::status_table(&status) });
         }
-        Verb::Exec { host, timeout, stdin, command } => {
+        LabCommand::Exec { host, timeout, stdin, command } => {
             let mut input = Vec::new();
             if stdin {
                 std::io::stdin().read_to_end(&mut input).context("read standard input")?;
@@ -308,50 +309,52 @@ async fn run_command(dir: LabDir, verb: Verb) -> Result<ExitCode> {
             let request = Request::Exec { host, argv: command, input: BASE64.encode(input), timeout_s: timeout };
             return report::finished(&send_request(request).await?);
         }
-        Verb::Console { host } => console::attach(&dir, host).await?,
-        Verb::Power { host, action, wait } => {
+        LabCommand::Console { host } => console::attach(&dir, host).await?,
+        LabCommand::Power { host, action, wait } => {
             let response = send_request(Request::Power { host, action, wait_s: wait }).await?;
             if let Some(lost) = response["unflushed_bytes_lost"].as_u64() {
                 println!("{host} is powered off; {lost} unflushed bytes were lost");
             }
         }
-        Verb::Net { host, change } => {
+        LabCommand::Net { host, change } => {
             let change = match change {
-                NetVerb::Cut => LinkChange::Cut,
-                NetVerb::Heal => LinkChange::Heal,
-                NetVerb::Delay { ms } => LinkChange::Delay { ms },
-                NetVerb::Loss { percent } => LinkChange::Loss { percent },
+                NetCommand::Cut => LinkChange::Cut,
+                NetCommand::Heal => LinkChange::Heal,
+                NetCommand::Delay { ms } => LinkChange::Delay { ms },
+                NetCommand::Loss { percent } => LinkChange::Loss { percent },
             };
             send_request(Request::Net { host, change }).await?;
         }
-        Verb::Disk { host, action, export } => {
+        LabCommand::Disk { host, action, export } => {
             send_request(Request::Disk { host, export, hang: matches!(action, DiskAction::Hang) }).await?;
         }
-        Verb::Logs { host } => {
+        LabCommand::Logs { host } => {
             let path = dir.serial_log(host);
             let log =
                 std::fs::read(&path).with_context(|| format!("cannot read the log of {host} at {}", path.display()))?;
             std::io::stdout().write_all(&log)?;
         }
-        Verb::Push { host, file, destination } => {
+        LabCommand::Push { host, file, destination } => {
             let source = std::path::absolute(&file)?.display().to_string();
             send_request(Request::Push { host, source, destination }).await?;
         }
-        Verb::Run { command } => {
+        LabCommand::Run { command } => {
             let Some(state) = LabState::load(&dir)? else { bail!("no lab is running here: run `lab up`") };
             let (program, arguments) = command.split_first().context("no command to run")?;
             let error = net::inside(&state.config.netns, program).args(arguments).exec();
             return Err(error).context("run ip netns exec");
         }
-        Verb::Down { keep_disks } => lifecycle::down(&dir, keep_disks)?,
-        Verb::Demo { options } => scenario::tell(&dir, &[scenario::Story::Demo], &options).await?,
-        Verb::Show { stories, options } => scenario::tell(&dir, &stories, &options).await?,
-        Verb::Probe(options) => scenario::probe::run(options).await?,
-        Verb::Serve => {
+        LabCommand::Down { keep_disks } => lifecycle::down(&dir, keep_disks)?,
+        LabCommand::Demo { options } => scenario::run(&dir, &[scenario::Scenario::Demo], &options).await?,
+        LabCommand::Show { scenarios, options } => scenario::run(&dir, &scenarios, &options).await?,
+        LabCommand::Probe(options) => scenario::probe::run(options).await?,
+        LabCommand::Serve => {
             tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
             daemon::serve(dir).await?;
         }
-        Verb::Clock | Verb::InHost { .. } | Verb::InGuest { .. } => unreachable!("handled before the runtime started"),
+        LabCommand::Clock | LabCommand::InHost { .. } | LabCommand::InGuest { .. } => {
+            unreachable!("handled before the runtime started")
+        }
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -233,7 +233,7 @@ impl Hosts {
         loop {
             let state = self.host_state(id)?;
             if state.qemu.is_none() {
-                if starts == MAX_START_ATTEMPTS || !machine::broke_off(&self.dir, id) {
+                if starts == MAX_START_ATTEMPTS || !machine::emulator_crashed(&self.dir, id) {
                     bail!("{id} exited before it was up\n{}", self.log_tails(id));
                 }
                 starts += 1;

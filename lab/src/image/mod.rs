@@ -73,7 +73,7 @@ pub fn root_disk(dir: &LabDir, kind: root_disk::Kind, on_progress: &mut dyn FnMu
 }
 
 /// Copies a disk image to the block server's path, unless a disk already exists there.
-pub fn lay_disk(disk: &Path, at: &Path) -> Result<()> {
+pub fn install_disk(disk: &Path, at: &Path) -> Result<()> {
     if at.exists() {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::guest::{BOOT_LIMIT, Guest, Shape, field};
+use super::guest::{BOOT_LIMIT, Guest, GuestSpec, field};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
@@ -15,16 +15,16 @@ const ADDRESS: &str = "10.77.0.102";
 /// The observer reports at most every 30 s.
 const FACTS_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let (via, runner) = (HostId(1), HostId(2));
-    let shape = Shape { vcpus: 1, disks: &[], address: Some(ADDRESS), agent: true, lease: false };
+    let shape = GuestSpec { vcpus: 1, disks: &[], address: Some(ADDRESS), agent: true, lease: false };
     let guest = Guest::define(stage, via, "web1", &shape).await?;
     guest.start(stage, via, runner).await?;
     let up = Instant::now();
 
-    stage.say("guest information is replicated to every host");
+    stage.log_step("guest information is replicated to every host");
     facts(stage, &guest, ADDRESS).await?;
     table.seconds("userland -> facts in the log", up.elapsed().as_secs_f64(), "");
     print!("{}", stage.quorate(HostId(3), &["vm", "list"]).await?);
@@ -32,7 +32,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     println!("  {}", events.trim());
     table.row("events needed", events.lines().count().to_string(), "1");
 
-    stage.say("query the agent through another host");
+    stage.log_step("query the agent through another host");
     let shown = stage.query(via, &["guest", "show", &guest.name]).await?;
     ensure!(field(&shown, "health").and_then(Value::as_str) == Some("up"), "the agent is not up: {shown}");
     let output = stage.quorate(via, &["guest", "exec", &guest.name, "--", "/bin/uname", "-r"]).await?;
@@ -42,19 +42,19 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.quorate(via, &["guest", "set-time", &guest.name]).await?;
     table.row("programs run in the guest", "2", "");
 
-    stage.say("kill hostd; it reconnects to the agent without a new event");
+    stage.log_step("kill hostd; it reconnects to the agent without a new event");
     stage.sh(runner, "kill -9 $(cat /run/service/hostd/pid)").await?;
     let begun = Instant::now();
     wait_for_agent(stage, via, &guest, "up").await?;
     table.seconds("hostd killed -> agent responds", begun.elapsed().as_secs_f64(), "");
 
-    stage.say("reboot the guest");
+    stage.log_step("reboot the guest");
     let since_ns = stage.now_ns();
     stage.quorate(via, &["guest", "reboot", &guest.name]).await?;
     guest.boots(stage, runner, since_ns).await?;
     wait_for_agent(stage, via, &guest, "up").await?;
 
-    stage.say("a stopped guest has no guest information");
+    stage.log_step("a stopped guest has no guest information");
     guest.stop(stage, via).await?;
     let rejected = stage.try_quorate(via, &["guest", "show", &guest.name]).await?;
     ensure!(rejected.code != 0, "querying a stopped guest succeeded");

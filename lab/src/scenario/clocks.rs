@@ -16,13 +16,13 @@ const STEP_DAYS: u32 = 40;
 const OFF_DAYS: u32 = 730;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.form_cluster().await?;
     let mut table = Table::default();
     let mut day = 0;
     for step in 1..=STEPS {
         day += STEP_DAYS;
-        stage.say(&format!("day {day}"));
+        stage.log_step(&format!("day {day}"));
         for host in stage.hosts() {
             advance_clock(stage, host, STEP_DAYS).await?;
         }
@@ -33,7 +33,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     }
     table.row("days with rotating hostd restarts", day.to_string(), "400");
 
-    stage.say("hostd is off on all hosts, for two years");
+    stage.log_step("hostd is off on all hosts, for two years");
     for host in stage.hosts() {
         stage.sh(host, "service hostd stop").await?;
     }

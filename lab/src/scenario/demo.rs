@@ -16,10 +16,10 @@ use crate::state::HostId;
 /// Covers lease expiry on the lost host and the guest's boot.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(150);
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
 
-    stage.say("form a cluster of three hosts");
+    stage.log_step("form a cluster of three hosts");
     stage.hosts_are_watched().await?;
     let joins = stage.form_cluster().await?;
     for (took, host) in joins.iter().zip(2..) {
@@ -29,7 +29,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.quorate(HostId(3), &["host", "list"]).await?;
     portal::open(stage, HostId(3)).await?;
 
-    stage.say("create an HA VM and boot it on the leader");
+    stage.log_step("create an HA VM and boot it on the leader");
     let leader = stage.leader(HostId(1)).await?;
     let others: Vec<HostId> = stage.hosts().filter(|host| *host != leader).collect();
     let [via, runner] = others[..] else { anyhow::bail!("expected three hosts") };
@@ -42,7 +42,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     table.seconds("vm start -> Linux guest in userland", (up.t_ns - requested_ns) as f64 / 1e9, "");
     stage.quorate(via, &["why", "web1"]).await?;
 
-    stage.say("boot a second VM from a kernel file on another host");
+    stage.log_step("boot a second VM from a kernel file on another host");
     let kernel =
         ["--kernel", KERNEL, "--initrd", INITRD, "--cmdline", "console=ttyS0 quiet mitigations=off cryptomgr.notests"];
     let web2 = define(stage, via, "web2", &kernel).await?;
@@ -53,14 +53,14 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         .await?;
     stage.quorate(via, &["vm", "list"]).await?;
 
-    stage.say("the guest's console output");
-    stage.console_says(leader, "quorate-guest first boot host=web1", up.t_ns, BOOT_LIMIT).await?;
+    stage.log_step("the guest's console output");
+    stage.wait_for_console(leader, "quorate-guest first boot host=web1", up.t_ns, BOOT_LIMIT).await?;
     let console_lines = stage.console(leader)?;
     for line in console_lines.iter().filter(|line| line.t_ns >= requested_ns && line.line.contains("quorate-guest")) {
         println!("  {leader} | {}", line.line);
     }
 
-    stage.say(&format!("power off {leader}, the leader and the host of web1"));
+    stage.log_step(&format!("power off {leader}, the leader and the host of web1"));
     let lost = Instant::now();
     let lost_ns = stage.now_ns();
     stage.power(leader, PowerAction::Off).await?;
@@ -81,7 +81,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     ensure!(next != leader, "{leader} is powered off but still the leader");
     table.row("new leader", next.to_string(), "another host");
 
-    stage.say("web1 restarts on a surviving host");
+    stage.log_step("web1 restarts on a surviving host");
     stage.echo = false;
     let home = stage
         .until("web1 has another host", FAILOVER_TIMEOUT, async || {
@@ -96,7 +96,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.quorate(via, &["vm", "list"]).await?;
     stage.quorate(via, &["events", "--from", "oldest", "--entity", "vm/web1"]).await?;
 
-    stage.say("web2 is unaffected");
+    stage.log_step("web2 is unaffected");
     let lines = stage.console(runner)?;
     let mine = lines.iter().filter(|line| line.vm == web2.id && line.t_ns >= calm.t_ns);
     let counters: Vec<Counter> = mine.filter_map(Counter::parse).collect();
@@ -110,8 +110,8 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         table.row("largest gap between two lines", format!("{gap:.2} s ({from} -> {to})"), "");
     }
 
-    stage.say("history: VM placements and leaders");
-    Access::of(stage, via).await?.ask_history(stage, &others, &[VMS, LEADERS])?;
+    stage.log_step("history: VM placements and leaders");
+    Access::of(stage, via).await?.query_history(stage, &others, &[VMS, LEADERS])?;
 
     table.print();
     Ok(())

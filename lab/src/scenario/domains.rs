@@ -17,7 +17,7 @@ use futures::future::try_join_all;
 use super::install;
 use super::stage::Stage;
 use crate::control::PowerAction;
-use crate::image::{Images, run};
+use crate::image::{self, Images};
 use crate::state::HostId;
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/domains");
@@ -54,7 +54,7 @@ pub enum Part {
 }
 
 /// Runs all parts if `parts` is empty.
-pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
     prepare(stage, "").await?;
     if parts != [Part::Multipath] {
         script(stage, CLIENT_HOST, "add").await?;
@@ -64,7 +64,7 @@ pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<(
         match part {
             Part::Leases => {
                 script(stage, spm::holder(stage).await?.0, "held").await?;
-                lease::tell(stage).await?;
+                lease::run(stage).await?;
             }
             Part::Types => {
                 for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
@@ -72,7 +72,7 @@ pub async fn tell(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<(
                 }
             }
             Part::Growth => script(stage, CLIENT_HOST, "fill").await?,
-            Part::Spm => spm::tell(stage).await?,
+            Part::Spm => spm::run(stage).await?,
             Part::Snapshots => script(stage, CLIENT_HOST, &format!("load {snapshots}")).await?,
             Part::Multipath => multipath::run(stage).await?,
             Part::Import => import(stage).await?,
@@ -92,7 +92,7 @@ pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId,
 
 async fn import(stage: &Stage) -> Result<()> {
     script(stage, CLIENT_HOST, "stock").await?;
-    stage.say("the site is destroyed");
+    stage.log_step("the site is destroyed");
     stage.sh(SERVER, "systemctl stop hostd; cd /root/domains; ./make-ovirt-domain /srv/nas/ovirt writer.raw").await?;
     stage.power(CLIENT_HOST, PowerAction::Off).await?;
     let successor = HostId(3);
@@ -110,7 +110,7 @@ async fn script(stage: &Stage, host: HostId, line: &str) -> Result<()> {
 }
 
 async fn script_within(stage: &Stage, host: HostId, line: &str, timeout_s: u64) -> Result<()> {
-    stage.say(line);
+    stage.log_step(line);
     // The host enforces the timeout, because its agent returns the output of a program only after its exit.
     let command = format!("timeout --verbose {timeout_s} /root/domains/{line} 2>&1");
     let done = stage.run_within(host, &["/bin/sh", "-c", &command], timeout_s + 60).await?;
@@ -121,7 +121,7 @@ async fn script_within(stage: &Stage, host: HostId, line: &str, timeout_s: u64) 
 
 /// Installs the package and forms the site. `settings` are top-level lines for hostd.toml.
 async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
-    stage.say("copy the package, scripts and guest images to each host");
+    stage.log_step("copy the package, scripts and guest images to each host");
     bundle(stage, &install::package(&stage.dir.root().join("package"))?)?;
     try_join_all(stage.hosts().map(async |host| {
         let address = host.address();
@@ -153,5 +153,5 @@ pub fn bundle(stage: &Stage, package: &Path) -> Result<()> {
         as --32 -o writer.o writer.s; objcopy -O binary writer.o writer.raw; truncate -s 16M writer.raw
         tar -cSf - -C .. domains | dd of="$5" bs=1M conv=notrunc status=none"#;
     let files = [package.to_owned(), images.guest_kernel, images.guest_agent_initrd, stage.dir.shared_disk("bundle")];
-    run(Command::new("sh").args(["-ec", lines, "sh", SCRIPTS]).args(files).current_dir(work)).map(drop)
+    image::run(Command::new("sh").args(["-ec", lines, "sh", SCRIPTS]).args(files).current_dir(work)).map(drop)
 }

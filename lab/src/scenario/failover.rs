@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::StoryOptions;
+use super::ScenarioOptions;
 use super::probe::Probe;
 use super::stage::{Stage, first_line};
 use super::table::{Table, spread};
@@ -24,12 +24,12 @@ enum Fault {
     DiskHangs,
 }
 
-pub async fn tell(stage: &mut Stage, runs: u32, options: &StoryOptions) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions) -> Result<()> {
     let fault = if options.hang { Fault::DiskHangs } else { Fault::PowerOff };
     stage.form_cluster().await?;
     if options.delay_ms > 0 {
         let timers = Timers::for_links(options.delay_ms);
-        stage.say(&format!("every link is {} ms slower, one way; timers {timers}", options.delay_ms));
+        stage.log_step(&format!("every link is {} ms slower, one way; timers {timers}", options.delay_ms));
         for host in stage.hosts() {
             timers.set(stage, host).await?;
             stage.link(host, LinkChange::Delay { ms: options.delay_ms }).await?;

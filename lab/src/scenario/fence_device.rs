@@ -20,8 +20,8 @@ const PORT: u16 = 6230;
 const PASSWORD: &str = "lab-s3cret";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mood {
-    Obeys,
+pub enum Behavior {
+    Healthy,
     /// Accepts the connection and never responds.
     Dead,
     /// Each response takes several seconds.
@@ -33,7 +33,7 @@ pub enum Mood {
 }
 
 pub struct FenceDevices {
-    behavior: Arc<Mutex<Mood>>,
+    behavior: Arc<Mutex<Behavior>>,
 }
 
 impl FenceDevices {
@@ -43,7 +43,7 @@ impl FenceDevices {
         let listener = std::thread::spawn(move || listen_inside(&netns)).join();
         let listener = listener.map_err(|_| anyhow::anyhow!("the fence device thread panicked"))??;
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let behavior = Arc::new(Mutex::new(Mood::Obeys));
+        let behavior = Arc::new(Mutex::new(Behavior::Healthy));
         let (socket, now) = (stage.dir.control_socket(), behavior.clone());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -65,7 +65,7 @@ impl FenceDevices {
         Ok(FenceDevices { behavior })
     }
 
-    pub fn are(&self, behavior: Mood) {
+    pub fn set_behavior(&self, behavior: Behavior) {
         *self.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
     }
 }
@@ -83,7 +83,7 @@ fn listen_inside(netns: &str) -> Result<TcpListener> {
     Ok(listener)
 }
 
-async fn serve_connection(mut stream: TcpStream, socket: PathBuf, behavior: Mood) -> Result<()> {
+async fn serve_connection(mut stream: TcpStream, socket: PathBuf, behavior: Behavior) -> Result<()> {
     let (reader, mut writer) = stream.split();
     let mut lines = BufReader::new(reader).lines();
     let (mut action, mut plug, mut password) = (String::new(), String::new(), String::new());
@@ -98,15 +98,15 @@ async fn serve_connection(mut stream: TcpStream, socket: PathBuf, behavior: Mood
     }
     let host: HostId = plug.parse().map_err(anyhow::Error::msg)?;
     let (code, message) = match behavior {
-        Mood::Dead => {
+        Behavior::Dead => {
             tokio::time::sleep(Duration::from_secs(60)).await;
             return Ok(());
         }
-        Mood::Locked => (1, "Unable to connect/login to fencing device"),
+        Behavior::Locked => (1, "Unable to connect/login to fencing device"),
         _ if password != PASSWORD => (1, "Unable to connect/login to fencing device"),
-        Mood::Lies => (if action == "status" { 2 } else { 0 }, "Success"),
-        Mood::Obeys | Mood::Slow => {
-            if behavior == Mood::Slow {
+        Behavior::Lies => (if action == "status" { 2 } else { 0 }, "Success"),
+        Behavior::Healthy | Behavior::Slow => {
+            if behavior == Behavior::Slow {
                 tokio::time::sleep(Duration::from_secs(4)).await;
             }
             (execute(&socket, host, &action).await?, "Success")
@@ -117,7 +117,7 @@ async fn serve_connection(mut stream: TcpStream, socket: PathBuf, behavior: Mood
 }
 
 async fn execute(socket: &Path, host: HostId, action: &str) -> Result<u8> {
-    let send = async |request| control::ask(socket, &request, &mut |_| {}).await;
+    let send = async |request| control::request(socket, &request, &mut |_| {}).await;
     let power = async |action| send(Request::Power { host, action, wait_s: None }).await;
     match action {
         "off" => power(PowerAction::Off).await.map(|_| 0),

@@ -46,7 +46,7 @@ impl Firmware {
 
 type Turn = (Firmware, Program);
 
-pub async fn tell(stage: &mut Stage, rounds: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
     let mut times: BTreeMap<(Turn, usize), Vec<f64>> = BTreeMap::new();
     let mut broken = 0;
     for round in 0..rounds {
@@ -54,7 +54,7 @@ pub async fn tell(stage: &mut Stage, rounds: u32) -> Result<()> {
             let mut order = [Program::Vmm, Program::Qemu];
             order.rotate_left(round as usize % 2);
             for program in order {
-                stage.say(&format!("round {} of {rounds}: {program:?} by {firmware:?}", round + 1));
+                stage.log_step(&format!("round {} of {rounds}: {program:?} by {firmware:?}", round + 1));
                 let seconds = take_turn(stage, (firmware, program), &mut broken).await?;
                 println!("  GRUB after {:.1} s, userland after {:.1} s", seconds[0], seconds[1]);
                 for (mark, seconds) in seconds.into_iter().enumerate() {
@@ -132,12 +132,12 @@ async fn boot(stage: &Stage, (firmware, program): Turn) -> Result<[f64; 2]> {
     let marks = firmware.marks().map(|mark| format!("'{mark}'")).join(" ");
     let polls = BOOT_TIMEOUT.as_secs();
     // Firmware moves the cursor in the middle of words.
-    let output = r#"said() { sed "s/$(printf '\033')\[[0-9;?]*[a-zA-Z]//g" /tmp/run/console.log 2>/dev/null | grep -c "$mark"; }"#;
+    let output = r#"matches() { sed "s/$(printf '\033')\[[0-9;?]*[a-zA-Z]//g" /tmp/run/console.log 2>/dev/null | grep -c "$mark"; }"#;
     let script = format!(
         "rm -rf /tmp/run /tmp/times; mkdir /tmp/run; cp /usr/share/OVMF/OVMF_VARS_4M.fd {variables}; sync; \
          now() {{ cut -d' ' -f1 /proc/uptime; }}; {output}; begun=$(now); ({command}) </dev/null & \
-         for mark in {marks}; do for i in $(seq {polls}); do [ $(said) = 0 ] || break; usleep 500000; done; \
-         echo \"$begun $(now) $(said)\"; done >/tmp/run/times; killall vmm {EMULATOR}; mv /tmp/run/times /tmp/times"
+         for mark in {marks}; do for i in $(seq {polls}); do [ $(matches) = 0 ] || break; usleep 500000; done; \
+         echo \"$begun $(now) $(matches)\"; done >/tmp/run/times; killall vmm {EMULATOR}; mv /tmp/run/times /tmp/times"
     );
     let script_file = tempfile::NamedTempFile::new().context("a file for the script")?;
     std::fs::write(script_file.path(), script).context("write the script")?;

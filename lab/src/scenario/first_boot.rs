@@ -32,14 +32,14 @@ const USER_DATA: &str = "#!/bin/bash\necho \"$(hostname) is set up by bash\"\nec
 const USER_DATA_ON_HOST: &str = "/tmp/user-data";
 
 /// Without `second_host` the scenario ends after the first boot.
-pub async fn tell(stage: &mut Stage, first_host: HostId, second_host: Option<HostId>) -> Result<()> {
+pub async fn run(stage: &mut Stage, first_host: HostId, second_host: Option<HostId>) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let keys = tempfile::tempdir().context("a directory for keys")?;
     let key = Key::make(stage, &keys, "own").await?;
     let guest = define(stage, &keys, &key).await?;
 
-    stage.say("boot a Debian disk with UEFI and a cloud-init seed");
+    stage.log_step("boot a Debian disk with UEFI and a cloud-init seed");
     let requested_ns = stage.now_ns();
     guest.start(stage, CLIENT_HOST, first_host).await?;
     let first = wait_for_line(stage, &guest, first_host, "quorate-guest first boot", requested_ns).await?;
@@ -49,13 +49,13 @@ pub async fn tell(stage: &mut Stage, first_host: HostId, second_host: Option<Hos
     wait_for_line(stage, &guest, first_host, &format!("user-data: {NAME} is set up by bash"), requested_ns).await?;
     table.seconds("vm start -> first boot done", (first.t_ns - requested_ns) as f64 / 1e9, "");
 
-    stage.say("the graphical console shows firmware and boot loader output");
+    stage.log_step("the graphical console shows firmware and boot loader output");
     let screenshot = format!("quorate vm screen {NAME} --picture /tmp/{NAME}.png && wc -c </tmp/{NAME}.png");
     let bytes = stage.sh(CLIENT_HOST, &screenshot).await?;
     println!("  {} bytes of PNG", bytes.trim());
     ensure!(bytes.trim().parse::<u32>().is_ok_and(|bytes| bytes > DARK_PNG_BYTES), "the screenshot is blank");
 
-    stage.say("log in with the right key, then try a wrong one");
+    stage.log_step("log in with the right key, then try a wrong one");
     let begun = Instant::now();
     let output = login(stage, &key).await?;
     ensure!(output == format!("{USER}@{NAME} ran"), "unexpected login output: {output}");
@@ -63,17 +63,17 @@ pub async fn tell(stage: &mut Stage, first_host: HostId, second_host: Option<Hos
     let other = Key::make(stage, &keys, "other").await?;
     ensure!(ssh(stage, &other, "true").await?.is_none(), "the guest accepted a wrong key");
 
-    stage.say("its agent reports the address");
+    stage.log_step("its agent reports the address");
     agent::facts(stage, &guest, ADDRESS).await?;
     print!("{}", stage.quorate(second_host.unwrap_or(first_host), &["vm", "list"]).await?);
 
-    guest.weigh(stage, first_host).await?;
+    guest.measure_vmm_overhead(stage, first_host).await?;
     let Some(second_host) = second_host else {
         table.print();
         return Ok(());
     };
 
-    stage.say("boot with BIOS on another host: the disk is unchanged and the seed is not reapplied");
+    stage.log_step("boot with BIOS on another host: the disk is unchanged and the seed is not reapplied");
     guest.stop(stage, CLIENT_HOST).await?;
     stage.quorate(CLIENT_HOST, &["vm", "change", NAME, "--firmware", "bios"]).await?;
     let again_ns = stage.now_ns();

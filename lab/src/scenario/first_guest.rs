@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{Guest, Shape};
+use super::guest::{Guest, GuestSpec};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
@@ -14,22 +14,22 @@ use crate::state::HostId;
 /// Outside the hosts' address range.
 const ADDRESS: &str = "10.77.0.101";
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let (via, runner) = (HostId(1), HostId(2));
     let vcpus = stage.cpus.min(2);
-    let shape = Shape { vcpus, disks: &["shared1"], address: Some(ADDRESS), agent: false, lease: false };
+    let shape = GuestSpec { vcpus, disks: &["shared1"], address: Some(ADDRESS), agent: false, lease: false };
     let guest = Guest::define(stage, via, "web1", &shape).await?;
 
-    stage.say("a stock Debian kernel reaches userland");
+    stage.log_step("a stock Debian kernel reaches userland");
     let requested_ns = stage.now_ns();
     let up = guest.start(stage, via, runner).await?;
     println!("  {runner} | {}", up.line);
     ensure!(up.line.contains(&format!("cpus={vcpus}")), "expected {vcpus} vCPUs: {}", up.line);
     table.seconds("vm start -> userland", (up.t_ns - requested_ns) as f64 / 1e9, "");
 
-    stage.say("open its console from another host");
+    stage.log_step("open its console from another host");
     println!("host3# quorate vm console {}    # typed: cpus, disk-check", guest.name);
     let output = guest.console(stage, HostId(3), &["cpus", "disk-check"]).await?;
     output.lines().filter(|line| !line.starts_with("counter")).for_each(|line| println!("  {line}"));
@@ -38,26 +38,26 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         output.lines().find(|line| line.contains("disk-check ok")).context("the disk was not written and read")?;
     let written = word(check, "sha256").context("no checksum")?;
 
-    stage.say("test its NIC from another host");
+    stage.log_step("test its NIC from another host");
     network(stage, &guest, &mut table).await?;
 
-    stage.say("shutdown by the ACPI power button");
+    stage.log_step("shutdown by the ACPI power button");
     let begun = Instant::now();
     guest.stop(stage, via).await?;
     table.seconds("vm stop -> Down", begun.elapsed().as_secs_f64(), "");
     let lines = stage.console(runner)?;
     ensure!(lines.iter().any(|line| line.line.contains("power button")), "the guest saw no power button");
 
-    stage.say("restart on another host and verify the disk");
+    stage.log_step("restart on another host and verify the disk");
     let again = guest.start(stage, via, HostId(3)).await?;
-    let pattern = stage.console_says(HostId(3), "disk-pattern", up.t_ns, super::guest::BOOT_LIMIT).await?;
+    let pattern = stage.wait_for_console(HostId(3), "disk-pattern", up.t_ns, super::guest::BOOT_LIMIT).await?;
     println!("  host3 | {}", pattern.line);
     ensure!(pattern.line.contains("disk-pattern ok"), "the pattern does not match: {}", pattern.line);
     ensure!(word(&pattern.line, "sha256") == Some(written), "expected checksum {written}: {}", pattern.line);
     ensure!(word(&again.line, "boot_id") != word(&up.line, "boot_id"), "the boot ID did not change");
     table.row("disk after restart on another host", "checksum equal", "equal");
 
-    stage.say("restart with a named CPU model and one socket per vCPU");
+    stage.log_step("restart with a named CPU model and one socket per vCPU");
     guest.stop(stage, via).await?;
     let topology = format!("{vcpus}x1x1");
     stage.quorate(via, &["vm", "change", &guest.name, "--cpu", "x86-64-v2", "--topology", &topology]).await?;

@@ -28,7 +28,7 @@ pub struct Guest {
 }
 
 /// Guest configuration, apart from the shared images.
-pub struct Shape<'a> {
+pub struct GuestSpec<'a> {
     pub vcpus: u32,
     /// `shared1` to `shared4`: small disks that all hosts see. The guest stamps the first.
     pub disks: &'a [&'a str],
@@ -41,7 +41,7 @@ pub struct Shape<'a> {
 }
 
 impl Guest {
-    pub async fn define(stage: &Stage, via: HostId, name: &str, shape: &Shape<'_>) -> Result<Guest> {
+    pub async fn define(stage: &Stage, via: HostId, name: &str, shape: &GuestSpec<'_>) -> Result<Guest> {
         let vcpus = shape.vcpus.to_string();
         let disk = |export: &&str| format!("id={export},path=/dev/disk/by-id/virtio-{export}");
         let disks: Vec<String> = shape.disks.iter().map(disk).collect();
@@ -90,13 +90,13 @@ impl Guest {
                 Ok(lines.into_iter().find(up))
             })
             .await?;
-        self.weigh(stage, host).await?;
+        self.measure_vmm_overhead(stage, host).await?;
         Ok(up)
     }
 
     /// Returns the VMM's memory overhead in MiB, after it has released its boot-only memory. Runs for all remaining
     /// guests at the end of a scenario; call it explicitly before stopping a guest that did more than boot.
-    pub async fn weigh(&self, stage: &Stage, host: HostId) -> Result<f64> {
+    pub async fn measure_vmm_overhead(&self, stage: &Stage, host: HostId) -> Result<f64> {
         let mine =
             format!("for p in $(pidof vmm); do grep -q {} /proc/$p/cmdline && cat /proc/$p/smaps; done; true", self.id);
         let shown = self.show(stage, host).await?;
@@ -107,7 +107,7 @@ impl Guest {
         loop {
             let beyond_mib = beyond_ram(&stage.sh(host, &mine).await?, ram_mib)?.pss_mib();
             if beyond_mib <= MOST_BEYOND_RAM_MIB || Instant::now() > deadline {
-                stage.weighed(beyond_mib);
+                stage.record_vmm_overhead(beyond_mib);
                 return Ok(beyond_mib);
             }
             // Each measurement costs the host about 0.3 s.
@@ -146,15 +146,15 @@ impl Guest {
     /// Types lines on the console from any `host` and returns their output, or the partial output after 75 s. A session
     /// replays earlier output, so markers delimit the result.
     pub async fn console(&self, stage: &Stage, host: HostId, lines: &[&str]) -> Result<String> {
-        let mark = format!("said-{}", stage.now_ns());
+        let mark = format!("output-{}", stage.now_ns());
         ensure!(!lines.iter().any(|line| line.contains('\'')), "a line with a quote cannot be typed: {lines:?}");
         let typed: String = lines.iter().map(|line| format!(" '{line}'")).collect();
         // EOF on stdin does not end the session, so kill it once the end marker appears.
         let script = format!(
-            "rm -f /tmp/said; (sleep 1; printf '%s\\n' 'sh echo {mark} begins'{typed} 'sh echo {mark} ends') \
-             | timeout 80 quorate vm console {} >/tmp/said 2>&1 & \
-             for i in $(seq 75); do grep -q '^{mark} ends' /tmp/said && break; sleep 1; done; kill $!; wait; \
-             sed -n '/^{mark} begins/,/^{mark} ends/p' /tmp/said | grep -v '^{mark} '; true",
+            "rm -f /tmp/console-output; (sleep 1; printf '%s\\n' 'sh echo {mark} begins'{typed} 'sh echo {mark} ends') \
+             | timeout 80 quorate vm console {} >/tmp/console-output 2>&1 & \
+             for i in $(seq 75); do grep -q '^{mark} ends' /tmp/console-output && break; sleep 1; done; kill $!; wait; \
+             sed -n '/^{mark} begins/,/^{mark} ends/p' /tmp/console-output | grep -v '^{mark} '; true",
             self.name
         );
         stage.sh(host, &script).await

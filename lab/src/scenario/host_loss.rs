@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::fence_device::{self, FenceDevices, Mood};
-use super::guest::{Guest, Shape};
+use super::fence_device::{self, Behavior, FenceDevices};
+use super::guest::{Guest, GuestSpec};
 use super::migrate_failures::one_writer;
 use super::stage::{DiskWrite, Stage};
 use super::table::{Table, spread};
@@ -24,7 +24,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(240);
 const STALLED: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Blow {
+pub enum Fault {
     PowerOff,
     /// Runs under load and reaches its storage, but no other host.
     CutOff,
@@ -36,43 +36,43 @@ pub enum Blow {
 }
 
 /// The fault, and the behavior of the host's fence device if it has one.
-type Case = (Blow, Option<Mood>);
+type Case = (Fault, Option<Behavior>);
 
 const BY_LEASE: [Case; 4] =
-    [(Blow::PowerOff, None), (Blow::CutOff, None), (Blow::HostdStopped, None), (Blow::Stalled, None)];
+    [(Fault::PowerOff, None), (Fault::CutOff, None), (Fault::HostdStopped, None), (Fault::Stalled, None)];
 const BY_POWER: [Case; 8] = [
-    (Blow::PowerOff, Some(Mood::Obeys)),
-    (Blow::CutOff, Some(Mood::Obeys)),
-    (Blow::Paused, Some(Mood::Obeys)),
-    (Blow::Stalled, Some(Mood::Obeys)),
-    (Blow::CutOff, Some(Mood::Lies)),
-    (Blow::CutOff, Some(Mood::Locked)),
-    (Blow::PowerOff, Some(Mood::Slow)),
-    (Blow::PowerOff, Some(Mood::Dead)),
+    (Fault::PowerOff, Some(Behavior::Healthy)),
+    (Fault::CutOff, Some(Behavior::Healthy)),
+    (Fault::Paused, Some(Behavior::Healthy)),
+    (Fault::Stalled, Some(Behavior::Healthy)),
+    (Fault::CutOff, Some(Behavior::Lies)),
+    (Fault::CutOff, Some(Behavior::Locked)),
+    (Fault::PowerOff, Some(Behavior::Slow)),
+    (Fault::PowerOff, Some(Behavior::Dead)),
 ];
 
-impl Blow {
+impl Fault {
     fn name(self) -> &'static str {
         match self {
-            Blow::PowerOff => "power off",
-            Blow::CutOff => "network cut under load, guests alive on shared storage",
-            Blow::HostdStopped => "hostd stopped",
-            Blow::Stalled => "stopped by a signal for 60 s",
-            Blow::Paused => "paused by its hypervisor",
+            Fault::PowerOff => "power off",
+            Fault::CutOff => "network cut under load, guests alive on shared storage",
+            Fault::HostdStopped => "hostd stopped",
+            Fault::Stalled => "stopped by a signal for 60 s",
+            Fault::Paused => "paused by its hypervisor",
         }
     }
 
     async fn inject(self, stage: &Stage, host: HostId) -> Result<()> {
         match self {
-            Blow::PowerOff => stage.power(host, PowerAction::Off).await,
-            Blow::CutOff => {
+            Fault::PowerOff => stage.power(host, PowerAction::Off).await,
+            Fault::CutOff => {
                 let load = "for i in 1 2; do setsid timeout 45 sh -c 'while :; do :; done' >/dev/null 2>&1 & done";
                 stage.sh(host, load).await?;
                 stage.link(host, LinkChange::Cut).await
             }
-            Blow::HostdStopped => stage.sh(host, "service hostd stop").await.map(drop),
-            Blow::Stalled => stage.power(host, PowerAction::Stall).await,
-            Blow::Paused => stage.power(host, PowerAction::Pause).await,
+            Fault::HostdStopped => stage.sh(host, "service hostd stop").await.map(drop),
+            Fault::Stalled => stage.power(host, PowerAction::Stall).await,
+            Fault::Paused => stage.power(host, PowerAction::Pause).await,
         }
     }
 
@@ -83,17 +83,17 @@ impl Blow {
             return stage.power(host, PowerAction::On).await;
         }
         match self {
-            Blow::PowerOff => stage.power(host, PowerAction::On).await,
-            Blow::CutOff => stage.link(host, LinkChange::Heal).await,
-            Blow::HostdStopped => stage.sh(host, "service hostd start").await.map(drop),
-            Blow::Stalled => stage.power(host, PowerAction::Unstall).await,
-            Blow::Paused => stage.power(host, PowerAction::Resume).await,
+            Fault::PowerOff => stage.power(host, PowerAction::On).await,
+            Fault::CutOff => stage.link(host, LinkChange::Heal).await,
+            Fault::HostdStopped => stage.sh(host, "service hostd start").await.map(drop),
+            Fault::Stalled => stage.power(host, PowerAction::Unstall).await,
+            Fault::Paused => stage.power(host, PowerAction::Resume).await,
         }
     }
 }
 
 /// `only` restricts the run to one fault.
-pub async fn tell(stage: &mut Stage, runs: u32, fence_devices: bool, only: Option<Blow>) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only: Option<Fault>) -> Result<()> {
     stage.hosts_are_watched().await?;
     stage.form_cluster().await?;
     let first = HostId(1);
@@ -106,7 +106,7 @@ pub async fn tell(stage: &mut Stage, runs: u32, fence_devices: bool, only: Optio
     ensure!(!cases.is_empty(), "this fault requires --fence-devices");
     let mut guests = Vec::new();
     for (number, disk) in DISKS.iter().enumerate() {
-        let shape = Shape { vcpus: 1, disks: &[disk], address: None, agent: false, lease: true };
+        let shape = GuestSpec { vcpus: 1, disks: &[disk], address: None, agent: false, lease: true };
         guests.push(Guest::define(stage, first, &format!("db{number}"), &shape).await?);
     }
     // Start with the leader's host: the site must elect a new leader before the lease timeout starts.
@@ -120,15 +120,15 @@ pub async fn tell(stage: &mut Stage, runs: u32, fence_devices: bool, only: Optio
     for run in 0..runs as usize {
         let (blow, behavior) = cases[run % cases.len()];
         if let (Some(devices), Some(behavior)) = (&devices, behavior) {
-            devices.are(behavior);
+            devices.set_behavior(behavior);
         }
         started[run % cases.len()].push(lose(stage, &guests, (blow, behavior)).await?);
         if let Some(devices) = &devices {
-            devices.are(Mood::Obeys);
+            devices.set_behavior(Behavior::Healthy);
         }
         settle(stage, &guests).await?;
         // A leader that was elected while the devices lied has disqualified them.
-        for host in stage.hosts().filter(|_| behavior == Some(Mood::Lies)) {
+        for host in stage.hosts().filter(|_| behavior == Some(Behavior::Lies)) {
             fence_device::verify(stage, first, host).await?;
         }
     }
@@ -167,7 +167,7 @@ async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
     let lost = lost.context("a lab has hosts")?;
     let via = stage.hosts().find(|host| *host != lost).context("a lab has three hosts")?;
     let moved: Vec<_> = guests.iter().zip(&homes).zip(DISKS).filter(|((_, home), _)| **home == lost).collect();
-    stage.say(&format!("{lost} is lost under {} guests: {}", moved.len(), name(case)));
+    stage.log_step(&format!("{lost} is lost under {} guests: {}", moved.len(), name(case)));
     blow.inject(stage, lost).await?;
     let lost_ns = stage.now_ns();
     let mut last_ns = lost_ns;
@@ -187,7 +187,7 @@ async fn lose(stage: &Stage, guests: &[Guest], case: Case) -> Result<f64> {
         let write = stage.until(&format!("{} writes elsewhere", guest.name), WRITE_TIMEOUT, writes).await?;
         println!("  {} writes on host{} after {:.1} s", guest.name, write.host, (write.t_ns - lost_ns) as f64 / 1e9);
     }
-    if blow == Blow::Stalled {
+    if blow == Fault::Stalled {
         tokio::time::sleep(STALLED.saturating_sub(Duration::from_nanos(stage.now_ns() - lost_ns))).await;
     }
     blow.repair(stage, lost, behavior.is_some()).await?;

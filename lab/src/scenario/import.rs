@@ -12,7 +12,7 @@ use super::installer;
 use super::stage::Stage;
 use super::table::Table;
 use crate::image::root_disk::Kind;
-use crate::image::{self, Images, run};
+use crate::image::{self, Images};
 use crate::state::HostId;
 
 const HOST: HostId = HostId(1);
@@ -54,7 +54,7 @@ const OVF: &str = r#"<?xml version="1.0"?>
 "#;
 
 /// With `is_short`, imports only one VM.
-pub async fn tell(stage: &mut Stage, is_short: bool) -> Result<()> {
+pub async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let work = tempfile::tempdir_in(stage.dir.root()).context("make a directory for old disks")?;
@@ -66,9 +66,11 @@ pub async fn tell(stage: &mut Stage, is_short: bool) -> Result<()> {
     if !is_short {
         let by_blk = Images::current(&stage.dir)?.root_disk;
         let vmdk = old.join("app-disk1.vmdk");
-        run(Command::new("qemu-img")
-            .args(["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized"])
-            .args([&by_blk, &vmdk]))?;
+        image::run(
+            Command::new("qemu-img")
+                .args(["convert", "-f", "raw", "-O", "vmdk", "-o", "subformat=streamOptimized"])
+                .args([&by_blk, &vmdk]),
+        )?;
         import(stage, old, "old-web", ("old-web.xml", LIBVIRT), &by_blk).await?;
         ensure!(nic_mac(stage, "old-web").await? == MAC, "the NIC has a different MAC address");
         table.row("libvirt: its disk stays where it is", "boots", "");
@@ -88,7 +90,7 @@ async fn nic_mac(stage: &Stage, vm: &str) -> Result<String> {
 
 /// Imports a definition, converts `disk` as instructed, and boots the VM. Returns its userland console line.
 async fn import(stage: &Stage, old: &Path, vm: &str, (file, text): (&str, &str), disk: &Path) -> Result<String> {
-    stage.say(&format!("{file}: import, convert the disk if needed, and boot"));
+    stage.log_step(&format!("{file}: import, convert the disk if needed, and boot"));
     std::fs::write(old.join(file), text).context("write a definition")?;
     stage.push(HOST, &old.join(file), &format!("/tmp/{file}")).await?;
     let bridges = "--bridge virbr0=br0 --bridge vmbr0=br0";
@@ -100,7 +102,7 @@ async fn import(stage: &Stage, old: &Path, vm: &str, (file, text): (&str, &str),
         // Stubs Proxmox's `pvesm`, which resolves volume paths.
         let old_host =
             format!("pvesm() {{ echo {}; }}\n{}", disk.display(), line.replace(target, &made.display().to_string()));
-        run(Command::new("bash").args(["-ec", &old_host]).current_dir(old))?;
+        image::run(Command::new("bash").args(["-ec", &old_host]).current_dir(old))?;
         stage.sh(HOST, &format!("mkdir -p {IMAGES}")).await?;
         stage.push(HOST, &made, target).await?;
     }

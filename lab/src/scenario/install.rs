@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 
-use super::readme::{self, ANSWER_WITHIN, VM, answers};
+use super::readme::{self, RESPONSE_TIMEOUT, VM, answers};
 use super::stage::Stage;
 use super::table::Table;
 use super::{domains, installer, reboot};
 use crate::control::PowerAction;
-use crate::image::run;
+use crate::image;
 use crate::lifecycle;
 use crate::state::HostId;
 
@@ -30,7 +30,7 @@ pub enum Extra {
     InstallerAndReboot,
 }
 
-pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
+pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
     let is_long = extra == Extra::InstallerAndReboot;
     let mut table = Table::default();
 
@@ -38,7 +38,7 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     for host in stage.hosts() {
         stage.sh(host, "systemctl is-system-running --wait || systemctl --failed").await?;
     }
-    stage.say("build the package and copy it to each host");
+    stage.log_step("build the package and copy it to each host");
     let package = package(&stage.dir.root().join("package"))?;
     let name = package.file_name().context("the package path has no file name")?.to_string_lossy().into_owned();
     let there = format!("/root/{name}");
@@ -50,13 +50,13 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
         try_join_all(stage.hosts().map(|host| stage.push(host, &package, &there))).await?;
     }
 
-    stage.say("run the README's commands");
-    readme::tell(stage, SECTION).await?;
+    stage.log_step("run the README's commands");
+    readme::run(stage, SECTION).await?;
     if is_long {
-        installer::tell(stage, &mut table).await?;
+        installer::run(stage, &mut table).await?;
     }
 
-    stage.say("the guest after its migration, as its host sees it");
+    stage.log_step("the guest after its migration, as its host sees it");
     let via = HostId(1);
     let runner = runner(stage, via).await?;
     answers(stage, runner, 2).await?;
@@ -67,7 +67,7 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     ensure!(!scope.contains("MemoryMax=infinity"), "the guest's scope has no memory limit");
     ensure!(scope.lines().last() == Some("0"), "the guest inherited hostd's oom_score_adj");
 
-    stage.say("upgrade all hosts: hostd restarts, the guest does not");
+    stage.log_step("upgrade all hosts: hostd restarts, the guest does not");
     let processes = "pidof hostd; pidof vmm";
     // The short variant reinstalls the package only on the guest's host.
     let upgrade = |host| match is_long || host == runner {
@@ -92,7 +92,7 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
         ensure!(failed.is_none(), "an upgrade failed: {failed:?}");
         Ok(hosts.iter().all(|host| host["upgrade"] == "done").then_some(()))
     };
-    stage.until("all hosts are upgraded", ANSWER_WITHIN, upgraded).await?;
+    stage.until("all hosts are upgraded", RESPONSE_TIMEOUT, upgraded).await?;
     table.seconds("`quorate site upgrade` of three hosts", begun.elapsed().as_secs_f64(), "");
     let after = stage.sh(runner, processes).await?;
     let (before, after): (Vec<_>, Vec<_>) = (before.lines().collect(), after.lines().collect());
@@ -104,7 +104,7 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
         reboot::under_five_guests(stage, host, runner, &mut table).await?;
     }
 
-    stage.say("power off the leader");
+    stage.log_step("power off the leader");
     let leader = stage.leader(via).await?;
     if leader == runner {
         stage.quorate(runner, &["vm", "migrate", VM, "--wait"]).await?;
@@ -127,7 +127,7 @@ pub async fn tell(stage: &mut Stage, extra: Extra) -> Result<()> {
     stage.quorate(runner, &["vm", "list"]).await?;
     table.row("the guest", "responds on its console".to_owned(), "keeps running");
 
-    stage.say("the remaining hosts have the history without any setup");
+    stage.log_step("the remaining hosts have the history without any setup");
     for host in stage.hosts().filter(|host| *host != leader) {
         let has_all_hosts = async || {
             let report = stage.sh(host, "quorate report hosts -o json").await?;
@@ -150,7 +150,7 @@ const OOM_SCORE: &str = "cat /proc/$(pidof vmm)/oom_score_adj";
 
 /// Builds the package from the binaries next to this one.
 pub fn package(to: &Path) -> Result<PathBuf> {
-    let output = run(Command::new(PACKAGER).arg(lifecycle::own_directory()?).arg(to))?;
+    let output = image::run(Command::new(PACKAGER).arg(lifecycle::own_directory()?).arg(to))?;
     output.lines().last().map(PathBuf::from).context("the packaging script printed no path")
 }
 

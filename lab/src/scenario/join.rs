@@ -18,7 +18,7 @@ const ELSEWHERE: HostId = HostId(4);
 /// Log entries between snapshots, low enough to produce a snapshot to search.
 const SNAPSHOT_INTERVAL: u32 = 20;
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     let mut tokens = Vec::new();
     for host in stage.hosts() {
@@ -28,16 +28,16 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         stage.hostd_answers(host).await?;
     }
 
-    stage.say("create two clusters");
+    stage.log_step("create two clusters");
     stage.quorate(FIRST, &["init"]).await?;
     stage.quorate(ELSEWHERE, &["init", "--name", "elsewhere"]).await?;
     let foreign = stage.new_token(ELSEWHERE).await?;
 
-    stage.say("one token, one command, no password");
+    stage.log_step("one token, one command, no password");
     let used = stage.new_token(FIRST).await?;
     table.seconds("join", join(stage, SECOND, &used).await?, "<= 5 s");
 
-    stage.say("invalid tokens");
+    stage.log_step("invalid tokens");
     let altered = altered(&stage.new_token(FIRST).await?);
     let output = stage.quorate(FIRST, &["token", "create", "--ttl", "1s"]).await?;
     let expired = token_in(&output)?;
@@ -56,7 +56,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         assert_rejected(stage, OUTSIDER, &["join", token], expected).await?;
     }
 
-    stage.say("a host of another cluster");
+    stage.log_step("a host of another cluster");
     let good = stage.new_token(FIRST).await?;
     assert_rejected(stage, ELSEWHERE, &["join", &good], "belongs to site elsewhere already").await?;
     let knocked = knock(stage, ELSEWHERE, FIRST).await?;
@@ -65,7 +65,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     println!("host1's log | {}", logged.trim());
     ensure!(logged.contains("quorate join TOKEN"), "host1 did not log the rejection");
 
-    stage.say("a token of the other cluster, after its host has joined this one");
+    stage.log_step("a token of the other cluster, after its host has joined this one");
     stage
         .sh(ELSEWHERE, "service hostd stop; cd /var/lib/quorate && rm -rf identity raft marks; service hostd start")
         .await?;
@@ -73,7 +73,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     table.seconds("join", join(stage, ELSEWHERE, &good).await?, "<= 5 s");
     assert_rejected(stage, OUTSIDER, &["join", &foreign], "not of the site that the token names").await?;
 
-    stage.say("a removed host with a valid certificate");
+    stage.log_step("a removed host with a valid certificate");
     stage.quorate(FIRST, &["host", "maintenance", "host2"]).await?;
     stage.quorate(FIRST, &["host", "remove", "host2"]).await?;
     let knocked = knock(stage, SECOND, FIRST).await?;
@@ -89,11 +89,11 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     status.lines().for_each(|line| println!("  {line}"));
     assert_rejected(stage, SECOND, &["token", "create"], "removed").await?;
 
-    stage.say("the outsider joins with a valid token");
+    stage.log_step("the outsider joins with a valid token");
     let last = stage.new_token(FIRST).await?;
     table.seconds("join", join(stage, OUTSIDER, &last).await?, "<= 5 s");
 
-    stage.say("no secret in log, stream, snapshot or logs");
+    stage.log_step("no secret in log, stream, snapshot or logs");
     let admin = stage.query(FIRST, &["token", "create", "--purpose", "admin", "--ttl", "1h"]).await?;
     tokens.extend([
         used,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::guest::{Guest, Shape};
+use super::guest::{Guest, GuestSpec};
 use super::stage::Stage;
 use super::table::Table;
 use crate::control::LinkChange;
@@ -43,20 +43,20 @@ impl Fault {
     }
 }
 
-pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let leases = Guest::define(
         stage,
         CLIENT_HOST,
         "lease1",
-        &Shape { vcpus: 1, disks: &[DISK, OTHER_DISK], address: None, agent: false, lease: true },
+        &GuestSpec { vcpus: 1, disks: &[DISK, OTHER_DISK], address: None, agent: false, lease: true },
     )
     .await?;
     let plain = Guest::define(
         stage,
         CLIENT_HOST,
         "operator1",
-        &Shape { vcpus: 1, disks: &[], address: None, agent: false, lease: false },
+        &GuestSpec { vcpus: 1, disks: &[], address: None, agent: false, lease: false },
     )
     .await?;
     // Only the guest's host is partitioned, never the leader.
@@ -69,7 +69,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     faults.extend([Fault::HostdStopped, Fault::HostdDead, Fault::DiskHangs]);
     let mut worst: Vec<(Fault, f64, f64)> = Vec::new();
     for (run, fault) in faults.into_iter().enumerate() {
-        stage.say(&format!("run {}: {}", run + 1, fault.name()));
+        stage.log_step(&format!("run {}: {}", run + 1, fault.name()));
         let cut = cut_off(stage, &leases, &plain, fault).await?;
         println!(
             "  last write {:.3} s after the last grant was requested (clock error {:.3} s); resumed {:.1} s after \

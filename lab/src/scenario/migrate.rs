@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::guest::{Guest, Shape};
+use super::guest::{Guest, GuestSpec};
 use super::stage::{Counter, DiskWrite, Stage, first_line};
 use super::table::{Table, spread};
 use crate::state::HostId;
@@ -29,9 +29,10 @@ const CLIENT_HOST: HostId = HostId(1);
 const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
-    let shape = Shape { vcpus: stage.cpus.min(2), disks: &[DISK], address: Some(ADDRESS), agent: false, lease: true };
+    let shape =
+        GuestSpec { vcpus: stage.cpus.min(2), disks: &[DISK], address: Some(ADDRESS), agent: false, lease: true };
     let guest = Guest::define(stage, CLIENT_HOST, "web1", &shape).await?;
     stage.quorate(CLIENT_HOST, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[0]]).await?;
     let up = guest.start(stage, CLIENT_HOST, HOMES[0]).await?;
@@ -57,7 +58,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         }
     }
 
-    stage.say("verify the disk and shut the guest down");
+    stage.log_step("verify the disk and shut the guest down");
     let output = guest.console(stage, CLIENT_HOST, &["disk-check"]).await?;
     ensure!(output.contains("disk-check ok"), "the disk is not as it was written: {output}");
     guest.stop(stage, CLIENT_HOST).await?;
@@ -114,7 +115,7 @@ async fn back_and_forth(stage: &mut Stage, guest: &Guest, runs: usize, legs: &mu
     while is_more_due(legs, runs) {
         let from = guest.home(stage, CLIENT_HOST).await?;
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
-        stage.say(&format!("migration {} of {runs}, to {to}", legs.len() + 1));
+        stage.log_step(&format!("migration {} of {runs}, to {to}", legs.len() + 1));
         let begun = Instant::now();
         let line =
             ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=3m"];
@@ -291,7 +292,7 @@ impl Seen {
         }
         counters.retain(|counter| when.contains(&counter.t_ns));
         let unanswered_s = unanswered(stage, &when).await?;
-        let (counted, cut) = counted_on(&counters, migrations)?;
+        let (counted, cut) = check_counters(&counters, migrations)?;
         Ok(Seen { unanswered_s, counted, cut, ..one_writer(writes, migrations)? })
     }
 }
@@ -313,7 +314,7 @@ fn one_writer(mut writes: Vec<DiskWrite>, migrations: usize) -> Result<Seen> {
 
 /// Checks for a single boot and for no repeated or missing counter value, except a line split across two hosts by a
 /// migration. Returns the numbers of values and of split lines.
-fn counted_on(counters: &[Counter], migrations: usize) -> Result<(usize, usize)> {
+fn check_counters(counters: &[Counter], migrations: usize) -> Result<(usize, usize)> {
     let boots: BTreeSet<&str> = counters.iter().map(|counter| counter.boot.as_str()).collect();
     ensure!(boots.len() == 1, "the guest booted again: {boots:?}");
     let numbers: BTreeSet<u64> = counters.iter().map(|counter| counter.n).collect();
@@ -358,11 +359,11 @@ mod tests {
         assert!(one_writer([good, vec![write(4, 2, 5)]].concat(), 1).is_err());
         assert!(one_writer(vec![write(1, 2, 5), write(2, 3, 4)], 1).is_err());
         let counter = |t_ns: u64, boot: &str, n: u64| Counter { t_ns, boot: boot.to_owned(), n };
-        assert_eq!(counted_on(&[counter(2, "a", 8), counter(1, "a", 7)], 1).unwrap(), (2, 0));
-        assert_eq!(counted_on(&[counter(1, "a", 7), counter(2, "a", 9)], 1).unwrap(), (2, 1));
-        assert!(counted_on(&[counter(1, "a", 7), counter(2, "a", 10)], 1).is_err());
-        assert!(counted_on(&[counter(1, "a", 7), counter(2, "a", 7)], 1).is_err());
-        assert!(counted_on(&[counter(1, "a", 7), counter(2, "b", 8)], 1).is_err());
+        assert_eq!(check_counters(&[counter(2, "a", 8), counter(1, "a", 7)], 1).unwrap(), (2, 0));
+        assert_eq!(check_counters(&[counter(1, "a", 7), counter(2, "a", 9)], 1).unwrap(), (2, 1));
+        assert!(check_counters(&[counter(1, "a", 7), counter(2, "a", 10)], 1).is_err());
+        assert!(check_counters(&[counter(1, "a", 7), counter(2, "a", 7)], 1).is_err());
+        assert!(check_counters(&[counter(1, "a", 7), counter(2, "b", 8)], 1).is_err());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::guest::{Guest, Shape, field};
+use super::guest::{Guest, GuestSpec, field};
 use super::stage::{DiskWrite, Stage, first_line};
 use super::table::{Table, spread};
 use crate::control::PowerAction;
@@ -57,9 +57,9 @@ impl fmt::Display for Outcome {
     }
 }
 
-pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
-    let shape = Shape { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: true };
+    let shape = GuestSpec { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: true };
     let first = HostId(1);
     let guest = Guest::define(stage, first, "web1", &shape).await?;
     // Slow enough to inject a fault during the copy.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{Guest, Shape};
-use super::restart::one_boot_an_epoch;
+use super::guest::{Guest, GuestSpec};
+use super::restart::check_one_boot_per_epoch;
 use super::stage::{Stage, largest_gap};
 use super::table::Table;
 use crate::control::LinkChange;
@@ -13,7 +13,7 @@ use crate::state::HostId;
 
 const CUT_FOR: Duration = Duration::from_secs(60);
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.form_cluster().await?;
     let via = HostId(1);
     let leader = stage.leader(via).await?;
@@ -23,21 +23,21 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         stage,
         via,
         "lease1",
-        &Shape { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
+        &GuestSpec { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
     )
     .await?;
     let plain = Guest::define(
         stage,
         via,
         "operator1",
-        &Shape { vcpus: 1, disks: &["shared2"], address: None, agent: false, lease: false },
+        &GuestSpec { vcpus: 1, disks: &["shared2"], address: None, agent: false, lease: false },
     )
     .await?;
     lease.start(stage, via, cut[1]).await?;
     plain.start(stage, via, cut[1]).await?;
     let (lease_epoch, plain_epoch) = (lease.epoch(stage, via).await?, plain.epoch(stage, via).await?);
 
-    stage.say(&format!("{} and {} are cut off for a minute", cut[0], cut[1]));
+    stage.log_step(&format!("{} and {} are cut off for a minute", cut[0], cut[1]));
     let begun_ns = stage.now_ns();
     for host in cut {
         stage.link(host, LinkChange::Cut).await?;
@@ -47,7 +47,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         stage.link(host, LinkChange::Heal).await?;
     }
     let healed_ns = stage.now_ns();
-    stage.say("the network is restored");
+    stage.log_step("the network is restored");
     for guest in [&lease, &plain] {
         let what = format!("{} counts", guest.name);
         stage
@@ -68,7 +68,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     ensure!(!events.contains("HostFenced"), "a host was fenced");
     let grants = events.lines().filter(|line| line.contains("VmPermitGranted")).count();
     ensure!(grants == 2, "{grants} permits were granted for two starts");
-    one_boot_an_epoch(stage)?;
+    check_one_boot_per_epoch(stage)?;
 
     let mut table = Table::default();
     table.seconds("lease guest: paused for", lease_gap, "pauses, then resumes in the same boot");

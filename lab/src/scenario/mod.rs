@@ -7,7 +7,7 @@
 //! [`stage`] is the shared harness.
 
 mod agent;
-pub mod beside;
+pub mod benchmark;
 mod clocks;
 mod demo;
 mod domains;
@@ -54,7 +54,7 @@ use crate::state::{HostId, System};
 
 /// The scenarios of `lab show`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Story {
+pub enum Scenario {
     /// Three hosts, a guest, and the loss of the leader.
     Demo,
     /// Run the README's first cluster on three Debian hosts with systemd, then upgrade it.
@@ -119,22 +119,22 @@ pub enum Story {
     Firmware,
 }
 
-impl Story {
+impl Scenario {
     fn hosts(self) -> u8 {
         match self {
             // The fourth host forms a second cluster.
-            Story::Join => 4,
-            Story::Storm => 5,
-            Story::Beside | Story::Firmware | Story::Import | Story::Netboot | Story::UefiBoot => 1,
+            Scenario::Join => 4,
+            Scenario::Storm => 5,
+            Scenario::Beside | Scenario::Firmware | Scenario::Import | Scenario::Netboot | Scenario::UefiBoot => 1,
             _ => 3,
         }
     }
 
     fn system(self) -> System {
         match self {
-            Story::Beside | Story::Firmware => System::SmallWithQemu,
-            Story::Install | Story::Reboot => System::Debian,
-            Story::Domains | Story::Outage | Story::InstallStorage => System::DebianWithStorage,
+            Scenario::Beside | Scenario::Firmware => System::SmallWithQemu,
+            Scenario::Install | Scenario::Reboot => System::Debian,
+            Scenario::Domains | Scenario::Outage | Scenario::InstallStorage => System::DebianWithStorage,
             _ => System::Small,
         }
     }
@@ -142,25 +142,28 @@ impl Story {
     /// With two CPUs the emulator often hangs hosts that run guests; with one it rarely does.
     fn cpus(self) -> u32 {
         match self {
-            Story::Demo
-            | Story::Guest
-            | Story::Install
-            | Story::InstallStorage
-            | Story::Reboot
-            | Story::FirstBoot
-            | Story::UefiBoot
-            | Story::Uefi
-            | Story::Screen
-            | Story::Import
-            | Story::Netboot
-            | Story::Firmware
-            | Story::Agent
-            | Story::Domains
-            | Story::Outage
-            | Story::Storage => 1,
-            Story::Migrate | Story::MigrateFailures | Story::Plug | Story::Suspend | Story::HostLoss | Story::Storm => {
-                1
-            }
+            Scenario::Demo
+            | Scenario::Guest
+            | Scenario::Install
+            | Scenario::InstallStorage
+            | Scenario::Reboot
+            | Scenario::FirstBoot
+            | Scenario::UefiBoot
+            | Scenario::Uefi
+            | Scenario::Screen
+            | Scenario::Import
+            | Scenario::Netboot
+            | Scenario::Firmware
+            | Scenario::Agent
+            | Scenario::Domains
+            | Scenario::Outage
+            | Scenario::Storage => 1,
+            Scenario::Migrate
+            | Scenario::MigrateFailures
+            | Scenario::Plug
+            | Scenario::Suspend
+            | Scenario::HostLoss
+            | Scenario::Storm => 1,
             // Keeps the timings comparable with earlier measurements.
             _ => 2,
         }
@@ -169,7 +172,7 @@ impl Story {
 
 /// Scenario options.
 #[derive(Debug, Clone, clap::Args)]
-pub struct StoryOptions {
+pub struct ScenarioOptions {
     #[arg(long, value_enum, default_value = "auto")]
     pub accel: AcceleratorChoice,
     /// CPUs per host [default: depends on the scenario].
@@ -189,7 +192,7 @@ pub struct StoryOptions {
     pub fence_devices: bool,
     /// Inject only this fault (scenario `host-loss`).
     #[arg(long, value_enum)]
-    pub blow: Option<host_loss::Blow>,
+    pub blow: Option<host_loss::Fault>,
     /// Run only these comma-separated parts (scenario `domains`).
     #[arg(long, value_enum, value_delimiter = ',')]
     pub parts: Vec<domains::Part>,
@@ -202,8 +205,8 @@ pub struct StoryOptions {
 }
 
 /// Runs scenarios on a fresh lab, then shuts it down.
-pub async fn tell(dir: &LabDir, scenarios: &[Story], options: &StoryOptions) -> Result<()> {
-    let needs = |scenario: &Story| (scenario.system(), options.cpus.unwrap_or(scenario.cpus()));
+pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions) -> Result<()> {
+    let needs = |scenario: &Scenario| (scenario.system(), options.cpus.unwrap_or(scenario.cpus()));
     let first = scenarios.first().context("no scenario given")?;
     let (system, cpus) = needs(first);
     ensure!(
@@ -211,10 +214,10 @@ pub async fn tell(dir: &LabDir, scenarios: &[Story], options: &StoryOptions) -> 
         "these scenarios need different lab configurations"
     );
     let hosts = match (scenarios, &options.parts[..]) {
-        ([Story::Domains], [domains::Part::Multipath]) => 2,
+        ([Scenario::Domains], [domains::Part::Multipath]) => 2,
         _ => scenarios.iter().map(|scenario| scenario.hosts()).max().unwrap_or_default(),
     };
-    let mut stage = stage::Stage::set(dir, hosts, cpus, system, options).await?;
+    let mut stage = stage::Stage::start(dir, hosts, cpus, system, options).await?;
     let mut result = Ok(());
     for scenario in scenarios {
         if scenario != first && result.is_ok() {
@@ -227,47 +230,47 @@ pub async fn tell(dir: &LabDir, scenarios: &[Story], options: &StoryOptions) -> 
             println!("\n{}: ok", name.get_name());
         }
     }
-    stage.leave(result, options.keep).await
+    stage.finish(result, options.keep).await
 }
 
-async fn run_one(stage: &mut stage::Stage, scenario: Story, options: &StoryOptions) -> Result<()> {
+async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &ScenarioOptions) -> Result<()> {
     let runs = |default: u32| options.runs.unwrap_or(default);
     let result = match scenario {
-        Story::Demo => demo::tell(stage).await,
-        Story::Install => install::tell(stage, Extra::None).await,
-        Story::InstallStorage => install::tell(stage, Extra::SharedStorage).await,
-        Story::Reboot => install::tell(stage, Extra::InstallerAndReboot).await,
-        Story::Join => join::tell(stage).await,
-        Story::Guest => first_guest::tell(stage).await,
-        Story::FirstBoot => first_boot::tell(stage, HostId(2), Some(HostId(3))).await,
-        Story::UefiBoot => first_boot::tell(stage, HostId(1), None).await,
-        Story::Uefi => uefi::tell(stage, runs(200)).await,
-        Story::Import => import::tell(stage, options.runs == Some(1)).await,
-        Story::Netboot => netboot::tell(stage).await,
-        Story::Screen => screen::tell(stage, runs(20)).await,
-        Story::Agent => agent::tell(stage).await,
-        Story::Migrate => migrate::tell(stage, runs(10)).await,
-        Story::MigrateFailures => migrate_failures::tell(stage, runs(12)).await,
-        Story::HostLoss => host_loss::tell(stage, runs(20), options.fence_devices, options.blow).await,
-        Story::Storm => storm::tell(stage).await,
-        Story::Plug => plug::tell(stage).await,
-        Story::Suspend => suspend::tell(stage).await,
-        Story::Storage => storage::tell(stage).await,
-        Story::Domains => domains::tell(stage, &options.parts, runs(50)).await,
-        Story::Outage => domains::outage::run(stage).await,
-        Story::Restart => restart::tell(stage, runs(50)).await,
-        Story::Failover => failover::tell(stage, runs(20), options).await,
-        Story::Lease => lease::tell(stage, runs(20)).await,
-        Story::Minority => minority::tell(stage).await,
-        Story::Recover => recover::tell(stage).await,
-        Story::Clocks => clocks::tell(stage).await,
-        Story::Beside => beside::tell(stage, runs(5)).await,
-        Story::Firmware => firmware::tell(stage, runs(5)).await,
-        Story::Poweroff => poweroff::tell(stage, runs(20)).await,
+        Scenario::Demo => demo::run(stage).await,
+        Scenario::Install => install::run(stage, Extra::None).await,
+        Scenario::InstallStorage => install::run(stage, Extra::SharedStorage).await,
+        Scenario::Reboot => install::run(stage, Extra::InstallerAndReboot).await,
+        Scenario::Join => join::run(stage).await,
+        Scenario::Guest => first_guest::run(stage).await,
+        Scenario::FirstBoot => first_boot::run(stage, HostId(2), Some(HostId(3))).await,
+        Scenario::UefiBoot => first_boot::run(stage, HostId(1), None).await,
+        Scenario::Uefi => uefi::run(stage, runs(200)).await,
+        Scenario::Import => import::run(stage, options.runs == Some(1)).await,
+        Scenario::Netboot => netboot::run(stage).await,
+        Scenario::Screen => screen::run(stage, runs(20)).await,
+        Scenario::Agent => agent::run(stage).await,
+        Scenario::Migrate => migrate::run(stage, runs(10)).await,
+        Scenario::MigrateFailures => migrate_failures::run(stage, runs(12)).await,
+        Scenario::HostLoss => host_loss::run(stage, runs(20), options.fence_devices, options.blow).await,
+        Scenario::Storm => storm::run(stage).await,
+        Scenario::Plug => plug::run(stage).await,
+        Scenario::Suspend => suspend::run(stage).await,
+        Scenario::Storage => storage::run(stage).await,
+        Scenario::Domains => domains::run(stage, &options.parts, runs(50)).await,
+        Scenario::Outage => domains::outage::run(stage).await,
+        Scenario::Restart => restart::run(stage, runs(50)).await,
+        Scenario::Failover => failover::run(stage, runs(20), options).await,
+        Scenario::Lease => lease::run(stage, runs(20)).await,
+        Scenario::Minority => minority::run(stage).await,
+        Scenario::Recover => recover::run(stage).await,
+        Scenario::Clocks => clocks::run(stage).await,
+        Scenario::Beside => benchmark::run(stage, runs(5)).await,
+        Scenario::Firmware => firmware::run(stage, runs(5)).await,
+        Scenario::Poweroff => poweroff::run(stage, runs(20)).await,
     };
     match result {
         Ok(()) if options.ignore_flush => anyhow::bail!("the disks ignored FLUSH, but no data loss was detected"),
-        Ok(()) => stage.vmms_are_light().await,
+        Ok(()) => stage.check_vmm_overhead().await,
         result => result,
     }
 }

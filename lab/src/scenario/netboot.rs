@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 
 use super::guest::BOOT_LIMIT;
 use super::stage::Stage;
-use crate::image::run;
+use crate::image;
 use crate::state::HostId;
 
 const HOST: HostId = HostId(1);
@@ -19,7 +19,7 @@ const SERVER: &str = "mkdir -p /tmp/boot && mv /tmp/loader /tmp/boot/loader && h
     printf '%s\\n' 'start ADDRESS' 'end ADDRESS' 'interface br0' 'lease_file /tmp/leases' 'option subnet 255.255.255.0' \
     'siaddr 10.77.0.1' 'boot_file http://10.77.0.1:8080/loader' >/tmp/udhcpd.conf && udhcpd /tmp/udhcpd.conf";
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.form_cluster().await?;
     stage.push(HOST, loader()?.path(), "/tmp/loader").await?;
     stage.sh(HOST, &SERVER.replace("ADDRESS", ADDRESS)).await?;
@@ -29,7 +29,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.quorate(HOST, &[&words[..], &["--nic", "id=lan,bridge=br0"]].concat()).await?;
     let since_ns = stage.now_ns();
     stage.quorate(HOST, &["vm", "start", VM, "--host", &HOST.to_string()]).await?;
-    let banner = stage.console_says(HOST, BANNER, since_ns, BOOT_LIMIT).await?;
+    let banner = stage.wait_for_console(HOST, BANNER, since_ns, BOOT_LIMIT).await?;
     println!("  {HOST} | {}", banner.line.trim());
     stage.quorate(HOST, &["vm", "stop", VM, "--power-off", "--wait"]).await.map(drop)
 }
@@ -38,5 +38,5 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
 fn loader() -> Result<tempfile::NamedTempFile> {
     let image = tempfile::NamedTempFile::new().context("a file for a boot loader")?;
     let mut grub = Command::new("grub-mkimage");
-    run(grub.args(["-O", "i386-pc-pxe", "-p", "/", "-o"]).arg(image.path()).arg("pxe")).map(|_| image)
+    image::run(grub.args(["-O", "i386-pc-pxe", "-p", "/", "-o"]).arg(image.path()).arg("pxe")).map(|_| image)
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{Guest, Shape};
+use super::guest::{Guest, GuestSpec};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
@@ -19,16 +19,16 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const SET_UP: &str = "sh ip addr add 10.77.0.105/24 dev eth0; ip link set eth0 up; \
     echo on-the-new-disk | dd of=/dev/vdb bs=512 conv=sync,fsync; echo set up";
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
-    let shape = Shape { vcpus: stage.cpus.min(2), disks: &["shared1"], address: None, agent: false, lease: true };
+    let shape = GuestSpec { vcpus: stage.cpus.min(2), disks: &["shared1"], address: None, agent: false, lease: true };
     let guest = Guest::define(stage, CLIENT_HOST, "web1", &shape).await?;
     guest.start(stage, CLIENT_HOST, HOMES[0]).await?;
     guest.reaches(stage, CLIENT_HOST, "Up", TIMEOUT).await?;
     wait_for_devices(stage, &guest, &["shared1"], &["lo"]).await?;
 
-    stage.say("hot-plug a disk and a NIC");
+    stage.log_step("hot-plug a disk and a NIC");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "plug", &guest.name, "--disk", DATA, "--nic", NIC, "--wait"]).await?;
     table.seconds("vm hotplug --wait, a disk and a NIC", begun.elapsed().as_secs_f64(), "");
@@ -37,14 +37,14 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     wait_for_ping(stage).await?;
     table.row("guest sees the disk (serial) and the NIC (ping)", "yes", "yes");
 
-    stage.say("no other VM can use the disk");
-    let other = Shape { vcpus: 1, disks: &["shared2"], address: None, agent: false, lease: false };
+    stage.log_step("no other VM can use the disk");
+    let other = GuestSpec { vcpus: 1, disks: &["shared2"], address: None, agent: false, lease: false };
     let other = Guest::define(stage, CLIENT_HOST, "db1", &other).await?;
     let rejected = stage.run(CLIENT_HOST, &["quorate", "vm", "start", &other.name]).await?;
     ensure!(rejected.code != 0, "a disk that another guest has was given away");
     print!("  {}", rejected.stderr);
 
-    stage.say("migrate with both devices");
+    stage.log_step("migrate with both devices");
     stage.quorate(CLIENT_HOST, &["vm", "migrate", &guest.name, "--to", &HOMES[1].to_string(), "--wait"]).await?;
     wait_for_devices(stage, &guest, &["shared1", "shared2"], &["eth0", "lo"]).await?;
     let output = guest.console(stage, CLIENT_HOST, &["sh head -c 15 /dev/vdb; echo"]).await?;
@@ -52,7 +52,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     wait_for_ping(stage).await?;
     table.row("the same after a migration", "yes", "yes");
 
-    stage.say("unplug both devices");
+    stage.log_step("unplug both devices");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "unplug", &guest.name, "shared2", "wan", "--wait"]).await?;
     table.seconds("vm hotunplug --wait", begun.elapsed().as_secs_f64(), "");
@@ -61,7 +61,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     table.row("the disk is another guest's afterwards", "yes", "yes");
     other.stop(stage, CLIENT_HOST).await?;
 
-    stage.say("a missing disk is reported and retried");
+    stage.log_step("a missing disk is reported and retried");
     let missing = "id=late,path=/var/lib/quorate-late.raw";
     stage.quorate(CLIENT_HOST, &["vm", "plug", &guest.name, "--disk", missing]).await?;
     let shown = async || stage.quorate(CLIENT_HOST, &["vm", "show", &guest.name]).await;
@@ -70,7 +70,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     println!("  {}", line.trim());
     stage.quorate(CLIENT_HOST, &["vm", "unplug", &guest.name, "late", "--wait"]).await?;
 
-    stage.say("plug the disk again and migrate back");
+    stage.log_step("plug the disk again and migrate back");
     stage.quorate(CLIENT_HOST, &["vm", "plug", &guest.name, "--disk", DATA, "--wait"]).await?;
     stage.quorate(CLIENT_HOST, &["vm", "migrate", &guest.name, "--to", &HOMES[0].to_string(), "--wait"]).await?;
     wait_for_devices(stage, &guest, &["shared1", "shared2"], &["lo"]).await?;

@@ -18,10 +18,10 @@ const TOKEN: &str = "qrt1.…";
 /// The VM whose console the README opens.
 pub const VM: &str = "web1";
 /// A guest on an emulated host is slow.
-pub const ANSWER_WITHIN: Duration = Duration::from_secs(600);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Types the lines of a section, in order.
-pub async fn tell(stage: &Stage, section: &str) -> Result<()> {
+pub async fn run(stage: &Stage, section: &str) -> Result<()> {
     let mut token = String::new();
     let lines = lines(README, section);
     ensure!(lines.len() > 2, "the README has no command lines under {section:?} any more");
@@ -50,7 +50,7 @@ pub async fn answers(stage: &Stage, via: HostId, number: u32) -> Result<()> {
     let command_line = format!("echo 'echo sum-{number}-$((6*7))' | timeout 20 quorate vm console {VM} --for 5s");
     let sum = format!("sum-{number}-42");
     stage
-        .until(&format!("{VM} responds on its console"), ANSWER_WITHIN, async || {
+        .until(&format!("{VM} responds on its console"), RESPONSE_TIMEOUT, async || {
             Ok(stage.sh(via, &command_line).await?.contains(&sum).then_some(()))
         })
         .await

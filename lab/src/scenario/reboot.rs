@@ -39,7 +39,7 @@ const GUESTS: [(&str, Fate); 5] = [
 ];
 
 pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, table: &mut Table) -> Result<()> {
-    stage.say(&format!("{host} is rebooted under five guests"));
+    stage.log_step(&format!("{host} is rebooted under five guests"));
     let images = Images::current(&stage.dir)?;
     for host in stage.hosts() {
         stage.push(host, &images.guest_kernel, KERNEL).await?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::guest::{Guest, Shape, field};
+use super::guest::{Guest, GuestSpec, field};
 use super::join::knock;
 use super::stage::Stage;
 use super::table::Table;
@@ -17,28 +17,28 @@ const LOST: [HostId; 2] = [HostId(2), HostId(3)];
 const RECOVER_ARGS: [&str; 2] = ["recover", "--all-other-hosts-are-off"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let guest = Guest::define(
         stage,
         SURVIVOR,
         "web1",
-        &Shape { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
+        &GuestSpec { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
     )
     .await?;
     guest.start(stage, SURVIVOR, LOST[0]).await?;
     let epoch = guest.epoch(stage, SURVIVOR).await?;
     stage.quorate(LOST[1], &["host", "set", "host1", "--failure-domain", "rack1"]).await?;
 
-    stage.say("power off two of three hosts");
+    stage.log_step("power off two of three hosts");
     for host in LOST {
         stage.power(host, PowerAction::Off).await?;
     }
     let rejected = stage.try_quorate(SURVIVOR, &["token", "create"]).await?;
     ensure!(rejected.code != 0, "something was committed without a majority");
 
-    stage.say("recover the surviving host");
+    stage.log_step("recover the surviving host");
     let begun = Instant::now();
     let running = stage.try_quorate(SURVIVOR, &RECOVER_ARGS).await?;
     ensure!(running.code != 0 && running.stderr.contains("in use"), "hostd runs: {}", running.stderr);
@@ -59,7 +59,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     stage.hostd_answers(SURVIVOR).await?;
     let since_ns = stage.now_ns();
     guest.reaches(stage, SURVIVOR, "Up", TIMEOUT).await?;
-    stage.console_says(SURVIVOR, "counter", since_ns, TIMEOUT).await?;
+    stage.wait_for_console(SURVIVOR, "counter", since_ns, TIMEOUT).await?;
     table.seconds("first command -> the lost host's guest runs here", begun.elapsed().as_secs_f64(), "");
     ensure!(guest.epoch(stage, SURVIVOR).await? > epoch, "the guest has no new permit");
     let shown = stage.query(SURVIVOR, &["host", "show", "host1"]).await?;
@@ -72,7 +72,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         ensure!(events.contains(kind), "the log has no {kind}");
     }
 
-    stage.say("a lost host returns with its old state and is rejected");
+    stage.log_step("a lost host returns with its old state and is rejected");
     let back_ns = stage.now_ns();
     stage.power(LOST[0], PowerAction::On).await?;
     stage.hostd_answers(LOST[0]).await?;
@@ -84,7 +84,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     ensure!(status["member"]["leader"].is_null(), "the old host has a leader: {status}");
     ensure!(stage.counters(LOST[0], &guest.id, back_ns)?.is_empty(), "its guest runs a second time");
 
-    stage.say("wipe both hosts and join them again");
+    stage.log_step("wipe both hosts and join them again");
     stage.power(LOST[1], PowerAction::On).await?;
     for host in LOST {
         stage.hostd_answers(host).await?;

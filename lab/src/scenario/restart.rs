@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result, ensure};
 use rand::Rng;
 
-use super::guest::{Guest, Shape};
+use super::guest::{Guest, GuestSpec};
 use super::stage::{Counter, Stage, first_line, largest_gap};
 use super::table::Table;
 use crate::state::HostId;
@@ -14,7 +14,7 @@ use crate::state::HostId;
 /// A guest must not notice a hostd restart.
 const GAP_MAX_S: f64 = 1.5;
 
-pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let (via, runner) = (HostId(1), HostId(2));
@@ -22,7 +22,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         stage,
         via,
         "web1",
-        &Shape { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
+        &GuestSpec { vcpus: 1, disks: &["shared1"], address: None, agent: false, lease: true },
     )
     .await?;
     let mut emulator_stops = 0;
@@ -31,7 +31,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         ("kill -9 of hostd", "kill -9 $(cat /run/service/hostd/pid)"),
         ("service hostd restart", "service hostd restart"),
     ] {
-        stage.say(&format!("{name}, under a running guest"));
+        stage.log_step(&format!("{name}, under a running guest"));
         let (gap, from, to) = loop {
             let boots = stage.boots().await.unwrap_or_default();
             match under_a_guest(stage, &guest, via, runner, fault).await {
@@ -46,7 +46,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
         ensure!(gap <= GAP_MAX_S, "{name}: {gap:.2} s between the lines {from} and {to}");
     }
 
-    stage.say(&format!("kill -9 of hostd at {runs} random moments of `vm start`"));
+    stage.log_step(&format!("kill -9 of hostd at {runs} random moments of `vm start`"));
     stage.echo = false;
     let (mut up, mut lost, mut most) = (0, 0, 0);
     while up + lost < runs {
@@ -73,7 +73,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     table.row("most vmm processes seen at once", most.to_string(), "1");
     table.row("starts discarded after an emulator hang", emulator_stops.to_string(), "");
     ensure!(most == 1, "two VMM processes ran for one VM");
-    one_boot_an_epoch(stage)?;
+    check_one_boot_per_epoch(stage)?;
     table.row("boots that wrote the disk under one epoch", "1", "1");
     table.print();
     Ok(())
@@ -178,7 +178,7 @@ fn same_boot(counters: &[Counter]) -> bool {
 }
 
 /// Checks R1 from the disk's writes: one boot per epoch, and boots never interleave.
-pub fn one_boot_an_epoch(stage: &Stage) -> Result<()> {
+pub fn check_one_boot_per_epoch(stage: &Stage) -> Result<()> {
     let writes = stage.writes("shared1")?;
     let stamps: Vec<(u64, &str)> =
         writes.iter().filter_map(|it| it.stamp()).map(|(epoch, boot, _)| (epoch, boot)).collect();

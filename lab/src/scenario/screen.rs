@@ -50,21 +50,21 @@ echo a shell is on the screen >/dev/console
 const CLOCK_MAY_LAG_S: i64 = 5;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     stage.form_cluster().await?;
     let guest = define(stage).await?;
     let begun_ns = stage.now_ns();
     stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &HOMES[0].to_string()]).await?;
-    stage.console_says(HOMES[0], "a shell is on the screen", begun_ns, BOOT_LIMIT).await?;
+    stage.wait_for_console(HOMES[0], "a shell is on the screen", begun_ns, BOOT_LIMIT).await?;
     let mut viewer = Viewer::open(stage, CLIENT_HOST, VM).await?;
     println!("  the VNC client is connected and has {} tiles", viewer.tiles);
-    let beyond_mib = guest.weigh(stage, HOMES[0]).await?;
+    let beyond_mib = guest.measure_vmm_overhead(stage, HOMES[0]).await?;
 
     let (mut waits, mut lags, mut measured) = (Vec::new(), Vec::new(), None);
     for run in 1..=runs {
         let from = guest.home(stage, CLIENT_HOST).await?;
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
-        stage.say(&format!("migration {run} of {runs}, to {to}"));
+        stage.log_step(&format!("migration {run} of {runs}, to {to}"));
         let before = screenshot(stage).await?;
         stage.quorate(CLIENT_HOST, &["vm", "migrate", VM, "--to", &to.to_string(), "--wait"]).await?;
         ensure!(screenshot(stage).await? == before, "the screenshot changed during the migration");
@@ -76,7 +76,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
             viewer.update().await.context("the VNC client got no update after typing")?;
         }
         waits.push(begun.elapsed().as_secs_f64());
-        let console_line = stage.console_says(to, &format!("typed {value} measured "), since_ns, TIMEOUT).await?;
+        let console_line = stage.wait_for_console(to, &format!("typed {value} measured "), since_ns, TIMEOUT).await?;
         println!("  {to} | {}", console_line.line.trim());
         let sums: Vec<&str> = console_line.line.split(' ').filter(|word| word.len() == 64).collect();
         ensure!(sums.len() == 2 && sums[0] != sums[1], "the TPM has measured nothing");

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::StoryOptions;
+use super::ScenarioOptions;
 use super::guest::Guest;
 use super::memory::MOST_BEYOND_RAM_MIB;
 use crate::control::{self, LinkChange, PowerAction, Request};
@@ -88,20 +88,20 @@ pub struct Stage {
 }
 
 impl Stage {
-    pub fn weighed(&self, beyond_ram_mib: f64) {
+    pub fn record_vmm_overhead(&self, beyond_ram_mib: f64) {
         let most = self.beyond_ram_mib.get().map_or(beyond_ram_mib, |most| most.max(beyond_ram_mib));
         self.beyond_ram_mib.set(Some(most));
     }
 
     /// Checks the memory overhead limit. Runs after every scenario.
-    pub async fn vmms_are_light(&self) -> Result<()> {
+    pub async fn check_vmm_overhead(&self) -> Result<()> {
         for host in self.hosts().filter(|_| self.is_formed.get()) {
             // The scenario may have left the host powered off or paused.
             let Ok(listed) = self.query(host, &["vm", "list"]).await else { continue };
             for vm in listed["items"].as_array().context("`vm list` lists nothing")? {
                 if vm["status"] == "Up" && vm["host_name"] == host.to_string() {
                     let name = vm["name"].as_str().context("a VM without a name")?;
-                    Guest::defined(self, host, name).await?.weigh(self, host).await?;
+                    Guest::defined(self, host, name).await?.measure_vmm_overhead(self, host).await?;
                 }
             }
         }
@@ -112,7 +112,7 @@ impl Stage {
     }
 
     /// Brings a fresh lab up.
-    pub async fn set(dir: &LabDir, hosts: u8, cpus: u32, system: System, options: &StoryOptions) -> Result<Stage> {
+    pub async fn start(dir: &LabDir, hosts: u8, cpus: u32, system: System, options: &ScenarioOptions) -> Result<Stage> {
         let config = LabConfig {
             hosts,
             system,
@@ -151,7 +151,7 @@ impl Stage {
     }
 
     /// Shuts the lab down. After a failure, first prints the end of each host's logs.
-    pub async fn leave(self, result: Result<()>, keep: bool) -> Result<()> {
+    pub async fn finish(self, result: Result<()>, keep: bool) -> Result<()> {
         if let Err(error) = &result {
             eprintln!("\nlab: the scenario failed: {error:#}");
             for host in self.hosts() {
@@ -185,12 +185,12 @@ impl Stage {
         usize::from(self.hosts)
     }
 
-    pub fn say(&self, text: &str) {
+    pub fn log_step(&self, text: &str) {
         println!("\n[{:6.1} s] {text}", self.started.elapsed().as_secs_f64());
     }
 
     async fn send(&self, request: Request) -> Result<Value> {
-        control::ask(&self.dir.control_socket(), &request, &mut |_| {}).await
+        control::request(&self.dir.control_socket(), &request, &mut |_| {}).await
     }
 
     /// Changes a host's power state, and waits for the boot after power-on. Power-cycles a host that the emulator hangs
@@ -339,7 +339,7 @@ impl Stage {
                 Ok(None) => None,
                 Err(error) => Some(error),
             };
-            if let Some(host) = self.hosts().find(|host| machine::broke_off(&self.dir, *host)) {
+            if let Some(host) = self.hosts().find(|host| machine::emulator_crashed(&self.dir, *host)) {
                 bail!("{what}: the emulator of {host} crashed (docs/development/lab.md, Limits of the emulator)");
             }
             if Instant::now() > deadline {
@@ -428,7 +428,13 @@ impl Stage {
     }
 
     /// Waits for a console line that holds `text`, at or after `since_ns` of the lab's clock.
-    pub async fn console_says(&self, host: HostId, text: &str, since_ns: u64, limit: Duration) -> Result<ConsoleLine> {
+    pub async fn wait_for_console(
+        &self,
+        host: HostId,
+        text: &str,
+        since_ns: u64,
+        limit: Duration,
+    ) -> Result<ConsoleLine> {
         let what = format!("a guest on {host} prints {text:?}");
         self.until(&what, limit, async || {
             let lines = self.console(host)?;

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::Value;
 
-use super::guest::{Guest, Shape, field};
+use super::guest::{Guest, GuestSpec, field};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
@@ -22,7 +22,7 @@ const GUEST_SIZE: &str = "64M";
 /// The host's longest retry interval, plus a margin.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(75);
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     image(stage, &mut table).await?;
@@ -33,7 +33,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
 
 /// A qcow2 image over a raw one: what the guest writes is in the image, the base is as it was, and `qemu-img` agrees.
 async fn image(stage: &Stage, table: &mut Table) -> Result<()> {
-    stage.say("a guest on a qcow2 image over a base");
+    stage.log_step("a guest on a qcow2 image over a base");
     let here = tempfile::tempdir().context("a directory for images")?;
     let top = here.path().join("top.qcow2");
     qemu_img(here.path(), &["create", "-q", "-f", "raw", "base.raw", GUEST_SIZE])?;
@@ -74,18 +74,18 @@ async fn full(stage: &Stage, table: &mut Table) -> Result<()> {
     let guest = define(stage, "thin", &disk).await?;
     guest.start(stage, CLIENT_HOST, RUNNER).await?;
 
-    stage.say("the file system is full: the guest pauses and the reason is reported");
+    stage.log_step("the file system is full: the guest pauses and the reason is reported");
     write(stage, &guest, 2, 16).await?;
     wait_for_enospc_pause(stage, &guest).await?;
     print!("{}", stage.quorate(HostId(3), &["vm", "show", &guest.name]).await?);
-    stage.say("with more space it resumes automatically");
+    stage.log_step("with more space it resumes automatically");
     stage.sh(RUNNER, &format!("mount -o remount,size=4m {place}")).await?;
     let begun = Instant::now();
     guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
     table.seconds("more space -> Up, by itself", begun.elapsed().as_secs_f64(), "at most 60");
     written(stage, &guest, 2, 16).await?;
 
-    stage.say("`vm resume` resumes it immediately");
+    stage.log_step("`vm resume` resumes it immediately");
     write(stage, &guest, 3, 64).await?;
     wait_for_enospc_pause(stage, &guest).await?;
     stage.sh(RUNNER, &format!("mount -o remount,size=12m {place}")).await?;
@@ -96,13 +96,13 @@ async fn full(stage: &Stage, table: &mut Table) -> Result<()> {
     written(stage, &guest, 3, 64).await?;
     table.row("what it wrote meanwhile, 2 and 3 MiB", "checksums equal", "equal");
 
-    stage.say("pause and resume by the user");
+    stage.log_step("pause and resume by the user");
     stage.quorate(CLIENT_HOST, &["vm", "pause", &guest.name]).await?;
     guest.reaches(stage, CLIENT_HOST, "Paused", RETRY_TIMEOUT).await?;
     stage.quorate(CLIENT_HOST, &["vm", "resume", &guest.name]).await?;
     guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
 
-    stage.say("with `on-error=report` the guest sees the error");
+    stage.log_step("with `on-error=report` the guest sees the error");
     guest.stop(stage, CLIENT_HOST).await?;
     stage.quorate(CLIENT_HOST, &["vm", "change", &guest.name, "--disk", &format!("{disk},on-error=report")]).await?;
     guest.start(stage, CLIENT_HOST, RUNNER).await?;
@@ -117,7 +117,7 @@ async fn full(stage: &Stage, table: &mut Table) -> Result<()> {
 }
 
 async fn define(stage: &Stage, name: &str, disk: &str) -> Result<Guest> {
-    let shape = Shape { vcpus: 1, disks: &[], address: None, agent: false, lease: false };
+    let shape = GuestSpec { vcpus: 1, disks: &[], address: None, agent: false, lease: false };
     let guest = Guest::define(stage, CLIENT_HOST, name, &shape).await?;
     stage.quorate(CLIENT_HOST, &["vm", "change", name, "--disk", disk]).await?;
     Ok(guest)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::fence_device::FenceDevices;
-use super::guest::{Guest, Shape};
+use super::guest::{Guest, GuestSpec};
 use super::stage::Stage;
 use super::table::Table;
 use crate::control::{LinkChange, PowerAction};
@@ -16,7 +16,7 @@ use crate::state::HostId;
 const QUIET_FOR: Duration = Duration::from_secs(60);
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.hosts_are_watched().await?;
     stage.form_cluster().await?;
     let via = stage.leader(HostId(1)).await?;
@@ -28,7 +28,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     FenceDevices::install(stage, via, [switched].into_iter()).await?;
     let mut guests = Vec::new();
     for (name, disk, home) in [("db1", "shared1", waits), ("db2", "shared2", switched)] {
-        let shape = Shape { vcpus: 1, disks: &[disk], address: None, agent: false, lease: true };
+        let shape = GuestSpec { vcpus: 1, disks: &[disk], address: None, agent: false, lease: true };
         let guest = Guest::define(stage, via, name, &shape).await?;
         guest.start(stage, via, home).await?;
         guests.push(guest);
@@ -36,7 +36,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     let [kept, moved] = &guests[..] else { anyhow::bail!("there are two guests") };
     let mut table = Table::default();
 
-    stage.say(&format!("{waits}, {switched} and {voter} are cut off; {switched} has a fence device"));
+    stage.log_step(&format!("{waits}, {switched} and {voter} are cut off; {switched} has a fence device"));
     let (epoch, cut) = (kept.epoch(stage, via).await?, Instant::now());
     for host in [waits, switched, voter] {
         stage.link(host, LinkChange::Cut).await?;
@@ -53,7 +53,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
         kept.name
     );
 
-    stage.say("the network is restored");
+    stage.log_step("the network is restored");
     let healed_ns = stage.now_ns();
     for host in [waits, switched, voter] {
         stage.link(host, LinkChange::Heal).await?;
@@ -66,7 +66,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     table.row("lease only: the guest waits, and resumes when the network is back", "same boot".to_owned(), "same boot");
     stage.hosts_are_up().await?;
 
-    stage.say("fencing is disarmed, and a host loses its power");
+    stage.log_step("fencing is disarmed, and a host loses its power");
     stage.quorate(via, &["fencing", "disarm"]).await?;
     stage.power(waits, PowerAction::Off).await?;
     tokio::time::sleep(QUIET_FOR).await;

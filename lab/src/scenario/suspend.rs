@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{Guest, Shape};
+use super::guest::{Guest, GuestSpec};
 use super::stage::{Counter, Stage};
 use super::table::Table;
 use crate::control::PowerAction;
@@ -18,16 +18,16 @@ const ELSEWHERE: HostId = HostId(3);
 const TIMEOUT: Duration = Duration::from_secs(120);
 const FILES: &str = "ls /var/lib/quorate/asleep";
 
-pub async fn tell(stage: &mut Stage) -> Result<()> {
+pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
-    let shape = Shape { vcpus: stage.cpus.min(2), disks: &[DISK], address: None, agent: false, lease: true };
+    let shape = GuestSpec { vcpus: stage.cpus.min(2), disks: &[DISK], address: None, agent: false, lease: true };
     let guest = Guest::define(stage, CLIENT_HOST, "web1", &shape).await?;
     guest.start(stage, CLIENT_HOST, HOME).await?;
     guest.reaches(stage, CLIENT_HOST, "Up", TIMEOUT).await?;
     let before = counts(stage, &guest, 0).await?;
 
-    stage.say("it is suspended");
+    stage.log_step("it is suspended");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "suspend", &guest.name, "--wait"]).await?;
     table.seconds("vm suspend --wait", begun.elapsed().as_secs_f64(), "");
@@ -35,14 +35,14 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     table.row("its process is gone, a file of its host is there", "yes", "yes");
     let slept_ns = stage.now_ns();
 
-    stage.say("it keeps its disk, cannot resume elsewhere, and cannot be shut down by ACPI");
-    let other = Shape { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: false };
+    stage.log_step("it keeps its disk, cannot resume elsewhere, and cannot be shut down by ACPI");
+    let other = GuestSpec { vcpus: 1, disks: &[DISK], address: None, agent: false, lease: false };
     Guest::define(stage, CLIENT_HOST, "thief", &other).await?;
     assert_rejected(stage, &["vm", "start", "thief"], "web1").await?;
     assert_rejected(stage, &["vm", "start", &guest.name, "--host", &ELSEWHERE.to_string()], "only there").await?;
     assert_rejected(stage, &["vm", "stop", &guest.name], "--power-off").await?;
 
-    stage.say("its host loses its power and comes back");
+    stage.log_step("its host loses its power and comes back");
     stage.power(HOME, PowerAction::Off).await?;
     stage.power(HOME, PowerAction::On).await?;
     stage.hostd_answers(HOME).await?;
@@ -51,7 +51,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     ensure!(guest.status(stage, CLIENT_HOST).await? == "Suspended", "the VM is no longer suspended");
     nothing_runs(stage).await?;
 
-    stage.say("it resumes");
+    stage.log_step("it resumes");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--wait"]).await?;
     table.seconds("vm start --wait of a guest that is suspended", begun.elapsed().as_secs_f64(), "");
@@ -63,7 +63,7 @@ pub async fn tell(stage: &mut Stage) -> Result<()> {
     let output = guest.console(stage, CLIENT_HOST, &["disk-check"]).await?;
     ensure!(output.contains("disk-check ok"), "the disk is not as it was written: {output}");
 
-    stage.say("a power-off discards the saved memory");
+    stage.log_step("a power-off discards the saved memory");
     stage.quorate(CLIENT_HOST, &["vm", "suspend", &guest.name, "--wait"]).await?;
     stage.quorate(CLIENT_HOST, &["vm", "stop", &guest.name, "--power-off"]).await?;
     guest.reaches(stage, CLIENT_HOST, "Down", TIMEOUT).await?;

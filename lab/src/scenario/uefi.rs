@@ -42,16 +42,16 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of samples to boot. Each boot takes seconds.
 const BOOTS: usize = 3;
 
-pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let mut table = Table::default();
     stage.form_cluster().await?;
     let guest = define(stage).await?;
-    stage.say("a guest writes variables continuously");
+    stage.log_step("a guest writes variables continuously");
     let begun_ns = stage.now_ns();
     stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--host", &HOMES[0].to_string()]).await?;
-    stage.console_says(HOMES[0], "variables: 20", begun_ns, BOOT_LIMIT).await?;
+    stage.wait_for_console(HOMES[0], "variables: 20", begun_ns, BOOT_LIMIT).await?;
 
-    stage.say("sample the variables during migrations");
+    stage.log_step("sample the variables during migrations");
     let samples = sample_variables(stage, &guest, runs).await?;
     let values = samples.iter().filter_map(|image| value(image).transpose()).collect::<Result<Vec<_>>>()?;
     ensure!(values.len() == samples.len(), "{} samples have no value", samples.len() - values.len());
@@ -61,18 +61,18 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
     ensure!(changes >= values.len() / 10, "the value changed only {changes} times: nothing was seen");
     table.row("  that differ from the previous one", changes.to_string(), "");
 
-    stage.say("writes continue on the target host");
+    stage.log_step("writes continue on the target host");
     let disk = stage.dir.shared_disk(VARIABLES);
     let before = value(&image(&disk)?)?;
     let changed = async || Ok((value(&image(&disk)?)? != before).then_some(()));
     stage.until("the variable has another value", BOOT_LIMIT, changed).await?;
 
-    stage.say("boot some of the samples");
+    stage.log_step("boot some of the samples");
     for image in samples.iter().step_by((samples.len() / BOOTS).max(1)) {
         boots(&stage.dir.shared_disk(ROOT_DISK), image).await?;
     }
 
-    stage.say("the host loses its power, and the guest boots elsewhere");
+    stage.log_step("the host loses its power, and the guest boots elsewhere");
     let lost = guest.home(stage, CLIENT_HOST).await?;
     stage.power(lost, PowerAction::Off).await?;
     let image = image(&stage.dir.shared_disk(VARIABLES))?;
@@ -90,7 +90,7 @@ pub async fn tell(stage: &mut Stage, runs: u32) -> Result<()> {
             Ok(guest.home(stage, CLIENT_HOST).await.ok().filter(|home| *home != lost))
         })
         .await?;
-    stage.console_says(elsewhere, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
+    stage.wait_for_console(elsewhere, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
     let now = value(&self::image(&stage.dir.shared_disk(VARIABLES))?)?;
     ensure!(now == Some(left), "the variable was {left:?} and is {now:?}");
     table.row("its value after the loss", format!("{left:?}"), "as before");
@@ -121,7 +121,7 @@ async fn sample_variables(stage: &Stage, guest: &Guest, runs: u32) -> Result<Vec
         let move_it = async {
             stage.quorate(CLIENT_HOST, &["vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait"]).await?;
             let since_ns = stage.now_ns();
-            stage.console_says(to, "variables: ", since_ns, BOOT_LIMIT).await
+            stage.wait_for_console(to, "variables: ", since_ns, BOOT_LIMIT).await
         };
         tokio::pin!(move_it);
         loop {

@@ -17,7 +17,7 @@ impl Machine {
         let dpkg_query = "while [ $# -gt 1 ]; do shift; done\n\
             sed -n \"s/^$1 /install ok installed|/p\" installed | grep .";
         // The stub installs every requested package except the one in `UNKNOWN`.
-        let apt_get = "echo \"$*\" >>asked\ncase \" $* \" in *' install '*) ;; *) exit 0 ;; esac\n\
+        let apt_get = "echo \"$*\" >>apt-calls\ncase \" $* \" in *' install '*) ;; *) exit 0 ;; esac\n\
             case \" $* \" in *bookworm-backports*) version=10.0 ;; *) version=7.2 ;; esac\n\
             for word; do case $word in -*|*-backports|install|$UNKNOWN) ;; *) echo \"$word 1:$version\" ;; esac; done >>installed";
         for (program, does) in
@@ -51,7 +51,7 @@ impl Machine {
     }
 
     fn installs(&self) -> Vec<String> {
-        self.read("asked").lines().filter(|line| line.contains("install ")).map(str::to_owned).collect()
+        self.read("apt-calls").lines().filter(|line| line.contains("install ")).map(str::to_owned).collect()
     }
 }
 

@@ -51,7 +51,7 @@ pub async fn run(stage: &Stage) -> Result<()> {
 
 async fn interrupt_network(stage: &Stage) -> Result<()> {
     let since = stage.sh(SERVER, "date +%s").await?;
-    stage.say(&format!("all links are down for {} s", OUTAGE.as_secs()));
+    stage.log_step(&format!("all links are down for {} s", OUTAGE.as_secs()));
     for host in stage.hosts() {
         stage.link(host, LinkChange::Cut).await?;
     }

@@ -17,26 +17,26 @@ const JOBS: usize = 100;
 const TIMEOUT: Duration = Duration::from_secs(400);
 
 #[derive(Debug, Clone, Copy)]
-enum Blow {
+enum Fault {
     Paused,
     Cut,
     Off,
 }
 
-pub async fn tell(stage: &Stage) -> Result<()> {
+pub async fn run(stage: &Stage) -> Result<()> {
     let mut table = Table::default();
-    for blow in [Blow::Paused, Blow::Cut, Blow::Off] {
+    for blow in [Fault::Paused, Fault::Cut, Fault::Off] {
         table.row(&format!("SPM {blow:?}"), lose(stage, blow).await?, "each job once");
     }
     table.print();
     Ok(())
 }
 
-async fn set_fault(stage: &Stage, host: HostId, blow: Blow, begins: bool) -> Result<()> {
+async fn set_fault(stage: &Stage, host: HostId, blow: Fault, begins: bool) -> Result<()> {
     match blow {
-        Blow::Paused => stage.power(host, if begins { PowerAction::Pause } else { PowerAction::Resume }).await,
-        Blow::Cut => stage.link(host, if begins { LinkChange::Cut } else { LinkChange::Heal }).await,
-        Blow::Off => stage.power(host, if begins { PowerAction::Off } else { PowerAction::On }).await,
+        Fault::Paused => stage.power(host, if begins { PowerAction::Pause } else { PowerAction::Resume }).await,
+        Fault::Cut => stage.link(host, if begins { LinkChange::Cut } else { LinkChange::Heal }).await,
+        Fault::Off => stage.power(host, if begins { PowerAction::Off } else { PowerAction::On }).await,
     }
 }
 
@@ -68,7 +68,7 @@ pub async fn fence_from(stage: &Stage, via: HostId, host: HostId) -> Result<()> 
     stage.until("it is fenced", TIMEOUT, async || stage.sh(via, &fence).await.map(|_| Some(()))).await
 }
 
-async fn lose(stage: &Stage, blow: Blow) -> Result<String> {
+async fn lose(stage: &Stage, blow: Fault) -> Result<String> {
     let (victim, before) = holder(stage).await?;
     script(stage, SERVER, &format!("jobs order {blow:?} {JOBS}")).await?;
     set_fault(stage, victim, blow, true).await?;

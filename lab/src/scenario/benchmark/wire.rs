@@ -45,7 +45,7 @@ impl Wire {
     }
 
     /// Sends a request and returns its result. Requests are sequential, so one ID suffices.
-    pub fn ask(&mut self, mut request: Value) -> Result<Value> {
+    pub fn request(&mut self, mut request: Value) -> Result<Value> {
         request["id"] = ID.into();
         self.writer.write_all(format!("{request}\n").as_bytes()).with_context(|| format!("send {request}"))?;
         let (_, mut response) = self.wait(&format!("the answer to {request}"), |message| message["id"] == ID)?;
@@ -145,7 +145,7 @@ mod tests {
         let (_directory, socket) =
             program("{\"event\":\"STOP\"}\n{\"id\":7,\"return\":{\"status\":\"active\"}}\n{\"event\":\"RESUME\"}\n");
         let mut wire = Wire::connect(&socket).expect("a connection");
-        let response = wire.ask(json!({"execute": "query-migrate"})).expect("an answer");
+        let response = wire.request(json!({"execute": "query-migrate"})).expect("an answer");
         assert_eq!(response["status"], "active");
         let (resumed, _) = wire.wait("RESUME", |message| message["event"] == "RESUME").expect("an event");
         let (stopped, _) = wire.wait("STOP", |message| message["event"] == "STOP").expect("an event");

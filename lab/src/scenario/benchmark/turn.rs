@@ -12,11 +12,11 @@ use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::json;
 
 use super::console::{Keyboard, Log, finished};
+use super::devices::{Disk, Tap};
 use super::figures::{Figures, Measure};
 use super::guest::{self, PROGRAM_AT_MIB};
-use super::moving::move_guest;
+use super::migration::move_guest;
 use super::peer::{self, Order, Peer, RAM_MIB};
-use super::place::{Disk, Tap};
 use super::wire::Wire;
 use crate::scenario::memory::{BeyondRam, beyond_ram};
 
@@ -46,7 +46,7 @@ impl Running {
     fn start(peer: Peer, order: &Order<'_>) -> Result<Running> {
         std::fs::create_dir_all(order.directory).context("make the program's directory")?;
         let mut command: Command = peer.command(order)?;
-        let output = File::create(order.directory.join("said")).context("create the output file")?;
+        let output = File::create(order.directory.join("output")).context("create the output file")?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let started = Instant::now();
         let child = command.spawn().with_context(|| format!("start {command:?}"))?;
@@ -65,7 +65,7 @@ impl Drop for Running {
 pub fn take(options: &TurnOptions) -> Result<String> {
     let directory = Path::new(DIRECTORY);
     let taken = measured(options, directory);
-    let output = |name: &str| std::fs::read_to_string(directory.join(name).join("said")).unwrap_or_default();
+    let output = |name: &str| std::fs::read_to_string(directory.join(name).join("output")).unwrap_or_default();
     let figures = taken.with_context(|| format!("{:?}: {}{}", options.peer, output("first"), output("second")))?;
     Ok(serde_json::to_string(&figures)?)
 }
@@ -95,7 +95,7 @@ fn measured(options: &TurnOptions, directory: &Path) -> Result<Figures> {
 
     if peer == Peer::Vmm {
         // Like hostd's periodic request, this makes the VMM release its boot-only memory.
-        Wire::connect(&peer::control(&first))?.ask(json!({"method": "metrics"}))?;
+        Wire::connect(&peer::control(&first))?.request(json!({"method": "metrics"}))?;
     }
     log.until(AT_REST, &mut source.child)?;
     let beyond = memory_of(source.child.id())?;

@@ -2,14 +2,14 @@
 //!
 //! This module schedules the turns from outside the host. [`turn`] runs inside it, starts the program and prints
 //! [`figures`]. Both programs get the same kernel, command line, memory, disk and tap ([`peer`]). [`guest`] runs inside
-//! the guest, and [`moving`] migrates it to a second process.
+//! the guest, and [`migration`] migrates it to a second process.
 
 mod console;
+mod devices;
 mod figures;
 pub mod guest;
-mod moving;
+mod migration;
 mod peer;
-mod place;
 pub mod turn;
 mod wire;
 
@@ -38,7 +38,7 @@ const TRIES: u32 = 4;
 /// Failed turns per program.
 type Broken = BTreeMap<&'static str, u32>;
 
-pub async fn tell(stage: &mut Stage, rounds: u32) -> Result<()> {
+pub async fn run(stage: &mut Stage, rounds: u32) -> Result<()> {
     let (mut turns, mut broken) = (Vec::new(), BTreeMap::new());
     let result = take_turns(stage, rounds, &mut turns, &mut broken).await;
     println!("\n{}", figures::table(&turns));
@@ -49,7 +49,7 @@ pub async fn tell(stage: &mut Stage, rounds: u32) -> Result<()> {
     let most = turns.iter().filter(|turn| turn.peer == Peer::Vmm).filter_map(|turn| turn.figures.get(&Measure::PssMib));
     let most = most.copied().fold(0.0, f64::max);
     ensure!(most > 0.0, "no VMM memory measurement");
-    stage.weighed(most);
+    stage.record_vmm_overhead(most);
     Ok(())
 }
 
@@ -60,7 +60,7 @@ async fn take_turns(stage: &Stage, rounds: u32, turns: &mut Vec<Turn>, broken: &
             let mut order = Peer::ALL;
             order.rotate_left(round as usize % Peer::ALL.len());
             for peer in order {
-                stage.say(&format!("round {} of {rounds}: {} with {vcpus} vCPUs", round + 1, peer.name()));
+                stage.log_step(&format!("round {} of {rounds}: {} with {vcpus} vCPUs", round + 1, peer.name()));
                 match take_turn(stage, peer, vcpus, broken).await? {
                     Some(figures) => {
                         println!("  {}", figures::line(&figures));

@@ -21,20 +21,20 @@ const QEMU_LIMIT: Duration = Duration::from_secs(240);
 /// A pipe's usual size.
 const PIPE_BYTES: usize = 64 << 10;
 
-pub struct Moved {
+pub struct MigrationTimes {
     pub total: Duration,
     pub downtime: Duration,
 }
 
 /// The directories identify the two ends. Times are taken when the programs' events arrive here.
-pub fn move_guest(peer: Peer, from: &Path, to: &Path) -> Result<Moved> {
+pub fn move_guest(peer: Peer, from: &Path, to: &Path) -> Result<MigrationTimes> {
     match peer {
         Peer::Vmm => vmm(from, to),
         Peer::Pc | Peer::Q35 | Peer::Microvm => qemu(from, to),
     }
 }
 
-fn vmm(from: &Path, to: &Path) -> Result<Moved> {
+fn vmm(from: &Path, to: &Path) -> Result<MigrationTimes> {
     let (source, target) = (peer::control(from), peer::control(to));
     let (mut source_wire, mut target_wire) = (Wire::connect(&source)?, Wire::connect(&target)?);
     let notice = |name: &'static str| move |message: &Value| message["notice"] == name;
@@ -48,10 +48,10 @@ fn vmm(from: &Path, to: &Path) -> Result<Moved> {
     // The target ends the connection when all is in its place.
     std::io::copy(&mut into, &mut std::io::sink()).context("hear the target")?;
     let marker = peer::started_marker(to, EPOCHS[1]);
-    target_wire.ask(json!({"method": "run", "params": {"epoch": EPOCHS[1], "started_marker": marker}}))?;
+    target_wire.request(json!({"method": "run", "params": {"epoch": EPOCHS[1], "started_marker": marker}}))?;
     let (resumed, _) = target_wire.wait("the guest to resume", notice("resumed"))?;
     let (paused, _) = source_wire.wait("the guest's stop", notice("paused"))?;
-    Ok(Moved { total: resumed - begun, downtime: resumed - paused })
+    Ok(MigrationTimes { total: resumed - begun, downtime: resumed - paused })
 }
 
 /// Two QEMU processes connect directly, so splice to avoid an extra copy for the VMM.
@@ -68,27 +68,27 @@ fn carry(from: &UnixStream, to: &UnixStream) -> std::io::Result<()> {
     }
 }
 
-fn qemu(from: &Path, to: &Path) -> Result<Moved> {
+fn qemu(from: &Path, to: &Path) -> Result<MigrationTimes> {
     let (mut source, mut target) = (Wire::connect(&peer::control(from))?, Wire::connect(&peer::control(to))?);
     let event = |name: &'static str| move |message: &Value| message["event"] == name;
     for wire in [&mut source, &mut target] {
-        wire.ask(json!({"execute": "qmp_capabilities"}))?;
+        wire.request(json!({"execute": "qmp_capabilities"}))?;
     }
     let limits = json!({"downtime-limit": DOWNTIME_MS, "max-bandwidth": QEMU_BYTES_PER_SECOND});
-    source.ask(json!({"execute": "migrate-set-parameters", "arguments": limits}))?;
+    source.request(json!({"execute": "migrate-set-parameters", "arguments": limits}))?;
 
     let begun = Instant::now();
     let uri = format!("unix:{}", peer::incoming(to).display());
-    source.ask(json!({"execute": "migrate", "arguments": {"uri": uri}}))?;
+    source.request(json!({"execute": "migrate", "arguments": {"uri": uri}}))?;
     until_sent(&mut source, begun)?;
     let (resumed, _) = target.wait("the guest to resume", event("RESUME"))?;
     let (paused, _) = source.wait("the guest's stop", event("STOP"))?;
-    Ok(Moved { total: resumed - begun, downtime: resumed - paused })
+    Ok(MigrationTimes { total: resumed - begun, downtime: resumed - paused })
 }
 
 fn until_sent(source: &mut Wire, begun: Instant) -> Result<()> {
     loop {
-        let state = source.ask(json!({"execute": "query-migrate"}))?;
+        let state = source.request(json!({"execute": "query-migrate"}))?;
         match state["status"].as_str() {
             Some("completed") => return Ok(()),
             Some("failed" | "cancelled") => bail!("QEMU gave the migration up: {state}"),
