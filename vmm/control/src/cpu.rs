@@ -137,7 +137,7 @@ impl CpuConfig {
         let product = u64::from(sockets) * u64::from(cores) * u64::from(threads);
         if product != u64::from(vcpus) {
             let why = format!(
-                "{sockets} sockets x {cores} cores x {threads} threads are {product} processors, but vcpus is {vcpus}"
+                "{sockets} sockets x {cores} cores x {threads} threads are {product} vCPUs, but vcpus is {vcpus}"
             );
             return Err(invalid("cpu", why));
         }

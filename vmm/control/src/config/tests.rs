@@ -111,8 +111,8 @@ fn invalid_cpu_topology_is_rejected() {
         VmmConfig::parse(config.to_string().as_bytes()).unwrap_err().to_string()
     };
     let three = error_for(4, json!({"sockets": 1, "cores": 3, "threads": 1}));
-    assert!(three.contains("1 sockets x 3 cores x 1 threads are 3 processors, but vcpus is 4"), "{three}");
-    assert!(error_for(4, json!({"sockets": 0, "cores": 4, "threads": 1})).contains("are 0 processors"));
+    assert!(three.contains("1 sockets x 3 cores x 1 threads are 3 vCPUs, but vcpus is 4"), "{three}");
+    assert!(error_for(4, json!({"sockets": 0, "cores": 4, "threads": 1})).contains("are 0 vCPUs"));
     assert!(error_for(1, json!({"sockets": 65535, "cores": 65535, "threads": 65535})).contains("281462092005375"));
     let gaps = error_for(201, json!({"sockets": 67, "cores": 3, "threads": 1}));
     assert!(gaps.contains("APIC id 266, above 254"), "{gaps}");
