@@ -319,7 +319,7 @@ impl Guest {
     }
 
     /// Disables the write checks, because the device's buffers no longer come from the driver.
-    pub fn trust_nobody(&mut self) {
+    pub fn disable_write_checks(&mut self) {
         self.untracked = true;
     }
 

@@ -60,7 +60,7 @@ impl Machine {
         let (msi, io_events, ejected) = (FakeMsi::new(), FakeIoEvents::new(), Arc::<Ejected>::default());
         let mut topology = Topology::new(map.clone(), msi.clone()).expect("the map is one");
         let events: Arc<Ejected> = Arc::clone(&ejected);
-        topology.tell(events);
+        topology.set_slot_events(events);
         let (mut devices, mut functions) = (BTreeMap::new(), BTreeMap::new());
         for slot in SLOTS {
             if !occupied.contains(&slot) {

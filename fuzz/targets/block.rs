@@ -322,7 +322,7 @@ impl Disk {
             assert_eq!(SavedBlock::of(&self.geometry, &again.pending), moved, "a restored state is saved unchanged");
             if !is_same {
                 // The requests did not come from the driver, so their buffers are not tracked.
-                self.guest.trust_nobody();
+                self.guest.disable_write_checks();
             }
         } else {
             self.needs_reset = true;

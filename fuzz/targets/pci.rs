@@ -106,7 +106,7 @@ fn act(machine: &mut Machine, tag: u8, mut fields: Fields) {
             let slot = SLOTS[usize::from(fields.u8()) % SLOTS.len()];
             match fields.u8() % 3 {
                 0 => machine.insert(slot),
-                1 => machine.bus.ask_removal(slot).expect("there is a port"),
+                1 => machine.bus.request_removal(slot).expect("there is a port"),
                 _ => machine.take_out(slot),
             }
         }
@@ -210,7 +210,15 @@ fn samples() -> Vec<Vec<u8>> {
             step(RESET),
             slot(2, 2),
         ],
-        vec![start(0), device(0, 129), bar(0, 20, write_1, 0), device(0, 200), bar(0, 20, 0, 0), start(0), step(MIGRATE)],
+        vec![
+            start(0),
+            device(0, 129),
+            bar(0, 20, write_1, 0),
+            device(0, 200),
+            bar(0, 20, 0, 0),
+            start(0),
+            step(MIGRATE),
+        ],
         // The window into the BAR.
         vec![(PORTS, vec![0xa4, 0, 1, 0x80, 4, 5, 20]), (PORTS, vec![0x10, 0, 1, 0x80, 4, 5, 255, 255, 255, 255])],
         // Both sides of the end of the table of vectors.

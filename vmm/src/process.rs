@@ -370,7 +370,7 @@ fn open_variables(
 ) -> Result<Option<Arc<Variables>>, PrepareError> {
     let (Some(config), Boot::Firmware(firmware)) = (config.variables().cloned(), boot) else { return Ok(None) };
     let files = match files.remove(&config.id) {
-        Some(handed) => DiskFiles::handed(&config, handed, Host::ask_for_files(notify))?,
+        Some(handed) => DiskFiles::handed(&config, handed, Host::file_requester(notify))?,
         None => DiskFiles::by_path(),
     };
     let (gate, faults) = (Arc::clone(gate), Arc::clone(faults));

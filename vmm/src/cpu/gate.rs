@@ -76,7 +76,7 @@ struct Threads {
     running: Vec<ThreadId>,
     parked: usize,
     /// Generation counter, incremented each time work is queued for the vCPU threads.
-    errands: u64,
+    work_generation: u64,
     /// Notifiers of the device threads that wait for the gate to open.
     notifiers: Vec<Weak<EventNotifier>>,
     clock: RunClock,
@@ -112,7 +112,7 @@ pub struct Ticket<'a> {
     gate: &'a RunGate,
     thread: ThreadId,
     /// The last work generation that this thread has seen.
-    errands: Cell<u64>,
+    work_generation: Cell<u64>,
     /// Whether this thread has been parked while the guest was paused.
     was_paused: Cell<bool>,
 }
@@ -141,13 +141,19 @@ impl RunGate {
         let thread = ThreadId::current();
         let mut threads = self.threads();
         threads.running.push(thread);
-        Ticket { gate: self, thread, errands: Cell::new(threads.errands), was_paused: Cell::new(false) }
+        Ticket { gate: self, thread, work_generation: Cell::new(threads.work_generation), was_paused: Cell::new(false) }
     }
 
     /// Makes each thread that is parked, or that arrives while the gate is closed, run its queued work once.
-    pub fn send_on_errands(&self) {
-        self.threads().errands += 1;
+    pub fn wake_for_work(&self) {
+        self.threads().work_generation += 1;
         self.changed.notify_all();
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `wake_for_work`")]
+    pub fn send_on_errands(&self) {
+        self.wake_for_work();
     }
 
     /// Sets a stop reason and kicks the vCPUs. Does not block.
@@ -235,7 +241,7 @@ impl Ticket<'_> {
             if self.gate.lets_vcpus_pass() {
                 break Passage::Enter;
             }
-            if self.errands.replace(threads.errands) != threads.errands {
+            if self.work_generation.replace(threads.work_generation) != threads.work_generation {
                 break Passage::Errand;
             }
             threads = self.gate.changed.wait(threads).unwrap_or_else(PoisonError::into_inner);
@@ -338,7 +344,7 @@ mod tests {
             std::thread::yield_now();
         }
         for _ in 0..3 {
-            gate.send_on_errands();
+            gate.wake_for_work();
             assert_eq!(passage_rx.recv().unwrap(), Passage::Errand);
             assert!(gate.wait_parked(Instant::now() + Duration::from_secs(20)));
             assert!(passage_rx.try_recv().is_err());

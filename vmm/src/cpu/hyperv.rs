@@ -91,16 +91,22 @@ fn has(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
 }
 
 fn advertises(guest_cpuid: &Leaves, (_, function, register, bit): &Feature) -> bool {
-    is_told(guest_cpuid) && guest_cpuid.value(*function, 0, *register) >> bit & 1 == 1
+    is_exposed(guest_cpuid) && guest_cpuid.value(*function, 0, *register) >> bit & 1 == 1
 }
 
 /// Whether this guest CPUID advertises Hyper-V.
-pub fn is_told(guest_cpuid: &Leaves) -> bool {
+pub fn is_exposed(guest_cpuid: &Leaves) -> bool {
     guest_cpuid.value(INTERFACE, 0, Eax) == IS_HV1
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `is_exposed`")]
+pub fn is_told(guest_cpuid: &Leaves) -> bool {
+    is_exposed(guest_cpuid)
+}
+
 /// Adds the enlightenments that KVM supports to a guest's CPUID. Returns it unchanged if there are none.
-pub fn tell(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
+pub fn expose(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
     let features: Vec<&Feature> = ENLIGHTENMENTS.iter().filter(|feature| has(supported, feature)).collect();
     if features.is_empty() {
         return guest_cpuid;
@@ -126,9 +132,15 @@ pub fn tell(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
     leaves
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `expose`")]
+pub fn tell(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
+    expose(guest_cpuid, supported)
+}
+
 /// Removes the Hyper-V leaves from a guest's CPUID and moves KVM's leaves back to their default base.
 pub fn without(guest_cpuid: &Leaves) -> Leaves {
-    if !is_told(guest_cpuid) {
+    if !is_exposed(guest_cpuid) {
         return guest_cpuid.clone();
     }
     let others = guest_cpuid.0.iter().filter(|leaf| !(VENDOR..VENDOR + KVM_LEAF_OFFSET).contains(&leaf.function));

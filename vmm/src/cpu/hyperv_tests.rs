@@ -4,7 +4,7 @@ use vmm_control::{CpuConfig, CpuModel};
 
 use kvm_bindings::{KVM_EXIT_HYPERV_HCALL, KVM_EXIT_HYPERV_SYNIC, kvm_hyperv_exit};
 
-use super::hyperv::{follows_clock, is_state, is_told, missing, order, state, tell, without, writes_to};
+use super::hyperv::{expose, follows_clock, is_exposed, is_state, missing, order, state, without, writes_to};
 use super::leaves::{HYPERV, Leaf, Leaves, Register};
 use super::model_tests::host;
 use super::{cpuid, model, msr};
@@ -34,7 +34,7 @@ fn plain() -> Leaves {
 }
 
 fn windows() -> Leaves {
-    tell(plain(), &supported())
+    expose(plain(), &supported())
 }
 
 #[test]
@@ -70,23 +70,23 @@ fn windows_gets_the_expected_leaves() {
     let cpu = CpuConfig::of(CpuModel::X86_64V3, 2);
     for vcpu in 0..2 {
         let vcpu_leaves = cpuid::for_vcpu(&guest_cpuid, cpu, vcpu);
-        assert!(is_told(&vcpu_leaves));
+        assert!(is_exposed(&vcpu_leaves));
         assert!(Leaves::from(&vcpu_leaves.to_kvm().unwrap()).0.iter().all(|leaf| leaf.function < HYPERV));
     }
 }
 
 #[test]
 fn other_guests_get_only_kvm_leaves() {
-    assert!(!is_told(&plain()) && state().all(|register| !msr::is_told(register, &plain())));
+    assert!(!is_exposed(&plain()) && state().all(|register| !msr::is_exposed(register, &plain())));
     let host_model = model::leaves(CpuModel::Host, &supported(), 39).unwrap();
     let given = Leaves::from(&host_model.to_kvm().unwrap());
-    assert!(!is_told(&given) && given.0.iter().all(|leaf| leaf.function < HYPERV));
+    assert!(!is_exposed(&given) && given.0.iter().all(|leaf| leaf.function < HYPERV));
 }
 
 #[test]
 fn nothing_is_advertised_without_host_support() {
     let old = host("GenuineIntel");
-    assert_eq!(tell(plain(), &old), plain());
+    assert_eq!(expose(plain(), &old), plain());
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn guest_migrates_only_to_hosts_with_its_enlightenments() {
     // A guest can migrate to a host with more enlightenments.
     let mut less = here.clone();
     less.entry(HYPERV | 4, 0).eax &= !(1 << 10);
-    processor::check(&tell(plain(), &less), &here).unwrap();
+    processor::check(&expose(plain(), &less), &here).unwrap();
     assert_eq!(missing(&guest_cpuid, &less), ["hv_cluster_ipi"]);
     let error = processor::check(&guest_cpuid, &less).unwrap_err();
     assert_eq!(error, ProcessorError::HyperV { missing: vec!["hv_cluster_ipi"] });
@@ -117,7 +117,7 @@ fn guest_migrates_only_to_hosts_with_its_enlightenments() {
 #[test]
 fn state_msrs_are_saved_and_command_msrs_are_not() {
     let guest_cpuid = windows();
-    let saved = |register| msr::is_told(register, &guest_cpuid);
+    let saved = |register| msr::is_exposed(register, &guest_cpuid);
     for (register, is_saved, what) in [
         (0x4000_0000, true, "guest OS ID"),
         (0x4000_0001, true, "hypercall page"),

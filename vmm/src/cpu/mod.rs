@@ -1,11 +1,10 @@
 //! Guest vCPUs: their features ([`model`], [`cpuid`], [`msr`], and [`hyperv`] for Windows), initial registers
 //! ([`regs`]) and threads ([`vcpu`]).
 //!
-//! All vCPU threads pass one gate ([`gate`]) before each guest entry, and run queued work ([`errand`]) while parked at
+//! All vCPU threads pass one gate ([`gate`]) before each guest entry, and run queued work ([`work`]) while parked at
 //! it. [`report`] describes the host's CPU capabilities to the cluster.
 
 pub mod cpuid;
-pub mod errand;
 pub mod gate;
 pub mod hyperv;
 pub mod leaves;
@@ -16,6 +15,13 @@ pub mod report;
 pub mod shadow_stack;
 pub mod sregs;
 pub mod vcpu;
+pub mod work;
+
+#[doc(hidden)]
+#[deprecated(note = "use `work`")]
+pub mod errand {
+    pub use super::work::{WorkItem as Errand, WorkQueue as Errands};
+}
 
 #[cfg(test)]
 mod cpuid_tests;

@@ -73,7 +73,7 @@ fn enable_fast_strings(vcpu: &VcpuFd) -> Result<(), KvmError> {
 /// Sets IA32_ARCH_CAPABILITIES from the guest's CPUID. KVM defaults to the host's value, which exceeds what a named
 /// model guarantees.
 pub fn set_capabilities(vcpu: &VcpuFd, guest_cpuid: &Leaves) -> Result<(), KvmError> {
-    match is_told(ARCH_CAPABILITIES, guest_cpuid) {
+    match is_exposed(ARCH_CAPABILITIES, guest_cpuid) {
         true => set(vcpu, ARCH_CAPABILITIES, guest_cpuid.arch_capabilities()),
         false => Ok(()),
     }
@@ -117,14 +117,20 @@ const FEATURE_GATED_MSRS: &[(RangeInclusive<u32>, Option<CpuidBit>)] = &[
 ];
 
 /// Whether an MSR is part of the state of a guest with this CPUID.
-pub fn is_told(index: u32, guest_cpuid: &Leaves) -> bool {
+pub fn is_exposed(index: u32, guest_cpuid: &Leaves) -> bool {
     if hyperv::REGISTERS.contains(&index) {
-        return hyperv::is_told(guest_cpuid) && hyperv::is_state(index);
+        return hyperv::is_exposed(guest_cpuid) && hyperv::is_state(index);
     }
     let with = FEATURE_GATED_MSRS.iter().find(|(indices, _)| indices.contains(&index));
     with.is_none_or(|(_, feature)| {
         feature.is_some_and(|(function, register, bit)| guest_cpuid.value(function, 0, register) >> bit & 1 == 1)
     })
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `is_exposed`")]
+pub fn is_told(index: u32, guest_cpuid: &Leaves) -> bool {
+    is_exposed(index, guest_cpuid)
 }
 
 /// The MSRs that can hold guest state on this KVM: all that it lists, so that those of newer versions are included, and
@@ -212,13 +218,13 @@ mod tests {
     #[test]
     fn gated_msr_is_saved_only_with_its_feature() {
         let mut guest_cpuid = Leaves::default();
-        let all = |guest_cpuid: &Leaves| [0x10a, 0x480, 0xc000_0104].map(|index| is_told(index, guest_cpuid));
+        let all = |guest_cpuid: &Leaves| [0x10a, 0x480, 0xc000_0104].map(|index| is_exposed(index, guest_cpuid));
         assert_eq!(all(&guest_cpuid), [false; 3]);
         guest_cpuid.entry(0x7, 0).edx = 1 << 29;
         guest_cpuid.entry(0x1, 0).ecx = 1 << 5;
         guest_cpuid.entry(0x8000_0001, 0).ecx = 1 << 2;
         assert_eq!(all(&guest_cpuid), [true; 3]);
-        assert!(!is_told(0x345, &guest_cpuid) && !is_told(0x4000_0002, &guest_cpuid));
+        assert!(!is_exposed(0x345, &guest_cpuid) && !is_exposed(0x4000_0002, &guest_cpuid));
     }
 
     #[test]
@@ -229,7 +235,7 @@ mod tests {
         let counters = (0xc001_0000..=0xc001_0007).chain(0xc001_0200..=0xc001_020b).chain(0xc000_0300..=0xc000_0302);
         let others = [0x10, 0xc000_0081, 0x6a0, 0x6a2, 0x6a7, 0x48, 0xc001_011f, 0xc001_0117, 0x140];
         for index in counters.chain(others).chain(MTRRS).chain(KVM_PV_MSRS) {
-            assert!(is_told(index, &nothing), "{index:#x}");
+            assert!(is_exposed(index, &nothing), "{index:#x}");
         }
     }
 }

@@ -14,8 +14,14 @@ ioctl_iow_nr!(KVM_GET_ONE_REG, KVMIO, 0xab, kvm_one_reg);
 ioctl_iow_nr!(KVM_SET_ONE_REG, KVMIO, 0xac, kvm_one_reg);
 
 /// Whether the guest's CPUID advertises shadow stacks (CET_SS).
-pub fn is_told(guest_cpuid: &Leaves) -> bool {
+pub fn is_exposed(guest_cpuid: &Leaves) -> bool {
     guest_cpuid.value(0x7, 0, Register::Ecx) >> 7 & 1 == 1
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `is_exposed`")]
+pub fn is_told(guest_cpuid: &Leaves) -> bool {
+    is_exposed(guest_cpuid)
 }
 
 pub fn pointer(vcpu: &VcpuFd) -> io::Result<u64> {

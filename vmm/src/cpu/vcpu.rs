@@ -12,9 +12,9 @@ use kvm_bindings::{CpuId, KVM_RUN_X86_SMM};
 use kvm_ioctls::{VcpuExit, VcpuFd};
 use vmm_control::PanicKind;
 
-use super::errand::Errands;
 use super::gate::{Passage, RunGate};
 use super::hyperv;
+use super::work::WorkQueue;
 use crate::bus::{MmioBus, PioBus};
 use crate::incident::PanicSink;
 use crate::lease::Lease;
@@ -50,7 +50,7 @@ pub struct Shared {
     pub events: Arc<dyn VcpuEvents>,
     pub panics: Arc<dyn PanicSink>,
     pub exits: Arc<ExitCounters>,
-    pub errands: Errands,
+    pub errands: WorkQueue,
 }
 
 impl Shared {
@@ -168,7 +168,7 @@ impl Vcpu {
     /// Lets KVM complete any pending I/O access without running the guest, then runs the queued work. The result of a
     /// device read is in the vCPU state only after that.
     fn run_queued_work(&mut self, immediate: &ImmediateExit) {
-        let Some(errand) = self.shared.errands.take(self.index) else {
+        let Some(work) = self.shared.errands.take(self.index) else {
             return;
         };
         for _ in 0..MAX_PIECES {
@@ -179,7 +179,7 @@ impl Vcpu {
                 event @ Next::Report(_) => return self.report(event),
             }
         }
-        errand(&self.fd, &self.cpuid);
+        work(&self.fd, &self.cpuid);
     }
 
     fn enter(&mut self) -> Next {

@@ -37,7 +37,8 @@ pub trait SmiSink: Send + Sync {
 pub struct SavedSmi {
     enable: u32,
     ports: [u8; PORTS as usize],
-    asked_for: u64,
+    #[serde(rename = "asked_for")]
+    requested_features: u64,
 }
 
 pub struct Smi {
@@ -120,22 +121,28 @@ impl PioDevice for EnablePorts {
 }
 
 /// Adds the fw_cfg files through which firmware negotiates broadcast SMIs.
-pub fn tell(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
+pub fn add_fw_cfg_files(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
     const REQUESTED_FEATURES: &str = "etc/smi/requested-features";
     let file = |content: fn(&SavedSmi) -> Vec<u8>| {
         let smi = Arc::clone(smi);
         Box::new(move || content(&locked(&smi).state))
     };
     fw_cfg.add_file("etc/smi/supported-features", Box::new(|| BROADCAST.to_le_bytes().to_vec()));
-    fw_cfg.add_file(REQUESTED_FEATURES, file(|state| state.asked_for.to_le_bytes().to_vec()));
-    fw_cfg.add_file("etc/smi/features-ok", file(|state| vec![u8::from(state.asked_for & !BROADCAST == 0)]));
+    fw_cfg.add_file(REQUESTED_FEATURES, file(|state| state.requested_features.to_le_bytes().to_vec()));
+    fw_cfg.add_file("etc/smi/features-ok", file(|state| vec![u8::from(state.requested_features & !BROADCAST == 0)]));
     let smi = Arc::clone(smi);
     let on_write = move |data: &[u8]| {
         if let Ok(requested) = data.try_into() {
-            locked(&smi).state.asked_for = u64::from_le_bytes(requested);
+            locked(&smi).state.requested_features = u64::from_le_bytes(requested);
         }
     };
     fw_cfg.let_write(REQUESTED_FEATURES, Box::new(on_write));
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `add_fw_cfg_files`")]
+pub fn tell(fw_cfg: &mut FwCfg, smi: &Arc<Mutex<Smi>>) {
+    add_fw_cfg_files(fw_cfg, smi);
 }
 
 #[cfg(test)]

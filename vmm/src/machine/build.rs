@@ -33,11 +33,11 @@ use crate::agent_channel::AgentChannel;
 use crate::boot::{self, Boot, BootError, BootFiles};
 use crate::bus::{BusError, MmioBus, PioBus, PioDevice};
 use crate::console_hub::{self, ConsoleError, ConsoleHub};
-use crate::cpu::errand::Errands;
 use crate::cpu::gate::RunGate;
 use crate::cpu::model::{self, ModelError};
 use crate::cpu::regs::{self, RegsError};
 use crate::cpu::vcpu::{Shared, Vcpu};
+use crate::cpu::work::WorkQueue;
 use crate::cpu::{cpuid, hyperv, msr};
 use crate::devices::ahci::AhciError;
 use crate::devices::balloon::BalloonError;
@@ -74,7 +74,7 @@ use crate::saved::header::{Shape, chosen_cpu};
 use crate::saved::parts::{GivenProcessor, LegacyParts, Parts};
 use crate::saved::processor::Leaves;
 use crate::saved::session::Saves;
-use crate::saved::vcpu::VcpuAbilities;
+use crate::saved::vcpu::VcpuCapabilities;
 use crate::screen::Screen;
 use crate::smbios::{self, Board, SmbiosError};
 use crate::sync::locked;
@@ -221,7 +221,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
             let (devices, roms) = (context.devices.boot_devices(config), firmware.roms());
             let mut device = fw_cfg(config, &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
             if let Some(smm) = &smm {
-                smi::tell(&mut device, &smm.smi);
+                smi::add_fw_cfg_files(&mut device, &smm.smi);
             }
             let device = Arc::new(Mutex::new(device));
             pio.insert(u64::from(PORT_FW_CFG), firmware::fw_cfg::PORTS, device.clone())?;
@@ -240,7 +240,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
         events: Arc::clone(&context.endings) as _,
         panics: Arc::clone(&legacy.pvpanic) as _,
         exits: Arc::clone(&context.exits),
-        errands: Errands::default(),
+        errands: WorkQueue::default(),
     });
     let supported = cpuid::supported(&context.kvm)?;
     let mut guest_cpuid = model::leaves(config.cpu().model, &supported, layout.address_bits())?;
@@ -250,8 +250,8 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
         model::limit_addresses(&mut guest_cpuid, layout.address_bits());
     }
     if config.os == OsKind::Windows {
-        guest_cpuid = hyperv::tell(guest_cpuid, &supported);
-        if !hyperv::is_told(&guest_cpuid) {
+        guest_cpuid = hyperv::expose(guest_cpuid, &supported);
+        if !hyperv::is_exposed(&guest_cpuid) {
             tracing::warn!(
                 "this host's KVM has no Hyper-V enlightenments (they need Linux 5.11 and CONFIG_KVM_HYPERV); Windows \
                  will run slowly"
@@ -273,7 +273,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
         smm,
         disk_gate: Arc::clone(&context.disk_gate),
         supported,
-        abilities: VcpuAbilities::of(&context.kvm, vm.fd())?,
+        abilities: VcpuCapabilities::of(&context.kvm, vm.fd())?,
         processor: Mutex::new(given_processor(&vcpus, &guest_cpuid)?),
         vm,
     };
@@ -359,7 +359,7 @@ fn add_pci(
     if let Some(smm) = smm {
         topology.offer_smm(&(Arc::clone(smm) as _));
     }
-    topology.tell(context.devices.slot_events());
+    topology.set_slot_events(context.devices.slot_events());
     let keyboard = Arc::new(context.console.device()?);
     if console_hub::keyboard_is_virtio(&context.config.cmdline) {
         context.console.focus(&keyboard);

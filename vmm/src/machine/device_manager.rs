@@ -297,7 +297,8 @@ impl DeviceManager {
             let _ = inventory.set_link(nic.name(), false);
         }
         // A removal that was requested before the save is still in progress.
-        let requested: Vec<u8> = bus.asked_for().into_iter().filter(|slot| inventory.leaves(*slot).is_some()).collect();
+        let requested: Vec<u8> =
+            bus.requested_removals().into_iter().filter(|slot| inventory.leaves(*slot).is_some()).collect();
         // Issue the unplug requests that arrived while the machine was being built.
         let to_do =
             inventory.leaving().into_iter().filter(|what| !requested.iter().any(|slot| *what == Unplug::Ask(*slot)));
@@ -428,7 +429,7 @@ impl DeviceManager {
         let done = match (event, live) {
             // No machine exists. The next one is built without the device, or gets the request then.
             (Event::RequestRemoval(_) | Event::ForceRemoval(_), None) => Ok(()),
-            (Event::RequestRemoval(slot), Some(live)) => live.bus.ask_removal(slot),
+            (Event::RequestRemoval(slot), Some(live)) => live.bus.request_removal(slot),
             (Event::ForceRemoval(slot), Some(live)) => match live.bus.take_out(slot) {
                 Ok(device) => {
                     self.retire(slot, device);

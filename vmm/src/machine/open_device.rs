@@ -110,13 +110,19 @@ impl Host {
         if handed.is_empty() && self.opens_paths {
             return Ok(DiskFiles::by_path());
         }
-        DiskFiles::handed(disk, handed, Self::ask_for_files(&self.notify))
+        DiskFiles::handed(disk, handed, Self::file_requester(&self.notify))
     }
 
     /// Returns a callback that notifies hostd when a disk needs its files.
-    pub fn ask_for_files(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> OnWant {
+    pub fn file_requester(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> OnWant {
         let notify = Arc::clone(notify);
         Arc::new(move |disk| notify(Notice::FilesWanted { disk: disk.to_owned() }))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `file_requester`")]
+    pub fn ask_for_files(notify: &Arc<dyn Fn(Notice) + Send + Sync>) -> OnWant {
+        Self::file_requester(notify)
     }
 
     /// Takes a configured device's backend from the resources that the process was started with.

@@ -15,7 +15,7 @@ use super::inventory_tests::{config, disk};
 use super::open_device::{Connections, DiskOpener, Host};
 use crate::cpu::gate::RunGate;
 use crate::devices::block::disk::FileFacts;
-use crate::devices::block::tests_of_hanging_disks::{Remote, hanging};
+use crate::devices::block::hung_disk_tests::{Remote, hanging};
 use crate::devices::block::{Block, BlockConfig, DiskFaults};
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
 use crate::lease::quiesce::DiskGate;
@@ -27,7 +27,7 @@ use crate::pci::{PciAddress, PciBus, PciMap, Topology};
 use crate::saved::header::DeviceShape;
 use crate::sync::locked;
 use crate::sys::boottime_ns;
-use crate::virtio::testing::{Buffer, FakeDriver, PATIENCE, guest_memory};
+use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, guest_memory};
 
 const SECTOR: usize = 512;
 const DISK_BYTES: u64 = 1 << 20;
@@ -114,7 +114,7 @@ fn build(
     };
     let connections = connections(memory, msi, io_events);
     let mut topology = Topology::new(map, msi.clone()).unwrap();
-    topology.tell(manager.slot_events());
+    topology.set_slot_events(manager.slot_events());
     topology.add_root_port(0).unwrap();
     for (slot, device) in manager.open_all(Beginning::Boot).unwrap() {
         topology.add_root_port_device(slot, connections.connect(slot, device).unwrap()).unwrap();
@@ -136,7 +136,7 @@ fn image(dir: &Path, id: &str) -> DiskConfig {
 }
 
 fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TEST_TIMEOUT;
     while !done() {
         assert!(Instant::now() < until, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(1));
@@ -160,7 +160,7 @@ impl Fixture {
     }
 
     fn next_notice(&self) -> Notice {
-        self.notices.recv_timeout(PATIENCE).expect("a notice")
+        self.notices.recv_timeout(TEST_TIMEOUT).expect("a notice")
     }
 
     fn plug(&self, disk: DiskConfig) -> DeviceStatus {
@@ -236,7 +236,7 @@ impl Fixture {
         use crate::lease::quiesce::Quiesce;
         self.manager.detach();
         for disk in self.manager.disks() {
-            disk.cancel_and_drain(Instant::now() + PATIENCE).unwrap();
+            disk.cancel_and_drain(Instant::now() + TEST_TIMEOUT).unwrap();
         }
         self.manager.forget(true);
     }
@@ -475,7 +475,7 @@ fn events_of_an_old_machine_are_ignored() {
     let mut bench = bench(&["root"]);
     let old = Arc::clone(&bench.bus);
     bench.reset();
-    old.ask_removal(1).unwrap();
+    old.request_removal(1).unwrap();
     let port = PciAddress::on_root_bus(FIRST_SLOT_DEVICE + 1);
     old.config_write(port, CONTROL, &(ATTENTION_OFF | INDICATOR_OFF | POWERED_OFF).to_le_bytes());
     // Any event from the old machine is handled before these.
@@ -498,7 +498,7 @@ fn pending_unplug_survives_migration() {
     let connections = connections(&memory, &msi, &io_events);
     let map = target.bus.map().clone();
     let mut topology = Topology::new(map, msi.clone()).unwrap();
-    topology.tell(target.manager.slot_events());
+    topology.set_slot_events(target.manager.slot_events());
     for (slot, device) in target.manager.open_all(Beginning::Boot).unwrap() {
         topology.add_root_port_device(slot, connections.connect(slot, device).unwrap()).unwrap();
     }
@@ -549,9 +549,9 @@ fn pending_unplug_is_signaled_before_a_save() {
         // Hold the lock as a starting save does.
         let _held = bench.manager.hold();
         bench.manager.unplug("root", false).unwrap();
-        assert!(bench.bus.asked_for().is_empty(), "the plug thread is blocked");
-        bench.manager.ask_for_leaving(&bench.bus).unwrap();
-        assert_eq!(bench.bus.asked_for(), [1]);
+        assert!(bench.bus.requested_removals().is_empty(), "the plug thread is blocked");
+        bench.manager.request_pending_removals(&bench.bus).unwrap();
+        assert_eq!(bench.bus.requested_removals(), [1]);
         assert_ne!(bench.register(1, STATUS) & BUTTON_PRESSED, 0);
     }
     bench.acknowledge_button(1);

@@ -78,7 +78,7 @@ impl Smm {
         clock: &Mutex<RealTimeClock>,
         events: Arc<dyn VcpuEvents>,
     ) -> Result<Arc<Self>, MachineError> {
-        locked(clock).tell_ram_end(tseg.end());
+        locked(clock).set_ram_end(tseg.end());
         let memory = MmapRegion::new(tseg.size as usize).map(Arc::new).map_err(MachineError::Smram)?;
         vm.map_smram(tseg.base, &memory, true)?;
         let smi = Arc::new(Mutex::new(Smi::new(Arc::clone(vm) as _)));

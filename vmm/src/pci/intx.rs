@@ -59,8 +59,14 @@ impl Pin {
     }
 
     /// Sets the line's level again, because the interrupt controllers of a restored guest have the source's level.
-    pub fn say_again(&self) {
+    pub fn resync(&self) {
         self.line.set_level(*locked(&self.line.holders));
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `resync`")]
+    pub fn say_again(&self) {
+        self.resync();
     }
 }
 

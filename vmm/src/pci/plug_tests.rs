@@ -40,7 +40,7 @@ struct Machine {
 fn machine(devices: &[(u8, Arc<FakeDevice>)]) -> Machine {
     let (msi, events) = (FakeMsi::new(), Arc::new(RecordedEvents::default()));
     let mut topology = Topology::new(map(), msi.clone()).unwrap();
-    topology.tell(events.clone());
+    topology.set_slot_events(events.clone());
     // In the order of the slots, so that the nth allocation of vectors is that of slot n.
     for slot in 0..MAX_SLOTS {
         match devices.iter().find(|(at, _)| *at == slot) {
@@ -180,8 +180,8 @@ fn device_is_ejected_when_the_guest_powers_its_slot_off() {
     let machine = machine(&[(2, disk.clone())]);
     let mut driver = Pciehp::probe(&machine, 2);
     driver.interrupts();
-    machine.bus.ask_removal(2).unwrap();
-    assert_eq!(machine.bus.asked_for(), [2]);
+    machine.bus.request_removal(2).unwrap();
+    assert_eq!(machine.bus.requested_removals(), [2]);
     assert_eq!((driver.interrupts(), driver.status(EVENTS) & EVENTS), (1, BUTTON_PRESSED));
     driver.command(INDICATOR_BLINK, INDICATOR);
     driver.status(EVENTS);
@@ -194,7 +194,7 @@ fn device_is_ejected_when_the_guest_powers_its_slot_off() {
     assert_eq!((*locked(&disk.resets), *locked(&disk.routed)), (1, None));
     let status = driver.status(EVENTS);
     assert_eq!(status & (EVENTS | PRESENT), COMMAND_COMPLETED | LINK_CHANGED | PRESENCE_CHANGED);
-    assert!(machine.bus.asked_for().is_empty());
+    assert!(machine.bus.requested_removals().is_empty());
 
     // The slot accepts another device.
     machine.bus.insert(2, FakeDevice::new()).unwrap();
@@ -206,16 +206,16 @@ fn device_is_ejected_when_the_guest_powers_its_slot_off() {
 fn a_device_that_the_guest_keeps_stays() {
     let machine = machine(&[(2, FakeDevice::new())]);
     let driver = Pciehp::probe(&machine, 2);
-    machine.bus.ask_removal(2).unwrap();
+    machine.bus.request_removal(2).unwrap();
     driver.status(EVENTS);
     driver.command(INDICATOR_BLINK, INDICATOR);
     driver.command(INDICATOR_ON, INDICATOR);
     assert_eq!(*locked(&machine.events.kept), [2]);
-    assert!(machine.bus.asked_for().is_empty());
+    assert!(machine.bus.requested_removals().is_empty());
     driver.power_off();
     assert!(locked(&machine.events.ejected).is_empty(), "power-off alone does not eject");
     // A device in an unpowered slot is ejected immediately.
-    machine.bus.ask_removal(2).unwrap();
+    machine.bus.request_removal(2).unwrap();
     assert_eq!(locked(&machine.events.ejected).len(), 1);
 }
 
@@ -239,7 +239,7 @@ fn only_the_first_pending_event_interrupts() {
     let machine = machine(&[(2, FakeDevice::new())]);
     let mut driver = Pciehp::probe(&machine, 2);
     driver.interrupts();
-    machine.bus.ask_removal(2).unwrap();
+    machine.bus.request_removal(2).unwrap();
     machine.bus.take_out(2).unwrap();
     assert_eq!(driver.interrupts(), 1, "the driver has not read the status yet");
     driver.status(BUTTON_PRESSED);
@@ -274,13 +274,13 @@ fn a_vector_is_moved_and_masked_by_the_guest() {
 fn pending_unplug_continues_after_restore() {
     let old = machine(&[(2, FakeDevice::new())]);
     let old_driver = Pciehp::probe(&old, 2);
-    old.bus.ask_removal(2).unwrap();
+    old.bus.request_removal(2).unwrap();
     old_driver.status(EVENTS);
     old_driver.command(INDICATOR_BLINK, INDICATOR);
 
     let new = machine(&[(2, FakeDevice::new())]);
     new.bus.restore(old.bus.save().unwrap()).unwrap();
-    assert_eq!(new.bus.asked_for(), [2]);
+    assert_eq!(new.bus.requested_removals(), [2]);
     let vectors = new.msi.function(2).unwrap();
     let mut driver = Pciehp { bus: &new.bus, vectors, last_delivered: 0, ..old_driver };
     assert_eq!(driver.interrupts(), 1, "the pending command completion is signaled again");
@@ -341,10 +341,10 @@ fn a_reset_of_the_bus_keeps_what_was_plugged() {
     let machine = machine(&[(1, FakeDevice::new())]);
     let disk = FakeDevice::new();
     machine.bus.insert(9, disk.clone()).unwrap();
-    machine.bus.ask_removal(1).unwrap();
+    machine.bus.request_removal(1).unwrap();
     machine.bus.reset().unwrap();
     assert!(locked(&disk.routed).is_some(), "found and programmed as any other");
-    assert!(machine.bus.asked_for().is_empty(), "a reset clears removal requests");
+    assert!(machine.bus.requested_removals().is_empty(), "a reset clears removal requests");
     let driver = Pciehp::probe(&machine, 9);
     assert_eq!((driver.link_is_up(), driver.control() & POWERED_OFF), (true, 0));
 }
@@ -392,7 +392,7 @@ proptest! {
                     prop_assert_eq!(taken, place.is_some());
                     place.get_or_insert(device);
                 }
-                Step::RequestRemoval(slot) => machine.bus.ask_removal(slot).unwrap(),
+                Step::RequestRemoval(slot) => machine.bus.request_removal(slot).unwrap(),
                 Step::TakeOut(slot) => {
                     let was = inside[usize::from(slot)].take();
                     prop_assert_eq!(machine.bus.take_out(slot).is_ok(), was.is_some());
@@ -410,6 +410,6 @@ proptest! {
         let same: Vec<_> = (0..).zip(&inside).filter(|(_, d)| d.is_some()).map(|(s, _)| (s, FakeDevice::new())).collect();
         let again = super::plug_tests::machine(&same);
         again.bus.restore(machine.bus.save().unwrap()).unwrap();
-        prop_assert_eq!(again.bus.asked_for(), machine.bus.asked_for());
+        prop_assert_eq!(again.bus.requested_removals(), machine.bus.requested_removals());
     }
 }

@@ -198,7 +198,7 @@ impl RootPort {
     /// Requests removal from the guest. An unpowered device is ejected immediately.
     pub(super) fn request_removal(&self) {
         let mut inner = locked(&self.inner);
-        let effect = inner.change(Slot::ask_removal);
+        let effect = inner.change(Slot::request_removal);
         self.apply_effect(effect, inner);
     }
 

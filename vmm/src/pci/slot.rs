@@ -150,7 +150,7 @@ impl Slot {
     /// Requests removal from the guest. A device in an unpowered slot is ejected immediately. A repeated request
     /// presses the button again unless the guest is already handling it, because a second press within 5 s cancels the
     /// first.
-    pub fn ask_removal(&mut self, registers: &mut Registers) -> Effect {
+    pub fn request_removal(&mut self, registers: &mut Registers) -> Effect {
         if !self.occupied {
             return Effect::Nothing;
         }
@@ -164,6 +164,12 @@ impl Slot {
             registers.status |= BUTTON_PRESSED;
         }
         Effect::Nothing
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `request_removal`")]
+    pub fn ask_removal(&mut self, registers: &mut Registers) -> Effect {
+        self.request_removal(registers)
     }
 
     /// Removes the device, with or without the guest's consent.
@@ -251,13 +257,13 @@ mod tests {
     #[test]
     fn a_device_that_the_guest_blinks_for_and_keeps_is_kept() {
         let mut driver = Driver::new(true);
-        assert_eq!(driver.slot.ask_removal(&mut driver.registers), Effect::Nothing);
+        assert_eq!(driver.slot.request_removal(&mut driver.registers), Effect::Nothing);
         driver.acknowledge();
         assert_eq!(driver.indicate(INDICATOR_BLINK), Effect::Nothing);
         assert_eq!(driver.slot.removal(), Removal::Heard);
         assert_eq!(driver.indicate(INDICATOR_ON), Effect::Kept);
         // A second request succeeds.
-        driver.slot.ask_removal(&mut driver.registers);
+        driver.slot.request_removal(&mut driver.registers);
         driver.acknowledge();
         driver.indicate(INDICATOR_BLINK);
         assert_eq!(driver.write(driver.registers.control | POWERED_OFF, 0), Effect::Ejected);
@@ -270,7 +276,7 @@ mod tests {
         driver.slot.insert(&mut driver.registers);
         driver.acknowledge();
         driver.write(ATTENTION_OFF | INDICATOR_BLINK, 0);
-        driver.slot.ask_removal(&mut driver.registers);
+        driver.slot.request_removal(&mut driver.registers);
         driver.acknowledge();
         // The indicator turns on because of the plug; the guest has not handled the button press yet.
         assert_eq!(driver.indicate(INDICATOR_ON), Effect::Nothing);
@@ -285,7 +291,7 @@ mod tests {
         driver.slot.insert(&mut driver.registers);
         driver.acknowledge();
         driver.write(ATTENTION_OFF | INDICATOR_OFF, 0);
-        driver.slot.ask_removal(&mut driver.registers);
+        driver.slot.request_removal(&mut driver.registers);
         driver.write(ATTENTION_OFF | INDICATOR_BLINK, 0);
         assert_eq!(driver.indicate(INDICATOR_ON), Effect::Nothing);
         assert_eq!(driver.slot.removal(), Removal::Asked);
@@ -294,19 +300,19 @@ mod tests {
     #[test]
     fn a_press_is_not_repeated_while_the_guest_blinks() {
         let mut driver = Driver::new(true);
-        driver.slot.ask_removal(&mut driver.registers);
+        driver.slot.request_removal(&mut driver.registers);
         driver.acknowledge();
         driver.indicate(INDICATOR_BLINK);
-        driver.slot.ask_removal(&mut driver.registers);
+        driver.slot.request_removal(&mut driver.registers);
         assert_eq!(driver.registers.status & BUTTON_PRESSED, 0);
     }
 
     #[test]
     fn unacknowledged_press_is_repeated() {
         let mut driver = Driver::new(true);
-        driver.slot.ask_removal(&mut driver.registers);
+        driver.slot.request_removal(&mut driver.registers);
         driver.acknowledge();
-        driver.slot.ask_removal(&mut driver.registers);
+        driver.slot.request_removal(&mut driver.registers);
         assert_ne!(driver.registers.status & BUTTON_PRESSED, 0);
     }
 
@@ -316,7 +322,7 @@ mod tests {
         assert_eq!(driver.write(ATTENTION_OFF | INDICATOR_OFF | POWERED_OFF, 0), Effect::PoweredOff);
         assert!(driver.slot.is_occupied() && !driver.slot.link_is_active(driver.registers));
         // The unpowered device is ejected without the guest's involvement.
-        assert_eq!(driver.slot.ask_removal(&mut driver.registers), Effect::Ejected);
+        assert_eq!(driver.slot.request_removal(&mut driver.registers), Effect::Ejected);
     }
 
     #[test]
@@ -382,7 +388,7 @@ mod tests {
                         Effect::Nothing
                     }
                     Step::Insert => Effect::Nothing,
-                    Step::RequestRemoval => driver.slot.ask_removal(&mut driver.registers),
+                    Step::RequestRemoval => driver.slot.request_removal(&mut driver.registers),
                     Step::TakeOut => {
                         driver.slot.take_out(&mut driver.registers);
                         inside = false;

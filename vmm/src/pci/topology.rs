@@ -125,8 +125,14 @@ impl Topology {
     }
 
     /// Sets the event receiver for the slots that are added after this call.
-    pub fn tell(&mut self, events: Arc<dyn SlotEvents>) {
+    pub fn set_slot_events(&mut self, events: Arc<dyn SlotEvents>) {
         self.events = events;
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `set_slot_events`")]
+    pub fn tell(&mut self, events: Arc<dyn SlotEvents>) {
+        self.set_slot_events(events);
     }
 
     /// A root port with `device` in it. Returns the device's address after [`PciBus::program`].
@@ -279,11 +285,17 @@ impl PciBus {
 
     /// Requests that the guest release a slot's device. [`SlotEvents`] receives the response, if the guest ever
     /// responds.
-    pub fn ask_removal(&self, slot: u8) -> Result<(), PciError> {
+    pub fn request_removal(&self, slot: u8) -> Result<(), PciError> {
         let _guard = locked(&self.config);
         self.port(slot)?.request_removal();
         self.reroute();
         Ok(())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `request_removal`")]
+    pub fn ask_removal(&self, slot: u8) -> Result<(), PciError> {
+        self.request_removal(slot)
     }
 
     /// Removes a slot's device without the guest's cooperation. The returned device is reset and unmapped.
@@ -300,9 +312,15 @@ impl PciBus {
     }
 
     /// Slots with a pending removal request.
-    pub fn asked_for(&self) -> Vec<u8> {
+    pub fn requested_removals(&self) -> Vec<u8> {
         let ports = self.root.values().filter_map(|function| function.bridge());
         ports.filter(|port| port.removal() != Removal::NotAsked).map(RootPort::slot).collect()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `requested_removals`")]
+    pub fn asked_for(&self) -> Vec<u8> {
+        self.requested_removals()
     }
 
     pub fn config_read(&self, address: PciAddress, register: u16, data: &mut [u8]) {

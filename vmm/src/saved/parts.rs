@@ -18,7 +18,7 @@ use super::frame::PAGE_BYTES;
 use super::header::{Header, Here, HostFacts, Shape};
 use super::payload::{Payload, PayloadError, PayloadKind, Payloads};
 use super::processor::{Leaves, Model};
-use super::vcpu::{self, SavedVcpu, VcpuAbilities, VcpuStateError};
+use super::vcpu::{self, SavedVcpu, VcpuCapabilities, VcpuStateError};
 use super::vm::{SavedClock, SavedIrqchip, SavedPit};
 use crate::cpu::vcpu::{Shared, Vcpu};
 use crate::devices::legacy::pm::PowerManagement;
@@ -112,7 +112,7 @@ pub struct Parts {
     pub shape: Shape,
     /// The CPUID leaves that this host's KVM supports.
     pub supported: Leaves,
-    pub abilities: VcpuAbilities,
+    pub abilities: VcpuCapabilities,
     pub processor: Mutex<GivenProcessor>,
 }
 
@@ -198,7 +198,7 @@ impl Parts {
             self.shared.errands.put(index, Box::new(task));
         }
         drop(done);
-        self.shared.gate.send_on_errands();
+        self.shared.gate.wake_for_work();
         let mut found: Vec<Option<T>> = (0..self.shape.vcpus).map(|_| None).collect();
         for _ in 0..self.shape.vcpus {
             match results.recv_timeout(until.saturating_duration_since(Instant::now())) {
@@ -231,8 +231,14 @@ impl Parts {
     }
 
     /// Signals pending unplug requests to the guest, so that they are part of the saved state.
+    pub fn request_pending_removals(&self) -> Result<(), PartsError> {
+        Ok(self.devices.request_pending_removals(&self.pci)?)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `request_pending_removals`")]
     pub fn ask_for_leaving(&self) -> Result<(), PartsError> {
-        Ok(self.devices.ask_for_leaving(&self.pci)?)
+        self.request_pending_removals()
     }
 
     /// Saves all state except memory; call after [`settle`](Self::settle). Devices may write to memory until this
@@ -287,7 +293,7 @@ impl Parts {
             saved.restore(index, vcpu.fd(), &self.supported, &self.abilities)?;
             let cpuid = saved.cpuid(index)?;
             if index == 0 {
-                let processor = GivenProcessor { cpuid: saved.told(), tsc_khz: saved.tsc_khz() };
+                let processor = GivenProcessor { cpuid: saved.guest_cpuid(), tsc_khz: saved.tsc_khz() };
                 *locked(&self.processor) = processor;
             }
             vcpu.set_cpuid(cpuid.clone());

@@ -364,7 +364,7 @@ fn settle(parts: &Parts) -> Result<(Header, Vec<Payload>), PartsError> {
     // Block hot plug so that the header matches the states. Not during the drain, because machine teardown waits for
     // this lock.
     let _hotplug_guard = parts.devices.hold();
-    parts.ask_for_leaving()?;
+    parts.request_pending_removals()?;
     Ok((parts.header(), parts.save()?))
 }
 

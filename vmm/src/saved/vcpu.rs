@@ -112,14 +112,18 @@ fn is_zero(value: &u64) -> bool {
 
 /// The host's KVM capabilities for vCPU state, queried once for all vCPUs.
 #[derive(Debug, Clone)]
-pub struct VcpuAbilities {
+pub struct VcpuCapabilities {
     xsave_bytes: usize,
     msrs: Vec<u32>,
     has_sregs2: bool,
     pub scales_tsc: bool,
 }
 
-impl VcpuAbilities {
+#[doc(hidden)]
+#[deprecated(note = "use `VcpuCapabilities`")]
+pub use self::VcpuCapabilities as VcpuAbilities;
+
+impl VcpuCapabilities {
     pub fn of(kvm: &Kvm, vm: &VmFd) -> Result<Self, KvmError> {
         let bytes = usize::try_from(vm.check_extension_int(Cap::Xsave2)).unwrap_or(0);
         Ok(Self {
@@ -141,7 +145,7 @@ pub fn save(
     index: u32,
     vcpu: &VcpuFd,
     given: &CpuId,
-    capabilities: &VcpuAbilities,
+    capabilities: &VcpuCapabilities,
 ) -> Result<SavedVcpu, VcpuStateError> {
     let kvm = |source| VcpuStateError::Kvm { index, source };
     let guest_cpuid = Leaves::from(given);
@@ -162,10 +166,10 @@ pub fn save(
     let local_apic = vcpu.get_lapic().map_err(ioctl_failed("read the local APIC state")).map_err(kvm)?;
     let tsc_khz = vcpu.get_tsc_khz().map_err(ioctl_failed("read the TSC frequency")).map_err(kvm)?;
     let wanted: Vec<u32> =
-        capabilities.msrs.iter().copied().filter(|register| msr::is_told(*register, &guest_cpuid)).collect();
+        capabilities.msrs.iter().copied().filter(|register| msr::is_exposed(*register, &guest_cpuid)).collect();
     let mut msrs = msr::read(vcpu, &wanted).map_err(|source| VcpuStateError::Msr { index, source })?;
     rearm_timer(&local_apic, &mut msrs);
-    let shadow_stack = match shadow_stack::is_told(&guest_cpuid) {
+    let shadow_stack = match shadow_stack::is_exposed(&guest_cpuid) {
         true => shadow_stack::pointer(vcpu).map_err(|source| VcpuStateError::ShadowStack { index, source })?,
         false => 0,
     };
@@ -261,11 +265,17 @@ impl SavedVcpu {
     }
 
     /// The guest's CPUID, with IA32_ARCH_CAPABILITIES as a pseudo-leaf.
-    pub fn told(&self) -> Leaves {
+    pub fn guest_cpuid(&self) -> Leaves {
         match self.msrs.get(&msr::ARCH_CAPABILITIES) {
             Some(value) => self.cpuid.clone().with_arch_capabilities(*value),
             None => self.cpuid.clone(),
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `guest_cpuid`")]
+    pub fn told(&self) -> Leaves {
+        self.guest_cpuid()
     }
 
     /// Restores the state into a vCPU that has not run. `supported` is what this host's KVM offers.
@@ -274,10 +284,11 @@ impl SavedVcpu {
         index: u32,
         vcpu: &VcpuFd,
         supported: &Leaves,
-        capabilities: &VcpuAbilities,
+        capabilities: &VcpuCapabilities,
     ) -> Result<(), VcpuStateError> {
         let kvm = |source| VcpuStateError::Kvm { index, source };
-        processor::check(&self.told(), supported).map_err(|source| VcpuStateError::Processor { index, source })?;
+        processor::check(&self.guest_cpuid(), supported)
+            .map_err(|source| VcpuStateError::Processor { index, source })?;
         let misfit = VcpuStateError::ExtendedState { index, found: self.xsave.len(), here: capabilities.xsave_bytes };
         let xsave = fit_xsave(&self.xsave, capabilities.xsave_bytes).ok_or(misfit)?;
         vcpu.set_cpuid2(&self.cpuid(index)?).map_err(ioctl_failed("set CPUID")).map_err(kvm)?;
@@ -345,7 +356,7 @@ mod tests {
         vcpu: VcpuFd,
         given: CpuId,
         supported: Leaves,
-        capabilities: VcpuAbilities,
+        capabilities: VcpuCapabilities,
         _vm: std::sync::Arc<KvmVm>,
         _memory: GuestMemory,
     }
@@ -359,7 +370,7 @@ mod tests {
         vcpu.set_cpuid2(&given).unwrap();
         msr::set_capabilities(&vcpu, &supported).unwrap();
         msr::set_as_firmware_does(&vcpu).unwrap();
-        let capabilities = VcpuAbilities::of(kvm, vm.fd()).unwrap();
+        let capabilities = VcpuCapabilities::of(kvm, vm.fd()).unwrap();
         TestVcpu { vcpu, given, supported, capabilities, _vm: vm, _memory: memory }
     }
 
@@ -436,8 +447,8 @@ mod tests {
     #[test]
     fn hyperv_msrs_round_trip_with_hyperv() {
         let (mut old, new) = two();
-        let guest_cpuid = hyperv::tell(Leaves::from(&old.given), &old.supported);
-        assert!(hyperv::is_told(&guest_cpuid), "this KVM has no Hyper-V support");
+        let guest_cpuid = hyperv::expose(Leaves::from(&old.given), &old.supported);
+        assert!(hyperv::is_exposed(&guest_cpuid), "this KVM has no Hyper-V support");
         old.given = guest_cpuid.to_kvm().unwrap();
         old.vcpu.set_cpuid2(&old.given).unwrap();
         hyperv::turn_on(&old.vcpu, &guest_cpuid).unwrap();
@@ -520,8 +531,8 @@ mod tests {
         let (old, _) = two();
         let mut saved = old.save();
         saved.msrs.insert(msr::ARCH_CAPABILITIES, 1 << 62 | 1);
-        assert_eq!(saved.told().arch_capabilities(), 1 << 62 | 1);
-        assert_eq!(saved.told().to_kvm(), saved.cpuid.to_kvm(), "pseudo-leaves are not passed to KVM");
+        assert_eq!(saved.guest_cpuid().arch_capabilities(), 1 << 62 | 1);
+        assert_eq!(saved.guest_cpuid().to_kvm(), saved.cpuid.to_kvm(), "pseudo-leaves are not passed to KVM");
     }
 
     #[test]

@@ -27,13 +27,13 @@ pub mod tiles;
 pub mod zrle;
 
 #[cfg(test)]
+mod screenshot_tests;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
-mod tests_of_pictures;
-#[cfg(test)]
-mod tests_of_zrle;
+mod zrle_tests;
 
 /// Whether a viewer's connection is new or continued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -272,14 +272,14 @@ impl<S: Read + Write> TestViewer<S> {
                 encoding::RAW => {
                     let mut bytes = vec![0; width * height * usize::from(self.layout.0 / 8)];
                     self.stream.read_exact(&mut bytes).unwrap();
-                    let mut tile = super::tests_of_zrle::Bytes { bytes: &bytes, layout: self.layout };
+                    let mut tile = super::zrle_tests::Bytes { bytes: &bytes, layout: self.layout };
                     let pixels = (0..width * height).map(|_| tile.pixel()).collect();
                     self.put((x, y), width, pixels);
                     with_pixels += 1;
                 }
                 encoding::ZRLE => {
                     let bytes = self.inflate();
-                    let mut tile = super::tests_of_zrle::Bytes { bytes: &bytes, layout: self.layout };
+                    let mut tile = super::zrle_tests::Bytes { bytes: &bytes, layout: self.layout };
                     let pixels = tile.zrle(width, height);
                     assert!(tile.bytes.is_empty(), "{} bytes too many", tile.bytes.len());
                     self.put((x, y), width, pixels);

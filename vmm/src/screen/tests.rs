@@ -13,10 +13,10 @@ use super::protocol::encoding::*;
 use super::serve::serve_viewer;
 use super::session::Session;
 use super::testing::{Guest, Layout, RGB, TestViewer};
-use crate::devices::vga::tests_of_old_modes::{Bios, TEXT};
+use crate::devices::vga::legacy_mode_tests::{Bios, TEXT};
 use crate::pci::PciFunction;
 use crate::sandbox::Role;
-use crate::virtio::testing::PATIENCE;
+use crate::virtio::testing::TEST_TIMEOUT;
 
 /// Memory of a flate2 compressor, rounded up: the 32 KiB window, its hash tables, and a pending block.
 const COMPRESSOR_BYTES: usize = 384 << 10;
@@ -247,7 +247,7 @@ fn a_socket_carries_it_all() {
     let guest = Guest::new(400, 300);
     guest.draw(0, 0, &noise(400 * 300));
     let (ours, theirs) = UnixStream::pair().unwrap();
-    ours.set_read_timeout(Some(PATIENCE)).unwrap();
+    ours.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let viewer = guest.screen.attach(Since::Now).unwrap();
     let thread = Role::Stream.spawn("", move || serve_viewer(viewer, theirs, &[])).unwrap();
     let mut viewer = TestViewer::connect(ours, &[ZRLE]);

@@ -81,9 +81,9 @@ impl Irq {
     }
 
     /// Sets the INTx level again after a restore.
-    pub fn say_line_again(&self) {
+    pub fn resync_intx(&self) {
         if let Some(pin) = &self.pin {
-            pin.say_again();
+            pin.resync();
         }
     }
 

@@ -573,7 +573,7 @@ impl PciFunction for VirtioPci {
         self.irq.set(|vectors| vectors.msix.restore(&saved.msix))?;
         self.apply_intx_disable(&inner);
         self.irq.set_isr(saved.isr);
-        self.irq.say_line_again();
+        self.irq.resync_intx();
         if inner.registers.is_driver_ok() && inner.registers.status() & status::NEEDS_RESET == 0 {
             self.activate(&mut inner, Some(&saved.positions)).map_err(|error| PciError::Device(chain(&error)))?;
             let queues = inner.registers.queues().len();

@@ -25,7 +25,7 @@ const USED: u64 = 0x8000;
 /// Where buffers are taken from.
 const BUFFERS: u64 = 0x20_0000;
 /// Long enough for the slowest machine; never reached if the device works.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn guest_memory() -> GuestMemory {
     GuestMemory::from_ranges(&[(GuestAddress(0), MEMORY_BYTES)]).unwrap()
@@ -226,7 +226,7 @@ impl FakeDriver {
     }
 
     pub fn wait(&self, what: &str, mut done: impl FnMut(&Self) -> bool) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TEST_TIMEOUT;
         while !done(self) {
             assert!(Instant::now() < until, "timed out waiting for {what}");
             std::thread::sleep(Duration::from_millis(1));
@@ -336,7 +336,7 @@ impl FakeDriver {
     }
 
     pub fn used(&mut self, queue: usize) -> (u16, u32) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TEST_TIMEOUT;
         loop {
             if let Some(used) = self.try_used(queue) {
                 return used;

@@ -11,7 +11,7 @@ use vmm::sandbox::{self, Role};
 use vmm::sys::boottime_ns;
 use vmm_control::{Call, DiskConfig, DiskFormat, ErrorCode, LiveLimits, Notice};
 
-use crate::support::moving::{load, run_call, save, source, target};
+use crate::support::migration::{load, run_call, save, source, target};
 use crate::support::recorder::Recorder;
 use crate::support::tap::tap;
 use crate::support::{TestVm, plug_guest, wait_for};

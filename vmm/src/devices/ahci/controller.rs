@@ -192,9 +192,15 @@ impl Inner {
     }
 
     /// Reasserts the INTx level after a restore.
-    pub fn say_line_again(&self) {
+    pub fn resync_intx(&self) {
         if let Some(pin) = self.guest.as_ref().and_then(|guest| guest.pin.as_ref()) {
-            pin.say_again();
+            pin.resync();
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `resync_intx`")]
+    pub fn say_line_again(&self) {
+        self.resync_intx();
     }
 }

@@ -216,7 +216,7 @@ impl PciFunction for Ahci {
             inner.space.restore(&saved.config)?;
             inner.follow_space();
             inner.hba.interrupts_enabled = saved.interrupts_enabled;
-            inner.say_line_again();
+            inner.resync_intx();
             for (number, (port, drive)) in inner.hba.ports.iter_mut().zip(drives).enumerate() {
                 if let (Some(port), Some(drive), Some(saved)) = (port, drive, saved.ports.remove(&number)) {
                     port.restore(saved.registers);

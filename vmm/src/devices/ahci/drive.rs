@@ -200,7 +200,7 @@ impl Drive {
         let mut inner = locked(&self.inner);
         if let Some(medium) = inner.medium.as_ref().filter(|_| inner.cdrom.is_locked()) {
             tracing::info!(drive = self.id, medium = medium.name, "sent an eject request to the guest");
-            inner.cdrom.ask_for_medium();
+            inner.cdrom.request_eject();
             return Ejection::Asked;
         }
         inner.last = None;

@@ -30,13 +30,13 @@ pub mod port;
 pub mod request;
 
 #[cfg(test)]
+mod hostile_driver_tests;
+#[cfg(test)]
+mod media_change_tests;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tests_of_changes;
-#[cfg(test)]
-mod tests_of_hostile_drivers;
 
 pub use device::{Ahci, AhciHandle};
 pub use drive::{Drive, Ejection, Medium};

@@ -8,7 +8,7 @@ use crate::interrupt::fake::FakeMsi;
 use crate::lease::quiesce::DiskGate;
 use crate::pci::topology::LAST_FIXED_DEVICE;
 use crate::pci::{PciAddress, PciFunction, PciMap, Topology};
-use crate::virtio::testing::{PATIENCE, guest_memory};
+use crate::virtio::testing::{TEST_TIMEOUT, guest_memory};
 
 /// Polls for completion as SeaBIOS does (src/hw/ahci.c), and checks the received FIS.
 fn seabios_command(guest: &Guest, fis: &[u8], packet: &[u8], len: u32) -> Result<(), u8> {
@@ -285,7 +285,7 @@ fn the_thread_executes_commands_while_the_gate_is_open() {
     guest.ahci = Ahci::open(only(&guest.drive), memory, &*msi, guest.gate.clone(), None).unwrap();
     guest.start_port();
     let wait_for_end = || {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TEST_TIMEOUT;
         while guest.read(PX_CI) != 0 {
             assert!(Instant::now() < until, "the command did not complete");
             std::thread::sleep(Duration::from_millis(1));

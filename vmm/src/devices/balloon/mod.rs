@@ -26,9 +26,9 @@ pub mod state;
 pub mod stats;
 
 #[cfg(test)]
-mod tests;
+mod hostile_driver_tests;
 #[cfg(test)]
-mod tests_of_hostile_drivers;
+mod tests;
 
 pub use device::{Balloon, BalloonHandle};
 pub use ram::Ram;

@@ -188,7 +188,7 @@ fn a_paused_guest_keeps_its_memory() {
     let mut guest = Guest::new();
     guest.fill(page(0), 0xa5);
     guest.gate.shut(Stop::Requested);
-    assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::PATIENCE));
+    assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let at = guest.driver.buffer(&page(0).to_le_bytes());
     guest.driver.submit(usize::from(INFLATE), &[Buffer::Out(at, 4)]);
     // Far longer than processing a page takes, so a device that ignored the gate would be caught.

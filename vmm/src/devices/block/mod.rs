@@ -44,17 +44,17 @@ pub mod virtio_scsi;
 pub mod worker;
 
 #[cfg(test)]
+mod fault_tests;
+#[cfg(test)]
+pub(crate) mod hung_disk_tests;
+#[cfg(test)]
+mod image_tests;
+#[cfg(test)]
+mod migration_tests;
+#[cfg(test)]
 mod model;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tests_of_faults;
-#[cfg(test)]
-pub(crate) mod tests_of_hanging_disks;
-#[cfg(test)]
-mod tests_of_images;
-#[cfg(test)]
-mod tests_of_moves;
 
 pub use config::{BlockConfig, BlockSize};
 pub use device::Block;

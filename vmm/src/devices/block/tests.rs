@@ -17,7 +17,7 @@ use super::disk::FileFacts;
 use super::worker::Workers;
 use super::*;
 use crate::lease::quiesce::DiskGate;
-use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, PATIENCE, WRITE, attach};
+use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, TEST_TIMEOUT, WRITE, attach};
 
 pub(super) const DISK_BYTES: u64 = 1 << 20;
 pub(super) const OK: u8 = 0;
@@ -156,7 +156,7 @@ impl Guest {
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        Instant::now() + PATIENCE
+        Instant::now() + TEST_TIMEOUT
     }
 }
 

@@ -116,7 +116,11 @@ impl ControlQueues {
     }
 
     /// Sends the pending messages, as far as the driver has provided buffers.
-    pub fn tell(&mut self, control: &mut Control, metrics: &ConsoleMetrics) -> Result<Pass, QueueError> {
+    pub fn send_control_messages(
+        &mut self,
+        control: &mut Control,
+        metrics: &ConsoleMetrics,
+    ) -> Result<Pass, QueueError> {
         let queue = &mut self.receive;
         queue.disable_doorbell()?;
         let (mut pass, mut served) = (Pass::More, 0);
@@ -131,7 +135,7 @@ impl ControlQueues {
             };
             let bytes = message.encode();
             let written = if chain.writable.write(queue.memory(), &bytes) {
-                control.told(message);
+                control.mark_sent(message);
                 bytes.len()
             } else {
                 // Too small: the next buffer may be larger.

@@ -95,8 +95,8 @@ pub struct PortControl {
     /// The current host client, followed by the one last reported to the guest.
     #[serde(skip)]
     host: Option<HostEnd>,
-    #[serde(with = "told")]
-    told: Option<HostEnd>,
+    #[serde(rename = "told", with = "as_bool")]
+    reported_host: Option<HostEnd>,
 }
 
 impl Default for Control {
@@ -139,7 +139,7 @@ impl Control {
                 port.ready = true;
                 port.describe = true;
                 // The driver has set the port up again and considers it closed.
-                port.told = None;
+                port.reported_host = None;
                 Heard::Noted
             }
             (event::PORT_READY, _) => {
@@ -160,13 +160,19 @@ impl Control {
     }
 
     /// Records that `message` was sent.
-    pub fn told(&mut self, message: Message) {
+    pub fn mark_sent(&mut self, message: Message) {
         match message {
             Message::PortAdd { port } => self.ports[port].add = false,
             Message::ConsolePort { port } | Message::PortName { port, .. } => self.ports[port].describe = false,
-            Message::PortOpen { port, open: true } => self.ports[port].told = self.ports[port].host,
-            Message::PortOpen { port, open: false } => self.ports[port].told = None,
+            Message::PortOpen { port, open: true } => self.ports[port].reported_host = self.ports[port].host,
+            Message::PortOpen { port, open: false } => self.ports[port].reported_host = None,
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `mark_sent`")]
+    pub fn told(&mut self, message: Message) {
+        self.mark_sent(message);
     }
 
     pub fn save(&self) -> [PortControl; PORTS] {
@@ -178,7 +184,7 @@ impl Control {
         // The new hub is also always attached, so nothing changes for the guest.
         let console = &mut control.ports[CONSOLE];
         console.host = Some(HUB);
-        console.told = console.told.map(|_| HUB);
+        console.reported_host = console.reported_host.map(|_| HUB);
         control
     }
 }
@@ -197,7 +203,7 @@ impl PortControl {
                 _ => Message::PortName { port, name: AGENT_NAME },
             });
         }
-        match (self.told, self.host) {
+        match (self.reported_host, self.host) {
             (reported, host) if reported == host => None,
             // Close first, even between two clients, so that the guest agent sees a new session.
             (Some(_), _) => Some(Message::PortOpen { port, open: false }),
@@ -207,7 +213,7 @@ impl PortControl {
 }
 
 /// Saves only whether there was a client, because its number is meaningless in another process.
-mod told {
+mod as_bool {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     use super::{HostEnd, RESTORED_CLIENT};
@@ -234,7 +240,7 @@ mod tests {
     fn messages(control: &mut Control) -> Vec<Message> {
         let mut messages = Vec::new();
         while let Some(message) = control.next_message() {
-            control.told(message);
+            control.mark_sent(message);
             messages.push(message);
             assert!(messages.len() <= 4 * PORTS, "the device sends messages endlessly");
         }
@@ -353,7 +359,7 @@ mod tests {
             }
             messages(&mut control);
             for port in &control.ports {
-                prop_assert!(!port.ready || port.told == port.host);
+                prop_assert!(!port.ready || port.reported_host == port.host);
                 prop_assert!(port.ready || !port.guest_open);
             }
         }

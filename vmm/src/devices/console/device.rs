@@ -137,7 +137,7 @@ impl Engine {
             if input.heard {
                 pass = Pass::More;
             }
-            pass = pass.and(input.pass).and(queues.tell(control, metrics)?);
+            pass = pass.and(input.pass).and(queues.send_control_messages(control, metrics)?);
         }
         Ok(pass)
     }

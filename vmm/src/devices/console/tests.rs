@@ -9,7 +9,7 @@ use crate::agent_channel::AgentChannel;
 use crate::console_hub::{ClientRead, ConsoleClient, ConsoleHub};
 use crate::cpu::gate::{RunGate, Stop};
 use crate::pci::PciFunction;
-use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, PATIENCE, attach};
+use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, TEST_TIMEOUT, attach};
 
 const TX: usize = TRANSMIT as usize;
 const RX: usize = RECEIVE as usize;
@@ -41,7 +41,7 @@ fn a_paused_guest_receives_no_input() {
     gate.shut(Stop::Saved);
     guest.offer_input(64);
     guest.client.send_input(b"typed");
-    assert!(gate.wait_parked(Instant::now() + PATIENCE));
+    assert!(gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     guest.console.wake_here();
     assert_eq!(guest.driver.try_used(RX), None);
     gate.open(Stop::Saved);

@@ -37,9 +37,9 @@ pub mod thread;
 mod transmit;
 
 #[cfg(test)]
-mod tests;
+mod hostile_driver_tests;
 #[cfg(test)]
-mod tests_of_hostile_drivers;
+mod tests;
 #[cfg(test)]
 mod with_tun;
 

@@ -23,7 +23,7 @@ use crate::pci::PciFunction;
 use crate::sync::locked;
 use crate::virtio::VirtioPci;
 use crate::virtio::registers::TRANSPORT_FEATURES;
-use crate::virtio::testing::{Buffer, FakeDriver, PATIENCE, attach};
+use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, attach};
 
 pub(super) const RX: usize = RECEIVE as usize;
 pub(super) const TX: usize = TRANSMIT as usize;
@@ -157,7 +157,7 @@ impl Guest {
     }
 
     pub(super) fn receive(&self) -> (FrameHeader, Vec<u8>) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TEST_TIMEOUT;
         loop {
             if let Some(received) = self.try_receive() {
                 return received;
@@ -312,7 +312,7 @@ fn a_paused_guest_neither_sends_nor_receives() {
     let mut guest = Guest::started();
     let at = guest.offer(1536);
     guest.gate.shut(Stop::Requested);
-    assert!(guest.gate.wait_parked(Instant::now() + PATIENCE));
+    assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     let sent = frame(500, 11);
     guest.send(PLAIN, &sent);
     guest.transmit(PLAIN, &sent);
@@ -458,7 +458,7 @@ fn a_failed_tap_takes_the_link_down() {
 /// Migrates the guest to another NIC, whose tap has already queued the frame `early`.
 fn migrated(guest: Guest, config: NetConfig, early: &[u8]) -> Result<Guest, crate::pci::PciError> {
     guest.gate.shut(Stop::Requested);
-    assert!(guest.gate.wait_parked(Instant::now() + PATIENCE));
+    assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     let saved = guest.driver.function.save().unwrap();
     let gate = RunGate::new();
     let (net, handle, wire, tap_state) = open_nic(config, &gate);

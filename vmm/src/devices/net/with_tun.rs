@@ -18,7 +18,7 @@ use super::tap::{KernelTap, read_message, write_message};
 use super::tests::{PLAIN, RX, SEGMENTS, TX};
 use super::*;
 use crate::cpu::gate::RunGate;
-use crate::virtio::testing::{Buffer, FakeDriver, PATIENCE, attach};
+use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, attach};
 
 const GUEST_MAC: MacAddr = MacAddr(0x52, 0x54, 0, 0, 0, 2);
 const HOST_IP: Ipv4Addr = Ipv4Addr::new(10, 88, 0, 1);
@@ -244,7 +244,7 @@ impl Guest {
 
 fn host_socket() -> UdpSocket {
     let socket = UdpSocket::bind((HOST_IP, 0)).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     socket
 }
 
@@ -329,7 +329,7 @@ fn segments_of_the_guest_reach_the_host_as_one() {
     guest.transmit(SEGMENTS, &sent);
     let mut bytes = vec![0u8; 1 << 17];
     let list = [libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() }];
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TEST_TIMEOUT;
     let len = loop {
         match unsafe { read_message(frames.as_fd(), &list) } {
             Ok(len) => break len,

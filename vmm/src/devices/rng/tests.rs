@@ -83,12 +83,12 @@ fn a_request_for_everything_is_given_a_page() {
 #[test]
 fn a_request_without_a_writable_buffer_completes_empty() {
     let mut guest = guest();
-    let at = guest.driver.buffer(b"says something");
+    let at = guest.driver.buffer(b"nonzero filler");
     guest.driver.submit(0, &[Buffer::Out(at, 14)]);
     assert_eq!(guest.driver.used(0).1, 0);
     guest.driver.submit(0, &[Buffer::Out(at, 14), Buffer::In(at + 14, 1)]);
     assert_eq!(guest.driver.used(0).1, 1);
-    assert_eq!(guest.driver.bytes(at, 15), b"says something\x01");
+    assert_eq!(guest.driver.bytes(at, 15), b"nonzero filler\x01");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_paused_guest_gets_no_entropy() {
     let mut guest = guest();
     let at = guest.driver.buffer(&[0; 8]);
     guest.gate.shut(Stop::Requested);
-    assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::PATIENCE));
+    assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     guest.driver.submit(0, &[Buffer::In(at, 8)]);
     // Far longer than serving a request takes, so a device that ignored the gate would be caught.
     std::thread::sleep(Duration::from_millis(50));

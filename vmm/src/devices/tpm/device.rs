@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::emulator::{Emulator, EmulatorError, Kind, PATIENCE};
+use super::emulator::{Emulator, EmulatorError, Kind, RESPONSE_TIMEOUT};
 use super::registers::{Refusal, Registers};
 use crate::bus::MmioDevice;
 use crate::error::chain;
@@ -115,7 +115,7 @@ impl Tpm {
 
     /// Power-cycles the TPM for a new machine. If it has failed, the guest restarts without a TPM.
     pub fn turn_on(&self) -> Result<(), TpmError> {
-        let mut state = self.wait_idle(2 * PATIENCE)?;
+        let mut state = self.wait_idle(2 * RESPONSE_TIMEOUT)?;
         *state = State { machine: state.machine + 1, write_seq: state.write_seq, ..State::default() };
         drop(state);
         let mut chip = locked(&self.chip);
@@ -135,7 +135,7 @@ impl Tpm {
     /// Waits for the current command while the guest still runs, to keep that wait out of the pause.
     pub fn look_ahead(&self) {
         // A timeout is reported later, by the save of the paused guest.
-        drop(self.wait_idle(PATIENCE));
+        drop(self.wait_idle(RESPONSE_TIMEOUT));
     }
 
     /// Waits until no command is in progress.

@@ -21,7 +21,11 @@ use super::registers::{BUFFER_BYTES, HEADER_BYTES, length};
 use crate::sandbox::{UserId, restrict_helper};
 
 /// An emulated CPU takes half a minute to generate an RSA key.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[doc(hidden)]
+#[deprecated(note = "use `RESPONSE_TIMEOUT`")]
+pub const PATIENCE: Duration = RESPONSE_TIMEOUT;
 /// swtpm's private /tmp.
 const DIRECTORY: &CStr = c"/tmp";
 
@@ -74,7 +78,7 @@ impl Emulator {
         let [(commands, their_commands), (control, their_control)] =
             [UnixStream::pair().map_err(failed)?, UnixStream::pair().map_err(failed)?];
         for stream in [&commands, &control] {
-            stream.set_read_timeout(Some(PATIENCE)).map_err(failed)?;
+            stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).map_err(failed)?;
         }
         let theirs = [their_commands.as_raw_fd(), their_control.as_raw_fd()];
         let mut command = Command::new(program);

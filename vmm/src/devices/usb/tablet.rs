@@ -51,7 +51,8 @@ pub struct Tablet {
     idle: u8,
     waiting: VecDeque<Report>,
     /// The last report sent.
-    told: Report,
+    #[serde(rename = "told")]
+    last_report: Report,
     /// The viewer's pressed buttons. A viewer sends a wheel turn as a button press.
     pressed: u8,
 }
@@ -79,8 +80,8 @@ impl Tablet {
 
     fn enqueue(&mut self, new: Report) {
         let count = self.waiting.len();
-        let before = if count < 2 { self.told } else { self.waiting[count - 2] };
-        let last = self.waiting.back().copied().unwrap_or(self.told);
+        let before = if count < 2 { self.last_report } else { self.waiting[count - 2] };
+        let last = self.waiting.back().copied().unwrap_or(self.last_report);
         if new == (Report { wheel: 0, ..last }) {
             return;
         }
@@ -105,7 +106,7 @@ impl Tablet {
     /// Returns the next report for the guest.
     pub fn report(&mut self) -> Option<[u8; REPORT_BYTES]> {
         let report = self.waiting.pop_front()?;
-        self.told = Report { wheel: 0, ..report };
+        self.last_report = Report { wheel: 0, ..report };
         Some(report.bytes())
     }
 
@@ -130,7 +131,7 @@ impl Tablet {
             (of::TO_INTERFACE, request::SET_INTERFACE) if setup.value == 0 => Ok(Vec::new()),
             // The endpoint is never halted.
             (of::TO_ENDPOINT, request::CLEAR_FEATURE) if setup.value == 0 => Ok(Vec::new()),
-            (of::FROM_HID, hid_request::GET_REPORT) => Ok(self.told.bytes().to_vec()),
+            (of::FROM_HID, hid_request::GET_REPORT) => Ok(self.last_report.bytes().to_vec()),
             (of::FROM_HID, hid_request::GET_IDLE) => Ok(vec![self.idle]),
             (of::TO_HID, hid_request::SET_IDLE) => {
                 [_, self.idle] = setup.value.to_le_bytes();

@@ -32,9 +32,9 @@ pub mod text;
 pub mod window;
 
 #[cfg(test)]
-mod tests;
+pub mod legacy_mode_tests;
 #[cfg(test)]
-pub mod tests_of_old_modes;
+mod tests;
 
 pub use device::{FramebufferSlot, ModePorts, Vga, VgaPorts};
 pub use display::{Display, Linear, Mode, PixelFormat, Source};

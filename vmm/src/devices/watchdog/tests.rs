@@ -13,7 +13,7 @@ use crate::incident::WatchdogSink;
 use crate::interrupt::fake::FakeMsi;
 use crate::pci::topology::WATCHDOG_DEVICE;
 use crate::pci::{PciAddress, PciBus, PciFunction, PciMap, Topology};
-use crate::virtio::testing::PATIENCE;
+use crate::virtio::testing::TEST_TIMEOUT;
 
 const SECOND: Duration = Duration::from_secs(1);
 const ON: u8 = 2;
@@ -343,7 +343,7 @@ impl Machine {
     }
 
     fn until_fired(&self, count: u32) {
-        let until = std::time::Instant::now() + PATIENCE;
+        let until = std::time::Instant::now() + TEST_TIMEOUT;
         while self.fired() < count {
             assert!(std::time::Instant::now() < until, "the watchdog did not fire");
             std::thread::yield_now();

@@ -273,7 +273,7 @@ impl Controller {
 
     pub(super) fn post_event(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
         self.events |= status::EVENT;
-        self.interrupter.tell(event, memory)
+        self.interrupter.post_event(event, memory)
     }
 
     /// Whether an interrupt must be sent now.

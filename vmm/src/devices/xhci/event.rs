@@ -162,13 +162,19 @@ impl Interrupter {
     }
 
     /// Posts an event. The caller has checked for space.
-    pub fn tell(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
+    pub fn post_event(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
         let Some(place) = &mut self.place else { return Ok(()) };
         event.store(memory, place.address(place.next), place.cycle)?;
         place.next = (place.next + 1) % place.entries;
         place.cycle ^= place.next == 0;
         self.interrupt();
         Ok(())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `post_event`")]
+    pub fn tell(&mut self, event: Trb, memory: &GuestMemory) -> Result<(), Fault> {
+        self.post_event(event, memory)
     }
 
     /// Called after a restore. An interrupt in transit was lost, so it is raised again.

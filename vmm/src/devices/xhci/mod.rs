@@ -29,13 +29,13 @@ pub mod transfer;
 pub mod trb;
 
 #[cfg(test)]
+mod hostile_driver_tests;
+#[cfg(test)]
+mod migration_tests;
+#[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tests_of_hostile_drivers;
-#[cfg(test)]
-mod tests_of_moves;
 
 pub use device::Xhci;
 

@@ -269,7 +269,7 @@ impl Guest {
         assert_eq!(self.command(kind::CONFIGURE_ENDPOINT, INPUT, u32::from(slot) << 24), (SUCCESS, slot));
         self.request(slot, [0, 9, 1, 0, 0, 0, 0, 0]).unwrap();
         self.request(slot, [0x21, 10, 0, 0, 0, 0, 0, 0]).unwrap();
-        self.ask(slot);
+        self.queue_report(slot);
         slot
     }
 
@@ -297,7 +297,7 @@ impl Guest {
     }
 
     /// Queues a report transfer and rings the doorbell.
-    pub fn ask(&mut self, slot: u8) -> u64 {
+    pub fn queue_report(&mut self, slot: u8) -> u64 {
         let at = self.reports.put(&self.memory, Trb::new(kind::NORMAL, BUFFER + 0x1000, 8, IOC | ISP));
         self.write(DOORBELLS + u64::from(slot) * 4, 3);
         at

@@ -13,7 +13,7 @@ use crate::pci::topology::USB_DEVICE;
 use crate::pci::{PciAddress, PciFunction, PciMap, Topology};
 use crate::screen::input::{Input, Key, Leds, PointerEvent};
 use crate::sync::locked;
-use crate::virtio::testing::{PATIENCE, guest_memory};
+use crate::virtio::testing::{TEST_TIMEOUT, guest_memory};
 
 const GET_DEVICE: [u8; 8] = [0x80, 6, 0, 1, 0, 0, 64, 0];
 
@@ -64,7 +64,7 @@ fn linux_finds_the_tablet_and_receives_reports() {
     let report = guest.request(slot, [0x81, 6, 0, 0x22, 0, 0, 72, 0]).unwrap();
     assert_eq!(report[..4], [5, 1, 9, 2], "a mouse");
 
-    let transfer = guest.ask(slot);
+    let transfer = guest.queue_report(slot);
     let before = guest.interrupts();
     assert!(guest.point(100, 200, 0));
     assert!(guest.point(300, 400, 1));
@@ -72,7 +72,7 @@ fn linux_finds_the_tablet_and_receives_reports() {
     let events = guest.events();
     assert_eq!((events.len(), events[0].parameter, guest.report(&events[0])), (1, transfer, (0, 100, 200, 0)));
     // A queued report is delivered as soon as the driver submits a transfer.
-    guest.ask(slot);
+    guest.queue_report(slot);
     assert_eq!(guest.interrupts() - before, 2);
     let events = guest.events();
     assert_eq!(guest.report(&events[0]), (1, 300, 400, 0));
@@ -89,7 +89,7 @@ fn every_report_is_delivered_as_the_rings_wrap() {
         assert_eq!(guest.interrupts() - before, 1);
         let events = guest.events();
         assert_eq!((events.len(), guest.report(&events[0])), (1, (0, n, 1000 - n, 0)));
-        guest.ask(slot);
+        guest.queue_report(slot);
     }
 }
 
@@ -98,7 +98,7 @@ fn an_event_that_comes_while_the_driver_reads_another_interrupts_again() {
     let mut guest = Guest::new();
     guest.start();
     let slot = guest.listen();
-    guest.ask(slot);
+    guest.queue_report(slot);
     let before = guest.interrupts();
     guest.point(1, 1, 0);
     assert_eq!((guest.interrupts() - before, guest.peek().len()), (1, 1));
@@ -204,7 +204,7 @@ fn a_driver_can_cancel_a_report_transfer() {
     assert!(!guest.point(5, 5, 0), "the tablet is not polled");
     let next = guest.reports.pointer();
     assert_eq!(guest.command(kind::SET_DEQUEUE, next, target), (SUCCESS, slot));
-    let transfer = guest.ask(slot);
+    let transfer = guest.queue_report(slot);
     assert_eq!(guest.word(OUTPUT + 3 * 32) & 7, 1, "the endpoint is running again");
     assert!(guest.point(6, 6, 0));
     assert_eq!(guest.events()[0].parameter, transfer);
@@ -313,14 +313,14 @@ fn a_paused_guest_gets_its_reports_on_resume() {
     guest.start();
     guest.listen();
     guest.gate.shut(Stop::Requested);
-    assert!(guest.gate.wait_parked(Instant::now() + PATIENCE));
+    assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     guest.xhci.pointer(at(10, 20, 0));
     guest.xhci.pointer(at(30, 40, 0));
     // Longer than the thread takes.
     std::thread::sleep(Duration::from_millis(30));
     assert_eq!(guest.peek(), []);
     guest.gate.open(Stop::Requested);
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TEST_TIMEOUT;
     let events = loop {
         assert!(Instant::now() < until, "the guest received no event");
         match guest.peek() {

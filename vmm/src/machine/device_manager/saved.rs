@@ -23,13 +23,19 @@ impl DeviceManager {
 
     /// Presses the attention button for each accepted unplug that has not been signaled yet, so that it is part of the
     /// saved state. Call under [`hold`](Self::hold) while the guest is paused.
-    pub fn ask_for_leaving(&self, bus: &PciBus) -> Result<(), PciError> {
-        let requested = bus.asked_for();
+    pub fn request_pending_removals(&self, bus: &PciBus) -> Result<(), PciError> {
+        let requested = bus.requested_removals();
         let leaving = locked(&self.inventory).leaving();
         leaving.into_iter().try_for_each(|what| match what {
-            Unplug::Ask(slot) if !requested.contains(&slot) => bus.ask_removal(slot),
+            Unplug::Ask(slot) if !requested.contains(&slot) => bus.request_removal(slot),
             _ => Ok(()),
         })
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `request_pending_removals`")]
+    pub fn ask_for_leaving(&self, bus: &PciBus) -> Result<(), PciError> {
+        self.request_pending_removals(bus)
     }
 
     /// The devices in the guest's slots, for the saved state's header. Excludes those that the guest has released and

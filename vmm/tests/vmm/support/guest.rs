@@ -153,7 +153,7 @@ global_asm!(
     "mov dx, 0x628",
     "mov al, 0x20",
     "out dx, al",
-    ".Lquorate_generation_told:",
+    ".Lquorate_generation_reported:",
     "mov al, byte ptr [0xef000]",
     "mov dx, 0x3f8",
     "out dx, al",
@@ -171,7 +171,7 @@ global_asm!(
     "jz .Lquorate_generation_turn",
     "mov al, 0x20",
     "out dx, al",
-    "jmp .Lquorate_generation_told",
+    "jmp .Lquorate_generation_reported",
     // The counters: EDI, a dword at 2 MiB, and the COM1 scratch register.
     ".Lquorate_mover:",
     "xor edi, edi",

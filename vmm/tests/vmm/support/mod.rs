@@ -2,7 +2,7 @@
 
 pub mod esp;
 pub mod guest;
-pub mod moving;
+pub mod migration;
 pub mod picture;
 pub mod plug_guest;
 pub mod recorder;

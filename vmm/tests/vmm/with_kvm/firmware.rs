@@ -11,7 +11,7 @@ use vmm::saved::payload::PayloadKind;
 use vmm::saved::stream::{GuestReader, Item};
 use vmm_control::{Call, LiveLimits};
 
-use crate::support::moving::{assert_rejected, load, run, save, save_while};
+use crate::support::migration::{assert_rejected, load, run, save, save_while};
 use crate::support::picture::Screenshot;
 use crate::support::{TestVm, wait_for};
 

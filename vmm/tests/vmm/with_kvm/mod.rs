@@ -1,12 +1,12 @@
 //! Tests that run a guest. They need `/dev/kvm`; a software KVM is enough.
 
+mod cpu_models;
+mod device_migration;
 mod firmware;
 mod fixed_devices;
 mod flat_guests;
+mod guest_migration;
 mod hot_plug;
 mod incidents;
-mod live_moves;
-mod moving_devices;
-mod moving_guests;
-mod processors;
+mod live_migration;
 mod secure_boot;

@@ -10,7 +10,7 @@ use vmm::machine::{kvm, smm};
 use vmm_control::{ExitReason, LiveLimits};
 
 use crate::support::esp;
-use crate::support::moving::{load, run, save_while};
+use crate::support::migration::{load, run, save_while};
 use crate::support::{TestVm, wait_for};
 
 global_asm!(

@@ -139,7 +139,7 @@ impl Image {
     }
 
     fn has_table(&self, at: u64) -> bool {
-        self.file.ask(|order| order.has_l2_table(at / self.part_bytes())).unwrap_or(false)
+        self.file.with_order(|order| order.has_l2_table(at / self.part_bytes())).unwrap_or(false)
     }
 
     /// Puts the data and metadata of all completed writes on stable storage.

@@ -28,7 +28,7 @@ pub(in crate::devices::block) mod hostile_tests;
 #[cfg(test)]
 mod interop_tests;
 #[cfg(test)]
-mod remedy_tests;
+mod repair_tests;
 #[cfg(test)]
 mod zeroing_tests;
 

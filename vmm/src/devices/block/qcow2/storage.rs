@@ -158,9 +158,15 @@ impl ImageFile {
     }
 
     /// Calls `query` with the table state. `None` for a read-only image.
-    pub fn ask<T>(&self, query: impl FnOnce(&Order) -> T) -> Option<T> {
+    pub fn with_order<T>(&self, query: impl FnOnce(&Order) -> T) -> Option<T> {
         let order = self.order.get()?;
         Some(query(&order.read().unwrap_or_else(PoisonError::into_inner)))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `with_order`")]
+    pub fn ask<T>(&self, query: impl FnOnce(&Order) -> T) -> Option<T> {
+        self.with_order(query)
     }
 
     /// Writes to the header or a table, after all earlier writes are durable.
@@ -171,7 +177,7 @@ impl ImageFile {
         let bytes: Vec<u8> = parts.flatten().copied().collect();
         let mut failed = locked(&self.table_lock);
         let done = self.retry_writes(&mut failed).and_then(|()| self.put_table(list, &bytes, offset));
-        if done.is_err() && self.ask(|order| order.pointers(offset, &bytes).has_entries()).unwrap_or(false) {
+        if done.is_err() && self.with_order(|order| order.pointers(offset, &bytes).has_entries()).unwrap_or(false) {
             failed.push_back((offset, bytes));
         }
         done
@@ -180,15 +186,15 @@ impl ImageFile {
     /// `bytes` is the content of `list`. The caller holds `table_lock`.
     fn put_table(&self, list: Vec<libc::iovec>, bytes: &[u8], offset: u64) -> io::Result<u64> {
         self.sync_written()?;
-        let pointers = self.ask(|order| order.pointers(offset, bytes)).unwrap_or_default();
+        let pointers = self.with_order(|order| order.pointers(offset, bytes)).unwrap_or_default();
         #[cfg(test)]
         if pointers.has_entries() && self.fails_entries.load(Ordering::SeqCst) {
             return Err(self.failed(io::Error::from_raw_os_error(libc::EIO)));
         }
-        let new = self.ask(|order| order.new_tables(&pointers)).unwrap_or_default();
+        let new = self.with_order(|order| order.new_tables(&pointers)).unwrap_or_default();
         for cluster in new {
             // `imago` has the new table's refcount only in memory. A refcount block that covers itself already has it.
-            self.ask(|order| Counts::of(order).ensure(self, cluster)).transpose()?;
+            self.with_order(|order| Counts::of(order).ensure(self, cluster)).transpose()?;
         }
         let blocks = pointers.reftable.map(|(at, clusters)| self.blocks(at, clusters)).transpose()?;
         let done = self.put(list, offset, libc::RWF_DSYNC)?;
@@ -200,7 +206,7 @@ impl ImageFile {
 
     /// The entries of a refcount table.
     fn blocks(&self, at: u64, clusters: u64) -> io::Result<Vec<u64>> {
-        let bits = self.ask(|order| order.cluster_bits).unwrap_or_default();
+        let bits = self.with_order(|order| order.cluster_bits).unwrap_or_default();
         let bytes = self.read_at(at, (clusters << bits) as usize)?;
         let (words, _) = bytes.as_chunks::<8>();
         Ok(words.iter().map(|word| u64::from_be_bytes(*word)).collect())
@@ -411,7 +417,7 @@ impl Storage for ImageStorage {
         file.will_write(offset.saturating_add(bufv.len()))?;
         // SAFETY: `bufv` outlives the list.
         let list = unsafe { bufv.as_iovec() }.to_vec();
-        let done = if file.ask(|order| order.concerns(&(offset..offset + bufv.len()))).unwrap_or(false) {
+        let done = if file.with_order(|order| order.concerns(&(offset..offset + bufv.len()))).unwrap_or(false) {
             file.write_table(list, offset)?
         } else {
             let done = file.put(list, offset, 0);

@@ -20,9 +20,9 @@ pub mod request;
 pub mod response;
 
 #[cfg(test)]
-mod tests;
+mod hostile_driver_tests;
 #[cfg(test)]
-mod tests_of_hostile_drivers;
+mod tests;
 
 pub const CONTROL_QUEUE: u16 = 0;
 pub const REQUEST_QUEUE: u16 = 2;

@@ -6,10 +6,10 @@ use std::os::unix::fs::FileExt;
 use vmm_control::{DiskBus, OnError, RateLimit};
 
 use super::super::config::BlockConfig;
+use super::super::fault_tests::guest_with_injector;
+use super::super::hung_disk_tests::hanging;
+use super::super::migration_tests::Destination;
 use super::super::tests::{Guest, guest_on_with, pattern};
-use super::super::tests_of_faults::guest_with_injector;
-use super::super::tests_of_hanging_disks::hanging;
-use super::super::tests_of_moves::Destination;
 use super::response::RESPONSE_BYTES;
 use super::{CONTROL_QUEUE, REQUEST_QUEUE};
 use crate::lease::quiesce::Quiesce;

@@ -154,9 +154,15 @@ impl RealTimeClock {
     }
 
     /// Stores the end of RAM below 4 GiB for firmware, as a BIOS did. UEFI's SMRAM driver reads it only from here.
-    pub fn tell_ram_end(&mut self, end: u64) {
+    pub fn set_ram_end(&mut self, end: u64) {
         let above_16_mib = end.saturating_sub(16 << 20) >> 16;
         self.state.memory[RAM_ABOVE_16_MIB..][..2].copy_from_slice(&(above_16_mib as u16).to_le_bytes());
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `set_ram_end`")]
+    pub fn tell_ram_end(&mut self, end: u64) {
+        self.set_ram_end(end);
     }
 
     pub fn save(&self) -> SavedRealTimeClock {

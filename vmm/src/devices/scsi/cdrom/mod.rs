@@ -1,7 +1,7 @@
 //! CD-ROM drive emulation (MMC-6): command handling and media change notification.
 //!
 //! - [`disc`]: responses that describe the medium.
-//! - [`abilities`]: responses that describe the drive.
+//! - [`capabilities`]: responses that describe the drive.
 //!
 //! The host can request an eject, remove the medium or insert one:
 //!
@@ -14,8 +14,14 @@
 //! The last case is for guests that never saw the drive empty: they poll every few seconds, and drop their cached view
 //! of a medium only after it was absent.
 
-pub mod abilities;
+pub mod capabilities;
 pub mod disc;
+
+#[doc(hidden)]
+#[deprecated(note = "use `capabilities`")]
+pub mod abilities {
+    pub use super::capabilities::*;
+}
 
 #[cfg(test)]
 mod tests;
@@ -131,8 +137,14 @@ impl Cdrom {
         self.state.is_locked
     }
 
-    pub fn ask_for_medium(&mut self) {
+    pub fn request_eject(&mut self) {
         self.state.event = Event::EjectRequested;
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `request_eject`")]
+    pub fn ask_for_medium(&mut self) {
+        self.request_eject();
     }
 
     pub fn remove_medium(&mut self) {
@@ -201,10 +213,10 @@ impl Cdrom {
             opcode::INQUIRY => self.identity.inquiry(command, &[]),
             opcode::REPORT_LUNS => report_one_lun(command),
             opcode::MODE_SENSE_6 | opcode::MODE_SENSE_10 => {
-                abilities::mode_sense(command, self.has_medium(), self.is_locked())
+                capabilities::mode_sense(command, self.has_medium(), self.is_locked())
             }
-            opcode::GET_CONFIGURATION => abilities::configuration(command, self.state.sectors),
-            opcode::MECHANISM_STATUS => abilities::mechanism_status(command),
+            opcode::GET_CONFIGURATION => capabilities::configuration(command, self.state.sectors),
+            opcode::MECHANISM_STATUS => capabilities::mechanism_status(command),
             opcode::START_STOP_UNIT => self.start_or_stop(command),
             opcode::PREVENT_ALLOW_REMOVAL => {
                 self.state.is_locked = command.u8(4) & 1 != 0;

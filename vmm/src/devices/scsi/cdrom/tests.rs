@@ -87,7 +87,7 @@ fn a_guest_with_a_locked_tray_gets_an_eject_request() {
     let eject = [0x1b, 0, 0, 0, 2, 0];
     assert!(drive.is_locked());
     assert_eq!(drive.run(&eject), Answer::Sense(Sense::REMOVAL_PREVENTED));
-    drive.ask_for_medium();
+    drive.request_eject();
     assert_eq!((drive.event(), drive.event()), ((1, 2), (0, 2)));
     drive.data(&[0x1e, 0, 0, 0, 0, 0]);
     drive.data(&eject);
@@ -174,7 +174,7 @@ fn mode_pages_come_behind_the_header_of_their_command() {
 fn a_migrated_guest_keeps_its_medium_state() {
     let mut source = drive_with(CD);
     source.data(&[0x1e, 0, 0, 0, 1, 0]);
-    source.ask_for_medium();
+    source.request_eject();
     let saved = serde_json::to_value(source.save()).unwrap();
     let saved: SavedCdrom = serde_json::from_value(saved).unwrap();
     let mut target = drive_with(CD);

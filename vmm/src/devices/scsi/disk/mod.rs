@@ -1,12 +1,16 @@
 //! SCSI disk emulation (SBC-3). It is stateless, because sense data accompanies each response and a disk has no events
 //! to report.
 //!
-//! - [`abilities`]: responses that describe the disk.
+//! - [`capabilities`]: responses that describe the disk.
 //!
 //! The transport first calls [`Disk::parameter_bytes`], reads that much of the driver's data, and passes it to
 //! [`Disk::execute`]. Write data does not pass through here: a [`Task`] specifies its destination.
 
-pub mod abilities;
+pub mod capabilities;
+
+#[doc(hidden)]
+#[deprecated(note = "use `capabilities`")]
+pub mod abilities {}
 
 #[cfg(test)]
 mod tests;

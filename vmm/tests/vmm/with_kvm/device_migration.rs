@@ -10,7 +10,7 @@ use vmm_control::balloon::BalloonCounters;
 use vmm_control::slots::LAST_SLOT;
 use vmm_control::{Call, DeviceState, DiskConfig, ErrorCode, Notice, PanicKind};
 
-use crate::support::moving::{assert_rejected, load, run, save, source, target};
+use crate::support::migration::{assert_rejected, load, run, save, source, target};
 use crate::support::tap::tap;
 use crate::support::{TestClient, TestVm, plug_guest, wait_for};
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::json;
 use vmm_control::{Call, CpuModel, ErrorCode, ExitReason, HostProcessor, LiveLimits};
 
-use crate::support::moving::{load, run, save, send_saved, source, target};
+use crate::support::migration::{load, run, save, send_saved, source, target};
 use crate::support::{TestVm, wait_for};
 
 /// The output of `vmm processor`.

@@ -42,7 +42,7 @@ fn input_during_a_save_is_delivered_after_restore() {
     for _ in 0..3 {
         let events = guest.events();
         reports.push(guest.report(&events[0]));
-        guest.ask(slot);
+        guest.queue_report(slot);
     }
     assert_eq!(reports, [(0, 1, 1, 0), (1, 50, 60, 0), (0, 70, 80, 0)]);
 }

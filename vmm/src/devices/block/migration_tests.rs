@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use virtio_bindings::virtio_blk::VIRTIO_BLK_T_OUT;
 
+use super::fault_tests::guest_with_policy;
 use super::tests::{DISK_BYTES, Faults, Guest, NO_STATUS, OK, pattern};
-use super::tests_of_faults::guest_with_policy;
 use super::*;
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
 use crate::lease::quiesce::{DiskGate, Quiesce, QuiesceError};

@@ -11,7 +11,7 @@ use vmm::saved::stream::{GuestReader, Item};
 use vmm::sys::boottime_ns;
 use vmm_control::{Call, ErrorCode, ExitReason, IncomingState, Notice, PauseReason, RunState, SaveState};
 
-use crate::support::moving::{load, run, run_call, save, send_saved, source, target};
+use crate::support::migration::{load, run, run_call, save, send_saved, source, target};
 use crate::support::{TestVm, wait_for};
 
 const SECOND_NS: u64 = 1_000_000_000;

@@ -167,7 +167,7 @@ proptest! {
                     guest.control.put(&memory, Trb::new(kind::STATUS_STAGE, 0, 0, IOC));
                     guest.write(DOORBELLS + 4, 1);
                 }
-                Step::QueueReport => _ = guest.ask(1),
+                Step::QueueReport => _ = guest.queue_report(1),
                 Step::Point(x, y, buttons) => _ = guest.point(x, y, buttons),
                 Step::Read => {
                     guest.write(USBSTS, guest.read(USBSTS));

@@ -17,7 +17,7 @@ use super::tests::{DISK_BYTES, Guest, NO_STATUS, OK, guest_on, guest_with, patte
 use super::uring::Uring;
 use crate::lease::quiesce::{Drained, Quiesce, QuiesceError};
 use crate::sync::locked;
-use crate::virtio::testing::{Buffer, PATIENCE};
+use crate::virtio::testing::{Buffer, TEST_TIMEOUT};
 
 /// A backend whose completions the test controls.
 pub(crate) struct Hanging {
@@ -121,7 +121,7 @@ impl Remote {
     }
 
     pub(crate) fn wait_held(&self, count: usize) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TEST_TIMEOUT;
         while self.held() != count {
             assert!(Instant::now() < until, "{} held, expected {count}", self.held());
             std::thread::sleep(Duration::from_millis(1));
@@ -132,7 +132,7 @@ impl Remote {
 impl Remote {
     /// Waits until the only request is a flush.
     pub(crate) fn wait_flush(&self) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TEST_TIMEOUT;
         while !matches!(locked(&self.shared).requests[..], [(_, _, _, true)]) {
             assert!(Instant::now() < until, "no flush");
             std::thread::sleep(Duration::from_millis(1));

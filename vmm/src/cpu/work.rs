@@ -11,21 +11,21 @@ use crate::sync::locked;
 
 /// A closure that a vCPU thread runs once, with its vCPU and the CPUID it was created with. KVM has completed the
 /// guest's last access by then.
-pub type Errand = Box<dyn FnOnce(&VcpuFd, &CpuId) + Send>;
+pub type WorkItem = Box<dyn FnOnce(&VcpuFd, &CpuId) + Send>;
 
-/// At most one pending work item per vCPU. After queueing, wake the threads with `RunGate::send_on_errands`.
+/// At most one pending work item per vCPU. After queueing, wake the threads with `RunGate::wake_for_work`.
 #[derive(Default)]
-pub struct Errands {
-    waiting: Mutex<BTreeMap<u16, Errand>>,
+pub struct WorkQueue {
+    waiting: Mutex<BTreeMap<u16, WorkItem>>,
 }
 
-impl Errands {
+impl WorkQueue {
     /// Queues a work item, replacing any that is still pending.
-    pub fn put(&self, vcpu: u16, errand: Errand) {
-        locked(&self.waiting).insert(vcpu, errand);
+    pub fn put(&self, vcpu: u16, work: WorkItem) {
+        locked(&self.waiting).insert(vcpu, work);
     }
 
-    pub fn take(&self, vcpu: u16) -> Option<Errand> {
+    pub fn take(&self, vcpu: u16) -> Option<WorkItem> {
         locked(&self.waiting).remove(&vcpu)
     }
 }

@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 
 use vmm_control::{Call, LiveLimits, Notice, PauseReason, RunState, SaveState, SaveStatus};
 
-use crate::support::moving::{load, run, source, target};
+use crate::support::migration::{load, run, source, target};
 use crate::support::{TestVm, wait_for};
 
 /// The guest has about 2 MiB of non-zero memory and rewrites it continuously.
