@@ -28,14 +28,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::folders;
+use crate::agent::directories;
 use crate::api::{self, Process};
 use crate::bootstrap::{BootstrapError, init, join};
 use crate::config::Config;
 use crate::host::Host;
 use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::{facts, notify, portal, power, serve, standing};
+use crate::{facts, notify, portal, power, serve, systemd_status};
 
 /// Upper bound for the shutdown. The guests' leases keep running, and hostd must be back before they expire.
 const STOP_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -58,7 +58,7 @@ pub struct Daemon {
 
 /// Runs until SIGTERM or SIGINT. Guests are left running. A failed background task ends the process ([`tasks`]).
 pub async fn run(config: Config) -> anyhow::Result<()> {
-    folders::prepare(&config).context("run hostd as root, or choose other directories")?;
+    directories::prepare(&config).context("run hostd as root, or choose other directories")?;
     let _lock = lock(&config.data_dir)?;
     let socket = serve::bind_unix(&config.socket_path())?;
     let cancel = CancellationToken::new();
@@ -85,7 +85,7 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
     }
     notify::ready("starting");
     let (hosts, reporter) = (daemon.host.subscribe(), daemon.clone());
-    let status = standing::tell(hosts, move || reporter.no_host().sentence(), cancel.clone());
+    let status = systemd_status::report(hosts, move || reporter.no_host().sentence(), cancel.clone());
     tasks::spawn_graceful("service-status", &cancel, status);
     tokio::select! {
         _ = terminate.recv() => tracing::info!("SIGTERM: stopping; guests keep running"),
@@ -177,7 +177,7 @@ impl Daemon {
         self.require_uninitialized()?;
         drop(serve::bind_tcp(self.config.listen()).await?);
         join::set_witness(&self.config, is_witness)?;
-        let identity = join::ask_site(&self.config, &self.platform.clock, token).await?;
+        let identity = join::request_join(&self.config, &self.platform.clock, token).await?;
         let host = self.become_host(identity, None).await?;
         let member = &host.member;
         tracing::info!(site = %member.site(), host = %member.own(), "this host joined");

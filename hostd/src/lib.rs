@@ -12,8 +12,8 @@
 //! - [`hostd_agent`]: guests, with their storage, NICs and migrations.
 //! - [`hostd_service`]: the running host, its operations, event streams and alarms.
 //! - [`hostd_rest`]: the HTTP server.
-//! - This crate: [`bootstrap`] (`init` and `join`), [`daemon`] (the process), [`notify`] and [`standing`] (status for
-//!   systemd), and the embedded portal.
+//! - This crate: [`bootstrap`] (`init` and `join`), [`daemon`] (the process), [`notify`] and [`systemd_status`], and
+//!   the embedded portal.
 //!
 //! Start reading at [`daemon::run`].
 
@@ -24,7 +24,7 @@ pub mod bootstrap;
 pub mod daemon;
 pub mod notify;
 mod portal;
-pub mod standing;
+pub mod systemd_status;
 #[cfg(test)]
 pub mod test_host;
 #[cfg(test)]
@@ -47,4 +47,10 @@ pub use hostd_service::{alarms, host, operations, people, rows, scrape, sign_in,
 #[deprecated(note = "use `host`")]
 pub mod work {
     pub use crate::host::{Host as Work, HostError as WorkError};
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `systemd_status`")]
+pub mod standing {
+    pub use super::systemd_status::*;
 }

@@ -89,7 +89,14 @@ impl TestHost {
         result.expect("a response within the deadline").unwrap()
     }
 
-    pub async fn ask(&self, peer: Peer, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> Answered {
+    pub async fn request(
+        &self,
+        peer: Peer,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Answered {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -101,15 +108,15 @@ impl TestHost {
     }
 
     pub async fn get(&self, path: &str) -> Answered {
-        self.ask(root(), Method::GET, path, &[], "").await
+        self.request(root(), Method::GET, path, &[], "").await
     }
 
     pub async fn post(&self, path: &str, body: &str) -> Answered {
-        self.ask(root(), Method::POST, path, &[], body).await
+        self.request(root(), Method::POST, path, &[], body).await
     }
 
     pub async fn delete(&self, path: &str) -> Answered {
-        self.ask(root(), Method::DELETE, path, &[], "").await
+        self.request(root(), Method::DELETE, path, &[], "").await
     }
 
     /// Text of a new token.

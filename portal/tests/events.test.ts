@@ -8,7 +8,7 @@ import { button, axeViolations, launch, rootOn, visit } from "./browser.ts";
 import { Site, until } from "./site.ts";
 
 test("the portal and SNMP traps give an event the same severity", () => {
-  const lines = readFileSync("../hostd/service/src/webhooks/told.rs", "utf8").split("\n");
+  const lines = readFileSync("../hostd/service/src/webhooks/notification.rs", "utf8").split("\n");
   const kinds = (severity: string) =>
     lines.filter((line) => line.endsWith(`=> Severity::${severity},`)).flatMap((line) => line.match(/(?<=")[A-Z]\w+/g) ?? []);
   assert.deepEqual(new Set(kinds("Error")), new Set(ERROR_KINDS));

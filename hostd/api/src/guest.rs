@@ -89,4 +89,9 @@ pub struct Frozen {
 
 /// Empty response to a successful request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
-pub struct Obeyed {}
+#[schema(as = Obeyed)]
+pub struct EmptyResponse {}
+
+#[doc(hidden)]
+#[deprecated(note = "use `EmptyResponse`")]
+pub use self::EmptyResponse as Obeyed;

@@ -177,7 +177,8 @@ impl MigrationView {
 /// The empty body of `POST /v1/vms/{id}/reset` and similar requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NoBody {}
+#[schema(as = NoBody)]
+pub struct EmptyBody {}
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct VmView {
@@ -402,6 +403,10 @@ impl WhyView {
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `EmptyBody`")]
+pub use self::EmptyBody as NoBody;
 
 #[cfg(test)]
 mod tests {

@@ -26,7 +26,7 @@ use consensus::causes::in_full;
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Handles a join request on this host if it is the leader, and otherwise forwards it to the leader.
-pub async fn ask_leader(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
+pub async fn handle_join(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
     check(member, &request)?;
     match member.raft().leader {
         Some(leader) if leader == member.own() => admit(member, request).await,
@@ -35,6 +35,12 @@ pub async fn ask_leader(member: &Arc<Member>, request: HostJoinRequest) -> Resul
             Err(Problem::new(Code::NoLeader, "cannot join the site: it has no leader").action("try again in a second"))
         }
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `handle_join`")]
+pub async fn ask_leader(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
+    handle_join(member, request).await
 }
 
 async fn forward(member: &Member, leader: HostId, request: &HostJoinRequest) -> Result<HostJoinAnswer, Problem> {

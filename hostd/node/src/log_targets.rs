@@ -5,7 +5,7 @@
 
 /// Prefixes of public paths, each with a target prefix that it stands for. Single modules are listed if they log and
 /// are re-exported below another parent. A plain `hostd` needs no entry, because filters match by prefix.
-const TARGETS: [(&str, &str); 8] = [
+const TARGETS: [(&str, &str); 12] = [
     ("hostd::", "hostd_node::"),
     ("hostd::", "hostd_agent::"),
     ("hostd::", "hostd_service::"),
@@ -14,6 +14,11 @@ const TARGETS: [(&str, &str); 8] = [
     ("hostd::bootstrap::authority", "hostd_node::authority"),
     ("hostd::bootstrap::known_peers", "hostd_node::known_peers"),
     ("hostd::storage::write_ahead", "hostd_agent::agent::write_ahead"),
+    // Former names of modules, so that existing filters keep working.
+    ("hostd::agent::folders", "hostd_agent::agent::directories"),
+    ("hostd::standing", "hostd::systemd_status"),
+    ("hostd::storage::chores", "hostd_agent::storage::background_tasks"),
+    ("hostd::storage::keeper", "hostd_agent::storage::metadata_owner"),
 ];
 
 /// Adds the equivalent directives for every `hostd::` directive in a comma-separated filter.

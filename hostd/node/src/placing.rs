@@ -4,7 +4,7 @@
 //! The proposer of a start, placement or migration queries the hosts in the scheduler's order of preference until one
 //! passes ([`considered`]). The failures are sent with the command, so `decide` excludes those hosts and includes the
 //! causes in the placement's explanation. Nothing is cached, so a fix takes effect at the next attempt.
-//! [`crate::agent::able`] runs the checks.
+//! `hostd_agent::agent::preflight` runs the checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

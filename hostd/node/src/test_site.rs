@@ -219,7 +219,7 @@ pub struct TestCluster {
     leadership: watch::Sender<Leadership>,
     pub has_majority: AtomicBool,
     /// The lease manager that receives heartbeats.
-    pub keeper: OnceLock<Arc<Grants>>,
+    pub lease_manager: OnceLock<Arc<Grants>>,
     /// The preflight failure that each host returns.
     pub objections: Mutex<BTreeMap<HostId, String>>,
     /// Hosts that have no ISO image.
@@ -246,7 +246,7 @@ impl TestCluster {
             membership_looks: membership_checks,
             leadership,
             has_majority,
-            keeper: lease_manager,
+            lease_manager,
         })
     }
 
@@ -310,7 +310,7 @@ impl Cluster for TestCluster {
             let objection = objection.or_else(|| lacks_image.then(|| "no such image".to_owned()));
             return async move { Ok(Bytes::from(codec::encode(&objection))) }.boxed();
         }
-        let lease_manager = self.keeper.get().cloned();
+        let lease_manager = self.lease_manager.get().cloned();
         async move {
             let lease_manager = lease_manager.ok_or_else(|| Unanswered("unreachable".to_owned()))?;
             let response = tokio::time::timeout(timeout, lease_manager.handle(self.host, body)).await;

@@ -100,7 +100,7 @@ pub struct Upgrades {
 
 impl Upgrades {
     /// Executes the upgrade orders for this host until the node stops.
-    pub async fn obey(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
+    pub async fn execute_orders(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
         let mut fold = cluster.watch_fold();
         let mut is_rebooting = false;
         loop {
@@ -129,6 +129,12 @@ impl Upgrades {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `execute_orders`")]
+    pub async fn obey(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
+        self.execute_orders(cluster, grant).await;
     }
 
     fn path(&self, order: Seq, extension: &str) -> PathBuf {

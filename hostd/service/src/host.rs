@@ -18,7 +18,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::admit::JoinHandler;
-use crate::agent::able::{Able, AbleHandler};
+use crate::agent::preflight::{Preflight, PreflightHandler};
 use crate::agent::{self, AgentConfig, AgentError, AgentHandle};
 use crate::authority::KeyHandler;
 use crate::cluster::Cluster;
@@ -70,7 +70,7 @@ pub struct Host {
     pub storage: Arc<Storage>,
     pub drain: Arc<Drain>,
     /// Preflight checks of whether this host can run a guest.
-    pub able: Arc<Able>,
+    pub able: Arc<Preflight>,
     pub lease: LeaseHandle,
     pub grants: Arc<Grants>,
     pub duties: DutiesHandle,
@@ -95,15 +95,15 @@ impl Host {
     /// Starts all tasks, and starts serving requests from other hosts.
     pub async fn start(config: &Config, member: Arc<Member>) -> Result<Host, HostError> {
         let cluster: Arc<dyn Cluster> = Arc::new(member.node().clone());
-        let grants = Grants::spawn(grants::keeper::Timers::from(config), cluster.clone());
+        let grants = Grants::spawn(grants::lease_manager::Timers::from(config), cluster.clone());
         let volumes = Arc::new(Volumes::new(config.run_dir.join("volumes")));
         let stored = Resolver::new(volumes.clone(), cluster.watch_fold());
         let agent_config = AgentConfig { stored: stored.clone(), ..AgentConfig::from(config) };
-        let able = Arc::new(Able::from(&agent_config));
+        let able = Arc::new(Preflight::from(&agent_config));
         member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able)));
         let shutdown = member.cancel();
         tasks::spawn_graceful("certificate-renewal", shutdown, renewal::keep(Arc::downgrade(&member), grants.clone()));
-        tasks::spawn("power-fencing", shutdown, power::obey(cluster.clone(), Arc::new(Agents::default())));
+        tasks::spawn("power-fencing", shutdown, power::execute_orders(cluster.clone(), Arc::new(Agents::default())));
 
         tasks::spawn("address-report", shutdown, address_report::run(member.clone()));
         let checks = Arc::new(Checks::default());
@@ -119,7 +119,7 @@ impl Host {
         let boot = facts.borrow().boot;
         tasks::spawn("service-report", shutdown, power::service::withdraw_stop(cluster.clone(), boot));
         let upgrades = Upgrades { command: config.upgrade.command.clone(), directory: config.upgrade_dir(), boot };
-        let upgrades = upgrades.obey(cluster.clone(), lease.grant());
+        let upgrades = upgrades.execute_orders(cluster.clone(), lease.grant());
         tasks::spawn("upgrade", shutdown, upgrades);
         let suspension = ::watchdog::suspension::Suspension::new(&config.run_dir);
         let suspending = watchdog::suspension::reconcile(cluster.clone(), lease.grant(), suspension);
@@ -200,13 +200,13 @@ impl Host {
 
 /// Routes requests from other hosts to their handlers. The node owns the router, so handlers must not hold a strong
 /// reference to the member.
-fn router(config: &Config, member: &Arc<Member>, grants: &Arc<Grants>, able: &Arc<Able>) -> Router {
+fn router(config: &Config, member: &Arc<Member>, grants: &Arc<Grants>, able: &Arc<Preflight>) -> Router {
     let weak: Weak<Member> = Arc::downgrade(member);
     let heartbeats: Arc<dyn PeerHandler> = Arc::new(grants::HeartbeatHandler(grants.clone()));
     Router::new()
         .route(HEARTBEAT, heartbeats)
         .route(kind::ADDRESS, Arc::new(AddressHandler(weak.clone())))
-        .route(kind::MAY_RUN, Arc::new(AbleHandler(able.clone())))
+        .route(kind::MAY_RUN, Arc::new(PreflightHandler(able.clone())))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))
         .route(kind::DIRECTORY, Arc::new(DirectoryHandler(weak.clone())))

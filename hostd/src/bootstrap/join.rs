@@ -36,7 +36,11 @@ enum Attempt {
 
 /// Sends the join request and stores the resulting identity. A retry with the same key pair gets the same response, so
 /// a lost response or a power failure is harmless.
-pub async fn ask_site(config: &Config, clock: &Arc<dyn Clock>, text: &SecretText) -> Result<Identity, BootstrapError> {
+pub async fn request_join(
+    config: &Config,
+    clock: &Arc<dyn Clock>,
+    text: &SecretText,
+) -> Result<Identity, BootstrapError> {
     let token = JoinToken::from_text(text.expose())?;
     let key = key_pair(config)?;
     let request = HostJoinRequest {
@@ -55,6 +59,12 @@ pub async fn ask_site(config: &Config, clock: &Arc<dyn Clock>, text: &SecretText
     known_peers::keep(&config.identity_dir(), &reply.peers)?;
     identity.save(&config.identity_dir())?;
     Ok(identity)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `request_join`")]
+pub async fn ask_site(config: &Config, clock: &Arc<dyn Clock>, text: &SecretText) -> Result<Identity, BootstrapError> {
+    request_join(config, clock, text).await
 }
 
 /// Records the role before the site is contacted. A failed join may have left the other one behind.

@@ -114,7 +114,7 @@ async fn the_receiving_site_detects_a_foreign_token() {
         },
     });
     let stranger = crate::test_host::stranger();
-    let rejected = ours.ask(stranger, Method::POST, "/v1/hosts/join", &[], &request.to_string()).await;
+    let rejected = ours.request(stranger, Method::POST, "/v1/hosts/join", &[], &request.to_string()).await;
     assert_eq!(rejected.0, StatusCode::FORBIDDEN);
     assert!(sentence(&rejected).contains("create a token on a host of this site"));
 }
@@ -125,9 +125,9 @@ async fn a_join_can_be_retried_with_the_same_key() {
     let second = TestHost::bare("h2");
     let token = hostd_api::SecretText::new(first.token("join", HOUR_MS).await);
     let clock = consensus::platform::Platform::real().clock;
-    let one = super::join::ask_site(second.daemon.config(), &clock, &token).await.unwrap();
+    let one = super::join::request_join(second.daemon.config(), &clock, &token).await.unwrap();
     std::fs::remove_file(second.daemon.config().identity_dir().join("host.pem")).unwrap();
-    let two = super::join::ask_site(second.daemon.config(), &clock, &token).await.unwrap();
+    let two = super::join::request_join(second.daemon.config(), &clock, &token).await.unwrap();
     assert_eq!(one.host(), two.host());
     assert_eq!(first.daemon.member().unwrap().fold().state.hosts.len(), 2);
 }
@@ -140,12 +140,12 @@ async fn a_removed_host_is_rejected_despite_a_valid_certificate() {
     let (_, membership) = second.join(&token).await;
     let host = HostId(membership["host"].as_u64().unwrap());
     let certified = Peer::Remote { address: "192.0.2.2:1".parse().unwrap(), host: Some(host) };
-    assert_eq!(first.ask(certified, Method::GET, "/v1/vms", &[], "").await.0, StatusCode::OK);
+    assert_eq!(first.request(certified, Method::GET, "/v1/vms", &[], "").await.0, StatusCode::OK);
 
     assert_eq!(first.post("/v1/hosts/h2/maintenance", "").await.0, StatusCode::OK);
     let (status, removed) = first.delete("/v1/hosts/h2").await;
     assert_eq!(status, StatusCode::OK, "{removed}");
-    let rejected = first.ask(certified, Method::GET, "/v1/vms", &[], "").await;
+    let rejected = first.request(certified, Method::GET, "/v1/vms", &[], "").await;
     assert_eq!(rejected.0, StatusCode::FORBIDDEN);
     let sentence = sentence(&rejected);
     assert!(sentence.contains("was removed from this site at seq") && sentence.contains("new token"), "{sentence}");
@@ -163,7 +163,7 @@ async fn a_host_that_leaves_can_join_again() {
     let first = TestHost::first("h1").await;
     let second = TestHost::bare("h2");
     assert_eq!(second.join(&first.token("join", HOUR_MS).await).await.0, StatusCode::OK);
-    let rejected = second.ask(root(), Method::POST, "/v1/leave", &[], "").await;
+    let rejected = second.request(root(), Method::POST, "/v1/leave", &[], "").await;
     assert!(sentence(&rejected).contains("maintenance first"));
     second.post("/v1/hosts/h2/maintenance", "").await;
     let (status, response) = second.post("/v1/leave", "").await;

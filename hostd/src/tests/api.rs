@@ -19,7 +19,7 @@ async fn an_uninitialized_host_suggests_init_and_accepts_only_local_root() {
     assert_eq!(rejected.0, StatusCode::CONFLICT);
     assert!(sentence(&rejected).contains("quorate init"));
     for path in ["/v1/init", "/v1/join", "/v1/join-witness", "/v1/leave"] {
-        let rejected = host.ask(stranger(), Method::POST, path, &[], "{}").await;
+        let rejected = host.request(stranger(), Method::POST, path, &[], "{}").await;
         assert_eq!(rejected.0, StatusCode::FORBIDDEN, "{path}");
         assert!(sentence(&rejected).contains("Unix socket"));
     }
@@ -47,7 +47,7 @@ async fn a_vm_is_defined_read_changed_and_deleted() {
     assert_eq!((shown["item"]["id"].as_str(), shown["item"]["status"].as_str()), (Some(id), Some("Down")));
     assert!(shown["applied_seq"].as_u64() >= created["seq"].as_u64());
 
-    let (status, changed) = host.ask(root(), Method::PATCH, "/v1/vms/web1", &[], r#"{"spec":{"vcpus":2}}"#).await;
+    let (status, changed) = host.request(root(), Method::PATCH, "/v1/vms/web1", &[], r#"{"spec":{"vcpus":2}}"#).await;
     assert_eq!(status, StatusCode::OK, "{changed}");
     let (_, shown) = host.get(&format!("/v1/vms/{id}?consistency=linearizable")).await;
     assert_eq!(shown["item"]["spec"]["vcpus"], 2);
@@ -64,7 +64,7 @@ async fn a_vm_is_defined_read_changed_and_deleted() {
 async fn a_repeated_key_is_idempotent_and_a_different_body_is_rejected() {
     let host = TestHost::first("h1").await;
     let key = [("idempotency-key", "k-1")];
-    let create = async |body: &str| host.ask(root(), Method::POST, "/v1/vms", &key, body).await;
+    let create = async |body: &str| host.request(root(), Method::POST, "/v1/vms", &key, body).await;
     let first = create(WEB1).await;
     assert_eq!(first.0, StatusCode::OK);
     assert_eq!(create(WEB1).await, first);
@@ -82,7 +82,7 @@ async fn a_token_has_the_permissions_of_its_purpose_until_revoked() {
     let (admin, viewer) = (host.token("admin", 60_000).await, host.token("viewer", 60_000).await);
     let call_with = async |token: &str, method: Method, path: &str, body: &str| {
         let bearer = format!("Bearer {token}");
-        host.ask(stranger(), method, path, &[("authorization", &bearer)], body).await
+        host.request(stranger(), method, path, &[("authorization", &bearer)], body).await
     };
     assert_eq!(call_with(&viewer, Method::GET, "/v1/vms", "").await.0, StatusCode::OK);
     let rejected = call_with(&viewer, Method::POST, "/v1/vms", WEB1).await;
@@ -106,7 +106,7 @@ async fn an_anonymous_client_gets_an_authentication_challenge() {
         assert_eq!(response.headers()[header::CONTENT_TYPE], hostd_api::PROBLEM_MEDIA_TYPE);
         assert_eq!(response.headers()[header::WWW_AUTHENTICATE], "Bearer");
     }
-    assert_eq!(host.ask(stranger(), Method::GET, "/healthz", &[], "").await.0, StatusCode::OK);
+    assert_eq!(host.request(stranger(), Method::GET, "/healthz", &[], "").await.0, StatusCode::OK);
 }
 
 #[tokio::test]
@@ -129,7 +129,7 @@ async fn a_bad_request_gets_a_descriptive_error() {
         (Method::GET, "/v1/cats", "", 404, "openapi.json"),
         (Method::PUT, "/v1/vms", "", 405, "openapi.json"),
     ] {
-        let response = host.ask(root(), method.clone(), path, &[], body).await;
+        let response = host.request(root(), method.clone(), path, &[], body).await;
         assert_eq!(response.0.as_u16(), status, "{method} {path}: {}", response.1);
         assert!(sentence(&response).contains(expected), "{method} {path}: {}", response.1);
     }
@@ -159,7 +159,7 @@ async fn everything_that_the_description_lists_is_served() {
             let method: Method = method.to_uppercase().parse().unwrap();
             // Anonymous, so nothing is changed. An unknown path or method would fail before authentication.
             let path = path.replace(['{', '}'], "");
-            let (status, problem) = host.ask(stranger(), method.clone(), &path, &[], "").await;
+            let (status, problem) = host.request(stranger(), method.clone(), &path, &[], "").await;
             let unknown = status == StatusCode::NOT_FOUND || status == StatusCode::METHOD_NOT_ALLOWED;
             assert!(!unknown, "{method} {path}: {problem}");
         }
@@ -316,7 +316,7 @@ async fn actions_depend_on_the_callers_permissions() {
     let viewer = host.token("viewer", 60_000).await;
     let bearer = format!("Bearer {viewer}");
     for path in ["/v1/vms/web1/actions", "/v1/hosts/h1/actions"] {
-        let (status, actions) = host.ask(stranger(), Method::GET, path, &[("authorization", &bearer)], "").await;
+        let (status, actions) = host.request(stranger(), Method::GET, path, &[("authorization", &bearer)], "").await;
         assert_eq!(status, StatusCode::OK, "{actions}");
         let all = actions["item"].as_object().unwrap();
         assert!(all.values().all(|it| it["refused"]["status"] == 403), "{actions}");

@@ -17,15 +17,21 @@ async fn site(role: &str) -> (TestHost, String) {
     for name in ["mine", "theirs"] {
         host.post("/v1/vms", &json!({"name": name, "spec": {"kernel": "/images/k"}}).to_string()).await;
     }
-    host.ask(root(), Method::PATCH, "/v1/users/ann", &[], "{}").await;
-    host.ask(root(), Method::PUT, "/v1/roles", &[], &json!({"user": "ann", "vm": "mine", "role": role}).to_string())
-        .await;
+    host.request(root(), Method::PATCH, "/v1/users/ann", &[], "{}").await;
+    host.request(
+        root(),
+        Method::PUT,
+        "/v1/roles",
+        &[],
+        &json!({"user": "ann", "vm": "mine", "role": role}).to_string(),
+    )
+    .await;
     let (_, created) = host.post("/v1/users/ann/tokens", r#"{"ttl_ms":600000}"#).await;
     (host, format!("Bearer {}", created["token"].as_str().unwrap()))
 }
 
 async fn call_as_ann((host, bearer): &(TestHost, String), method: Method, path: &str, body: &str) -> Answered {
-    host.ask(stranger(), method, path, &[("authorization", bearer)], body).await
+    host.request(stranger(), method, path, &[("authorization", bearer)], body).await
 }
 
 #[tokio::test]
@@ -137,7 +143,7 @@ async fn no_exposed_or_stored_hash_helps_to_guess_a_password() {
     for (key, password) in [("1", "the first password"), ("2", "the second password")] {
         let body = json!({ "password": password }).to_string();
         assert_eq!(
-            host.ask(root(), Method::PATCH, "/v1/users/ann", &[("idempotency-key", key)], &body).await.0,
+            host.request(root(), Method::PATCH, "/v1/users/ann", &[("idempotency-key", key)], &body).await.0,
             StatusCode::OK
         );
     }
@@ -170,11 +176,11 @@ async fn failed_writes_and_sign_ins_are_audited_without_secrets() {
     assert_eq!(call_as_ann(&site, Method::POST, "/v1/vms/mine/start", "").await.0, StatusCode::FORBIDDEN);
     assert_eq!(call_as_ann(&site, Method::GET, "/v1/hosts", "").await.0, StatusCode::FORBIDDEN);
     assert_eq!(host.post("/v1/vms/nothing/start", r#"{"dry_run":true}"#).await.0, StatusCode::NOT_FOUND);
-    let quoted = host.ask(root(), Method::PATCH, "/v1/users/ann", &[], r#"{"disabled":"hunter2"}"#).await;
+    let quoted = host.request(root(), Method::PATCH, "/v1/users/ann", &[], r#"{"disabled":"hunter2"}"#).await;
     assert!(sentence(&quoted).contains("hunter2"), "{quoted:?}");
     for user in ["hunter2", "ann"] {
         let body = json!({"directory": "local", "user": user, "password": "hunter2"}).to_string();
-        let result = host.ask(stranger(), Method::POST, "/v1/session/password", &[], &body).await;
+        let result = host.request(stranger(), Method::POST, "/v1/session/password", &[], &body).await;
         assert_eq!(result.0, StatusCode::UNAUTHORIZED);
     }
     host.delete("/v1/vms/last-request").await;
@@ -198,7 +204,7 @@ async fn failed_writes_and_sign_ins_are_audited_without_secrets() {
 async fn a_flood_of_failed_requests_leaves_a_few_records_and_a_count() {
     let host = TestHost::first("h1").await;
     for _ in 0..200 {
-        assert_eq!(host.ask(stranger(), Method::DELETE, "/v1/vms/web", &[], "").await.0, StatusCode::UNAUTHORIZED);
+        assert_eq!(host.request(stranger(), Method::DELETE, "/v1/vms/web", &[], "").await.0, StatusCode::UNAUTHORIZED);
     }
     let events = audit_events(&host, "AuditRecordsDropped").await;
     assert_eq!(events.iter().filter(|event| event.contains("DELETE /v1/vms/{vm}")).count(), 20, "{events:#?}");

@@ -34,7 +34,7 @@ fn pair(cookie: &str) -> &str {
 }
 
 async fn call_with_cookie(host: &TestHost, cookie: &str, method: Method, path: &str, body: &str) -> Answered {
-    host.ask(stranger(), method, path, &[OWN_PAGE, JSON, ("cookie", pair(cookie))], body).await
+    host.request(stranger(), method, path, &[OWN_PAGE, JSON, ("cookie", pair(cookie))], body).await
 }
 
 #[tokio::test]
@@ -99,13 +99,13 @@ async fn root_and_token_callers_are_not_browser_sessions() {
     assert_eq!(own, serde_json::json!({ "name": "root on h1", "purpose": "admin", "can_sign_out": false }));
     let bearer = format!("Bearer {}", host.token("viewer", 60_000).await);
     let by_token = [("authorization", bearer.as_str())];
-    let (_, shown) = host.ask(stranger(), Method::GET, "/v1/session", &by_token, "").await;
+    let (_, shown) = host.request(stranger(), Method::GET, "/v1/session", &by_token, "").await;
     assert_eq!((&shown["purpose"], &shown["can_sign_out"]), (&"viewer".into(), &false.into()));
     for (peer, headers) in [(stranger(), &by_token[..]), (root(), &[])] {
-        let rejected = host.ask(peer, Method::DELETE, "/v1/session", headers, "").await;
+        let rejected = host.request(peer, Method::DELETE, "/v1/session", headers, "").await;
         assert!(sentence(&rejected).contains("the caller has no browser session"), "{rejected:?}");
     }
-    let rejected = host.ask(stranger(), Method::POST, "/v1/session/link", &by_token, "").await;
+    let rejected = host.request(stranger(), Method::POST, "/v1/session/link", &by_token, "").await;
     assert_eq!(rejected.0, StatusCode::FORBIDDEN, "only root may create links");
 }
 
@@ -144,16 +144,16 @@ async fn cross_site_writes_are_rejected() {
     ];
     for (method, path) in &changes {
         for (peer, headers) in &elsewhere {
-            let rejected = host.ask(*peer, method.clone(), path, &[&headers[..], &[JSON]].concat(), "{}").await;
+            let rejected = host.request(*peer, method.clone(), path, &[&headers[..], &[JSON]].concat(), "{}").await;
             assert_eq!(
                 rejected.1["type"], "urn:quorate:problem:cross-site",
                 "{method} {path} {headers:?}: {rejected:?}"
             );
         }
         // Anonymous, so nothing is changed. The CSRF check must not reject the portal's own page.
-        let own = host.ask(stranger(), method.clone(), path, &[OWN_PAGE, JSON], "{}").await;
+        let own = host.request(stranger(), method.clone(), path, &[OWN_PAGE, JSON], "{}").await;
         assert_ne!(own.1["type"], "urn:quorate:problem:cross-site", "{method} {path}");
-        let form = host.ask(stranger(), method.clone(), path, &[OWN_PAGE, signed_in], "{}").await;
+        let form = host.request(stranger(), method.clone(), path, &[OWN_PAGE, signed_in], "{}").await;
         assert_eq!(form.0, StatusCode::UNSUPPORTED_MEDIA_TYPE, "{method} {path}");
     }
 }
@@ -168,10 +168,10 @@ async fn cross_site_reads_are_rejected() {
         (root(), vec![("host", "evil.example:8080"), ("accept-language", "en")]),
     ] {
         for path in ["/v1/vms", "/v1/events", "/v1/session", "/v1/status", "/metrics"] {
-            let rejected = host.ask(peer, Method::GET, path, &headers, "").await;
+            let rejected = host.request(peer, Method::GET, path, &headers, "").await;
             assert_eq!(rejected.1["type"], "urn:quorate:problem:cross-site", "{path} {headers:?}: {rejected:?}");
         }
     }
-    let (status, _): (_, Value) = host.ask(root(), Method::GET, "/v1/vms", &[("host", "hostd")], "").await;
+    let (status, _): (_, Value) = host.request(root(), Method::GET, "/v1/vms", &[("host", "hostd")], "").await;
     assert_eq!(status, StatusCode::OK, "API clients are not subject to the CSRF check");
 }

@@ -28,7 +28,7 @@ fn assert_needs(response: Answered, role: &str) {
 impl Site {
     async fn new() -> Site {
         let host = TestHost::first("h1").await;
-        assert_ok(host.ask(root(), Method::PATCH, "/v1/users/ann", &[], "{}").await);
+        assert_ok(host.request(root(), Method::PATCH, "/v1/users/ann", &[], "{}").await);
         let token = assert_ok(host.post("/v1/users/ann/tokens", r#"{"ttl_ms":600000}"#).await);
         let site = Site { host, bearer: format!("Bearer {}", token["token"].as_str().unwrap()) };
         for name in ["gold", "iron"] {
@@ -45,7 +45,7 @@ impl Site {
 
     /// Sends a request that must succeed, and waits for its job.
     async fn root(&self, method: Method, path: &str, body: Value) {
-        assert_ok(self.host.ask(root(), method, path, &[], &body.to_string()).await);
+        assert_ok(self.host.request(root(), method, path, &[], &body.to_string()).await);
         self.wait_until(|state| state.jobs.is_empty()).await;
     }
 
@@ -67,7 +67,7 @@ impl Site {
     }
 
     async fn ann(&self, method: Method, path: &str, body: Value) -> Answered {
-        self.host.ask(stranger(), method, path, &[("authorization", &self.bearer)], &body.to_string()).await
+        self.host.request(stranger(), method, path, &[("authorization", &self.bearer)], &body.to_string()).await
     }
 
     /// Sends a request of `ann` that must succeed, and checks that she can follow its job.
@@ -157,7 +157,8 @@ async fn a_template_operator_creates_a_vm_and_becomes_its_admin() {
         site.create_template(name).await;
     }
     let clone = |template: &str, spec: Value| json!({"name": "dev", "from": {"template": template}, "spec": spec});
-    let one_version = site.host.ask(root(), Method::PUT, "/v1/templates/base@1/roles", &[], r#"{"user":"ann"}"#).await;
+    let one_version =
+        site.host.request(root(), Method::PUT, "/v1/templates/base@1/roles", &[], r#"{"user":"ann"}"#).await;
     assert!(sentence(&one_version).contains("all versions"), "{one_version:?}");
     site.set_role("templates/base", Some("viewer")).await;
     assert_eq!(site.names("/v1/templates").await, ["base"]);

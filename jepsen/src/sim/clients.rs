@@ -132,7 +132,7 @@ fn random_suspension(dice: &mut Dice, fold: &Fold) -> Option<Command> {
 }
 
 impl Clients {
-    pub fn ask(&mut self, command: Command, now_ms: u64) {
+    pub fn submit(&mut self, command: Command, now_ms: u64) {
         let id = self.next;
         self.next += 1;
         let name = match &command {
@@ -152,6 +152,12 @@ impl Clients {
             name,
         };
         self.open.insert(id, pending);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `submit`")]
+    pub fn ask(&mut self, command: Command, now_ms: u64) {
+        self.submit(command, now_ms);
     }
 
     pub fn is_idle(&self) -> bool {
@@ -175,7 +181,7 @@ impl Clients {
                 let moved = if self.moves { random_migration(dice, &checker.fold) } else { None };
                 let slept = if self.sleeps { random_suspension(dice, &checker.fold) } else { None };
                 let command = moved.or(slept).unwrap_or_else(|| random_command(dice, &checker.fold, self.next));
-                self.ask(command, now_ms);
+                self.submit(command, now_ms);
             }
             if dice.one_in(3) {
                 self.read(hosts, dice);

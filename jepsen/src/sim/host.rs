@@ -322,11 +322,11 @@ impl PeerHandler for AcceptAll {
 /// What `hostd::host` starts, over simulated processes.
 async fn start_hostd(node: SimNode, processes: SimulatedProcesses, devices: FenceDevices) -> Result<Hostd, String> {
     let cluster: Arc<dyn Cluster> = Arc::new(node.clone());
-    let grants = Grants::spawn(grants::keeper::Timers::default(), cluster.clone());
+    let grants = Grants::spawn(grants::lease_manager::Timers::default(), cluster.clone());
     let router = hostd_node::peer::Router::new().route(HEARTBEATS, Arc::new(grants::HeartbeatHandler(grants.clone())));
     node.set_peer_handler(Arc::new(router.route(hostd_node::peer::kind::MAY_RUN, Arc::new(AcceptAll))));
     let checked_devices = devices.clone();
-    tokio::spawn(power::obey(cluster.clone(), Arc::new(Outlets { node: node.clone(), devices })));
+    tokio::spawn(power::execute_orders(cluster.clone(), Arc::new(Outlets { node: node.clone(), devices })));
     tokio::spawn(super::power::verify_devices(cluster.clone(), checked_devices));
     let facts = facts(processes.hardware.boot);
     let facts = processes.hardware.equipment.adjust(facts);

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_agent::agent::AgentError;
 use hostd_agent::agent::adopt::Found;
-use hostd_agent::agent::guest::{Attended, Seen, Told};
+use hostd_agent::agent::guest::{Attended, GuestEvent, Seen};
 use hostd_agent::agent::guest_files::GuestIdentity;
 use hostd_agent::agent::marks::MarkError;
 use hostd_agent::agent::plan::{Device, Ended, Order};
@@ -326,7 +326,7 @@ impl Attendant {
             }
             let by = self.epoch;
             let Some(news) = self.news() else { continue };
-            let gone = matches!(news, Told::Gone { .. });
+            let gone = matches!(news, GuestEvent::Gone { .. });
             if self.reports.send((self.vm, by, news)).await.is_err() || gone {
                 return;
             }
@@ -357,21 +357,21 @@ impl Attendant {
     }
 
     /// The change since the last poll.
-    fn news(&mut self) -> Option<Told> {
+    fn news(&mut self) -> Option<GuestEvent> {
         let machine = self.hardware.machine();
         if let Some(vmm) = machine.vmms.get(&self.vm)
             && self.incoming.is_some()
             && vmm.epoch != self.epoch
         {
             (self.epoch, self.incoming) = (vmm.epoch, None);
-            return Some(Told::RunsAs(vmm.epoch));
+            return Some(GuestEvent::RunsAs(vmm.epoch));
         }
         let Some(vmm) = machine.vmms.get(&self.vm).filter(|vmm| vmm.epoch == self.epoch) else {
             let ended = machine.remains.get(&self.vm).filter(|(epoch, _, _)| *epoch == self.epoch);
             let lost = || Ended { reason: ExitReason::Lost, detail: "no trace of it is left".to_owned() };
             let ended = ended.map_or_else(lost, |(_, _, ended)| ended.clone());
             let marked = machine.marks.iter().filter(|(vm, _)| *vm == self.vm).map(|(_, epoch)| *epoch).collect();
-            return Some(Told::Gone { ended, marked });
+            return Some(GuestEvent::Gone { ended, marked });
         };
         let quiesced = vmm.state == VmmState::Lapsed;
         let deadline_ns = Some(vmm.deadline.as_ns());
@@ -399,6 +399,6 @@ impl Attendant {
             return None;
         }
         self.seen = Some(seen.clone());
-        Some(Told::Seen(seen))
+        Some(GuestEvent::Seen(seen))
     }
 }

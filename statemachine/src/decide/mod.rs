@@ -19,9 +19,9 @@ mod permission;
 mod power;
 mod recover;
 mod release;
-mod room;
 mod session;
 mod site;
+mod size_limit;
 mod spm;
 mod storage;
 mod suspension;
@@ -79,7 +79,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
     }
     let mut decided = dispatch(&context)?;
     storage::mirror::end_together(&context, &mut decided.events);
-    room::check(state, &decided.events)?;
+    size_limit::check(state, &decided.events)?;
     let activated = decided.events.iter().filter_map(|event| match event {
         Event::FeatureLevelActivated(activated) => Some(activated.level),
         _ => None,

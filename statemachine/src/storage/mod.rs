@@ -18,7 +18,7 @@
 //!
 //! The rules are in `decide/storage`.
 
-pub mod chores;
+pub mod background_tasks;
 pub mod description;
 pub mod disk;
 pub mod domain;
@@ -52,4 +52,10 @@ pub fn size_in_words(bytes: u64) -> String {
         Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
         None => format!("{bytes} B"),
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `background_tasks`")]
+pub mod chores {
+    pub use super::background_tasks::*;
 }

@@ -18,7 +18,7 @@ use super::*;
 use crate::config::Shutdown;
 use crate::drain::Drain;
 use crate::grants::Grants;
-use crate::grants::keeper::Timers;
+use crate::grants::lease_manager::Timers;
 use crate::lease::{self, LeaseConfig, LeaseHandle};
 use crate::migration::{Channel, DialError, Stream};
 use crate::test_site::{Site, TestCluster, boot, facts, spec};
@@ -69,7 +69,7 @@ impl Host {
         cluster.lead(1);
         let timers = Timers { round_every: Duration::from_millis(20), ..Timers::default() };
         let grants = Grants::spawn(timers, cluster.clone());
-        let _ = cluster.keeper.set(grants.clone());
+        let _ = cluster.lease_manager.set(grants.clone());
         let mut host = Host { dir, site, cluster, grants, hostd: None };
         host.start_hostd().await;
         host

@@ -44,7 +44,7 @@ pub struct Attended {
 
 /// An event about a guest, sent to the agent's loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
+pub enum GuestEvent {
     Seen(Seen),
     /// Facts from the guest agent that changed enough to be logged.
     Facts(Arc<GuestFacts>),
@@ -179,7 +179,7 @@ pub struct GuestTask {
     warned_of_old_vmm: bool,
     launcher: Launcher,
     orders: mpsc::Receiver<Order>,
-    events: mpsc::Sender<(VmId, Epoch, Told)>,
+    events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
 }
 
 /// The agent's loop has stopped. The guest keeps running.
@@ -240,7 +240,7 @@ impl GuestTask {
         identity: Attended,
         launcher: Launcher,
         orders: mpsc::Receiver<Order>,
-        events: mpsc::Sender<(VmId, Epoch, Told)>,
+        events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
     ) -> GuestTask {
         let Attended { vm, epoch, release, incoming } = identity;
         GuestTask {
@@ -282,7 +282,7 @@ impl GuestTask {
             }
             let exited = process.as_ref().is_none_or(has_exited);
             if exited && let Some((ended, marked)) = self.check_exit().await {
-                self.send_event(Told::Gone { ended, marked }).await?;
+                self.send_event(GuestEvent::Gone { ended, marked }).await?;
                 return Ok(());
             }
             self.wait_unconnected(process.as_ref()).await?;
@@ -317,7 +317,7 @@ impl GuestTask {
                 },
                 _ = ticker.tick() => self.poll_status(client, agent_link).await?,
                 Some(facts) = agent_link.facts.recv() => {
-                    self.send_event(Told::Facts(Arc::new(facts))).await?;
+                    self.send_event(GuestEvent::Facts(Arc::new(facts))).await?;
                     Ok(())
                 }
             };
@@ -331,10 +331,10 @@ impl GuestTask {
     /// Forwards the notices whose information is not in the status.
     async fn forward_notice(&self, notice: Notice) -> Result<(), AgentGone> {
         match notice {
-            Notice::PlugFailed { id, message } => self.send_event(Told::Device(id, message)).await,
+            Notice::PlugFailed { id, message } => self.send_event(GuestEvent::Device(id, message)).await,
             Notice::Kept { id } => {
                 let reason = "the guest does not release the device".to_owned();
-                self.send_event(Told::Device(id, reason)).await
+                self.send_event(GuestEvent::Device(id, reason)).await
             }
             _ => Ok(()),
         }
@@ -355,7 +355,7 @@ impl GuestTask {
         self.protocol = hello.protocol;
         if !same {
             let runs = Epoch(hello.epoch);
-            self.send_event(Told::RunsAs(runs)).await?;
+            self.send_event(GuestEvent::RunsAs(runs)).await?;
             self.epoch = runs;
             self.incoming = None;
         }
@@ -379,15 +379,15 @@ impl GuestTask {
                 if status.deadline_ns.is_some() && self.release != ReleaseClass::Lease {
                     self.release = ReleaseClass::Lease;
                     self.is_config_stale = true;
-                    self.send_event(Told::LeaseArmed).await?;
+                    self.send_event(GuestEvent::LeaseArmed).await?;
                 }
                 self.settle(&status).await;
                 let recorded = status.deadline_ns.filter(|_| !self.is_config_stale).map(Boottime::from_ns);
                 if recorded.is_some_and(|deadline| self.lease_watch.becomes_watched(deadline, Boottime::now())) {
-                    self.send_event(Told::LeaseWatched).await?;
+                    self.send_event(GuestEvent::LeaseWatched).await?;
                 }
                 agent_link.update(&status);
-                self.send_event(Told::Seen(Seen::of(&status, client.pid()))).await?;
+                self.send_event(GuestEvent::Seen(Seen::of(&status, client.pid()))).await?;
                 Ok(Ok(()))
             }
             Err(error) => Ok(Err(error)),
@@ -436,7 +436,7 @@ impl GuestTask {
             Ok(()) => tracing::debug!(vm = %self.vm, epoch = %self.epoch, ?order, "order executed"),
             Err(error) => {
                 tracing::warn!(vm = %self.vm, epoch = %self.epoch, ?order, "order failed: {error}");
-                self.send_event(Told::Undone(order)).await?;
+                self.send_event(GuestEvent::Undone(order)).await?;
             }
         }
         if done.is_ok()
@@ -527,14 +527,18 @@ impl GuestTask {
                 () = tokio::time::sleep_until(until) => return Ok(()),
                 order = self.orders.recv() => match order {
                     Some(Order::Kill) => self.kill(process),
-                    Some(order) => self.send_event(Told::Undone(order)).await?,
+                    Some(order) => self.send_event(GuestEvent::Undone(order)).await?,
                     None => return Err(AgentGone),
                 },
             }
         }
     }
 
-    async fn send_event(&self, event: Told) -> Result<(), AgentGone> {
+    async fn send_event(&self, event: GuestEvent) -> Result<(), AgentGone> {
         self.events.send((self.vm, self.epoch, event)).await.map_err(|_| AgentGone)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `GuestEvent`")]
+pub type Told = GuestEvent;

@@ -91,7 +91,7 @@ pub fn vmm_config(
     }
     // An incoming guest keeps the disk features that it had on the source.
     if identity.incoming.is_none() {
-        disks.iter_mut().for_each(ask_device);
+        disks.iter_mut().for_each(disable_unsupported_discard);
         for disk in &disks {
             // Only a warning, because the guest may have written these bytes itself.
             if let Err(error @ ImageError::IsQcow2 { .. }) = image::look(disk, false) {
@@ -295,7 +295,7 @@ fn on_error(policy: OnError) -> OnError {
 
 /// Disables discard if the block device cannot write zeroes. The VMM cannot check this itself, because it requires
 /// /sys.
-pub fn ask_device(disk: &mut DiskConfig) {
+pub fn disable_unsupported_discard(disk: &mut DiskConfig) {
     let device = disk.path.metadata().ok().filter(|metadata| metadata.file_type().is_block_device());
     let Some(device) = device.map(|metadata| metadata.rdev()) else { return };
     let place = format!("/sys/dev/block/{}:{}", major(device), minor(device));
@@ -304,6 +304,12 @@ pub fn ask_device(disk: &mut DiskConfig) {
     if queue.iter().find_map(|path| std::fs::read_to_string(path).ok()).is_some_and(|most| most.trim() == "0") {
         disk.discard = Discard::Ignore;
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `disable_unsupported_discard`")]
+pub fn ask_device(disk: &mut DiskConfig) {
+    disable_unsupported_discard(disk);
 }
 
 /// Resolves the UEFI variables of a guest that may have none yet. They are created only next to one of its disks, where

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use statemachine::ids::{Epoch, VmId};
 use thiserror::Error;
 
-use super::folders;
+use super::directories;
 use super::user::GuestUser;
 
 /// Number of marks kept per VM. Older epochs cannot return, because every grant is based on a state in which they were
@@ -70,7 +70,7 @@ impl Marks {
     pub fn prepare(&self, vm: VmId) -> Result<(), MarkError> {
         let dir = self.dir.join(vm.to_string());
         if !dir.exists() {
-            folders::make_passage(&self.dir).map_err(failed("open", &self.dir))?;
+            directories::make_passage(&self.dir).map_err(failed("open", &self.dir))?;
             fs::create_dir_all(&dir).map_err(failed("create", &dir))?;
             for made in [&dir, &self.dir].into_iter().map(PathBuf::as_path).chain(self.dir.parent()) {
                 sync(made)?;

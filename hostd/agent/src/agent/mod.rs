@@ -15,12 +15,11 @@
 //!
 //! Start reading at [`plan::plan`]. The entry point is [`spawn`].
 
-pub mod able;
 pub mod adopt;
+pub mod directories;
 #[cfg(test)]
 mod fake_vmm;
 mod first_boot;
-pub mod folders;
 pub mod group;
 pub mod guest;
 pub mod guest_files;
@@ -32,6 +31,7 @@ mod machine;
 pub mod marks;
 pub mod plan;
 pub(crate) mod plug;
+pub mod preflight;
 pub mod probes;
 mod processor;
 pub mod reconcile;
@@ -227,4 +227,16 @@ mod tests;
 #[deprecated(note = "use `hostd::cluster`")]
 pub mod cluster {
     pub use hostd_node::cluster::{Cluster, MembershipStep, Unanswered};
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `preflight`")]
+pub mod able {
+    pub use super::preflight::*;
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `directories`")]
+pub mod folders {
+    pub use super::directories::*;
 }

@@ -66,13 +66,13 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
             // Storage may hang indefinitely, so connect to the VMM and check its epoch only after the files are open.
             launcher.stored.wait_for_records([disk]);
             let mut config = launcher.stored.disk_config(disk, &launcher.allowed_paths)?;
-            guest_files::ask_device(&mut config);
+            guest_files::disable_unsupported_discard(&mut config);
             let files = open(&config)?;
             let filled = fill_last_block(&config, &files);
             filled.map_err(|source| PlugError::Disk { id: disk.id.clone(), source })?;
             // The files are already locked, and an older VMM does not know this field.
             config.shareable = false;
-            Line::to(launcher, vm, epoch)?.ask(Call::PlugDisk { config: Box::new(config) }, &files)
+            Line::to(launcher, vm, epoch)?.execute(Call::PlugDisk { config: Box::new(config) }, &files)
         }
         Device::Nic(nic) => plug_nic(Line::to(launcher, vm, epoch)?, vm, nic),
     }
@@ -83,7 +83,7 @@ fn plug_nic(mut connection: Line, vm: VmId, nic: &Nic) -> Result<(), PlugError> 
     let failed = |source| PlugError::Nic { id: nic.id.clone(), source };
     let tap = Tap::plug(&nic.bridge, config.mac).map_err(failed)?;
     config.mtu = u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU);
-    connection.ask(Call::PlugNic { config: Box::new(config) }, &[tap.descriptor])
+    connection.execute(Call::PlugNic { config: Box::new(config) }, &[tap.descriptor])
 }
 
 fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {
@@ -108,7 +108,7 @@ pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec:
         None => return Err(PlugError::NotItsDisk(disk.to_owned())),
     };
     let files = open(&config)?;
-    Line::to(launcher, vm, epoch)?.ask(Call::DiskFiles { epoch: epoch.0, disk: disk.to_owned() }, &files)
+    Line::to(launcher, vm, epoch)?.execute(Call::DiskFiles { epoch: epoch.0, disk: disk.to_owned() }, &files)
 }
 
 /// Changes the medium of a CD-ROM drive. An empty `image` empties the drive.
@@ -124,12 +124,12 @@ pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, imag
             (Some(medium.name), bytes, vec![OwnedFd::from(file)])
         }
     };
-    Line::to(launcher, vm, epoch)?.ask(Call::SetMedium { drive, name, bytes }, &files)
+    Line::to(launcher, vm, epoch)?.execute(Call::SetMedium { drive, name, bytes }, &files)
 }
 
 /// Requests that the guest release a device. Succeeds if the device is already gone.
 pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Result<(), PlugError> {
-    match Line::to(launcher, vm, epoch)?.ask(Call::Unplug { id: device.to_owned(), force: false }, &[]) {
+    match Line::to(launcher, vm, epoch)?.execute(Call::Unplug { id: device.to_owned(), force: false }, &[]) {
         Err(PlugError::Refused(fault)) if fault.code == ErrorCode::NotFound => Ok(()),
         other => other,
     }
@@ -164,10 +164,10 @@ impl Line {
 
     /// Makes a call that turns this connection into a raw byte stream.
     pub fn into_stream(mut self, call: Call) -> Result<impl Read, PlugError> {
-        self.ask(call, &[]).map(|()| self.reader)
+        self.execute(call, &[]).map(|()| self.reader)
     }
 
-    pub fn ask(&mut self, call: Call, descriptors: &[OwnedFd]) -> Result<(), PlugError> {
+    pub fn execute(&mut self, call: Call, descriptors: &[OwnedFd]) -> Result<(), PlugError> {
         self.call(call, descriptors).map(drop)
     }
 
@@ -238,7 +238,7 @@ mod tests {
             let path = dir.path().join(name);
             let process = process(&path, vm, 42);
             let unplug = Call::Unplug { id: "data".to_owned(), force: false };
-            let result = Line::at(path, vm, Epoch(epoch)).and_then(|mut line| line.ask(unplug, &[]));
+            let result = Line::at(path, vm, Epoch(epoch)).and_then(|mut line| line.execute(unplug, &[]));
             (result, process.join().unwrap())
         };
         assert!(matches!(unplug_as(42, "same"), (Ok(()), 2)));

@@ -43,18 +43,18 @@ pub fn look(vmm: &Path) -> Result<HostProcessor, ProcessorError> {
 /// Converts a CPU model to the VMM's type. A cluster model that was unresolved when the guest got its permit becomes
 /// the host model.
 pub fn for_vmm(model: CpuModel) -> vmm_control::CpuModel {
-    use vmm_control::CpuModel as Told;
+    use vmm_control::CpuModel as VmmModel;
     match model {
-        CpuModel::Cluster | CpuModel::Host => Told::Host,
-        CpuModel::HostNested => Told::HostNested,
-        CpuModel::V2 => Told::X86_64V2,
-        CpuModel::V2R2 => Told::X86_64V2R2,
-        CpuModel::V2R3 => Told::X86_64V2R3,
-        CpuModel::V2R4 => Told::X86_64V2R4,
-        CpuModel::V3 => Told::X86_64V3,
-        CpuModel::V3R2 => Told::X86_64V3R2,
-        CpuModel::V3R3 => Told::X86_64V3R3,
-        CpuModel::V3R4 => Told::X86_64V3R4,
+        CpuModel::Cluster | CpuModel::Host => VmmModel::Host,
+        CpuModel::HostNested => VmmModel::HostNested,
+        CpuModel::V2 => VmmModel::X86_64V2,
+        CpuModel::V2R2 => VmmModel::X86_64V2R2,
+        CpuModel::V2R3 => VmmModel::X86_64V2R3,
+        CpuModel::V2R4 => VmmModel::X86_64V2R4,
+        CpuModel::V3 => VmmModel::X86_64V3,
+        CpuModel::V3R2 => VmmModel::X86_64V3R2,
+        CpuModel::V3R3 => VmmModel::X86_64V3R3,
+        CpuModel::V3R4 => VmmModel::X86_64V3R4,
     }
 }
 

@@ -54,7 +54,7 @@ struct Monitor {
     seen: Option<Seen>,
     /// When migration progress was last reported.
     progress_reported_at: Option<Boottime>,
-    /// Set by [`guest::Told::LeaseWatched`].
+    /// Set by [`guest::GuestEvent::LeaseWatched`].
     is_lease_watched: bool,
 }
 
@@ -76,9 +76,9 @@ struct Loop {
     load: Load,
     /// When this host's inventory was last collected.
     inventory_at: Option<Boottime>,
-    events: mpsc::Sender<(VmId, Epoch, guest::Told)>,
+    events: mpsc::Sender<(VmId, Epoch, guest::GuestEvent)>,
     worked: mpsc::Sender<(VmId, Worked)>,
-    reported: mpsc::Sender<(Subject, reports::Told)>,
+    reported: mpsc::Sender<(Subject, reports::ReportResult)>,
 }
 
 impl Reconciler {
@@ -281,7 +281,7 @@ impl Loop {
         let task = tasks::spawn_job("vm-migrate", async move {
             if let Err(error) = sending.await {
                 tracing::warn!(%vm, %epoch, %migration, "migration failed: {error}");
-                let _ = events.send((vm, epoch, guest::Told::NotCarried(migration, error))).await;
+                let _ = events.send((vm, epoch, guest::GuestEvent::NotCarried(migration, error))).await;
             }
         });
         self.transfers.insert(vm, (migration, task.abort_handle()));
@@ -295,7 +295,7 @@ impl Loop {
         self.suspended.insert((vm, suspension));
         let (saved, events) = (self.own.processes.save(vm, suspension), self.events.clone());
         let task = tasks::spawn_job("vm-suspend", async move {
-            let _ = events.send((vm, epoch, guest::Told::Saved(suspension, saved.await))).await;
+            let _ = events.send((vm, epoch, guest::GuestEvent::Saved(suspension, saved.await))).await;
         });
         self.transfers.insert(vm, (suspension, task.abort_handle()));
     }
@@ -307,7 +307,7 @@ impl Loop {
         let (fed, events) = (self.own.processes.feed(vm, suspension), self.events.clone());
         tasks::spawn_job("vm-resume", async move {
             if let Err(error) = fed.await {
-                let _ = events.send((vm, guest_epoch, guest::Told::NotFed(error))).await;
+                let _ = events.send((vm, guest_epoch, guest::GuestEvent::NotFed(error))).await;
             }
         });
     }
@@ -332,7 +332,7 @@ impl Loop {
         let (plugged, events) = (self.own.processes.plug(vm, epoch, device), self.events.clone());
         tasks::spawn_job("vm-plug", async move {
             let refusal = plugged.await.err();
-            let _ = events.send((vm, epoch, guest::Told::PlugAnswered(id, refusal))).await;
+            let _ = events.send((vm, epoch, guest::GuestEvent::PlugAnswered(id, refusal))).await;
         });
     }
 
@@ -345,7 +345,7 @@ impl Loop {
         let (handed, events) = (self.own.processes.hand_files(vm, epoch, disk.clone(), spec), self.events.clone());
         tasks::spawn_job("vm-open-disk", async move {
             let failure = handed.await.err();
-            let _ = events.send((vm, guest_epoch, guest::Told::FilesHanded(disk, failure))).await;
+            let _ = events.send((vm, guest_epoch, guest::GuestEvent::FilesHanded(disk, failure))).await;
         });
     }
 
@@ -357,7 +357,7 @@ impl Loop {
             (self.own.processes.set_medium(vm, epoch, drive.clone(), image.clone()), self.events.clone());
         tasks::spawn_job("vm-change-medium", async move {
             let refusal = changed.await.err();
-            let _ = events.send((vm, epoch, guest::Told::MediumAnswered { drive, image, refusal })).await;
+            let _ = events.send((vm, epoch, guest::GuestEvent::MediumAnswered { drive, image, refusal })).await;
         });
     }
 
@@ -368,7 +368,7 @@ impl Loop {
         let (unplugging, events) = (self.own.processes.unplug(vm, epoch, device.clone()), self.events.clone());
         tasks::spawn_job("vm-unplug", async move {
             if let Err(error) = unplugging.await {
-                let _ = events.send((vm, epoch, guest::Told::Device(device, error))).await;
+                let _ = events.send((vm, epoch, guest::GuestEvent::Device(device, error))).await;
             }
         });
     }
@@ -430,18 +430,18 @@ impl Loop {
         let burning = self.own.processes.burn_before(&request);
         tasks::spawn_job("vm-report", async move {
             let result = match burning.await {
-                Ok(()) => reports::tell(cluster, request).await,
+                Ok(()) => reports::propose(cluster, request).await,
                 Err(error) => {
                     tracing::error!("cannot mark the epoch as used, so its exit is not reported yet: {error}");
-                    reports::Told::Failed(error.to_string())
+                    reports::ReportResult::Failed(error.to_string())
                 }
             };
             let _ = reported.send((subject, result)).await;
         });
     }
 
-    fn report_done(&mut self, subject: Subject, result: &reports::Told) {
-        if let reports::Told::Failed(why) = result {
+    fn report_done(&mut self, subject: Subject, result: &reports::ReportResult) {
+        if let reports::ReportResult::Failed(why) = result {
             tracing::debug!(?subject, "report not accepted yet: {why}");
         }
         let now = self.now();
@@ -500,11 +500,11 @@ impl Loop {
         tasks::spawn_job("vm-monitor", self.own.processes.attend(who, orders, self.events.clone()));
     }
 
-    fn handle_event(&mut self, vm: VmId, epoch: Epoch, news: guest::Told) {
+    fn handle_event(&mut self, vm: VmId, epoch: Epoch, news: guest::GuestEvent) {
         let now = self.now();
         let Some(guest) = self.guests.get_mut(&vm).filter(|guest| guest.epoch == epoch) else { return };
         match news {
-            guest::Told::Seen(seen) => {
+            guest::GuestEvent::Seen(seen) => {
                 let phase = match seen.loaded {
                     Some(loaded) => Phase::Incoming { loaded },
                     None => Phase::Alive { status: seen.status, quiesced: seen.quiesced },
@@ -541,17 +541,17 @@ impl Loop {
                 }
                 monitor.seen = Some(seen);
             }
-            guest::Told::RunsAs(permitted) => {
+            guest::GuestEvent::RunsAs(permitted) => {
                 tracing::info!(%vm, epoch = %permitted, migration = %epoch, "the incoming guest now runs on this host");
                 self.marked.insert((vm, permitted));
                 guest.runs_as(permitted);
             }
-            guest::Told::NotCarried(migration, error) => {
+            guest::GuestEvent::NotCarried(migration, error) => {
                 if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == migration) {
                     outgoing.failure = Some(text::detail(&error));
                 }
             }
-            guest::Told::Saved(suspension, saved) => {
+            guest::GuestEvent::Saved(suspension, saved) => {
                 if let Some(outgoing) = guest.outgoing.as_mut().filter(|outgoing| outgoing.migration == suspension) {
                     match saved {
                         Ok(bytes) => {
@@ -565,27 +565,27 @@ impl Loop {
                     }
                 }
             }
-            guest::Told::NotFed(error) => {
+            guest::GuestEvent::NotFed(error) => {
                 tracing::warn!(%vm, "cannot resume the guest: {error}");
                 guest.feeding = Some(Feeding::Failed(text::detail(&error)));
             }
-            guest::Told::Device(device, error) => {
+            guest::GuestEvent::Device(device, error) => {
                 tracing::warn!(%vm, %epoch, device, "hot plug or unplug failed: {error}");
                 guest.device_words.insert(device, text::one_line(&error, DeviceReport::MAX_WORDS));
             }
-            guest::Told::PlugAnswered(device, refusal) => {
+            guest::GuestEvent::PlugAnswered(device, refusal) => {
                 if let Some(error) = &refusal {
                     tracing::warn!(%vm, %epoch, device, "hot plug failed: {error}");
                 }
                 guest.plug_answered(&device, refusal.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS)));
             }
-            guest::Told::FilesHanded(disk, failure) => {
+            guest::GuestEvent::FilesHanded(disk, failure) => {
                 guest.handing.remove(&disk);
                 if let Some(error) = failure {
                     tracing::warn!(%vm, %epoch, disk, "cannot pass the files of a disk to the VMM: {error}");
                 }
             }
-            guest::Told::MediumAnswered { drive, image, refusal } => {
+            guest::GuestEvent::MediumAnswered { drive, image, refusal } => {
                 match &refusal {
                     None => tracing::info!(%vm, %epoch, drive, image, "changed the medium of a CD-ROM drive"),
                     Some(error) => {
@@ -595,20 +595,20 @@ impl Loop {
                 let refusal = refusal.map(|error| text::one_line(&error, DeviceReport::MAX_WORDS));
                 guest.drives.entry(drive).or_default().answered(image, refusal);
             }
-            guest::Told::LeaseArmed => {
+            guest::GuestEvent::LeaseArmed => {
                 tracing::info!(%vm, %epoch, "the running guest has a lease now");
                 guest.release = ReleaseClass::Lease;
             }
-            guest::Told::LeaseWatched => {
+            guest::GuestEvent::LeaseWatched => {
                 if let Some(monitor) = self.monitors.get_mut(&vm) {
                     monitor.is_lease_watched = true;
                 }
             }
-            guest::Told::Facts(facts) => guest.facts = Some(facts),
-            guest::Told::Undone(_) => {
+            guest::GuestEvent::Facts(facts) => guest.facts = Some(facts),
+            guest::GuestEvent::Undone(_) => {
                 self.undone.insert(vm);
             }
-            guest::Told::Gone { ended, marked } => {
+            guest::GuestEvent::Gone { ended, marked } => {
                 let release = guest.release;
                 if guest.incoming.is_some() {
                     // The VMM may not have executed this hostd's `Run`, or may have executed an earlier hostd's. Only

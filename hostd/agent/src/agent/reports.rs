@@ -87,7 +87,7 @@ pub struct Reports {
 
 /// The result of a report.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Told {
+pub enum ReportResult {
     Decided(Seq),
     Failed(String),
 }
@@ -172,13 +172,13 @@ impl Reports {
         Some((subject, Request { actor: Actor::Host(self.host), origin: self.host, idempotency: None, command }))
     }
 
-    pub fn settle(&mut self, subject: Subject, result: &Told, now: Boottime) {
+    pub fn settle(&mut self, subject: Subject, result: &ReportResult, now: Boottime) {
         self.in_flight = None;
         match result {
-            Told::Decided(seq) => {
+            ReportResult::Decided(seq) => {
                 self.held.insert(subject, Backoff { seq: Some(*seq), until: now, failures: 0 });
             }
-            Told::Failed(_) => {
+            ReportResult::Failed(_) => {
                 let failures = self.held.get(&subject).map_or(0, |held| held.failures).saturating_add(1);
                 let wait_ms = (RETRY_MIN_MS << failures.min(6)).min(RETRY_MAX_MS);
                 self.held.insert(subject, Backoff { seq: None, until: now.plus_ms(wait_ms), failures });
@@ -188,13 +188,25 @@ impl Reports {
 }
 
 /// Proposes a report.
-pub async fn tell(cluster: Arc<dyn Cluster>, request: Request) -> Told {
+pub async fn propose(cluster: Arc<dyn Cluster>, request: Request) -> ReportResult {
     match cluster.propose(request).await {
-        Ok(response) => Told::Decided(response.seq),
+        Ok(response) => ReportResult::Decided(response.seq),
         Err(error @ (ProposeError::Rejected(_) | ProposeError::Retry { .. } | ProposeError::Busy { .. }))
-        | Err(error @ (ProposeError::NoLeader | ProposeError::NotLeader { .. })) => Told::Failed(error.to_string()),
+        | Err(error @ (ProposeError::NoLeader | ProposeError::NotLeader { .. })) => {
+            ReportResult::Failed(error.to_string())
+        }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `propose`")]
+pub async fn tell(cluster: Arc<dyn Cluster>, request: Request) -> ReportResult {
+    propose(cluster, request).await
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `ReportResult`")]
+pub type Told = ReportResult;
 
 #[cfg(test)]
 mod tests {
@@ -216,7 +228,7 @@ mod tests {
         assert_eq!(reports.next(&facts(boot(9)), &site.now(), &owed, now), None, "one is in flight");
         let before = site.now();
         let seq = site.request(&request).unwrap().seq;
-        reports.settle(subject, &Told::Decided(seq), now);
+        reports.settle(subject, &ReportResult::Decided(seq), now);
         assert_eq!(reports.next(&facts(boot(9)), &before, &owed, now), None, "waits until the host report is applied");
         let mut reports = Reports::new(host, boot(1));
         let site = Site::with_hosts(1);
@@ -246,7 +258,7 @@ mod tests {
         let (subject, request) = reports.next(&facts(boot(1)), &site.now(), &[], now).unwrap();
         assert_eq!(subject, Subject::Processor);
         let seq = site.request(&request).unwrap().seq;
-        reports.settle(subject, &Told::Decided(seq), now);
+        reports.settle(subject, &ReportResult::Decided(seq), now);
         assert_eq!(reports.next(&facts(boot(1)), &site.now(), &[], now), None);
     }
 
@@ -262,10 +274,10 @@ mod tests {
         let now = Boottime::from_ms(1);
         let mut reports = Reports::new(host, boot(1));
         let (first, _) = reports.next(&facts(boot(1)), &site.now(), &owed, now).unwrap();
-        reports.settle(first, &Told::Failed("no leader".to_owned()), now);
+        reports.settle(first, &ReportResult::Failed("no leader".to_owned()), now);
         let (second, _) = reports.next(&facts(boot(1)), &site.now(), &owed, now).unwrap();
         assert_ne!(first, second);
-        reports.settle(second, &Told::Failed("no leader".to_owned()), now);
+        reports.settle(second, &ReportResult::Failed("no leader".to_owned()), now);
         assert_eq!(reports.next(&facts(boot(1)), &site.now(), &owed, now), None);
         assert!(reports.next(&facts(boot(1)), &site.now(), &owed, now.plus_ms(RETRY_MAX_MS)).is_some());
     }

@@ -15,7 +15,7 @@ use statemachine::ids::{MigrationId, VmId};
 use thiserror::Error;
 use vmm_control::{ExitReport, VmmConfig};
 
-use super::folders;
+use super::directories;
 use super::user::GuestUser;
 
 #[derive(Debug, Error)]
@@ -97,7 +97,7 @@ impl RunDir {
 
     /// Creates the directory. It is traversable, so that the VMM's user can reach its subdirectory.
     pub fn create(&self) -> Result<(), RunDirError> {
-        folders::make_passage(&self.path).map_err(failed("create", &self.path))
+        directories::make_passage(&self.path).map_err(failed("create", &self.path))
     }
 
     /// Creates the VMM's subdirectory, owned by `user`.

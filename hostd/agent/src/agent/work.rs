@@ -17,7 +17,7 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 
 use super::adopt::{self, Found};
-use super::guest::{Attended, GuestTask, Told};
+use super::guest::{Attended, GuestEvent, GuestTask};
 use super::guest_files::GuestIdentity;
 use super::launcher::{LaunchError, Launcher};
 use super::marks::MarkError;
@@ -79,7 +79,7 @@ pub struct Looked {
 }
 
 /// The channel for guest events to the agent's loop.
-pub type News = mpsc::Sender<(VmId, Epoch, Told)>;
+pub type News = mpsc::Sender<(VmId, Epoch, GuestEvent)>;
 
 /// Manages guests as processes of this host. Every operation returns its result, and a failure is never mistaken for a
 /// guest's exit.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::commands::Command;
 use super::wire::{MARK, Received, WireError};
-use super::{AgentError, answers};
+use super::{AgentError, responses};
 
 /// Maximum response size. The largest legitimate response is the output of `guest-exec`.
 pub const MAX_ANSWER_BYTES: usize = 1 << 20;
@@ -72,7 +72,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     }
 
     /// Sends a request and waits for the response. If it is canceled or fails, the next request resyncs.
-    pub async fn ask<T: DeserializeOwned>(
+    pub async fn send_command<T: DeserializeOwned>(
         &mut self,
         command: Command,
         arguments: Option<Value>,
@@ -95,8 +95,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
         match response {
             Response { error: Some(ErrorResponse { class, desc }), .. } => {
                 self.synced = true;
-                let message = answers::text(&desc, answers::MAX_WORDS_BYTES);
-                let message = message.or_else(|| answers::text(&class, answers::MAX_WORDS_BYTES));
+                let message = responses::text(&desc, responses::MAX_WORDS_BYTES);
+                let message = message.or_else(|| responses::text(&class, responses::MAX_WORDS_BYTES));
                 Err(AgentError::Refused { command, words: message.unwrap_or_else(|| "no reason given".to_owned()) })
             }
             Response { value: Some(value), error: None } => {
@@ -105,6 +105,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
             }
             Response { value: None, error: None } => Err(invalid("neither a result nor an error".to_owned())),
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `send_command`")]
+    pub async fn ask<T: DeserializeOwned>(
+        &mut self,
+        command: Command,
+        arguments: Option<Value>,
+        within: Duration,
+    ) -> Result<T, AgentError> {
+        self.send_command(command, arguments, within).await
     }
 
     /// Resyncs if needed, which discards any pending responses to earlier requests.

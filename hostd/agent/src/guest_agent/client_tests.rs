@@ -44,10 +44,12 @@ async fn data_before_the_sync_is_skipped() {
     let script = async {
         // A partial response, an error about the marker, markers among garbage, and an earlier sync's response.
         guest
-            .say(b"turn\": {\"host-name\": \"old\"}}\n{\"error\": {\"class\": \"x\", \"desc\": \"Invalid JSON\"}}\n")
+            .write_raw(
+                b"turn\": {\"host-name\": \"old\"}}\n{\"error\": {\"class\": \"x\", \"desc\": \"Invalid JSON\"}}\n",
+            )
             .await;
-        guest.say(b"\xff\xff{\"return\": 1}\n\xffgarbage").await;
-        guest.say(&[b'x'; 10_000]).await;
+        guest.write_raw(b"\xff\xff{\"return\": 1}\n\xffgarbage").await;
+        guest.write_raw(&[b'x'; 10_000]).await;
         let arguments = guest.expect("guest-sync-delimited").await;
         let earlier = json!({"id": arguments["id"].as_u64().unwrap() - 1});
         guest.answer_sync(&earlier).await;
@@ -84,9 +86,9 @@ async fn a_request_that_was_cancelled_leaves_nothing_behind() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-get-host-name").await;
-        guest.say(b"{\"return\": {\"host-na").await;
+        guest.write_raw(b"{\"return\": {\"host-na").await;
         let arguments = guest.expect("guest-sync-delimited").await;
-        guest.say(b"me\": \"late\"}}\n").await;
+        guest.write_raw(b"me\": \"late\"}}\n").await;
         guest.answer_sync(&arguments).await;
         guest.expect("guest-ping").await;
         guest.answer(json!({})).await;
@@ -112,7 +114,7 @@ async fn endless_output_times_out() {
     let script = async {
         let until = tokio::time::Instant::now() + std::time::Duration::from_secs(60);
         while tokio::time::Instant::now() < until {
-            guest.say(&[b'['; 4096]).await;
+            guest.write_raw(&[b'['; 4096]).await;
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
         }
     };
@@ -128,7 +130,7 @@ async fn a_fragmented_response_is_reassembled() {
     let script = async {
         guest.sync_then("guest-get-host-name").await;
         for byte in b"\r\n{\"return\": {\"host-name\": \"web\"}}\r\n" {
-            guest.say(&[*byte]).await;
+            guest.write_raw(&[*byte]).await;
             tokio::task::yield_now().await;
         }
     };
@@ -142,8 +144,8 @@ async fn an_oversized_response_is_rejected_and_skipped() {
     let script = async {
         guest.sync_then("guest-get-host-name").await;
         let huge = vec![b'x'; MAX_ANSWER_BYTES + 100_000];
-        guest.say(&huge).await;
-        guest.say(b"\n{\"return\": {}}\n").await;
+        guest.write_raw(&huge).await;
+        guest.write_raw(b"\n{\"return\": {}}\n").await;
         guest.sync_then("guest-ping").await;
         guest.answer(json!({})).await;
     };
@@ -163,7 +165,7 @@ async fn an_invalid_response_is_an_error_and_causes_a_resync() {
     let script = async {
         for line in bad {
             guest.sync_then("guest-get-host-name").await;
-            guest.say(format!("{line}\n").as_bytes()).await;
+            guest.write_raw(format!("{line}\n").as_bytes()).await;
         }
     };
     let work = async {
@@ -182,7 +184,7 @@ async fn an_error_response_keeps_its_message_and_needs_no_resync() {
         guest.sync_then("guest-get-host-name").await;
         guest.refuse(&format!("no\u{7} name {}", "x".repeat(1000))).await;
         guest.expect("guest-ping").await;
-        guest.say(b"{\"error\": {}}\n").await;
+        guest.write_raw(b"{\"error\": {}}\n").await;
     };
     let work = async {
         let AgentError::Refused { words: message, .. } = agent.host_name().await.unwrap_err() else {
@@ -199,7 +201,7 @@ async fn the_end_of_the_stream_closes_the_connection() {
     let (mut agent, mut guest) = agent();
     let script = async {
         guest.sync_then("guest-ping").await;
-        guest.say(b"{\"return\"").await;
+        guest.write_raw(b"{\"return\"").await;
         drop(guest);
     };
     let error = together!(async { agent.ping().await.unwrap_err() }, script);

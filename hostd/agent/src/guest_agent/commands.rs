@@ -9,15 +9,15 @@ use statemachine::state::{GuestFilesystem, GuestInterface, GuestOs};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::AgentError;
-use super::answers::{self, FilesystemUse};
 use super::client::{Done, GuestAgent};
+use super::responses::{self, FilesystemUse};
 
 /// A healthy agent responds in milliseconds.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Freezing flushes the guest's dirty pages and runs its freeze hooks.
 pub const FREEZE_WITHIN: Duration = Duration::from_secs(60);
 /// An agent rejects a shutdown immediately and sends no response on success, so silence for this long means success.
-pub const OBEYS_AFTER: Duration = Duration::from_secs(2);
+pub const SHUTDOWN_REJECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The commands of QEMU's guest agent that hostd uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,29 +109,29 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
 
     /// Queries the agent's capabilities. Later requests for unsupported commands fail without being sent.
     pub async fn info(&mut self) -> Result<AgentInfo, AgentError> {
-        let raw: answers::RawInfo = self.query(Command::Info).await?;
+        let raw: responses::RawInfo = self.query(Command::Info).await?;
         let enabled = raw.supported_commands.0.iter().filter(|command| command.enabled);
         let mut supported: BTreeSet<Command> = enabled.filter_map(|command| Command::named(&command.name)).collect();
         // These two just succeeded, even if they are not listed.
         supported.extend([Command::Sync, Command::Info]);
         self.set_supported(supported.clone());
-        Ok(AgentInfo { version: answers::text(&raw.version, 64), supported })
+        Ok(AgentInfo { version: responses::text(&raw.version, 64), supported })
     }
 
     pub async fn host_name(&mut self) -> Result<Option<String>, AgentError> {
-        self.query(Command::HostName).await.map(answers::RawHostName::clean)
+        self.query(Command::HostName).await.map(responses::RawHostName::clean)
     }
 
     pub async fn os(&mut self) -> Result<GuestOs, AgentError> {
-        self.query(Command::OsInfo).await.map(answers::RawOs::clean)
+        self.query(Command::OsInfo).await.map(responses::RawOs::clean)
     }
 
     pub async fn interfaces(&mut self) -> Result<BTreeSet<GuestInterface>, AgentError> {
-        self.query(Command::Interfaces).await.map(answers::clean_interfaces)
+        self.query(Command::Interfaces).await.map(responses::clean_interfaces)
     }
 
     pub async fn filesystems(&mut self) -> Result<(BTreeSet<GuestFilesystem>, Vec<FilesystemUse>), AgentError> {
-        self.query(Command::Filesystems).await.map(answers::clean_filesystems)
+        self.query(Command::Filesystems).await.map(responses::clean_filesystems)
     }
 
     /// Requests a shutdown. Only the VMM's status shows whether it happens.
@@ -141,7 +141,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
             ShutdownMode::Reboot => "reboot",
             ShutdownMode::Halt => "halt",
         };
-        let result = self.ask::<Done>(Command::Shutdown, Some(json!({ "mode": mode })), OBEYS_AFTER).await;
+        let result = self
+            .send_command::<Done>(Command::Shutdown, Some(json!({ "mode": mode })), SHUTDOWN_REJECTION_TIMEOUT)
+            .await;
         match result {
             // On success the agent sends no response and may close the connection.
             Ok(_) | Err(AgentError::Silent { command: Command::Shutdown, .. } | AgentError::Closed) => Ok(()),
@@ -165,7 +167,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     /// Returns how many file systems were frozen. [`thaw`](Self::thaw) must follow even after an error, because some
     /// may be frozen.
     pub(super) async fn freeze(&mut self) -> Result<u64, AgentError> {
-        self.ask(Command::Freeze, None, FREEZE_WITHIN).await
+        self.send_command(Command::Freeze, None, FREEZE_WITHIN).await
     }
 
     /// Returns how many file systems were thawed; 0 when none was frozen any more.
@@ -177,10 +179,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GuestAgent<S> {
     pub async fn set_time(&mut self, now: SystemTime) -> Result<(), AgentError> {
         let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         let nanoseconds = i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
-        self.ask::<Done>(Command::SetTime, Some(json!({ "time": nanoseconds })), ANSWER_WITHIN).await.map(|_| ())
+        self.send_command::<Done>(Command::SetTime, Some(json!({ "time": nanoseconds })), ANSWER_WITHIN)
+            .await
+            .map(|_| ())
     }
 
     async fn query<T: serde::de::DeserializeOwned>(&mut self, command: Command) -> Result<T, AgentError> {
-        self.ask(command, None::<Value>, ANSWER_WITHIN).await
+        self.send_command(command, None::<Value>, ANSWER_WITHIN).await
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `SHUTDOWN_REJECTION_TIMEOUT`")]
+pub const OBEYS_AFTER: Duration = SHUTDOWN_REJECTION_TIMEOUT;

@@ -35,25 +35,25 @@ impl FakeGuest {
         request["arguments"].clone()
     }
 
-    pub async fn say(&mut self, bytes: &[u8]) {
+    pub async fn write_raw(&mut self, bytes: &[u8]) {
         // The client may have disconnected.
         let _ = self.stream.write_all(bytes).await;
         let _ = self.stream.flush().await;
     }
 
     pub async fn answer(&mut self, value: Value) {
-        self.say(format!("{}\n", json!({ "return": value })).as_bytes()).await;
+        self.write_raw(format!("{}\n", json!({ "return": value })).as_bytes()).await;
     }
 
     pub async fn refuse(&mut self, message: &str) {
         let error = json!({ "error": { "class": "GenericError", "desc": message } });
-        self.say(format!("{error}\n").as_bytes()).await;
+        self.write_raw(format!("{error}\n").as_bytes()).await;
     }
 
     pub async fn answer_sync(&mut self, arguments: &Value) {
         let mut line = vec![MARK];
         line.extend(format!("{}\n", json!({ "return": arguments["id"] })).as_bytes());
-        self.say(&line).await;
+        self.write_raw(&line).await;
     }
 
     pub async fn sync(&mut self) {

@@ -14,7 +14,6 @@
 //! Start reading at [`task::Attendant`].
 
 pub mod agents;
-pub mod answers;
 pub mod client;
 #[cfg(test)]
 mod client_tests;
@@ -26,6 +25,7 @@ pub mod freeze;
 pub mod observer;
 #[cfg(test)]
 mod observer_tests;
+pub mod responses;
 pub mod task;
 #[cfg(test)]
 mod task_tests;
@@ -90,4 +90,10 @@ impl From<AgentError> for Problem {
         };
         Problem::new(code, error.to_string())
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `responses`")]
+pub mod answers {
+    pub use super::responses::*;
 }

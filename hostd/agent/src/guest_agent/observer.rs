@@ -36,7 +36,7 @@ pub type At = Duration;
 
 /// A periodic query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ask {
+pub enum Query {
     /// Comes first, because it lists the supported commands.
     Info,
     Interfaces,
@@ -46,27 +46,28 @@ pub enum Ask {
     Ping,
 }
 
-impl Ask {
-    const ALL: [Ask; 6] = [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems, Ask::Ping];
+impl Query {
+    const ALL: [Query; 6] =
+        [Query::Info, Query::Interfaces, Query::HostName, Query::Os, Query::Filesystems, Query::Ping];
     /// The queries that must have succeeded or failed before the facts are complete.
-    const FACTS: [Ask; 4] = [Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems];
+    const FACTS: [Query; 4] = [Query::Interfaces, Query::HostName, Query::Os, Query::Filesystems];
 
     pub fn command(self) -> Command {
         match self {
-            Ask::Info => Command::Info,
-            Ask::Interfaces => Command::Interfaces,
-            Ask::HostName => Command::HostName,
-            Ask::Os => Command::OsInfo,
-            Ask::Filesystems => Command::Filesystems,
-            Ask::Ping => Command::Ping,
+            Query::Info => Command::Info,
+            Query::Interfaces => Command::Interfaces,
+            Query::HostName => Command::HostName,
+            Query::Os => Command::OsInfo,
+            Query::Filesystems => Command::Filesystems,
+            Query::Ping => Command::Ping,
         }
     }
 
     fn interval(self) -> Duration {
         match self {
-            Ask::Ping => PING_EVERY,
-            Ask::Interfaces => INTERFACES_EVERY,
-            Ask::Info | Ask::HostName | Ask::Os | Ask::Filesystems => REST_EVERY,
+            Query::Ping => PING_EVERY,
+            Query::Interfaces => INTERFACES_EVERY,
+            Query::Info | Query::HostName | Query::Os | Query::Filesystems => REST_EVERY,
         }
     }
 }
@@ -83,14 +84,14 @@ pub enum Answer {
 }
 
 impl Answer {
-    fn to(&self) -> Ask {
+    fn to(&self) -> Query {
         match self {
-            Answer::Info(_) => Ask::Info,
-            Answer::Interfaces(_) => Ask::Interfaces,
-            Answer::HostName(_) => Ask::HostName,
-            Answer::Os(_) => Ask::Os,
-            Answer::Filesystems(_) => Ask::Filesystems,
-            Answer::Pong => Ask::Ping,
+            Answer::Info(_) => Query::Info,
+            Answer::Interfaces(_) => Query::Interfaces,
+            Answer::HostName(_) => Query::HostName,
+            Answer::Os(_) => Query::Os,
+            Answer::Filesystems(_) => Query::Filesystems,
+            Answer::Pong => Query::Ping,
         }
     }
 }
@@ -105,11 +106,11 @@ pub enum NoAnswer {
 
 #[derive(Debug)]
 pub struct Observer {
-    /// When each query in [`Ask::ALL`] is due. `None` while no agent is connected.
-    due: Option<[At; Ask::ALL.len()]>,
+    /// When each query in [`Query::ALL`] is due. `None` while no agent is connected.
+    due: Option<[At; Query::ALL.len()]>,
     supported: BTreeSet<Command>,
-    /// The queries in [`Ask::FACTS`] that are still outstanding since the agent connected.
-    missing: BTreeSet<Ask>,
+    /// The queries in [`Query::FACTS`] that are still outstanding since the agent connected.
+    missing: BTreeSet<Query>,
     facts: GuestFacts,
     reported: Option<GuestFacts>,
     reported_at: Option<At>,
@@ -133,9 +134,9 @@ impl Observer {
 
     /// Resets the state for a new connection, because the agent and the operating system may have changed.
     pub fn connected(&mut self, now: At) {
-        self.due = Some([now; Ask::ALL.len()]);
+        self.due = Some([now; Query::ALL.len()]);
         self.supported = BTreeSet::from([Command::Info]);
-        self.missing = BTreeSet::from(Ask::FACTS);
+        self.missing = BTreeSet::from(Query::FACTS);
         self.facts = GuestFacts::default();
         self.timeouts = 0;
     }
@@ -146,11 +147,17 @@ impl Observer {
     }
 
     /// The query that is due now.
-    pub fn ask(&self, now: At) -> Option<Ask> {
+    pub fn due_query(&self, now: At) -> Option<Query> {
         self.allowed_queries().find(|(_, due)| *due <= now).map(|(query, _)| query)
     }
 
-    /// When [`ask`](Self::ask) or [`report`](Self::report) next returns something.
+    #[doc(hidden)]
+    #[deprecated(note = "use `due_query`")]
+    pub fn ask(&self, now: At) -> Option<Query> {
+        self.due_query(now)
+    }
+
+    /// When [`due_query`](Self::due_query) or [`report`](Self::report) next returns something.
     pub fn next(&self) -> Option<At> {
         let report = self.has_changes().then(|| self.reported_at.map_or(Duration::ZERO, |at| at + REPORT_EVERY));
         self.allowed_queries().map(|(_, due)| due).chain(report).min()
@@ -180,17 +187,17 @@ impl Observer {
         self.alive(now);
     }
 
-    pub fn failed(&mut self, query: Ask, why: NoAnswer, now: At) {
+    pub fn failed(&mut self, query: Query, why: NoAnswer, now: At) {
         self.done(query, now);
         match why {
             NoAnswer::Refused => self.alive(now),
             NoAnswer::Silent => {
                 // No other query can be sent without the command list.
-                let delay = if query == Ask::Info { PING_EVERY } else { RETRY_EVERY.min(query.interval()) };
+                let delay = if query == Query::Info { PING_EVERY } else { RETRY_EVERY.min(query.interval()) };
                 self.postpone(query, now + delay);
                 self.timeouts = self.timeouts.saturating_add(1);
                 let wait = PING_EVERY * 2u32.saturating_pow(self.timeouts.min(16) - 1);
-                self.postpone(Ask::Ping, now + wait.min(SILENCE_MAX));
+                self.postpone(Query::Ping, now + wait.min(SILENCE_MAX));
             }
         }
     }
@@ -216,28 +223,32 @@ impl Observer {
     }
 
     /// The allowed queries with their due times.
-    fn allowed_queries(&self) -> impl Iterator<Item = (Ask, At)> {
-        let due = Ask::ALL.into_iter().zip(self.due.into_iter().flatten());
+    fn allowed_queries(&self) -> impl Iterator<Item = (Query, At)> {
+        let due = Query::ALL.into_iter().zip(self.due.into_iter().flatten());
         due.filter(|(query, _)| match self.timeouts {
             0 => self.supported.contains(&query.command()),
             // Every agent supports ping, and a hung one must not get more work.
-            _ => *query == Ask::Ping,
+            _ => *query == Query::Ping,
         })
     }
 
-    fn done(&mut self, query: Ask, now: At) {
+    fn done(&mut self, query: Query, now: At) {
         self.missing.remove(&query);
         self.postpone(query, now + query.interval());
     }
 
     fn alive(&mut self, now: At) {
         self.timeouts = 0;
-        self.postpone(Ask::Ping, now + PING_EVERY);
+        self.postpone(Query::Ping, now + PING_EVERY);
     }
 
-    fn postpone(&mut self, query: Ask, until: At) {
+    fn postpone(&mut self, query: Query, until: At) {
         if let Some(due) = &mut self.due {
             due[query as usize] = until;
         }
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `Query`")]
+pub type Ask = Query;

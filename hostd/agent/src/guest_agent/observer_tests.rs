@@ -14,25 +14,25 @@ fn s(seconds: u64) -> Duration {
 }
 
 fn everything() -> BTreeSet<Command> {
-    let queries = [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems, Ask::Ping];
-    queries.map(Ask::command).into()
+    let queries = [Query::Info, Query::Interfaces, Query::HostName, Query::Os, Query::Filesystems, Query::Ping];
+    queries.map(Query::command).into()
 }
 
-fn response_to(query: Ask, name: &str) -> Answer {
+fn response_to(query: Query, name: &str) -> Answer {
     match query {
-        Ask::Info => Answer::Info(everything()),
-        Ask::Interfaces => Answer::Interfaces(BTreeSet::new()),
-        Ask::HostName => Answer::HostName(Some(name.to_owned())),
-        Ask::Os => Answer::Os(GuestOs::default()),
-        Ask::Filesystems => Answer::Filesystems(BTreeSet::new()),
-        Ask::Ping => Answer::Pong,
+        Query::Info => Answer::Info(everything()),
+        Query::Interfaces => Answer::Interfaces(BTreeSet::new()),
+        Query::HostName => Answer::HostName(Some(name.to_owned())),
+        Query::Os => Answer::Os(GuestOs::default()),
+        Query::Filesystems => Answer::Filesystems(BTreeSet::new()),
+        Query::Ping => Answer::Pong,
     }
 }
 
 /// Responds immediately to every due query, and returns the queries.
-fn round(observer: &mut Observer, name: &str, now: Duration) -> Vec<Ask> {
+fn round(observer: &mut Observer, name: &str, now: Duration) -> Vec<Query> {
     let mut sent = Vec::new();
-    while let Some(query) = observer.ask(now) {
+    while let Some(query) = observer.due_query(now) {
         sent.push(query);
         assert!(sent.len() < 10, "endless queries: {sent:?}");
         observer.answered(response_to(query, name), now);
@@ -49,15 +49,15 @@ fn connected() -> Observer {
 #[test]
 fn a_new_agent_gets_all_queries_and_one_complete_report() {
     let mut observer = Observer::new(None);
-    assert_eq!((observer.ask(s(0)), observer.next()), (None, None), "no agent is connected");
+    assert_eq!((observer.due_query(s(0)), observer.next()), (None, None), "no agent is connected");
     observer.connected(s(0));
     let mut sent = Vec::new();
-    while let Some(query) = observer.ask(s(0)) {
+    while let Some(query) = observer.due_query(s(0)) {
         assert_eq!(observer.report(s(0)), None, "only complete facts are reported");
         sent.push(query);
         observer.answered(response_to(query, "web"), s(0));
     }
-    assert_eq!(sent, [Ask::Info, Ask::Interfaces, Ask::HostName, Ask::Os, Ask::Filesystems]);
+    assert_eq!(sent, [Query::Info, Query::Interfaces, Query::HostName, Query::Os, Query::Filesystems]);
     assert_eq!(observer.next(), Some(s(0)), "a report is due");
     let facts = observer.report(s(0)).unwrap();
     assert_eq!(facts.hostname.as_deref(), Some("web"));
@@ -67,16 +67,16 @@ fn a_new_agent_gets_all_queries_and_one_complete_report() {
 #[test]
 fn each_query_has_its_interval() {
     let mut observer = connected();
-    let mut times: BTreeMap<Ask, Vec<u64>> = BTreeMap::new();
+    let mut times: BTreeMap<Query, Vec<u64>> = BTreeMap::new();
     for second in 0..=600 {
         for query in round(&mut observer, "web", s(second)) {
             times.entry(query).or_default().push(second);
         }
     }
-    assert_eq!(times[&Ask::HostName], [0, 300, 600]);
-    assert_eq!(times[&Ask::Info], [0, 300, 600]);
-    assert_eq!(times[&Ask::Interfaces].len(), 21);
-    assert_eq!(times[&Ask::Ping][..4], [10, 20, 40, 50], "any response postpones the ping");
+    assert_eq!(times[&Query::HostName], [0, 300, 600]);
+    assert_eq!(times[&Query::Info], [0, 300, 600]);
+    assert_eq!(times[&Query::Interfaces].len(), 21);
+    assert_eq!(times[&Query::Ping][..4], [10, 20, 40, 50], "any response postpones the ping");
 }
 
 #[test]
@@ -84,15 +84,15 @@ fn changes_are_reported_at_most_every_half_minute_and_none_is_lost() {
     let mut observer = connected();
     round(&mut observer, "one", s(0));
     observer.report(s(0)).unwrap();
-    observer.answered(response_to(Ask::HostName, "two"), s(5));
-    observer.answered(response_to(Ask::HostName, "three"), s(6));
+    observer.answered(response_to(Query::HostName, "two"), s(5));
+    observer.answered(response_to(Query::HostName, "three"), s(6));
     assert_eq!(observer.report(s(29)), None);
     assert_eq!(observer.next(), Some(s(16)), "a ping");
     round(&mut observer, "three", s(29));
     assert_eq!(observer.next(), Some(s(30)));
     assert_eq!(observer.report(s(30)).unwrap().hostname.as_deref(), Some("three"));
-    observer.answered(response_to(Ask::HostName, "four"), s(31));
-    observer.answered(response_to(Ask::HostName, "three"), s(32));
+    observer.answered(response_to(Query::HostName, "four"), s(31));
+    observer.answered(response_to(Query::HostName, "three"), s(32));
     assert_eq!(observer.report(s(100)), None, "the facts equal the last report");
 }
 
@@ -103,7 +103,7 @@ fn what_an_earlier_process_reported_is_not_reported_again() {
     observer.connected(s(0));
     round(&mut observer, "web", s(0));
     assert_eq!(observer.report(s(0)), None);
-    observer.answered(response_to(Ask::HostName, "other"), s(1));
+    observer.answered(response_to(Query::HostName, "other"), s(1));
     assert!(observer.report(s(1)).is_some());
 }
 
@@ -111,27 +111,27 @@ fn what_an_earlier_process_reported_is_not_reported_again() {
 fn only_supported_queries_are_sent_and_awaited() {
     let mut observer = connected();
     observer.answered(Answer::Info(BTreeSet::from([Command::Info, Command::HostName])), s(0));
-    assert_eq!(round(&mut observer, "old", s(0)), [Ask::HostName]);
+    assert_eq!(round(&mut observer, "old", s(0)), [Query::HostName]);
     assert_eq!(observer.report(s(0)).unwrap().hostname.as_deref(), Some("old"));
     assert_eq!(round(&mut observer, "old", s(299)), [], "not even a ping");
     // The agent rejects a command that it listed. The facts are complete without it.
     let mut observer = connected();
-    observer.answered(response_to(Ask::Info, ""), s(0));
-    observer.failed(Ask::Filesystems, NoAnswer::Refused, s(0));
-    assert_eq!(round(&mut observer, "web", s(0)), [Ask::Interfaces, Ask::HostName, Ask::Os]);
+    observer.answered(response_to(Query::Info, ""), s(0));
+    observer.failed(Query::Filesystems, NoAnswer::Refused, s(0));
+    assert_eq!(round(&mut observer, "web", s(0)), [Query::Interfaces, Query::HostName, Query::Os]);
     assert!(observer.report(s(0)).is_some());
 }
 
 #[test]
 fn an_unresponsive_agent_is_only_pinged_with_backoff() {
     let mut observer = connected();
-    observer.answered(response_to(Ask::Info, ""), s(0));
-    observer.failed(Ask::Interfaces, NoAnswer::Silent, s(5));
+    observer.answered(response_to(Query::Info, ""), s(0));
+    observer.failed(Query::Interfaces, NoAnswer::Silent, s(5));
     assert!(!observer.is_silent(), "one timeout is tolerated");
     let mut pings = Vec::new();
     for second in 5..1000 {
-        if let Some(query) = observer.ask(s(second)) {
-            assert_eq!(query, Ask::Ping);
+        if let Some(query) = observer.due_query(s(second)) {
+            assert_eq!(query, Query::Ping);
             pings.push(second);
             observer.failed(query, NoAnswer::Silent, s(second));
         }
@@ -149,7 +149,7 @@ fn a_reconnect_repeats_all_queries_and_drops_old_facts() {
     round(&mut observer, "one", s(0));
     observer.report(s(0)).unwrap();
     observer.disconnected();
-    assert_eq!((observer.ask(s(100)), observer.report(s(100))), (None, None));
+    assert_eq!((observer.due_query(s(100)), observer.report(s(100))), (None, None));
     observer.connected(s(100));
     observer.answered(Answer::Info(BTreeSet::from([Command::Info, Command::OsInfo])), s(100));
     round(&mut observer, "two", s(100));
@@ -181,7 +181,7 @@ proptest! {
         let mut observer = connected();
         let mut now = Duration::ZERO;
         let mut last: Option<(Duration, GuestFacts)> = None;
-        let mut sent: BTreeMap<Ask, Duration> = BTreeMap::new();
+        let mut sent: BTreeMap<Query, Duration> = BTreeMap::new();
         let mut name = "n0".to_owned();
         for step in steps {
             match step {
@@ -192,7 +192,7 @@ proptest! {
                     sent.clear();
                 }
                 Step::Respond { .. } | Step::Fail(_) => {
-                    let Some(query) = observer.ask(now) else { continue };
+                    let Some(query) = observer.due_query(now) else { continue };
                     if let Some(before) = sent.insert(query, now) {
                         prop_assert!(now - before >= PING_EVERY, "{query:?}");
                     }

@@ -10,12 +10,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::AgentError;
-use super::answers::FilesystemUse;
 use super::client::GuestAgent;
 use super::commands::{Command, FREEZE_WITHIN, ShutdownMode};
 use super::exec::{ExecRequest, ExecStatus, GuestPid};
 use super::freeze::{At, Freeze, FrozenGuard, ThawReply};
-use super::observer::{Answer, Ask, NoAnswer, Observer};
+use super::observer::{Answer, NoAnswer, Observer, Query};
+use super::responses::FilesystemUse;
 
 /// Capacity of a guest's order queue.
 const ORDERS_MAX: usize = 16;
@@ -212,12 +212,12 @@ where
         loop {
             let now = self.now();
             // A frozen agent rejects everything that might touch a disk, and a freeze is short.
-            let query = self.observer.ask(now).filter(|_| !self.freeze.is_frozen());
+            let query = self.observer.due_query(now).filter(|_| !self.freeze.is_frozen());
             let done = if self.freeze.thaw_is_due(now) {
                 self.thaw(agent, None).await
             } else if let Some(query) = query {
                 let result = self.query(agent, query).await;
-                if !freeze_checked && query == Ask::Info && result.is_ok() {
+                if !freeze_checked && query == Query::Info && result.is_ok() {
                     freeze_checked = true;
                     self.check_frozen(agent).await
                 } else {
@@ -281,19 +281,19 @@ where
         }
     }
 
-    async fn query(&mut self, agent: &mut GuestAgent<S>, query: Ask) -> Result<(), AgentError> {
+    async fn query(&mut self, agent: &mut GuestAgent<S>, query: Query) -> Result<(), AgentError> {
         let response = match query {
-            Ask::Info => agent.info().await.map(|info| {
+            Query::Info => agent.info().await.map(|info| {
                 self.view.send_if_modified(|view| {
                     std::mem::replace(&mut view.version, info.version.clone()) != info.version
                 });
                 Answer::Info(info.supported)
             }),
-            Ask::Ping => agent.ping().await.map(|()| Answer::Pong),
-            Ask::HostName => agent.host_name().await.map(Answer::HostName),
-            Ask::Os => agent.os().await.map(Answer::Os),
-            Ask::Interfaces => agent.interfaces().await.map(Answer::Interfaces),
-            Ask::Filesystems => agent.filesystems().await.map(|(filesystems, uses)| {
+            Query::Ping => agent.ping().await.map(|()| Answer::Pong),
+            Query::HostName => agent.host_name().await.map(Answer::HostName),
+            Query::Os => agent.os().await.map(Answer::Os),
+            Query::Interfaces => agent.interfaces().await.map(Answer::Interfaces),
+            Query::Filesystems => agent.filesystems().await.map(|(filesystems, uses)| {
                 self.view.send_if_modified(|view| std::mem::replace(&mut view.filesystems, uses.clone()) != uses);
                 Answer::Filesystems(filesystems)
             }),

@@ -128,7 +128,7 @@ impl<'a> Guest<'a> {
             );
         }
         let started = Instant::now();
-        connection.ask(Call::CloseDisks { disks }, &[]).map_err(failed)?;
+        connection.execute(Call::CloseDisks { disks }, &[]).map_err(failed)?;
         match self.settled(&mut connection)?.switch.and_then(|switch| switch.failure) {
             Some(why) => Err(failed(why)),
             None => Ok(self.is_frozen.get() && started.elapsed() < WINDOWS_FREEZE_LIMIT),
@@ -192,14 +192,14 @@ impl<'a> Guest<'a> {
             let config = self.storage.resolver.disk_config(disk, &[]).map_err(failed)?;
             // An attempt that failed at a later disk has left this one's files with the VMM, and their lock would block
             // every retry. Staging no files closes them.
-            connection.ask(Call::StageDisk { config: Box::new(config.clone()) }, &[]).map_err(failed)?;
+            connection.execute(Call::StageDisk { config: Box::new(config.clone()) }, &[]).map_err(failed)?;
             let files = open_files(&config, Access::Use).map_err(failed)?;
-            connection.ask(Call::StageDisk { config: Box::new(config) }, &files).map_err(failed)?;
+            connection.execute(Call::StageDisk { config: Box::new(config) }, &files).map_err(failed)?;
         }
         if saving.is_some_and(|saving| saving.migration.is_none()) {
-            connection.ask(Call::Resume, &[]).map_err(failed)?;
+            connection.execute(Call::Resume, &[]).map_err(failed)?;
         }
-        connection.ask(Call::OpenDisks, &[]).map_err(failed)?;
+        connection.execute(Call::OpenDisks, &[]).map_err(failed)?;
         self.settled(&mut connection)?.switch.map_or(Ok(()), |switch| Err(failed(switch.failure.unwrap_or_default())))
     }
 }

@@ -13,12 +13,12 @@
 //! The threads reach the cluster through [`log`] and wait for domain metadata in [`write_ahead`]. [`resolve`] gives the
 //! agent the files of stored disks. The leader also proposes background jobs.
 
-mod chores;
+mod background_tasks;
 mod growth;
 mod guest;
-mod keeper;
 mod leases;
 mod log;
+mod metadata_owner;
 pub mod mirror;
 mod monitor;
 mod rollback;
@@ -156,7 +156,7 @@ impl Storage {
             self.start_threads(),
             self.watch_leases(),
             monitor::report(&self),
-            chores::run(self.log.cluster.clone())
+            background_tasks::run(self.log.cluster.clone())
         );
     }
 

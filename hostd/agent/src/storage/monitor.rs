@@ -13,7 +13,7 @@ use storage::medium::{self, Access};
 use storage::store::Store;
 use storage::{Error, Result};
 
-use super::keeper::MetadataOwner;
+use super::metadata_owner::MetadataOwner;
 use super::rollback::RollbackCheck;
 use super::{Storage, locked};
 use crate::power::secrets;

@@ -114,13 +114,24 @@ impl Client {
     }
 
     /// Sends a POST without side effects, which is the same in a dry run.
-    pub async fn ask<T: DeserializeOwned>(
+    pub async fn post_query<T: DeserializeOwned>(
         &self,
         path: &[&str],
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<T, ClientError> {
         self.send_with_retry(|endpoint| endpoint.request(Method::POST, path).json(body).timeout(timeout)).await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `post_query`")]
+    pub async fn ask<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        body: &impl Serialize,
+        timeout: Duration,
+    ) -> Result<T, ClientError> {
+        self.post_query(path, body, timeout).await
     }
 
     /// Sends a POST without retries, because guest agent requests may not be idempotent. Only an unreachable host is

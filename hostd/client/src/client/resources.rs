@@ -6,7 +6,9 @@ use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroup
 use hostd_api::cluster::{ClusterPatch, ClusterView};
 use hostd_api::difference::{DiffQuery, DiffView};
 use hostd_api::digest::{DigestQuery, StateDigest};
-use hostd_api::guest::{AgentView, DEFAULT_EXEC_WAIT_S, Exec, ExecAnswer, Freeze, Frozen, MAX_EXEC_WAIT_S, Obeyed};
+use hostd_api::guest::{
+    AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecAnswer, Freeze, Frozen, MAX_EXEC_WAIT_S,
+};
 use hostd_api::host::{
     DeviceAnswer, DrainView, FenceDeviceBody, HostFence, HostPatch, HostView, PowerRequest, SpmView,
 };
@@ -20,7 +22,7 @@ use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePa
 use hostd_api::status::Status;
 use hostd_api::support::{LogLevel, SupportView};
 use hostd_api::token::{TokenCreate, TokenCreated, TokenView};
-use hostd_api::vm::{NoBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
+use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
 use hostd_api::webhook::{WebhookBody, WebhookResend, WebhookView};
 use hostd_api::write::WriteAnswer;
 use serde::Serialize;
@@ -72,7 +74,7 @@ impl Client {
 
     /// A link that signs a browser in as root of this host.
     pub async fn sign_in_link(&self) -> Result<SignInLink, ClientError> {
-        self.post(&["v1", "session", "link"], &NoBody {}).await
+        self.post(&["v1", "session", "link"], &EmptyBody {}).await
     }
 
     pub async fn tokens(&self) -> Result<List<TokenView>, ClientError> {
@@ -151,7 +153,7 @@ impl Client {
         self.get(&["v1", "hosts", host, "support"], &()).await
     }
 
-    pub async fn host_log_level(&self, host: &str, level: &LogLevel) -> Result<Obeyed, ClientError> {
+    pub async fn host_log_level(&self, host: &str, level: &LogLevel) -> Result<EmptyResponse, ClientError> {
         self.post(&["v1", "hosts", host, "log-level"], level).await
     }
 
@@ -192,15 +194,15 @@ impl Client {
     }
 
     pub async fn host_maintenance(&self, host: &str) -> Result<WriteAnswer, ClientError> {
-        self.post(&["v1", "hosts", host, "maintenance"], &NoBody {}).await
+        self.post(&["v1", "hosts", host, "maintenance"], &EmptyBody {}).await
     }
 
     pub async fn host_activate(&self, host: &str) -> Result<WriteAnswer, ClientError> {
-        self.post(&["v1", "hosts", host, "activate"], &NoBody {}).await
+        self.post(&["v1", "hosts", host, "activate"], &EmptyBody {}).await
     }
 
     pub async fn host_call_back(&self, host: &str) -> Result<WriteAnswer, ClientError> {
-        self.post(&["v1", "hosts", host, "call-back"], &NoBody {}).await
+        self.post(&["v1", "hosts", host, "call-back"], &EmptyBody {}).await
     }
 
     pub async fn host_fence(&self, host: &str, request: &HostFence) -> Result<WriteAnswer, ClientError> {
@@ -220,7 +222,7 @@ impl Client {
     }
 
     pub async fn fence_devices_test(&self, host: &str) -> Result<Vec<DeviceAnswer>, ClientError> {
-        self.ask(&["v1", "hosts", host, "fence-devices", "test"], &NoBody {}, GUEST_AGENT_TIMEOUT).await
+        self.post_query(&["v1", "hosts", host, "fence-devices", "test"], &EmptyBody {}, GUEST_AGENT_TIMEOUT).await
     }
 
     /// The changes between two points in time.
@@ -230,12 +232,12 @@ impl Client {
 
     /// Simulates the effect of a scenario on guests.
     pub async fn rehearse(&self, suppose: &Suppose) -> Result<RehearsalView, ClientError> {
-        self.ask(&["v1", "rehearsals"], suppose, SIMULATION_TIMEOUT).await
+        self.post_query(&["v1", "rehearsals"], suppose, SIMULATION_TIMEOUT).await
     }
 
     /// Drains this host and returns the remaining guests.
     pub async fn drain(&self) -> Result<DrainView, ClientError> {
-        self.post(&["v1", "drain"], &NoBody {}).await
+        self.post(&["v1", "drain"], &EmptyBody {}).await
     }
 
     pub async fn host_remove(&self, host: &str) -> Result<WriteAnswer, ClientError> {
@@ -276,7 +278,7 @@ impl Client {
     }
 
     pub async fn vm_reset(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
-        self.vm_action(vm, "reset", &NoBody {}).await
+        self.vm_action(vm, "reset", &EmptyBody {}).await
     }
 
     pub async fn vm_memory(&self, vm: &str, mib: u64) -> Result<WriteAnswer, ClientError> {
@@ -296,19 +298,19 @@ impl Client {
     }
 
     pub async fn vm_cancel_migration(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
-        self.vm_action(vm, "cancel-migration", &NoBody {}).await
+        self.vm_action(vm, "cancel-migration", &EmptyBody {}).await
     }
 
     pub async fn vm_suspend(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
-        self.vm_action(vm, "suspend", &NoBody {}).await
+        self.vm_action(vm, "suspend", &EmptyBody {}).await
     }
 
     pub async fn vm_pause(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
-        self.vm_action(vm, "pause", &NoBody {}).await
+        self.vm_action(vm, "pause", &EmptyBody {}).await
     }
 
     pub async fn vm_resume(&self, vm: &str) -> Result<WriteAnswer, ClientError> {
-        self.vm_action(vm, "resume", &NoBody {}).await
+        self.vm_action(vm, "resume", &EmptyBody {}).await
     }
 
     pub async fn guest_agent(&self, vm: &str) -> Result<AgentView, ClientError> {
@@ -326,8 +328,8 @@ impl Client {
     }
 
     /// `thaw`, `set-time` or `reboot`.
-    pub async fn guest_order(&self, vm: &str, verb: &str) -> Result<Obeyed, ClientError> {
-        self.post_once(&["v1", "vms", vm, "agent", verb], &NoBody {}, GUEST_AGENT_TIMEOUT).await
+    pub async fn guest_order(&self, vm: &str, verb: &str) -> Result<EmptyResponse, ClientError> {
+        self.post_once(&["v1", "vms", vm, "agent", verb], &EmptyBody {}, GUEST_AGENT_TIMEOUT).await
     }
 
     /// Warnings that the VM's firmware will find nothing to boot, as of this seq or later.

@@ -4,7 +4,7 @@ use statemachine::state::{FenceDevice, PowerAction, ReleaseClass, RunStrategy};
 
 use super::*;
 use crate::cluster::MembershipStep;
-use crate::grants::keeper::Timers;
+use crate::grants::lease_manager::Timers;
 use crate::test_site::{Site, TestCluster, spec};
 
 /// Regression found by the simulation: a departing leader requested the leadership transfer in a busy loop.

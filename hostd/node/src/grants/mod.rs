@@ -1,11 +1,11 @@
 //! The leader's side of leases: one component responds to all heartbeats and detects failed hosts
 //! (docs/design/permits.md, *Grant*).
 //!
-//! [`Keeper`], the lease manager, holds the rules and does no I/O. [`wire`] defines the messages. This module is the
+//! [`LeaseManager`] holds the rules and does no I/O. [`wire`] defines the messages. This module is the
 //! task that drives the lease manager: it queues heartbeats, runs ReadIndex rounds, reads the applied state after each,
 //! and proposes changes of host liveness. It runs on every host but issues grants only on the leader.
 
-pub mod keeper;
+pub mod lease_manager;
 pub mod wire;
 
 use std::collections::HashMap;
@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use self::keeper::{HostLease, Keeper, Mono, Outcome, Round, Ticket, Timers, Verdict, Word};
+use self::lease_manager::{HostLease, LeaseManager, Mono, Outcome, Round, Ticket, Timers, Verdict, Word};
 use self::wire::{Grant, GrantAnswer, Heartbeat, Refusal};
 use crate::cluster::Cluster;
 use crate::config::Config;
@@ -70,7 +70,7 @@ struct Arrival {
 pub struct Grants {
     arrivals: mpsc::Sender<Arrival>,
     counters: Arc<GrantCounters>,
-    manager: Arc<Mutex<Keeper>>,
+    manager: Arc<Mutex<LeaseManager>>,
     cluster: Arc<dyn Cluster>,
     started: Instant,
     shutdown: CancellationToken,
@@ -82,7 +82,7 @@ impl Grants {
         let (rounds, round_results) = mpsc::channel(4);
         let (proposals, proposal_results) = mpsc::channel(64);
         let counters = Arc::new(GrantCounters::default());
-        let manager = Arc::new(Mutex::new(Keeper::new(timers)));
+        let manager = Arc::new(Mutex::new(LeaseManager::new(timers)));
         let shutdown = CancellationToken::new();
         let started = Instant::now();
         let task = Task {
@@ -160,7 +160,7 @@ impl PeerHandler for HeartbeatHandler {
     }
 }
 
-fn lock(manager: &Mutex<Keeper>) -> std::sync::MutexGuard<'_, Keeper> {
+fn lock(manager: &Mutex<LeaseManager>) -> std::sync::MutexGuard<'_, LeaseManager> {
     manager.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -168,7 +168,7 @@ type ProposalResult = (HostId, Word, Outcome);
 
 struct Task {
     cluster: Arc<dyn Cluster>,
-    manager: Arc<Mutex<Keeper>>,
+    manager: Arc<Mutex<LeaseManager>>,
     counters: Arc<GrantCounters>,
     started: Instant,
     waiting: HashMap<Ticket, oneshot::Sender<Result<Grant, Refusal>>>,
@@ -365,3 +365,9 @@ mod tests;
 #[doc(hidden)]
 #[deprecated(note = "use `self::HeartbeatHandler`")]
 pub use self::HeartbeatHandler as Door;
+
+#[doc(hidden)]
+#[deprecated(note = "use `lease_manager`")]
+pub mod keeper {
+    pub use super::lease_manager::*;
+}

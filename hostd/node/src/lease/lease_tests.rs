@@ -1,6 +1,6 @@
 use super::*;
 use crate::grants::Grants;
-use crate::grants::keeper::Timers;
+use crate::grants::lease_manager::Timers;
 use crate::test_site::{Site, TestCluster, boot, facts, spec};
 use statemachine::ids::Epoch;
 use statemachine::state::ReleaseClass;
@@ -26,7 +26,7 @@ fn host_with_heartbeat(heartbeat: Duration) -> Host {
     let (publish, guests) = watch::channel(Arc::default());
     let (_, facts) = watch::channel(facts(boot(1)));
     let config = LeaseConfig { facts, heartbeat, lease: Duration::from_secs(12) };
-    let _ = cluster.keeper.set(Grants::spawn(Timers::default(), cluster.clone()));
+    let _ = cluster.lease_manager.set(Grants::spawn(Timers::default(), cluster.clone()));
     let handle = spawn(config, cluster.clone(), guests);
     Host { cluster, grant: handle.grant(), handle, epoch, _guests: publish }
 }

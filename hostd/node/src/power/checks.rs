@@ -128,7 +128,7 @@ pub struct Checks(Mutex<BTreeMap<HostId, Check>>);
 
 impl Checks {
     /// Queries the devices of a host and records the results. Runs on the leader, which can decrypt their passwords.
-    pub async fn ask(&self, member: &Member, host: HostId) -> Vec<DeviceAnswer> {
+    pub async fn check_devices(&self, member: &Member, host: HostId) -> Vec<DeviceAnswer> {
         let (at, fold) = (Instant::now(), member.fold());
         let Some(devices) = fold.state.fence_devices.get(&host).cloned() else { return Vec::new() };
         // The log lists a host as alive for seconds after it lost power. Relying on that would disqualify a correct
@@ -151,6 +151,12 @@ impl Checks {
         let results = check.results(&member.fold().state, host);
         self.store(host, check);
         results
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `check_devices`")]
+    pub async fn ask(&self, member: &Member, host: HostId) -> Vec<DeviceAnswer> {
+        self.check_devices(member, host).await
     }
 
     fn store(&self, host: HostId, check: Check) {
@@ -265,7 +271,7 @@ pub async fn keep(member: Weak<Member>, checks: Arc<Checks>) {
             continue;
         }
         let Some(host) = checks.due(&member.fold().state, Instant::now()) else { continue };
-        member.cancel().run_until_cancelled(checks.ask(&member, host)).await;
+        member.cancel().run_until_cancelled(checks.check_devices(&member, host)).await;
         pause = Duration::ZERO;
     }
 }

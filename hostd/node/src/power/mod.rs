@@ -68,7 +68,7 @@ impl Switch for Agents {
 }
 
 /// Executes each power order assigned to this host once, until the node stops.
-pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
+pub async fn execute_orders(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
     let own = cluster.host();
     let mut fold = cluster.watch_fold();
     let mut started = BTreeSet::new();
@@ -86,6 +86,12 @@ pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
             return;
         }
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `execute_orders`")]
+pub async fn obey(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>) {
+    execute_orders(cluster, devices).await;
 }
 
 async fn execute(cluster: Arc<dyn Cluster>, devices: Arc<dyn Switch>, host: HostId, order: PowerOrder) {

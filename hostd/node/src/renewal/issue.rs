@@ -23,7 +23,7 @@ use crate::member::Member;
 
 /// A host's renewal request to the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Ask {
+pub struct RenewalRequest {
     /// The host's current certificate, as PEM.
     pub certificate: String,
     /// A CSR for the host's key. Without one, the host only queries the time and the CA certificate.
@@ -41,7 +41,12 @@ pub struct Answer {
 }
 
 /// Handles a request from `host`, which its connection has authenticated.
-pub async fn answer(member: &Arc<Member>, grants: &Grants, host: HostId, request: Ask) -> Result<Answer, Problem> {
+pub async fn answer(
+    member: &Arc<Member>,
+    grants: &Grants,
+    host: HostId,
+    request: RenewalRequest,
+) -> Result<Answer, Problem> {
     let certificate = match &request.csr {
         Some(csr) => Some(certify(member, grants, host, &request.certificate, csr).await?),
         None => None,
@@ -132,7 +137,8 @@ impl PeerHandler for RenewalHandler {
         let (member, grants) = (self.member.clone(), self.grants.clone());
         async move {
             let member = member.upgrade().ok_or_else(|| Refusal::new("this host is stopping"))?;
-            let request: Ask = serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed renewal request"))?;
+            let request: RenewalRequest =
+                serde_json::from_slice(&body).map_err(|_| Refusal::new("malformed renewal request"))?;
             let response = match member.raft().leader == Some(member.own()) {
                 true => answer(&member, &grants, from, request).await,
                 false => Err(Problem::new(Code::Retry, "the leader has changed")),
@@ -142,3 +148,7 @@ impl PeerHandler for RenewalHandler {
         .boxed()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `RenewalRequest`")]
+pub use self::RenewalRequest as Ask;

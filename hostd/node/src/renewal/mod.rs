@@ -22,7 +22,7 @@ use hostd_api::problem::Code;
 use statemachine::HostId;
 
 use self::clock::Clocks;
-use self::issue::{Answer, Ask};
+use self::issue::{Answer, RenewalRequest};
 pub use crate::certificates::clock;
 use crate::grants::Grants;
 use crate::member::Member;
@@ -63,7 +63,7 @@ async fn check_and_renew(member: &Arc<Member>, grants: &Grants) -> Result<(), Pr
         renew_ca(member, grants)?;
     }
     let identity = certificates.identity();
-    let request = Ask { certificate: identity.certificate_pem().to_owned(), csr: None };
+    let request = RenewalRequest { certificate: identity.certificate_pem().to_owned(), csr: None };
     let response = call_leader(member, grants, leader, request.clone()).await?;
     let agree = compare_clocks(member, leader, response.now_ms);
     certificates.take_authority(&response.ca_certificate).map_err(internal)?;
@@ -76,7 +76,7 @@ async fn check_and_renew(member: &Arc<Member>, grants: &Grants) -> Result<(), Pr
         let message = "the clocks of this host and the leader differ by more than a day, so neither is trusted";
         return Err(Problem::new(Code::Retry, message).action("correct the wrong clock"));
     }
-    let request = Ask { csr: Some(identity.signing_request().map_err(internal)?), ..request };
+    let request = RenewalRequest { csr: Some(identity.signing_request().map_err(internal)?), ..request };
     let response = call_leader(member, grants, leader, request).await?;
     let certificate =
         response.certificate.ok_or_else(|| Problem::new(Code::Internal, "the leader returned no certificate"))?;
@@ -115,7 +115,12 @@ fn renew_ca(member: &Member, grants: &Grants) -> Result<(), Problem> {
     certificates.take_authority(ca.renewed(now_ms).map_err(internal)?.certificate_pem()).map_err(internal)
 }
 
-async fn call_leader(member: &Arc<Member>, grants: &Grants, leader: HostId, request: Ask) -> Result<Answer, Problem> {
+async fn call_leader(
+    member: &Arc<Member>,
+    grants: &Grants,
+    leader: HostId,
+    request: RenewalRequest,
+) -> Result<Answer, Problem> {
     if leader == member.own() {
         return issue::answer(member, grants, leader, request).await;
     }

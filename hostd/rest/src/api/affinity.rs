@@ -5,7 +5,7 @@ use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::affinity::{AffinityGroupCreate, AffinityGroupPatch, AffinityGroupView};
 use hostd_api::read::{List, ReadQuery};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -50,7 +50,7 @@ pub async fn change(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(affinity::remove(&writer, &name).await?))
 }

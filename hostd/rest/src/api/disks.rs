@@ -6,7 +6,7 @@ use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -69,7 +69,7 @@ pub async fn change(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path(name): Path<String>,
-    Create(Write { writer, .. }): Create<NoBody>,
+    Create(Write { writer, .. }): Create<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(disks::remove(&writer, &name).await?))
 }
@@ -96,8 +96,11 @@ pub async fn relocate(
 
 /// Exposes a disk's volumes as files or devices on the receiving host for five minutes, for tools such as `qemu-img`.
 #[utoipa::path(post, path = "/v1/disks/{disk}/paths", tag = "disks", params(("disk" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = DiskPaths), (status = "default", body = Problem)))]
-pub async fn paths(Path(name): Path<String>, Write { writer, .. }: Write<NoBody>) -> Result<Json<DiskPaths>, Failure> {
+    request_body = EmptyBody, responses((status = 200, body = DiskPaths), (status = "default", body = Problem)))]
+pub async fn paths(
+    Path(name): Path<String>,
+    Write { writer, .. }: Write<EmptyBody>,
+) -> Result<Json<DiskPaths>, Failure> {
     Ok(Json(disks::paths(&writer, &name).await?))
 }
 

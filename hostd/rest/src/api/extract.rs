@@ -17,7 +17,7 @@ use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES};
 use serde::de::DeserializeOwned;
 
 use super::Api;
-use super::door::{Speaker, session_cookie};
+use super::csrf::{Speaker, session_cookie};
 use super::failure::Failure;
 use crate::auth::{self, Peer, Shown};
 use crate::operations::access::{self, RequestScope, WriteAccess};
@@ -102,7 +102,7 @@ fn peer(parts: &Parts) -> Result<Peer, Failure> {
 
 fn request_origin(parts: &Parts) -> Result<Speaker, Failure> {
     let request_origin = parts.extensions.get::<Speaker>().copied();
-    request_origin.ok_or_else(|| Failure::new(Code::Internal, "this operation bypasses the CSRF check (api/door.rs)"))
+    request_origin.ok_or_else(|| Failure::new(Code::Internal, "this operation bypasses the CSRF check (api/csrf.rs)"))
 }
 
 fn credentials(parts: &Parts) -> Result<Shown<'_>, Failure> {

@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
-use hostd_api::guest::{AgentView, Exec, ExecAnswer, Freeze, Frozen, Obeyed};
-use hostd_api::vm::NoBody;
+use hostd_api::guest::{AgentView, EmptyResponse, Exec, ExecAnswer, Freeze, Frozen};
+use hostd_api::vm::EmptyBody;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -54,33 +54,33 @@ pub async fn freeze(
 
 /// Thaws the guest's file systems. Fails if they were already thawed, or cannot be thawed yet.
 #[utoipa::path(post, path = "/v1/vms/{vm}/agent/thaw", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = Obeyed), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = EmptyResponse), (status = "default", body = Problem)))]
 pub async fn thaw(
     requester: Requester,
     Path(name): Path<String>,
-    _body: Body<NoBody>,
-) -> Result<Json<Obeyed>, Failure> {
+    _body: Body<EmptyBody>,
+) -> Result<Json<EmptyResponse>, Failure> {
     Ok(Json(guests::thaw(&requester, &name).await?))
 }
 
 /// Sets the guest's clock to its host's.
 #[utoipa::path(post, path = "/v1/vms/{vm}/agent/set-time", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = Obeyed), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = EmptyResponse), (status = "default", body = Problem)))]
 pub async fn set_time(
     requester: Requester,
     Path(name): Path<String>,
-    _body: Body<NoBody>,
-) -> Result<Json<Obeyed>, Failure> {
+    _body: Body<EmptyBody>,
+) -> Result<Json<EmptyResponse>, Failure> {
     Ok(Json(guests::set_time(&requester, &name).await?))
 }
 
 /// Reboots the guest's operating system gracefully, unlike `reset`.
 #[utoipa::path(post, path = "/v1/vms/{vm}/agent/reboot", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = Obeyed), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = EmptyResponse), (status = "default", body = Problem)))]
 pub async fn reboot(
     requester: Requester,
     Path(name): Path<String>,
-    _body: Body<NoBody>,
-) -> Result<Json<Obeyed>, Failure> {
+    _body: Body<EmptyBody>,
+) -> Result<Json<EmptyResponse>, Failure> {
     Ok(Json(guests::reboot(&requester, &name).await?))
 }

@@ -7,7 +7,7 @@ use hostd_api::action::HostActions;
 use hostd_api::host::{DrainView, HostFence, HostPatch, HostView, SpmView};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::site::{HostJoinAnswer, HostJoinRequest};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -67,38 +67,38 @@ pub async fn change(
 }
 
 /// Migrates or shuts down this host's guests before its shutdown. Repeat the request to see the remaining guests.
-#[utoipa::path(post, path = "/v1/drain", tag = "hosts", request_body = NoBody,
+#[utoipa::path(post, path = "/v1/drain", tag = "hosts", request_body = EmptyBody,
     responses((status = 200, body = DrainView), (status = "default", body = Problem)))]
-pub async fn drain(_: LocalRoot, State(api): State<Api>, _body: Body<NoBody>) -> Result<Json<DrainView>, Failure> {
+pub async fn drain(_: LocalRoot, State(api): State<Api>, _body: Body<EmptyBody>) -> Result<Json<DrainView>, Failure> {
     Ok(Json(hosts::drain(&*api.host()?).await))
 }
 
 /// Evacuates a host. It gets no new guests, and is in maintenance when the last one has left.
 #[utoipa::path(post, path = "/v1/hosts/{host}/maintenance", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn maintenance(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(hosts::maintenance(&writer, &name).await?))
 }
 
 /// Activates a host, so that it accepts guests again.
 #[utoipa::path(post, path = "/v1/hosts/{host}/activate", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn activate(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(hosts::activate(&writer, &name).await?))
 }
 
 /// Activates a host and fails back the guests that were evacuated for its maintenance.
 #[utoipa::path(post, path = "/v1/hosts/{host}/call-back", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn call_back(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(hosts::call_back(&writer, &name).await?))
 }
@@ -118,7 +118,7 @@ pub async fn fence(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(hosts::remove(&writer, &name).await?))
 }

@@ -5,7 +5,7 @@ use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::JobView;
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -39,10 +39,10 @@ pub async fn show(
 
 /// Cancels a job immediately and removes its partial results.
 #[utoipa::path(post, path = "/v1/jobs/{job}/cancel", tag = "jobs", params(("job" = String, Path, description = "Its id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn cancel(
     Path(name): Path<String>,
-    Create(Write { writer, .. }): Create<NoBody>,
+    Create(Write { writer, .. }): Create<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(jobs::cancel(&writer, &name).await?))
 }

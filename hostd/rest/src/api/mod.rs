@@ -11,11 +11,11 @@ mod boot;
 mod clusters;
 mod console;
 mod content;
+mod csrf;
 mod difference;
 mod digest;
 mod disks;
 mod domains;
-mod door;
 pub mod events;
 mod extract;
 mod failure;
@@ -167,7 +167,7 @@ pub fn router(api: Api) -> Router {
         .route("/v1/vms/{vm}/migrations/{migration}/disks", get(migrations::send_disks))
         .route_layer(axum::middleware::from_fn_with_state(api.clone(), audit::record_failure))
         // The CSRF check applies to the routes above, and not to the fallbacks below.
-        .route_layer(axum::middleware::from_fn(door::guard))
+        .route_layer(axum::middleware::from_fn(csrf::guard))
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)
         .layer(axum::middleware::from_fn_with_state(api.clone(), account))

@@ -10,7 +10,7 @@ use hostd_api::people::{
 use hostd_api::people::{DirectoryDetails, DirectoryUserReport, RoleResponse};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::token::TokenCreated;
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use statemachine::state::LdapFilters;
 use utoipa_axum::router::OpenApiRouter;
@@ -67,7 +67,7 @@ pub async fn set_user(Path(name): Path<String>, write: Write<UserPatch>) -> Resu
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove_user(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(people::remove_user(&writer, &name).await?))
 }
@@ -147,7 +147,7 @@ pub async fn set_directory(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove_directory(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(people::remove_directory(&writer, name).await?))
 }

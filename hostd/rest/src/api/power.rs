@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -36,7 +36,7 @@ pub async fn set_device(Path(host): Path<String>, write: Write<FenceDeviceBody>)
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove_device(
     Path((host, name)): Path<(String, String)>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(power::remove_device(&writer, &host, name).await?))
 }
@@ -44,11 +44,11 @@ pub async fn remove_device(
 /// Queries the power status from each fence device of the host, and switches nothing. A device that reports the
 /// running host as on becomes verified; one that reports it as off is no longer used for fencing.
 #[utoipa::path(post, path = "/v1/hosts/{host}/fence-devices/test", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = Vec<DeviceAnswer>), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = Vec<DeviceAnswer>), (status = "default", body = Problem)))]
 pub async fn test(
     requester: Requester,
     Path(name): Path<String>,
-    _body: Body<NoBody>,
+    _body: Body<EmptyBody>,
 ) -> Result<Json<Vec<DeviceAnswer>>, Failure> {
     Ok(Json(power::test_devices(&requester, &name).await?))
 }

@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use hostd_api::Problem;
 use hostd_api::site::{InitRequest, JoinRequest, LeaveRequest, Membership, SitePatch, SiteUpgrade};
 use hostd_api::status::Status;
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -65,7 +65,7 @@ pub async fn upgrade(Write { writer, body }: Write<SiteUpgrade>) -> Result<Json<
 /// Cancels an upgrade for the hosts that it has not reached yet.
 #[utoipa::path(delete, path = "/v1/site/upgrade", tag = "site",
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn stop_upgrade(Write { writer, .. }: Write<NoBody>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn stop_upgrade(Write { writer, .. }: Write<EmptyBody>) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(site::stop_upgrade(&writer).await?))
 }
 

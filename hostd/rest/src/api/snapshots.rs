@@ -5,7 +5,7 @@ use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{SnapshotCreate, SnapshotRestore, VmSnapshots};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use statemachine::storage::SnapshotSchedule;
 use utoipa_axum::router::OpenApiRouter;
@@ -50,7 +50,7 @@ pub async fn create(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path((name, snapshot)): Path<(String, String)>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(snapshots::remove(&writer, &name, &snapshot).await?))
 }
@@ -80,7 +80,7 @@ pub async fn schedule(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn unschedule(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(snapshots::unschedule(&writer, &name).await?))
 }

@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::IntoResponse;
 use hostd_api::Problem;
-use hostd_api::guest::Obeyed;
+use hostd_api::guest::EmptyResponse;
 use hostd_api::support::{LogLevel, SupportView};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -35,12 +35,12 @@ pub async fn show(
 
 /// Changes a host's log level temporarily.
 #[utoipa::path(post, path = "/v1/hosts/{host}/log-level", tag = "hosts", params(("host" = String, Path, description = "Name or id")),
-    request_body = LogLevel, responses((status = 200, body = Obeyed), (status = "default", body = Problem)))]
+    request_body = LogLevel, responses((status = 200, body = EmptyResponse), (status = "default", body = Problem)))]
 pub async fn log_level(
     requester: Requester,
     Path(name): Path<String>,
     body: Body<LogLevel>,
-) -> Result<Json<Obeyed>, Failure> {
+) -> Result<Json<EmptyResponse>, Failure> {
     Ok(Json(support::set_log_level(&requester, &name, body.0).await?))
 }
 

@@ -5,7 +5,7 @@ use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::{PoolBody, PoolView, TemplateCreate, TemplateView, VmClone};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -47,7 +47,7 @@ pub async fn create(Write { writer, body }: Write<TemplateCreate>) -> Result<Jso
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path(name): Path<String>,
-    Create(Write { writer, .. }): Create<NoBody>,
+    Create(Write { writer, .. }): Create<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::remove(&writer, &name).await?))
 }
@@ -81,7 +81,7 @@ pub async fn set_pool(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove_pool(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::remove_pool(&writer, &name).await?))
 }
@@ -90,10 +90,10 @@ pub async fn remove_pool(
 ///
 /// The response's `id` is that of the VM. A user with only a role on the pool becomes the VM's operator.
 #[utoipa::path(post, path = "/v1/pools/{pool}/take", tag = "templates", params(("pool" = String, Path, description = "Its name")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn take(
     Path(name): Path<String>,
-    Take(Write { writer, .. }): Take<NoBody>,
+    Take(Write { writer, .. }): Take<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::take(&writer, &name).await?))
 }

@@ -5,7 +5,7 @@ use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::token::{TokenCreate, TokenCreated, TokenDetails, TokenView};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -38,6 +38,9 @@ pub async fn create(Write { writer, body }: Write<TokenCreate>) -> Result<Json<T
 /// Revokes a token.
 #[utoipa::path(delete, path = "/v1/tokens/{id}", tag = "tokens", params(("id" = u64, Path)),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn revoke(Path(id): Path<String>, Write { writer, .. }: Write<NoBody>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn revoke(
+    Path(id): Path<String>,
+    Write { writer, .. }: Write<EmptyBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(tokens::revoke(&writer, &id).await?))
 }

@@ -6,7 +6,7 @@ use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::action::VmActions;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::vm::{NoBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
+use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -84,7 +84,7 @@ pub async fn change(
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn delete(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::delete(&writer, &name).await?))
 }
@@ -111,10 +111,10 @@ pub async fn stop(
 
 /// Resets a running VM on its current host.
 #[utoipa::path(post, path = "/v1/vms/{vm}/reset", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn reset(
     Path(name): Path<String>,
-    Operate(Write { writer, .. }): Operate<NoBody>,
+    Operate(Write { writer, .. }): Operate<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::reset(&writer, &name).await?))
 }
@@ -132,20 +132,20 @@ pub async fn migrate(
 /// Cancels a migration that is not committed. The VM stays on its source host.
 #[utoipa::path(post, path = "/v1/vms/{vm}/cancel-migration", tag = "vms",
     params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn cancel_migration(
     Path(name): Path<String>,
-    Operate(Write { writer, .. }): Operate<NoBody>,
+    Operate(Write { writer, .. }): Operate<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::cancel_migration(&writer, &name).await?))
 }
 
 /// Suspends a running VM to a file on its host, where `start` resumes it.
 #[utoipa::path(post, path = "/v1/vms/{vm}/suspend", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn suspend(
     Path(name): Path<String>,
-    Operate(Write { writer, .. }): Operate<NoBody>,
+    Operate(Write { writer, .. }): Operate<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::suspend(&writer, &name).await?))
 }
@@ -162,20 +162,20 @@ pub async fn memory(
 
 /// Pauses a running VM's vCPUs. Its memory and disks are unchanged.
 #[utoipa::path(post, path = "/v1/vms/{vm}/pause", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn pause(
     Path(name): Path<String>,
-    Operate(Write { writer, .. }): Operate<NoBody>,
+    Operate(Write { writer, .. }): Operate<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::pause(&writer, &name).await?))
 }
 
 /// Resumes a paused VM. A VM that was paused by a disk error retries immediately.
 #[utoipa::path(post, path = "/v1/vms/{vm}/resume", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = NoBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn resume(
     Path(name): Path<String>,
-    Operate(Write { writer, .. }): Operate<NoBody>,
+    Operate(Write { writer, .. }): Operate<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::resume(&writer, &name).await?))
 }

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::read::List;
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::webhook::{WebhookBody, WebhookResend, WebhookView};
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
@@ -38,7 +38,7 @@ pub async fn set(Path(name): Path<String>, write: Write<WebhookBody>) -> Result<
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn remove(
     Path(name): Path<String>,
-    Write { writer, .. }: Write<NoBody>,
+    Write { writer, .. }: Write<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(webhooks::remove(&writer, name).await?))
 }

@@ -267,7 +267,7 @@ async fn relay_until_disconnect(
             if read == 0 {
                 return to_guest.shutdown().await.map(|()| true);
             }
-            viewer().says(&buffer[..read]);
+            viewer().client_sent(&buffer[..read]);
             if send(&mut to_guest, &buffer[..read]).await.is_err() {
                 return Ok(false);
             }
@@ -280,7 +280,7 @@ async fn relay_until_disconnect(
             if read == 0 {
                 return Ok(false);
             }
-            viewer().hears();
+            viewer().server_sent();
             if send(&mut to_client, &buffer[..read]).await.is_err() {
                 return Ok(true);
             }

@@ -6,11 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hostd_api::Problem;
 use hostd_api::guest::{
-    AgentHealth, AgentView, DEFAULT_EXEC_WAIT_S, Exec, ExecAnswer, FilesystemView, Freeze, Frozen, MAX_EXEC_WAIT_S,
-    Obeyed,
+    AgentHealth, AgentView, DEFAULT_EXEC_WAIT_S, EmptyResponse, Exec, ExecAnswer, FilesystemView, Freeze, Frozen,
+    MAX_EXEC_WAIT_S,
 };
 use hostd_api::problem::Code;
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -70,28 +70,28 @@ pub async fn freeze(requester: &Requester, name: &str, request: Freeze) -> Resul
     .await
 }
 
-pub async fn thaw(requester: &Requester, name: &str) -> Result<Obeyed, Problem> {
-    at_guest(requester, name, "thaw", &NoBody {}, COMMAND_TIMEOUT, async |agent| {
+pub async fn thaw(requester: &Requester, name: &str) -> Result<EmptyResponse, Problem> {
+    at_guest(requester, name, "thaw", &EmptyBody {}, COMMAND_TIMEOUT, async |agent| {
         agent.thaw().await?;
-        Ok(Obeyed {})
+        Ok(EmptyResponse {})
     })
     .await
 }
 
-pub async fn set_time(requester: &Requester, name: &str) -> Result<Obeyed, Problem> {
-    at_guest(requester, name, "set-time", &NoBody {}, COMMAND_TIMEOUT, async |agent| {
+pub async fn set_time(requester: &Requester, name: &str) -> Result<EmptyResponse, Problem> {
+    at_guest(requester, name, "set-time", &EmptyBody {}, COMMAND_TIMEOUT, async |agent| {
         agent.orders.set_time().await?;
-        Ok(Obeyed {})
+        Ok(EmptyResponse {})
     })
     .await
 }
 
-pub async fn reboot(requester: &Requester, name: &str) -> Result<Obeyed, Problem> {
+pub async fn reboot(requester: &Requester, name: &str) -> Result<EmptyResponse, Problem> {
     // An operator may also reset the VM, which is harsher.
     requester.require_unless_forwarded(Right::Operate)?;
-    at_authorized_guest(requester, name, "reboot", &NoBody {}, COMMAND_TIMEOUT, async |agent| {
+    at_authorized_guest(requester, name, "reboot", &EmptyBody {}, COMMAND_TIMEOUT, async |agent| {
         agent.orders.shutdown(ShutdownMode::Reboot).await?;
-        Ok(Obeyed {})
+        Ok(EmptyResponse {})
     })
     .await
 }
@@ -155,7 +155,7 @@ fn locate_agent(requester: &Requester, name: &str) -> Result<AgentLocation, Prob
 
 fn view(agent: &Agent) -> AgentView {
     let seen = agent.view.borrow().clone();
-    let filesystem = |filesystem: &crate::guest_agent::answers::FilesystemUse| FilesystemView {
+    let filesystem = |filesystem: &crate::guest_agent::responses::FilesystemUse| FilesystemView {
         mountpoint: filesystem.mountpoint.clone(),
         used_bytes: Some(filesystem.used_bytes),
         total_bytes: Some(filesystem.total_bytes),

@@ -121,7 +121,7 @@ pub async fn fence(writer: &Writer, name: &str, body: HostFence) -> Result<Write
 
 /// The join token in the request is the only credential required.
 pub async fn join(requester: &Requester, request: HostJoinRequest) -> Result<HostJoinAnswer, Problem> {
-    admit::ask_leader(&requester.host.member, request).await
+    admit::handle_join(&requester.host.member, request).await
 }
 
 /// Evacuates this host before its shutdown. The API must call [`super::access::require_local_root`] first.

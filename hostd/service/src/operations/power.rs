@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hostd_api::host::{DeviceAnswer, FenceDeviceBody, PowerRequest};
 use hostd_api::problem::Code;
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
 use statemachine::Rejection;
@@ -85,10 +85,10 @@ pub async fn test_devices(requester: &Requester, name: &str) -> Result<Vec<Devic
     let fold = member.fold();
     let host = find::host(&fold.state, name)?;
     match member.raft().leader {
-        Some(leader) if leader == member.own() => Ok(requester.host.checks.ask(member, host).await),
+        Some(leader) if leader == member.own() => Ok(requester.host.checks.check_devices(member, host).await),
         Some(leader) if !requester.is_forwarded() => {
             let path = format!("/v1/hosts/{host}/fence-devices/test");
-            member.peers().post_json(&fold, leader, &path, &NoBody {}, DEVICE_TEST_TIMEOUT).await
+            member.peers().post_json(&fold, leader, &path, &EmptyBody {}, DEVICE_TEST_TIMEOUT).await
         }
         _ => Err(Problem::new(Code::NoLeader, "the leader has changed").action("try again in a second")),
     }

@@ -24,7 +24,7 @@ use crate::metrics::Metrics;
 use crate::past;
 use crate::rows::Live;
 use crate::rows::stream::{self, Stream};
-use crate::stream::outlet::{self, Patience};
+use crate::stream::outlet::{self, StreamTimeouts};
 use crate::stream::pump::Pump;
 use crate::stream::{reader, start};
 
@@ -59,7 +59,7 @@ pub async fn events(
         source,
         snapshot,
         follow,
-        patience: Patience::default(),
+        patience: StreamTimeouts::default(),
         cancel,
         metrics: member.metrics.clone(),
         allowed: Box::new(allowed),
@@ -92,7 +92,7 @@ pub async fn rows(
     let stream = Stream {
         latest: Live::subscribe(&host),
         host: member.configured().0.clone(),
-        patience: Patience::default(),
+        patience: StreamTimeouts::default(),
         cancel: member.cancel().clone(),
         metrics: member.metrics.clone(),
         now_ms: Box::new(move || clock.now_ms()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus::causes::in_full;
-use hostd_api::guest::Obeyed;
+use hostd_api::guest::EmptyResponse;
 use hostd_api::problem::Code;
 use hostd_api::support::{LogLevel, SupportView};
 use hostd_api::{Problem, find};
@@ -26,7 +26,7 @@ pub async fn show(requester: &Requester, config: &Config, name: &str) -> Result<
     member.peers().get_json(&member.fold(), host, &format!("/v1/hosts/{host}/support")).await
 }
 
-pub async fn set_log_level(requester: &Requester, name: &str, body: LogLevel) -> Result<Obeyed, Problem> {
+pub async fn set_log_level(requester: &Requester, name: &str, body: LogLevel) -> Result<EmptyResponse, Problem> {
     let LogLevel { level, seconds } = &body;
     if !(1..=LogLevel::MAX_SECONDS).contains(seconds) {
         let message = format!("a log level can be set for 1 to {} seconds, not {seconds}", LogLevel::MAX_SECONDS);
@@ -41,7 +41,7 @@ pub async fn set_log_level(requester: &Requester, name: &str, body: LogLevel) ->
             .action("use error, warn, info, debug or trace, or filters such as info,hostd::agent=debug")
     })?;
     tracing::info!(level, seconds, caller = ?requester.caller, "the log level was changed temporarily");
-    Ok(Obeyed {})
+    Ok(EmptyResponse {})
 }
 
 /// One page of the encoded batches that follow the seq `after`.

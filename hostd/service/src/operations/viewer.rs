@@ -40,7 +40,7 @@ pub struct Viewer {
 
 impl Viewer {
     /// Parses bytes from the viewer, which may be split at any point.
-    pub fn says(&mut self, mut bytes: &[u8]) {
+    pub fn client_sent(&mut self, mut bytes: &[u8]) {
         while let Some((byte, rest)) = bytes.split_first().filter(|_| !self.is_unrecognized) {
             if self.text > 0 {
                 let skipped = bytes.len().min(self.text as usize);
@@ -64,7 +64,7 @@ impl Viewer {
     }
 
     /// Records that the guest's host has sent data.
-    pub fn hears(&mut self) {
+    pub fn server_sent(&mut self) {
         self.has_update |= self.has_requested_update;
     }
 
@@ -119,7 +119,7 @@ mod tests {
 
     fn after_handshake() -> Viewer {
         let mut viewer = Viewer::default();
-        viewer.says(b"RFB 003.008\n\x01\x01");
+        viewer.client_sent(b"RFB 003.008\n\x01\x01");
         viewer
     }
 
@@ -132,9 +132,9 @@ mod tests {
         let expected = [&FORMAT[..], &ENCODINGS, &FULL_UPDATE, &key[..3]].concat();
         for piece in [1, 7, sent.len()] {
             let mut viewer = after_handshake();
-            sent.chunks(piece).for_each(|bytes| viewer.says(bytes));
+            sent.chunks(piece).for_each(|bytes| viewer.client_sent(bytes));
             assert_eq!(viewer.introduced(), None, "no update was received yet");
-            viewer.hears();
+            viewer.server_sent();
             assert_eq!(viewer.introduced().unwrap(), expected, "in pieces of {piece}");
         }
     }
@@ -142,27 +142,27 @@ mod tests {
     #[test]
     fn a_partial_clipboard_text_is_resumed() {
         let mut viewer = after_handshake();
-        viewer.says(&REQUEST);
-        viewer.hears();
-        viewer.says(&[6, 0, 0, 0, 0, 0, 0, 9, 1, 2, 3]);
+        viewer.client_sent(&REQUEST);
+        viewer.server_sent();
+        viewer.client_sent(&[6, 0, 0, 0, 0, 0, 0, 9, 1, 2, 3]);
         assert!(viewer.introduced().unwrap().ends_with(&[6, 0, 0, 0, 0, 0, 0, 6]));
         assert_eq!(viewer.introduced(), None, "the next host disconnected the viewer");
-        viewer.hears();
-        viewer.says(&[0; 6]);
+        viewer.server_sent();
+        viewer.client_sent(&[0; 6]);
         assert!(viewer.introduced().unwrap().ends_with(&FULL_UPDATE));
     }
 
     #[test]
     fn an_unrecognized_viewer_must_reconnect() {
         let mut viewer = after_handshake();
-        viewer.says(&REQUEST);
-        viewer.hears();
-        viewer.says(&[77]);
+        viewer.client_sent(&REQUEST);
+        viewer.server_sent();
+        viewer.client_sent(&[77]);
         assert_eq!(viewer.introduced(), None);
         let mut old = Viewer::default();
-        old.says(b"RFB 003.003\n\x01");
-        old.says(&REQUEST);
-        old.hears();
+        old.client_sent(b"RFB 003.003\n\x01");
+        old.client_sent(&REQUEST);
+        old.server_sent();
         assert_eq!(old.introduced().unwrap(), FULL_UPDATE);
     }
 }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::latest::{Latest, frame_of, rows_frame};
 use crate::metrics::Metrics;
-use crate::stream::outlet::{self, Patience, Sender, Unsent};
+use crate::stream::outlet::{self, Sender, StreamTimeouts, Unsent};
 
 pub struct Stream {
     pub latest: watch::Receiver<Latest>,
@@ -23,7 +23,7 @@ pub struct Stream {
     pub host: String,
     /// The roles of a user who has no role on the site. `None` for a caller who sees everything.
     pub roles: Option<Roles>,
-    pub patience: Patience,
+    pub patience: StreamTimeouts,
     pub cancel: CancellationToken,
     pub metrics: Arc<Metrics>,
     /// This host's clock.

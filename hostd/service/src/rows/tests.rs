@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::latest::Latest;
 use super::stream::Stream;
 use crate::metrics::Metrics;
-use crate::stream::outlet::{Patience, buffer_of};
+use crate::stream::outlet::{StreamTimeouts, buffer_of};
 use crate::test_site::{Site, spec};
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -40,7 +40,7 @@ fn stream(latest: &watch::Sender<Latest>) -> Stream {
         latest: latest.subscribe(),
         host: "h1".to_owned(),
         roles: None,
-        patience: Patience::default(),
+        patience: StreamTimeouts::default(),
         cancel: CancellationToken::new(),
         metrics: Arc::new(Metrics::new().unwrap()),
         now_ms: Box::new(|| 7),

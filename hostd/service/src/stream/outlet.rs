@@ -14,16 +14,16 @@ const BUFFER_WRITES: usize = 64;
 
 /// The timing of a stream.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct StreamTimeouts {
     /// The bookmark interval. It is shorter than the documented one, so that bookmarks arrive in time.
     pub bookmark: Duration,
     /// A full buffer may stay full this long.
     pub stall: Duration,
 }
 
-impl Default for Patience {
-    fn default() -> Patience {
-        Patience { bookmark: Duration::from_millis(BOOKMARK_EVERY_MS * 4 / 5), stall: Duration::from_secs(10) }
+impl Default for StreamTimeouts {
+    fn default() -> StreamTimeouts {
+        StreamTimeouts { bookmark: Duration::from_millis(BOOKMARK_EVERY_MS * 4 / 5), stall: Duration::from_secs(10) }
     }
 }
 
@@ -85,3 +85,7 @@ impl Sender {
 pub fn stopping() -> Problem {
     Problem::new(Code::ShuttingDown, "this host is shutting down").action("resume on another host")
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `StreamTimeouts`")]
+pub use self::StreamTimeouts as Patience;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::outlet::{self, Patience, Sender, Unsent};
+use super::outlet::{self, Sender, StreamTimeouts, Unsent};
 use super::reader::{Framed, Reader};
 use super::rendered::{Rendered, RenderedBatch};
 use super::source::{Source, SourceError};
@@ -34,7 +34,7 @@ pub struct Pump<S> {
     /// For `from=state`: the state to send first. Events start after its head.
     pub snapshot: Option<Arc<Fold>>,
     pub follow: bool,
-    pub patience: Patience,
+    pub patience: StreamTimeouts,
     pub cancel: CancellationToken,
     pub metrics: Arc<Metrics>,
     /// Checked at each bookmark, so that a revoked token ends its streams.

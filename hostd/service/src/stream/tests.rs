@@ -16,7 +16,7 @@ use statemachine::{Batch, Event, Fold, HostId, Seq, SiteId, Stamp};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::outlet::{Patience, buffer_of};
+use super::outlet::{StreamTimeouts, buffer_of};
 use super::pump::Pump;
 use super::reader::Reader;
 use super::rendered::Rendered;
@@ -121,7 +121,7 @@ fn pump(source: List, after: Cursor, filter: EventFilter, follow: bool) -> Pump<
         source: shared(source),
         snapshot: None,
         follow,
-        patience: Patience::default(),
+        patience: StreamTimeouts::default(),
         cancel: CancellationToken::new(),
         metrics: Arc::new(Metrics::new().unwrap()),
         allowed: Box::new(|| Ok(())),

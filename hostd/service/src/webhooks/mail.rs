@@ -10,8 +10,8 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use reqwest::Url;
 
+use super::notification::Notification;
 use super::receiver::{credentials, options};
-use super::told::Told;
 
 const SMTP_TIMEOUT: Duration = Duration::from_secs(10);
 const TO_MAX: usize = 50;
@@ -60,12 +60,12 @@ impl Mail {
         Ok(Mail { server, from, to })
     }
 
-    pub async fn take(&self, notification: &Told<'_>) -> Result<(), String> {
+    pub async fn take(&self, notification: &Notification<'_>) -> Result<(), String> {
         let message = self.message(notification)?;
         self.server.transport()?.send(message).await.map(drop).map_err(|error| error.to_string())
     }
 
-    fn message(&self, notification: &Told<'_>) -> Result<Message, String> {
+    fn message(&self, notification: &Notification<'_>) -> Result<Message, String> {
         let (event, site) = (notification.event, &notification.site_name);
         let to = |message: MessageBuilder, to: &Mailbox| message.to(to.clone());
         let id = format!("<{}@{}.quorate>", event.unique_id(notification.site), notification.site);
@@ -169,7 +169,7 @@ mod tests {
         let transcript = tokio::spawn(server(listener));
         let mail = mail(&format!("smtp://{address}?from=quorate@example.com&to=ops@example.com,Ann+<a@example.org>"));
         let (state, event) = exit_of_a_guest("web");
-        let mut notification = Told::of(&event, &state, 1_700_000_000);
+        let mut notification = Notification::of(&event, &state, 1_700_000_000);
         notification.about[0].name.push_str("\r\nBcc: y@example.com");
         mail.unwrap().take(&notification).await.unwrap();
         let transcript = transcript.await.unwrap();

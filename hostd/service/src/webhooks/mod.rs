@@ -6,8 +6,8 @@
 //! log, and those events are never delivered.
 
 mod mail;
+mod notification;
 pub mod receiver;
-mod told;
 mod trap;
 mod web;
 
@@ -29,8 +29,8 @@ use crate::power::secrets;
 use crate::stream::log::LogSource;
 use crate::stream::rendered::Rendered;
 use crate::stream::source::SourceError;
+use notification::Notification;
 use receiver::Receiver;
-use told::Told;
 
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 /// The cursor is checkpointed in the log after this many events, or after [`CHECKPOINT_INTERVAL`].
@@ -213,7 +213,7 @@ impl Delivery {
         let (url, secret) = plaintext.split_once('\n').ok_or("its address is damaged; set it again")?;
         let url = url.parse().map_err(|_| "its address is damaged; set it again")?;
         let receiver = Receiver::of(&url, secret, self.webhook.cloud_events)?;
-        receiver.take(client, &Told::of(event, &self.member.fold().state, self.member.now_ms() / 1000)).await
+        receiver.take(client, &Notification::of(event, &self.member.fold().state, self.member.now_ms() / 1000)).await
     }
 }
 

@@ -4,7 +4,7 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 
 use super::mail::Mail;
-use super::told::Told;
+use super::notification::Notification;
 use super::trap::Manager;
 use super::web::Web;
 
@@ -28,7 +28,7 @@ impl Receiver {
     }
 
     /// Delivers one event. The error does not contain the receiver's URL.
-    pub async fn take(&self, client: &reqwest::Client, notification: &Told<'_>) -> Result<(), String> {
+    pub async fn take(&self, client: &reqwest::Client, notification: &Notification<'_>) -> Result<(), String> {
         match self {
             Receiver::Web(web) => web.take(client, notification).await,
             Receiver::Mail(mail) => mail.take(notification).await,

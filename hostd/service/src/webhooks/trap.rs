@@ -16,8 +16,8 @@ use tokio::net::{UdpSocket, lookup_host};
 use yasna::models::ObjectIdentifier;
 use yasna::{DERWriter, Tag};
 
+use super::notification::Notification;
 use super::receiver::{credentials, options};
-use super::told::Told;
 
 const PORT: u16 = 162;
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,7 +91,7 @@ impl Manager {
     }
 
     /// Sends the trap. Traps are not acknowledged, so delivery is not confirmed.
-    pub async fn take(&self, notification: &Told<'_>) -> Result<(), String> {
+    pub async fn take(&self, notification: &Notification<'_>) -> Result<(), String> {
         let found = tokio::time::timeout(DNS_TIMEOUT, lookup_host((self.host.as_str(), self.port))).await;
         let mut found = found.map_err(|_| "its DNS lookup timed out")?.map_err(|error| error.to_string())?;
         let address = found.next().ok_or("its name has no address")?;
@@ -104,7 +104,7 @@ impl Manager {
 }
 
 /// The variable bindings of the trap, with the MIB's object numbers.
-fn variables(notification: &Told<'_>) -> Vec<(Vec<u64>, Value)> {
+fn variables(notification: &Notification<'_>) -> Vec<(Vec<u64>, Value)> {
     let event = notification.event;
     let text = |text: &str| Value::Text(text.chars().take(TEXT_MAX).collect());
     let at = event.at.strftime("%Y-%m-%dT%H:%MZ").to_string();
@@ -135,11 +135,11 @@ fn variables(notification: &Told<'_>) -> Vec<(Vec<u64>, Value)> {
 }
 
 /// The request id, which is stable for an event so that a repeated trap can be recognized.
-fn number(notification: &Told<'_>) -> i64 {
+fn number(notification: &Notification<'_>) -> i64 {
     ((notification.event.seq.0 << 8 | u64::from(notification.event.position) & 0xff) & 0x7fff_ffff) as i64
 }
 
-fn trap(writer: DERWriter<'_>, notification: &Told<'_>) {
+fn trap(writer: DERWriter<'_>, notification: &Notification<'_>) {
     writer.write_tagged_implicit(Tag::context(7), |writer| {
         writer.write_sequence(|writer| {
             writer.next().write_i64(number(notification));
@@ -166,7 +166,7 @@ fn trap(writer: DERWriter<'_>, notification: &Told<'_>) {
 }
 
 impl Version {
-    fn message(&self, notification: &Told<'_>) -> Vec<u8> {
+    fn message(&self, notification: &Notification<'_>) -> Vec<u8> {
         match self {
             Version::Community(community) => yasna::construct_der(|writer| {
                 writer.write_sequence(|writer| {
@@ -238,7 +238,7 @@ impl Engine {
         Engine { id, boots: 1 + (unix_s >> 31) as u32, time: (unix_s & 0x7fff_ffff) as u32 }
     }
 
-    fn message(&self, notification: &Told<'_>, user: &str, body: &Body, mac: &[u8]) -> Vec<u8> {
+    fn message(&self, notification: &Notification<'_>, user: &str, body: &Body, mac: &[u8]) -> Vec<u8> {
         let (flags, salt) = match body {
             Body::Plain(_) => (1, &[][..]),
             Body::Encrypted { salt, .. } => (3, &salt[..]),
@@ -273,7 +273,7 @@ impl Engine {
 }
 
 impl Body {
-    fn of(notification: &Told<'_>, engine: &Engine, auth: Auth, privacy: Option<&str>) -> Body {
+    fn of(notification: &Notification<'_>, engine: &Engine, auth: Auth, privacy: Option<&str>) -> Body {
         let mut text = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
                 writer.next().write_bytes(&engine.id);
@@ -309,7 +309,7 @@ mod tests {
     #[tokio::test]
     async fn a_manager_reads_traps() {
         let (state, event) = exit_of_a_guest("web");
-        let notification = Told::of(&event, &state, 1_700_000_000);
+        let notification = Notification::of(&event, &state, 1_700_000_000);
         let engine = Engine::of(notification.site, 0).id;
         let user = |name: &str, password: &str, auth, level| {
             let security =

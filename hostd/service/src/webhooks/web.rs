@@ -5,7 +5,7 @@ use hostd_api::webhook::{CloudEvent, SIGNATURE_HEADER, signature};
 use reqwest::Url;
 use reqwest::header::CONTENT_TYPE;
 
-use super::told::Told;
+use super::notification::Notification;
 use crate::trust;
 
 #[derive(Clone)]
@@ -22,7 +22,7 @@ impl std::fmt::Debug for Web {
 }
 
 impl Web {
-    pub async fn take(&self, client: &reqwest::Client, notification: &Told<'_>) -> Result<(), String> {
+    pub async fn take(&self, client: &reqwest::Client, notification: &Notification<'_>) -> Result<(), String> {
         let (kind, body) = match self.cloud_events {
             true => (
                 "application/cloudevents+json",
@@ -91,7 +91,7 @@ mod tests {
         let take = async |path: &str, secret: &str, cloud_events: bool| {
             let url = format!("http://{address}/{path}").parse().unwrap();
             let web = Web { url, secret: secret.to_owned(), cloud_events };
-            web.take(&client, &Told::of(&event, &state, 1_700_000_000)).await
+            web.take(&client, &Notification::of(&event, &state, 1_700_000_000)).await
         };
         assert_eq!(take("checks", SECRET, false).await, Ok(()));
         assert_eq!(take("checks", SECRET, true).await, Ok(()));

@@ -2,11 +2,11 @@
 //! (docs/design/README.md, *Invariants*). Invariants of a single state are in [`statemachine::invariants`], which that
 //! crate's tests also check.
 
-mod answers;
+mod convergence;
 mod grants;
 mod guests;
 mod log;
-mod rest;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

@@ -88,7 +88,7 @@ impl World {
     /// Waits until each command is accepted or rejected.
     fn submit(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
-            self.clients.ask(command, self.now_ms);
+            self.clients.submit(command, self.now_ms);
         }
         self.until("the setup commands have their responses", |world| world.clients.is_idle());
     }

@@ -85,13 +85,13 @@ impl World {
     /// Some sites have five voters and some have two racks, so that voters get replaced.
     pub(super) fn spread_votes(&mut self) {
         if self.seed % 7 == 3 {
-            self.clients.ask(Command::VoterCount { voters: 5 }, self.now_ms);
+            self.clients.submit(Command::VoterCount { voters: 5 }, self.now_ms);
         }
         if self.seed % 3 == 1 {
             for host in self.hosts.keys().copied().collect::<Vec<_>>() {
                 let failure_domain = Some(format!("rack{}", host.0 % 2));
                 let change = HostChange { spm_priority: None, failure_domain };
-                self.clients.ask(Command::HostChange { host, change }, self.now_ms);
+                self.clients.submit(Command::HostChange { host, change }, self.now_ms);
             }
         }
     }
@@ -106,7 +106,7 @@ impl World {
             self.devices.is(host, *dice.pick(&Mood::ALL).unwrap_or(&Mood::Obeys));
             let (name, agent) = ("bmc".to_owned(), "fence_lab".to_owned());
             let device = FenceDevice { name, agent, options: [].into(), secrets: [].into(), order: 1 };
-            self.clients.ask(Command::FenceDeviceSet { host, device: Box::new(device) }, self.now_ms);
+            self.clients.submit(Command::FenceDeviceSet { host, device: Box::new(device) }, self.now_ms);
         }
     }
 
@@ -131,7 +131,7 @@ impl World {
             ttl_ms: 24 * 3_600_000,
             note: String::new(),
         };
-        self.clients.ask(token, self.now_ms);
+        self.clients.submit(token, self.now_ms);
         self.joining.push(number);
     }
 

@@ -232,11 +232,11 @@ impl World {
         let enough = self.hosts.len() > 3 && self.removing.is_none();
         let Some(id) = self.nth(host).filter(|_| enough) else { return };
         self.removing = Some(id);
-        self.clients.ask(Command::HostMaintenance { host: id }, self.now_ms);
+        self.clients.submit(Command::HostMaintenance { host: id }, self.now_ms);
         let here: Vec<_> = self.checker.fold.state.permits_on(id).map(|(vm, _, _)| vm).collect();
         for vm in here {
             let stop = Command::VmStop { vm, mode: statemachine::state::StopMode::PowerOff };
-            self.clients.ask(stop, self.now_ms);
+            self.clients.submit(stop, self.now_ms);
         }
     }
 
@@ -249,7 +249,7 @@ impl World {
         }
         let empty = self.checker.fold.state.permits_on(id).next().is_none();
         if empty && self.now_ms.is_multiple_of(1_000) {
-            self.clients.ask(Command::HostRemove { host: id }, self.now_ms);
+            self.clients.submit(Command::HostRemove { host: id }, self.now_ms);
         }
     }
 }

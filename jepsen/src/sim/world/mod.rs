@@ -241,7 +241,7 @@ impl World {
             if self.checker.fold.state.removed_hosts.contains(&id) {
                 self.drop_removed_host(id);
             } else {
-                self.clients.ask(Command::HostActivate { host: id }, self.now_ms);
+                self.clients.submit(Command::HostActivate { host: id }, self.now_ms);
             }
         }
         self.end_due(true);

@@ -11,7 +11,7 @@ use crate::ids::VmId;
 use crate::names;
 use crate::rejection::Noun;
 use crate::state::{Created, Desired, PoolKey, Principal, Scope, State, UserRole, VmSpec};
-use crate::storage::{DiskId, JobKind, PoolMember, Then, VmPool, chores, own_disks_of};
+use crate::storage::{DiskId, JobKind, PoolMember, Then, VmPool, background_tasks, own_disks_of};
 
 const POOLS_MAX: usize = 500;
 
@@ -120,10 +120,10 @@ pub(super) fn take(draft: &mut Draft<'_>, name: &str) -> RuleResult {
 
 pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let pool = known(draft, name)?;
-    if let Some(vm) = chores::to_prestart(&draft.state, name) {
+    if let Some(vm) = background_tasks::to_prestart(&draft.state, name) {
         return draft.apply_rule(|context| vm::want_running(context, vm));
     }
-    if chores::lacks_members(&draft.state, name, &pool) {
+    if background_tasks::lacks_members(&draft.state, name, &pool) {
         let mut names = (1..).map(|number: u32| format!("{name}-{number}"));
         let free = names.find(|name| draft.state.vm_by_name(name).is_none()).unwrap_or_default();
         let vm =

@@ -10,7 +10,7 @@ use statemachine::state::{
     Desired, Devices, Disk, ExitReason, Fingerprint, GuestStatus, Principal, RunStrategy, Scope, Sealed, UserRole,
     VmSpec,
 };
-use statemachine::storage::{DomainPhase, DomainPlace, GIB, MIB, Outcome, VmPool, chores};
+use statemachine::storage::{DomainPhase, DomainPlace, GIB, MIB, Outcome, VmPool, background_tasks};
 use statemachine::{Rejection, State, planner};
 use uuid::Uuid;
 
@@ -206,7 +206,9 @@ impl Site {
 
     fn run_duties(&mut self) {
         let state = self.state();
-        for command in planner::due(&state, HostId(1)).into_iter().chain(chores::due(&state, self.cluster.clock_ms)) {
+        for command in
+            planner::due(&state, HostId(1)).into_iter().chain(background_tasks::due(&state, self.cluster.clock_ms))
+        {
             let _ = self.cluster.duty(command);
         }
     }

@@ -139,7 +139,7 @@ fn import_elsewhere(site: &Site) -> Checked {
             for items in found.chunks(7).map(<[_]>::to_vec).chain([Vec::new()]) {
                 new_site.root(StorageCommand::DomainStock { domain, items }.into()).map_err(|why| why.to_string())?;
             }
-            if let Some(command) = statemachine::storage::chores::due(&new_site.fold.state, 0).first() {
+            if let Some(command) = statemachine::storage::background_tasks::due(&new_site.fold.state, 0).first() {
                 return Err(format!("the new site considers something unused: {command:?}"));
             }
         }

@@ -7,7 +7,7 @@ use statemachine::command::{Actor, Command, DiskOrigin, NewDisk, StorageCommand,
 use statemachine::fold::Decision;
 use statemachine::ids::{DataCenterId, HostId, Seq, VmId};
 use statemachine::state::{GuestStatus, Permit};
-use statemachine::storage::{BlockLayout, DomainId, DomainPlace, JobId, Lun, MIB, Outcome, Task, chores};
+use statemachine::storage::{BlockLayout, DomainId, DomainPlace, JobId, Lun, MIB, Outcome, Task, background_tasks};
 use statemachine::{State, planner};
 use uuid::Uuid;
 
@@ -134,7 +134,8 @@ impl Site {
     /// Runs the leader tasks, and starts the guests that have a permit.
     pub fn tick(&mut self) {
         let state = self.state();
-        let due = planner::due(&state, HostId(1)).into_iter().chain(chores::due(&state, self.cluster.clock_ms));
+        let due =
+            planner::due(&state, HostId(1)).into_iter().chain(background_tasks::due(&state, self.cluster.clock_ms));
         due.for_each(|command| self.leader_task(command));
         for (vm, permit) in state.vms.iter().filter_map(|(id, vm)| Some((*id, vm.permit?))) {
             if !self.guests.contains_key(&vm) && !self.stopped.contains(&permit.host) {

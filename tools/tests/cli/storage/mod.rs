@@ -2,6 +2,7 @@
 //! and iSCSI need separate kernels: see `lab show domains`.
 
 mod backups;
+mod changed_domain;
 mod disks;
 mod firmware;
 mod generation_id;
@@ -15,7 +16,6 @@ mod model;
 mod ovirt;
 mod records;
 mod reserve;
-mod returning;
 mod transfers;
 mod uploads;
 mod urls;

@@ -21,10 +21,10 @@ mod devices;
 mod files;
 mod guest;
 mod media;
-mod moving;
+mod migration;
 mod release_class;
 mod standstill;
-mod suspending;
+mod suspension;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -262,8 +262,8 @@ pub fn plan(view: &View<'_>) -> Vec<Action> {
     for (vm, guest) in view.guests {
         plan_guest(view, *vm, guest, &mut actions);
     }
-    moving::receive(view, &mut actions);
-    suspending::discard(view, &mut actions);
+    migration::receive(view, &mut actions);
+    suspension::discard(view, &mut actions);
     for (vm, known, permit) in view.fold.state.permits_on(view.host) {
         if permit.boot == view.boot && !view.guests.contains_key(&vm) {
             actions.extend(plan_permit(view, vm, known, permit));
@@ -289,7 +289,7 @@ fn plan_permit(view: &View<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<
                 false => view.allows(permit.epoch)?,
             };
             let deadline = grant.deadline;
-            Some(match suspending::resuming(view, vm, permit) {
+            Some(match suspension::resuming(view, vm, permit) {
                 Some(suspension) => Action::Resume { vm, suspension },
                 None => Action::Start { vm, permit, deadline },
             })
@@ -299,7 +299,7 @@ fn plan_permit(view: &View<'_>, vm: VmId, known: &Vm, permit: Permit) -> Option<
 
 fn plan_guest(view: &View<'_>, vm: VmId, guest: &Guest, actions: &mut Vec<Action>) {
     let epoch = guest.epoch;
-    if guest.incoming.is_some_and(|migration| moving::plan_incoming(view, vm, guest, migration, actions)) {
+    if guest.incoming.is_some_and(|migration| migration::plan_incoming(view, vm, guest, migration, actions)) {
         return;
     }
     let known = view.fold.state.vms.get(&vm);
@@ -349,7 +349,7 @@ fn plan_live_guest(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions
     actions.extend(standstill::order(view, vm, known, guest).map(order));
     devices::follow(view, vm, known, guest, actions);
     files::hand_over(view, vm, epoch, guest, actions);
-    moving::plan_outgoing(view, vm, known, guest, actions);
+    migration::plan_outgoing(view, vm, known, guest, actions);
     let status = match guest.phase {
         Phase::Alive { status, .. } => status,
         Phase::Launching | Phase::Incoming { .. } | Phase::Gone(_) => GuestStatus::PoweringUp,

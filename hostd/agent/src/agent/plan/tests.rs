@@ -5,21 +5,21 @@ use super::*;
 use crate::test_site::{Site, boot, spec};
 
 #[path = "device_tests.rs"]
-mod device_stories;
+mod device_tests;
 #[path = "file_tests.rs"]
-mod file_stories;
+mod file_tests;
 #[path = "media_tests.rs"]
-mod media_stories;
-#[path = "moving_tests.rs"]
-mod moving_stories;
+mod media_tests;
+#[path = "migration_tests.rs"]
+mod migration_tests;
 #[path = "property_tests.rs"]
 mod property;
 #[path = "release_class_tests.rs"]
 mod release_class_tests;
 #[path = "standstill_tests.rs"]
 mod standstill;
-#[path = "suspending_tests.rs"]
-mod suspending_stories;
+#[path = "suspension_tests.rs"]
+mod suspension_tests;
 
 /// The agent's view on the second host of a site. Commands originate on the first host.
 struct Agent {

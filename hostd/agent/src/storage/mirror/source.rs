@@ -119,7 +119,7 @@ impl RunningGuest for Vmm<'_> {
         }
         self.logged.push(disk.to_owned());
         let start = Call::StartDirtyLog { disk: disk.to_owned(), session: self.session };
-        self.connection()?.ask(start, &[]).map_err(failed)
+        self.connection()?.execute(start, &[]).map_err(failed)
     }
 
     fn take_dirty(&mut self, disk: &str) -> Result<Vec<Range<u64>>> {
@@ -146,7 +146,7 @@ impl Drop for Vmm<'_> {
         let Some(connection) = &mut self.connection else { return };
         for disk in self.logged.drain(..) {
             // The VMM may have exited. A log that is left on only costs memory until the next session.
-            let _ = connection.ask(Call::StopDirtyLog { disk, session: self.session }, &[]);
+            let _ = connection.execute(Call::StopDirtyLog { disk, session: self.session }, &[]);
         }
     }
 }

@@ -5,7 +5,7 @@ use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{
     ContentQuery, DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
 };
-use hostd_api::vm::{NoBody, PlugBody, VmPatch};
+use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
 use hostd_api::write::WriteAnswer;
 use statemachine::names;
 use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, size_in_words};
@@ -88,7 +88,7 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
         ),
         DiskCommand::Paths { disk } => {
             let timeout = tools::client::storage::STORAGE_ANSWERS_WITHIN;
-            let found: DiskPaths = client.ask(&["v1", "disks", &disk, "paths"], &NoBody {}, timeout).await?;
+            let found: DiskPaths = client.post_query(&["v1", "disks", &disk, "paths"], &EmptyBody {}, timeout).await?;
             output::done(context.format, &found, &found.paths.join("\n"))
         }
         DiskCommand::Delete { disk } => {

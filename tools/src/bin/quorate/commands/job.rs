@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::{JobStatus, JobView};
-use hostd_api::vm::NoBody;
+use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use indicatif::{ProgressBar, ProgressStyle};
 use statemachine::Seq;
@@ -31,7 +31,7 @@ pub async fn run(context: &Context, command: JobCommand) -> Result<(), Failure> 
 }
 
 pub async fn cancel(context: &Context, job: u64) -> Result<WriteAnswer, Failure> {
-    Ok(context.client.post(&["v1", "jobs", &job.to_string(), "cancel"], &NoBody {}).await?)
+    Ok(context.client.post(&["v1", "jobs", &job.to_string(), "cancel"], &EmptyBody {}).await?)
 }
 
 pub fn bar(context: &Context, what: String, bytes: u64) -> ProgressBar {

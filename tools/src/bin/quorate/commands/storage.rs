@@ -47,7 +47,7 @@ pub async fn run(context: &Context, command: StorageCommand) -> Result<(), Failu
         }
         StorageCommand::Discover { portal } => {
             let found: IscsiTargets =
-                client.ask(&["v1", "iscsi-discoveries"], &IscsiDiscovery { portal }, WITHIN).await?;
+                client.post_query(&["v1", "iscsi-discoveries"], &IscsiDiscovery { portal }, WITHIN).await?;
             let lines: Vec<_> = found.targets.iter().map(|target| target.escape_debug().to_string()).collect();
             output::done(context.format, &found, &lines.join("\n"))
         }

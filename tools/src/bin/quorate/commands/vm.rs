@@ -2,7 +2,7 @@
 
 use hostd_api::read::Item;
 use hostd_api::spec::VmSpecBody;
-use hostd_api::vm::{DesiredView, NoBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmStart, VmStop, VmView};
+use hostd_api::vm::{DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmStart, VmStop, VmView};
 use hostd_api::write::WriteAnswer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,7 +29,7 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Stop { vm, power_off, wait } => stop(context, &vm, power_off, wait).await,
         VmCommand::Action(action) => {
             let (vm, verb, outcome) = action.parts();
-            let response = client.vm_action(vm, verb, &NoBody {}).await?;
+            let response = client.vm_action(vm, verb, &EmptyBody {}).await?;
             output::done(context.format, &response, &format!("VM {vm} {outcome} (seq {})", response.seq))
         }
         VmCommand::Migrate { vm, to, wait } => migrate(context, &vm, to, wait).await,

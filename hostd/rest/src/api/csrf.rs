@@ -109,5 +109,5 @@ pub fn session_cookie(headers: &HeaderMap) -> Option<&str> {
 }
 
 #[cfg(test)]
-#[path = "door_tests.rs"]
+#[path = "csrf_tests.rs"]
 mod tests;

@@ -16,7 +16,7 @@ use crate::{alarms, notify};
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Reports until hostd stops. `no_host` returns the status of a machine that belongs to no site.
-pub async fn tell(
+pub async fn report(
     mut host: watch::Receiver<Option<Arc<Host>>>,
     no_host: impl Fn() -> String,
     cancel: CancellationToken,
@@ -50,6 +50,12 @@ pub async fn tell(
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `report`")]
+pub async fn tell(host: watch::Receiver<Option<Arc<Host>>>, no_host: impl Fn() -> String, cancel: CancellationToken) {
+    report(host, no_host, cancel).await;
 }
 
 /// The identity of an alarm: its text without numbers that change, such as times and sizes. A numeric VM name is kept.

@@ -16,7 +16,7 @@ use statemachine::state::{Migration, MigrationPhase, Vm};
 use statemachine::storage::MirrorPhase;
 
 use super::guest::{Guest, Order, Outgoing, Phase};
-use super::{Action, News, View, files, suspending};
+use super::{Action, News, View, files, suspension};
 
 /// Plans a receiving VMM for each incoming migration that has none.
 pub(super) fn receive(view: &View<'_>, actions: &mut Vec<Action>) {
@@ -46,7 +46,7 @@ pub(super) fn plan_incoming(
 ) -> bool {
     let known = view.fold.state.migrations.get(&vm);
     let Some(migration) = known.filter(|known| known.id == id && targets_this_host(view, known)) else {
-        return suspending::plan_resume(view, vm, guest, id, actions);
+        return suspension::plan_resume(view, vm, guest, id, actions);
     };
     let report = |news| Action::Report { vm, epoch: guest.epoch, news };
     match (&guest.phase, migration.phase) {
@@ -83,7 +83,7 @@ pub(super) fn plan_incoming(
 
 /// Plans for a guest with a current permit: sends it if it is migrating, or resumes it after an aborted migration.
 pub(super) fn plan_outgoing(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actions: &mut Vec<Action>) {
-    if suspending::suspend(view, vm, guest, actions) {
+    if suspension::suspend(view, vm, guest, actions) {
         return;
     }
     let (epoch, desired_at) = (guest.epoch, known.desired_at);

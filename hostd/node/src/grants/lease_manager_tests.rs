@@ -25,13 +25,13 @@ fn beat(host: HostId, boot: BootId) -> Heartbeat {
 }
 
 /// A lease manager that has been the ready leader since 100 s.
-fn leading() -> Keeper {
-    let mut manager = Keeper::new(Timers::default());
+fn leading() -> LeaseManager {
+    let mut manager = LeaseManager::new(Timers::default());
     manager.lead(1, true, secs(100));
     manager
 }
 
-fn run_round(manager: &mut Keeper, site: &Site, now: Mono) -> Vec<Result<Grant, Refusal>> {
+fn run_round(manager: &mut LeaseManager, site: &Site, now: Mono) -> Vec<Result<Grant, Refusal>> {
     let (round, _) = manager.begin_round(now).expect("a round is due");
     let fold = site.now();
     manager.end_round(round, Some(fold.head.seq), &fold, now).into_iter().map(|verdict| verdict.outcome).collect()
@@ -107,7 +107,7 @@ fn a_leader_grants_nothing_before_its_barrier_and_nothing_in_the_name_of_an_earl
     let site = Site::with_hosts(1);
     let host = site.hosts[0];
     let fold = site.now();
-    let mut manager = Keeper::new(Timers::default());
+    let mut manager = LeaseManager::new(Timers::default());
     let rejection = |verdicts: Vec<Verdict>| verdicts[0].outcome.clone().unwrap_err();
     assert_eq!(rejection(manager.heartbeat(beat(host, boot(1)), secs(1), 0).1), Refusal::NotLeader);
     manager.lead(1, false, secs(1));
@@ -125,7 +125,8 @@ fn a_new_leader_recovers_an_unreachable_host_only_after_a_heartbeat() {
     let lost = site.hosts[1];
     site.duty(Word::Lost.command(lost));
     let mut manager = leading();
-    let of_lost = |manager: &mut Keeper, now| manager.due(&site.now(), now).into_iter().find(|(host, _)| *host == lost);
+    let of_lost =
+        |manager: &mut LeaseManager, now| manager.due(&site.now(), now).into_iter().find(|(host, _)| *host == lost);
     assert_eq!(of_lost(&mut manager, secs(100)), None);
     manager.heartbeat(beat(lost, boot(2)), secs(101), 0);
     assert_eq!(of_lost(&mut manager, secs(101)), Some((lost, Word::Recover)));
@@ -176,7 +177,7 @@ fn an_unreachable_host_is_fenced_after_its_last_lease_and_watchdog_expire() {
     let evidence = ReleaseEvidence::Lease;
     // 12.5 s of lease, 5 s for its disks, 10 s for the watchdog, and a margin of 2 s.
     let over = secs(101) + Duration::from_millis(29_500);
-    let changes = |manager: &mut Keeper, now| {
+    let changes = |manager: &mut LeaseManager, now| {
         for host in [h1, h3] {
             manager.heartbeat(beat(host, site.boot_of(host)), now, 0);
         }
@@ -186,7 +187,7 @@ fn an_unreachable_host_is_fenced_after_its_last_lease_and_watchdog_expire() {
     assert_eq!(changes(&mut manager, over), [(h2, Word::Fence { lost_at, evidence })]);
 
     // A new leader does not know what the last one granted.
-    let mut manager = Keeper::new(Timers::default());
+    let mut manager = LeaseManager::new(Timers::default());
     manager.lead(2, true, over);
     assert_eq!(changes(&mut manager, over + secs(29)), []);
     assert_eq!(changes(&mut manager, over + secs(30)), [(h2, Word::Fence { lost_at, evidence })]);

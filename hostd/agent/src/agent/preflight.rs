@@ -23,7 +23,7 @@ use crate::placing::Question;
 
 /// The host configuration that preflight checks depend on.
 #[derive(Debug, Clone)]
-pub struct Able {
+pub struct Preflight {
     kvm: PathBuf,
     vmm: PathBuf,
     vms_dir: PathBuf,
@@ -31,9 +31,9 @@ pub struct Able {
     stored: Resolver,
 }
 
-impl From<&AgentConfig> for Able {
-    fn from(config: &AgentConfig) -> Able {
-        Able {
+impl From<&AgentConfig> for Preflight {
+    fn from(config: &AgentConfig) -> Preflight {
+        Preflight {
             kvm: "/dev/kvm".into(),
             vmm: config.vmm.clone(),
             vms_dir: config.vms_dir.clone(),
@@ -43,7 +43,7 @@ impl From<&AgentConfig> for Able {
     }
 }
 
-impl Able {
+impl Preflight {
     /// Why this host cannot run any guest.
     pub fn impediment(&self) -> Option<String> {
         if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(&self.kvm) {
@@ -100,9 +100,9 @@ impl Able {
 }
 
 /// Handles preflight requests for this host.
-pub struct AbleHandler(pub Arc<Able>);
+pub struct PreflightHandler(pub Arc<Preflight>);
 
-impl PeerHandler for AbleHandler {
+impl PeerHandler for PreflightHandler {
     fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
         let host = self.0.clone();
         async move {
@@ -131,6 +131,14 @@ fn short_of_huge_pages(root: &Path, spec: &VmSpec) -> Option<String> {
     })
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `Preflight`")]
+pub use self::Preflight as Able;
+
+#[doc(hidden)]
+#[deprecated(note = "use `PreflightHandler`")]
+pub use self::PreflightHandler as AbleHandler;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,11 +146,17 @@ mod tests {
     use statemachine::ids::VmId;
     use statemachine::state::{Nic, ReleaseClass};
 
-    fn host(dir: &Path) -> Able {
+    fn host(dir: &Path) -> Preflight {
         fs::write(dir.join("kernel"), "k").unwrap();
         fs::write(dir.join("kvm"), "").unwrap();
         let [kvm, vmm] = ["kvm", "kernel"].map(|file| dir.join(file));
-        Able { kvm, vmm, vms_dir: dir.to_owned(), allowed_paths: vec![dir.to_owned()], stored: Resolver::default() }
+        Preflight {
+            kvm,
+            vmm,
+            vms_dir: dir.to_owned(),
+            allowed_paths: vec![dir.to_owned()],
+            stored: Resolver::default(),
+        }
     }
 
     fn request(dir: &Path) -> Question {

@@ -4,7 +4,7 @@ use hostd_api::event::EventView;
 use hostd_api::words::{printable, summary};
 use statemachine::{HostId, SiteId, State, VmId};
 
-pub struct Told<'a> {
+pub struct Notification<'a> {
     pub site: SiteId,
     pub site_name: String,
     pub event: &'a EventView,
@@ -30,11 +30,11 @@ pub enum Severity {
     Error = 2,
 }
 
-impl<'a> Told<'a> {
-    pub fn of(event: &'a EventView, state: &State, unix_s: u64) -> Told<'a> {
+impl<'a> Notification<'a> {
+    pub fn of(event: &'a EventView, state: &State, unix_s: u64) -> Notification<'a> {
         let (site, site_name) = state.site.as_ref().map(|site| (site.id, site.name.clone())).unwrap_or_default();
         let about = event.entities.iter().filter_map(|entity| About::of(entity, state)).collect();
-        Told { site, site_name, event, about, unix_s }
+        Notification { site, site_name, event, about, unix_s }
     }
 
     /// `VmObservedExit of vm web1, host n3`.

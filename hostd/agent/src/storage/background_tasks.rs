@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use consensus::tasks;
 use statemachine::codec;
 use statemachine::command::{Actor, Command, Request, StorageCommand};
-use statemachine::storage::{JobId, chores};
+use statemachine::storage::{JobId, background_tasks};
 
 use crate::cluster::Cluster;
 
@@ -30,7 +30,7 @@ pub(super) async fn run(cluster: Arc<dyn Cluster>) {
             continue;
         }
         let (planned_on, now_ms) = (fold.clone(), cluster.platform().clock.wall_ms());
-        let plan = move || tasks::run_blocking("storage-planner", || chores::due(&planned_on.state, now_ms));
+        let plan = move || tasks::run_blocking("storage-planner", || background_tasks::due(&planned_on.state, now_ms));
         let due = tokio::task::spawn_blocking(plan).await.unwrap_or_default();
         delay = POLL_INTERVAL.max(started.elapsed() * 50);
         proposed.retain(|_, Proposed(at, _)| at.elapsed() < MERGE_RETRY_DELAY);

@@ -3,7 +3,7 @@
 //!
 //! One component owns both grants and failure detection (docs/design/hazards.md, *grant to a lost host*). Its rules:
 //!
-//! - A grant requires a ReadIndex round that *started after the heartbeat arrived*. [`Keeper::begin_round`] takes the
+//! - A grant requires a ReadIndex round that *started after the heartbeat arrived*. [`LeaseManager::begin_round`] takes the
 //!   waiting heartbeats, and later ones wait for the next round.
 //! - A host enters `no_grant` before `HostLost` is proposed, and only an applied `HostRecovered` removes it. A host
 //!   that is unreachable in the applied state is in `no_grant` for every leader, including a newly elected one.
@@ -140,7 +140,7 @@ struct Session {
 }
 
 #[derive(Debug, Clone)]
-pub struct Keeper {
+pub struct LeaseManager {
     timers: Timers,
     session: Option<Session>,
     tickets: u64,
@@ -158,9 +158,9 @@ pub struct HostLease {
     pub may_be_granted: bool,
 }
 
-impl Keeper {
-    pub fn new(timers: Timers) -> Keeper {
-        Keeper { timers, session: None, tickets: 0, rounds: 0 }
+impl LeaseManager {
+    pub fn new(timers: Timers) -> LeaseManager {
+        LeaseManager { timers, session: None, tickets: 0, rounds: 0 }
     }
 
     /// Notes that this host is the leader in session `number`. A new session starts with empty state. Returns
@@ -419,6 +419,10 @@ pub fn quiet_after(host: &Host) -> Duration {
     Duration::from_nanos(MAX_LEASE_NS + QUIET_WITHIN_NS) + watchdog + MARGIN
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `LeaseManager`")]
+pub use self::LeaseManager as Keeper;
+
 #[cfg(test)]
-#[path = "keeper_tests.rs"]
+#[path = "lease_manager_tests.rs"]
 mod tests;
