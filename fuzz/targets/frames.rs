@@ -21,10 +21,10 @@ use consensus::transport::frame::{self, RequestFrame};
 use consensus::types::{Entry, LeaderId, LogId, Vote};
 use fuzz::site::{self, LEADER, SmallSite};
 use fuzz::{Pieces, joined, keep_samples, log, sealed};
-use hostd_node::grants::keeper::{Keeper, Timers};
+use hostd_api::site::HostJoinRequest;
+use hostd_node::grants::lease_manager::{LeaseManager, Timers};
 use hostd_node::grants::wire::{Grant, GrantAnswer, HEARTBEAT, Heartbeat, Nonce, Refusal};
 use hostd_node::peer::kind;
-use hostd_api::site::HostJoinRequest;
 use libfuzzer_sys::fuzz_target;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,7 +48,7 @@ static SITE: LazyLock<SmallSite> = LazyLock::new(SmallSite::new);
 fuzz::mutate_pieces!();
 
 fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
-    let mut leader = Leader { fold: SITE.fold.clone(), lease_manager: Keeper::new(Timers::default()), now: Duration::ZERO };
+    let mut leader = Leader { fold: SITE.fold.clone(), lease_manager: LeaseManager::new(Timers::default()), now: Duration::ZERO };
     leader.lease_manager.lead(1, true, leader.now);
     for (tag, message) in Pieces(data) {
         match tag % KINDS {
@@ -64,7 +64,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
 
 struct Leader {
     fold: Fold,
-    lease_manager: Keeper,
+    lease_manager: LeaseManager,
     now: Duration,
 }
 
