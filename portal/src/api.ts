@@ -1,8 +1,8 @@
 // Typed client for the `/v1` API, and its error types.
 
-import { withoutTurning } from "./clean.ts";
+import { sanitizeJson } from "./sanitize.ts";
 import type { EventView } from "./events.ts";
-import type { Role } from "./people.ts";
+import type { Role } from "./users.ts";
 import { Signal } from "./signal.ts";
 
 /** RFC 9457 problem details from hostd: `detail` gives the failure and its cause, `action` the next step. */
@@ -16,7 +16,7 @@ export interface Problem {
   params?: Readonly<Record<string, string>>;
 }
 
-export class Refusal extends Error {
+export class ApiError extends Error {
   constructor(readonly problem: Problem) {
     super(problem.detail);
   }
@@ -27,7 +27,7 @@ export class Refusal extends Error {
 }
 
 /** No host responded. */
-export class Unreachable extends Error {}
+export class NetworkError extends Error {}
 
 export interface Session {
   name: string;
@@ -40,7 +40,7 @@ export interface Session {
 }
 
 /** Directory names, grouped by sign-in method. */
-export interface Ways {
+export interface SignInMethods {
   password: string[];
   oidc: string[];
 }
@@ -52,7 +52,7 @@ export interface WriteRequest {
   body?: object;
 }
 
-export interface Written {
+export interface WriteResult {
   seq: number;
   /** The ID of the created entity. */
   id: string | null;
@@ -61,21 +61,21 @@ export interface Written {
 }
 
 /** The seq of this page's last write. Not every write changes a row, so the stream may report it seconds later. */
-export const written = new Signal(0);
+export const lastWriteSeq = new Signal(0);
 
 let noWrite = new AbortController();
 /** Returns a signal that aborts on this page's next write, and is already aborted while a write is in flight. */
-export const untilWrite = () => noWrite.signal;
+export const abortOnWrite = () => noWrite.signal;
 
 const JSON_BODY = { "content-type": "application/json" };
-const AGAIN_AFTER_MS = [200, 500, 1_000, 2_000, 4_000];
+const RETRY_DELAYS_MS = [200, 500, 1_000, 2_000, 4_000];
 
 export async function call(path: string, init: RequestInit = {}): Promise<Response> {
   const response = await fetch(path, { credentials: "same-origin", ...init }).catch((error: unknown) => {
-    throw init.signal?.aborted ? error : new Unreachable(String(error));
+    throw init.signal?.aborted ? error : new NetworkError(String(error));
   });
   if (response.ok) return response;
-  throw new Refusal(await problemOf(response));
+  throw new ApiError(await problemOf(response));
 }
 
 async function problemOf(response: Response): Promise<Problem> {
@@ -87,13 +87,13 @@ async function problemOf(response: Response): Promise<Problem> {
 
 export async function read<T>(path: string, signal?: AbortSignal): Promise<T> {
   const response = await call(path, signal ? { signal } : {});
-  return JSON.parse(withoutTurning(await response.text())) as T;
+  return JSON.parse(sanitizeJson(await response.text())) as T;
 }
 
 /** Reads one entity or a list. */
 export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
-  const answer = await read<{ item: T } | { items: T }>(path, signal);
-  return "item" in answer ? answer.item : answer.items;
+  const result = await read<{ item: T } | { items: T }>(path, signal);
+  return "item" in result ? result.item : result.items;
 }
 
 function post(path: string, body: object): Promise<Response> {
@@ -101,7 +101,7 @@ function post(path: string, body: object): Promise<Response> {
 }
 
 /** Sends an idempotent write. If the cluster is busy or electing a leader, retries with the same key. */
-export function write<T = Written>(writeRequest: WriteRequest): Promise<T> {
+export function write<T = WriteResult>(writeRequest: WriteRequest): Promise<T> {
   noWrite.abort();
   return send<T>(writeRequest).finally(() => (noWrite = new AbortController()));
 }
@@ -111,33 +111,33 @@ async function send<T>({ method, path, body = {} }: WriteRequest): Promise<T> {
   for (let tries = 0; ; tries += 1) {
     try {
       const response = await call(path, { method, headers, body: JSON.stringify(body) });
-      const answer = JSON.parse(withoutTurning(await response.text())) as T & Written;
-      written.set(answer.seq);
-      return answer;
+      const result = JSON.parse(sanitizeJson(await response.text())) as T & WriteResult;
+      lastWriteSeq.set(result.seq);
+      return result;
     } catch (error) {
-      const wait = AGAIN_AFTER_MS[tries];
-      const mayPass = error instanceof Unreachable || (error instanceof Refusal && error.problem.status === 503);
-      if (!mayPass || wait === undefined) throw error;
+      const wait = RETRY_DELAYS_MS[tries];
+      const isTransient = error instanceof NetworkError || (error instanceof ApiError && error.problem.status === 503);
+      if (!isTransient || wait === undefined) throw error;
       await new Promise((done) => setTimeout(done, wait));
     }
   }
 }
 
 /** Returns what a write would do now, without applying it. */
-export function dryRun({ path, method, body }: WriteRequest, signal?: AbortSignal): Promise<Written> {
+export function dryRun({ path, method, body }: WriteRequest, signal?: AbortSignal): Promise<WriteResult> {
   const init = { method, headers: JSON_BODY, body: JSON.stringify({ ...body, dry_run: true }), ...(signal && { signal }) };
-  return call(path, init).then(async (response) => JSON.parse(withoutTurning(await response.text())) as Written);
+  return call(path, init).then(async (response) => JSON.parse(sanitizeJson(await response.text())) as WriteResult);
 }
 
 /** Sends a POST request with a JSON body. */
 export async function postJson<T>(path: string, body: object): Promise<T> {
-  return JSON.parse(withoutTurning(await (await post(path, body)).text())) as T;
+  return JSON.parse(sanitizeJson(await (await post(path, body)).text())) as T;
 }
 
 export const session = {
   get: () => read<Session>("/v1/session"),
   begin: (secret: string) => postJson<Session>("/v1/session", { secret }),
-  ways: () => read<Ways>("/v1/session/ways"),
+  signInMethods: () => read<SignInMethods>("/v1/session/ways"),
   byPassword: (shown: { directory: string; user: string; password: string }) => postJson<Session>("/v1/session/password", shown),
   changePassword: (change: { old: string; new: string }) =>
     call("/v1/session/password", { method: "PUT", headers: JSON_BODY, body: JSON.stringify(change) }),

@@ -1,6 +1,6 @@
 // The severity of events, and the search on the Events page.
 
-import type { Commanded, EventView } from "./events.ts";
+import type { CommandEvents, EventView } from "./events.ts";
 
 export type Severity = "normal" | "warning" | "error";
 
@@ -22,17 +22,17 @@ function isError({ kind, data }: EventView): boolean {
 }
 
 /** The highest severity among the events of a command. */
-export function severityOf({ events }: Commanded): Severity {
+export function severityOf({ events }: CommandEvents): Severity {
   if (events.some(isError)) return "error";
   return events.some(({ kind }) => WARNING_KINDS.includes(kind)) ? "warning" : "normal";
 }
 
 /** Every word of `query` must occur in the actor, the address, or the kind, data or entity names of an event. */
-export function matches({ actor, address, events }: Commanded, query: string, nameOf: (entity: string) => string | undefined): boolean {
+export function matches({ actor, address, events }: CommandEvents, query: string, nameOf: (entity: string) => string | undefined): boolean {
   const fold = (text: string) => text.normalize("NFC").toLowerCase();
-  const words = fold(query).split(/\s+/).filter(Boolean);
-  if (words.length === 0) return true;
+  const catalog = fold(query).split(/\s+/).filter(Boolean);
+  if (catalog.length === 0) return true;
   const parts = events.flatMap(({ kind, entities, data }) => [kind, JSON.stringify(data), ...entities.map((it) => nameOf(it) ?? it)]);
   const text = fold([actor, address ?? "", ...parts].join(" "));
-  return words.every((word) => text.includes(word));
+  return catalog.every((word) => text.includes(word));
 }

@@ -2,10 +2,10 @@
 
 import { useCallback, useEffect, useRef, useState } from "react";
 import { call } from "./api.ts";
-import { withoutTurning } from "./clean.ts";
-import { Frames } from "./frames.ts";
-import { moment } from "./moment.ts";
-import { isReadable, link, site } from "./stream.ts";
+import { sanitizeJson } from "./sanitize.ts";
+import { SseParser } from "./sse.ts";
+import { pointInTime } from "./point-in-time.ts";
+import { isReadable, streamState, site } from "./stream.ts";
 
 export interface EventView {
   seq: number;
@@ -18,7 +18,7 @@ export interface EventView {
 }
 
 /** All events of one seq. */
-export interface Commanded {
+export interface CommandEvents {
   seq: number;
   at: number;
   actor: string;
@@ -28,14 +28,14 @@ export interface Commanded {
 
 interface Log {
   /** Newest first; `null` until loaded. */
-  commands: Commanded[] | null;
+  commands: CommandEvents[] | null;
   /** Older commands may exist. */
   hasMore: boolean;
   error: Error | null;
 }
 
 /** The number of batches in the first read and in each "older" page. */
-const READ_AT_ONCE = 200;
+const PAGE_SIZE = 200;
 const READ_INTERVAL_MS = 1_000;
 /** Use `quorate events` to search beyond this limit. */
 const SHOWN_MAX = 2_000;
@@ -49,12 +49,12 @@ export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & 
     let [newest, isWaiting] = [-1, false];
     const follow = () => {
       const { seq } = site.value;
-      if (isWaiting || seq === newest || !isReadable(link.value)) return;
+      if (isWaiting || seq === newest || !isReadable(streamState.value)) return;
       isWaiting = true;
       // A filtered result is small and is served from an index.
-      const after = newest >= 0 ? newest : term ? 0 : Math.max(0, seq - READ_AT_ONCE);
+      const after = newest >= 0 ? newest : term ? 0 : Math.max(0, seq - PAGE_SIZE);
       if (newest < 0) oldest.current = after;
-      readAfter(after, term ? { [by]: term } : {}, stop.signal, moment === null ? Infinity : seq)
+      readAfter(after, term ? { [by]: term } : {}, stop.signal, pointInTime === null ? Infinity : seq)
         .then((commands) => {
           newest = Math.max(seq, commands.at(-1)?.seq ?? 0);
           setLog((before) => ({
@@ -74,14 +74,14 @@ export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & 
         );
     };
     follow();
-    const ends = [site.subscribe(follow), link.subscribe(follow)];
+    const ends = [site.subscribe(follow), streamState.subscribe(follow)];
     return () => {
       stop.abort();
       for (const end of ends) end();
     };
   }, [term, by]);
   const older = useCallback(() => {
-    const [before, after] = [oldest.current, Math.max(0, oldest.current - READ_AT_ONCE)];
+    const [before, after] = [oldest.current, Math.max(0, oldest.current - PAGE_SIZE)];
     readAfter(after, term ? { [by]: term } : {}, undefined, before)
       .then((commands) => {
         oldest.current = after;
@@ -92,22 +92,22 @@ export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & 
   return { ...log, older };
 }
 
-function readAfter(after: number, filter: Record<string, string>, signal?: AbortSignal, last?: number): Promise<Commanded[]> {
+function readAfter(after: number, filter: Record<string, string>, signal?: AbortSignal, last?: number): Promise<CommandEvents[]> {
   return readLog({ after_seq: String(after), ...filter }, signal, last);
 }
 
 /** Reads `GET /v1/events` for this query, oldest first, up to batch `last` or the newest batch. */
-export async function readLog(query: Record<string, string>, signal?: AbortSignal, last = Infinity): Promise<Commanded[]> {
+export async function readLog(query: Record<string, string>, signal?: AbortSignal, last = Infinity): Promise<CommandEvents[]> {
   const response = await call(`/v1/events?${new URLSearchParams({ ...query, follow: "false" })}`, signal ? { signal } : {});
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-  const frames = new Frames();
-  const commands: Commanded[] = [];
+  const frames = new SseParser();
+  const commands: CommandEvents[] = [];
   for (;;) {
     const piece = await reader?.read();
     if (!piece || piece.done) return commands;
     for (const frame of frames.push(piece.value)) {
       if (frame.event !== "event") continue;
-      const event = JSON.parse(withoutTurning(frame.data)) as EventView;
+      const event = JSON.parse(sanitizeJson(frame.data)) as EventView;
       if (event.seq > last) {
         void reader?.cancel();
         return commands;
@@ -117,7 +117,7 @@ export async function readLog(query: Record<string, string>, signal?: AbortSigna
   }
 }
 
-function add(commands: Commanded[], event: EventView): void {
+function add(commands: CommandEvents[], event: EventView): void {
   const { seq, at, actor, address } = event;
   const last = commands.at(-1);
   if (last?.seq === seq) last.events.push(event);
@@ -125,7 +125,7 @@ function add(commands: Commanded[], event: EventView): void {
 }
 
 /** Whether a user issued the command, as opposed to a host's report or automatic action. */
-export function isUserCommand({ actor, events }: Commanded): boolean {
+export function isUserCommand({ actor, events }: CommandEvents): boolean {
   // The actor of a failed request is the host that recorded it.
   if (events.some(({ kind, data }) => kind === "RequestFailed" && data.caller !== "anonymous")) return true;
   return /^(root@|token\/|user\/)/.test(actor);

@@ -1,9 +1,9 @@
 // Fetches an entity's details or a list, and refetches when the site changes.
 
 import { useEffect, useState } from "react";
-import { item, written } from "./api.ts";
-import { then } from "./moment.ts";
-import { isReadable, link, site } from "./stream.ts";
+import { item, lastWriteSeq } from "./api.ts";
+import { withPointInTime } from "./point-in-time.ts";
+import { isReadable, streamState, site } from "./stream.ts";
 
 interface Reading<T> {
   path: string | null;
@@ -24,10 +24,10 @@ export function useItem<T>(path: string | null): Reading<T> {
     const stop = new AbortController();
     let [seen, isWaiting, rest] = [-1, false, READ_INTERVAL_MS];
     const read = () => {
-      const seq = Math.max(site.value.seq, written.value);
-      if (isWaiting || seq === seen || !isReadable(link.value)) return;
+      const seq = Math.max(site.value.seq, lastWriteSeq.value);
+      if (isWaiting || seq === seen || !isReadable(streamState.value)) return;
       [seen, isWaiting] = [seq, true];
-      item<T>(then(path), stop.signal)
+      item<T>(withPointInTime(path), stop.signal)
         .then((value) => {
           if (Array.isArray(value)) rest = Math.max(READ_INTERVAL_MS, value.length * DELAY_PER_ENTRY_MS);
           setReading({ path, value, error: null });
@@ -44,7 +44,7 @@ export function useItem<T>(path: string | null): Reading<T> {
         );
     };
     read();
-    const ends = [site.subscribe(read), link.subscribe(read), written.subscribe(read)];
+    const ends = [site.subscribe(read), streamState.subscribe(read), lastWriteSeq.subscribe(read)];
     return () => {
       stop.abort();
       for (const end of ends) end();

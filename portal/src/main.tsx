@@ -3,17 +3,17 @@
 
 import "@patternfly/react-core/dist/styles/base.css";
 import "./styles/shell.css";
-import "./styles/parts.css";
+import "./styles/components.css";
 import "./styles/pages.css";
 import "./styles/tables.css";
-import "./styles/doing.css";
-import "./styles/people.css";
+import "./styles/actions.css";
+import "./styles/users.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
-import { apply } from "./settings.ts";
+import { applySettings } from "./settings.ts";
 import { watchVersion } from "./version.ts";
 
-apply();
+applySettings();
 watchVersion();
 const place = document.getElementById("portal");
 if (place) createRoot(place).render(<Portal />);

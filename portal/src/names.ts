@@ -1,7 +1,7 @@
 // Resolves the names of deleted VMs. They have no rows, but the log has their names while it is retained.
 
 import { useEffect } from "react";
-import { type Commanded, readLog } from "./events.ts";
+import { type CommandEvents, readLog } from "./events.ts";
 import { Signal, useSignal } from "./signal.ts";
 import { site } from "./stream.ts";
 
@@ -11,7 +11,7 @@ const MAX_IDS_PER_QUERY = 60;
 const names = new Signal<ReadonlyMap<string, string>>(new Map());
 const requested = new Set<string>();
 
-export function useFormerNames(commands: readonly Commanded[] | undefined): ReadonlyMap<string, string> {
+export function useFormerNames(commands: readonly CommandEvents[] | undefined): ReadonlyMap<string, string> {
   const known = useSignal(names);
   useEffect(() => {
     const events = (commands ?? []).flatMap((command) => command.events);

@@ -1,11 +1,11 @@
 // The OpenID Connect redirect flow. Its state is stored per tab, so a link from another user cannot sign this tab in.
 
-import { postJson, Refusal, type Session } from "./api.ts";
+import { postJson, ApiError, type Session } from "./api.ts";
 
-const BACK = "/signed-in";
-const KEPT = "quorate.oidc";
+const CALLBACK_PATH = "/signed-in";
+const STORAGE_KEY = "quorate.oidc";
 
-interface Trip {
+interface PendingSignIn {
   directory: string;
   state: string;
   verifier: string;
@@ -13,19 +13,19 @@ interface Trip {
   page: string;
 }
 
-export async function leaveFor(directory: string): Promise<void> {
-  const start = { directory, redirect_uri: location.origin + BACK };
+export async function redirectToProvider(directory: string): Promise<void> {
+  const start = { directory, redirect_uri: location.origin + CALLBACK_PATH };
   const { url, state, verifier } = await postJson<{ url: string; state: string; verifier: string }>("/v1/session/oidc/start", start);
-  sessionStorage.setItem(KEPT, JSON.stringify({ directory, state, verifier, page: location.href } satisfies Trip));
+  sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ directory, state, verifier, page: location.href } satisfies PendingSignIn));
   location.assign(url);
 }
 
 /** Completes the sign-in. Returns `null` if this page load is not a redirect from a provider. */
-export function comeBack(): Promise<Session> | null {
-  if (location.pathname !== BACK) return null;
+export function completeRedirect(): Promise<Session> | null {
+  if (location.pathname !== CALLBACK_PATH) return null;
   const callbackParams = new URLSearchParams(location.search);
-  const trip = JSON.parse(sessionStorage.getItem(KEPT) ?? "null") as Trip | null;
-  sessionStorage.removeItem(KEPT);
+  const trip = JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "null") as PendingSignIn | null;
+  sessionStorage.removeItem(STORAGE_KEY);
   history.replaceState(null, "", trip?.page ?? "/");
   if (trip?.state !== callbackParams.get("state"))
     return refused("foreign-sign-in", "this sign-in was not started in this tab; sign in again");
@@ -36,9 +36,9 @@ export function comeBack(): Promise<Session> | null {
       "directory-failed",
       `directory ${directory}: ${callbackParams.get("error_description") ?? callbackParams.get("error") ?? ""}`,
     );
-  return postJson<Session>("/v1/session/oidc", { directory, verifier, code, redirect_uri: location.origin + BACK });
+  return postJson<Session>("/v1/session/oidc", { directory, verifier, code, redirect_uri: location.origin + CALLBACK_PATH });
 }
 
 function refused(type: string, detail: string): Promise<never> {
-  return Promise.reject(new Refusal({ type, title: "", status: 401, detail }));
+  return Promise.reject(new ApiError({ type, title: "", status: 401, detail }));
 }

@@ -2,7 +2,7 @@
 
 import { type HostRow, VM_STATUSES, type VmRow } from "./rows.ts";
 
-export interface Found {
+export interface SearchResults {
   rows: VmRow[];
   /** The total number of matches; `rows` holds the first ones. */
   count: number;
@@ -31,14 +31,14 @@ interface Term {
   text: string;
 }
 
-export function find(vms: Iterable<VmRow>, query: string, names: Names, order: Order, limit: number): Found {
+export function find(vms: Iterable<VmRow>, query: string, names: Names, order: Order, limit: number): SearchResults {
   const terms = termsOf(query);
   const matching = terms.length === 0 ? [...vms] : [...vms].filter((row) => terms.every((term) => has(row, term, names)));
   return firstOf(matching, order, limit);
 }
 
 /** A partial sort: of 20,000 rows, most are compared only with the last of the first `limit`. */
-export function firstOf(all: readonly VmRow[], order: Order, limit: number): Found {
+export function firstOf(all: readonly VmRow[], order: Order, limit: number): SearchResults {
   const rows: VmRow[] = [];
   for (const row of all) insert(rows, row, order, limit);
   return { rows, count: all.length };
@@ -63,8 +63,8 @@ export function orderOf({ by, down }: Sorting, hosts: ReadonlyMap<number, HostRo
 }
 
 function termsOf(query: string): Term[] {
-  const words = plain(query).split(/\s+/).filter(Boolean);
-  return words.map((word) => {
+  const catalog = plain(query).split(/\s+/).filter(Boolean);
+  return catalog.map((word) => {
     const field = FIELDS.find((field) => word.startsWith(`${field}:`)) ?? null;
     return { field, text: field ? word.slice(field.length + 1) : word };
   });

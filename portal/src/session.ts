@@ -1,19 +1,19 @@
 // The user's session. Sign-in uses a `quorate web` link (secret in the URL fragment), a token, a password, an OIDC
 // provider or an existing session.
 
-import { Refusal, type Session, session } from "./api.ts";
-import { comeBack } from "./oidc.ts";
+import { ApiError, type Session, session } from "./api.ts";
+import { completeRedirect } from "./oidc.ts";
 import { Signal, useSignal } from "./signal.ts";
-import { connect, forget, link } from "./stream.ts";
+import { connect, clearSite, streamState } from "./stream.ts";
 
-export type Visit = { state: "asking" } | { state: "in"; session: Session } | { state: "out"; error: Error | null; hasEnded?: boolean };
+export type AuthState = { state: "asking" } | { state: "in"; session: Session } | { state: "out"; error: Error | null; hasEnded?: boolean };
 
-export const visit = new Signal<Visit>({ state: "asking" });
+export const authState = new Signal<AuthState>({ state: "asking" });
 
 const ANONYMOUS: Session = { name: "", purpose: "user", can_sign_out: false };
 
 export function useSession(): Session {
-  return useSignal(visit, (it) => (it.state === "in" ? it.session : ANONYMOUS));
+  return useSignal(authState, (it) => (it.state === "in" ? it.session : ANONYMOUS));
 }
 
 /** If false, the user sees some VMs but no hosts or events. */
@@ -23,44 +23,46 @@ export function useSeesSite(): boolean {
 
 const IN_LINK = /^#signin=(.+)$/;
 
-export async function begin(): Promise<void> {
+export async function initSession(): Promise<void> {
   const secret = IN_LINK.exec(location.hash)?.[1];
   // Remove the secret from the address bar and the history first.
   if (secret !== undefined) history.replaceState(null, "", location.pathname + location.search);
-  link.subscribe(follow);
-  const attempt = secret === undefined ? comeBack() : session.begin(decodeURIComponent(secret));
+  streamState.subscribe(follow);
+  const attempt = secret === undefined ? completeRedirect() : session.begin(decodeURIComponent(secret));
   if (attempt) return signIn(attempt);
-  await session.get().then(comeIn, (error: unknown) => stayOut(error instanceof Refusal && error.problem.status === 401 ? null : error));
+  await session
+    .get()
+    .then(setSignedIn, (error: unknown) => setSignedOut(error instanceof ApiError && error.problem.status === 401 ? null : error));
 }
 
 let connections = 0;
 
 /** The stream ends with its session, and restarts when the user's roles change. */
 function follow(): void {
-  const isRestart = link.value.connections > Math.max(1, connections);
-  ({ connections } = link.value);
+  const isRestart = streamState.value.connections > Math.max(1, connections);
+  ({ connections } = streamState.value);
   // If this request fails, the stream has ended again and the next connection retries it.
   if (isRestart)
     session.get().then(
-      (session) => visit.value.state === "in" && visit.set({ state: "in", session }),
+      (session) => authState.value.state === "in" && authState.set({ state: "in", session }),
       () => undefined,
     );
-  if (link.value.freshness !== "signed-out") return;
-  visit.set({ state: "out", error: null, hasEnded: true });
-  forget();
+  if (streamState.value.freshness !== "signed-out") return;
+  authState.set({ state: "out", error: null, hasEnded: true });
+  clearSite();
 }
 
 export function signIn(attempt: Promise<Session>): Promise<void> {
-  return attempt.then(comeIn, stayOut);
+  return attempt.then(setSignedIn, setSignedOut);
 }
 
-function comeIn(session: Session): void {
-  visit.set({ state: "in", session });
+function setSignedIn(session: Session): void {
+  authState.set({ state: "in", session });
   connect();
 }
 
-export function stayOut(error: unknown): void {
-  visit.set({ state: "out", error: error as Error | null });
+export function setSignedOut(error: unknown): void {
+  authState.set({ state: "out", error: error as Error | null });
 }
 
 export async function signOut(): Promise<void> {
@@ -69,6 +71,6 @@ export async function signOut(): Promise<void> {
     () => null,
     (error: unknown) => error as Error,
   );
-  visit.set({ state: "out", error });
-  forget();
+  authState.set({ state: "out", error });
+  clearSite();
 }

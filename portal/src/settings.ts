@@ -13,7 +13,7 @@ export interface Settings {
   singleKeys: boolean;
 }
 
-const PLACE = "quorate";
+const STORAGE_KEY = "quorate";
 
 function ofBrowser(): Settings {
   const isKorean = navigator.languages.some((language) => language.startsWith("ko"));
@@ -22,7 +22,7 @@ function ofBrowser(): Settings {
 
 function kept(): Partial<Settings> {
   try {
-    const value: unknown = JSON.parse(localStorage.getItem(PLACE) ?? "{}");
+    const value: unknown = JSON.parse(localStorage.getItem(STORAGE_KEY) ?? "{}");
     if (typeof value !== "object" || value === null) return {};
     const { theme, language, singleKeys } = value as Record<string, unknown>;
     return {
@@ -37,17 +37,17 @@ function kept(): Partial<Settings> {
 
 export const settings = new Signal<Settings>({ ...ofBrowser(), ...kept() });
 
-export function choose(choice: Partial<Settings>): void {
+export function updateSettings(choice: Partial<Settings>): void {
   settings.set({ ...settings.value, ...choice });
   try {
-    localStorage.setItem(PLACE, JSON.stringify(settings.value));
+    localStorage.setItem(STORAGE_KEY, JSON.stringify(settings.value));
   } catch {
     // If browser storage is unavailable, the settings last until the tab closes.
   }
 }
 
 /** Applies the settings to the document, following the system preference where selected. */
-export function apply(): void {
+export function applySettings(): void {
   const dark = matchMedia("(prefers-color-scheme: dark)");
   const follow = () => {
     const { theme, language } = settings.value;

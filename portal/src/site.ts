@@ -22,7 +22,7 @@ export const EMPTY: Site = {
 };
 
 /** Returns `site` with all `changes` applied in order. */
-export function changed(site: Site, changes: readonly Rows[]): Site {
+export function applyChanges(site: Site, changes: readonly Rows[]): Site {
   const last = changes.at(-1);
   if (!last) return site;
   return {

@@ -1,20 +1,20 @@
 // The live connection: streams `GET /v1/rows` with `fetch`, publishes updates, reconnects when the stream ends, and
 // reports how stale the page is.
 
-import { call, type Problem, Refusal } from "./api.ts";
-import { withoutTurning } from "./clean.ts";
-import { Frames } from "./frames.ts";
-import { moment, then } from "./moment.ts";
+import { call, type Problem, ApiError } from "./api.ts";
+import { sanitizeJson } from "./sanitize.ts";
+import { SseParser } from "./sse.ts";
+import { pointInTime, withPointInTime } from "./point-in-time.ts";
 import type { Rows, Synced } from "./rows.ts";
 import { Signal } from "./signal.ts";
-import { changed, EMPTY, type Site } from "./site.ts";
+import { applyChanges, EMPTY, type Site } from "./site.ts";
 
 /**
  * `opening`: nothing is shown yet. `old`: the data is as of `heard`. `past`: a historical view that the user selected.
  */
 export type Freshness = "opening" | "live" | "old" | "paused" | "past" | "signed-out";
 
-export interface Link {
+export interface StreamState {
   freshness: Freshness;
   /** When a host last confirmed that the data was current. Uses the local clock, which the user compares it with. */
   heard: number;
@@ -28,70 +28,70 @@ export interface Link {
 
 /** Hosts send data every 5 s, so a connection that is idle for longer is dead. */
 const IDLE_TIMEOUT_MS = 8_000;
-const OLD_AFTER_MS = 5_000;
+const STALE_AFTER_MS = 5_000;
 const RETRY_MAX_MS = 8_000;
 /** The minimum interval between renders, regardless of the update rate. */
 const RENDER_INTERVAL_MS = 100;
 
 export const site = new Signal<Site>(EMPTY);
-const NOTHING: Link = { freshness: "opening", heard: 0, host: "", error: null, connections: 0 };
-export const link = new Signal<Link>(NOTHING);
+const NOTHING: StreamState = { freshness: "opening", heard: 0, host: "", error: null, connections: 0 };
+export const streamState = new Signal<StreamState>(NOTHING);
 
 let connection: AbortController | null = null;
-let growingOld: ReturnType<typeof setTimeout> | undefined;
+let staleTimer: ReturnType<typeof setTimeout> | undefined;
 
 /** Connects, also after a pause or sign-out. The previous rows stay visible until the new set is complete. */
 export function connect(): void {
   connection?.abort();
   connection = new AbortController();
-  void keep(connection.signal);
+  void reconnectLoop(connection.signal);
 }
 
 /** Freezes the displayed data until the next `connect`. */
 export function pause(): void {
   connection?.abort();
-  stopAgeing();
-  updateLink({ freshness: "paused" });
+  stopStaleTimer();
+  updateStreamState({ freshness: "paused" });
 }
 
 /** Clears all data so that the next user to sign in cannot see it. */
-export function forget(): void {
+export function clearSite(): void {
   pause();
   site.set(EMPTY);
-  link.set(NOTHING);
+  streamState.set(NOTHING);
 }
 
-function updateLink(news: Partial<Link>): void {
-  link.set({ ...link.value, ...news });
+function updateStreamState(news: Partial<StreamState>): void {
+  streamState.set({ ...streamState.value, ...news });
 }
 
-function stopAgeing(): void {
-  clearTimeout(growingOld);
-  growingOld = undefined;
+function stopStaleTimer(): void {
+  clearTimeout(staleTimer);
+  staleTimer = undefined;
 }
 
-function growOld(): void {
-  if (link.value.freshness === "live") updateLink({ freshness: "old" });
+function markStale(): void {
+  if (streamState.value.freshness === "live") updateStreamState({ freshness: "old" });
 }
 
-async function keep(signal: AbortSignal): Promise<void> {
+async function reconnectLoop(signal: AbortSignal): Promise<void> {
   const isOver = () => signal.aborted;
   for (let tries = 0; !isOver(); tries += 1) {
-    const before = link.value.heard;
+    const before = streamState.value.heard;
     try {
       await listen(signal);
     } catch (error) {
       if (isOver()) return;
-      if (error instanceof Refusal && error.problem.status === 401) {
-        stopAgeing();
-        updateLink({ freshness: "signed-out", error: null });
+      if (error instanceof ApiError && error.problem.status === 401) {
+        stopStaleTimer();
+        updateStreamState({ freshness: "signed-out", error: null });
         return;
       }
-      updateLink({ error: error as Error });
+      updateStreamState({ error: error as Error });
     }
-    if (isOver() || link.value.freshness === "past") return;
-    growingOld ??= setTimeout(growOld, OLD_AFTER_MS);
-    if (link.value.heard !== before) tries = 0;
+    if (isOver() || streamState.value.freshness === "past") return;
+    staleTimer ??= setTimeout(markStale, STALE_AFTER_MS);
+    if (streamState.value.heard !== before) tries = 0;
     // Add jitter so that clients do not all reconnect at once when a host recovers.
     await sleep(Math.min(RETRY_MAX_MS, 250 * 2 ** tries) * (0.5 + Math.random() / 2), signal);
   }
@@ -114,21 +114,21 @@ async function listen(signal: AbortSignal): Promise<void> {
   const own = new AbortController();
   signal.addEventListener("abort", () => own.abort(), { signal: own.signal });
   const hangUp = () => {
-    growOld();
+    markStale();
     own.abort();
   };
   let idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
   const scene = new Scene();
   try {
-    const response = await call(then("/v1/rows"), { signal: own.signal });
+    const response = await call(withPointInTime("/v1/rows"), { signal: own.signal });
     const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
-    const frames = new Frames();
+    const frames = new SseParser();
     for (;;) {
       const piece = await reader?.read();
       if (!piece || piece.done) return;
       clearTimeout(idleTimer);
       idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
-      for (const { event, data } of frames.push(piece.value)) hear(scene, event, JSON.parse(withoutTurning(data)));
+      for (const { event, data } of frames.push(piece.value)) handleEvent(scene, event, JSON.parse(sanitizeJson(data)));
     }
   } finally {
     clearTimeout(idleTimer);
@@ -137,33 +137,33 @@ async function listen(signal: AbortSignal): Promise<void> {
   }
 }
 
-function hear(scene: Scene, event: string, body: unknown): void {
+function handleEvent(scene: Scene, event: string, body: unknown): void {
   switch (event) {
     case "rows":
       scene.take(body as Rows);
       break;
     case "synced":
-      stopAgeing();
+      stopStaleTimer();
       scene.show();
-      updateLink({
-        ...(moment === null ? { freshness: "live", heard: Date.now() } : { freshness: "past", heard: (body as Synced).at }),
+      updateStreamState({
+        ...(pointInTime === null ? { freshness: "live", heard: Date.now() } : { freshness: "past", heard: (body as Synced).at }),
         host: (body as Synced).host,
         error: null,
-        connections: link.value.connections + 1,
+        connections: streamState.value.connections + 1,
       });
       break;
     case "bookmark":
       if (!scene.isWhole) break;
-      updateLink({ heard: Date.now() });
+      updateStreamState({ heard: Date.now() });
       scene.take(body as Rows);
       break;
     case "closed":
-      throw new Refusal(body as Problem);
+      throw new ApiError(body as Problem);
   }
 }
 
 /** Whether details of the displayed data can be fetched from a host. */
-export function isReadable({ freshness }: Link): boolean {
+export function isReadable({ freshness }: StreamState): boolean {
   return freshness === "live" || freshness === "past";
 }
 
@@ -180,7 +180,7 @@ class Scene {
 
   show(): void {
     this.isWhole = true;
-    site.set(changed(EMPTY, this.waiting.splice(0)));
+    site.set(applyChanges(EMPTY, this.waiting.splice(0)));
   }
 
   close(): void {
@@ -190,7 +190,7 @@ class Scene {
   private draw(): void {
     clearTimeout(this.drawing);
     this.drawing = undefined;
-    updateLink({ heard: Date.now() });
-    site.set(changed(site.value, this.waiting.splice(0)));
+    updateStreamState({ heard: Date.now() });
+    site.set(applyChanges(site.value, this.waiting.splice(0)));
   }
 }

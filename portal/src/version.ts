@@ -1,7 +1,7 @@
 // Detects that the host serves a different portal version, for example after an upgrade while the page was open.
 
 import { Signal } from "./signal.ts";
-import { link } from "./stream.ts";
+import { streamState } from "./stream.ts";
 
 export const isOutdated = new Signal(false);
 
@@ -10,14 +10,14 @@ const own = document.querySelector<HTMLScriptElement>("script[src]")?.getAttribu
 /** Checks the version after each reconnection. */
 export function watchVersion(): void {
   let known = 1;
-  link.subscribe(() => {
-    const { connections } = link.value;
-    if (connections > known) void look();
+  streamState.subscribe(() => {
+    const { connections } = streamState.value;
+    if (connections > known) void checkVersion();
     known = Math.max(known, connections);
   });
 }
 
-async function look(): Promise<void> {
+async function checkVersion(): Promise<void> {
   const response = await fetch("/").catch(() => null);
   if (response?.ok) isOutdated.set(!(await response.text()).includes(own));
 }

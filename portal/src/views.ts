@@ -78,7 +78,7 @@ export interface HostView {
   machine: { manufacturer: string; product: string; os: string; kernel: string; sockets: number; cores: number } | null;
 }
 
-export interface RehearsalView {
+export interface SimulationView {
   /** Remarks that apply to all guests, such as that the site would have no leader. */
   remarks: string[];
   vms: { vm: string; name: string; fate: "starts" | "moves" | "waits"; to: string | null; why: string | null }[];

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type ChartPoint, lineOf, nearest } from "../src/parts/chart-lines.ts";
+import { type ChartPoint, lineOf, nearest } from "../src/components/chart-lines.ts";
 
 const point = (at: number, cpu_percent: number): ChartPoint => ({
   at,

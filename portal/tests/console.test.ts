@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { Replay } from "../src/console/replay.ts";
-import { keysOf } from "../src/console/typing.ts";
+import { keysOf } from "../src/console/keymap.ts";
 import { clippedText, axeViolations, scrollsHorizontally, launch, visit, type Visitor } from "./browser.ts";
 import { noKvm, powerOffAll, serialEcho, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
@@ -67,15 +67,15 @@ test("text is typed only if a US keyboard has all of its characters", () => {
 test("responses to replayed terminal queries are not sent to the guest", () => {
   const [cursor, kind, color] = ["\x1b[24;80R", "\x1b[?1;2c", "\x1b]10;rgb:0000/0000/0000\x1b\\"] as const;
   const replay = new Replay();
-  replay.hear(3_000, 0);
-  replay.hear(3_000, 20);
-  for (const response of [cursor, kind, color]) assert.ok(replay.isLateAnswer(response), JSON.stringify(response));
-  for (const key of ["a", "한글", "\x1b", "\x1b[A", "\x1bOP", "\r"]) assert.ok(!replay.isLateAnswer(key), JSON.stringify(key));
-  replay.hear(4, 5_000);
-  assert.ok(!replay.isLateAnswer(cursor), "the query is live");
+  replay.record(3_000, 0);
+  replay.record(3_000, 20);
+  for (const response of [cursor, kind, color]) assert.ok(replay.isLateResponse(response), JSON.stringify(response));
+  for (const key of ["a", "한글", "\x1b", "\x1b[A", "\x1bOP", "\r"]) assert.ok(!replay.isLateResponse(key), JSON.stringify(key));
+  replay.record(4, 5_000);
+  assert.ok(!replay.isLateResponse(cursor), "the query is live");
   const busy = new Replay();
-  for (let kept = 0; kept < 70; kept += 1) busy.hear(1_024, kept);
-  assert.ok(!busy.isLateAnswer(cursor), "the output exceeds the host's replay buffer");
+  for (let kept = 0; kept < 70; kept += 1) busy.record(1_024, kept);
+  assert.ok(!busy.isLateResponse(cursor), "the output exceeds the host's replay buffer");
 });
 
 test("guest output is shown, including Korean, and input reaches the guest", { skip }, async () => {

@@ -1,19 +1,19 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { shellWord, withoutTurning } from "../src/clean.ts";
-import { Frames } from "../src/frames.ts";
+import { shellQuote, sanitizeJson } from "../src/sanitize.ts";
+import { SseParser } from "../src/sse.ts";
 import type { Rows, VmRow } from "../src/rows.ts";
-import { changed, EMPTY } from "../src/site.ts";
+import { applyChanges, EMPTY } from "../src/site.ts";
 
 test("frames do not depend on the chunk boundaries of the stream", () => {
   const text = 'event: rows\ndata: {"a":1}\n\n: a comment\n\nevent: synced\ndata: 1\ndata: 2\n\nevent: rows\ndata: not yet';
-  const whole = new Frames().push(text);
+  const whole = new SseParser().push(text);
   assert.deepEqual(whole, [
     { event: "rows", data: '{"a":1}' },
     { event: "synced", data: "1\n2" },
   ]);
   for (let size = 1; size < 20; size += 1) {
-    const frames = new Frames();
+    const frames = new SseParser();
     const chunks = text.match(new RegExp(`[^]{1,${size}}`, "g")) ?? [];
     assert.deepEqual(
       chunks.flatMap((chunk) => frames.push(chunk)),
@@ -26,8 +26,8 @@ test("frames do not depend on the chunk boundaries of the stream", () => {
 test("a row replaces the row with the same id, and unchanged data keeps its identity", () => {
   const row = (id: string, name: string) => ({ id, name }) as VmRow;
   const rows = (seq: number, more: Partial<Rows>): Rows => ({ seq, at: 0, ...more });
-  const before = changed(EMPTY, [rows(1, { vms: [row("a", "old"), row("b", "b")] })]);
-  const after = changed(before, [rows(2, { vms: [row("a", "new")] }), rows(3, { gone: { vms: ["b"] } })]);
+  const before = applyChanges(EMPTY, [rows(1, { vms: [row("a", "old"), row("b", "b")] })]);
+  const after = applyChanges(before, [rows(2, { vms: [row("a", "new")] }), rows(3, { gone: { vms: ["b"] } })]);
   assert.deepEqual([...after.vms.values()], [row("a", "new")]);
   assert.equal(after.seq, 3);
   assert.equal(after.hosts, before.hosts);
@@ -35,11 +35,11 @@ test("a row replaces the row with the same id, and unchanged data keeps its iden
 });
 
 test("bidi and invisible characters are replaced", () => {
-  assert.equal(withoutTurning("safe\u202egnp.exe"), "safe\ufffdgnp.exe");
-  assert.equal(withoutTurning("한국어 büro"), "한국어 büro");
+  assert.equal(sanitizeJson("safe\u202egnp.exe"), "safe\ufffdgnp.exe");
+  assert.equal(sanitizeJson("한국어 büro"), "한국어 büro");
 });
 
 test("a name is quoted as one shell argument", () => {
-  assert.equal(shellWord("web-1.büro"), "web-1.büro");
-  assert.equal(shellWord("a'; rm b"), "'a'\\''; rm b'");
+  assert.equal(shellQuote("web-1.büro"), "web-1.büro");
+  assert.equal(shellQuote("a'; rm b"), "'a'\\''; rm b'");
 });

@@ -1,63 +1,63 @@
 // `/console/VM`: the guest's serial console.
 
-import { apply } from "../settings.ts";
-import { Bar } from "./bar.ts";
-import { button, make } from "./dom.ts";
-import { Line } from "./line.ts";
-import { leavable, vmOfPage } from "./page.ts";
+import { applySettings } from "../settings.ts";
+import { Toolbar } from "./toolbar.ts";
+import { button, createElement } from "./dom.ts";
+import { ConsoleConnection } from "./connection.ts";
+import { addEscapeKey, vmOfPage } from "./page.ts";
 import { Replay } from "./replay.ts";
 import { openTerminal } from "./terminal.ts";
-import { words } from "./words.ts";
+import { catalog } from "./i18n.ts";
 
 /** Hosts reject longer messages, which only a paste can produce. */
 const MESSAGE_MAX_BYTES = 16 << 10;
 const COPIED_MS = 1_500;
 
-apply();
-const place = make("main", { className: "place terminal-place", ariaLabel: words.terminal });
+applySettings();
+const place = createElement("main", { className: "place terminal-place", ariaLabel: catalog.terminal });
 document.body.append(place);
-const { terminal, resizeLetters } = await openTerminal(place, words.terminal);
+const { terminal, resizeLetters } = await openTerminal(place, catalog.terminal);
 
 let socket: WebSocket | null = null;
 let replay = new Replay();
-const line = new Line("console", vmOfPage(), (next) => {
+const line = new ConsoleConnection("console", vmOfPage(), (next) => {
   socket = next;
   replay = new Replay();
-  bar.setConnectedText(words.silent);
+  bar.setConnectedText(catalog.silent);
   let isFirst = true;
   next.addEventListener("message", ({ data }: MessageEvent<ArrayBuffer>) => {
     if (data.byteLength === 0) return;
     // The host replays earlier output. Keep the old text readable until the replay starts.
     if (isFirst) terminal.reset();
     isFirst = false;
-    replay.hear(data.byteLength, performance.now());
+    replay.record(data.byteLength, performance.now());
     terminal.write(new Uint8Array(data));
-    bar.setConnectedText(words.connected);
+    bar.setConnectedText(catalog.connected);
   });
 });
 
-const copy = button(words.copy, () => {
+const copy = button(catalog.copy, () => {
   const text = terminal.getSelection();
-  if (text === "") showStatus(words.nothingSelected);
-  else void navigator.clipboard.writeText(text).then(() => showStatus(words.copied));
+  if (text === "") showStatus(catalog.nothingSelected);
+  else void navigator.clipboard.writeText(text).then(() => showStatus(catalog.copied));
 });
 const resize = (by: number) => () => resizeLetters((terminal.options.fontSize ?? 0) + by);
-const smaller = Object.assign(button("A−", resize(-1)), { ariaLabel: words.smaller, title: words.smaller });
-const larger = Object.assign(button("A+", resize(1)), { ariaLabel: words.larger, title: words.larger });
+const smaller = Object.assign(button("A−", resize(-1)), { ariaLabel: catalog.smaller, title: catalog.smaller });
+const larger = Object.assign(button("A+", resize(1)), { ariaLabel: catalog.larger, title: catalog.larger });
 // Visible only when focused. Screen reader mode is opt-in because it breaks an input method of some phone keyboards.
-const readAloud = button(words.readAloud, () => {
+const screenReader = button(catalog.readAloud, () => {
   terminal.options.screenReaderMode = !terminal.options.screenReaderMode;
-  readAloud.ariaPressed = String(terminal.options.screenReaderMode);
+  screenReader.ariaPressed = String(terminal.options.screenReaderMode);
 });
-readAloud.className = "for-readers";
-readAloud.ariaPressed = "false";
-const bar = new Bar("console", line, [copy, smaller, larger, readAloud], words.silent);
+screenReader.className = "for-readers";
+screenReader.ariaPressed = "false";
+const bar = new Toolbar("console", line, [copy, smaller, larger, screenReader], catalog.silent);
 document.body.prepend(bar.element);
-leavable(place, copy);
+addEscapeKey(place, copy);
 
 function showStatus(text: string): void {
   copy.textContent = text;
-  setTimeout(() => (copy.textContent = words.copy), COPIED_MS);
+  setTimeout(() => (copy.textContent = catalog.copy), COPIED_MS);
 }
 
 function send(bytes: Uint8Array<ArrayBuffer>): void {
@@ -67,9 +67,9 @@ function send(bytes: Uint8Array<ArrayBuffer>): void {
 
 const encoder = new TextEncoder();
 terminal.onData((input) => {
-  if (!replay.isLateAnswer(input)) send(encoder.encode(input));
+  if (!replay.isLateResponse(input)) send(encoder.encode(input));
 });
 // Legacy mouse reports, which are binary data.
 terminal.onBinary((input) => send(Uint8Array.from(input, (letter) => letter.charCodeAt(0))));
 terminal.focus();
-void line.keep();
+void line.run();

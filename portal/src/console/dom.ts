@@ -1,6 +1,6 @@
 // DOM helpers for the console pages, which are too small to need a framework.
 
-export function make<K extends keyof HTMLElementTagNameMap>(
+export function createElement<K extends keyof HTMLElementTagNameMap>(
   tag: K,
   properties: Partial<HTMLElementTagNameMap[K]> = {},
   ...children: (Node | string)[]
@@ -11,5 +11,5 @@ export function make<K extends keyof HTMLElementTagNameMap>(
 }
 
 export function button(label: string, onclick: () => void): HTMLButtonElement {
-  return make("button", { type: "button", onclick }, label);
+  return createElement("button", { type: "button", onclick }, label);
 }

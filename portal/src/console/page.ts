@@ -12,7 +12,7 @@ export function vmOfPage(): string {
 }
 
 /** All keys go to the guest, including Tab. Ctrl+] releases the focus, as in `quorate vm console`. */
-export function leavable(place: HTMLElement, next: HTMLElement): void {
+export function addEscapeKey(place: HTMLElement, next: HTMLElement): void {
   const leave = (event: KeyboardEvent) => {
     if (!event.ctrlKey || event.code !== "BracketRight") return;
     event.preventDefault();

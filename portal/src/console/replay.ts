@@ -9,7 +9,7 @@ const PAUSE_MS = 250;
  * Automatic terminal responses: cursor position, device attributes, modes and colors. Shifted function keys produce
  * similar sequences.
  */
-const ANSWER = /^\x1b(?:\[[?>=]?[\d;]*\$?[Rcnyt]|P|\])/;
+const TERMINAL_RESPONSE = /^\x1b(?:\[[?>=]?[\d;]*\$?[Rcnyt]|P|\])/;
 
 /** The replay state of one connection. Times are in milliseconds from an arbitrary origin. */
 export class Replay {
@@ -18,7 +18,7 @@ export class Replay {
   private isOver = false;
 
   /** Records received output. The history arrives in a single burst. */
-  hear(bytes: number, now: number): void {
+  record(bytes: number, now: number): void {
     this.isOver ||= this.received > 0 && now - this.heard > PAUSE_MS;
     this.received += bytes;
     this.isOver ||= this.received > KEPT_BYTES;
@@ -26,7 +26,7 @@ export class Replay {
   }
 
   /** Whether this input is the terminal's response to a replayed query. */
-  isLateAnswer(input: string): boolean {
-    return !this.isOver && ANSWER.test(input);
+  isLateResponse(input: string): boolean {
+    return !this.isOver && TERMINAL_RESPONSE.test(input);
   }
 }

@@ -1,20 +1,20 @@
 // `/screen/VM`: the guest's graphical (VNC) console, with keyboard and pointer input.
 
 import RFB from "@novnc/novnc";
-import { apply } from "../settings.ts";
-import { Bar } from "./bar.ts";
-import { button, make } from "./dom.ts";
-import { Line } from "./line.ts";
-import { leavable, vmOfPage } from "./page.ts";
-import { typist } from "./typist.ts";
-import { words } from "./words.ts";
+import { applySettings } from "../settings.ts";
+import { Toolbar } from "./toolbar.ts";
+import { button, createElement } from "./dom.ts";
+import { ConsoleConnection } from "./connection.ts";
+import { addEscapeKey, vmOfPage } from "./page.ts";
+import { typeTextControl } from "./type-text.ts";
+import { catalog } from "./i18n.ts";
 
-apply();
-const place = make("main", { className: "place", ariaLabel: words.screen });
+applySettings();
+const place = createElement("main", { className: "place", ariaLabel: catalog.screen });
 let rfb: RFB | null = null;
 let isFitted = true;
 
-const line = new Line("screen", vmOfPage(), (socket) => {
+const line = new ConsoleConnection("screen", vmOfPage(), (socket) => {
   // An unresponsive host leaves the previous connection open.
   rfb?.disconnect();
   const next = new RFB(place, socket);
@@ -30,19 +30,19 @@ const line = new Line("screen", vmOfPage(), (socket) => {
   rfb = next;
 });
 
-const fit = button(words.fit, () => {
+const fit = button(catalog.fit, () => {
   isFitted = !isFitted;
   fit.ariaPressed = String(isFitted);
   if (rfb) rfb.scaleViewport = isFitted;
 });
 fit.ariaPressed = "true";
-const typing = typist((key) => rfb?.sendKey(key));
-const ctrlAltDel = button(words.ctrlAltDel, () => rfb?.sendCtrlAltDel());
-const fullScreen = button(words.fullScreen, () => void place.requestFullscreen());
+const typing = typeTextControl((key) => rfb?.sendKey(key));
+const ctrlAltDel = button(catalog.ctrlAltDel, () => rfb?.sendCtrlAltDel());
+const fullScreen = button(catalog.fullScreen, () => void place.requestFullscreen());
 // Phones may not support full-screen mode.
 fullScreen.hidden = !document.fullscreenEnabled;
 
-const bar = new Bar("screen", line, [ctrlAltDel, typing.button, fit, fullScreen]);
+const bar = new Toolbar("screen", line, [ctrlAltDel, typing.button, fit, fullScreen]);
 document.body.append(bar.element, typing.form, place);
-leavable(place, ctrlAltDel);
-void line.keep();
+addEscapeKey(place, ctrlAltDel);
+void line.run();

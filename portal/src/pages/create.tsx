@@ -5,24 +5,24 @@ import { type SubmitEvent, useState } from "react";
 import { useLocation } from "wouter";
 import { item, write } from "../api.ts";
 import { useSpareDisks } from "../disks.ts";
-import { vmRequest } from "../doing/actions.ts";
-import { act, done } from "../doing/deeds.ts";
-import { createRequest, type Draft, EMPTY, FIELDS, like } from "../doing/draft.ts";
-import { fieldOf, useDryRun } from "../doing/outlook.tsx";
-import { Choice, Field } from "../parts/field.tsx";
-import { Page } from "../parts/page.tsx";
-import { Refused } from "../parts/refused.tsx";
+import { vmRequest } from "../actions/actions.ts";
+import { runAction, lastCompletedAction } from "../actions/run-action.ts";
+import { createRequest, type Draft, EMPTY, FIELDS, copySettings } from "../actions/draft.ts";
+import { fieldOf, useDryRun } from "../actions/dry-run.tsx";
+import { Choice, Field } from "../components/field.tsx";
+import { Page } from "../components/page.tsx";
+import { RequestError } from "../components/request-error.tsx";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import type { VmView } from "../views.ts";
-import { useWords } from "../words/index.ts";
+import { useCatalog } from "../i18n/index.ts";
 
 /** A longer list is not practical to choose from. */
 const MODELS_MAX = 200;
 
 export function CreatePage() {
-  const words = useWords();
+  const catalog = useCatalog();
   const [, go] = useLocation();
   const [draft, setDraft] = useState<Draft>(EMPTY);
   const [model, setModel] = useState("");
@@ -46,15 +46,15 @@ export function CreatePage() {
   };
   const copy = (id: string) => {
     setModel(id);
-    if (id) item<VmView>(`/v1/vms/${id}`).then((view) => setDraft((before) => like(before, view)), setRefusal);
+    if (id) item<VmView>(`/v1/vms/${id}`).then((view) => setDraft((before) => copySettings(before, view)), setRefusal);
   };
   const create = async () => {
     if (!writeRequest) return;
     const { id } = await write(writeRequest);
-    done.set(words.doing.did(words.doing.create, draft.name));
+    lastCompletedAction.set(catalog.actions.did(catalog.actions.create, draft.name));
     go(`/vms/${encodeURIComponent(draft.name.trim())}`);
     if (id !== null && draft.runs === "now")
-      await act(`vm/${id}`, words.doing.did(words.doing.vm.start, draft.name), vmRequest(id, "start"));
+      await runAction(`vm/${id}`, catalog.actions.did(catalog.actions.vm.start, draft.name), vmRequest(id, "start"));
   };
   const send = (event: SubmitEvent) => {
     event.preventDefault();
@@ -64,12 +64,12 @@ export function CreatePage() {
       .catch((error: unknown) => setRefusal(error as Error))
       .finally(() => setBusy(false));
   };
-  const texts = words.doing.form;
+  const texts = catalog.actions.form;
   const models = [...vms.values()].sort((a, b) => byName(a.name, b.name)).slice(0, MODELS_MAX);
   return (
-    <Page title={words.doing.newVm}>
+    <Page title={catalog.actions.newVm}>
       <form className="panel create" onSubmit={send} noValidate>
-        <Field label={words.columns.name} {...typed("name")} isRequired autoFocus />
+        <Field label={catalog.columns.name} {...typed("name")} isRequired autoFocus />
         {models.length > 0 && (
           <Choice
             label={texts.like}
@@ -86,8 +86,8 @@ export function CreatePage() {
           placeholder="/var/lib/quorate/images/web1.qcow2"
         />
         <div className="side-by-side">
-          <Field label={words.columns.memory} type="number" unit="GiB" {...typed("memoryGib")} />
-          <Field label={words.columns.vcpus} type="number" {...typed("vcpus")} />
+          <Field label={catalog.columns.memory} type="number" unit="GiB" {...typed("memoryGib")} />
+          <Field label={catalog.columns.vcpus} type="number" {...typed("vcpus")} />
           <Field label={texts.bridge} {...typed("bridge")} placeholder="br0" />
         </div>
         <Choice
@@ -110,7 +110,7 @@ export function CreatePage() {
           <Field label={texts.iso} {...typed("iso")} means={texts.isoMeans} />
           <div className="side-by-side">
             <Choice
-              label={words.boots}
+              label={catalog.boots}
               value={draft.firmware}
               change={(firmware) => change({ firmware })}
               of={[
@@ -119,7 +119,7 @@ export function CreatePage() {
               ]}
             />
             <Choice
-              label={words.system}
+              label={catalog.system}
               value={draft.os}
               change={(os) => change({ os })}
               of={[
@@ -129,13 +129,13 @@ export function CreatePage() {
             />
           </div>
         </details>
-        {error && field === undefined && <Refused error={error} />}
+        {error && field === undefined && <RequestError error={error} />}
         <p className="buttons">
           <Button type="submit" isLoading={isBusy} isAriaDisabled={isBusy || !writeRequest}>
-            {draft.runs === "later" ? words.doing.create : texts.createAndStart}
+            {draft.runs === "later" ? catalog.actions.create : texts.createAndStart}
           </Button>
           <Button variant="link" onClick={() => go("/vms")}>
-            {words.doing.cancel}
+            {catalog.actions.cancel}
           </Button>
         </p>
       </form>

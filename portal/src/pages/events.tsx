@@ -7,13 +7,13 @@ import { useState } from "react";
 import { Link, useSearchParams } from "wouter";
 import { matches, severityOf } from "../event-filter.ts";
 import { isUserCommand, useLog } from "../events.ts";
-import { SEARCH_ID } from "../frame/keys.ts";
-import { Log } from "../parts/log.tsx";
-import { Page } from "../parts/page.tsx";
-import { Refused } from "../parts/refused.tsx";
+import { SEARCH_ID } from "../shell/shortcuts.ts";
+import { Log } from "../components/log.tsx";
+import { Page } from "../components/page.tsx";
+import { RequestError } from "../components/request-error.tsx";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
-import { useWords } from "../words/index.ts";
+import { useCatalog } from "../i18n/index.ts";
 
 export function EventsPage() {
   const user = useSearchParams()[0].get("by");
@@ -22,7 +22,7 @@ export function EventsPage() {
 
 /** With `user`, shows all retained actions of that user. */
 function Events({ user }: { user: string | null }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const { commands, hasMore, error, older } = useLog(user ? `user/${user}` : undefined, "actor");
   const [onlyPeople, setOnlyPeople] = useState(false);
   const [onlyProblems, setOnlyProblems] = useState(false);
@@ -37,32 +37,37 @@ function Events({ user }: { user: string | null }) {
       (!onlyPeople || isUserCommand(command)) && (!onlyProblems || severityOf(command) !== "normal") && matches(command, query, nameOf),
   );
   const filter = (
-    <ToggleGroup aria-label={words.whose} isCompact>
-      <ToggleGroupItem text={words.everybody} isSelected={!onlyPeople} onChange={() => setOnlyPeople(false)} />
-      <ToggleGroupItem text={words.onlyPeople} isSelected={onlyPeople} onChange={() => setOnlyPeople(true)} />
+    <ToggleGroup aria-label={catalog.whose} isCompact>
+      <ToggleGroupItem text={catalog.allSources} isSelected={!onlyPeople} onChange={() => setOnlyPeople(false)} />
+      <ToggleGroupItem text={catalog.onlyUsers} isSelected={onlyPeople} onChange={() => setOnlyPeople(true)} />
     </ToggleGroup>
   );
   return (
-    <Page title={user ? words.people.eventsOf(user) : words.events} actions={user ? <Link href="/events">{words.allEvents}</Link> : filter}>
-      {error && <Refused error={error} />}
+    <Page
+      title={user ? catalog.users.eventsOf(user) : catalog.events}
+      actions={user ? <Link href="/events">{catalog.allEvents}</Link> : filter}
+    >
+      {error && <RequestError error={error} />}
       <div className="search">
         <SearchInput
           searchInputId={SEARCH_ID}
-          aria-label={words.searchEvents}
-          placeholder={words.searchEvents}
+          aria-label={catalog.searchEvents}
+          placeholder={catalog.searchEvents}
           value={query}
           onChange={(_, value) => setQuery(value)}
           onClear={() => setQuery("")}
-          resetButtonLabel={words.clear}
+          resetButtonLabel={catalog.clear}
         />
-        <ToggleGroup aria-label={words.severity.title} isCompact>
-          <ToggleGroupItem text={words.severity.problems} isSelected={onlyProblems} onChange={() => setOnlyProblems(!onlyProblems)} />
+        <ToggleGroup aria-label={catalog.severity.title} isCompact>
+          <ToggleGroupItem text={catalog.severity.problems} isSelected={onlyProblems} onChange={() => setOnlyProblems(!onlyProblems)} />
         </ToggleGroup>
       </div>
-      <div className="panel">{query && shown?.length === 0 ? <p className="aside">{words.nothingFound}</p> : <Log commands={shown} />}</div>
+      <div className="panel">
+        {query && shown?.length === 0 ? <p className="aside">{catalog.nothingFound}</p> : <Log commands={shown} />}
+      </div>
       {hasMore && (
         <Button variant="secondary" size="sm" onClick={older}>
-          {words.older}
+          {catalog.older}
         </Button>
       )}
     </Page>

@@ -5,41 +5,41 @@ import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/es
 import { Fragment } from "react";
 import { Link, useLocation } from "wouter";
 import { useFormat } from "../format.ts";
-import { AddHost } from "../doing/add-host.tsx";
-import { moment } from "../moment.ts";
-import { useArrows } from "../parts/arrows.ts";
-import { Empty } from "../parts/empty.tsx";
-import { HostMessage } from "../parts/message.tsx";
-import { Meter } from "../parts/meter.tsx";
-import { Page } from "../parts/page.tsx";
-import { HostState } from "../parts/status.tsx";
+import { AddHost } from "../actions/add-host.tsx";
+import { pointInTime } from "../point-in-time.ts";
+import { useArrowKeys } from "../components/arrow-keys.ts";
+import { Empty } from "../components/empty.tsx";
+import { HostMessage } from "../components/message.tsx";
+import { Meter } from "../components/meter.tsx";
+import { Page } from "../components/page.tsx";
+import { HostState } from "../components/status.tsx";
 import type { HostRow } from "../rows.ts";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
-import { useWords, type Words } from "../words/index.ts";
+import { useCatalog, type Catalog } from "../i18n/index.ts";
 
 const COLUMNS = 7;
 
 export function HostsPage() {
-  const words = useWords();
+  const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
   const sorted = domainsOf(hosts.values());
-  const arrows = useArrows();
+  const arrows = useArrowKeys();
   return (
-    <Page title={words.hosts} actions={<Actions />}>
-      {hosts.size === 1 && <Empty title={words.oneHost} text={words.secondHost} command="quorate token create --ttl 3h" />}
+    <Page title={catalog.hosts} actions={<Actions />}>
+      {hosts.size === 1 && <Empty title={catalog.oneHost} text={catalog.secondHost} command="quorate token create --ttl 3h" />}
       <div onKeyDown={arrows}>
-        <Table variant="compact" aria-label={words.hosts} className="rows by-domain" gridBreakPoint="">
+        <Table variant="compact" aria-label={catalog.hosts} className="rows by-domain" gridBreakPoint="">
           <Thead>
             <Tr>
-              <Th className="col-name">{words.columns.name}</Th>
-              <Th className="col-status">{words.columns.status}</Th>
-              <Th className="col-vms number">{words.vms}</Th>
-              <Th className="col-taken number">{words.columns.vcpus}</Th>
-              <Th className="col-room">{words.columns.memory}</Th>
-              <Th className="col-address">{words.columns.address}</Th>
-              <Th className="col-duties">{words.duties}</Th>
+              <Th className="col-name">{catalog.columns.name}</Th>
+              <Th className="col-status">{catalog.columns.status}</Th>
+              <Th className="col-vms number">{catalog.vms}</Th>
+              <Th className="col-taken number">{catalog.columns.vcpus}</Th>
+              <Th className="col-room">{catalog.columns.memory}</Th>
+              <Th className="col-address">{catalog.columns.address}</Th>
+              <Th className="col-duties">{catalog.duties}</Th>
             </Tr>
           </Thead>
           {sorted.map(([domain, rows]) => (
@@ -47,7 +47,7 @@ export function HostsPage() {
               {sorted.length > 1 && (
                 <Tr className="group">
                   <Th colSpan={COLUMNS} scope="rowgroup">
-                    {domain === "" ? words.noDomain : domain}
+                    {domain === "" ? catalog.noDomain : domain}
                   </Th>
                 </Tr>
               )}
@@ -63,13 +63,13 @@ export function HostsPage() {
 }
 
 function Actions() {
-  const words = useWords();
+  const catalog = useCatalog();
   const [, go] = useLocation();
-  if (moment !== null) return null;
+  if (pointInTime !== null) return null;
   return (
     <>
       <Button variant="secondary" size="sm" onClick={() => go("/rehearse")}>
-        {words.rehearse.title}
+        {catalog.simulate.title}
       </Button>
       <AddHost />
     </>
@@ -86,34 +86,34 @@ export function domainsOf(hosts: Iterable<HostRow>): [domain: string, hosts: Hos
 }
 
 function Row({ host }: { host: HostRow }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const format = useFormat();
-  const memory = words.usedOf(...format.mibOf(host.used_memory_mib, host.memory_mib));
+  const memory = catalog.usedOf(...format.mibOf(host.used_memory_mib, host.memory_mib));
   return (
     <Fragment>
       <Tr className={host.notice ? "noticed" : ""}>
-        <Td tooltip={null} className="col-name" dataLabel={words.columns.name}>
+        <Td tooltip={null} className="col-name" dataLabel={catalog.columns.name}>
           <Link href={`/hosts/${encodeURIComponent(host.name)}`}>{host.name}</Link>
         </Td>
-        <Td tooltip={null} className="col-status" dataLabel={words.columns.status}>
+        <Td tooltip={null} className="col-status" dataLabel={catalog.columns.status}>
           <HostState status={host.status} />
-          {host.busy && <span className="progress">{words.busy}</span>}
+          {host.busy && <span className="progress">{catalog.busy}</span>}
         </Td>
-        <Td tooltip={null} className="col-vms number" dataLabel={words.vms} data-unit={words.units.vms(host.vms)}>
+        <Td tooltip={null} className="col-vms number" dataLabel={catalog.vms} data-unit={catalog.units.vms(host.vms)}>
           {format.number(host.vms)}
         </Td>
-        <Td tooltip={null} className="col-taken number" dataLabel={words.columns.vcpus} data-unit={words.units.vcpus(host.vcpus)}>
-          {words.usedOf(format.number(host.used_vcpus), format.number(host.vcpus))}
+        <Td tooltip={null} className="col-taken number" dataLabel={catalog.columns.vcpus} data-unit={catalog.units.vcpus(host.vcpus)}>
+          {catalog.usedOf(format.number(host.used_vcpus), format.number(host.vcpus))}
         </Td>
-        <Td tooltip={null} className="col-room" dataLabel={words.columns.memory}>
-          <Meter used={host.used_memory_mib} all={host.memory_mib} label={words.columns.memory} />
+        <Td tooltip={null} className="col-room" dataLabel={catalog.columns.memory}>
+          <Meter used={host.used_memory_mib} all={host.memory_mib} label={catalog.columns.memory} />
           <span>{memory}</span>
         </Td>
-        <Td tooltip={null} className="col-address" dataLabel={words.columns.address}>
+        <Td tooltip={null} className="col-address" dataLabel={catalog.columns.address}>
           {host.address}
         </Td>
-        <Td tooltip={null} className="col-duties" dataLabel={words.duties}>
-          {dutiesOf(host, words).join(", ")}
+        <Td tooltip={null} className="col-duties" dataLabel={catalog.duties}>
+          {clusterRolesOf(host, catalog).join(", ")}
         </Td>
       </Tr>
       {host.notice && (
@@ -128,6 +128,8 @@ function Row({ host }: { host: HostRow }) {
 }
 
 /** The host's roles in the cluster. */
-export function dutiesOf(host: HostRow, words: Words): string[] {
-  return [host.leads && words.leads, host.votes && !host.leads && words.votes, host.spm && words.spm].filter((duty) => duty !== false);
+export function clusterRolesOf(host: HostRow, catalog: Catalog): string[] {
+  return [host.leads && catalog.leads, host.votes && !host.leads && catalog.votes, host.spm && catalog.spm].filter(
+    (duty) => duty !== false,
+  );
 }

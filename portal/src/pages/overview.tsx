@@ -2,43 +2,43 @@
 
 import { useMemo } from "react";
 import { Link } from "wouter";
-import { VmMenu } from "../doing/vm-actions.tsx";
+import { VmMenu } from "../actions/vm-actions.tsx";
 import { isUserCommand, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
-import { moment } from "../moment.ts";
-import { Empty } from "../parts/empty.tsx";
-import { Log } from "../parts/log.tsx";
-import { HostMessage } from "../parts/message.tsx";
-import { Meter } from "../parts/meter.tsx";
-import { Page, Section } from "../parts/page.tsx";
-import { Shape, toneOf, VmState } from "../parts/status.tsx";
+import { pointInTime } from "../point-in-time.ts";
+import { Empty } from "../components/empty.tsx";
+import { Log } from "../components/log.tsx";
+import { HostMessage } from "../components/message.tsx";
+import { Meter } from "../components/meter.tsx";
+import { Page, Section } from "../components/page.tsx";
+import { StatusIcon, toneOf, VmState } from "../components/status.tsx";
 import type { HostRow, VmRow } from "../rows.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
-import { useWords } from "../words/index.ts";
+import { useCatalog } from "../i18n/index.ts";
 
-const UNDER_WAY_SHOWN = 8;
+const TASKS_SHOWN = 8;
 const HOSTS_SHOWN = 8;
 const EVENTS_SHOWN = 8;
 
 export function Overview() {
-  const words = useWords();
+  const catalog = useCatalog();
   const { alarms, hosts, vms } = useSignal(site);
   const underWay = useMemo(() => [...vms.values()].filter(({ status }) => toneOf(status) === "busy"), [vms]);
   return (
     <Page
-      title={words.overview}
+      title={catalog.overview}
       lead={
-        moment === null && (
+        pointInTime === null && (
           <span className="state">
-            <Shape tone={alarms.length > 0 ? "bad" : "good"} />
-            <span>{alarms.length > 0 ? words.alarms(alarms.length) : words.allWell}</span>
+            <StatusIcon tone={alarms.length > 0 ? "bad" : "good"} />
+            <span>{alarms.length > 0 ? catalog.alarms(alarms.length) : catalog.noAlerts}</span>
           </span>
         )
       }
     >
       {alarms.length > 0 && (
-        <ul className="alarms" aria-label={words.alarms(alarms.length)}>
+        <ul className="alarms" aria-label={catalog.alarms(alarms.length)}>
           {alarms.map(({ id, message }) => (
             <li key={id}>
               <HostMessage message={message} />
@@ -49,12 +49,12 @@ export function Overview() {
       <Figures hosts={[...hosts.values()]} vms={[...vms.values()]} />
       <div className="columns">
         <div>
-          {vms.size === 0 && <Empty title={words.noVms} text={words.firstVm} command={words.firstVmCommand} />}
-          {underWay.length > 0 && <UnderWay vms={underWay} />}
-          <Latest />
+          {vms.size === 0 && <Empty title={catalog.noVms} text={catalog.firstVm} command={catalog.firstVmCommand} />}
+          {underWay.length > 0 && <RunningTasks vms={underWay} />}
+          <RecentEvents />
         </div>
         <div>
-          <Rooms hosts={[...hosts.values()]} />
+          <MemoryByHost hosts={[...hosts.values()]} />
         </div>
       </div>
     </Page>
@@ -62,17 +62,17 @@ export function Overview() {
 }
 
 function Figures({ hosts, vms }: { hosts: HostRow[]; vms: VmRow[] }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const format = useFormat();
   const sum = (of: (host: HostRow) => number) => hosts.reduce((all, host) => all + of(host), 0);
   const up = { hosts: hosts.filter(({ status }) => status === "Up").length, vms: vms.filter(({ status }) => status === "Up").length };
   const figures = [
-    { to: "/hosts", name: words.hostsUp, text: words.usedOf(format.number(up.hosts), format.number(hosts.length)) },
-    { to: "/vms?q=status:up", name: words.vmsUp, text: words.usedOf(format.number(up.vms), format.number(vms.length)) },
+    { to: "/hosts", name: catalog.hostsUp, text: catalog.usedOf(format.number(up.hosts), format.number(hosts.length)) },
+    { to: "/vms?q=status:up", name: catalog.vmsUp, text: catalog.usedOf(format.number(up.vms), format.number(vms.length)) },
     {
       to: "/hosts",
-      name: words.memoryTaken,
-      text: words.usedOf(
+      name: catalog.memoryTaken,
+      text: catalog.usedOf(
         ...format.mibOf(
           sum((host) => host.used_memory_mib),
           sum((host) => host.memory_mib),
@@ -81,8 +81,8 @@ function Figures({ hosts, vms }: { hosts: HostRow[]; vms: VmRow[] }) {
     },
     {
       to: "/hosts",
-      name: words.vcpusTaken,
-      text: words.usedOf(format.number(sum((host) => host.used_vcpus)), words.threads(sum((host) => host.vcpus))),
+      name: catalog.vcpusTaken,
+      text: catalog.usedOf(format.number(sum((host) => host.used_vcpus)), catalog.threads(sum((host) => host.vcpus))),
     },
   ];
   return (
@@ -99,43 +99,43 @@ function Figures({ hosts, vms }: { hosts: HostRow[]; vms: VmRow[] }) {
   );
 }
 
-function UnderWay({ vms }: { vms: VmRow[] }) {
-  const words = useWords();
+function RunningTasks({ vms }: { vms: VmRow[] }) {
+  const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
   return (
-    <Section title={words.underWay}>
+    <Section title={catalog.runningTasks}>
       <ul className="lines">
-        {vms.slice(0, UNDER_WAY_SHOWN).map((vm) => (
+        {vms.slice(0, TASKS_SHOWN).map((vm) => (
           <li key={vm.id}>
             <Link href={`/vms/${encodeURIComponent(vm.name)}`}>{vm.name}</Link>
             <VmState status={vm.status} />
-            <span>{vm.progress && words.towards(hosts.get(vm.progress.to)?.name ?? "", vm.progress.percent)}</span>
+            <span>{vm.progress && catalog.towards(hosts.get(vm.progress.to)?.name ?? "", vm.progress.percent)}</span>
             <VmMenu row={vm} />
           </li>
         ))}
       </ul>
-      {vms.length > UNDER_WAY_SHOWN && <p className="aside">{words.more(vms.length - UNDER_WAY_SHOWN)}</p>}
+      {vms.length > TASKS_SHOWN && <p className="aside">{catalog.more(vms.length - TASKS_SHOWN)}</p>}
     </Section>
   );
 }
 
 /** Host capacity, fullest host first. */
-function Rooms({ hosts }: { hosts: HostRow[] }) {
-  const words = useWords();
+function MemoryByHost({ hosts }: { hosts: HostRow[] }) {
+  const catalog = useCatalog();
   const format = useFormat();
   const taken = ({ used_memory_mib, memory_mib }: HostRow) => used_memory_mib / Math.max(1, memory_mib);
   const fullest = hosts.sort((a, b) => taken(b) - taken(a)).slice(0, HOSTS_SHOWN);
   return (
     <Section
-      title={words.memoryByHost}
-      beside={hosts.length > HOSTS_SHOWN && <Link href="/hosts">{words.more(hosts.length - HOSTS_SHOWN)}</Link>}
+      title={catalog.memoryByHost}
+      beside={hosts.length > HOSTS_SHOWN && <Link href="/hosts">{catalog.more(hosts.length - HOSTS_SHOWN)}</Link>}
     >
       <ul className="rooms">
         {fullest.map((host) => (
           <li key={host.id}>
             <Link href={`/hosts/${encodeURIComponent(host.name)}`}>{host.name}</Link>
-            <Meter used={host.used_memory_mib} all={host.memory_mib} label={words.columns.memory} />
-            <span>{words.free(format.mib(host.memory_mib - host.used_memory_mib))}</span>
+            <Meter used={host.used_memory_mib} all={host.memory_mib} label={catalog.columns.memory} />
+            <span>{catalog.free(format.mib(host.memory_mib - host.used_memory_mib))}</span>
           </li>
         ))}
       </ul>
@@ -143,11 +143,11 @@ function Rooms({ hosts }: { hosts: HostRow[] }) {
   );
 }
 
-function Latest() {
-  const words = useWords();
+function RecentEvents() {
+  const catalog = useCatalog();
   const { commands } = useLog();
   return (
-    <Section title={words.latest} beside={<Link href="/events">{words.allEvents}</Link>}>
+    <Section title={catalog.latest} beside={<Link href="/events">{catalog.allEvents}</Link>}>
       <Log commands={commands?.filter(isUserCommand).slice(0, EVENTS_SHOWN)} />
     </Section>
   );

@@ -3,53 +3,53 @@
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Form } from "@patternfly/react-core/dist/esm/components/Form";
 import { type ReactNode, type SyntheticEvent, useEffect, useState } from "react";
-import { type Session, session, type Ways } from "../api.ts";
-import { Logo } from "../frame/masthead.tsx";
-import { leaveFor } from "../oidc.ts";
-import { Command } from "../parts/command.tsx";
-import { Choice, Field } from "../parts/field.tsx";
-import { Refused } from "../parts/refused.tsx";
-import { LOCAL } from "../people.ts";
-import { signIn, stayOut } from "../session.ts";
-import { choose, LANGUAGES, settings } from "../settings.ts";
+import { type Session, session, type SignInMethods } from "../api.ts";
+import { Logo } from "../shell/masthead.tsx";
+import { redirectToProvider } from "../oidc.ts";
+import { Command } from "../components/command.tsx";
+import { Choice, Field } from "../components/field.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { LOCAL } from "../users.ts";
+import { signIn, setSignedOut } from "../session.ts";
+import { updateSettings, LANGUAGES, settings } from "../settings.ts";
 import { useSignal } from "../signal.ts";
-import { useWords } from "../words/index.ts";
+import { useCatalog } from "../i18n/index.ts";
 
 export function SignIn({ error, hasEnded }: { error: Error | null; hasEnded: boolean }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const other = useSignal(settings, (it) => (it.language === "en" ? "ko" : "en"));
-  const [ways, setWays] = useState<Ways | null>(null);
-  useEffect(() => void session.ways().then(setWays, () => setWays({ password: [], oidc: [] })), []);
+  const [ways, setWays] = useState<SignInMethods | null>(null);
+  useEffect(() => void session.signInMethods().then(setWays, () => setWays({ password: [], oidc: [] })), []);
   useEffect(() => {
-    document.title = `${words.signIn} · Quorate`;
-  }, [words]);
+    document.title = `${catalog.signIn} · Quorate`;
+  }, [catalog]);
   if (!ways) return null;
   return (
     <main className="sign-in">
       <Logo />
       <h1>Quorate</h1>
-      {hasEnded && <p role="status">{words.sessionEnded}</p>}
-      {error && <Refused error={error} />}
+      {hasEnded && <p role="status">{catalog.sessionEnded}</p>}
+      {error && <RequestError error={error} />}
       {ways.password.length > 0 && <ByPassword directories={ways.password} />}
       {ways.oidc.map((name) => (
         <Button
           key={name}
           variant={ways.password.length > 0 ? "secondary" : "primary"}
           isBlock
-          onClick={() => void leaveFor(name).catch(stayOut)}
+          onClick={() => void redirectToProvider(name).catch(setSignedOut)}
         >
-          {words.people.signInWith(name)}
+          {catalog.users.signInWith(name)}
         </Button>
       ))}
       {ways.password.length + ways.oidc.length === 0 ? (
         <ByToken />
       ) : (
         <details>
-          <summary>{words.people.otherWays}</summary>
+          <summary>{catalog.users.otherMethods}</summary>
           <ByToken />
         </details>
       )}
-      <Button variant="link" isInline lang={other} onClick={() => choose({ language: other })}>
+      <Button variant="link" isInline lang={other} onClick={() => updateSettings({ language: other })}>
         {LANGUAGES[other]}
       </Button>
     </main>
@@ -57,7 +57,7 @@ export function SignIn({ error, hasEnded }: { error: Error | null; hasEnded: boo
 }
 
 function ByPassword({ directories }: { directories: string[] }) {
-  const texts = useWords().people;
+  const texts = useCatalog().users;
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
   const [chosen, setChosen] = useState(directories[0] ?? LOCAL);
@@ -74,22 +74,22 @@ function ByPassword({ directories }: { directories: string[] }) {
 }
 
 function ByToken() {
-  const words = useWords();
+  const catalog = useCatalog();
   const [secret, setSecret] = useState("");
   return (
     <div className="by-token">
-      <p>{words.signInHow}</p>
+      <p>{catalog.signInHow}</p>
       <Command line="quorate web" />
-      <p>{words.signInLink}</p>
+      <p>{catalog.signInLink}</p>
       <Attempt authenticate={() => session.begin(secret)}>
-        <Field label={words.token} type="password" value={secret} change={setSecret} means={words.tokenMeans} />
+        <Field label={catalog.token} type="password" value={secret} change={setSecret} means={catalog.tokenMeans} />
       </Attempt>
     </div>
   );
 }
 
 function Attempt({ authenticate, children }: { authenticate: () => Promise<Session>; children: ReactNode }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const [isSubmitting, setSubmitting] = useState(false);
   const submit = (event: SyntheticEvent) => {
     event.preventDefault();
@@ -101,7 +101,7 @@ function Attempt({ authenticate, children }: { authenticate: () => Promise<Sessi
     <Form onSubmit={submit}>
       {children}
       <Button type="submit" isLoading={isSubmitting}>
-        {words.signIn}
+        {catalog.signIn}
       </Button>
     </Form>
   );

@@ -1,16 +1,16 @@
 // The Storage page.
 
-import { Page } from "../parts/page.tsx";
-import { useWords } from "../words/index.ts";
+import { Page } from "../components/page.tsx";
+import { useCatalog } from "../i18n/index.ts";
 import { Disks } from "../storage/disks.tsx";
 import { Domains } from "../storage/domains.tsx";
 import { Jobs } from "../storage/jobs.tsx";
 import { Templates } from "../storage/templates.tsx";
 
 export function StoragePage() {
-  const words = useWords();
+  const catalog = useCatalog();
   return (
-    <Page title={words.storage.title}>
+    <Page title={catalog.storage.title}>
       <div className="columns">
         <div>
           <Domains />

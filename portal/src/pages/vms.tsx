@@ -3,27 +3,27 @@
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import { useCallback, useDeferredValue, useMemo, useState } from "react";
 import { useLocation, useSearchParams } from "wouter";
-import { Bulk } from "../doing/bulk.tsx";
-import { DoButton } from "../doing/do-button.tsx";
+import { Bulk } from "../actions/bulk.tsx";
+import { ActionButton } from "../actions/action-button.tsx";
 import { useFormat } from "../format.ts";
-import { moment } from "../moment.ts";
-import { SEARCH_ID } from "../frame/keys.ts";
-import { Empty } from "../parts/empty.tsx";
-import { Page } from "../parts/page.tsx";
-import { VmTable } from "../parts/vm-table.tsx";
+import { pointInTime } from "../point-in-time.ts";
+import { SEARCH_ID } from "../shell/shortcuts.ts";
+import { Empty } from "../components/empty.tsx";
+import { Page } from "../components/page.tsx";
+import { VmTable } from "../components/vm-table.tsx";
 import { VM_STATUSES, type VmRow, type VmStatus } from "../rows.ts";
 import { COLUMNS, find, orderOf, type Sorting } from "../search.ts";
 import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import type { Site } from "../site.ts";
 import { site } from "../stream.ts";
-import { useWords } from "../words/index.ts";
+import { useCatalog } from "../i18n/index.ts";
 
 const SHOWN = 100;
 const NONE: ReadonlySet<string> = new Set();
 
 export function VmsPage() {
-  const words = useWords();
+  const catalog = useCatalog();
   const format = useFormat();
   const { vms, hosts } = useSignal(site);
   const [address, setAddress] = useSearchParams();
@@ -41,9 +41,9 @@ export function VmsPage() {
     );
   const deferredQuery = useDeferredValue(query);
   const found = useMemo(() => {
-    const names = { hosts, status: ({ status }: VmRow) => words.vmStatus[status] };
+    const names = { hosts, status: ({ status }: VmRow) => catalog.vmStatus[status] };
     return find(vms.values(), deferredQuery, names, orderOf(sorting, hosts), SHOWN);
-  }, [vms, hosts, deferredQuery, sorting, words]);
+  }, [vms, hosts, deferredQuery, sorting, catalog]);
   const create = <CreateButton />;
   const [chosen, setChosen] = useState<ReadonlySet<string>>(NONE);
   const choose = useCallback((ids: readonly string[], isChosen: boolean) => {
@@ -58,59 +58,59 @@ export function VmsPage() {
   }, []);
   if (vms.size === 0) {
     return (
-      <Page title={words.vms} actions={create}>
-        <Empty title={words.noVms} text={words.firstVm} command={words.firstVmCommand} />
+      <Page title={catalog.vms} actions={create}>
+        <Empty title={catalog.noVms} text={catalog.firstVm} command={catalog.firstVmCommand} />
       </Page>
     );
   }
   return (
-    <Page title={words.vms} actions={create}>
+    <Page title={catalog.vms} actions={create}>
       <div className="search">
         <SearchInput
           searchInputId={SEARCH_ID}
-          aria-label={words.searchVms}
-          placeholder={words.searchVms}
+          aria-label={catalog.searchVms}
+          placeholder={catalog.searchVms}
           value={query}
           onChange={(_, value) => change("q", value)}
           onClear={() => change("q", "")}
-          resetButtonLabel={words.clear}
+          resetButtonLabel={catalog.clear}
         />
         <Statuses vms={vms} query={query} choose={(value) => change("q", value)} />
       </div>
       <Bulk rows={[...chosen].flatMap((id) => vms.get(id) ?? [])} clear={() => setChosen(NONE)} />
       {found.count === 0 ? (
-        <Empty title={words.nothingFound} text={words.searchHelp} />
+        <Empty title={catalog.nothingFound} text={catalog.searchHelp} />
       ) : (
         <VmTable
           rows={found.rows}
-          label={words.vms}
+          label={catalog.vms}
           question={deferredQuery}
           sorting={sorting}
-          {...(moment === null && { chosen, choose })}
+          {...(pointInTime === null && { chosen, choose })}
           sort={({ by, down }) => change("sort", `${down ? "-" : ""}${by}`)}
         />
       )}
       <p className="count" role="status">
-        {found.count > SHOWN && words.moreVms(format.number(SHOWN), format.number(found.count - SHOWN))}
+        {found.count > SHOWN && catalog.moreVms(format.number(SHOWN), format.number(found.count - SHOWN))}
       </p>
     </Page>
   );
 }
 
 export function CreateButton() {
-  const words = useWords();
+  const catalog = useCatalog();
   const [, go] = useLocation();
   const { can_create_vms } = useSession();
   return (
-    <DoButton may={can_create_vms && "possible"} onClick={() => go("/new-vm")}>
-      {words.doing.createVm}
-    </DoButton>
+    <ActionButton may={can_create_vms && "possible"} onClick={() => go("/new-vm")}>
+      {catalog.actions.createVm}
+    </ActionButton>
   );
 }
 
 /** VM counts by status; each count applies a search filter. */
 function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; choose: (query: string) => void }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const format = useFormat();
   const counts = useMemo(() => {
     const counts = new Map<VmStatus, number>();
@@ -120,7 +120,7 @@ function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; cho
   const present = VM_STATUSES.filter((status) => counts.has(status));
   if (present.length < 2) return null;
   return (
-    <div className="statuses" role="group" aria-label={words.columns.status}>
+    <div className="statuses" role="group" aria-label={catalog.columns.status}>
       {present.map((status) => {
         const term = `status:${status.toLowerCase()}`;
         const isChosen = query.toLowerCase().split(/\s+/).includes(term);
@@ -132,7 +132,7 @@ function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; cho
             aria-pressed={isChosen}
             onClick={() => choose((isChosen ? others : [...others, term]).filter(Boolean).join(" "))}
           >
-            {words.vmStatus[status]} <span>{format.number(counts.get(status) ?? 0)}</span>
+            {catalog.vmStatus[status]} <span>{format.number(counts.get(status) ?? 0)}</span>
           </button>
         );
       })}

@@ -1,17 +1,17 @@
 // Shared storage dialogs: a button or menu opens a dialog, which dry-runs its request before sending it.
 
 import { type ReactNode, useState } from "react";
-import { read, type WriteRequest, write, written } from "../api.ts";
-import type { Possibility } from "../doing/actions.ts";
-import { done } from "../doing/deeds.ts";
-import { DoButton } from "../doing/do-button.tsx";
-import { OfferItems, OfferMenu } from "../doing/menu.tsx";
-import { useDryRun } from "../doing/outlook.tsx";
-import { moment } from "../moment.ts";
-import { Dialog } from "../parts/dialog.tsx";
-import { Field } from "../parts/field.tsx";
-import { Refused } from "../parts/refused.tsx";
-import { useWords } from "../words/index.ts";
+import { read, type WriteRequest, write, lastWriteSeq } from "../api.ts";
+import type { Availability } from "../actions/actions.ts";
+import { lastCompletedAction } from "../actions/run-action.ts";
+import { ActionButton } from "../actions/action-button.tsx";
+import { ActionMenuItems, ActionMenu } from "../actions/menu.tsx";
+import { useDryRun } from "../actions/dry-run.tsx";
+import { pointInTime } from "../point-in-time.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Field } from "../components/field.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { useCatalog } from "../i18n/index.ts";
 
 export interface DialogBaseProps {
   title: string;
@@ -24,26 +24,26 @@ interface RowAction {
   dialog: (dialogProps: DialogBaseProps) => ReactNode;
 }
 
-export function Opener({ text, dialog, may }: RowAction & { may?: Possibility | undefined }) {
+export function DialogButton({ text, dialog, may }: RowAction & { may?: Availability | undefined }) {
   const [isOpen, setOpen] = useState(false);
   return (
     <>
-      <DoButton may={may} variant="link" isInline onClick={() => setOpen(true)}>
+      <ActionButton may={may} variant="link" isInline onClick={() => setOpen(true)}>
         {text}
-      </DoButton>
+      </ActionButton>
       {isOpen && dialog({ title: text, does: text, close: () => setOpen(false) })}
     </>
   );
 }
 
 export function RowMenu({ name, rowActions }: { name: string; rowActions: RowAction[] }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const [rowAction, setRowAction] = useState<RowAction | null>(null);
-  if (moment !== null) return null;
+  if (pointInTime !== null) return null;
   const offers = rowActions.map((it) => ({ id: it.text, text: it.text, choose: () => setRowAction(it) }));
   return (
     <div>
-      <OfferMenu label={words.doing.moreFor(name)}>{(close) => <OfferItems offers={offers} close={close} />}</OfferMenu>
+      <ActionMenu label={catalog.actions.moreFor(name)}>{(close) => <ActionMenuItems offers={offers} close={close} />}</ActionMenu>
       {rowAction?.dialog({ title: `${rowAction.text}: ${name}`, does: rowAction.text, close: () => setRowAction(null) })}
     </div>
   );
@@ -60,12 +60,12 @@ export function RequestDialog({ writeRequest, loses, children, ...dialogProps }:
   const submit = async () => {
     if (!writeRequest) return;
     const { seq } = await write(writeRequest);
-    done.set(dialogProps.title);
+    lastCompletedAction.set(dialogProps.title);
     // Most jobs finish immediately and change no row, so the stream would report them seconds later.
     setTimeout(
       () =>
         void read<{ applied_seq: number }>(`/v1/jobs`).then(
-          (it) => written.set(Math.max(seq, it.applied_seq)),
+          (it) => lastWriteSeq.set(Math.max(seq, it.applied_seq)),
           () => undefined,
         ),
       800,
@@ -75,17 +75,17 @@ export function RequestDialog({ writeRequest, loses, children, ...dialogProps }:
     <Dialog {...dialogProps} isLossy={loses !== undefined} isReady={writeRequest !== null && !error} submit={submit}>
       {loses && <p>{loses}</p>}
       {children}
-      {error && <Refused error={error} />}
+      {error && <RequestError error={error} />}
     </Dialog>
   );
 }
 
 export function NameDialog({ path, from, ...dialogProps }: DialogBaseProps & { path: string; from?: object }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const [name, setName] = useState("");
   return (
     <RequestDialog {...dialogProps} writeRequest={name ? { method: "POST", path, body: { name, from } } : null}>
-      <Field label={words.columns.name} value={name} change={setName} autoFocus />
+      <Field label={catalog.columns.name} value={name} change={setName} autoFocus />
     </RequestDialog>
   );
 }

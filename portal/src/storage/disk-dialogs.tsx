@@ -2,8 +2,8 @@
 
 import { useState } from "react";
 import type { DiskView } from "../disks.ts";
-import { Field } from "../parts/field.tsx";
-import { useWords } from "../words/index.ts";
+import { Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
 import { type DialogBaseProps, RequestDialog } from "./dialogs.tsx";
 import { DomainChoice } from "./domains.tsx";
 
@@ -11,26 +11,26 @@ const GIB_BYTES = 2 ** 30;
 const bytesOf = (gib: string) => Math.max(0, Math.round(Number(gib) * 1024) || 0) * 2 ** 20;
 
 export function CreateDisk(dialogProps: DialogBaseProps) {
-  const words = useWords();
+  const catalog = useCatalog();
   const [name, setName] = useState("");
   const [size, setSize] = useState("20");
   const [storage, setStorage] = useState("");
   const body = { name, bytes: bytesOf(size), ...(storage && { storage }) };
   return (
     <RequestDialog {...dialogProps} writeRequest={name ? { method: "POST", path: "/v1/disks", body } : null}>
-      <Field label={words.columns.name} value={name} change={setName} autoFocus />
-      <Field label={words.storage.size} type="number" unit="GiB" value={size} change={setSize} />
+      <Field label={catalog.columns.name} value={name} change={setName} autoFocus />
+      <Field label={catalog.storage.size} type="number" unit="GiB" value={size} change={setSize} />
       <DomainChoice value={storage} change={setStorage} />
     </RequestDialog>
   );
 }
 
 export function ResizeDisk({ disk, ...dialogProps }: DialogBaseProps & { disk: DiskView }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const [size, setSize] = useState(String(Math.floor(disk.bytes / GIB_BYTES) + 1));
   return (
     <RequestDialog {...dialogProps} writeRequest={{ method: "POST", path: `/v1/disks/${disk.id}/resize`, body: { bytes: bytesOf(size) } }}>
-      <Field label={words.storage.size} type="number" unit="GiB" value={size} change={setSize} autoFocus />
+      <Field label={catalog.storage.size} type="number" unit="GiB" value={size} change={setSize} autoFocus />
     </RequestDialog>
   );
 }

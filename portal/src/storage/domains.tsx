@@ -4,14 +4,14 @@ import { useState } from "react";
 import type { WriteRequest } from "../api.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
-import { Entries } from "../parts/entries.tsx";
-import { Choice, Field } from "../parts/field.tsx";
-import { Meter } from "../parts/meter.tsx";
-import { Section } from "../parts/page.tsx";
+import { Entries } from "../components/entries.tsx";
+import { Choice, Field } from "../components/field.tsx";
+import { Meter } from "../components/meter.tsx";
+import { Section } from "../components/page.tsx";
 import { useSignal } from "../signal.ts";
-import { link, site } from "../stream.ts";
-import { useWords } from "../words/index.ts";
-import { type DialogBaseProps, Opener, RowMenu, RequestDialog } from "./dialogs.tsx";
+import { streamState, site } from "../stream.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { type DialogBaseProps, DialogButton, RowMenu, RequestDialog } from "./dialogs.tsx";
 
 interface DomainView {
   id: string;
@@ -25,15 +25,15 @@ interface DomainView {
 }
 
 export function Domains() {
-  const words = useWords();
+  const catalog = useCatalog();
   const format = useFormat();
   const phase = (id: string, phase: string): WriteRequest => ({ method: "PATCH", path: `/v1/storage/${id}`, body: { phase } });
   const blockActions = (id: string, portals: string | undefined) => [
     {
-      text: words.storage.grow,
+      text: catalog.storage.grow,
       dialog: (dialogProps: DialogBaseProps) => (
         <RequestDialog {...dialogProps} writeRequest={{ method: "POST", path: `/v1/storage/${id}/grow`, body: {} }}>
-          {words.storage.growMeans}
+          {catalog.storage.growMeans}
         </RequestDialog>
       ),
     },
@@ -41,29 +41,29 @@ export function Domains() {
       ? []
       : [
           {
-            text: words.storage.setPortals,
+            text: catalog.storage.setPortals,
             dialog: (dialogProps: DialogBaseProps) => <SetPortals {...dialogProps} id={id} current={portals} />,
           },
         ]),
   ];
   return (
     <Section
-      title={words.storage.domains}
-      beside={<Opener text={words.storage.addDomain} dialog={(dialogProps) => <AddDomain {...dialogProps} />} />}
+      title={catalog.storage.domains}
+      beside={<DialogButton text={catalog.storage.addDomain} dialog={(dialogProps) => <AddDomain {...dialogProps} />} />}
     >
-      <Entries of={useItem<DomainView[]>("/v1/storage")} none={words.storage.noDomains} text={(it) => it.name}>
+      <Entries of={useItem<DomainView[]>("/v1/storage")} none={catalog.storage.noDomains} text={(it) => it.name}>
         {({ id, name, kind, location, place, status, keeper, space }) => (
           <li key={id}>
             <strong>{name}</strong>
             <span>
-              {words.storage.status(status)}
-              {keeper && ` · ${kind === "local" ? words.host : words.spm} ${keeper}`}
+              {catalog.storage.status(status)}
+              {keeper && ` · ${kind === "local" ? catalog.host : catalog.spm} ${keeper}`}
             </span>
             <span>
               {space && (
                 <>
                   <Meter used={space.total_bytes - space.free_bytes} all={space.total_bytes} label={name} />{" "}
-                  {words.free(format.bytes(space.free_bytes))}
+                  {catalog.free(format.bytes(space.free_bytes))}
                 </>
               )}
             </span>
@@ -71,15 +71,15 @@ export function Domains() {
               name={name}
               rowActions={[
                 {
-                  text: words.doing.host.maintenance,
+                  text: catalog.actions.host.maintenance,
                   dialog: (dialogProps) => (
                     <RequestDialog {...dialogProps} writeRequest={phase(id, "maintenance")}>
-                      {words.storage.maintenanceMeans}
+                      {catalog.storage.maintenanceMeans}
                     </RequestDialog>
                   ),
                 },
                 {
-                  text: words.doing.host.activate,
+                  text: catalog.actions.host.activate,
                   dialog: (dialogProps) => <RequestDialog {...dialogProps} writeRequest={phase(id, "active")} />,
                 },
                 ...(place.block ? blockActions(id, place.block.iscsi?.portal) : []),
@@ -108,8 +108,8 @@ function parsePortals(text: string): string[] {
 }
 
 function PortalsField(props: { value: string; change: (value: string) => void }) {
-  const words = useWords();
-  return <Field label={words.storage.portals} means={words.storage.portalsMean} placeholder="192.0.2.7, 198.51.100.7" {...props} />;
+  const catalog = useCatalog();
+  return <Field label={catalog.storage.portals} means={catalog.storage.portalsMean} placeholder="192.0.2.7, 198.51.100.7" {...props} />;
 }
 
 function SetPortals({ id, current, ...dialogProps }: DialogBaseProps & { id: string; current: string }) {
@@ -126,7 +126,7 @@ function SetPortals({ id, current, ...dialogProps }: DialogBaseProps & { id: str
 }
 
 function AddDomain(dialogProps: DialogBaseProps) {
-  const words = useWords();
+  const catalog = useCatalog();
   const [name, setName] = useState("");
   const [kind, setKind] = useState<"local" | "shared" | "nfs" | "block" | "iscsi">("local");
   const [path, setPath] = useState("");
@@ -135,7 +135,7 @@ function AddDomain(dialogProps: DialogBaseProps) {
   const [target, setTarget] = useState("");
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
-  const here = useSignal(link, (it) => it.host);
+  const here = useSignal(streamState, (it) => it.host);
   const host = useSignal(site, ({ hosts }) => [...hosts.values()].find((it) => it.name === here)?.id);
   const isIscsi = kind === "iscsi";
   const isBlock = isIscsi || kind === "block";
@@ -147,49 +147,49 @@ function AddDomain(dialogProps: DialogBaseProps) {
   const body = { name, place, ...(isIscsi && user && { password }) };
   return (
     <RequestDialog {...dialogProps} writeRequest={isComplete ? { method: "POST", path: "/v1/storage", body } : null}>
-      <Field label={words.columns.name} value={name} change={setName} autoFocus />
+      <Field label={catalog.columns.name} value={name} change={setName} autoFocus />
       <Choice
-        label={words.storage.kind}
+        label={catalog.storage.kind}
         value={kind}
         change={setKind}
         of={[
-          ["local", `${words.storage.local} (${here})`],
-          ["shared", words.storage.shared],
+          ["local", `${catalog.storage.local} (${here})`],
+          ["shared", catalog.storage.shared],
           ["nfs", "NFS"],
           ["iscsi", "iSCSI"],
-          ["block", words.storage.block],
+          ["block", catalog.storage.block],
         ]}
       />
       {isIscsi && (
         <>
           <PortalsField value={portals} change={setPortals} />
-          <Field label={words.storage.target} value={target} change={setTarget} placeholder="iqn.2026-01.example:vms" />
-          <Field label={words.storage.chapUser} value={user} change={setUser} />
-          <Field label={words.storage.chapPassword} value={password} change={setPassword} type="password" autoComplete="new-password" />
+          <Field label={catalog.storage.target} value={target} change={setTarget} placeholder="iqn.2026-01.example:vms" />
+          <Field label={catalog.storage.chapUser} value={user} change={setUser} />
+          <Field label={catalog.storage.chapPassword} value={password} change={setPassword} type="password" autoComplete="new-password" />
         </>
       )}
       {isBlock ? (
         <Field
-          label={words.storage.luns}
+          label={catalog.storage.luns}
           value={luns}
           change={setLuns}
-          means={isIscsi ? words.storage.iscsiLunsMean : words.storage.lunsMean}
+          means={isIscsi ? catalog.storage.iscsiLunsMean : catalog.storage.lunsMean}
         />
       ) : (
-        <Field label={words.storage.path} value={path} change={setPath} placeholder={kind === "nfs" ? "server:/export" : "/srv/vms"} />
+        <Field label={catalog.storage.path} value={path} change={setPath} placeholder={kind === "nfs" ? "server:/export" : "/srv/vms"} />
       )}
     </RequestDialog>
   );
 }
 
 export function DomainChoice(props: { value: string; change: (name: string) => void }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const domains = useItem<DomainView[]>("/v1/storage").value ?? [];
   return (
     <Choice
-      label={words.storage.domain}
+      label={catalog.storage.domain}
       {...props}
-      of={[["", words.doing.clusterChooses], ...domains.map(({ name }) => [name, name] as const)]}
+      of={[["", catalog.actions.clusterChooses], ...domains.map(({ name }) => [name, name] as const)]}
     />
   );
 }

@@ -3,9 +3,9 @@
 import { sha256 } from "@noble/hashes/sha2";
 import { bytesToHex } from "@noble/hashes/utils";
 
-const PIECE_BYTES = 4 << 20;
+const CHUNK_BYTES = 4 << 20;
 /** Format signatures and their offsets. Hosts never probe the format, so the form suggests one. */
-const MARKS = [
+const SIGNATURES = [
   ["qcow2", 0, "QFI\xfb"],
   ["vmdk", 0, "KDMV"],
   ["vhdx", 0, "vhdxfile"],
@@ -39,7 +39,7 @@ const NO_IMAGES = [
   "<html",
 ];
 
-export const FORMATS = [...new Set(MARKS.map(([format]) => format))];
+export const FORMATS = [...new Set(SIGNATURES.map(([format]) => format))];
 
 const bytesOf = async (part: Blob) => new Uint8Array(await part.arrayBuffer());
 const textOf = async (part: Blob) => Array.from(await bytesOf(part), (byte) => String.fromCharCode(byte)).join("");
@@ -50,14 +50,14 @@ export async function formatOf(file: Blob): Promise<string | undefined> {
   // A fixed VHD has its signature only in its footer.
   if ((await textOf(file.slice(-512))).startsWith("conectix")) return undefined;
   if (NO_IMAGES.some((mark) => start.startsWith(mark)) || start.startsWith("ustar", 257)) return undefined;
-  return MARKS.find(([, at, mark]) => start.startsWith(mark, at))?.[0];
+  return SIGNATURES.find(([, at, mark]) => start.startsWith(mark, at))?.[0];
 }
 
 export async function checksumOf(file: Blob, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<string> {
   const sum = sha256.create();
-  for (let at = 0; at < file.size; at += PIECE_BYTES) {
+  for (let at = 0; at < file.size; at += CHUNK_BYTES) {
     reportProgress(at);
-    sum.update(await bytesOf(file.slice(at, at + PIECE_BYTES)));
+    sum.update(await bytesOf(file.slice(at, at + CHUNK_BYTES)));
     signal.throwIfAborted();
   }
   return bytesToHex(sum.digest());

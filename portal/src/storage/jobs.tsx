@@ -1,11 +1,11 @@
 // Running jobs and recently failed jobs.
 
 import { useItem } from "../item.ts";
-import { Sentence } from "../parts/command.tsx";
-import { Entries } from "../parts/entries.tsx";
-import { Meter } from "../parts/meter.tsx";
-import { Section } from "../parts/page.tsx";
-import { useWords } from "../words/index.ts";
+import { Sentence } from "../components/command.tsx";
+import { Entries } from "../components/entries.tsx";
+import { Meter } from "../components/meter.tsx";
+import { Section } from "../components/page.tsx";
+import { useCatalog } from "../i18n/index.ts";
 import { RowMenu, RequestDialog } from "./dialogs.tsx";
 
 interface JobView {
@@ -21,20 +21,20 @@ interface JobView {
 const LATEST = 5;
 
 export function Jobs({ vm }: { vm?: string }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const { value, error } = useItem<JobView[]>("/v1/jobs");
   const all = (value ?? []).filter((job) => vm === undefined || job.vm === vm).reverse();
   const shown = all.filter(({ status }, index) => (status === "failed" ? index < LATEST : status !== "done"));
   if (vm !== undefined && shown.length === 0) return null;
   return (
-    <Section title={words.storage.jobs}>
-      <Entries of={{ value: value && shown, error }} none={words.none} text={(job) => job.subject}>
+    <Section title={catalog.storage.jobs}>
+      <Entries of={{ value: value && shown, error }} none={catalog.none} text={(job) => job.subject}>
         {({ id, kind, subject, status, detail, progress }) => (
           <li key={id}>
             <strong>{subject}</strong>
-            <span>{words.storage.job(kind)}</span>
+            <span>{catalog.storage.job(kind)}</span>
             <span>
-              {words.storage.status(status)}{" "}
+              {catalog.storage.status(status)}{" "}
               {progress.total_bytes > 0 && <Meter used={progress.done_bytes} all={progress.total_bytes} label={subject} />}
             </span>
             {status !== "failed" && (
@@ -42,11 +42,11 @@ export function Jobs({ vm }: { vm?: string }) {
                 name={`${subject} #${id}`}
                 rowActions={[
                   {
-                    text: words.storage.cancelJob,
+                    text: catalog.storage.cancelJob,
                     dialog: (dialogProps) => (
                       <RequestDialog
                         {...dialogProps}
-                        loses={words.storage.cancelMeans}
+                        loses={catalog.storage.cancelMeans}
                         writeRequest={{ method: "POST", path: `/v1/jobs/${id}/cancel` }}
                       />
                     ),
@@ -56,7 +56,7 @@ export function Jobs({ vm }: { vm?: string }) {
             )}
             {detail && (
               <small style={{ gridColumn: "1 / -1" }}>
-                <Sentence text={words.reason(detail)} />
+                <Sentence text={catalog.reason(detail)} />
               </small>
             )}
           </li>

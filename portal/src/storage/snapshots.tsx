@@ -1,12 +1,12 @@
 // A VM's snapshots, newest first, and template creation.
 
-import type { Possibility } from "../doing/actions.ts";
+import type { Availability } from "../actions/actions.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
-import { Entries } from "../parts/entries.tsx";
-import { Section } from "../parts/page.tsx";
-import { useWords } from "../words/index.ts";
-import { NameDialog, Opener, RowMenu, RequestDialog } from "./dialogs.tsx";
+import { Entries } from "../components/entries.tsx";
+import { Section } from "../components/page.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { NameDialog, DialogButton, RowMenu, RequestDialog } from "./dialogs.tsx";
 import { Jobs } from "./jobs.tsx";
 
 interface SnapshotView {
@@ -16,26 +16,26 @@ interface SnapshotView {
   at: string;
 }
 
-export function Snapshots({ vm, may }: { vm: string; may: Possibility | undefined }) {
-  const words = useWords();
+export function Snapshots({ vm, may }: { vm: string; may: Availability | undefined }) {
+  const catalog = useCatalog();
   const format = useFormat();
   const path = `/v1/vms/${vm}/snapshots`;
   const { value, error } = useItem<{ snapshots: SnapshotView[] }>(path);
   return (
     <>
       <Section
-        title={words.storage.snapshots}
+        title={catalog.storage.snapshots}
         beside={
           <span className="beside">
-            <Opener may={may} text={words.storage.take} dialog={(dialogProps) => <NameDialog {...dialogProps} path={path} />} />
-            <Opener
-              text={words.storage.makeTemplate}
+            <DialogButton may={may} text={catalog.storage.take} dialog={(dialogProps) => <NameDialog {...dialogProps} path={path} />} />
+            <DialogButton
+              text={catalog.storage.makeTemplate}
               dialog={(dialogProps) => <NameDialog {...dialogProps} path="/v1/templates" from={{ vm }} />}
             />
           </span>
         }
       >
-        <Entries of={{ value: value && [...value.snapshots].reverse(), error }} none={words.none} text={(it) => it.name}>
+        <Entries of={{ value: value && [...value.snapshots].reverse(), error }} none={catalog.none} text={(it) => it.name}>
           {({ id, name, note, at }) => (
             <li key={id}>
               <strong>{name}</strong>
@@ -45,21 +45,21 @@ export function Snapshots({ vm, may }: { vm: string; may: Possibility | undefine
                 name={name}
                 rowActions={[
                   {
-                    text: words.storage.restore,
+                    text: catalog.storage.restore,
                     dialog: (dialogProps) => (
                       <RequestDialog
                         {...dialogProps}
-                        loses={words.storage.restoreMeans}
+                        loses={catalog.storage.restoreMeans}
                         writeRequest={{ method: "POST", path: `${path}/${id}/restore` }}
                       />
                     ),
                   },
                   {
-                    text: words.doing.vm.delete,
+                    text: catalog.actions.vm.delete,
                     dialog: (dialogProps) => (
                       <RequestDialog
                         {...dialogProps}
-                        loses={words.storage.lost}
+                        loses={catalog.storage.lost}
                         writeRequest={{ method: "DELETE", path: `${path}/${id}` }}
                       />
                     ),

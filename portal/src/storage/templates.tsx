@@ -2,9 +2,9 @@
 
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
-import { Entries } from "../parts/entries.tsx";
-import { Section } from "../parts/page.tsx";
-import { useWords } from "../words/index.ts";
+import { Entries } from "../components/entries.tsx";
+import { Section } from "../components/page.tsx";
+import { useCatalog } from "../i18n/index.ts";
 import { NameDialog, RowMenu, RequestDialog } from "./dialogs.tsx";
 
 interface TemplateView {
@@ -17,33 +17,33 @@ interface TemplateView {
 }
 
 export function Templates() {
-  const words = useWords();
+  const catalog = useCatalog();
   const format = useFormat();
   return (
-    <Section title={words.storage.templates}>
-      <Entries of={useItem<TemplateView[]>("/v1/templates")} none={words.none} text={(it) => it.name}>
+    <Section title={catalog.storage.templates}>
+      <Entries of={useItem<TemplateView[]>("/v1/templates")} none={catalog.none} text={(it) => it.name}>
         {(it) => (
           <li key={it.id}>
             <strong>
               {it.name}@{it.version}
             </strong>
             <span>
-              {it.vcpus} {words.units.vcpus(it.vcpus)}
+              {it.vcpus} {catalog.units.vcpus(it.vcpus)}
             </span>
-            <span>{it.ready ? format.mib(it.memory_mib) : words.storage.status("Locked")}</span>
+            <span>{it.ready ? format.mib(it.memory_mib) : catalog.storage.status("Locked")}</span>
             <RowMenu
               name={`${it.name}@${it.version}`}
               rowActions={[
                 {
-                  text: words.doing.createVm,
+                  text: catalog.actions.createVm,
                   dialog: (dialogProps) => <NameDialog {...dialogProps} path="/v1/clones" from={{ template: it.id }} />,
                 },
                 {
-                  text: words.doing.vm.delete,
+                  text: catalog.actions.vm.delete,
                   dialog: (dialogProps) => (
                     <RequestDialog
                       {...dialogProps}
-                      loses={words.storage.lost}
+                      loses={catalog.storage.lost}
                       writeRequest={{ method: "DELETE", path: `/v1/templates/${it.id}` }}
                     />
                   ),

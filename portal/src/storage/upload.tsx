@@ -3,15 +3,15 @@
 import { useEffect, useRef, useState } from "react";
 import { call, item, write } from "../api.ts";
 import type { DiskView } from "../disks.ts";
-import { done } from "../doing/deeds.ts";
-import { Dialog } from "../parts/dialog.tsx";
-import { Choice, Field } from "../parts/field.tsx";
-import { useWords } from "../words/index.ts";
+import { lastCompletedAction } from "../actions/run-action.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Choice, Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import { DomainChoice } from "./domains.tsx";
 import { FORMATS, checksumOf, formatOf } from "./image.ts";
 
-const PIECE_BYTES = 16 << 20;
+const CHUNK_BYTES = 16 << 20;
 const CHECKED_BYTES = 1 << 30;
 
 /** The CLI announces no checksum of the whole file, so what the site has received is compared instead. */
@@ -30,7 +30,7 @@ async function send(path: string, file: File, signal: AbortSignal, reportProgres
   let at = (await item<DiskView>(path, signal)).upload?.received_bytes ?? 0;
   while (at < file.size) {
     reportProgress(at);
-    const body = file.slice(at, at + PIECE_BYTES);
+    const body = file.slice(at, at + CHUNK_BYTES);
     const headers = { "content-type": "application/octet-stream", "content-range": `bytes ${at}-${at + body.size - 1}/${file.size}` };
     const answer = await call(`${path}/content`, { method: "PUT", headers, body, signal });
     at = ((await answer.json()) as { received_bytes: number }).received_bytes;
@@ -39,7 +39,7 @@ async function send(path: string, file: File, signal: AbortSignal, reportProgres
 
 /** With `disk`, resumes that disk's upload. */
 export function UploadDialog({ disk, ...dialogProps }: DialogBaseProps & { disk?: DiskView }) {
-  const words = useWords();
+  const catalog = useCatalog();
   const [file, setFile] = useState<File>();
   const [name, setName] = useState("");
   const [format, setFormat] = useState("raw");
@@ -59,15 +59,15 @@ export function UploadDialog({ disk, ...dialogProps }: DialogBaseProps & { disk?
     setObjection(undefined);
     if (!file) return;
     const [found, awaited] = [await formatOf(file), disk?.upload?.image];
-    if (!found) throw new Error(words.storage.noImage);
+    if (!found) throw new Error(catalog.storage.noImage);
     setFormat(found);
     setName((typed) => typed || file.name.replace(/\.(?!iso$)\w+$/, ""));
-    const sum = await checksumOf(file, signal, (bytes) => setProgress({ step: words.storage.checksum, bytes }));
+    const sum = await checksumOf(file, signal, (bytes) => setProgress({ step: catalog.storage.checksum, bytes }));
     setProgress(undefined);
     const isOther = awaited && (awaited.bytes !== file.size || (awaited.sha256 ?? sum).toLowerCase() !== sum);
-    if (isOther) throw new Error(words.storage.otherFile);
+    if (isOther) throw new Error(catalog.storage.otherFile);
     const isUnverified = disk && awaited && !awaited.sha256;
-    if (isUnverified && !(await startsWithReceived(`/v1/disks/${disk.id}`, file, signal))) throw new Error(words.storage.otherFile);
+    if (isUnverified && !(await startsWithReceived(`/v1/disks/${disk.id}`, file, signal))) throw new Error(catalog.storage.otherFile);
     setSum(sum);
   };
   const refuse = (error: unknown) => error instanceof Error && error.name !== "AbortError" && setObjection(error.message);
@@ -77,21 +77,21 @@ export function UploadDialog({ disk, ...dialogProps }: DialogBaseProps & { disk?
     const body = { name, upload: { format, bytes: file.size, sha256: sum }, ...(storage && { storage }) };
     const made = id ?? (await write({ method: "POST", path: "/v1/disks", body })).id ?? name;
     setId(made);
-    await send(`/v1/disks/${made}`, file, signal, (bytes) => setProgress({ step: words.storage.sent, bytes }));
-    done.set(dialogProps.title);
+    await send(`/v1/disks/${made}`, file, signal, (bytes) => setProgress({ step: catalog.storage.sent, bytes }));
+    lastCompletedAction.set(dialogProps.title);
   };
   return (
     <Dialog {...dialogProps} isReady={sum !== undefined} submit={submit}>
       <input
         type="file"
-        aria-label={words.storage.file}
-        disabled={progress?.step === words.storage.sent}
+        aria-label={catalog.storage.file}
+        disabled={progress?.step === catalog.storage.sent}
         onChange={(event) => void choose(event.target.files?.[0]).catch(refuse)}
       />
       {id === null && (
         <>
-          <Field label={words.columns.name} value={name} change={setName} />
-          <Choice label={words.storage.format} value={format} change={setFormat} of={FORMATS.map((it) => [it, it] as const)} />
+          <Field label={catalog.columns.name} value={name} change={setName} />
+          <Choice label={catalog.storage.format} value={format} change={setFormat} of={FORMATS.map((it) => [it, it] as const)} />
           <DomainChoice value={storage} change={setStorage} />
         </>
       )}
@@ -102,7 +102,7 @@ export function UploadDialog({ disk, ...dialogProps }: DialogBaseProps & { disk?
         </label>
       )}
       <p role="status" className={objection ? "refused" : "aside"}>
-        {objection ?? words.storage.uploadMeans}
+        {objection ?? catalog.storage.uploadMeans}
       </p>
     </Dialog>
   );

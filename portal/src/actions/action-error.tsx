@@ -1,0 +1,23 @@
+// The error of the last action on an entity, shown until it is dismissed or the action succeeds.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import CloseIcon from "@patternfly/react-icons/dist/esm/icons/close-icon";
+import { RequestError } from "../components/request-error.tsx";
+import { useSignal } from "../signal.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { dismissError, actionFailures } from "./run-action.ts";
+
+export function ActionError({ about }: { about: string }) {
+  const catalog = useCatalog();
+  const refused = useSignal(actionFailures, (it) => it.get(about));
+  if (!refused) return null;
+  return (
+    <div className="banner refused-here">
+      <div>
+        <strong>{catalog.actions.refused(refused.what)}</strong>
+        <RequestError error={refused.error} again={refused.again} />
+      </div>
+      <Button variant="plain" size="sm" icon={<CloseIcon />} aria-label={catalog.actions.dismiss} onClick={() => dismissError(about)} />
+    </div>
+  );
+}

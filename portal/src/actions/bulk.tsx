@@ -1,0 +1,83 @@
+// Bulk actions on VMs. Requests are sent a few at a time, and errors are grouped by reason.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { useState } from "react";
+import { write } from "../api.ts";
+import { capitalize } from "../components/command.tsx";
+import type { VmRow } from "../rows.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { type VmAction, vmRequest } from "./actions.ts";
+import { lastCompletedAction } from "./run-action.ts";
+import { reasonOf } from "./reason.ts";
+
+const BULK_ACTIONS: readonly VmAction[] = ["start", "shut_down", "migrate", "suspend"];
+const CONCURRENCY = 4;
+/** The maximum number of VM names to list. */
+const NAMES_SHOWN = 5;
+
+interface Outcome {
+  action: VmAction;
+  requested: number;
+  answered: number;
+  /** Rejected VMs, grouped by reason. */
+  refused: ReadonlyMap<string, readonly string[]>;
+}
+
+export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => void }) {
+  const catalog = useCatalog();
+  const [outcome, setOutcome] = useState<Outcome | null>(null);
+  const isBusy = outcome !== null && outcome.answered < outcome.requested;
+  const run = async (action: VmAction) => {
+    const waiting = [...rows];
+    const refused = new Map<string, string[]>();
+    let answered = 0;
+    const reportProgress = () => setOutcome({ action, requested: rows.length, answered, refused: new Map(refused) });
+    reportProgress();
+    const worker = async () => {
+      for (let row = waiting.shift(); row; row = waiting.shift()) {
+        const { id, name } = row;
+        await write(vmRequest(id, action)).catch((error: unknown) => {
+          const reason = reasonOf(error as Error);
+          refused.set(reason, [...(refused.get(reason) ?? []), name]);
+        });
+        answered += 1;
+        reportProgress();
+      }
+    };
+    await Promise.all(Array.from({ length: CONCURRENCY }, worker));
+    lastCompletedAction.set(catalog.actions.bulkDone(catalog.actions.vm[action], answered - [...refused.values()].flat().length, answered));
+  };
+  if (rows.length === 0 && !outcome) return null;
+  return (
+    <div className="bulk">
+      {rows.length > 0 && (
+        <div role="group" aria-label={catalog.actions.chosen(rows.length)}>
+          <strong>{catalog.actions.chosen(rows.length)}</strong>
+          {BULK_ACTIONS.map((action) => (
+            <Button key={action} variant="secondary" size="sm" isAriaDisabled={isBusy} onClick={() => void run(action)}>
+              {catalog.actions.vm[action]}
+            </Button>
+          ))}
+          <Button variant="link" size="sm" onClick={clear}>
+            {catalog.clear}
+          </Button>
+        </div>
+      )}
+      {outcome && (
+        <div role="status">
+          <p>{catalog.actions.bulkDone(catalog.actions.vm[outcome.action], outcome.answered - count(outcome), outcome.requested)}</p>
+          {[...outcome.refused].map(([reason, names]) => (
+            <p key={reason}>
+              <strong>{names.slice(0, NAMES_SHOWN).join(", ")}</strong>
+              {names.length > NAMES_SHOWN && ` ${catalog.more(names.length - NAMES_SHOWN)}`}: {capitalize(catalog.reason(reason))}
+            </p>
+          ))}
+        </div>
+      )}
+    </div>
+  );
+}
+
+function count({ refused }: Outcome): number {
+  return [...refused.values()].reduce((sum, names) => sum + names.length, 0);
+}

@@ -1,0 +1,96 @@
+// Dialogs for a VM's disks, NICs and media. Changes are hot-plugged into a running guest.
+
+import { useState } from "react";
+import { type WriteRequest, write } from "../api.ts";
+import { shellQuote } from "../sanitize.ts";
+import { useSpareDisks } from "../disks.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Field } from "../components/field.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import type { VmView } from "../views.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { lastCompletedAction } from "./run-action.ts";
+import { useDryRun } from "./dry-run.tsx";
+
+export type DeviceRequest = { kind: "disk" | "nic" } | { kind: "remove"; id: string } | { kind: "medium"; drive: number };
+
+/** Returns a device name that the VM does not use yet. */
+function free(stem: string, { spec }: VmView): string {
+  const taken = new Set([...spec.disks, ...spec.nics].map(({ id }) => id));
+  let number = 1;
+  while (taken.has(`${stem}${number}`)) number += 1;
+  return `${stem}${number}`;
+}
+
+export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogFor: DeviceRequest; close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.actions.devices;
+  const [value, setValue] = useState(dialogFor.kind === "medium" ? (view.spec.cdroms?.[dialogFor.drive] ?? "") : "");
+  const spare = useSpareDisks(dialogFor.kind === "disk");
+  const what = value.trim();
+  const vm = shellQuote(view.name);
+  const id = dialogFor.kind === "remove" ? dialogFor.id : free(dialogFor.kind === "disk" ? "disk" : "net", view);
+  const format = what.endsWith(".qcow2") ? "qcow2" : undefined;
+  const { title, does, label, body, command } = {
+    disk: {
+      title: texts.addDisk,
+      does: texts.add,
+      label: texts.diskPath,
+      body: { plug: { disks: [{ id, path: what, ...(format && { format }) }] } },
+      command: `quorate vm hotplug ${vm} --disk id=${id},path=${shellQuote(what || "PATH")}${format ? ",format=qcow2" : ""}`,
+    },
+    nic: {
+      title: texts.addNic,
+      does: texts.add,
+      label: catalog.actions.form.bridge,
+      body: { plug: { nics: [{ id, bridge: what }] } },
+      command: `quorate vm hotplug ${vm} --nic id=${id},bridge=${shellQuote(what || "BRIDGE")}`,
+    },
+    remove: {
+      title: texts.removeOf(id),
+      does: texts.remove,
+      label: "",
+      body: { unplug: [id] },
+      command: `quorate vm hotunplug ${vm} ${shellQuote(id)}`,
+    },
+    medium: {
+      title: texts.changeMedium,
+      does: what ? texts.insert : texts.eject,
+      label: texts.isoPath,
+      body: {
+        spec: {
+          cdroms: (view.spec.cdroms ?? []).map((image, drive) => (dialogFor.kind === "medium" && drive === dialogFor.drive ? what : image)),
+        },
+      },
+      command: undefined,
+    },
+  }[dialogFor.kind];
+  const isReady = what !== "" || dialogFor.kind === "remove" || dialogFor.kind === "medium";
+  const writeRequest: WriteRequest = { method: "PATCH", path: `/v1/vms/${view.id}`, body };
+  const { error } = useDryRun(isReady ? writeRequest : null);
+  return (
+    <Dialog
+      title={title}
+      does={does}
+      isLossy={dialogFor.kind === "remove"}
+      isReady={isReady && !error}
+      {...(command !== undefined && { command })}
+      submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${title}: ${view.name}`))}
+      close={close}
+    >
+      {dialogFor.kind === "remove" ? (
+        <p>{texts.removeMeans}</p>
+      ) : (
+        <Field
+          label={label}
+          value={value}
+          change={setValue}
+          autoFocus
+          {...(dialogFor.kind === "disk" && { known: spare, means: texts.diskMeans })}
+          {...(dialogFor.kind === "medium" && { means: texts.mediumMeans })}
+        />
+      )}
+      {error && <RequestError error={error} />}
+    </Dialog>
+  );
+}

@@ -1,0 +1,70 @@
+// Dry-runs a write while the user fills in a form, to show its effects or why it would be rejected.
+
+import { useEffect, useState } from "react";
+import { ApiError, dryRun, abortOnWrite, type WriteRequest } from "../api.ts";
+import type { EventView } from "../events.ts";
+import { EventList } from "../components/log.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { useCatalog } from "../i18n/index.ts";
+
+export interface DryRunResult {
+  /** `null` until the dry run completes. */
+  events: readonly EventView[] | null;
+  error: Error | null;
+}
+
+const NOTHING: DryRunResult = { events: null, error: null };
+/** The delay after the last keystroke. */
+const DEBOUNCE_MS = 250;
+
+/** Pass `null` while there is no request to check. */
+export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
+  const [outlook, setOutlook] = useState<DryRunResult>(NOTHING);
+  const text = writeRequest && JSON.stringify(writeRequest);
+  useEffect(() => {
+    if (text === null) return undefined;
+    const stop = new AbortController();
+    // A dry run that follows the real write would conflict with the entity just created.
+    const overtaken = abortOnWrite();
+    overtaken.addEventListener("abort", () => stop.abort(), { signal: stop.signal });
+    const timer = setTimeout(() => {
+      if (overtaken.aborted) {
+        setOutlook(NOTHING);
+        return;
+      }
+      dryRun(JSON.parse(text) as WriteRequest, stop.signal).then(
+        ({ events = [] }) => setOutlook({ events, error: null }),
+        (error: unknown) => {
+          if (!stop.signal.aborted) setOutlook({ events: null, error: error as Error });
+        },
+      );
+    }, DEBOUNCE_MS);
+    return () => {
+      clearTimeout(timer);
+      stop.abort();
+    };
+  }, [text]);
+  return text === null ? NOTHING : outlook;
+}
+
+export function DryRunPreview({ events, error }: DryRunResult) {
+  const catalog = useCatalog();
+  return (
+    <div className="outlook" aria-live="polite">
+      {error && <RequestError error={error} />}
+      {events && events.length > 0 && (
+        <>
+          <h3>{catalog.actions.expectedResult}</h3>
+          <EventList events={events} />
+        </>
+      )}
+    </div>
+  );
+}
+
+/** Returns the field that a validation error refers to, by its server-side name. */
+export function fieldOf(error: Error | null): string | null {
+  if (!(error instanceof ApiError)) return null;
+  if (error.code === "name-taken") return "vm name";
+  return error.problem.params?.field ?? null;
+}

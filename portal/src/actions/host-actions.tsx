@@ -1,0 +1,82 @@
+// Host actions. Maintenance first shows a preview of what happens to the host's guests.
+
+import { type ReactNode, useEffect, useState } from "react";
+import { useLocation } from "wouter";
+import { postJson } from "../api.ts";
+import { useItem } from "../item.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { SimulationResult } from "../components/simulation.tsx";
+import type { HostRow } from "../rows.ts";
+import type { SimulationView } from "../views.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { commandOf, HOST_ACTIONS, type HostAction, hostRequest, isDestructive, type Availabilities } from "./actions.ts";
+import { runAction } from "./run-action.ts";
+import { ActionButtons, actionItemsOf } from "./menu.tsx";
+
+const PRIMARY_ACTIONS: readonly string[] = ["confirm_off", "call_back", "activate", "maintenance"];
+
+/** `children` are rendered between the buttons and the menu. */
+export function HostButtons({ row, children }: { row: HostRow; children?: ReactNode }) {
+  const catalog = useCatalog();
+  const [dialogFor, setDialogFor] = useState<HostAction | null>(null);
+  const { value } = useItem<Availabilities<HostAction>>(`/v1/hosts/${row.id}/actions`);
+  const choose = (action: HostAction) => {
+    const needsDialog = isDestructive(HOST_ACTIONS[action]) || (action === "maintenance" && row.vms > 0);
+    if (needsDialog) setDialogFor(action);
+    else void runAction(`host/${row.id}`, catalog.actions.onHost(catalog.actions.host[action], row.name), hostRequest(row.id, action));
+  };
+  return (
+    <>
+      <ActionButtons
+        name={row.name}
+        offers={value && actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, choose)}
+        inFront={PRIMARY_ACTIONS}
+      >
+        {children}
+      </ActionButtons>
+      {dialogFor && <HostDialog row={row} dialogFor={dialogFor} close={() => setDialogFor(null)} />}
+    </>
+  );
+}
+
+function HostDialog({ row, dialogFor, close }: { row: HostRow; dialogFor: HostAction; close: () => void }) {
+  const catalog = useCatalog();
+  const [, go] = useLocation();
+  const text = catalog.actions.host[dialogFor];
+  const titles: Partial<Record<HostAction, string>> = {
+    maintenance: catalog.actions.maintenanceOf(row.name),
+    confirm_off: catalog.actions.confirmOffOf(row.name),
+  };
+  const submit = async () => {
+    const written = await runAction(`host/${row.id}`, catalog.actions.onHost(text, row.name), hostRequest(row.id, dialogFor));
+    if (written && dialogFor === "remove") go("/hosts");
+  };
+  return (
+    <Dialog
+      title={titles[dialogFor] ?? catalog.actions.confirm(text, row.name)}
+      does={text}
+      isLossy={isDestructive(HOST_ACTIONS[dialogFor])}
+      command={commandOf("host", row.name, HOST_ACTIONS[dialogFor])}
+      submit={submit}
+      close={close}
+    >
+      {dialogFor === "maintenance" ? <Preview host={row.name} /> : <p>{catalog.actions.hostWarnings[dialogFor]}</p>}
+    </Dialog>
+  );
+}
+
+function Preview({ host }: { host: string }) {
+  const catalog = useCatalog();
+  const [view, setView] = useState<SimulationView | null>(null);
+  const [error, setError] = useState<Error | null>(null);
+  useEffect(() => {
+    postJson<SimulationView>("/v1/rehearsals", { maintenance: host }).then(setView, (error: unknown) => setError(error as Error));
+  }, [host]);
+  if (error) return <RequestError error={error} />;
+  return (
+    <div aria-live="polite">
+      {view ? <SimulationResult {...view} title={catalog.actions.expectedResult} /> : <p>{catalog.actions.loadingText}</p>}
+    </div>
+  );
+}

@@ -1,0 +1,134 @@
+// Action buttons and menus. An unavailable action shows its reason to pointer, keyboard and screen reader users.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { Dropdown, DropdownItem, DropdownList } from "@patternfly/react-core/dist/esm/components/Dropdown";
+import { MenuToggle } from "@patternfly/react-core/dist/esm/components/MenuToggle";
+import { Tooltip } from "@patternfly/react-core/dist/esm/components/Tooltip";
+import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-v-icon";
+import { type ReactNode, useState } from "react";
+import type { Problem } from "../api.ts";
+import { capitalize } from "../components/command.tsx";
+import { useCatalog, type Catalog } from "../i18n/index.ts";
+import { type Action, isDestructive, type Availabilities } from "./actions.ts";
+import { reasonOf } from "./reason.ts";
+
+/** An action, with the reason if it is unavailable. */
+export interface ActionItem {
+  id: string;
+  text: string;
+  refused?: Problem | undefined;
+  isLossy?: boolean;
+  /** Set if the item links to another page instead of running an action. */
+  href?: string;
+  choose?: () => void;
+}
+
+export function hint(refused: Problem, catalog: Catalog): string {
+  return capitalize(catalog.reason(reasonOf(refused)));
+}
+
+function ActionItemButton({ offer, isFirst }: { offer: ActionItem; isFirst: boolean }) {
+  const catalog = useCatalog();
+  const button = (
+    <Button
+      variant={offer.isLossy ? "danger" : isFirst ? "primary" : "secondary"}
+      size="sm"
+      isAriaDisabled={offer.refused !== undefined}
+      {...(offer.href === undefined ? { onClick: offer.choose } : { component: "a", href: offer.href })}
+    >
+      {offer.text}
+    </Button>
+  );
+  return offer.refused ? <Tooltip content={hint(offer.refused, catalog)}>{button}</Tooltip> : button;
+}
+
+/** Builds the actions from the availability that the cluster reported. Omits actions that would have no effect. */
+export function actionItemsOf<A extends string>(
+  actions: Readonly<Record<A, Action>>,
+  availability: Availabilities<A>,
+  texts: Readonly<Record<A, string>>,
+  choose: (action: A) => void,
+): ActionItem[] {
+  return (Object.keys(actions) as A[]).flatMap((id) => {
+    const possibility = availability[id];
+    if (possibility === undefined || possibility === "pointless") return [];
+    const refused = possibility === "possible" ? undefined : possibility.refused;
+    return [{ id, text: texts[id], refused, isLossy: isDestructive(actions[id]), choose: () => choose(id) }];
+  });
+}
+
+interface ActionItemsProps {
+  /** The name of the entity that the actions apply to. */
+  name: string;
+  offers: readonly ActionItem[] | null;
+  /** IDs of the actions shown as buttons while available, in order. The others appear in a menu. */
+  inFront: readonly string[];
+  hasFirst?: boolean;
+  /** Rendered between the buttons and the menu. */
+  children?: ReactNode;
+}
+
+export function ActionButtons({ name, offers, inFront, hasFirst = false, children }: ActionItemsProps) {
+  const catalog = useCatalog();
+  const front = inFront.flatMap((id) => offers?.find((offer) => offer.id === id && !offer.refused) ?? []);
+  return (
+    <>
+      {front.map((offer, index) => (
+        <ActionItemButton key={offer.id} offer={offer} isFirst={hasFirst && index === 0} />
+      ))}
+      {children}
+      <ActionMenu label={catalog.actions.moreFor(name)}>
+        {(close) => <ActionMenuItems offers={offers?.filter((offer) => !front.includes(offer)) ?? null} close={close} />}
+      </ActionMenu>
+    </>
+  );
+}
+
+/** `children` is rendered only while the menu is open, so availability is fetched on opening. */
+export function ActionMenu({ label, children }: { label: string; children: (close: () => void) => ReactNode }) {
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <Dropdown
+      isOpen={isOpen}
+      onOpenChange={setOpen}
+      popperProps={{ position: "right" }}
+      toggle={(toggle) => (
+        <MenuToggle
+          ref={toggle}
+          variant="plain"
+          size="sm"
+          icon={<EllipsisIcon />}
+          isExpanded={isOpen}
+          onClick={() => setOpen(!isOpen)}
+          aria-label={label}
+        />
+      )}
+    >
+      {isOpen && children(() => setOpen(false))}
+    </Dropdown>
+  );
+}
+
+/** `offers` is `null` until the cluster responds. */
+export function ActionMenuItems({ offers, close }: { offers: readonly ActionItem[] | null; close: () => void }) {
+  const catalog = useCatalog();
+  if (!offers) return <p className="asking">{catalog.actions.loadingText}</p>;
+  return (
+    <DropdownList>
+      {offers.map(({ id, text, refused, isLossy = false, href, choose }) => (
+        <DropdownItem
+          key={id}
+          isDanger={isLossy && !refused}
+          {...(refused && { isAriaDisabled: true, tooltipProps: { content: hint(refused, catalog), position: "left" } })}
+          {...(href !== undefined && { to: href })}
+          onClick={() => {
+            close();
+            choose?.();
+          }}
+        >
+          {text}
+        </DropdownItem>
+      ))}
+    </DropdownList>
+  );
+}

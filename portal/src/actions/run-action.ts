@@ -1,0 +1,36 @@
+// Runs user actions. Success appears as changed rows; an error is shown beside the affected entity until it is
+// dismissed.
+
+import { type WriteRequest, write, type WriteResult } from "../api.ts";
+import { Signal } from "../signal.ts";
+
+export interface ActionFailure {
+  /** A description of the attempted action. */
+  what: string;
+  error: Error;
+  again: () => void;
+}
+
+/** Errors by entity, such as `vm/<id>`. */
+export const actionFailures = new Signal<ReadonlyMap<string, ActionFailure>>(new Map());
+/** For screen readers: the last completed action. */
+export const lastCompletedAction = new Signal("");
+
+export function dismissError(about: string): void {
+  const others = new Map(actionFailures.value);
+  if (others.delete(about)) actionFailures.set(others);
+}
+
+/** `what` is the action's label, such as "Start web1". Returns `null` and displays the error if the request fails. */
+export async function runAction(about: string, what: string, writeRequest: WriteRequest): Promise<WriteResult | null> {
+  dismissError(about);
+  try {
+    const written = await write(writeRequest);
+    lastCompletedAction.set(what);
+    return written;
+  } catch (error) {
+    const again = () => void runAction(about, what, writeRequest);
+    actionFailures.set(new Map(actionFailures.value).set(about, { what, error: error as Error, again }));
+    return null;
+  }
+}

@@ -1,0 +1,124 @@
+// Dialogs for creating, editing and deleting a user, and for changing the current user's password.
+
+import { useState } from "react";
+import { session, write } from "../api.ts";
+import { shellQuote } from "../sanitize.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Choice, Field } from "../components/field.tsx";
+import { isLocal, LOCAL, type UserView } from "../users.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { lastCompletedAction } from "./run-action.ts";
+
+const pathOf = (name: string) => `/v1/users/${encodeURIComponent(name.trim())}`;
+
+/** Without `user`, creates a user whose name must not be in `known`. */
+export function UserDialog({ user, known, close }: { user: UserView | null; known: readonly UserView[]; close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.users;
+  const [name, setName] = useState(user?.name ?? "");
+  const [fullName, setFullName] = useState(user?.full_name ?? "");
+  const groupsBefore = user?.groups.filter(isLocal).join(", ") ?? "";
+  const [groups, setGroups] = useState(groupsBefore);
+  const [password, setPassword] = useState("");
+  const [maySignIn, setMaySignIn] = useState(user?.disabled ? "no" : "yes");
+  const typed = name.trim().toLowerCase();
+  const isTaken = !user && known.some((other) => [typed, `${typed}@${LOCAL}`].includes(other.name));
+  const title = user ? catalog.actions.changeOf(name) : texts.addUser;
+  // Send only the edited fields, because another admin may have disabled the user meanwhile.
+  const body = {
+    ...(fullName !== user?.full_name && { full_name: fullName }),
+    ...(groups !== groupsBefore && { groups: groups.split(",").filter((it) => it.trim()) }),
+    ...(user?.disabled === (maySignIn === "yes") && { disabled: !user.disabled }),
+    ...(password && { password }),
+  };
+  return (
+    <Dialog
+      title={title}
+      does={user ? catalog.actions.save : catalog.actions.create}
+      isReady={typed !== "" && !isTaken}
+      submit={() => write({ method: "PATCH", path: pathOf(name), body }).then(() => lastCompletedAction.set(title))}
+      close={close}
+    >
+      {!user && <Field label={texts.userName} value={name} change={setName} {...(isTaken && { means: texts.nameTaken })} autoFocus />}
+      {(!user || isLocal(name)) && (
+        <>
+          <Field label={texts.fullName} value={fullName} change={setFullName} />
+          <Field
+            label={user ? texts.newPassword : texts.password}
+            type="password"
+            value={password}
+            change={setPassword}
+            means={texts.passwordMeans}
+            autoComplete="new-password"
+          />
+        </>
+      )}
+      <Field label={texts.localGroups} value={groups} change={setGroups} means={texts.groupsMean} />
+      {user && (
+        <Choice
+          label={texts.maySignIn}
+          value={maySignIn}
+          change={setMaySignIn}
+          of={[
+            ["yes", catalog.yes],
+            ["no", texts.mayNotSignIn],
+          ]}
+        />
+      )}
+    </Dialog>
+  );
+}
+
+export function RemoveUserDialog({ name, close }: { name: string; close: () => void }) {
+  const catalog = useCatalog();
+  const title = catalog.users.removeUser(name);
+  return (
+    <Dialog
+      title={title}
+      does={catalog.actions.vm.delete}
+      isLossy
+      command={`quorate user delete ${shellQuote(name)}`}
+      submit={() => write({ method: "DELETE", path: pathOf(name) }).then(() => lastCompletedAction.set(title))}
+      close={close}
+    >
+      <p>
+        {catalog.users.removeMeans} {!isLocal(name) && catalog.users.mayComeBack}
+      </p>
+    </Dialog>
+  );
+}
+
+export function PasswordDialog({ close }: { close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.users;
+  const [old, setOld] = useState("");
+  const [next, setNext] = useState("");
+  const [again, setAgain] = useState("");
+  return (
+    <Dialog
+      title={texts.changePassword}
+      does={catalog.actions.save}
+      isReady={next !== "" && next === again}
+      submit={() => session.changePassword({ old, new: next }).then(() => lastCompletedAction.set(texts.changePassword))}
+      close={close}
+    >
+      <Field label={texts.oldPassword} type="password" value={old} change={setOld} autoComplete="current-password" autoFocus />
+      <Field
+        label={texts.newPassword}
+        type="password"
+        value={next}
+        change={setNext}
+        means={texts.passwordMeans}
+        autoComplete="new-password"
+      />
+      <Field
+        label={texts.confirmPassword}
+        type="password"
+        value={again}
+        change={setAgain}
+        {...(!next.startsWith(again) && { means: texts.differ })}
+        autoComplete="new-password"
+      />
+    </Dialog>
+  );
+}

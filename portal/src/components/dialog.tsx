@@ -1,0 +1,62 @@
+// A confirmation or form dialog. The submit button names the action, and errors appear inside the dialog.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { type SubmitEvent, type ReactNode, useId, useState } from "react";
+import { useCatalog } from "../i18n/index.ts";
+import { Command } from "./command.tsx";
+import { RequestError } from "./request-error.tsx";
+
+interface Props {
+  title: string;
+  /** The label of the submit button. */
+  does: string;
+  isLossy?: boolean;
+  isReady?: boolean;
+  /** The equivalent CLI command. */
+  command?: string;
+  /** Throws if the request is rejected. */
+  submit: () => Promise<unknown>;
+  close: () => void;
+  children?: ReactNode;
+}
+
+export function Dialog({ title, does, isLossy = false, isReady = true, command, submit, close, children }: Props) {
+  const catalog = useCatalog();
+  const id = useId();
+  const [error, setError] = useState<Error | null>(null);
+  const [isBusy, setBusy] = useState(false);
+  const send = (event: SubmitEvent) => {
+    event.preventDefault();
+    if (isBusy || !isReady) return;
+    setBusy(true);
+    submit().then(close, (error: unknown) => {
+      setError(error as Error);
+      setBusy(false);
+    });
+  };
+  return (
+    <Modal isOpen onClose={close} variant={ModalVariant.small} aria-labelledby={`${id}-title`} className="dialog">
+      <ModalHeader title={title} labelId={`${id}-title`} />
+      <ModalBody tabIndex={0} aria-label={title}>
+        <form id={id} onSubmit={send} noValidate>
+          {children}
+        </form>
+        {command !== undefined && (
+          <p className="same">
+            <Command line={command} />
+          </p>
+        )}
+        {error && <RequestError error={error} />}
+      </ModalBody>
+      <ModalFooter>
+        <Button type="submit" form={id} variant={isLossy ? "danger" : "primary"} isLoading={isBusy} isAriaDisabled={isBusy || !isReady}>
+          {does}
+        </Button>
+        <Button variant="link" onClick={close}>
+          {catalog.actions.cancel}
+        </Button>
+      </ModalFooter>
+    </Modal>
+  );
+}

@@ -1,0 +1,115 @@
+// A form field: label, input, and an error or help text.
+
+import { FormGroup, FormHelperText } from "@patternfly/react-core/dist/esm/components/Form";
+import { FormSelect, FormSelectOption } from "@patternfly/react-core/dist/esm/components/FormSelect";
+import { HelperText, HelperTextItem } from "@patternfly/react-core/dist/esm/components/HelperText";
+import { TextInput } from "@patternfly/react-core/dist/esm/components/TextInput";
+import { useId } from "react";
+import { ApiError } from "../api.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { capitalize, Sentence } from "./command.tsx";
+import { localizeProblem } from "./message.tsx";
+
+const PROPOSED = 20;
+
+interface Props {
+  label: string;
+  value: string;
+  change: (value: string) => void;
+  /** The help text; an error replaces it. */
+  means?: string;
+  error?: Error | null;
+  type?: "text" | "number" | "password";
+  /** The unit of a numeric value. */
+  unit?: string;
+  isRequired?: boolean;
+  placeholder?: string;
+  autoFocus?: boolean;
+  autoComplete?: "off" | "username" | "current-password" | "new-password";
+  /** Autocomplete suggestions. */
+  known?: readonly string[];
+}
+
+export function Field({
+  label,
+  value,
+  change,
+  means,
+  error = null,
+  type = "text",
+  unit,
+  isRequired = false,
+  placeholder,
+  autoFocus,
+  autoComplete = "off",
+  known,
+}: Props) {
+  const id = useId();
+  const catalog = useCatalog();
+  // The validation error also names the field, which the label already shows.
+  const why = error instanceof ApiError && error.code === "invalid" ? error.problem.params?.why : undefined;
+  const errorText =
+    why !== undefined
+      ? capitalize(catalog.reason(why))
+      : error instanceof ApiError
+        ? localizeProblem(error.problem, error.code, catalog)
+        : null;
+  const help = errorText ?? means;
+  return (
+    <FormGroup label={label} fieldId={id} isRequired={isRequired} className={type}>
+      <TextInput
+        id={id}
+        type={type}
+        value={value}
+        onChange={(_, value) => change(value)}
+        validated={errorText ? "error" : "default"}
+        isRequired={isRequired}
+        {...(placeholder !== undefined && { placeholder })}
+        {...(help !== undefined && { "aria-describedby": `${id}-help` })}
+        {...(type === "number" && { min: 0, step: "any", inputMode: "decimal" as const })}
+        autoFocus={autoFocus === true}
+        autoComplete={autoComplete}
+        autoCapitalize="none"
+        {...(known && { list: `${id}-known` })}
+        spellCheck={false}
+      />
+      {known && (
+        <datalist id={`${id}-known`}>
+          {[...new Set(known.filter((it) => it.includes(value)))].slice(0, PROPOSED).map((it) => (
+            <option key={it} value={it} />
+          ))}
+        </datalist>
+      )}
+      {unit !== undefined && <span className="unit">{unit}</span>}
+      {help !== undefined && (
+        <FormHelperText>
+          <HelperText>
+            <HelperTextItem id={`${id}-help`} variant={errorText ? "error" : "default"}>
+              <Sentence text={help} />
+            </HelperTextItem>
+          </HelperText>
+        </FormHelperText>
+      )}
+    </FormGroup>
+  );
+}
+
+interface ChoiceProps<T extends string> {
+  label: string;
+  value: T;
+  change: (value: T) => void;
+  of: readonly (readonly [value: T, text: string])[];
+}
+
+export function Choice<T extends string>({ label, value, change, of }: ChoiceProps<T>) {
+  const id = useId();
+  return (
+    <FormGroup label={label} fieldId={id}>
+      <FormSelect id={id} value={value} onChange={(_, value) => change(value as T)}>
+        {of.map(([value, text]) => (
+          <FormSelectOption key={value} value={value} label={text} />
+        ))}
+      </FormSelect>
+    </FormGroup>
+  );
+}

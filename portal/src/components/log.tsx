@@ -1,0 +1,185 @@
+// The event log with one line per command: the actor and the resulting events. A line expands to show the details.
+
+import AngleIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
+import { Fragment, type ReactNode, useState } from "react";
+import { Link } from "wouter";
+import { severityOf } from "../event-filter.ts";
+import { type CommandEvents, type EventView, useLog } from "../events.ts";
+import { useFormat } from "../format.ts";
+import { useFormerNames } from "../names.ts";
+import type { Role } from "../users.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { useCatalog, type Catalog } from "../i18n/index.ts";
+import { Section } from "./page.tsx";
+import { RequestError } from "./request-error.tsx";
+
+/** The number of events shown after the first one in a collapsed line. */
+const BESIDE = 2;
+const HISTORY_SHOWN = 12;
+const HISTORY_MORE = 100;
+const NO_NAMES: ReadonlyMap<string, string> = new Map();
+
+export function Log({ commands }: { commands: readonly CommandEvents[] | undefined }) {
+  const catalog = useCatalog();
+  const formatter = useLogFormatter(catalog, useFormerNames(commands));
+  if (!commands) return null;
+  if (commands.length === 0) return <p className="aside">{catalog.noRecentEvents}</p>;
+  return (
+    <ol className="log" aria-label={catalog.events}>
+      {commands.map((command) => (
+        <Line key={command.seq} command={command} formatter={formatter} />
+      ))}
+    </ol>
+  );
+}
+
+/** A start is three events. The summary shows only "VM web1 started on n3"; the details list all three. */
+function summarize(events: readonly EventView[]): EventView[] {
+  const started = events.find(({ kind }) => kind === "VmPermitGranted")?.data.vm;
+  return events.filter(({ kind, data }) => !(["VmDesiredChanged", "VmPlaced"].includes(kind) && data.vm === started));
+}
+
+function Line({ command, formatter }: { command: CommandEvents; formatter: LogFormatter }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const [isOpen, setOpen] = useState(false);
+  const [first, ...others] = summarize(command.events);
+  const severity = severityOf(command);
+  return (
+    <li className={isOpen ? "open" : ""}>
+      <button type="button" aria-expanded={isOpen} aria-label={catalog.allOf(command.seq)} onClick={() => setOpen(!isOpen)}>
+        <AngleIcon />
+      </button>
+      <time dateTime={new Date(command.at).toISOString()} title={format.exact(command.at)}>
+        {format.moment(command.at)}
+      </time>
+      <span className="who">{formatter.actor(command.actor)}</span>
+      <span className="what">
+        {severity !== "normal" && <strong>{catalog.severity[severity]}: </strong>}
+        {first && formatter.event(first)}
+        {!isOpen && others.length > 0 && (
+          <span className="followed">
+            {others.slice(0, BESIDE).map((event, index) => (
+              <Fragment key={index}> · {formatter.event(event)}</Fragment>
+            ))}
+            {others.length > BESIDE && ` · ${catalog.more(others.length - BESIDE)}`}
+          </span>
+        )}
+      </span>
+      {isOpen && <Details command={command} formatter={formatter} />}
+    </li>
+  );
+}
+
+function Details({ command, formatter }: { command: CommandEvents; formatter: LogFormatter }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  return (
+    <div className="details">
+      <p>
+        {catalog.batch(command.seq, format.exact(command.at), command.address)} ·{" "}
+        <a href={`/at/${command.seq}/`}>{catalog.past.siteThen}</a>
+      </p>
+      <ul>
+        {command.events.map((event, index) => (
+          <li key={index}>
+            {formatter.event(event)}
+            <code>{`${event.kind} ${JSON.stringify(event.data)}`}</code>
+          </li>
+        ))}
+      </ul>
+    </div>
+  );
+}
+
+/** The events that a command produced or would produce. */
+export function EventList({ events }: { events: readonly EventView[] }) {
+  const formatter = useLogFormatter(useCatalog(), NO_NAMES);
+  return (
+    <ul className="followed">
+      {events.map((event, index) => (
+        <li key={index}>{formatter.event(event)}</li>
+      ))}
+    </ul>
+  );
+}
+
+interface LogFormatter {
+  actor: (actor: string) => ReactNode;
+  event: (event: EventView) => ReactNode;
+}
+
+function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): LogFormatter {
+  const { vms, hosts, clusters } = useSignal(site);
+  const format = useFormat();
+  const host = (id: unknown) => {
+    const name = hosts.get(Number(id))?.name;
+    return name === undefined ? String(id) : <Link href={`/hosts/${encodeURIComponent(name)}`}>{name}</Link>;
+  };
+  const vm = (id: string) => {
+    const name = vms.get(id)?.name;
+    return name === undefined ? (names.get(id) ?? id.slice(0, 8)) : <Link href={`/vms/${encodeURIComponent(name)}`}>{name}</Link>;
+  };
+  return {
+    actor: (actor) => {
+      // A user's name may contain slashes.
+      const [kind = "", ...rest] = actor.split("/");
+      const id = rest.join("/");
+      return catalog.actor(kind.replace("@host", ""), host(id), id);
+    },
+    event: ({ kind, data }) => {
+      const text = (field: string) => textOf(within(data, field));
+      const choice = (field: string) => {
+        const value = data[field];
+        return typeof value === "object" && value !== null ? (Object.keys(value)[0] ?? "") : textOf(value);
+      };
+      const binding = () => {
+        type Scope = "site" | { vm?: string; cluster?: number; pool?: string; domain?: string; template?: string };
+        const { principal, scope, role } = data as { principal: object; scope: Scope; role: Role };
+        const { vm, cluster, pool, domain, template } = scope === "site" ? {} : scope;
+        const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
+        const clusterName = clusters.get(cluster ?? 0)?.name ?? null;
+        const short = (id: string | undefined) => id?.slice(0, 8) ?? null;
+        const onStorage = { pool: short(pool), storage: short(domain), template: short(template) };
+        return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, ...onStorage });
+      };
+      const eventContext = {
+        vm: vm(text("vm")),
+        host: host(data.host),
+        hostOf: (field: string) => host(within(data, field)),
+        text,
+        mib: (field: string) => format.mib(Number(text(field))),
+        choice,
+        binding,
+      };
+      return catalog.event(kind)?.(eventContext) ?? kind;
+    },
+  };
+}
+
+function within(data: unknown, path: string): unknown {
+  return path.split(".").reduce((value, field) => (value as Record<string, unknown> | null | undefined)?.[field], data);
+}
+
+function textOf(value: unknown): string {
+  return typeof value === "string" ? value : value === undefined || value === null ? "" : JSON.stringify(value);
+}
+
+/** The event history on an entity's page. */
+export function History({ entity }: { entity: string }) {
+  const catalog = useCatalog();
+  const { commands, error } = useLog(entity);
+  const [shown, setShown] = useState(HISTORY_SHOWN);
+  return (
+    <Section title={catalog.history}>
+      {error && <RequestError error={error} />}
+      <Log commands={commands?.slice(0, shown)} />
+      {commands && commands.length > shown && (
+        <button type="button" className="plain-link" onClick={() => setShown(shown + HISTORY_MORE)}>
+          {catalog.older}
+        </button>
+      )}
+    </Section>
+  );
+}

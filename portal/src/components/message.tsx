@@ -1,0 +1,40 @@
+// Host messages about a host or VM, translated if the catalog has the message and in English otherwise.
+
+import type { Problem } from "../api.ts";
+import type { Message } from "../rows.ts";
+import type { MessageCatalog } from "../i18n/event-text.ts";
+import { useCatalog, type Catalog } from "../i18n/index.ts";
+import { capitalize, Sentence } from "./command.tsx";
+
+export function HostMessage({ message }: { message: Message }) {
+  const catalog = useCatalog();
+  return <Sentence text={localizeMessage(message, catalog)} />;
+}
+
+export function localizeMessage(message: Message, catalog: Catalog): string {
+  return translated(catalog.messages[message.code], message.params) ?? inEnglish(message);
+}
+
+/** Returns the localized text of an API error: the failure, its cause and the next step. */
+export function localizeProblem({ detail, action, params = {} }: Problem, code: string, catalog: Catalog): string {
+  // The underlying storage error is available only in `detail`.
+  const named = code === "storage-failed" ? { why: detail, ...params } : params;
+  return translated(catalog.problems[code], named) ?? capitalize([detail, action].filter(Boolean).join("; "));
+}
+
+/** Returns nothing if the catalog lacks the message, or an older host omitted one of its parameters. */
+function translated(sentence: MessageCatalog[string], params: Message["params"]): string | null {
+  if (!sentence) return null;
+  const missing: string[] = [];
+  const given = new Proxy(params, {
+    get: (known, name: string) => known[name] ?? (missing.push(name), ""),
+  });
+  const text = sentence(given);
+  return missing.length === 0 ? text : null;
+}
+
+/** Host messages start in lowercase so that they can be embedded. Capitalize them unless they start with a name. */
+function inEnglish({ text, params }: Message): string {
+  const beginsWithName = Object.values(params).some((name) => name !== "" && text.startsWith(name) && !name.includes(" "));
+  return beginsWithName ? text : capitalize(text);
+}

@@ -1,0 +1,64 @@
+// The simulated outcome for a host's guests. Changes nothing.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { useState } from "react";
+import { Link } from "wouter";
+import { postJson } from "../api.ts";
+import type { SimulationView } from "../views.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { capitalize, Sentence } from "./command.tsx";
+import { RequestError } from "./request-error.tsx";
+import { StatusIcon } from "./status.tsx";
+
+export function Simulation({ host }: { host: string }) {
+  const catalog = useCatalog();
+  const [answer, setAnswer] = useState<{ title: string; view: SimulationView } | null>(null);
+  const [error, setError] = useState<Error | null>(null);
+  const questions = [
+    [catalog.simulateFailure, { host_loss: [host] }],
+    [catalog.simulateMaintenance, { maintenance: host }],
+  ] as const;
+  const rehearse = (title: string, suppose: object) => {
+    postJson<SimulationView>("/v1/rehearsals", suppose)
+      .then((view) => {
+        setAnswer({ title, view });
+        setError(null);
+      })
+      .catch((error: unknown) => setError(error as Error));
+  };
+  return (
+    <div className="rehearsal">
+      {questions.map(([title, suppose]) => (
+        <Button key={title} variant="secondary" size="sm" aria-pressed={answer?.title === title} onClick={() => rehearse(title, suppose)}>
+          {title}
+        </Button>
+      ))}
+      {error && <RequestError error={error} />}
+      <div role="status">{answer && <SimulationResult {...answer.view} title={catalog.simulationResult} />}</div>
+    </div>
+  );
+}
+
+export function SimulationResult({ remarks, vms, title }: SimulationView & { title: string }) {
+  const catalog = useCatalog();
+  return (
+    <>
+      <h3>{title}</h3>
+      {remarks.map((remark) => (
+        <p key={remark}>
+          <Sentence text={capitalize(remark)} />
+        </p>
+      ))}
+      {vms.length === 0 && remarks.length === 0 && <p>{catalog.nothingWouldMove}</p>}
+      <ul className="leaving">
+        {vms.map(({ vm, name, fate, to, why }) => (
+          <li key={vm}>
+            <StatusIcon tone={fate === "waits" ? "held" : "good"} />
+            <Link href={`/vms/${encodeURIComponent(name)}`}>{name}</Link>
+            <span>{catalog.fate(fate, to ?? "", why ?? "")}</span>
+          </li>
+        ))}
+      </ul>
+    </>
+  );
+}

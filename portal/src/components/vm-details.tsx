@@ -1,0 +1,76 @@
+// A VM's configuration and the information that its guest reports.
+
+import { useFormat } from "../format.ts";
+import type { VmRow } from "../rows.ts";
+import type { VmView } from "../views.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { Facts, Section } from "./page.tsx";
+
+const MIB = 1024 * 1024;
+/** The default VM priority. */
+const MEDIUM = 50;
+
+export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const spec = view?.spec;
+  /** Shows the current value and the value that applies at the next start. */
+  const next = (now: string, then: string | undefined) =>
+    !view?.spec_pending || then === undefined || then === now ? (
+      now
+    ) : (
+      <>
+        {now} <small>{catalog.atNextStart(then)}</small>
+      </>
+    );
+  return (
+    <Section title={catalog.machine}>
+      <Facts
+        of={[
+          [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
+          [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
+          spec ? [catalog.boots, catalog.firmware(spec.machine)] : null,
+          spec ? [catalog.cpuModel, spec.cpu.model] : null,
+          view ? [catalog.runStrategy, catalog.runStrategies[view.run_strategy] ?? view.run_strategy] : null,
+          spec ? [catalog.highlyAvailable, spec.highly_available ? catalog.yes : catalog.no] : null,
+          view ? [catalog.cluster, view.cluster_name] : null,
+          view && view.scheduling.priority !== MEDIUM ? [catalog.priority, view.scheduling.priority] : null,
+          view?.suspension
+            ? [
+                catalog.vmStatus.Suspended,
+                [view.suspension.host_name, view.suspension.bytes !== null && format.mib(view.suspension.bytes / MIB)]
+                  .filter(Boolean)
+                  .join(", "),
+              ]
+            : null,
+          view && view.scheduling.labels.length > 0 ? [catalog.labels, view.scheduling.labels.join(", ")] : null,
+          view?.last_exit
+            ? [
+                catalog.lastExit,
+                [catalog.exits[view.last_exit.reason] ?? view.last_exit.reason, view.last_exit.detail].filter(Boolean).join(": "),
+              ]
+            : null,
+          [catalog.id, <code key="id">{row.id}</code>],
+        ]}
+      />
+      {view?.spec_pending && <p className="aside">{catalog.pending}</p>}
+    </Section>
+  );
+}
+
+export function Guest({ guest }: { guest: NonNullable<VmView["guest"]> }) {
+  const catalog = useCatalog();
+  return (
+    <Section title={catalog.guest}>
+      <Facts
+        of={[
+          guest.hostname ? [catalog.hostName, guest.hostname] : null,
+          guest.os?.pretty_name ? [catalog.system, guest.os.pretty_name] : null,
+          guest.os?.kernel ? [catalog.kernel, guest.os.kernel] : null,
+          ...guest.interfaces.map(({ name, addresses }) => [name, addresses.map((address) => <div key={address}>{address}</div>)] as const),
+        ]}
+      />
+      <p className="aside">{catalog.reportedByAgent}</p>
+    </Section>
+  );
+}

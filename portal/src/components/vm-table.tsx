@@ -1,0 +1,175 @@
+// The VM table, used by the VM list and the host page.
+
+import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
+import { memo, useRef } from "react";
+import { Link } from "wouter";
+import { actionFailures } from "../actions/run-action.ts";
+import { ActionError } from "../actions/action-error.tsx";
+import { VmMenu } from "../actions/vm-actions.tsx";
+import { useFormat } from "../format.ts";
+import { pointInTime } from "../point-in-time.ts";
+import type { VmRow } from "../rows.ts";
+import { type Column, COLUMNS, type Sorting } from "../search.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { useArrowKeys } from "./arrow-keys.ts";
+import { HostMessage } from "./message.tsx";
+import { VmState } from "./status.tsx";
+import { useStableOrder } from "./stable-order.ts";
+
+const NONE: readonly Column[] = [];
+const NUMBERS: readonly Column[] = ["vcpus", "memory", "since"];
+
+type Choose = (ids: readonly string[], isChosen: boolean) => void;
+
+interface Props {
+  rows: readonly VmRow[];
+  label: string;
+  /** Identifies the query that produced `rows`. */
+  question: string;
+  sorting: Sorting;
+  sort: (sorting: Sorting) => void;
+  without?: readonly Column[];
+  /** The IDs of the selected rows, if selection is enabled. */
+  chosen?: ReadonlySet<string>;
+  choose?: Choose;
+}
+
+export function VmTable({ rows, label, question, sorting, sort, without = NONE, chosen, choose }: Props) {
+  const catalog = useCatalog();
+  const place = useRef<HTMLDivElement>(null);
+  const ids = useStableOrder(rows, `${question} ${sorting.by} ${sorting.down}`, place);
+  const vms = useSignal(site, (it) => it.vms);
+  const arrows = useArrowKeys();
+  const columns = COLUMNS.filter((column) => !without.includes(column));
+  const width = columns.length + (choose ? 2 : 1);
+  const sortOf = (column: Column) => ({
+    columnIndex: columns.indexOf(column),
+    sortBy: { index: columns.indexOf(sorting.by), direction: sorting.down ? ("desc" as const) : ("asc" as const) },
+    onSort: () => sort({ by: column, down: column === sorting.by && !sorting.down }),
+  });
+  return (
+    <div ref={place} onKeyDown={arrows}>
+      <Table variant="compact" aria-label={label} className="rows" gridBreakPoint="">
+        <Thead>
+          <Tr>
+            {choose && (
+              <Th className="col-choose" aria-label={catalog.actions.chooseAll}>
+                <input
+                  type="checkbox"
+                  aria-label={catalog.actions.chooseAll}
+                  checked={ids.length > 0 && ids.every((id) => chosen?.has(id))}
+                  onChange={(event) => choose(ids, event.target.checked)}
+                />
+              </Th>
+            )}
+            {columns.map((column) => (
+              <Th key={column} className={`col-${column} ${NUMBERS.includes(column) ? "number" : ""}`} sort={sortOf(column)}>
+                {catalog.columns[column]}
+              </Th>
+            ))}
+            <Th className="col-actions" screenReaderText={catalog.actions.actions} />
+          </Tr>
+        </Thead>
+        <Tbody>
+          {ids.map((id) => {
+            const row = vms.get(id);
+            return row ? (
+              <Row key={id} row={row} columns={width} without={without} isChosen={chosen?.has(id) === true} {...(choose && { choose })} />
+            ) : (
+              <DeletedRow key={id} columns={width} />
+            );
+          })}
+        </Tbody>
+      </Table>
+    </div>
+  );
+}
+
+/** A placeholder for a removed row while the row order is frozen. */
+function DeletedRow({ columns }: { columns: number }) {
+  const catalog = useCatalog();
+  return (
+    <Tr className="gone">
+      <Td colSpan={columns}>{catalog.deleted}</Td>
+    </Tr>
+  );
+}
+
+interface RowProps {
+  row: VmRow;
+  columns: number;
+  without: readonly Column[];
+  isChosen: boolean;
+  choose?: Choose;
+}
+
+const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowProps) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const hosts = useSignal(site, (it) => it.hosts);
+  const name = (id: number | null) => (id === null ? "" : (hosts.get(id)?.name ?? String(id)));
+  const [address, ...others] = row.addresses;
+  const refused = useSignal(actionFailures, (it) => it.has(`vm/${row.id}`));
+  return (
+    <>
+      <Tr className={row.notice ? "noticed" : ""}>
+        {choose && (
+          <Td className="col-choose">
+            <input
+              type="checkbox"
+              aria-label={catalog.actions.choose(row.name)}
+              checked={isChosen}
+              onChange={(event) => choose([row.id], event.target.checked)}
+            />
+          </Td>
+        )}
+        <Td tooltip={null} className="col-name" dataLabel={catalog.columns.name} title={row.name}>
+          <Link href={`/vms/${encodeURIComponent(row.name)}`}>{row.name}</Link>
+        </Td>
+        <Td tooltip={null} className="col-status" dataLabel={catalog.columns.status}>
+          <VmState status={row.status} />
+          {row.progress && <span className="progress">{catalog.towards(name(row.progress.to), row.progress.percent)}</span>}
+        </Td>
+        {!without.includes("host") && (
+          <Td tooltip={null} className="col-host" dataLabel={catalog.columns.host}>
+            {row.host !== null && <Link href={`/hosts/${encodeURIComponent(name(row.host))}`}>{name(row.host)}</Link>}
+          </Td>
+        )}
+        {!without.includes("address") && (
+          <Td tooltip={null} className="col-address" dataLabel={catalog.columns.address} title={row.addresses.join("\n")}>
+            {address}
+            {others.length > 0 && <small> +{others.length}</small>}
+          </Td>
+        )}
+        <Td tooltip={null} className="col-vcpus number" dataLabel={catalog.columns.vcpus} data-unit={catalog.units.vcpus(row.vcpus)}>
+          {row.vcpus}
+        </Td>
+        <Td tooltip={null} className="col-memory number" dataLabel={catalog.columns.memory}>
+          {format.mib(row.memory_mib)}
+        </Td>
+        <Td tooltip={null} className="col-since number" dataLabel={catalog.columns.since}>
+          {row.since_ms !== undefined && <time title={format.exact(row.since_ms)}>{format.moment(row.since_ms)}</time>}
+        </Td>
+        <Td tooltip={null} className="col-actions">
+          {pointInTime === null && <VmMenu row={row} />}
+        </Td>
+      </Tr>
+      {refused && (
+        <Tr className="notice">
+          <Td colSpan={columns}>
+            <ActionError about={`vm/${row.id}`} />
+          </Td>
+        </Tr>
+      )}
+      {row.notice && (
+        <Tr className="notice">
+          <Td colSpan={columns}>
+            <HostMessage message={row.notice} />
+          </Td>
+        </Tr>
+      )}
+    </>
+  );
+});

@@ -1,0 +1,120 @@
+// The connection to a guest's serial or graphical console, maintained while the page is open. Reconnects after a host
+// or connection failure, and waits if the guest is not running.
+
+import { item, type Problem, ApiError } from "../api.ts";
+import type { VmStatus } from "../rows.ts";
+import { Signal } from "../signal.ts";
+import type { VmView } from "../views.ts";
+
+export type ConsoleKind = "console" | "screen";
+export type State =
+  | { is: "connecting" | "connected" | "ended" }
+  /** The VM is waiting for a host to start on. */
+  | { is: "waits" }
+  /** Reconnecting. `why` is the host's error message, or empty if no host responds. */
+  | { is: "lost"; why: string }
+  /** A permanent error: a retry would also be rejected. */
+  | { is: "refused"; problem: Pick<Problem, "status" | "detail"> };
+
+/** Hosts send at least an empty frame every 5 s, so a connection that is idle for longer is dead. */
+const IDLE_TIMEOUT_MS = 12_000;
+const POLL_INTERVAL_MS = 2_000;
+const RETRY_MAX_MS = 8_000;
+const AT_REST: Partial<Record<VmStatus, "ended" | "waits">> = { Down: "ended", Suspended: "ended", WaitForLaunch: "waits" };
+const GUEST_ENDED = 1_000;
+const BROKEN = 1_006;
+/** The close code of a rejected connection is this value plus the HTTP status. */
+const REFUSED = 4_000;
+/** Statuses that a retry cannot fix: not authenticated, permission denied, VM not found. */
+const FINAL: ReadonlySet<number> = new Set([401, 403, 404]);
+
+export class ConsoleConnection {
+  readonly state = new Signal<State>({ is: "connecting" });
+  /** The VM's name, which may change. */
+  readonly name: Signal<string>;
+
+  /** `vm`: name or ID. `join` is called with each new connection before any guest data is delivered. */
+  constructor(
+    private readonly part: ConsoleKind,
+    private vm: string,
+    private readonly join: (socket: WebSocket) => void,
+  ) {
+    this.name = new Signal(vm);
+  }
+
+  /** The VM's API path. */
+  get path(): string {
+    return `/v1/vms/${encodeURIComponent(this.vm)}`;
+  }
+
+  async run(): Promise<void> {
+    for (let tries = 0; this.state.value.is !== "refused"; tries += 1) {
+      const runs = await this.poll();
+      if (runs === false || (runs && (await this.connect()))) tries = 0;
+      // Add jitter so that clients do not all reconnect at once when a host recovers.
+      await sleep(runs === false ? POLL_INTERVAL_MS : Math.min(RETRY_MAX_MS, 250 * 2 ** tries) * (0.5 + Math.random() / 2));
+    }
+  }
+
+  /** Checks whether the guest is running. Returns `null` if unknown. */
+  private async poll(): Promise<boolean | null> {
+    try {
+      const vm = await item<VmView>(this.path);
+      this.vm = vm.id;
+      this.name.set(vm.name);
+      const rest = AT_REST[vm.status];
+      if (rest) this.updateState({ is: rest });
+      return !rest;
+    } catch (error) {
+      this.lose(error instanceof ApiError ? error.problem : { status: 0, detail: "" });
+      return null;
+    }
+  }
+
+  /** Runs one connection until it closes. Returns whether it was established. */
+  private connect(): Promise<boolean> {
+    const socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}${this.path}/${this.part}`);
+    socket.binaryType = "arraybuffer";
+    return new Promise((done) => {
+      const listening = new AbortController();
+      const { signal } = listening;
+      let wasHeard = false;
+      const end = (code: number, reason: string) => {
+        clearTimeout(idleTimer);
+        listening.abort();
+        if (code === GUEST_ENDED) this.updateState({ is: "ended" });
+        else this.lose({ status: code - REFUSED, detail: code > REFUSED ? reason : "" });
+        done(wasHeard);
+      };
+      const hangUp = () => {
+        socket.close();
+        // A host that lost power never completes the close handshake.
+        end(BROKEN, "");
+      };
+      let idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
+      const hear = () => {
+        // The first frame is empty and confirms that the guest is connected.
+        if (!wasHeard) this.join(socket);
+        wasHeard = true;
+        this.updateState({ is: "connected" });
+        clearTimeout(idleTimer);
+        idleTimer = setTimeout(hangUp, IDLE_TIMEOUT_MS);
+      };
+      socket.addEventListener("message", hear, { signal });
+      socket.addEventListener("close", ({ code, reason }) => end(code, reason), { signal });
+    });
+  }
+
+  private lose({ status, detail }: Pick<Problem, "status" | "detail">): void {
+    this.updateState(FINAL.has(status) ? { is: "refused", problem: { status, detail } } : { is: "lost", why: detail });
+  }
+
+  /** Publishes only changed states, because a redraw would replace the button under the pointer. */
+  private updateState(state: State): void {
+    if (JSON.stringify(state) !== JSON.stringify(this.state.value)) this.state.set(state);
+  }
+}
+
+function sleep(ms: number): Promise<void> {
+  return new Promise((done) => setTimeout(done, ms));
+}

@@ -1,0 +1,110 @@
+// Message catalog for the console pages. A missing Korean text is a compile error.
+
+import { type Language, settings } from "../settings.ts";
+
+export interface Catalog {
+  title: { console: (vm: string) => string; screen: (vm: string) => string };
+  tools: string;
+  connecting: string;
+  connected: string;
+  /** Connected, but the guest has produced no output yet. */
+  silent: string;
+  lost: string;
+  /** Followed by host names. */
+  elsewhere: string;
+  toConsole: string;
+  ended: string;
+  waits: string;
+  start: string;
+  signedOut: string;
+  signIn: string;
+  mayOnlyLook: string;
+  noSuchVm: string;
+  copy: string;
+  copied: string;
+  nothingSelected: string;
+  smaller: string;
+  larger: string;
+  readAloud: string;
+  ctrlAltDel: string;
+  fit: string;
+  fullScreen: string;
+  type: string;
+  textToType: string;
+  typeIt: string;
+  /** These characters cannot be typed on a US keyboard. */
+  noKey: (letters: string) => string;
+  /** For screen readers. */
+  terminal: string;
+  screen: string;
+}
+
+const en: Catalog = {
+  title: { console: (vm) => `Serial console of ${vm}`, screen: (vm) => `Console of ${vm}` },
+  tools: "Tools",
+  connecting: "Connecting…",
+  connected: "Connected",
+  silent: "Connected. Press Enter if nothing is shown.",
+  lost: "Connection lost. Reconnecting…",
+  elsewhere: "Open this page on another host:",
+  toConsole: "Open serial console",
+  ended: "The VM is not running.",
+  waits: "The VM is waiting for a host. See the VM’s page for the reason.",
+  start: "Start",
+  signedOut: "You are not signed in.",
+  signIn: "Sign in",
+  mayOnlyLook: "Permission denied. Console access requires the operator role.",
+  noSuchVm: "VM not found.",
+  copy: "Copy",
+  copied: "Copied",
+  nothingSelected: "No text selected",
+  smaller: "Decrease font size",
+  larger: "Increase font size",
+  readAloud: "Screen reader mode",
+  ctrlAltDel: "Ctrl+Alt+Del",
+  fit: "Fit to window",
+  fullScreen: "Full screen",
+  type: "Type text",
+  textToType: "Text to type (US keyboard layout)",
+  typeIt: "Send",
+  noKey: (letters) => `Text not sent: the US keyboard layout has no key for ${letters}`,
+  terminal: "Serial console. Press Ctrl+] to release the keyboard",
+  screen: "Console. Press Ctrl+] to release the keyboard",
+};
+
+const ko: Catalog = {
+  title: { console: (vm) => `${vm} 직렬 콘솔`, screen: (vm) => `${vm} 콘솔` },
+  tools: "도구",
+  connecting: "연결하는 중…",
+  connected: "연결됨",
+  silent: "연결됨. 아무것도 보이지 않으면 Enter 키를 누르십시오.",
+  lost: "연결이 끊어졌습니다. 다시 연결하는 중…",
+  elsewhere: "다른 호스트에서 이 페이지 열기:",
+  toConsole: "직렬 콘솔 열기",
+  ended: "가상 머신이 실행 중이 아닙니다.",
+  waits: "가상 머신이 호스트를 기다리고 있습니다. 원인은 가상 머신 페이지에서 확인하십시오.",
+  start: "시작",
+  signedOut: "로그인되어 있지 않습니다.",
+  signIn: "로그인",
+  mayOnlyLook: "권한이 없습니다. 콘솔을 사용하려면 운영자 역할이 필요합니다.",
+  noSuchVm: "가상 머신을 찾을 수 없습니다.",
+  copy: "복사",
+  copied: "복사됨",
+  nothingSelected: "선택한 텍스트 없음",
+  smaller: "글꼴 축소",
+  larger: "글꼴 확대",
+  readAloud: "스크린 리더 모드",
+  ctrlAltDel: "Ctrl+Alt+Del",
+  fit: "창에 맞추기",
+  fullScreen: "전체 화면",
+  type: "텍스트 입력",
+  textToType: "입력할 텍스트(US 키보드 레이아웃)",
+  typeIt: "전송",
+  noKey: (letters) => `전송하지 않았습니다. US 키보드 레이아웃에 없는 문자: ${letters}`,
+  terminal: "직렬 콘솔. Ctrl+] 키를 누르면 키보드가 해제됩니다",
+  screen: "콘솔. Ctrl+] 키를 누르면 키보드가 해제됩니다",
+};
+
+const catalogues: Record<Language, Catalog> = { en, ko };
+
+export const catalog = catalogues[settings.value.language];

@@ -1,0 +1,16 @@
+// Links to the same page on other hosts, in case this host fails. Not needed with `quorate web`, which fails over
+// automatically, or behind a custom DNS name, which has separate failover.
+
+import { call, session } from "../api.ts";
+import { sanitizeJson } from "../sanitize.ts";
+import { createElement } from "./dom.ts";
+
+const SHOWN = 3;
+
+export async function otherHosts(): Promise<HTMLAnchorElement[]> {
+  if ((await session.get()).purpose === "user") return [];
+  const { items } = JSON.parse(sanitizeJson(await (await call("/v1/hosts")).text())) as { items: { name: string; address: string }[] };
+  if (!items.some(({ address }) => address === location.host)) return [];
+  const others = items.filter(({ address }) => address !== location.host).slice(0, SHOWN);
+  return others.map(({ name, address }) => createElement("a", { href: `https://${address}${location.pathname}` }, name));
+}

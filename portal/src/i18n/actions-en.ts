@@ -1,0 +1,120 @@
+// English texts for user actions.
+
+import type { HostAction, VmAction } from "../actions/actions.ts";
+
+const vm: Record<VmAction, string> = {
+  start: "Start",
+  resume: "Resume",
+  shut_down: "Shut down",
+  migrate: "Migrate",
+  cancel_migration: "Cancel migration",
+  suspend: "Suspend",
+  pause: "Pause",
+  reset: "Reset",
+  power_off: "Power off",
+  delete: "Delete",
+};
+
+const host: Record<HostAction, string> = {
+  maintenance: "Maintenance",
+  call_back: "Activate and migrate VMs back",
+  activate: "Activate",
+  confirm_off: "Confirm host is powered off",
+  remove: "Delete",
+};
+
+const vmWarnings: Partial<Record<VmAction, string>> = {
+  reset: "The VM restarts without a guest shutdown. Data that is not yet written to disk is lost.",
+  power_off: "The VM stops without a guest shutdown. Data that is not yet written to disk is lost.",
+  delete: "This deletes the VM’s definition, history and snapshots, and the disks created for it. Other disks and files are kept.",
+};
+
+const hostWarnings: Partial<Record<HostAction, string>> = {
+  confirm_off:
+    "The host’s VMs restart on other hosts. If the host is still running, they run twice and corrupt their disks. Check the machine or its power state before you confirm.",
+  remove: "The host leaves the site and its certificate is no longer accepted. To use the host again, join it with a new token.",
+};
+
+export const actionsInEnglish = {
+  vm,
+  host,
+  vmWarnings,
+  hostWarnings,
+  actions: "Actions",
+  forbidden: {
+    operator: "Your role only allows starting, stopping and migrating VMs.",
+    viewer: "Your role is read-only.",
+    user: "This action requires the admin role.",
+  },
+  cancel: "Cancel",
+  loadingText: "Loading…",
+  moreFor: (name: string) => `Actions for ${name}`,
+  confirm: (what: string, name: string) => `${what} ${name}?`,
+  /** An action label, such as "Start web1". */
+  did: (what: string, name: string) => `${what} ${name}`,
+  onHost: (what: string, name: string) => `${what} (${name})`,
+  confirmOffOf: (name: string) => `Confirm that ${name} is powered off`,
+  maintenanceOf: (name: string) => `Evacuate ${name} for maintenance?`,
+  refused: (what: string) => `${what}: failed`,
+  dismiss: "Dismiss",
+  choose: (name: string) => `Select ${name}`,
+  chooseAll: "Select all shown",
+  chosen: (count: number) => `${count.toLocaleString("en")} selected`,
+  bulkDone: (what: string, done: number, all: number) => `${what}: ${done.toLocaleString("en")} of ${all.toLocaleString("en")} accepted`,
+  expectedResult: "Expected result:",
+
+  console: "Serial console",
+  screen: "Console",
+  migrateTo: "Migrate to…",
+  migrateTitle: (name: string) => `Migrate ${name}`,
+  clusterChooses: "Automatic",
+
+  create: "Create",
+  createVm: "Create VM",
+  newVm: "Create VM",
+  change: "Edit",
+  changeOf: (name: string) => `Edit ${name}`,
+  save: "Save",
+  form: {
+    like: "Copy settings from",
+    likeNone: "None",
+    disk: "Boot disk",
+    diskMeans: "A path on the hosts, or disk:NAME. Use a copy of a cloud image, an existing VM disk, or an empty disk to install to.",
+    bridge: "Network bridge",
+    runs: "Start after creation",
+    runsNow: "Yes",
+    runsAlways: "Yes, and restart automatically",
+    runsLater: "No",
+    login: "Cloud-init",
+    user: "User",
+    userMeans: "Created by cloud-init at first boot, with sudo access.",
+    sshKey: "SSH public key",
+    install: "ISO, firmware and operating system",
+    iso: "ISO image",
+    isoMeans: "A path on the hosts. The VM boots from the ISO image if the disk is empty.",
+    osOther: "Linux or other",
+    createAndStart: "Create and start",
+  },
+
+  devices: {
+    add: "Add",
+    addDisk: "Add disk",
+    diskMeans: "A path on the hosts, or disk:NAME for a disk on a storage domain.",
+    diskPath: "Disk path",
+    addNic: "Add NIC",
+    remove: "Remove",
+    removeOf: (id: string) => `Remove ${id}?`,
+    removeMeans: "A running guest must release the device first. Disk images are not deleted.",
+    changeMedium: "Change CD",
+    isoPath: "ISO image",
+    mediumMeans: "A path on the hosts. Leave empty to eject the CD.",
+    insert: "Insert",
+    eject: "Eject",
+  },
+
+  addHost: "Add host",
+  joinHow: "Install the quorate package on the new host, then run there as root:",
+  joinMeans: "The token admits one host and expires after 3 hours. Anyone who has it can join the site, so treat it like a password.",
+};
+
+export type ActionCatalog = typeof actionsInEnglish;

@@ -1,0 +1,324 @@
+// The English catalog. Every other catalog must have the same keys.
+
+import type { ReactNode } from "react";
+import type { HostStatus, VmStatus } from "../rows.ts";
+import type { Column } from "../search.ts";
+import { actionsInEnglish } from "./actions-en.ts";
+import { eventsInEnglish, EXITS } from "./events-en.tsx";
+import { storageInEnglish } from "./storage-en.ts";
+import { usersInEnglish } from "./users-en.ts";
+import type { MessageCatalog } from "./event-text.ts";
+
+const plural = (count: number, one: string, many: string) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
+
+const vmStatus: Record<VmStatus, string> = {
+  Down: "Down",
+  WaitForLaunch: "Wait for launch",
+  PoweringUp: "Powering up",
+  Up: "Up",
+  Paused: "Paused",
+  PoweringDown: "Powering down",
+  MigratingFrom: "Migrating",
+  MigratingTo: "Migrating",
+  SavingState: "Saving state",
+  Suspended: "Suspended",
+  RestoringState: "Restoring state",
+  Unknown: "Unknown",
+};
+
+const hostStatus: Record<HostStatus, string> = {
+  Up: "Up",
+  Initializing: "Initializing",
+  PreparingForMaintenance: "Preparing for maintenance",
+  Maintenance: "Maintenance",
+  Connecting: "Connecting",
+  NonOperational: "Non-operational",
+  NonResponsive: "Non-responsive",
+};
+
+const columns: Record<Column, string> = {
+  name: "Name",
+  status: "Status",
+  host: "Host",
+  address: "Address",
+  vcpus: "vCPUs",
+  memory: "Memory",
+  since: "Last change",
+};
+
+const byCode = (sentences: Record<string, string>): Record<string, string | undefined> => sentences;
+
+export const en = {
+  // Application shell.
+  navigation: "Pages",
+  overview: "Overview",
+  vms: "VMs",
+  hosts: "Hosts",
+  events: "Events",
+  page: "Page",
+  vm: "VM",
+  host: "Host",
+  searchAll: "Go to a VM, host or page",
+  found: "Search results",
+  live: "Live",
+  asOf: (time: string) => `As of ${time}`,
+  pauseUpdates: "Pause live updates",
+  resumeUpdates: "Resume live updates",
+  opening: "Loading…",
+  menu: "Settings and session",
+  theme: "Theme",
+  themes: { system: "System", light: "Light", dark: "Dark" },
+  language: "Language",
+  keyboard: "Keyboard",
+  singleKeys: "Single-key shortcuts",
+  singleKeysMean: "Press / to search",
+  signedInAs: (name: string) => `Signed in as ${name}`,
+  signOut: "Sign out",
+  cannotSignOut: "This session uses the CLI’s API token",
+  copy: (line: string) => `Copy: ${line}`,
+  copied: "Copied",
+  tryAgain: "Retry",
+  noResponse: "No host is responding.",
+  clear: "Clear",
+  more: (count: number) => `${count.toLocaleString("en")} more`,
+  nothingFound: "No results",
+  broken: "This page failed to load",
+  brokenMeans: "Other pages are not affected. Reload the page, or use the CLI to get the same information.",
+  outdated: "A newer version of the portal is available.",
+  reload: "Reload",
+  noRecentEvents: "No recent events.",
+  noSuchPage: "Page not found",
+
+  // Banners on all pages.
+  oldSince: (time: string) => `Last updated at ${time}.`,
+  silent: (host: string) => `Host ${host} is not responding. Reconnecting…`,
+  otherHosts: "Open this page on another host:",
+  noQuorum: "No quorum:",
+  noQuorumHelp: "changes are blocked until a majority of the voters is up and connected. Guests without a lease keep running.",
+
+  past: {
+    look: "View past state",
+    when: "Date and time",
+    means: "All pages show the site as it was at that time. By default, hosts keep 30 days of history.",
+    show: "View",
+    was: (time: string) => `Site state as of ${time}.`,
+    nothingCanBeDone: (seq: number) => `This view (seq ${seq}) is read-only.`,
+    now: "Return to live view",
+    siteThen: "View site at this time",
+  },
+
+  simulate: {
+    title: "Simulate host failure",
+    means: "Select hosts that could fail together. The simulation changes nothing.",
+    lose: (hosts: number) => (hosts === 0 ? "Select hosts" : `Simulate failure of ${plural(hosts, "host", "hosts")}`),
+  },
+  charts: {
+    title: "Usage",
+    hour: "Hour",
+    day: "Day",
+    month: "Month",
+    year: "Year",
+    nothing: "No data for this period.",
+    cpu: "CPU",
+    disks: "Disk I/O",
+    read: "read",
+    written: "write",
+    network: "Network",
+    received: "in",
+    sent: "out",
+  },
+
+  // Signing in.
+  signIn: "Sign in",
+  sessionEnded: "Your session has ended.",
+  signInHow: "Run as root on a host:",
+  signInLink: "Then open the printed link. The link works once and expires after 5 minutes.",
+  token: "Or paste an API token",
+  tokenMeans: "Use an admin token, or a viewer token for read-only access: `quorate token create --purpose viewer`",
+
+  // Overview.
+  noAlerts: "No alerts",
+  alarms: (count: number) => plural(count, "alert", "alerts"),
+  hostsUp: "Hosts up",
+  vmsUp: "VMs up",
+  memoryTaken: "Memory allocated",
+  vcpusTaken: "vCPUs allocated",
+  runningTasks: "Running tasks",
+  memoryByHost: "Memory by host",
+  free: (size: string) => `${size} free`,
+  latest: "Recent activity",
+  allEvents: "All events",
+
+  // Tables.
+  columns,
+  vmStatus,
+  hostStatus,
+  usedOf: (used: string, all: string) => `${used} of ${all}`,
+  /** Units shown after a number that has no column heading. */
+  units: {
+    vcpus: (count: number): string => (count === 1 ? "vCPU" : "vCPUs"),
+    vms: (count: number): string => (count === 1 ? "VM" : "VMs"),
+  },
+  threads: (count: number) => plural(count, "thread", "threads"),
+  towards: (host: string, percent: number) => `to ${host}, ${percent} %`,
+  deleted: "This VM was deleted.",
+  removed: "This host was deleted.",
+  busy: "high load",
+  duties: "Roles",
+  leads: "Leader",
+  votes: "Voter",
+  spm: "SPM",
+  noDomain: "No failure domain",
+
+  // VMs.
+  searchVms: "Name, address, host, status:paused",
+  searchHelp:
+    "All terms must match. The search covers the name, address, host and guest agent data. To search one field, use status:up, host:n1, name: or address:.",
+  moreVms: (shown: string, more: string) => `Showing the first ${shown}; ${more} more match.`,
+  noVms: "No VMs",
+  firstVm: "A VM boots from its first disk, such as a cloud image or an existing VM disk. To create one, run as root on a host:",
+  firstVmCommand: "quorate vm create web1 --disk id=root,path=/var/lib/quorate/images/web1.raw --start",
+  noSuchVm: "VM not found.",
+
+  // VM page.
+  vmNow: (status: string, host: ReactNode, since: string | null) => (
+    <>
+      {status}
+      {host && <> on {host}</>}
+      {since !== null && ` since ${since}`}
+    </>
+  ),
+  moving: (host: ReactNode, percent: number) => (
+    <>
+      to {host}, {percent} %
+    </>
+  ),
+  whyHere: "Placement",
+  whyWaits: "Waiting for a host",
+  chosen: (host: string, considered: number) =>
+    considered === 1 ? `${host} was the only candidate host.` : `${host} ranked best of ${plural(considered, "host", "hosts")}.`,
+  notThere: "The last migration has not completed. Its target was selected as follows:",
+  fitsNowhere: (considered: number) =>
+    `${considered === 0 ? "The cluster has no hosts." : considered === 1 ? "The only host cannot run this VM now." : `None of the ${considered} hosts can run this VM now.`} The VM starts automatically when a host can run it.`,
+  ranks: "Host ranking",
+  sum: "Total",
+  machine: "Details",
+  boots: "Firmware",
+  firmware: (machine: string) =>
+    ({ "q-uefi-1": "UEFI", "q-bios-1": "BIOS", "q-direct-1": "None (direct kernel boot)" })[machine] ?? machine,
+  cpuModel: "CPU model",
+  runStrategy: "Run strategy",
+  runStrategies: byCode({ Manual: "Manual", Always: "Always (restart automatically)", Halted: "Halted (never run)" }),
+  highlyAvailable: "Highly available",
+  yes: "Yes",
+  no: "No",
+  cluster: "Cluster",
+  labels: "Labels",
+  priority: "Priority",
+  lastExit: "Last exit",
+  exits: byCode(EXITS),
+  id: "ID",
+  atNextStart: (value: string) => `${value} at next start`,
+  pending: "Pending changes take effect at the next start.",
+  devices: "Devices",
+  noDevices: "No disks or NICs.",
+  disk: "Disk",
+  nic: "NIC",
+  cdrom: "CD-ROM",
+  noMedium: "empty",
+  readOnly: "read-only",
+  shared: "shareable",
+  deviceStates: byCode({
+    plugging: "hot plug in progress",
+    not_plugged: "not plugged",
+    leaving: "hot unplug in progress",
+    kept: "not released by the guest",
+  }),
+  guest: "Guest",
+  reportedByAgent: "Reported by the guest agent.",
+  hostName: "Hostname",
+  system: "Operating system",
+  kernel: "Kernel",
+  history: "History",
+
+  // Commands.
+  commands: "CLI commands",
+  does: {
+    start: "Start",
+    stop: "Shut down",
+    console: "Serial console",
+    screen: "Console (VNC)",
+    move: "Migrate",
+    change: "Edit",
+    delete: "Delete, with the disks created for the VM",
+    simulate: "Simulate host failure",
+    maintenance: "Evacuate for maintenance",
+    activate: "Activate",
+    log: "Show log",
+    domain: "Set failure domain",
+  },
+
+  // Hosts.
+  oneHost: "Single-host site",
+  secondHost:
+    "A site needs three hosts to survive a host failure. To add a host, create a token with the command below, then run on the new host: `quorate join TOKEN`",
+  noSuchHost: "Host not found.",
+  guests: (count: number) => plural(count, "VM", "VMs"),
+  noGuests: "No VMs are running on this host.",
+  leaving: "Evacuation",
+  capacity: "Capacity",
+  ifLost: "Fencing",
+  simulateFailure: "Simulate host failure",
+  simulateMaintenance: "Simulate maintenance",
+  simulationResult: "Simulation result (nothing was changed):",
+  nothingWouldMove: "No VMs would be affected.",
+  fate: (fate: "starts" | "moves" | "waits", host: string, why: string) =>
+    ({ starts: `would start on ${host}`, moves: `would migrate to ${host}`, waits: `would wait${why && `: ${why}`}` })[fate],
+  failureDomain: "Failure domain",
+  fenceDevices: "Fence devices",
+  watchdog: "Watchdog",
+  seconds: (count: number) => `${count} s`,
+  none: "None",
+  unknown: "Unknown",
+  model: "Model",
+  version: "Quorate version",
+  certificate: "Certificate",
+  until: (day: string) => `Valid until ${day}`,
+
+  // Events.
+  searchEvents: "Search events",
+  severity: { title: "Severity", problems: "Warnings and errors", warning: "Warning", error: "Error" },
+  whose: "Event source",
+  allSources: "All",
+  onlyUsers: "User actions",
+  older: "Load older events",
+  allOf: (seq: number) => `Details of seq ${seq}`,
+  batch: (seq: number, time: string, address: string | null) => `Seq ${seq}, ${time}${address === null ? "" : `, from ${address}`}`,
+  actor: (kind: string, host: ReactNode, id: string): ReactNode => {
+    switch (kind) {
+      case "root":
+        return <>root on {host}</>;
+      case "user":
+        return id;
+      case "token":
+        return `token ${id}`;
+      case "host":
+        return <>host {host}</>;
+      case "duty":
+        return "Quorate";
+      default:
+        return "a new host";
+    }
+  },
+  event: eventsInEnglish,
+  actions: actionsInEnglish,
+  storage: storageInEnglish,
+  users: usersInEnglish,
+
+  /** Host messages are already in English. */
+  messages: {} as MessageCatalog,
+  problems: {} as MessageCatalog,
+  reason: (why: string) => why,
+};
+
+export type Catalog = typeof en;

@@ -1,0 +1,14 @@
+// Typed message catalogs: a missing translation is a compile error.
+
+import { type Language, settings } from "../settings.ts";
+import { useSignal } from "../signal.ts";
+import { en, type Catalog } from "./en.tsx";
+import { ko } from "./ko.tsx";
+
+const catalogues: Record<Language, Catalog> = { en, ko };
+
+export function useCatalog(): Catalog {
+  return catalogues[useSignal(settings, ({ language }) => language)];
+}
+
+export type { Catalog };

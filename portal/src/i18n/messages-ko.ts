@@ -1,0 +1,103 @@
+// Korean translations of host messages, by message code.
+
+import { scaled } from "../units.ts";
+import { reasonInKorean } from "./reasons-ko.ts";
+import type { MessageCatalog } from "./event-text.ts";
+
+const detail = (why: string) => (why ? ` (${reasonInKorean(why)})` : "");
+
+function size(mib: string): string {
+  const [amount, unit] = scaled(Number(mib));
+  return `${amount.toLocaleString("ko", { maximumFractionDigits: 1 })} ${unit}`;
+}
+
+function duration(seconds: string): string {
+  const [minutes, remainder] = [Math.floor(Number(seconds) / 60), Number(seconds) % 60];
+  return minutes === 0 ? `${remainder}초` : remainder === 0 ? `${minutes}분` : `${minutes}분 ${remainder}초`;
+}
+
+export const messagesInKorean: MessageCatalog = {
+  "vm-fits-nowhere": ({ why }) => `실행할 수 있는 호스트가 없습니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,
+  "no-iso": ({ vm, path }) =>
+    `${path} 파일은 ISO 이미지가 아닙니다. 압축을 풀거나 다시 내려받거나, 다른 이미지를 넣으십시오: \`quorate vm set ${vm} --cdrom PATH\``,
+  "disk-is-wrapped": ({ path, name }) =>
+    `${path} 파일은 ${name} 형식이라 부팅할 수 없습니다. 압축을 풀거나 변환하십시오: \`qemu-img convert -O qcow2 FILE NEW.qcow2\``,
+  "other-firmware": ({ vm, path, name }) =>
+    `${path} 디스크는 다른 펌웨어용으로 보입니다. 바꾼 뒤 전원을 껐다 켜십시오: \`quorate vm set ${vm} --firmware ${name}\``,
+  "no-boot-loader": ({ vm, path }) =>
+    `${path} 디스크에 부트 로더가 없어 네트워크로만 부팅할 수 있습니다. 디스크 전체의 이미지를 쓰거나 운영 체제를 설치하십시오: \`quorate vm set ${vm} --cdrom PATH\``,
+  "ha-on-local-disk": ({ disk, host }) =>
+    `${disk} 디스크가 ${host} 호스트의 로컬 스토리지에 있어, 그 호스트에 장애가 나도 다른 곳에서 시작하지 못합니다. 공유 스토리지 도메인으로 이동하십시오: \`quorate disk move ${disk} DOMAIN\``,
+  "ha-unprotected": ({ vm, why }) => `호스트에 장애가 나도 ${vm} 가상 머신은 다시 시작되지 않습니다${detail(why)}.`,
+  "ha-unprotected-on-host": ({ host, vms, why }) =>
+    `${host} 호스트에 장애가 나도 다음 고가용성 가상 머신은 다시 시작되지 않습니다: ${vms}${detail(why)}.`,
+  "single-voter": ({ host }) =>
+    `${host} 호스트가 유일한 투표 호스트입니다. 이 호스트가 꺼져 있는 동안 게스트는 다시 시작되지 않고, 모든 호스트에서 리스가 있는 고가용성 게스트가 일시 정지됩니다. 세 번째 호스트나 감시 호스트를 추가하십시오: \`quorate join --witness\``,
+  "release-storage-not-implemented": ({ vm }) =>
+    `storage 해제 방식은 구현되지 않았습니다. 호스트에 장애가 나면 ${vm} 가상 머신에는 수동 펜싱이 필요합니다. 자동으로 복구하려면 다음을 실행한 뒤 껐다 켜십시오: \`quorate vm set ${vm} --ha true --release lease\``,
+  "vm-waits": ({ vm, why }) => `${vm} 가상 머신이 호스트를 기다립니다${detail(why)}. 가능해지면 자동으로 시작합니다.`,
+  "vm-host-silent": ({ host }) =>
+    `${host} 호스트가 응답하지 않습니다. 가상 머신이 해당 호스트에서 아직 실행 중일 수 있습니다: \`quorate host show ${host}\``,
+  "vm-paused": ({ vm }) => `사용자 요청으로 일시 정지되었습니다. 재개하려면: \`quorate vm resume ${vm}\``,
+  "vm-without-lease": () => "호스트와 리더의 연결이 끊어져 중복 실행을 막기 위해 일시 정지되었습니다. 연결이 복구되면 자동으로 재개됩니다.",
+  "vm-disk-full": ({ disk, why }) => `${disk} 디스크의 공간이 부족합니다${detail(why)}. 공간이 확보되면 자동으로 재개됩니다.`,
+  "vm-disk-failed": ({ disk, why }) => `${disk} 디스크에 I/O 오류가 발생했습니다${detail(why)}. 오류가 해결되면 자동으로 재개됩니다.`,
+  "vm-ended": ({ count, wait_s, why }) =>
+    `예기치 않게 ${count}회 연속 종료되었습니다${detail(why)}. 종료 ${duration(wait_s)} 후에 다시 시작됩니다.`,
+  "vm-ends-again": ({ vm, why }) =>
+    `${vm} 가상 머신이 반복해서 종료됩니다${detail(why)}. 원인이 해결될 때까지 재시작 간격이 늘어납니다: \`quorate vm show ${vm}\``,
+  "host-lost": ({ host, outlook }) => `${host} 호스트가 응답하지 않습니다: ${outlook}`,
+  "host-keeps-guests": ({ vm, why }) => `${vm} 가상 머신을 다른 호스트로 대피시킬 수 없습니다${detail(why)}.`,
+  "host-removed": () => "이 호스트는 사이트에서 삭제되었습니다. 다시 사용하려면 `quorate leave`를 실행한 뒤 새 토큰으로 참여시키십시오.",
+  "host-runs-no-guest": ({ why }) => `이 호스트는 게스트를 실행할 수 없습니다${detail(why)}.`,
+  "host-address-changed": ({ host, current, recorded, role }) =>
+    `${host} 호스트의 현재 주소는 ${current} 이지만 다른 호스트는 기록된 주소 ${recorded} 로 연결합니다. ${role === "voter" ? "이 호스트는 로그를 받지 못하므로 다른 투표 호스트에 장애가 발생하면 쿼럼을 상실할 수 있습니다. " : ""}hostd.toml의 주소를 되돌리거나 다른 호스트에서 실행하십시오: \`quorate host set ${host} --address ${current}\``,
+  "host-misnamed": ({ host, key, configured, known }) =>
+    `hostd.toml의 ${key} 값(${configured})이 사이트에 등록된 값(${known})과 다릅니다. 등록된 값을 변경하려면: \`quorate host set ${host} --${key} ${configured}\``,
+  "no-leader": ({ port }) =>
+    `리더가 없습니다. 투표 호스트의 과반수가 연결될 때까지 변경할 수 없습니다. 모두 켜져 있다면 호스트 사이의 UDP ${port} 포트가 양방향으로 열려 있는지 확인하십시오.`,
+  "disk-nearly-full": ({ directory, free_mib, total_mib }) =>
+    `${directory} 파일 시스템의 여유 공간이 ${size(total_mib)} 중 ${size(free_mib)}입니다. 가득 차면 hostd가 중지됩니다: \`du -xh ${directory} | sort -h\``,
+  "ca-key-left": () =>
+    "삭제된 이 호스트에 사이트의 CA 키가 남아 있습니다. 투표 호스트에 identity/ca.key가 있는지 확인한 뒤 이 호스트에서 삭제하십시오.",
+  "voter-lost": ({ host, up, voters }) =>
+    `투표 호스트 ${host}에 연결할 수 없습니다. 투표 호스트 ${voters}대 중 ${up}대가 동작 중입니다. 복구하거나 교체하십시오.`,
+  "watchdog-not-suspended": ({ hosts }) =>
+    `펜싱이 비활성화되어 있지만 워치독이 아직 ${hosts} 호스트를 재시작할 수 있습니다. 이전 릴리스의 quorate-watchdog은 호스트를 재부팅해야 교체됩니다.`,
+  "fencing-disarmed": ({ seq }) =>
+    `seq ${seq}부터 펜싱이 비활성화되어 장애 호스트의 가상 머신이 다시 시작되지 않습니다. 작업이 끝나면 실행하십시오: \`quorate fencing arm\``,
+  "fence-device-fails": ({ host, device, why }) =>
+    `${host} 호스트의 ${device} 펜스 장치에 오류가 있습니다${detail(why)}. 해결한 뒤: \`quorate fence-device test ${host}\``,
+  "cluster-lacks-reserve": ({ cluster, host, vms }) =>
+    `${host} 호스트에 장애가 발생하면 ${cluster} 클러스터에 가상 머신 ${vms}개를 실행할 용량이 부족합니다: \`quorate simulate host-failure ${host}\``,
+  "webhook-stuck": ({ webhook, why }) =>
+    `${webhook} 웹훅으로 이벤트를 전송하지 못했습니다${detail(why)}. 이벤트는 보관되었다가 다시 전송됩니다: \`quorate webhook list\``,
+  "consensus-stopped": ({ why }) => `이 호스트의 Raft 합의 처리가 중지되었습니다${detail(why)}. hostd를 다시 시작하고 로그를 확인하십시오.`,
+  "leader-hangs": () => "리더의 디스크 I/O 또는 로그 적용이 지연되어 리더 역할을 다른 호스트로 넘깁니다. data_dir의 디스크를 확인하십시오.",
+  "leader-refused": () => "다른 호스트가 응답은 하지만 이 리더의 요청을 거부합니다. 호스트의 시계와 부하를 확인하십시오.",
+  "heartbeat-too-short": ({ round_trip_ms, heartbeat_ms }) =>
+    `호스트 사이의 왕복 시간이 ${round_trip_ms} ms에 이릅니다. 모든 호스트에서 timers.heartbeat_ms를 ${heartbeat_ms} 이상으로 설정하십시오.`,
+  "certificate-expires": ({ days }) => `이 호스트의 인증서가 ${days}일 뒤에 만료됩니다.`,
+  "certificate-not-good": ({ wrong }) =>
+    `이 호스트의 인증서를 쓸 수 없습니다${detail(wrong)}. 시계가 맞지 않으면 동기화하십시오: \`timedatectl set-ntp true\``,
+  "clocks-apart": ({ leader, here, there }) =>
+    `이 호스트의 시계(${here})와 ${leader} 리더의 시계(${there})가 다릅니다. 시간을 동기화하십시오: \`timedatectl set-ntp true\``,
+  "no-authority-key": () => "이 투표 호스트에 아직 CA 키가 없습니다. 이 호스트가 리더인 동안에는 새 호스트가 참여할 수 없습니다.",
+  "storage-unreached": ({ storage, count, why }) =>
+    `호스트 ${count}대가 ${storage} 스토리지 도메인에 접근하지 못합니다${detail(why)}: \`quorate storage show ${storage}\``,
+  "storage-low": ({ storage, free, critical }) =>
+    `${storage} 스토리지 도메인의 여유 공간이 ${free}입니다. ${critical} 미만이면 새로 할당할 수 없습니다. 디스크나 스냅샷을 삭제하거나 공간을 늘리십시오.`,
+  "storage-unrecorded": ({ storage, why }) =>
+    `${storage} 스토리지 도메인의 메타데이터가 최신 상태가 아니어서 도메인을 가져올 때 최근 변경 사항이 누락됩니다${detail(why)}.`,
+  "storage-paths": ({ storage, host, active, expected }) =>
+    `${host} 호스트가 ${storage} 스토리지 도메인의 경로 ${expected}개 중 ${active}개만 사용합니다. 그 호스트에서 multipathd가 실행 중인지 확인하십시오: \`multipath -ll\``,
+  "storage-queueing": ({ storage, map }) =>
+    `이 호스트에서 ${storage} 스토리지 도메인의 멀티패스 맵 ${map}이(가) I/O를 무기한 대기시키므로 장애 조치 후 디스크가 손상될 수 있습니다. /etc/multipath/conf.d에 \`no_path_retry 4\`를 설정하십시오`,
+  "vm-waits-for-spm": ({ vm }) =>
+    `${vm} 가상 머신은 SPM이 이전 호스트의 리스를 취소한 뒤에 시작됩니다. SPM을 복구하거나 펜싱하십시오: \`quorate spm\``,
+  "jobs-wait-for-host": ({ host }) =>
+    `스토리지 작업이 응답하지 않는 ${host} 호스트를 기다립니다. 호스트를 복구하거나, 전원이 꺼져 있으면 펜싱하십시오: \`quorate host fence ${host} --confirm-off\``,
+  "disk-split": ({ disk, domains }) =>
+    `이동이 끝나지 않아 ${disk} 디스크의 레이어가 여러 스토리지 도메인(${domains})에 있습니다: \`quorate disk move ${disk} DOMAIN\``,
+  "vm-waits-for-job": ({ job }) => `디스크를 사용 중인 ${job}번 작업이 끝나면 시작합니다: \`quorate job wait ${job}\``,
+};

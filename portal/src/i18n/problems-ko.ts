@@ -1,0 +1,44 @@
+// Korean translations of API errors, by problem code.
+
+import { reasonInKorean } from "./reasons-ko.ts";
+import type { MessageCatalog } from "./event-text.ts";
+
+const NOUNS: Readonly<Record<string, string>> = {
+  Host: "호스트",
+  Vm: "가상 머신",
+  User: "사용자",
+  Directory: "디렉터리",
+  Token: "토큰",
+  Cluster: "클러스터",
+  DataCenter: "데이터 센터",
+  Domain: "스토리지 도메인",
+  Disk: "디스크",
+  Snapshot: "스냅샷",
+  Template: "템플릿",
+  Pool: "풀",
+  Job: "작업",
+  AffinityGroup: "선호도 그룹",
+};
+const noun = (name = "") => NOUNS[name] ?? name;
+
+export const problemsInKorean: MessageCatalog = {
+  "name-taken": (it) => `${it.name} ${noun(it.noun)}: 이미 사용 중인 이름입니다. 다른 이름을 입력하십시오.`,
+  "not-found": (it) => `${it.name} ${noun(it.noun)}: 찾을 수 없습니다.`,
+  invalid: ({ field, why }) => `잘못된 값입니다 (${field}: ${why}).`,
+  forbidden: ({ why }) => `권한이 없습니다 (${reasonInKorean(why)}).`,
+  "wrong-password": () => "사용자 이름 또는 암호가 올바르지 않습니다.",
+  "too-many-tries": () => "로그인 시도가 너무 많습니다. 1분 뒤에 다시 시도하십시오.",
+  "foreign-sign-in": () => "이 탭에서 시작한 로그인이 아닙니다. 다시 로그인하십시오.",
+  "no-warehouse": () =>
+    "호스트는 사용량 데이터를 1일만 보관하며, 장기 데이터를 저장하는 dwhd가 응답하지 않습니다. 호스트에서 확인하십시오: `systemctl status dwhd`",
+  "vm-state": ({ name, why }) => `${name} 가상 머신의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
+  "host-state": ({ name, why }) => `${name} 호스트의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
+  "no-host-fits": ({ name, why }) => `${name} 가상 머신을 실행할 수 있는 호스트가 없습니다 (${reasonInKorean(why)}).`,
+  "disk-in-use": ({ path, holder }) =>
+    `${path} 디스크는 ${holder} 가상 머신에서 사용 중입니다. ${holder} 가상 머신을 중지하거나 디스크를 읽기 전용 또는 공유 가능으로 설정하십시오.`,
+  "mac-in-use": ({ mac, holder }) => `${mac} 주소는 ${holder} 가상 머신의 NIC에서 사용 중입니다. 다른 주소를 입력하거나 비워 두십시오.`,
+  "migration-limit": ({ place, limit }) =>
+    `${place}: 동시 마이그레이션은 최대 ${limit}개입니다. 진행 중인 마이그레이션이 끝난 뒤 다시 시도하십시오.`,
+  "storage-state": (it) => `${it.name} ${noun(it.noun)}의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(it.why)}).`,
+  "storage-failed": ({ why }) => `스토리지가 요청을 거부했거나 처리하지 못했습니다 (${why}).`,
+};

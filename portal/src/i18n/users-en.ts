@@ -1,0 +1,80 @@
+// Users, roles, directories and signing in, in English.
+
+import type { ScopedRoleBinding, RoleBinding } from "../users.ts";
+
+const site = "Entire site";
+const roleNames = { viewer: "Viewer", operator: "Operator", admin: "Admin" };
+const who = ({ user, group }: RoleBinding) => user ?? `Group ${group ?? ""}`;
+function what({ vm, cluster, pool, storage, template }: ScopedRoleBinding): string {
+  if (storage) return `Storage domain ${storage}`;
+  if (template) return `Template ${template}`;
+  return vm ? `VM ${vm}` : cluster ? `Cluster ${cluster}` : pool ? `Pool ${pool}` : site;
+}
+
+export const usersInEnglish = {
+  site,
+  roleNames,
+  who,
+  what,
+  binding: (it: ScopedRoleBinding) => [who(it), roleNames[it.role], what(it)].join(" · "),
+  roleMeans: { viewer: "read-only access", operator: "start, stop, migrate, use consoles", admin: "also edit and delete" },
+
+  title: "Users",
+  search: "User, group, role, VM",
+  users: "Accounts",
+  user: "User",
+  group: "Group",
+  noUsers: "No users. Directory users appear here after their first sign-in.",
+  addUser: "Create user",
+  userName: "User name",
+  nameTaken: "A user with this name already exists.",
+  fullName: "Full name",
+  localGroups: "Local groups",
+  groupsMean: "Separated by commas. A group is created with its first member.",
+  maySignIn: "Enabled",
+  mayNotSignIn: "No (revoke sessions and tokens)",
+  disabled: "Disabled",
+  removeUser: (name: string) => `Delete ${name}`,
+  removeMeans: "This also deletes the user’s permissions, sessions and tokens. Their events stay in the log.",
+  mayComeBack: "The user can sign in again if one of their groups has a role. To prevent that, disable the user instead.",
+  eventsOf: (name: string) => `Activity of ${name}`,
+
+  roles: "Permissions",
+  role: "Role",
+  noRoles: "No permissions. root and API tokens do not need any.",
+  grantTitle: "Add permission",
+  grant: "Add",
+  to: "Assign to",
+  on: "Scope",
+  storageScopes: { storage: "Storage domain", template: "Template", pool: "Pool" },
+  storageRoleMeans: {
+    storage: { viewer: "list disks", operator: "also create empty disks", admin: "also resize, move and delete disks" },
+    template: { viewer: "list versions", operator: "also create VMs from it", admin: "also delete versions" },
+    pool: { viewer: "view the pool", operator: "also take a VM", admin: "same as operator" },
+  },
+  oneVm: "VM",
+  oneCluster: "Cluster (all its VMs)",
+  nameMeans: "For example, alice (local) or alice@corp (directory corp).",
+  revoke: "Remove",
+  revokeTitle: "Remove permission?",
+  revokeHelp: "Open pages and consoles that depend on this permission close within 5 seconds.",
+
+  directories: "Directories",
+  directory: "Directory",
+  noDirectories: "No directories. To set up sign-in with LDAP, Active Directory or OpenID Connect, see `quorate directory --help`",
+
+  signInWith: (name: string) => `Sign in with ${name}`,
+  otherMethods: "Use a link or an API token",
+  password: "Password",
+  passwordMeans: "At least 12 characters.",
+  changePassword: "Change password",
+  oldPassword: "Current password",
+  newPassword: "New password",
+  confirmPassword: "Confirm password",
+  differ: "The passwords do not match.",
+
+  goToVm: "Go to a VM",
+  myVms: "My VMs",
+  noneOfYours: "No VMs assigned",
+  noVmsHint: (name: string) => `VMs appear here when an administrator adds a permission on them for ${name}.`,
+};

@@ -1,0 +1,64 @@
+// The VM portal for users without a site role: one card per VM, or the table if there are many.
+
+import { Link } from "wouter";
+import { ActionError } from "../actions/action-error.tsx";
+import { VmButtons } from "../actions/vm-actions.tsx";
+import { useFormat } from "../format.ts";
+import { Empty } from "../components/empty.tsx";
+import { HostMessage } from "../components/message.tsx";
+import { Page } from "../components/page.tsx";
+import { VmState } from "../components/status.tsx";
+import type { VmRow } from "../rows.ts";
+import { byName } from "../search.ts";
+import { useSession } from "../session.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { CreateButton, VmsPage } from "./vms.tsx";
+
+const CARDS_MAX = 12;
+
+export function MyVmsPage() {
+  const texts = useCatalog().users;
+  const session = useSession();
+  const vms = useSignal(site, (it) => it.vms);
+  if (vms.size > CARDS_MAX) return <VmsPage />;
+  return (
+    <Page title={texts.myVms} actions={session.can_create_vms && <CreateButton />}>
+      {vms.size === 0 && <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />}
+      <div className="cards">
+        {[...vms.values()]
+          .sort((a, b) => byName(a.name, b.name))
+          .map((row) => (
+            <Card key={row.id} row={row} />
+          ))}
+      </div>
+    </Page>
+  );
+}
+
+function Card({ row }: { row: VmRow }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const size = [`${row.vcpus} ${catalog.units.vcpus(row.vcpus)}`, format.mib(row.memory_mib)];
+  return (
+    <section className="panel" aria-label={row.name}>
+      <header>
+        <h2>
+          <Link href={`/vms/${encodeURIComponent(row.name)}`}>{row.name}</Link>
+        </h2>
+        <VmState status={row.status} />
+      </header>
+      <p className="aside">{[...size, row.guest_os, row.addresses[0]].filter(Boolean).join(" · ")}</p>
+      {row.notice && (
+        <p>
+          <HostMessage message={row.notice} />
+        </p>
+      )}
+      <ActionError about={`vm/${row.id}`} />
+      <div className="actions">
+        <VmButtons row={row} />
+      </div>
+    </section>
+  );
+}

@@ -1,0 +1,80 @@
+// Simulates the simultaneous failure of several hosts, such as a rack, and shows the effect on guests. Changes nothing.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { useState } from "react";
+import { postJson } from "../api.ts";
+import { Page } from "../components/page.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { SimulationResult } from "../components/simulation.tsx";
+import { HostState } from "../components/status.tsx";
+import type { HostRow } from "../rows.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import type { SimulationView } from "../views.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { domainsOf } from "./hosts.tsx";
+
+export function SimulatePage() {
+  const catalog = useCatalog();
+  const hosts = useSignal(site, (it) => it.hosts);
+  const [lost, setLost] = useState<ReadonlySet<string>>(new Set());
+  const [answer, setAnswer] = useState<SimulationView | null>(null);
+  const [error, setError] = useState<Error | null>(null);
+  const choose = (names: readonly string[], isLost: boolean) => {
+    const others = [...lost].filter((name) => !names.includes(name));
+    setLost(new Set(isLost ? [...others, ...names] : others));
+    setAnswer(null);
+  };
+  const rehearse = () => {
+    setError(null);
+    postJson<SimulationView>("/v1/rehearsals", { host_loss: [...lost] }).then(setAnswer, (error: unknown) => setError(error as Error));
+  };
+  return (
+    <Page title={catalog.simulate.title} lead={catalog.simulate.means}>
+      <div className="columns">
+        <div className="panel racks">
+          {domainsOf(hosts.values()).map(([domain, rows]) => (
+            <fieldset key={domain}>
+              <legend>
+                <Lost names={rows.map(({ name }) => name)} text={domain || catalog.noDomain} lost={lost} choose={choose} />
+              </legend>
+              {rows.map((host) => (
+                <Line key={host.id} host={host} lost={lost} choose={choose} />
+              ))}
+            </fieldset>
+          ))}
+        </div>
+        <div className="panel" aria-live="polite">
+          <Button size="sm" isAriaDisabled={lost.size === 0} onClick={rehearse}>
+            {catalog.simulate.lose(lost.size)}
+          </Button>
+          {error && <RequestError error={error} />}
+          {answer && <SimulationResult {...answer} title={catalog.simulationResult} />}
+        </div>
+      </div>
+    </Page>
+  );
+}
+
+interface Choice {
+  lost: ReadonlySet<string>;
+  choose: (names: readonly string[], isLost: boolean) => void;
+}
+
+function Line({ host, ...choice }: { host: HostRow } & Choice) {
+  const catalog = useCatalog();
+  return (
+    <p>
+      <Lost names={[host.name]} text={host.name} {...choice} /> <HostState status={host.status} /> <span>{catalog.guests(host.vms)}</span>
+    </p>
+  );
+}
+
+function Lost({ names, text, lost, choose }: { names: readonly string[]; text: string } & Choice) {
+  return (
+    <label>
+      <input type="checkbox" checked={names.every((name) => lost.has(name))} onChange={(event) => choose(names, event.target.checked)} />
+      {text}
+    </label>
+  );
+}

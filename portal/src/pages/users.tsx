@@ -1,0 +1,126 @@
+// The page for users, roles and directories.
+
+import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
+import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
+import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
+import { useState } from "react";
+import { Link } from "wouter";
+import { ActionButton } from "../actions/action-button.tsx";
+import { RemoveUserDialog, UserDialog } from "../actions/user.tsx";
+import { SEARCH_ID } from "../shell/shortcuts.ts";
+import { useItem } from "../item.ts";
+import { Commands } from "../components/commands.tsx";
+import { Entries } from "../components/entries.tsx";
+import { Page, Section } from "../components/page.tsx";
+import { Roles } from "../components/roles.tsx";
+import type { DirectoryView, UserView } from "../users.ts";
+import { useCatalog } from "../i18n/index.ts";
+
+const GROUPS_SHOWN = 3;
+
+export function UsersPage() {
+  const catalog = useCatalog();
+  const texts = catalog.users;
+  const [query, setQuery] = useState("");
+  const commands = [
+    [texts.addUser, "quorate user create alice --password"],
+    [texts.grantTitle, "quorate role grant operator --user alice --vm web1"],
+    ["LDAP, Active Directory", "quorate directory set-ldap --help"],
+    ["OpenID Connect", "quorate directory set-oidc --help"],
+  ] as const;
+  return (
+    <Page title={texts.title} actions={<Commands of={commands} />}>
+      <div className="search">
+        <SearchInput
+          searchInputId={SEARCH_ID}
+          aria-label={texts.search}
+          placeholder={texts.search}
+          value={query}
+          onChange={(_, value) => setQuery(value)}
+          onClear={() => setQuery("")}
+          resetButtonLabel={catalog.clear}
+        />
+      </div>
+      <div className="columns">
+        <div>
+          <Users query={query} />
+          <Roles query={query} />
+        </div>
+        <div>
+          <Directories />
+        </div>
+      </div>
+    </Page>
+  );
+}
+
+function Users({ query }: { query: string }) {
+  const catalog = useCatalog();
+  const texts = catalog.users;
+  const users = useItem<UserView[]>("/v1/users");
+  const [dialogFor, setDialogFor] = useState<{ set: UserView | null } | { remove: string } | null>(null);
+  const close = () => setDialogFor(null);
+  const groupsOf = ({ groups }: UserView) => [
+    ...groups.slice(0, GROUPS_SHOWN),
+    ...(groups.length > GROUPS_SHOWN ? [catalog.more(groups.length - GROUPS_SHOWN)] : []),
+  ];
+  return (
+    <Section
+      title={texts.users}
+      beside={
+        <ActionButton variant="link" isInline onClick={() => setDialogFor({ set: null })}>
+          {texts.addUser}
+        </ActionButton>
+      }
+    >
+      <Entries of={users} query={query} none={texts.noUsers} text={(user) => [user.name, user.full_name, ...user.groups].join(" ")}>
+        {(user) => (
+          <li key={user.name}>
+            <Link href={`/events?by=${encodeURIComponent(user.name)}`} title={texts.eventsOf(user.name)}>
+              {user.name}
+            </Link>
+            <span>{user.full_name}</span>
+            <span className="aside">{user.disabled ? <strong>{texts.disabled}</strong> : groupsOf(user).join(", ")}</span>
+            <div>
+              <ActionButton
+                variant="plain"
+                icon={<EditIcon />}
+                aria-label={catalog.actions.changeOf(user.name)}
+                onClick={() => setDialogFor({ set: user })}
+              />
+              <ActionButton
+                variant="plain"
+                icon={<RemoveIcon />}
+                aria-label={texts.removeUser(user.name)}
+                onClick={() => setDialogFor({ remove: user.name })}
+              />
+            </div>
+          </li>
+        )}
+      </Entries>
+      {dialogFor &&
+        ("set" in dialogFor ? (
+          <UserDialog user={dialogFor.set} known={users.value ?? []} close={close} />
+        ) : (
+          <RemoveUserDialog name={dialogFor.remove} close={close} />
+        ))}
+    </Section>
+  );
+}
+
+function Directories() {
+  const texts = useCatalog().users;
+  return (
+    <Section title={texts.directories}>
+      <Entries of={useItem<DirectoryView[]>("/v1/directories")} none={texts.noDirectories} text={({ name }) => name}>
+        {({ name, protocol: { ldap, oidc } }) => (
+          <li key={name} className="directory">
+            <strong>{name}</strong>
+            <span className="aside">{ldap ? "LDAP" : "OpenID Connect"}</span>
+            <code>{ldap?.urls.join(" ") ?? oidc?.issuer}</code>
+          </li>
+        )}
+      </Entries>
+    </Section>
+  );
+}

@@ -1,0 +1,103 @@
+// Banners on every page: stale data, or a read-only site. Also announces new alarms to screen readers.
+
+import { useEffect, useRef, useState } from "react";
+import { useLocation } from "wouter";
+import { ApiError } from "../api.ts";
+import { lastCompletedAction } from "../actions/run-action.ts";
+import { useFormat } from "../format.ts";
+import { localizeMessage } from "../components/message.tsx";
+import { StatusIcon } from "../components/status.tsx";
+import { useSignal } from "../signal.ts";
+import { streamState, site } from "../stream.ts";
+import { HistoryBanner } from "./time-picker.tsx";
+import { isOutdated } from "../version.ts";
+import { useCatalog } from "../i18n/index.ts";
+
+export function Banners() {
+  const catalog = useCatalog();
+  const freshness = useSignal(streamState, (it) => it.freshness);
+  const isOld = useSignal(isOutdated);
+  const canWrite = useSignal(site, (it) => it.site.can_write);
+  return (
+    <>
+      <div role="status">
+        {freshness === "old" && <StaleBanner />}
+        {freshness === "past" && <HistoryBanner />}
+        {(freshness === "live" || freshness === "paused") && !canWrite && (
+          <p className="banner">
+            <StatusIcon tone="bad" />
+            <span>
+              <strong>{catalog.noQuorum}</strong> {catalog.noQuorumHelp}
+            </span>
+          </p>
+        )}
+        {isOld && (
+          <p className="banner">
+            <span>
+              {catalog.outdated}{" "}
+              <button type="button" className="plain-link" onClick={() => location.reload()}>
+                {catalog.reload}
+              </button>
+            </span>
+          </p>
+        )}
+      </div>
+      <NewAlarms />
+      <ActionAnnouncer />
+    </>
+  );
+}
+
+function StaleBanner() {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const [path] = useLocation();
+  const { heard, host, error } = useSignal(streamState);
+  const hosts = useSignal(site, (it) => it.hosts);
+  // On a workstation, `quorate web` fails over to another host automatically.
+  const others = location.protocol === "http:" ? [] : [...hosts.values()].filter((other) => other.name !== host && other.status === "Up");
+  return (
+    <p className="banner">
+      <StatusIcon tone="bad" />
+      <span>
+        <strong>{catalog.oldSince(format.clock(heard))}</strong> {error instanceof ApiError ? error.problem.detail : catalog.silent(host)}{" "}
+        {others.length > 0 && (
+          <>
+            {catalog.otherHosts}{" "}
+            {others.slice(0, 3).map((other) => (
+              <a key={other.id} href={`https://${other.address}${path}${location.search}`}>
+                {other.name}
+              </a>
+            ))}
+          </>
+        )}
+      </span>
+    </p>
+  );
+}
+
+/** Announces a completed action to screen readers. Sighted users see the row change. */
+function ActionAnnouncer() {
+  return (
+    <div className="pf-v6-screen-reader" aria-live="polite">
+      {useSignal(lastCompletedAction)}
+    </div>
+  );
+}
+
+function NewAlarms() {
+  const alarms = useSignal(site, (it) => it.alarms);
+  const catalog = useCatalog();
+  const known = useRef<Set<string> | null>(null);
+  const [news, setNews] = useState("");
+  useEffect(() => {
+    const fresh = alarms.filter(({ id }) => known.current && !known.current.has(id));
+    known.current = new Set(alarms.map(({ id }) => id));
+    if (fresh.length > 0) setNews(fresh.map(({ message }) => localizeMessage(message, catalog)).join(" "));
+  }, [alarms, catalog]);
+  return (
+    <div className="pf-v6-screen-reader" aria-live="polite">
+      {news}
+    </div>
+  );
+}

@@ -1,0 +1,33 @@
+// Shows whether the page is live. Clicking it pauses updates.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import PauseIcon from "@patternfly/react-icons/dist/esm/icons/pause-icon";
+import PlayIcon from "@patternfly/react-icons/dist/esm/icons/play-icon";
+import { useFormat } from "../format.ts";
+import { useSignal } from "../signal.ts";
+import { connect, streamState, pause } from "../stream.ts";
+import { useCatalog } from "../i18n/index.ts";
+
+export function ConnectionStatus() {
+  const catalog = useCatalog();
+  const format = useFormat();
+  // Ignore the timestamp while live: it is not shown and would cause constant re-rendering.
+  const freshness = useSignal(streamState, (it) => it.freshness);
+  const heard = useSignal(streamState, (it) => (it.freshness === "live" ? 0 : it.heard));
+  if (freshness === "opening" || freshness === "past" || freshness === "signed-out") return null;
+  const isPaused = freshness === "paused";
+  const text = freshness === "live" ? catalog.live : catalog.asOf(format.clock(heard));
+  return (
+    <Button
+      variant="plain"
+      className={`freshness ${freshness}`}
+      icon={isPaused ? <PlayIcon /> : <PauseIcon />}
+      iconPosition="end"
+      onClick={isPaused ? connect : pause}
+      aria-label={`${text}. ${isPaused ? catalog.resumeUpdates : catalog.pauseUpdates}`}
+    >
+      <span className="dot" aria-hidden="true" />
+      {text}
+    </Button>
+  );
+}

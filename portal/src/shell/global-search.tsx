@@ -1,0 +1,110 @@
+// Global search (Ctrl+K) for VMs, hosts and pages. Actions are not included yet.
+
+import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
+import { type KeyboardEvent, useId, useState } from "react";
+import { useLocation } from "wouter";
+import { find } from "../search.ts";
+import { useSeesSite } from "../session.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { useCatalog } from "../i18n/index.ts";
+
+interface SearchResult {
+  path: string;
+  kind: string;
+  name: string;
+  beside: string;
+}
+
+const VMS_SHOWN = 8;
+const HOSTS_SHOWN = 4;
+
+export function GlobalSearch({ close }: { close: () => void }) {
+  const catalog = useCatalog();
+  const id = useId();
+  const [, go] = useLocation();
+  const [query, setQuery] = useState("");
+  const [chosen, setChosen] = useState(0);
+  const places = useSearchResults(query);
+  const open = (place: SearchResult | undefined) => {
+    if (!place) return;
+    close();
+    go(place.path);
+  };
+  const keys = (event: KeyboardEvent) => {
+    // Enter and the arrow keys belong to the input method during composition.
+    if (event.nativeEvent.isComposing) return;
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (step !== undefined) setChosen((chosen + step + places.length) % Math.max(1, places.length));
+    else if (event.key === "Enter") open(places[chosen]);
+    else return;
+    event.preventDefault();
+  };
+  return (
+    <Modal isOpen onClose={close} variant={ModalVariant.medium} position="top" aria-label={catalog.searchAll} className="everywhere-box">
+      <ModalBody>
+        <input
+          type="text"
+          role="combobox"
+          aria-expanded="true"
+          aria-autocomplete="list"
+          aria-controls={id}
+          aria-activedescendant={places[chosen] ? `${id}-${chosen}` : undefined}
+          aria-label={catalog.searchAll}
+          placeholder={catalog.searchAll}
+          autoFocus
+          value={query}
+          onChange={(event) => {
+            setQuery(event.target.value);
+            setChosen(0);
+          }}
+          onKeyDown={keys}
+        />
+        <ul id={id} role="listbox" aria-label={catalog.found}>
+          {places.map((place, index) => (
+            <li key={place.path} id={`${id}-${index}`} role="option" aria-selected={index === chosen} onClick={() => open(place)}>
+              <span>{place.kind}</span> <strong>{place.name}</strong> <span>{place.beside}</span>
+            </li>
+          ))}
+        </ul>
+        {places.length === 0 && <p role="status">{catalog.nothingFound}</p>}
+      </ModalBody>
+    </Modal>
+  );
+}
+
+function useSearchResults(query: string): SearchResult[] {
+  const catalog = useCatalog();
+  const { vms, hosts } = useSignal(site);
+  const seesSite = useSeesSite();
+  const text = query.trim().toLowerCase();
+  const pages = [
+    ["/", catalog.overview],
+    ["/vms", catalog.vms],
+    ["/hosts", catalog.hosts],
+    ["/events", catalog.events],
+    ["/storage", catalog.storage.title],
+    ["/people", catalog.users.title],
+  ] as const;
+  const has = (name: string) => name.toLowerCase().includes(text);
+  const names = { hosts, status: (row: { status: keyof typeof catalog.vmStatus }) => catalog.vmStatus[row.status] };
+  const found = text === "" ? [] : find(vms.values(), query, names, (a, b) => a.name.length - b.name.length, VMS_SHOWN).rows;
+  return [
+    ...found.map((vm) => ({
+      path: `/vms/${encodeURIComponent(vm.name)}`,
+      kind: catalog.vm,
+      name: vm.name,
+      beside: catalog.vmStatus[vm.status],
+    })),
+    ...[...hosts.values()]
+      .filter((host) => has(host.name) || host.address.startsWith(text))
+      .slice(0, HOSTS_SHOWN)
+      .map((host) => ({
+        path: `/hosts/${encodeURIComponent(host.name)}`,
+        kind: catalog.host,
+        name: host.name,
+        beside: catalog.hostStatus[host.status],
+      })),
+    ...pages.filter(([, name]) => seesSite && has(name)).map(([path, name]) => ({ path, kind: catalog.page, name, beside: "" })),
+  ];
+}

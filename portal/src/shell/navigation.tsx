@@ -1,0 +1,42 @@
+// Page navigation: a sidebar on desktops, a bottom bar on phones.
+
+import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
+import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
+import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
+import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
+import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
+import UsersIcon from "@patternfly/react-icons/dist/esm/icons/users-icon";
+import type { ComponentType } from "react";
+import { Link, useLocation } from "wouter";
+import { useFormat } from "../format.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { useCatalog } from "../i18n/index.ts";
+
+export function Navigation() {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const [vms, hosts] = [useSignal(site, (it) => it.vms.size), useSignal(site, (it) => it.hosts.size)];
+  return (
+    <nav className="navigation" aria-label={catalog.navigation}>
+      <Entry to="/" Icon={TachometerIcon} text={catalog.overview} />
+      <Entry to="/vms" Icon={DesktopIcon} text={catalog.vms} count={format.number(vms)} />
+      <Entry to="/hosts" Icon={ServerIcon} text={catalog.hosts} count={format.number(hosts)} />
+      <Entry to="/storage" Icon={DatabaseIcon} text={catalog.storage.title} />
+      <Entry to="/events" Icon={BellIcon} text={catalog.events} />
+      <Entry to="/people" Icon={UsersIcon} text={catalog.users.title} />
+    </nav>
+  );
+}
+
+function Entry({ to, Icon, text, count }: { to: string; Icon: ComponentType; text: string; count?: string }) {
+  const [path] = useLocation();
+  const isHere = to === "/" ? path === to : path === to || path.startsWith(`${to}/`);
+  return (
+    <Link href={to} aria-current={isHere ? "page" : undefined}>
+      <Icon />
+      <span>{text}</span>
+      {count !== undefined && <span className="count">{count}</span>}
+    </Link>
+  );
+}

@@ -1,0 +1,63 @@
+// The historical view: a time picker, and the banner above each historical page.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import ClockIcon from "@patternfly/react-icons/dist/esm/icons/history-icon";
+import { useState } from "react";
+import { useFormat } from "../format.ts";
+import { pageAt } from "../point-in-time.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { useSignal } from "../signal.ts";
+import { streamState, site } from "../stream.ts";
+import { useCatalog } from "../i18n/index.ts";
+
+const HOUR_MS = 3_600_000;
+/** Formats a time for a `datetime-local` input: local time without a zone. */
+const local = (ms: number) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+
+export function TimePicker() {
+  const catalog = useCatalog();
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <>
+      <Button variant="plain" icon={<ClockIcon />} aria-label={catalog.past.look} title={catalog.past.look} onClick={() => setOpen(true)} />
+      {isOpen && <Choose close={() => setOpen(false)} />}
+    </>
+  );
+}
+
+function Choose({ close }: { close: () => void }) {
+  const catalog = useCatalog();
+  const [time, setTime] = useState(() => local(Date.now() - HOUR_MS));
+  const [latest] = useState(() => local(Date.now()));
+  const at = Date.parse(time);
+  const go = () => {
+    location.assign(pageAt(new Date(at).toISOString()));
+    return Promise.resolve();
+  };
+  return (
+    <Dialog title={catalog.past.look} does={catalog.past.show} isReady={!Number.isNaN(at)} submit={go} close={close}>
+      <label className="moment">
+        {catalog.past.when}
+        <input type="datetime-local" value={time} max={latest} onChange={(event) => setTime(event.target.value)} autoFocus />
+      </label>
+      <p className="aside">{catalog.past.means}</p>
+    </Dialog>
+  );
+}
+
+/** Marks historical data so that it is never mistaken for live data. */
+export function HistoryBanner() {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const heard = useSignal(streamState, (it) => it.heard);
+  const seq = useSignal(site, (it) => it.seq);
+  return (
+    <p className="banner past">
+      <ClockIcon />
+      <span>
+        <strong>{catalog.past.was(format.exact(heard))}</strong> {catalog.past.nothingCanBeDone(seq)}{" "}
+        <a href={pageAt(null)}>{catalog.past.now}</a>
+      </span>
+    </p>
+  );
+}
