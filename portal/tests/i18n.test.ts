@@ -47,3 +47,30 @@ test("VM state and scheduler rejection reasons have Korean translations", () => 
     "n1: 유지 보수 중; n2: 2048 MiB 필요, 1024 MiB 중 12 MiB 남음; 외 호스트 3대",
   );
 });
+
+/** Returns the sentences in the Rust functions with these names, with sample values for the placeholders. */
+function sentencesIn(dir: string, names: string): string[] {
+  const functions = findInRust(dir, new RegExp(String.raw`^(( *)(?:pub\S* )?fn (?:${names})\([^]*?\n\2\})`, "gm"));
+  assert.ok(functions.length >= names.split("|").length, `some of ${names} are missing from ${dir}`);
+  const literals = functions.flatMap((code) => [...code.matchAll(/"((?:[^"\\]|\\[^])*)"/g)].map(([, text = ""]) => text));
+  return literals
+    .map((text) => text.replace(/\\\n */g, "").replace("with {}", "with 2 guests"))
+    .map((text) => text.replace(/\{(?:power|quorum)\}/g, "").replace(/\{\w*\}/g, "7"))
+    .filter((text) => text.includes(" "));
+}
+
+test("the fencing summary on the host page has a Korean translation", () => {
+  const fencing = "../statemachine/src/fencing";
+  const sentences = [
+    ...sentencesIn(fencing, "outlook|general_outlook|exceptions|single_voter_warning|hardware_obstacle|disarmed"),
+    ...sentencesIn(fencing, "suspended_watchdog|suspected_partition|failing_devices|unverified_devices|no_verified_device"),
+    ...sentencesIn("../hostd/service/src", "last_tests"),
+    ...sentencesIn("../hostd/node/src", String.raw`alarm(?=\(member: &Member, state: &State, host: HostId\))`),
+  ];
+  const hasEnglish = (text: string) => /[a-z]{3}/.test(text.replace(/`[^`]*`|hostd\.toml|kdump|seq|storage 해제/g, ""));
+  assert.deepEqual(sentences.map(reasonInKorean).filter(hasEnglish), []);
+  assert.equal(
+    reasonInKorean("it is unreachable, with 1 guest that must wait: 2 of 3 hosts are unreachable, which suggests a network failure"),
+    "연결할 수 없으며 게스트 1개가 대기해야 합니다: 호스트 3대 중 2대에 연결할 수 없어 네트워크 장애가 의심됩니다",
+  );
+});

@@ -46,7 +46,7 @@ export const messagesInKorean: MessageCatalog = {
     `예기치 않게 ${count}회 연속 종료되었습니다${detail(why)}. 종료 ${duration(wait_s)} 후에 다시 시작됩니다.`,
   "vm-ends-again": ({ vm, why }) =>
     `${vm} 가상 머신이 반복해서 종료됩니다${detail(why)}. 원인이 해결될 때까지 재시작 간격이 늘어납니다: \`quorate vm show ${vm}\``,
-  "host-lost": ({ host, outlook }) => `${host} 호스트가 응답하지 않습니다: ${outlook}`,
+  "host-lost": ({ host, outlook }) => `${host} 호스트가 응답하지 않습니다: ${reasonInKorean(outlook)}`,
   "host-keeps-guests": ({ vm, why }) => `${vm} 가상 머신을 다른 호스트로 대피시킬 수 없습니다${detail(why)}.`,
   "host-removed": () => "이 호스트는 사이트에서 삭제되었습니다. 다시 사용하려면 `quorate leave`를 실행한 뒤 새 토큰으로 참여시키십시오.",
   "host-runs-no-guest": ({ why }) => `이 호스트는 게스트를 실행할 수 없습니다${detail(why)}.`,

@@ -47,8 +47,30 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     "실행 중인 게스트에 고가용성이 아직 적용되지 않았습니다. 이 상태가 계속되면 업그레이드를 마친 뒤 가상 머신을 마이그레이션하거나 껐다 켜십시오",
   ],
   [/\bhost (\S+) cannot be fenced/g, "$1 호스트를 펜싱할 수 없습니다"],
-  [/; not protected: /g, "; 보호되지 않음: "],
-  [/; not verified: /g, "; 검증되지 않은 장치: "],
+  [
+    /\bhost (\S+) is the only voter: while it is down, no guest restarts, and highly available guests with a lease pause on all hosts; add a third host, or a witness with/g,
+    "$1 호스트가 유일한 투표 호스트입니다. 이 호스트가 꺼져 있는 동안 게스트는 다시 시작되지 않고, 모든 호스트에서 리스가 있는 고가용성 게스트가 일시 정지됩니다. 세 번째 호스트나 감시 호스트를 추가하십시오:",
+  ],
+  [/; not protected: (\d+) VMs, see /g, "; 보호되지 않음: 가상 머신 $1개. 자세한 내용: "],
+  [/; not protected: ([^;]+), see /g, "; 보호되지 않음: $1. 자세한 내용: "],
+  [/\bnot verified: /g, "검증되지 않은 장치: "],
+  [/\bfencing is disarmed since seq (\d+); enable it with/g, "seq $1부터 펜싱이 비활성화되어 있습니다. 활성화하려면:"],
+  [
+    /(\d+) of (\d+) hosts are unreachable, which suggests a network failure/g,
+    "호스트 $2대 중 $1대에 연결할 수 없어 네트워크 장애가 의심됩니다",
+  ],
+  [
+    /\ba power-off waits (\d+) s for a kdump message, and then up to (\d+) s for the dump/g,
+    "전원을 끄기 전에 kdump 메시지를 $1초, 이어서 덤프를 최대 $2초 기다립니다",
+  ],
+  [/\bit has no fence device that controls its power; add one with/g, "전원을 제어하는 펜스 장치가 없습니다. 추가하려면:"],
+  [/\bits fence devices are not verified/g, "펜스 장치가 검증되지 않았습니다"],
+  [/\bits fence devices failed/g, "펜스 장치가 실패했습니다"],
+  [/\bfence device ([^;]+) failed its last check/g, "$1 펜스 장치: 마지막 점검 실패"],
+  [/ reported the running host as off/g, " 장치: 실행 중인 호스트를 꺼짐으로 보고함"],
+  [/ has not reported the running host as on yet/g, " 장치: 실행 중인 호스트를 아직 켜짐으로 보고하지 않음"],
+  [/\bcorrect the address or plug with/g, "주소나 플러그를 수정하십시오:"],
+  [/\bwhile the host is up, run/g, "호스트가 켜져 있을 때 실행하십시오:"],
   [/; (\S+) passed its last test/g, "; $1 장치: 마지막 테스트 통과"],
   [/; (\S+) failed its last test/g, "; $1 장치: 마지막 테스트 실패"],
   [/; (\S+) failed a test by reporting the running host as off/g, "; $1 장치: 실행 중인 호스트를 꺼짐으로 보고하여 테스트 실패"],
@@ -61,6 +83,43 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   ],
   [/\bit has no watchdog to reset it/g, "호스트를 재시작할 워치독이 없습니다"],
   [/\bits clock may stop while it is not running, as in a VM/g, "호스트가 가상 머신인 경우처럼 실행이 중단되면 시계도 멈출 수 있습니다"],
+  // An unreachable host.
+  [/\bit is unreachable, and no guest is waiting for failover/g, "연결할 수 없으며 장애 조치를 기다리는 게스트는 없습니다"],
+  [
+    /\bit is unreachable, with (\d+) guests? to restart elsewhere once it is powered off/g,
+    "연결할 수 없으며 전원이 꺼지면 게스트 $1개가 다른 호스트에서 다시 시작됩니다",
+  ],
+  [
+    /\bit is unreachable, with (\d+) guests? to restart elsewhere once the leases expire/g,
+    "연결할 수 없으며 리스가 만료되면 게스트 $1개가 다른 호스트에서 다시 시작됩니다",
+  ],
+  [
+    /\bit is unreachable, with (\d+) guests? that lease expiry does not release/g,
+    "연결할 수 없으며 게스트 $1개는 리스가 만료되어도 해제되지 않습니다",
+  ],
+  [
+    /\bit is unreachable, with (\d+) guests? without HA that may still be running there/g,
+    "연결할 수 없으며 고가용성이 아닌 게스트 $1개가 아직 실행 중일 수 있습니다",
+  ],
+  [/\bit is unreachable, with (\d+) guests? that must wait/g, "연결할 수 없으며 게스트 $1개가 대기해야 합니다"],
+  [/\bafter verifying that it is powered off, run/g, "전원이 꺼졌는지 확인한 뒤 실행하십시오:"],
+  [
+    /\bit was fenced (\d+) times within an hour, and stays powered off; after repairing it, run/g,
+    "한 시간 안에 $1회 펜싱되어 전원이 꺼진 상태로 유지됩니다. 수리한 뒤 실행하십시오:",
+  ],
+  // A changed host address.
+  [
+    /\bhost (\S+) now has the address (\S+), but the other hosts connect to its recorded address ([^\s;]+)/g,
+    "$1 호스트의 현재 주소는 $2 이지만 다른 호스트는 기록된 주소 $3 로 연결합니다",
+  ],
+  [
+    /\bit receives no log entries, so the loss of another voter may cost the site its quorum/g,
+    "이 호스트는 로그를 받지 못하므로 다른 투표 호스트에 장애가 발생하면 쿼럼을 상실할 수 있습니다",
+  ],
+  [
+    /\brun (`[^`]+`) on another host, or restore the address in its hostd\.toml/g,
+    "hostd.toml의 주소를 되돌리거나 다른 호스트에서 실행하십시오: $1",
+  ],
   // Permissions.
   [/\bit needs the role (\w+) on the VM/g, "가상 머신에 대한 $1 역할이 필요합니다"],
   [/\bit needs the role (\w+) on the cluster/g, "클러스터에 대한 $1 역할이 필요합니다"],
