@@ -44,11 +44,11 @@ struct Commits(Measured);
 
 impl Commits {
     fn new() -> anyhow::Result<Commits> {
-        Ok(Commits(Measured { responses: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? }))
+        Ok(Commits(Measured { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? }))
     }
 
     fn add(&mut self, measured: &Measured) -> anyhow::Result<()> {
-        self.0.responses += measured.responses;
+        self.0.answers += measured.answers;
         self.0.errors += measured.errors;
         self.0.seconds += measured.seconds;
         Ok(self.0.took_us.add(&measured.took_us)?)

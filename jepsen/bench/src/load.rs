@@ -34,7 +34,8 @@ pub struct Load {
 
 #[derive(Debug, Clone)]
 pub struct Measured {
-    pub responses: u64,
+    /// The number of successful responses.
+    pub answers: u64,
     pub errors: u64,
     pub seconds: f64,
     /// Request latency in microseconds.
@@ -43,7 +44,7 @@ pub struct Measured {
 
 impl Measured {
     pub fn rate(&self) -> f64 {
-        self.responses as f64 / self.seconds
+        self.answers as f64 / self.seconds
     }
 
     pub fn ms_at(&self, quantile: f64) -> f64 {
@@ -94,7 +95,7 @@ pub async fn put(site: &Arc<Site>, load: Load) -> anyhow::Result<Measured> {
         took_us.add(client??)?;
     }
     let errors = errors.load(Ordering::Relaxed);
-    Ok(Measured { responses: took_us.len(), errors, seconds: load.measure.as_secs_f64(), took_us })
+    Ok(Measured { answers: took_us.len(), errors, seconds: load.measure.as_secs_f64(), took_us })
 }
 
 pub fn now_ns() -> u64 {
@@ -110,4 +111,10 @@ fn payload(client: usize, n: u64, bytes: usize) -> String {
 /// The creation time that is embedded in a payload.
 pub fn sent_ns(payload: &str) -> Option<u64> {
     payload.strip_prefix("t=")?.split(' ').next()?.parse().ok()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `sent_ns`")]
+pub fn asked_ns(payload: &str) -> Option<u64> {
+    sent_ns(payload)
 }

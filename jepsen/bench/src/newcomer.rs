@@ -65,11 +65,11 @@ pub async fn run(args: &NewcomerArgs, dir: &Path) -> anyhow::Result<()> {
     site.add_newcomer().await?;
     let joined = began.elapsed();
     let shared = share(site);
-    let mut meanwhile = Measured { responses: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? };
+    let mut meanwhile = Measured { answers: 0, errors: 0, seconds: 0.0, took_us: Histogram::new(3)? };
     let mut leaders = 0;
     let caught_up = loop {
         let measured = load::put(&shared, window).await?;
-        meanwhile.responses += measured.responses;
+        meanwhile.answers += measured.answers;
         meanwhile.errors += measured.errors;
         meanwhile.seconds += measured.seconds;
         meanwhile.took_us.add(&measured.took_us)?;

@@ -77,7 +77,7 @@ pub async fn run(args: &WatchArgs, dir: &Path, peer: Option<Peer>) -> anyhow::Re
                     kind.name().to_owned(),
                     format!("{:.0}", written.rate()),
                     took_us.len().to_string(),
-                    (written.responses * watchers as u64).to_string(),
+                    (written.answers * watchers as u64).to_string(),
                     format!("{:.1}", ms(0.5)),
                     format!("{:.1}", ms(0.99)),
                 ]);
