@@ -13,7 +13,8 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
 
 mod log;
 
@@ -87,6 +88,8 @@ struct Shared {
     state: Mutex<State>,
     log: Mutex<LogBuffer>,
     log_wake: Condvar,
+    /// Notified when the log thread has written everything.
+    log_idle: Condvar,
 }
 
 #[derive(Default)]
@@ -121,6 +124,8 @@ struct ClientState {
 struct LogBuffer {
     enabled: bool,
     closing: bool,
+    /// The log thread has taken a batch from the buffer and has not finished writing it.
+    writing: bool,
     bytes: VecDeque<u8>,
     lost: u64,
 }
@@ -191,6 +196,13 @@ impl ConsoleHub {
         });
         state.clients.push(Arc::clone(&buffer));
         Ok(ConsoleClient { shared: Arc::clone(&self.shared), buffer })
+    }
+
+    /// Waits until the log has all output so far. Returns false if that takes longer than `timeout`.
+    pub(crate) fn flush_log(&self, timeout: Duration) -> bool {
+        let is_pending = |log: &mut LogBuffer| log.writing || !log.bytes.is_empty();
+        let waited = self.shared.log_idle.wait_timeout_while(locked(&self.shared.log), timeout, is_pending);
+        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
 
     /// The last output, at most [`SCROLLBACK_BYTES`].

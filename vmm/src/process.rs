@@ -179,6 +179,9 @@ fn report(config: &VmmConfig, epoch: u64, by_signal: bool, outcome: Outcome) {
     }
 }
 
+/// How long the exit waits for the console log. The guest's last lines often explain why it stopped.
+const CONSOLE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Resources that must be opened before entering the sandbox.
 struct Opened {
     taps: Vec<KernelTap>,
@@ -412,6 +415,10 @@ fn run_locked(options: &RunOptions, config: &VmmConfig, opened: Opened, process_
         Err(outcome) => outcome,
     };
     prepared.context.lease.end();
+    // Other threads keep the console alive until the process exits, so its destructor does not write the rest.
+    if !prepared.context.console.flush_log(CONSOLE_FLUSH_TIMEOUT) {
+        tracing::warn!("cannot write the end of the console log: the disk of the run directory is too slow");
+    }
     prepared.control.notify(Notice::ShuttingDown { reason: outcome.reason });
     let by_signal = prepared.control.got_signal();
     ProcessEnd { outcome, epoch: prepared.context.lease.epoch(), by_signal, server: Some(server) }

@@ -43,9 +43,11 @@ impl LogThread {
 fn next_log_batch(shared: &Shared) -> Option<(VecDeque<u8>, u64)> {
     let mut log = locked(&shared.log);
     loop {
-        if !log.bytes.is_empty() || log.lost > 0 {
+        log.writing = !log.bytes.is_empty() || log.lost > 0;
+        if log.writing {
             return Some((std::mem::take(&mut log.bytes), std::mem::take(&mut log.lost)));
         }
+        shared.log_idle.notify_all();
         if log.closing {
             return None;
         }

@@ -142,6 +142,24 @@ fn the_log_holds_everything_and_rotates() {
 }
 
 #[test]
+fn flushing_waits_for_a_slow_log_and_times_out_on_a_hung_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("console.log");
+    assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+    let mut pipe = std::fs::OpenOptions::new().read(true).write(true).open(&path).unwrap();
+    let hub = ConsoleHub::with_log(&path).unwrap();
+    // More than the pipe holds, so the log thread blocks until the test reads.
+    let output = vec![b'.'; LOG_BUFFER_BYTES];
+    hub.device().unwrap().write(&output);
+    let flushed_while_hung = hub.flush_log(Duration::from_millis(20));
+    let mut logged = vec![0; output.len()];
+    pipe.read_exact(&mut logged).unwrap();
+    assert!(!flushed_while_hung);
+    assert!(hub.flush_log(Duration::from_secs(60)));
+    assert_eq!(logged, output);
+}
+
+#[test]
 fn a_socket_client_talks_both_ways_and_hangs_up() {
     let hub = ConsoleHub::new();
     let serial = hub.device().unwrap();
