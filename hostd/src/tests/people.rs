@@ -1,4 +1,4 @@
-//! Users on a real single-host site. `portal/tests/people.test.ts` tests real directories.
+//! Users on a real single-host site. `portal/tests/users.test.ts` tests real directories.
 
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode};
@@ -46,7 +46,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
             let body = if path.ends_with("log-level") { r#"{"level":"info","seconds":1}"# } else { "{}" };
             let result = call_as_ann(&site, method.to_uppercase().parse().unwrap(), &target, body).await;
             if path.contains("{vm}") {
-                assert!(sentence(&result).starts_with("vm theirs does not exist"), "{method} {path}: {result:?}");
+                assert!(sentence(&result).starts_with("VM theirs does not exist"), "{method} {path}: {result:?}");
             } else if result.0 != StatusCode::FORBIDDEN {
                 not_denied.push(format!("{method} {path}"));
             }
