@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 
+use io_uring::register::Restriction;
 use io_uring::{IoUring, Probe, opcode, squeue, types};
 use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
@@ -12,6 +13,17 @@ use super::config::QUEUE_SIZE;
 
 /// The token of cancel requests, whose own completions are ignored.
 const CANCEL: Token = u64::MAX;
+/// The only operations that a ring accepts. Seccomp does not see ring operations, so an unrestricted ring would let a
+/// compromised disk thread open files and sockets.
+const OPERATIONS: [u8; 5] = [
+    opcode::Readv::CODE,
+    opcode::Writev::CODE,
+    opcode::Fsync::CODE,
+    opcode::Fallocate::CODE,
+    opcode::AsyncCancel::CODE,
+];
+/// From linux/io_uring.h; the `io-uring` crate does not export it.
+const IORING_REGISTER_ENABLE_RINGS: u8 = 12;
 
 pub struct Uring {
     ring: IoUring,
@@ -23,36 +35,32 @@ impl Uring {
     /// Fails if io_uring is missing, is disabled (`kernel.io_uring_disabled`) or lacks a required operation. The error
     /// returns the file.
     pub fn new(file: File) -> Result<Self, (File, io::Error)> {
-        let ring = match Self::ring() {
-            Ok(ring) => ring,
-            Err(error) => return Err((file, error)),
-        };
-        let completions = match EventFd::new(EFD_NONBLOCK) {
-            Ok(completions) => completions,
-            Err(error) => return Err((file, error)),
-        };
-        match ring.submitter().register_eventfd(completions.as_raw_fd()) {
-            Ok(()) => Ok(Self { ring, file, completions }),
+        match Self::ring() {
+            Ok((ring, completions)) => Ok(Self { ring, file, completions }),
             Err(error) => Err((file, error)),
         }
     }
 
-    fn ring() -> io::Result<IoUring> {
-        let ring = IoUring::new(u32::from(QUEUE_SIZE))?;
+    /// Creates a restricted ring and the eventfd that signals its completions.
+    fn ring() -> io::Result<(IoUring, EventFd)> {
+        // The kernel accepts restrictions only while the ring is disabled.
+        let ring: IoUring = IoUring::builder().setup_r_disabled().build(u32::from(QUEUE_SIZE))?;
+        let submitter = ring.submitter();
         let mut probe = Probe::new();
-        ring.submitter().register_probe(&mut probe)?;
-        let needed = [
-            opcode::Readv::CODE,
-            opcode::Writev::CODE,
-            opcode::Fsync::CODE,
-            opcode::Fallocate::CODE,
-            opcode::AsyncCancel::CODE,
-        ];
-        if needed.iter().all(|code| probe.is_supported(*code)) {
-            Ok(ring)
-        } else {
-            Err(io::Error::new(io::ErrorKind::Unsupported, "this kernel's io_uring lacks an operation that disks need"))
+        submitter.register_probe(&mut probe)?;
+        if !OPERATIONS.iter().all(|code| probe.is_supported(*code)) {
+            let message = "this kernel's io_uring lacks an operation that disks need";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
         }
+        let completions = EventFd::new(EFD_NONBLOCK)?;
+        submitter.register_eventfd(completions.as_raw_fd())?;
+        let mut restrictions = Vec::from(OPERATIONS.map(Restriction::sqe_op));
+        // Newer kernels restrict `io_uring_register` only if one of its operations is listed. This one has no effect on
+        // an enabled ring.
+        restrictions.push(Restriction::register_op(IORING_REGISTER_ENABLE_RINGS));
+        submitter.register_restrictions(&mut restrictions)?;
+        submitter.register_enable_rings()?;
+        Ok((ring, completions))
     }
 
     fn push(&mut self, entry: &squeue::Entry) -> io::Result<()> {
@@ -127,5 +135,30 @@ impl Backend for Uring {
         if !self.ring.submission().is_empty() {
             let _ = self.submit();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_ring_rejects_other_operations_with_io_uring() {
+        let mut uring = Uring::new(tempfile::tempfile().unwrap()).unwrap();
+        let file = types::Fd(uring.file.as_raw_fd());
+        let sync = opcode::Fsync::new(file).build();
+        let entries = [
+            (sync.clone(), 0),
+            (opcode::Nop::new().build(), -libc::EACCES),
+            (opcode::Fadvise::new(file, 0, libc::POSIX_FADV_NORMAL).build(), -libc::EACCES),
+            (sync.flags(squeue::Flags::ASYNC), -libc::EACCES),
+        ];
+        for (entry, expected) in entries {
+            uring.push(&entry).unwrap();
+            uring.ring.submit_and_wait(1).unwrap();
+            assert_eq!(uring.ring.completion().next().unwrap().result(), expected, "{entry:?}");
+        }
+        let registered = uring.ring.submitter().register_probe(&mut Probe::new());
+        assert_eq!(registered.unwrap_err().raw_os_error(), Some(libc::EACCES));
     }
 }
