@@ -97,6 +97,11 @@ pub trait VirtioDevice: Send + Sync {
     /// Device features. The transport adds its own.
     fn features(&self) -> u64;
 
+    /// Features that earlier releases offered. A restored guest keeps them, but a guest that boots is not offered them.
+    fn retired_features(&self) -> u64 {
+        0
+    }
+
     /// Size of each queue. Their number and sizes belong to the machine type and never change.
     fn queue_sizes(&self) -> &'static [u16];
 

@@ -24,6 +24,8 @@ pub mod registers;
 pub mod worker;
 
 #[cfg(test)]
+pub(crate) mod driver_profiles;
+#[cfg(test)]
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -563,7 +563,7 @@ impl PciFunction for VirtioPci {
     fn restore(&self, saved: serde_json::Value) -> Result<(), PciError> {
         let saved: SavedVirtioPci = serde_json::from_value(saved)?;
         let mut inner = locked(&self.inner);
-        if !inner.registers.same_device(&saved.registers) {
+        if !inner.registers.can_restore(&saved.registers, self.device.retired_features()) {
             return Err(PciError::Device("its features or queues differ from this machine type".into()));
         }
         inner.space.restore(&saved.config)?;

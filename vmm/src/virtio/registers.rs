@@ -153,8 +153,13 @@ impl Registers {
     /// Whether this device can replace a saved one: it has the same queues and vectors, and every feature that the
     /// driver was offered. It may have additional features, depending on this host's storage.
     pub fn same_device(&self, saved: &Self) -> bool {
+        self.can_restore(saved, 0)
+    }
+
+    /// Like [`same_device`](Self::same_device), for a device that also implements features that it no longer offers.
+    pub(super) fn can_restore(&self, saved: &Self, retired_features: u64) -> bool {
         let sizes = |r: &Self| r.queues.iter().map(|q| q.max_size).collect::<Vec<_>>();
-        saved.device_features & !self.device_features == 0
+        saved.device_features & !(self.device_features | retired_features) == 0
             && self.vector_count == saved.vector_count
             && sizes(self) == sizes(saved)
             && saved.queues.iter().all(|q| valid_size(q.size, q.max_size))

@@ -53,6 +53,24 @@ pub enum Buffer {
     In(u64, u32),
 }
 
+impl Buffer {
+    /// Returns the address, the length and the descriptor's direction flag.
+    fn parts(self) -> (u64, u32, u16) {
+        match self {
+            Self::Out(address, len) => (address, len, 0),
+            Self::In(address, len) => (address, len, WRITE),
+        }
+    }
+}
+
+/// Data whose period is prime, so that a misplaced sector or page changes it.
+pub fn test_data(len: usize) -> Vec<u8> {
+    let period: Vec<u8> = (0..4099u32).map(|i| (i.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect();
+    let mut data = period.repeat(len.div_ceil(period.len()));
+    data.truncate(len);
+    data
+}
+
 struct DriverQueue {
     size: u16,
     next_descriptor: u16,
@@ -305,10 +323,7 @@ impl FakeDriver {
         for (i, buffer) in buffers.iter().enumerate() {
             let index = (head + i as u16) % size;
             let more = i + 1 < buffers.len();
-            let (address, len, direction) = match *buffer {
-                Buffer::Out(address, len) => (address, len, 0),
-                Buffer::In(address, len) => (address, len, WRITE),
-            };
+            let (address, len, direction) = buffer.parts();
             self.descriptor(
                 queue,
                 index,
@@ -318,6 +333,42 @@ impl FakeDriver {
         self.queues[queue].next_descriptor = (head + buffers.len() as u16) % size;
         self.offer(queue, head);
         head
+    }
+
+    /// Offers a well-formed chain in an indirect table, which may be longer than the ring. Returns its head.
+    pub fn submit_indirect(&mut self, queue: usize, buffers: &[Buffer]) -> u16 {
+        let table_bytes = buffers.len() * 16;
+        let table = self.buffer(&vec![0; table_bytes]);
+        for (next, buffer) in (1u16..).zip(buffers) {
+            let (address, len, direction) = buffer.parts();
+            let flags = direction | if usize::from(next) < buffers.len() { NEXT } else { 0 };
+            self.descriptor_at(table + u64::from(next - 1) * 16, Descriptor { address, len, flags, next });
+        }
+        let DriverQueue { size, next_descriptor: head, .. } = self.queues[queue];
+        self.descriptor(queue, head, Descriptor { address: table, len: table_bytes as u32, flags: INDIRECT, next: 0 });
+        self.queues[queue].next_descriptor = (head + 1) % size;
+        self.offer(queue, head);
+        head
+    }
+
+    /// Stores `bytes` from `first_offset` within a page on, in pages whose addresses descend, so that no two segments
+    /// can be merged. Returns the address and length of each segment.
+    pub fn scatter(&mut self, bytes: &[u8], first_offset: usize) -> Vec<(u64, u32)> {
+        let pages = (first_offset + bytes.len()).div_ceil(4096);
+        let area = self.buffer(&vec![0; pages * 4096]);
+        let (first, others) = bytes.split_at(bytes.len().min(4096 - first_offset));
+        let pieces = [(first_offset, first)].into_iter().chain(others.chunks(4096).map(|piece| (0, piece)));
+        let store = |((offset, piece), page): ((usize, &[u8]), usize)| {
+            let address = area + (page * 4096 + offset) as u64;
+            self.memory.write_slice(piece, GuestAddress(address)).unwrap();
+            (address, piece.len() as u32)
+        };
+        pieces.zip((0..pages).rev()).map(store).collect()
+    }
+
+    /// Concatenates the contents of segments.
+    pub fn gather(&self, segments: &[(u64, u32)]) -> Vec<u8> {
+        segments.iter().map(|(address, len)| self.bytes(*address, *len as usize)).collect::<Vec<_>>().concat()
     }
 
     /// The next used element, if there is one: (head, bytes written).

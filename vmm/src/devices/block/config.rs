@@ -16,12 +16,18 @@ use super::disk::FileFacts;
 pub const SECTOR_BYTES: u64 = 512;
 /// Size of the single queue. Part of the machine type.
 pub const QUEUE_SIZE: u16 = 256;
-/// Maximum data segments per request; header and status use the other two descriptors.
+/// The data segments per request advertised to drivers; header and status use the other two descriptors of the ring.
 pub const MAX_SEGMENTS: u32 = QUEUE_SIZE as u32 - 2;
-/// Maximum segment size advertised to drivers. Together with [`MAX_SEGMENTS`] it bounds a request.
+/// The most buffers accepted in one chain, as in QEMU. Windows' vioscsi ignores [`MAX_SEGMENTS`] and sends up to 515.
+pub(super) const MAX_CHAIN_BUFFERS: usize = 1024;
+/// The value of `size_max`, which applies only to a restored guest that has negotiated SIZE_MAX.
 pub const MAX_SEGMENT_BYTES: u32 = 64 << 10;
-/// The largest accepted request. A driver that respects the limits above never exceeds it.
+/// The most bytes in one submission to the storage, and the maximum transfer length of a SCSI disk. A larger virtio-blk
+/// request is transferred in parts, which bounds the bounce buffers and the I/O that a drain must wait for.
 pub const MAX_REQUEST_BYTES: u64 = MAX_SEGMENTS as u64 * MAX_SEGMENT_BYTES as u64;
+/// FreeBSD does not attach a disk whose `size_max` is below its `maxphys`, which is tunable. QEMU does not offer
+/// SIZE_MAX either.
+pub(super) const RETIRED_FEATURES: u64 = 1 << VIRTIO_BLK_F_SIZE_MAX;
 /// 2 GiB in one discard.
 pub const MAX_DISCARD_SECTORS: u32 = 4 << 20;
 /// 64 MiB per write-zeroes request, because a device without that command must write all the zeros.
@@ -41,6 +47,9 @@ pub struct BlockConfig {
     /// Visible to the guest (`/dev/disk/by-id`), truncated to 20 bytes.
     #[serde(default)]
     pub serial: String,
+    /// See [`DiskConfig::qemu_identity`].
+    #[serde(default)]
+    pub qemu_identity: bool,
     /// The logical block size, which determines the storage that can be used with O_DIRECT.
     #[serde(default)]
     pub block_size: BlockSize,
@@ -66,6 +75,7 @@ impl From<&DiskConfig> for BlockConfig {
             path: disk.path.clone(),
             read_only: disk.read_only,
             serial: disk.serial.clone(),
+            qemu_identity: disk.qemu_identity,
             block_size: disk.block_size,
             discard: disk.discard,
             format: disk.format,
@@ -85,6 +95,8 @@ pub struct Geometry {
     pub block_bytes: u32,
     pub read_only: bool,
     pub serial: [u8; SERIAL_BYTES],
+    /// The whole serial number of a SCSI disk that identifies itself as QEMU does.
+    pub qemu_serial: Option<String>,
     /// The storage's discard granularity, to which discards are trimmed. `None` if discard is not offered.
     pub discard_bytes: Option<u32>,
 }
@@ -108,16 +120,14 @@ impl Geometry {
             block_bytes,
             read_only: config.read_only,
             serial,
+            qemu_serial: config.qemu_identity.then(|| config.serial.clone()),
             discard_bytes: can_discard.then_some(block_bytes.max(storage.block_bytes)),
         }
     }
 
     /// The virtio-blk feature bits.
     pub fn features(&self) -> u64 {
-        let always = 1 << VIRTIO_BLK_F_SIZE_MAX
-            | 1 << VIRTIO_BLK_F_SEG_MAX
-            | 1 << VIRTIO_BLK_F_BLK_SIZE
-            | 1 << VIRTIO_BLK_F_FLUSH;
+        let always = 1 << VIRTIO_BLK_F_SEG_MAX | 1 << VIRTIO_BLK_F_BLK_SIZE | 1 << VIRTIO_BLK_F_FLUSH;
         let discard = u64::from(self.discard_bytes.is_some()) << VIRTIO_BLK_F_DISCARD;
         if self.read_only { always | 1 << VIRTIO_BLK_F_RO } else { always | discard | 1 << VIRTIO_BLK_F_WRITE_ZEROES }
     }

@@ -1,13 +1,14 @@
 //! The [`VirtioDevice`] implementation of a disk, called by the virtio transport.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use virtio_bindings::virtio_blk::VIRTIO_BLK_F_FLUSH;
 use vmm_control::DiskBus;
 
 use super::BlockError;
-use super::config::{BlockConfig, Geometry, MAX_SEGMENTS, QUEUE_SIZE};
+use super::config::{BlockConfig, Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE, RETIRED_FEATURES};
 use super::disk::{self, FileFacts, OpenDisk};
 use super::engine::Standing;
 use super::fault::DiskFaults;
@@ -19,7 +20,7 @@ use super::virtio_scsi;
 use crate::bus::read_registers;
 use crate::lease::quiesce::DiskGate;
 use crate::sync::locked;
-use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
+use crate::virtio::device::{DeviceError, QueuePosition};
 use crate::virtio::{Activation, DeviceKind, VirtioDevice};
 
 const NAME: &str = "block";
@@ -137,6 +138,13 @@ impl VirtioDevice for Block {
         }
     }
 
+    fn retired_features(&self) -> u64 {
+        match self.bus {
+            DiskBus::Virtio => RETIRED_FEATURES,
+            DiskBus::Scsi => 0,
+        }
+    }
+
     fn queue_sizes(&self) -> &'static [u16] {
         match self.bus {
             DiskBus::Virtio => &[QUEUE_SIZE],
@@ -160,7 +168,7 @@ impl VirtioDevice for Block {
                 activation.take(virtio_scsi::CONTROL_QUEUE, virtio_scsi::CONTROL_QUEUE_SIZE.into()),
             ),
         };
-        let Some((queue, kick)) = activation.take(index, MAX_SEGMENTS as usize + 2) else {
+        let Some((queue, kick)) = activation.take(index, MAX_CHAIN_BUFFERS) else {
             // A driver that enables no queue submits no requests.
             return Ok(());
         };
@@ -206,12 +214,14 @@ impl VirtioDevice for Block {
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        encode_state(NAME, &SavedBlock::of(&self.link.geometry(), &self.queue_state()?.pending))
+        let saved = SavedBlock::of(&self.link.geometry(), &self.queue_state()?.pending);
+        saved.encode(self.link.has_large_requests.load(Ordering::SeqCst))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
-        let saved: SavedBlock = decode_state(NAME, saved)?;
+        let (saved, has_large_requests) = SavedBlock::decode(saved)?;
         saved.check(&self.link.geometry())?;
+        self.link.has_large_requests.store(has_large_requests, Ordering::SeqCst);
         *locked(&self.pending) = saved.requests();
         Ok(())
     }

@@ -1,13 +1,20 @@
 //! A request in progress: prepares its buffers for the backend and interprets its completions.
+//!
+//! A transfer is divided into *parts* of [`MAX_REQUEST_BYTES`], which are submitted one after the other. Nearly every
+//! request is a single part.
 
+use std::borrow::Cow;
+use std::ops::Range;
 use std::time::Duration;
 
 use vm_memory::Permissions;
 
 use super::backend::Io;
+use super::config::MAX_REQUEST_BYTES;
 use super::disk::AlignedBuffer;
 use super::request::{Operation, Request, Status};
 use crate::memory::GuestMemory;
+use crate::virtio::Segments;
 
 /// How often a request is resubmitted after EAGAIN or EINTR.
 const MAX_RETRIES: u32 = 16;
@@ -20,7 +27,10 @@ pub(super) struct Pending {
     /// Keeps the buffers mapped.
     pub(super) memory: GuestMemory,
     pub(super) buffers: Buffers,
+    /// The bytes transferred so far.
     pub(super) done: u64,
+    /// The part that was prepared last, in bytes of the request's data.
+    pub(super) part: Range<u64>,
     pub(super) retries: u32,
     pub(super) in_flight: bool,
     /// The device was reset, so the request must not be completed to the driver.
@@ -59,7 +69,7 @@ pub(super) enum Prepared {
 pub(super) enum Step {
     /// The request was canceled.
     Park,
-    /// The transfer was partial, or the kernel requires a retry.
+    /// The transfer is incomplete, or the kernel requires a retry.
     Resubmit,
     End(Status),
     /// The request failed with this errno.
@@ -73,6 +83,7 @@ impl Pending {
             memory,
             buffers: Buffers::default(),
             done: 0,
+            part: 0..0,
             retries: 0,
             in_flight: false,
             orphan: false,
@@ -82,7 +93,7 @@ impl Pending {
         }
     }
 
-    /// Prepares the buffers for the remaining transfer. Reports the size of a newly allocated bounce buffer.
+    /// Prepares the buffers for the rest of the current part. Reports the size of a newly allocated bounce buffer.
     pub(super) fn prepare(&mut self, direct: Option<usize>, bounce_budget: u64) -> Prepared {
         let is_write = match self.request.operation {
             Operation::Read { .. } => false,
@@ -91,7 +102,7 @@ impl Pending {
         };
         if let Some(bounce) = self.buffers.bounce.as_mut() {
             let (start, len) = (bounce.as_mut_ptr(), bounce.len());
-            let done = self.done as usize;
+            let done = (self.done - self.part.start) as usize;
             self.buffers.list = vec![libc::iovec {
                 // SAFETY: `done` is less than `len`.
                 iov_base: unsafe { start.add(done) }.cast(),
@@ -100,8 +111,11 @@ impl Pending {
             return Prepared::Ready { bounced: 0 };
         }
         let access = if is_write { Permissions::Read } else { Permissions::Write };
-        let mut list = Vec::with_capacity(self.request.data.count());
-        if !self.request.data.host_buffers(&self.memory, access, self.done, &mut list) {
+        let start = self.done / MAX_REQUEST_BYTES * MAX_REQUEST_BYTES;
+        self.part = start..self.request.data.len().min(start + MAX_REQUEST_BYTES);
+        let data = self.part_data();
+        let mut list = Vec::with_capacity(data.count());
+        if !data.host_buffers(&self.memory, access, self.done - start, &mut list) {
             return Prepared::Unusable;
         }
         let aligned = direct.is_none_or(|alignment| {
@@ -111,20 +125,46 @@ impl Pending {
             self.buffers.list = list;
             return Prepared::Ready { bounced: 0 };
         }
-        let len = self.request.data.len();
+        let len = data.len();
         if len > bounce_budget {
             return Prepared::BounceLimitReached;
         }
         let Some(mut bounce) = AlignedBuffer::new(len as usize) else {
             return Prepared::Unusable;
         };
-        if is_write && !self.request.data.read(&self.memory, bounce.bytes_mut()) {
+        if is_write && !data.read(&self.memory, bounce.bytes_mut()) {
             return Prepared::Unusable;
         }
-        self.done = 0;
+        self.done = start;
         self.buffers.list = vec![libc::iovec { iov_base: bounce.as_mut_ptr().cast(), iov_len: bounce.len() }];
         self.buffers.bounce = Some(bounce);
         Prepared::Ready { bounced: len }
+    }
+
+    /// The guest's buffers for the current part.
+    fn part_data(&self) -> Cow<'_, Segments> {
+        let (data, len) = (&self.request.data, self.part.end - self.part.start);
+        if len == data.len() {
+            return Cow::Borrowed(data);
+        }
+        let mut rest = data.clone();
+        Cow::Owned(rest.take_front(self.part.start).and_then(|_| rest.take_front(len)).unwrap_or_default())
+    }
+
+    pub(super) fn is_part_complete(&self) -> bool {
+        self.done >= self.part.end
+    }
+
+    /// Frees the prepared buffers, and returns the size of the bounce buffer among them.
+    pub(super) fn drop_buffers(&mut self) -> u64 {
+        let Some(bounce) = std::mem::take(&mut self.buffers).bounce else {
+            return 0;
+        };
+        if !self.is_part_complete() {
+            // The data of a partial read is lost with the bounce buffer.
+            self.done = self.part.start;
+        }
+        bounce.len() as u64
     }
 
     pub(super) fn io(&self) -> Io<'_> {
@@ -175,11 +215,11 @@ impl Pending {
         matches!(self.request.operation, Operation::Discard { .. } | Operation::Zero { .. }) && is_rejected
     }
 
-    /// Copies a bounce buffer to the guest.
-    pub(super) fn deliver(&mut self) -> bool {
-        match self.buffers.bounce.as_ref() {
-            Some(bounce) => self.request.data.write(&self.memory, bounce.bytes()),
-            None => true,
+    /// Copies the bounce buffer of a read to the guest.
+    pub(super) fn deliver(&self) -> bool {
+        match (self.request.operation, &self.buffers.bounce) {
+            (Operation::Read { .. }, Some(bounce)) => self.part_data().write(&self.memory, bounce.bytes()),
+            _ => true,
         }
     }
 
@@ -188,6 +228,7 @@ impl Pending {
         if !matches!(self.request.operation, Operation::Read { .. }) || self.buffers.bounce.is_some() {
             return true;
         }
-        self.request.data.mark_written(&self.memory, self.request.data.len())
+        let data = self.part_data();
+        data.mark_written(&self.memory, data.len())
     }
 }

@@ -13,7 +13,9 @@ use virtio_bindings::virtio_blk::{
 use vm_memory::{GuestMemory as _, Permissions};
 use vmm_control::DiskBus;
 
-use super::config::{Geometry, MAX_DISCARD_SECTORS, MAX_REQUEST_BYTES, MAX_SEGMENTS, MAX_ZERO_SECTORS, SECTOR_BYTES};
+use super::config::{
+    Geometry, MAX_CHAIN_BUFFERS, MAX_DISCARD_SECTORS, MAX_REQUEST_BYTES, MAX_ZERO_SECTORS, SECTOR_BYTES,
+};
 use super::virtio_scsi::response::{RESPONSE_BYTES, Response};
 use crate::memory::GuestMemory;
 use crate::virtio::chain::ChainError;
@@ -166,7 +168,12 @@ fn writable(disk: &Geometry) -> Result<(), Status> {
 /// Returns the byte offset of a transfer, which must be block-aligned and within the disk.
 fn span(disk: &Geometry, sector: u64, len: u64) -> Result<u64, Status> {
     let block = u64::from(disk.block_bytes);
-    if len == 0 || len > MAX_REQUEST_BYTES || !len.is_multiple_of(block) {
+    let limit = match disk.bus {
+        // virtio-blk cannot advertise a maximum transfer length, so only the 32-bit length in the used ring limits it.
+        DiskBus::Virtio => u64::from(u32::MAX),
+        DiskBus::Scsi => MAX_REQUEST_BYTES,
+    };
+    if len == 0 || len > limit || !len.is_multiple_of(block) {
         return Err(Status::IoError);
     }
     let end = sector.checked_add(len / SECTOR_BYTES).ok_or(Status::IoError)?;
@@ -252,8 +259,8 @@ impl Request {
             (Reply::Response { at, .. }, DiskBus::Scsi) => (at, RESPONSE_BYTES as u64),
             _ => return false,
         };
-        // One more than the advertised limit, because the header or status can share a buffer with data.
-        let buffers = data.count() <= MAX_SEGMENTS as usize + 1 && in_memory(data, access);
+        // The header or status can share a buffer with data, but one buffer of the chain has the other direction.
+        let buffers = data.count() < MAX_CHAIN_BUFFERS && in_memory(data, access);
         operation && buffers && reply_at.len() == reply_bytes && in_memory(reply_at, Permissions::Write)
     }
 }
@@ -283,7 +290,8 @@ mod tests {
     fn disk(read_only: bool, block_bytes: u32) -> Geometry {
         let discard_bytes = (!read_only).then_some(block_bytes);
         let serial = *b"serial-of-20-bytes!!";
-        Geometry { bus: DiskBus::Virtio, capacity_sectors: 2048, block_bytes, read_only, serial, discard_bytes }
+        let (bus, qemu_serial) = (DiskBus::Virtio, None);
+        Geometry { bus, capacity_sectors: 2048, block_bytes, read_only, serial, qemu_serial, discard_bytes }
     }
 
     fn segments(parts: &[(u64, u32)]) -> Segments {
@@ -357,10 +365,10 @@ mod tests {
         let (disk, memory) = (disk(false, 512), guest_memory());
         memory.write_obj(VIRTIO_BLK_T_OUT, GuestAddress(0)).unwrap();
         // The header shares the first buffer with data.
-        let pieces = (0..MAX_SEGMENTS).map(|_| (0x1000, 2));
+        let pieces = (2..MAX_CHAIN_BUFFERS).map(|_| (0x1000, 2));
         let readable: Vec<(u64, u32)> = [(0, 16 + 4)].into_iter().chain(pieces).collect();
         let chain = Chain { head: 0, readable: segments(&readable), writable: segments(&[(0x2000, 1)]) };
-        assert_eq!(chain.readable.count() + chain.writable.count(), MAX_SEGMENTS as usize + 2);
+        assert_eq!(chain.readable.count() + chain.writable.count(), MAX_CHAIN_BUFFERS);
         let Parsed::Disk(request) = parse(chain, &memory, &disk).unwrap() else {
             panic!("expected a disk write");
         };
@@ -440,7 +448,6 @@ mod tests {
                 Operation::Flush => (0, 0),
             };
             prop_assert!(offset.checked_add(len).is_some_and(|end| end <= capacity));
-            prop_assert!(request.data.len() <= MAX_REQUEST_BYTES);
             prop_assert_eq!(offset % u64::from(disk.block_bytes), 0);
             prop_assert_eq!(len % u64::from(disk.block_bytes), 0);
         }

@@ -1,7 +1,12 @@
 //! The saved state of a disk: its pending requests, and the properties that the guest relies on, so that it resumes
 //! only on a matching disk.
+//!
+//! Versions 2 and 3 have the same fields. Version 3 marks a guest that has sent a large request, on which a VMM that
+//! reads only version 2 would hang the disk or report an I/O error. That VMM rejects the state, and the guest stays on
+//! the source. Every other guest is saved as version 2, so that it can migrate to such a VMM during a rolling upgrade.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use vm_memory::GuestAddress;
 use vmm_control::DiskBus;
 
@@ -10,9 +15,13 @@ use super::request::{Operation, Reply, Request};
 use crate::state::Version;
 use crate::virtio::Segments;
 use crate::virtio::chain::Segment;
-use crate::virtio::device::DeviceError;
+use crate::virtio::device::{DeviceError, decode_state, encode_state};
 
 const DEVICE: &str = "block";
+/// The longest chain that a VMM of state version 2 accepts. A longer one is a large request.
+pub(super) const VERSION_2_CHAIN_BUFFERS: usize = 256;
+/// The longest transfer that a VMM of state version 2 accepts. A longer one is a large request.
+pub(super) const VERSION_2_TRANSFER_BYTES: u64 = 254 * (64 << 10);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedBlock {
@@ -84,6 +93,23 @@ impl SavedBlock {
             serial: disk.serial.to_vec(),
             pending: pending.iter().map(SavedRequest::from).collect(),
         }
+    }
+
+    pub(super) fn encode(&self, has_large_requests: bool) -> Result<Value, DeviceError> {
+        let mut state = encode_state(DEVICE, self)?;
+        if has_large_requests {
+            state["version"] = 3.into();
+        }
+        Ok(state)
+    }
+
+    /// Also returns whether the guest has sent a large request.
+    pub(super) fn decode(mut state: Value) -> Result<(Self, bool), DeviceError> {
+        let has_large_requests = state["version"] == 3;
+        if has_large_requests {
+            state["version"] = 2.into();
+        }
+        Ok((decode_state(DEVICE, state)?, has_large_requests))
     }
 
     /// Checks that `disk` matches the saved disk.

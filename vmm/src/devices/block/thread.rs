@@ -105,6 +105,8 @@ pub(super) struct Link {
     ended: AtomicBool,
     /// The capacity may grow.
     geometry: Mutex<Geometry>,
+    /// See [`Engine::has_large_requests`].
+    pub(super) has_large_requests: Arc<AtomicBool>,
 }
 
 impl Link {
@@ -175,6 +177,7 @@ pub(super) fn start(
         resets_done: AtomicU64::new(0),
         ended: AtomicBool::new(false),
         geometry: Mutex::new(geometry),
+        has_large_requests: Arc::clone(&engine.has_large_requests),
     });
     let thread = DiskThread {
         name: name.to_owned(),

@@ -22,8 +22,9 @@ use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
 use crate::pci::PciFunction;
 use crate::sync::locked;
 use crate::virtio::VirtioPci;
+use crate::virtio::driver_profiles::Profile;
 use crate::virtio::registers::TRANSPORT_FEATURES;
-use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, attach};
+use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, attach, test_data};
 
 pub(super) const RX: usize = RECEIVE as usize;
 pub(super) const TX: usize = TRANSMIT as usize;
@@ -493,6 +494,48 @@ fn unfilled_buffers_migrate_with_the_guest() {
     }
     guest.assert_both_directions_work();
     assert_eq!(guest.offloads(), [ALL], "the offloads negotiated before the migration");
+}
+
+#[test]
+fn netkvm_transfers_its_largest_frames_before_and_after_migration() {
+    let mut guest = guest();
+    let largest = Profile::NetKvm.attach(&mut guest.driver).unwrap();
+    guest.wait_served();
+    let sent = test_data(largest.bytes);
+    // Without mergeable buffers, each receive chain has pages for the header and a whole frame.
+    let mut offer_chain = || {
+        let segments = guest.driver.scatter(&vec![0; HEADER_BYTES + sent.len()], 0);
+        let buffers: Vec<Buffer> = segments.iter().map(|(address, len)| Buffer::In(*address, *len)).collect();
+        guest.driver.submit_indirect(RX, &buffers);
+        segments
+    };
+    let (before, after) = (offer_chain(), offer_chain());
+    // The driver copies the protocol headers behind the virtio header, and passes the payload in place.
+    let (protocol_headers, payload) = sent.split_at(SEGMENTS.header_len.into());
+    let headers = [&SEGMENTS.encode()[..], protocol_headers].concat();
+    let mut chain = vec![Buffer::Out(guest.driver.buffer(&headers), headers.len() as u32)];
+    let fragments = payload.chunks(payload.len().div_ceil(largest.segments));
+    chain.extend(fragments.map(|fragment| Buffer::Out(guest.driver.buffer(fragment), fragment.len() as u32)));
+    assert_eq!(chain.len(), 256);
+    let assert_transmits = |guest: &mut Guest| {
+        guest.driver.submit_indirect(TX, &chain);
+        assert!(guest.receive().1 == sent, "the transmitted frame differs");
+        guest.driver.used(TX);
+    };
+    let assert_received = |guest: &mut Guest, segments: &[(u64, u32)]| {
+        assert_eq!(guest.driver.used(RX).1 as usize, HEADER_BYTES + sent.len());
+        assert!(guest.driver.gather(segments)[HEADER_BYTES..] == sent, "the received frame differs");
+    };
+
+    assert_transmits(&mut guest);
+    guest.send(SEGMENTS, &sent);
+    assert_received(&mut guest, &before);
+    // A frame that is too short is dropped, and uses no chain.
+    let mut guest = migrated(guest, config(), &[]).unwrap();
+    guest.wait_served();
+    assert_transmits(&mut guest);
+    guest.send(SEGMENTS, &sent);
+    assert_received(&mut guest, &after);
 }
 
 #[test]

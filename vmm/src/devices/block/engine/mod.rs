@@ -15,6 +15,7 @@ mod saved;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use vmm_control::{DiskBus, DiskFault, OnError};
@@ -28,6 +29,7 @@ use super::limit::Limiter;
 use super::metrics::BlockMetrics;
 use super::pending::{Charge, Pending, Prepared, Step};
 use super::request::{self, Operation, Parsed, Request, Status};
+use super::state::{VERSION_2_CHAIN_BUFFERS, VERSION_2_TRANSFER_BYTES};
 use super::virtio_scsi;
 use crate::lease::quiesce::DiskGate;
 use crate::virtio::{DeviceQueue, QueueError};
@@ -73,6 +75,9 @@ pub struct Engine {
     expiry: Expiry,
     /// The time of the last call to `serve` or `reap`.
     now: Duration,
+    /// The guest has sent a request that needs version 3 of the [saved state](super::state). A device reset does not
+    /// clear this, because the same driver usually starts the device again.
+    pub(super) has_large_requests: Arc<AtomicBool>,
 }
 
 /// The state in which [`Engine::serve`] returned.
@@ -113,6 +118,7 @@ impl Engine {
             draining: None,
             expiry: Expiry::None,
             now: Duration::ZERO,
+            has_large_requests: Arc::default(),
         }
     }
 
@@ -235,6 +241,9 @@ impl Engine {
                 break;
             };
             let head = chain.head;
+            if chain.readable.count() + chain.writable.count() > VERSION_2_CHAIN_BUFFERS {
+                self.has_large_requests.store(true, Ordering::SeqCst);
+            }
             let parse = match self.disk.bus {
                 DiskBus::Virtio => request::parse,
                 DiskBus::Scsi => virtio_scsi::request::parse,
@@ -256,6 +265,9 @@ impl Engine {
         let (Some(slot), Some(queue)) = (self.free.pop(), self.queue.as_ref()) else {
             return None;
         };
+        if request.data.len() > VERSION_2_TRANSFER_BYTES {
+            self.has_large_requests.store(true, Ordering::SeqCst);
+        }
         let pending = Pending::new(request, queue.memory().clone(), self.write_through);
         self.slots[slot] = Some(Box::new(Pending { received_at: Some(now), ..pending }));
         let waits = self.start(slot, now);
@@ -410,15 +422,21 @@ impl Engine {
             Step::Failed(errno) => self.failed(slot, errno),
             Step::End(Status::Ok) if !is_mapped => self.finish(slot, Status::IoError),
             Step::Park => {
-                self.parked.push_back(slot);
+                self.park(slot);
                 if let Some(drain) = self.draining.as_mut() {
                     drain.cancelled += 1;
                 }
                 Ok(())
             }
             Step::Resubmit => {
+                if pending.is_part_complete() {
+                    if !pending.deliver() {
+                        return self.finish(slot, Status::IoError);
+                    }
+                    self.drop_bounce(slot);
+                }
                 // The resubmission passes through the gate like any other; a closed gate keeps the request parked.
-                self.parked.push_back(slot);
+                self.park(slot);
                 Ok(())
             }
             Step::End(status) => {
@@ -430,13 +448,19 @@ impl Engine {
         }
     }
 
+    /// Parks a request that was in flight. One that holds a bounce buffer goes first, because a waiting request blocks
+    /// later ones, and may be waiting for that memory.
+    fn park(&mut self, slot: usize) {
+        if self.slots[slot].as_ref().is_some_and(|pending| pending.buffers.bounce.is_some()) {
+            self.parked.push_front(slot);
+        } else {
+            self.parked.push_back(slot);
+        }
+    }
+
     fn drop_bounce(&mut self, slot: usize) {
-        if let Some(pending) = self.slots[slot].as_mut()
-            && let Some(bounce) = std::mem::take(&mut pending.buffers).bounce
-        {
-            self.bounce_bytes -= bounce.len() as u64;
-            // The data of a partial read is lost with the old bounce buffer.
-            pending.done = 0;
+        if let Some(pending) = self.slots[slot].as_mut() {
+            self.bounce_bytes -= pending.drop_buffers();
         }
     }
 

@@ -1,0 +1,153 @@
+//! Makes the [`FakeDriver`] negotiate, attach and size its requests as drivers that cannot be run here do.
+//!
+//! The facts are from virtio-win/kvm-guest-drivers-windows (fbcc19d7) and freebsd/freebsd-src (03609e08), with default
+//! settings. Each profile names the functions that it follows. All four drivers put every request into an indirect
+//! table, and none of the limits here is derived from a constant of the VMM.
+
+use virtio_bindings::virtio_blk::{
+    VIRTIO_BLK_F_BLK_SIZE, VIRTIO_BLK_F_CONFIG_WCE, VIRTIO_BLK_F_DISCARD, VIRTIO_BLK_F_FLUSH, VIRTIO_BLK_F_GEOMETRY,
+    VIRTIO_BLK_F_MQ, VIRTIO_BLK_F_RO, VIRTIO_BLK_F_SEG_MAX, VIRTIO_BLK_F_SIZE_MAX, VIRTIO_BLK_F_TOPOLOGY,
+    VIRTIO_BLK_F_WRITE_ZEROES,
+};
+use virtio_bindings::virtio_config::VIRTIO_F_VERSION_1;
+use virtio_bindings::virtio_net::{
+    VIRTIO_NET_F_CSUM, VIRTIO_NET_F_GUEST_CSUM, VIRTIO_NET_F_GUEST_TSO4, VIRTIO_NET_F_GUEST_TSO6,
+    VIRTIO_NET_F_HOST_TSO4, VIRTIO_NET_F_HOST_TSO6, VIRTIO_NET_F_MAC, VIRTIO_NET_F_MTU, VIRTIO_NET_F_STATUS,
+};
+use virtio_bindings::virtio_ring::{VIRTIO_RING_F_EVENT_IDX, VIRTIO_RING_F_INDIRECT_DESC};
+use virtio_bindings::virtio_scsi::{VIRTIO_SCSI_F_CHANGE, VIRTIO_SCSI_F_HOTPLUG};
+
+use super::testing::{Buffer, FakeDriver};
+
+const PAGE: usize = 4096;
+/// The descriptors in an indirect table of one page.
+const TABLE_PAGE_ENTRIES: usize = PAGE / 16;
+/// Offset of the device configuration in the BAR.
+const DEVICE_CONFIG: u64 = 0x2000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    /// Windows, virtio-scsi.
+    Vioscsi,
+    /// Windows, virtio-blk.
+    Viostor,
+    /// Windows, virtio-net.
+    NetKvm,
+    /// FreeBSD, virtio-blk.
+    Vtblk,
+}
+
+/// The largest request that a driver sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LargestRequest {
+    /// Data buffers, without those for a header or status.
+    pub segments: usize,
+    pub bytes: usize,
+}
+
+impl LargestRequest {
+    /// A transfer that does not start on a page boundary needs one more segment than it has pages.
+    fn of_pages(pages: usize) -> Self {
+        Self { segments: pages + 1, bytes: pages * PAGE }
+    }
+}
+
+impl Profile {
+    /// The features that the driver accepts, without packed rings, IOMMUs and those that need a NIC's control queue.
+    fn features(self) -> u64 {
+        let block = [
+            VIRTIO_BLK_F_SIZE_MAX,
+            VIRTIO_BLK_F_SEG_MAX,
+            VIRTIO_BLK_F_GEOMETRY,
+            VIRTIO_BLK_F_RO,
+            VIRTIO_BLK_F_BLK_SIZE,
+            VIRTIO_BLK_F_FLUSH,
+            VIRTIO_BLK_F_CONFIG_WCE,
+            VIRTIO_BLK_F_DISCARD,
+        ];
+        let own = match self {
+            // `SetGuestFeatures`
+            Self::Vioscsi => vec![VIRTIO_RING_F_EVENT_IDX, VIRTIO_SCSI_F_CHANGE, VIRTIO_SCSI_F_HOTPLUG],
+            // `guestFeatures` in virtio_stor.c
+            Self::Viostor => {
+                [&block[..], &[VIRTIO_RING_F_EVENT_IDX, VIRTIO_BLK_F_MQ, VIRTIO_BLK_F_WRITE_ZEROES]].concat()
+            }
+            // `VTBLK_MODERN_FEATURES`, which has no event index.
+            Self::Vtblk => [&block[..], &[VIRTIO_BLK_F_TOPOLOGY]].concat(),
+            // The calls of `AckFeature`. Mergeable receive buffers are off by default.
+            Self::NetKvm => vec![
+                VIRTIO_RING_F_EVENT_IDX,
+                VIRTIO_NET_F_MAC,
+                VIRTIO_NET_F_MTU,
+                VIRTIO_NET_F_STATUS,
+                VIRTIO_NET_F_CSUM,
+                VIRTIO_NET_F_HOST_TSO4,
+                VIRTIO_NET_F_HOST_TSO6,
+                VIRTIO_NET_F_GUEST_CSUM,
+                VIRTIO_NET_F_GUEST_TSO4,
+                VIRTIO_NET_F_GUEST_TSO6,
+            ],
+        };
+        own.into_iter().chain([VIRTIO_F_VERSION_1, VIRTIO_RING_F_INDIRECT_DESC]).map(|bit| 1 << bit).sum()
+    }
+
+    /// Starts the device as the driver does. The error is the reason why the driver would leave the guest without it.
+    pub fn attach(self, driver: &mut FakeDriver) -> Result<LargestRequest, String> {
+        let features = driver.offered() & self.features();
+        let has = |bit: u32| features & 1 << bit != 0;
+        assert!(has(VIRTIO_RING_F_INDIRECT_DESC), "the profiles do not model a device without indirect tables");
+        let field = |offset: u64, len| driver.read(DEVICE_CONFIG + offset, len) as usize;
+        let size_max = has(VIRTIO_BLK_F_SIZE_MAX).then(|| field(8, 4));
+        let seg_max = has(VIRTIO_BLK_F_SEG_MAX).then(|| field(12, 4));
+        let largest = match self {
+            Self::Vioscsi => vioscsi(field(8, 4), field(30, 2), field(32, 4))?,
+            Self::Viostor => viostor(size_max, seg_max),
+            Self::Vtblk => vtblk(size_max, seg_max)?,
+            // `MAX_FRAGMENTS_IN_ONE_NB` and `virtio_get_indirect_page_capacity`. One entry holds the headers, and the
+            // frame is a full IP packet.
+            Self::NetKvm => LargestRequest { segments: TABLE_PAGE_ENTRIES - 1, bytes: 14 + 0xffff },
+        };
+        driver.start_with(features);
+        if self == Self::Vioscsi {
+            // `VioScsiHwInitialize` fills the event queue.
+            for _ in 0..8 {
+                let event = driver.buffer(&[0; 16]);
+                driver.submit(1, &[Buffer::In(event, 16)]);
+            }
+        }
+        Ok(largest)
+    }
+}
+
+/// `VioScsiFindAdapter` and `VioScsiBuildIo`. The driver reads `seg_max`, but never applies it.
+fn vioscsi(max_sectors: usize, max_target: usize, max_lun: usize) -> Result<LargestRequest, String> {
+    const MAX_PHYS_SEGMENTS: usize = 512;
+    if max_target == 0 || max_lun == 0 {
+        return Err("max_target and max_lun are taken as counts, so LUN 0 of target 0 is never addressed".into());
+    }
+    Ok(LargestRequest::of_pages(match max_sectors {
+        0 | 0xffff => MAX_PHYS_SEGMENTS,
+        sectors => MAX_PHYS_SEGMENTS.min(sectors * 512 / PAGE),
+    }))
+}
+
+/// `RhelGetDiskGeometry`, and `NumberOfPhysicalBreaks` in virtio_stor.c.
+fn viostor(size_max: Option<usize>, seg_max: Option<usize>) -> LargestRequest {
+    LargestRequest::of_pages(match (size_max.unwrap_or(PAGE), seg_max) {
+        (size_max @ 1.., Some(seg_max @ 1..)) => seg_max * size_max / size_max.next_multiple_of(PAGE) - 1,
+        _ => 512,
+    })
+}
+
+/// `vtblk_attach`, `vtblk_maximum_segments` and `vtblk_alloc_disk`.
+fn vtblk(size_max: Option<usize>, seg_max: Option<usize>) -> Result<LargestRequest, String> {
+    /// The default on 64-bit systems since FreeBSD 13; 128 KiB before.
+    const MAXPHYS: usize = 1 << 20;
+    if let Some(size_max) = size_max.filter(|size_max| *size_max < MAXPHYS) {
+        return Err(format!("ENOTSUP: size_max {size_max} is below maxphys"));
+    }
+    match seg_max.map_or(1, |seg_max| seg_max.min(MAXPHYS / PAGE + 1).min(TABLE_PAGE_ENTRIES - 2)) {
+        0 => Err("EINVAL: seg_max is 0".into()),
+        segments => Ok(LargestRequest { segments, bytes: (segments - 1).max(1) * PAGE }),
+    }
+}
