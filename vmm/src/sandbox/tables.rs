@@ -100,6 +100,7 @@ const OPENS_DISKS: &[Rule] = &[
     fcntl(libc::F_GETFL),
     fcntl(libc::F_SETFL),
     call!(SYS_statx),
+    call!(SYS_fstatfs),
     call!(SYS_lseek),
     call!(SYS_pread64),
     call!(SYS_preadv),

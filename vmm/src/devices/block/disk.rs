@@ -11,6 +11,7 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use vmm_control::DiskFormat;
 
 use super::BlockError;
+use super::alignment::{self, ALIGNMENTS};
 use super::backend::{Backend, DISCARD_MODE};
 use super::config::{BlockConfig, SECTOR_BYTES};
 use super::dirty::{DirtyLog, Logged};
@@ -20,9 +21,6 @@ use super::qcow2::chain::{self, Layer};
 use super::qcow2::header::{self, HEADER_REGION_BYTES};
 use super::uring::Uring;
 use super::worker::Workers;
-
-/// Possible O_DIRECT alignments, smallest first.
-const ALIGNMENTS: [usize; 2] = [512, 4096];
 
 /// A disk's size and storage capabilities. They must match when the disk is reopened ([`FileFacts::is_as`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,7 +146,7 @@ fn open_file(
         return Err(BlockError::Empty { disk: config.name.clone(), path: path.to_owned(), bytes });
     }
     let can_discard = write && (is_device || can_punch_holes(&file, bytes));
-    let alignment = enable_direct_io(&file, limit).map_err(|errno| failed(errno.into()))?;
+    let alignment = enable_direct_io(&file, bytes, limit).map_err(|errno| failed(errno.into()))?;
     let facts = FileFacts { bytes, is_device, block_bytes: block_bytes(alignment), can_discard };
     Ok(Opened { file, facts, direct: alignment.filter(|alignment| *alignment <= limit) })
 }
@@ -170,23 +168,13 @@ fn can_punch_holes(file: &File, bytes: u64) -> bool {
 }
 
 /// Enables O_DIRECT if it works with an alignment of at most `limit`. Returns the alignment that the storage requires.
-fn enable_direct_io(file: &File, limit: usize) -> rustix::io::Result<Option<usize>> {
+fn enable_direct_io(file: &File, bytes: u64, limit: usize) -> rustix::io::Result<Option<usize>> {
     let cached = fcntl_getfl(file)?.difference(OFlags::DIRECT);
-    let alignment = fcntl_setfl(file, cached | OFlags::DIRECT).ok().and_then(|()| direct_alignment(file));
+    let alignment = fcntl_setfl(file, cached | OFlags::DIRECT).ok().and_then(|()| alignment::probe(file, bytes));
     if alignment.is_none_or(|alignment| alignment > limit) {
         fcntl_setfl(file, cached)?;
     }
     Ok(alignment)
-}
-
-/// Finds the alignment at which a read succeeds. A read is the only probe that works on every file system and device.
-fn direct_alignment(file: &File) -> Option<usize> {
-    let mut buffer = AlignedBuffer::new(ALIGNMENTS[1])?;
-    ALIGNMENTS.into_iter().find(|alignment| {
-        // SAFETY: the buffer has at least `alignment` bytes.
-        let got = unsafe { libc::pread(file.as_raw_fd(), buffer.as_mut_ptr().cast(), *alignment, 0) };
-        got == *alignment as isize
-    })
 }
 
 /// A bounce buffer, for requests whose buffers the storage cannot use directly.
@@ -261,7 +249,7 @@ pub fn look(config: &BlockConfig, files: &DiskFiles) -> Result<FileFacts, BlockE
         }
     };
     // Done last, because it may enable O_DIRECT. The read does not disturb the writer.
-    let alignment = enable_direct_io(&file, ALIGNMENTS[1]).map_err(|errno| failed(errno.into()))?;
+    let alignment = enable_direct_io(&file, file_bytes, ALIGNMENTS[1]).map_err(|errno| failed(errno.into()))?;
     // The source host may have offered discard to the guest. If it fails here, the request completes as unsupported.
     let facts = FileFacts { bytes, is_device, block_bytes: block_bytes(alignment), can_discard: true };
     files.note(facts);

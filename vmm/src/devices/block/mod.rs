@@ -24,6 +24,7 @@
 
 use std::path::PathBuf;
 
+mod alignment;
 pub mod backend;
 pub mod config;
 pub mod device;
@@ -52,7 +53,13 @@ mod image_tests;
 #[cfg(test)]
 mod migration_tests;
 #[cfg(test)]
+mod driver_profile_tests;
+#[cfg(test)]
+mod large_request_tests;
+#[cfg(test)]
 mod model;
+#[cfg(test)]
+mod with_xfs;
 #[cfg(test)]
 mod tests;
 
