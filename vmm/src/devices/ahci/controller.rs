@@ -197,10 +197,4 @@ impl Inner {
             pin.resync();
         }
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `resync_intx`")]
-    pub fn say_line_again(&self) {
-        self.resync_intx();
-    }
 }
