@@ -52,6 +52,7 @@ impl Limiter {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -116,9 +117,12 @@ mod tests {
     }
 
     proptest! {
+        // A case simulates hundreds of thousands of requests.
+        #![proptest_config(ProptestConfig { cases: 32, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         /// Over any period, throughput equals the rate, within one burst and one request.
         #[test]
-        fn the_rate_is_exact(iops in 1u64..100_000, mbytes in 1u64..4096, bytes in 1u64..(1 << 20), seconds in 1u32..20) {
+        fn the_rate_is_exact(iops in 1u64..100_000, mbytes in 1u64..4096, bytes in 1u64..(1 << 20), seconds in 1u32..4) {
             let end = SECOND * seconds;
             let count = requests_until(&mut limiter(Some(iops), None), end, bytes);
             let (rate, burst) = (iops * u64::from(seconds), iops / 10 + 1);
