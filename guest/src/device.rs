@@ -103,10 +103,11 @@ impl VmSpec {
         self
     }
 
-    /// Returns the spec without this device.
+    /// Returns the spec without this device, which also leaves the boot order.
     pub fn without(mut self, id: &str) -> VmSpec {
         self.disks.retain(|disk| disk.id != id);
         self.nics.retain(|nic| nic.id != id);
+        self.prune_boot_order();
         self
     }
 

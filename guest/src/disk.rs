@@ -13,7 +13,7 @@ use crate::{MachineType, is_default};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct Disk {
-    /// The name within the VM. The guest sees it as the disk's serial number.
+    /// The name within the VM, and the default serial number.
     pub id: String,
     pub path: String,
     #[serde(default)]
@@ -44,6 +44,10 @@ pub struct Disk {
     /// Needs feature level 8. Omitted from JSON at its default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bus: DiskBus,
+    /// The serial number that the guest sees, of which virtio-blk shows the first 20 bytes. Default: the ID. Needs
+    /// feature level 12. Omitted from JSON if unset.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub serial: Option<String>,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -53,7 +57,7 @@ tagged_fields! {
     /// The tagged fields of a disk that differ from their defaults.
     pub(crate) struct DiskFields of Disk;
     positional: id, path, read_only, shareable, format, backing, on_error, rate_limit, slot, discard, block_size, bus;
-    // New fields go here, with the next tag from 0: `0 => cache: CacheMode, level 12;`
+    0 => serial: Option<String>, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 105;
 }
 
@@ -113,6 +117,8 @@ impl BlockSize {
 impl Disk {
     /// The most backing images that the VMM opens. Each costs memory and time.
     pub const MAX_BACKING: usize = 32;
+    /// QEMU's limit for a SCSI disk, and the length of the UUIDs that oVirt uses as serial numbers.
+    pub const MAX_SERIAL_BYTES: usize = 36;
 
     /// A non-shareable raw disk, with every other field at its default.
     pub fn raw(id: &str, path: &str) -> Disk {
@@ -129,6 +135,7 @@ impl Disk {
             discard: Discard::Unmap,
             block_size: BlockSize::B512,
             bus: DiskBus::Virtio,
+            serial: None,
             #[cfg(test)]
             test_flag: false,
         }

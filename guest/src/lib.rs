@@ -16,6 +16,7 @@ mod layout;
 mod machine;
 mod migration_policy;
 mod nic;
+mod smbios;
 mod spec;
 mod tagged;
 
@@ -28,6 +29,7 @@ pub use ids::VmId;
 pub use machine::{MachineType, MemoryPages, OsKind, ReleaseClass};
 pub use migration_policy::MigrationPolicy;
 pub use nic::Nic;
+pub use smbios::Smbios;
 pub use spec::*;
 pub use tagged::TAGGED_FIELDS_LEVEL;
 

@@ -7,7 +7,7 @@ use crate::layout::Layout;
 use crate::tagged::tagged_fields;
 use crate::{
     Cpu, Disk, FirstBoot, MachineType, MemoryPages, MigrationPolicy, Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass,
-    Volume, is_default,
+    Smbios, Volume, is_default,
 };
 
 /// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for a
@@ -72,6 +72,13 @@ pub struct VmSpec {
     /// Overrides the cluster's migration policy.
     #[serde(default)]
     pub migration: MigrationPolicy,
+    /// The SMBIOS system information. Omitted from JSON at its default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub smbios: Smbios,
+    /// The devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4` for the CD-ROM drives.
+    /// Other devices are not booted. Empty, and omitted from JSON: the firmware's default order.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub boot_order: Vec<String>,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -86,7 +93,8 @@ tagged_fields! {
     positional: machine, vcpus, memory_mib, kernel, initrd, cmdline, disks, uefi_variables, cdroms, os, clock_offset_minutes, tpm,
         secure_boot, virtio_transitional, nics, highly_available, release, cpu, pages, first_boot, names_cards, on_watchdog, on_panic,
         migration;
-    // New fields go here, with the next tag from 0: `0 => boot_menu: bool, level 12;`
+    0 => smbios: Smbios, level 12;
+    1 => boot_order: Vec<String>, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 104;
     #[cfg(test)] 201 => test_text: String, level 103;
 }
@@ -137,6 +145,18 @@ impl VmSpec {
     /// letters.
     pub fn drives(&self) -> impl Iterator<Item = (String, &str)> {
         (1..).zip(&self.cdroms).map(|(number, image): (u32, _)| (format!("CD{number}"), &**image))
+    }
+
+    /// The names that the boot order may contain: the disks, the CD-ROM drives and the NICs.
+    pub fn boot_devices(&self) -> impl Iterator<Item = String> {
+        let disks = self.disks.iter().map(|disk| disk.id.clone());
+        disks.chain(self.drives().map(|(id, _)| id)).chain(self.nics.iter().map(|nic| nic.id.clone()))
+    }
+
+    /// Removes the devices that the VM does not have from its boot order.
+    pub fn prune_boot_order(&mut self) {
+        let devices: Vec<String> = self.boot_devices().collect();
+        self.boot_order.retain(|id| devices.contains(id));
     }
 
     /// The images in the CD-ROM drives.

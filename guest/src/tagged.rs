@@ -157,7 +157,6 @@ pub(crate) fn unknown_tag<E: Error>(owner: &str, tag: u32) -> E {
 }
 
 /// One element of the list. To serde it is an enum variant whose index is the tag, which lets the golden tests enumerate all tags.
-#[allow(dead_code, reason = "unused while all tables are empty")]
 pub(crate) struct Entry<'a, T> {
     pub table: &'static str,
     pub tag: u32,

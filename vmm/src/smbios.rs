@@ -3,6 +3,7 @@
 
 use uuid::Uuid;
 use vm_memory::{Bytes, GuestAddress};
+use vmm_control::SystemStrings;
 
 use crate::machine::layout::{HIGH_MEMORY_START, SMBIOS_START};
 use crate::memory::GuestMemory;
@@ -28,6 +29,8 @@ pub struct Board<'a> {
     pub version: &'a str,
     pub serial: &'a str,
     pub uuid: Uuid,
+    /// Overrides in the system information (type 1). The BIOS and chassis structures keep the defaults, as in QEMU.
+    pub system: &'a SystemStrings,
 }
 
 /// One structure: a formatted area that references strings by number, followed by the strings.
@@ -73,7 +76,12 @@ impl Structure {
     }
 }
 
+fn or_default<'a>(text: &'a str, default: &'a str) -> &'a str {
+    if text.is_empty() { default } else { text }
+}
+
 fn structures(board: &Board) -> Vec<u8> {
+    let SystemStrings { manufacturer, product, version, sku, family } = board.system;
     let bios = Structure::new(0, 0)
         .string(MANUFACTURER)
         .string(board.version)
@@ -86,16 +94,16 @@ fn structures(board: &Board) -> Vec<u8> {
         .data(&[0xff; 4])
         .finish();
     let system = Structure::new(1, 0x100)
-        .string(MANUFACTURER)
-        .string(board.product)
-        .string(board.version)
+        .string(or_default(manufacturer, MANUFACTURER))
+        .string(or_default(product, board.product))
+        .string(or_default(version, board.version))
         .string(board.serial)
         // The first three fields are little endian since SMBIOS 2.6.
         .data(&board.uuid.to_bytes_le())
         // Wake-up type: power switch.
         .data(&[6])
-        .string("")
-        .string("")
+        .string(sku)
+        .string(family)
         .finish();
     let chassis = Structure::new(3, 0x300)
         .string(MANUFACTURER)
@@ -153,7 +161,8 @@ mod tests {
         let layout = Layout::new(16 << 20, 16 << 20);
         let memory = crate::memory::allocate(&layout, None).unwrap();
         let uuid = Uuid::from_u128(0x00112233_4455_6677_8899_aabbccddeeff);
-        let board = Board { product: "q-direct-1", version: "1", serial: "S-42", uuid };
+        let board =
+            Board { product: "q-direct-1", version: "1", serial: "S-42", uuid, system: &SystemStrings::default() };
         write(&memory, &board).unwrap();
 
         let mut entry = [0; ENTRY_BYTES as usize];
@@ -183,5 +192,46 @@ mod tests {
             remaining = &strings[end + 2..];
         }
         assert_eq!(kinds, [0, 1, 3, 127]);
+    }
+
+    /// The output of `dmidecode --string` for each keyword, one per line.
+    fn dmidecode(system: &SystemStrings, keywords: &[&str]) -> String {
+        let uuid = Uuid::from_u128(0x00112233_4455_6677_8899_aabbccddeeff);
+        let (mut dump, tables) = files(&Board { product: "q-bios-1", version: "1", serial: "S-42", uuid, system });
+        // In a dump, the table address is an offset in the file.
+        dump[16..24].copy_from_slice(&TABLE_OFFSET.to_le_bytes());
+        dump[5] = 0;
+        dump[5] = dump.iter().fold(0u8, |sum, byte| sum.wrapping_sub(*byte));
+        dump.resize(TABLE_OFFSET as usize, 0);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, [dump, tables].concat()).unwrap();
+        let read = |keyword: &&str| {
+            let mut command = std::process::Command::new("/usr/sbin/dmidecode");
+            let output = command.arg("--from-dump").arg(file.path()).args(["--string", keyword]).output().unwrap();
+            String::from_utf8(output.stdout).unwrap()
+        };
+        keywords.iter().map(read).collect()
+    }
+
+    #[test]
+    fn system_strings_override_only_the_system_information_with_dmidecode() {
+        let keywords = [
+            "system-manufacturer",
+            "system-product-name",
+            "system-version",
+            "system-sku-number",
+            "system-family",
+            "system-serial-number",
+            "system-uuid",
+            "bios-vendor",
+            "chassis-version",
+        ];
+        let unchanged = "S-42\n00112233-4455-6677-8899-aabbccddeeff\nQuorate\n1\n";
+        let defaults = dmidecode(&SystemStrings::default(), &keywords);
+        assert_eq!(defaults, format!("Quorate\nq-bios-1\n1\nNot Specified\nNot Specified\n{unchanged}"));
+        let [manufacturer, product, version, sku, family] =
+            ["Red Hat", "RHEL", "8.6-1.el8", "8.6.0", "oVirt"].map(str::to_owned);
+        let imported = dmidecode(&SystemStrings { manufacturer, product, version, sku, family }, &keywords);
+        assert_eq!(imported, format!("Red Hat\nRHEL\n8.6-1.el8\n8.6.0\noVirt\n{unchanged}"));
     }
 }

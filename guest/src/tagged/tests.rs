@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::bytes::{decode, encode};
-use crate::{Devices, Disk, DiskBus, DiskFormat, Nic, VmFields, VmSpec};
+use crate::{Devices, Disk, DiskBus, DiskFormat, Nic, Smbios, VmFields, VmSpec};
 
 /// Tags 200 and 201, each one byte as a varint.
 const FLAG: u8 = 200;
@@ -38,6 +38,20 @@ fn a_vm_stores_its_non_default_fields_in_tag_order_at_their_highest_level() {
         assert_eq!(spec.feature_level(), level);
     }
     assert_eq!(vm().feature_level(), 8);
+}
+
+#[test]
+fn smbios_boot_order_and_disk_serial_have_fixed_tags_at_level_12() {
+    let smbios = Smbios { uuid: Some(uuid::Uuid::from_bytes([7; 16])), serial: "s".to_owned(), ..Smbios::default() };
+    let spec = VmSpec { smbios, boot_order: vec!["a".to_owned()], ..vm() };
+    let list = [&[2, 0, 1, 16][..], &[7; 16], &[0, 0, 0, 1, b's', 0, 0], &[1, 1, 1, b'a']].concat();
+    assert_eq!((encode(&spec), spec.feature_level()), (vm_bytes(&list), 12));
+    assert_eq!(decode::<VmSpec>(&vm_bytes(&list)), spec);
+
+    let disk = Disk { serial: Some("s".to_owned()), ..Disk::raw("a", "/") };
+    let bytes = [1, b'a', 1, b'/', 0, 0, 4, 0, 0, 0, 0, 1, 0, 1, 1, b's', 0, 0, 0, 0];
+    assert_eq!((encode(&disk), disk.feature_level()), (bytes.to_vec(), 12));
+    assert_eq!(decode::<Disk>(&bytes), disk);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use statemachine::command::{LaterChange, MachineChange, VmSpecChange};
 use statemachine::state::{
     BackingImage, BlockSize, Cpu, Discard, Disk, DiskBus, DiskFormat, FirstBoot, MachineType, MemoryPages,
-    MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, ReleaseClass, VmFields, VmSpec,
+    MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, ReleaseClass, Smbios, VmFields, VmSpec,
 };
 use utoipa::ToSchema;
 
@@ -99,12 +99,19 @@ pub struct VmSpecBody {
     /// Overrides of the cluster's migration policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migration: Option<MigrationPolicy>,
+    /// The SMBIOS system information, replaced as a whole. An empty object restores the defaults.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub smbios: Option<Smbios>,
+    /// The devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4` for the CD-ROM drives.
+    /// Other devices are not booted. An empty list restores the default order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot_order: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(from = "DiskJson", into = "DiskJson", deny_unknown_fields)]
 pub struct DiskBody {
-    /// Name within the VM; the guest sees it as the disk's serial.
+    /// Name within the VM, and the default serial number.
     pub id: String,
     /// Path on the hosts, under an allowed directory, or a device that all hosts share.
     pub path: String,
@@ -146,6 +153,9 @@ pub struct DiskBody {
     #[serde(default)]
     #[schema(value_type = String, example = "virtio")]
     pub bus: DiskBus,
+    /// The serial number that the guest sees: up to 36 ASCII characters, of which virtio-blk shows 20. Default: the ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<String>,
     /// Whether the format was specified explicitly. An explicit `raw` is used regardless of the file's content.
     #[serde(skip)]
     pub format_is_said: bool,
@@ -178,6 +188,8 @@ struct DiskJson {
     block_size: BlockSize,
     #[serde(default, skip_serializing_if = "is_default")]
     bus: DiskBus,
+    #[serde(default, skip_serializing_if = "is_default")]
+    serial: Option<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -200,6 +212,7 @@ impl From<DiskJson> for DiskBody {
             discard: json.discard,
             block_size: json.block_size,
             bus: json.bus,
+            serial: json.serial,
             format_is_said: format.is_some(),
         }
     }
@@ -222,6 +235,7 @@ impl From<DiskBody> for DiskJson {
             discard: body.discard,
             block_size: body.block_size,
             bus: body.bus,
+            serial: body.serial,
         }
     }
 }
@@ -272,7 +286,7 @@ impl From<VmSpecBody> for VmSpecChange {
             on_panic: body.on_panic,
             migration: body.migration,
             // No `..` here: a tagged field that the API does not pass on is a compile error.
-            fields: VmFields {},
+            fields: VmFields { smbios: body.smbios, boot_order: body.boot_order },
             ..VmSpecChange::default()
         }
     }
@@ -301,6 +315,7 @@ impl From<DiskBody> for Disk {
             discard: body.discard,
             block_size: body.block_size,
             bus: body.bus,
+            serial: body.serial,
         }
     }
 }
@@ -344,7 +359,7 @@ mod tests {
         let plain = read(serde_json::json!({"id": "root", "path": "/x"})).unwrap();
         assert!(!plain.format_is_said);
         // An older host rejects unknown fields.
-        assert!(["format", "discard", "block_size", "bus"].iter().all(|new| json(&plain).get(new).is_none()));
+        assert!(["format", "discard", "block_size", "bus", "serial"].iter().all(|new| json(&plain).get(new).is_none()));
         let raw = read(serde_json::json!({"id": "root", "path": "/x", "format": "raw", "discard": "ignore"})).unwrap();
         assert!(raw.format_is_said && raw.format == DiskFormat::Raw && raw.discard == Discard::Ignore);
         assert_eq!(read(json(&raw)).unwrap(), raw);

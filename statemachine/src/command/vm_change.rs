@@ -29,6 +29,7 @@ impl VmChange {
             first_boot: None,
             on_watchdog: None,
             on_panic: None,
+            fields: VmFields { boot_order: None, ..self.spec.fields.clone() },
             ..self.spec.clone()
         };
         remainder == VmSpecChange::default()
@@ -202,7 +203,18 @@ impl VmSpecChange {
         if let Some(machine) = changed.machine {
             machine.over(&mut spec);
         }
-        changed.unplug.iter().fold(spec, |spec, id| spec.without(id)).with(&changed.plug)
+        // The order is pruned last, so that a device that is replaced under its ID keeps its position.
+        let boot_order = std::mem::take(&mut spec.boot_order);
+        let mut spec = changed.unplug.iter().fold(spec, |spec, id| spec.without(id)).with(&changed.plug);
+        spec.boot_order = boot_order;
+        // An order that this change sets is left to validation, which reports its mistakes.
+        if self.fields.boot_order.is_none() {
+            match spec.machine.has_firmware() {
+                true => spec.prune_boot_order(),
+                false => spec.boot_order.clear(),
+            }
+        }
+        spec
     }
 }
 

@@ -49,11 +49,12 @@ pub(super) fn define(
     Ok(Decided::many(events).creating(Created::Vm(vm)))
 }
 
-/// Checks that the site can hold another VM and that its MAC addresses are unused.
+/// Checks that the site can hold another VM and that its MAC addresses and its SMBIOS UUID are unused.
 pub(super) fn check_can_define(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     if context.state.vms.len() >= VMS_MAX {
-        return Err(form::invalid("vm", format!("a site can have at most {VMS_MAX} VMs")));
+        return Err(form::invalid("VM", format!("a site can have at most {VMS_MAX} VMs")));
     }
+    check_smbios_uuid(context, vm, spec)?;
     check_macs(context, vm, spec)
 }
 
@@ -86,6 +87,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         }
         spec = form::vm_spec(context, change.name.as_ref().unwrap_or(&known.name), &spec, Some(&known.spec))?;
         check_macs(context, vm, &spec)?;
+        check_smbios_uuid(context, vm, &spec)?;
         let desired = devices::hotplug_event(context, vm, known, &mut spec)?;
         check_media(context, vm, known, &spec)?;
         let spec = Arc::new(spec);
@@ -158,6 +160,24 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
             if other.spec.nics.iter().chain(held).any(|nic| same(&nic, *id)) {
                 return Err(Rejection::MacInUse { mac: mac.to_string(), holder: other.name.clone() });
             }
+        }
+    }
+    Ok(())
+}
+
+/// SMBIOS UUIDs are unique in a site, as in libvirt and oVirt, because licenses, DHCP client IDs and inventories would
+/// confuse two machines with one UUID. Serial numbers may repeat, as under oVirt's serial number policies.
+pub(super) fn check_smbios_uuid(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
+    let (state, uuid) = (context.state, spec.smbios.uuid_of(vm));
+    // Only a change is checked: a VM cannot choose its ID, which is its UUID at first.
+    if uuid == state.vms.get(&vm).map_or(vm.0, |known| known.spec.smbios.uuid_of(vm)) {
+        return Ok(());
+    }
+    for (id, other) in state.vms.iter().filter(|(id, _)| **id != vm) {
+        // A running or suspended guest keeps its old UUID until it stops.
+        if state.specs_of(id, other).any(|spec| spec.smbios.uuid_of(*id) == uuid) {
+            let why = format!("{uuid} is in use by VM {}; specify another UUID, or change that VM first", other.name);
+            return Err(form::invalid("SMBIOS uuid", why));
         }
     }
     Ok(())

@@ -15,6 +15,7 @@ mod golden;
 mod growth_rules;
 mod guest_rules;
 mod host_life;
+mod identity_rules;
 mod machine_rules;
 mod migration_rules;
 mod people_rules;

@@ -41,9 +41,9 @@ pub const MIN_MTU: u16 = 1280;
 pub const MAX_MTU: u16 = 65521;
 pub const DEFAULT_MTU: u16 = 1500;
 pub const MAX_NAME_BYTES: usize = 255;
-/// A virtio-blk serial number holds 20 bytes.
-pub const MAX_DISK_SERIAL_BYTES: usize = 20;
-pub const MAX_SMBIOS_STRING_BYTES: usize = 64;
+/// The guest sees the first 20 bytes, except with [`DiskConfig::qemu_identity`].
+pub const MAX_DISK_SERIAL_BYTES: usize = guest::Disk::MAX_SERIAL_BYTES;
+pub const MAX_SMBIOS_STRING_BYTES: usize = guest::Smbios::MAX_STRING_BYTES;
 /// Paths are passed to the kernel, so PATH_MAX applies.
 pub const MAX_PATH_BYTES: usize = 4095;
 
@@ -105,9 +105,39 @@ pub struct Identity {
     pub uuid: Uuid,
     #[serde(default)]
     pub serial: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub system: SystemStrings,
 }
 
-/// Firmware, used instead of direct kernel boot. It tries the guest's disks in order.
+/// The other strings of the SMBIOS system information (type 1). An empty string selects the machine's default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct SystemStrings {
+    pub manufacturer: String,
+    pub product: String,
+    pub version: String,
+    pub sku: String,
+    pub family: String,
+}
+
+impl Identity {
+    fn check(&self) -> Result<(), ConfigError> {
+        let SystemStrings { manufacturer, product, version, sku, family } = &self.system;
+        let strings = [
+            ("serial", &self.serial),
+            ("system.manufacturer", manufacturer),
+            ("system.product", product),
+            ("system.version", version),
+            ("system.sku", sku),
+            ("system.family", family),
+        ];
+        strings
+            .iter()
+            .try_for_each(|(name, text)| check_text(&format!("identity.{name}"), text, MAX_SMBIOS_STRING_BYTES))
+    }
+}
+
+/// Firmware, used instead of direct kernel boot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FirmwareConfig {
@@ -191,6 +221,10 @@ pub struct VmmConfig {
     /// In root port order. NICs are assigned from the last port downward, disks from the first upward.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<NicConfig>,
+    /// The IDs of the only disks, CD-ROM drives and NICs that the firmware boots, in order. An ID without a device is
+    /// skipped, because devices can be hot-unplugged. If empty, the firmware uses its default order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boot_order: Vec<String>,
     pub identity: Identity,
     pub release: ReleaseClass,
     /// File that is created exactly once, before the guest's first instruction. Its name contains the epoch. It must
@@ -367,7 +401,7 @@ impl VmmConfig {
         if self.cmdline.chars().any(|c| c.is_control()) {
             return Err(invalid("cmdline", "contains control characters"));
         }
-        check_text("identity.serial", &self.identity.serial, MAX_SMBIOS_STRING_BYTES)?;
+        self.identity.check()?;
         self.check_disks()?;
         self.check_nics()?;
         self.check_cdroms()?;
@@ -377,6 +411,9 @@ impl VmmConfig {
         }
         if self.os == OsKind::Windows && !self.machine.has_firmware() {
             return Err(invalid("os", "Windows requires firmware"));
+        }
+        if !self.boot_order.is_empty() && !self.machine.has_firmware() {
+            return Err(invalid("boot_order", "requires firmware"));
         }
         if self.tablet && !self.machine.has_firmware() {
             return Err(invalid("tablet", "requires firmware"));

@@ -56,6 +56,10 @@ pub struct DiskConfig {
     pub block_size: BlockSize,
     #[serde(default, skip_serializing_if = "is_default")]
     pub bus: DiskBus,
+    /// SCSI only: report QEMU's vendor and product, and the whole serial number as the device ID. The guest then derives
+    /// the same `/dev/disk/by-id` names as under libvirt.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub qemu_identity: bool,
 }
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

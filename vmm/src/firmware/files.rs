@@ -9,6 +9,7 @@ use std::sync::Arc;
 use vmm_control::{DiskBus, VmmConfig};
 
 use super::DeviceRoms;
+use super::boot_order::{self, BootDevice};
 use super::fw_cfg::{Content, FwCfg};
 use crate::acpi::{self, CHECKSUM, Machine, RSDP_RSDT, RSDP_SUMS, RSDP_XSDT, Tables};
 use crate::machine::layout::{
@@ -16,7 +17,6 @@ use crate::machine::layout::{
 };
 use crate::memory::GuestMemory;
 use crate::pci::PciBus;
-use crate::pci::topology::{CDROM_DEVICE, FIRST_SLOT_DEVICE};
 use crate::saved::frame::PAGE_BYTES;
 use crate::smbios::{self, Board};
 
@@ -56,7 +56,7 @@ pub struct BootDevices {
     pub nics: Vec<u8>,
 }
 
-/// Builds the fw_cfg device with all its contents.
+/// Builds the fw_cfg device. The caller adds an explicit boot order, which refers to devices by ID.
 pub fn fw_cfg(
     config: &VmmConfig,
     layout: &Layout,
@@ -102,9 +102,11 @@ pub fn fw_cfg(
         (RSDP, fixed(rsdp(first.xsdt, rsdt))),
         (TABLES, Box::new(move || tables().0.bytes)),
     ];
-    // UEFI stores its own boot order, which the guest can change.
+    // By default, UEFI stores its own boot order, which the guest can change.
     if !config.machine.has_variables() {
-        files.push(("bootorder", fixed(boot_order(devices))));
+        if config.boot_order.is_empty() {
+            files.push((boot_order::FILE, fixed(default_boot_order(devices))));
+        }
         files.push(("etc/sercon-port", fixed(PORT_COM1.to_le_bytes().to_vec())));
     }
     let network = roms.network.filter(|_| !devices.nics.is_empty());
@@ -114,23 +116,12 @@ pub fn fw_cfg(
     FwCfg::new(memory.clone(), numbered, files)
 }
 
-/// One Open Firmware device path per line: disks, then CD-ROM drives, then NICs. Disks come first so that a finished
-/// installation boots from disk.
-fn boot_order(BootDevices { disks, cdroms, nics }: &BootDevices) -> Vec<u8> {
-    let disk = |(slot, bus): &BootDisk| {
-        let unit = match bus {
-            DiskBus::Virtio => "disk@0,0",
-            DiskBus::Scsi => "channel@0/disk@0,0",
-        };
-        format!("/pci@i0cf8/pci-bridge@{:x}/scsi@0/{unit}", FIRST_SLOT_DEVICE + slot)
-    };
-    let cdrom = |port| format!("/pci@i0cf8/pci8086,2922@{CDROM_DEVICE:x}/drive@{port}/disk@0");
-    let nic = |slot: &u8| format!("/pci@i0cf8/pci-bridge@{:x}/ethernet@0/ethernet-phy@0", FIRST_SLOT_DEVICE + slot);
-    let lines: Vec<String> =
-        disks.iter().map(disk).chain((0..*cdroms).map(cdrom)).chain(nics.iter().map(nic)).collect();
-    let mut text = lines.join("\n").into_bytes();
-    text.push(0);
-    text
+/// Disks, then CD-ROM drives, then NICs. Disks come first so that a finished installation boots from disk.
+fn default_boot_order(BootDevices { disks, cdroms, nics }: &BootDevices) -> Vec<u8> {
+    let disks = disks.iter().map(|&(slot, bus)| BootDevice::Disk { slot, bus });
+    let cdroms = (0..*cdroms).map(|port| BootDevice::Cdrom { port });
+    let nics = nics.iter().map(|&slot| BootDevice::Nic { slot });
+    boot_order::encode(disks.chain(cdroms).chain(nics).map(BootDevice::path))
 }
 
 fn memory_map(layout: &Layout) -> Vec<u8> {
@@ -270,7 +261,7 @@ mod tests {
     #[test]
     fn disks_are_tried_in_their_order_then_media_and_then_the_network() {
         let devices = BootDevices { disks: vec![(1, DiskBus::Virtio), (5, DiskBus::Scsi)], cdroms: 1, nics: vec![23] };
-        let order = String::from_utf8(boot_order(&devices)).unwrap();
+        let order = String::from_utf8(default_boot_order(&devices)).unwrap();
         let disks = "/pci@i0cf8/pci-bridge@4/scsi@0/disk@0,0\n/pci@i0cf8/pci-bridge@8/scsi@0/channel@0/disk@0,0";
         let rest = "/pci@i0cf8/pci8086,2922@1e/drive@0/disk@0\n/pci@i0cf8/pci-bridge@1a/ethernet@0/ethernet-phy@0\0";
         assert_eq!(order, format!("{disks}\n{rest}"));

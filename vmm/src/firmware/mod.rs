@@ -5,6 +5,7 @@
 //! firmware has programmed them. UEFI stores its [`variables`] in [`flash`] memory. With Secure Boot, the flash is
 //! writable only in system management mode, which is entered through [`smi`].
 
+pub(crate) mod boot_order;
 pub mod files;
 pub mod flash;
 pub mod fw_cfg;

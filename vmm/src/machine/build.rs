@@ -220,6 +220,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
             }
             let (devices, roms) = (context.devices.boot_devices(config), firmware.roms());
             let mut device = fw_cfg(config, &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
+            firmware::boot_order::add_explicit(&mut device, config, &context.devices.present_devices());
             if let Some(smm) = &smm {
                 smi::add_fw_cfg_files(&mut device, &smm.smi);
             }
@@ -438,6 +439,7 @@ fn board(config: &VmmConfig) -> Board<'_> {
         version: "1",
         serial: &config.identity.serial,
         uuid: config.identity.uuid,
+        system: &config.identity.system,
     }
 }
 

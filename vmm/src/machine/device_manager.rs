@@ -234,6 +234,12 @@ impl DeviceManager {
         BootDevices { disks, cdroms: config.cdroms.len(), nics }
     }
 
+    /// The devices that the guest has, with their slots.
+    pub(super) fn present_devices(&self) -> Vec<(u8, DeviceConfig)> {
+        let present = locked(&self.inventory).present();
+        present.into_iter().map(|(place, device)| (place.slot, device)).collect()
+    }
+
     pub fn disks(&self) -> Vec<Arc<BlockHandle>> {
         self.handles().iter().filter_map(|(_, handle)| handle.disk()).collect()
     }

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{major, minor};
 use statemachine::ids::{Epoch, MigrationId, VmId};
-use statemachine::state::{Disk, MachineType, MemoryPages, Nic, ReleaseClass, Topology, VmSpec};
+use statemachine::state::{Disk, DiskBus, MachineType, MemoryPages, Nic, ReleaseClass, Smbios, Topology, VmSpec};
 use thiserror::Error;
 use vmm_control::config::DEFAULT_MTU;
 use vmm_control::image::{self, ImageError};
 use vmm_control::{
     BackingImage, CdromConfig, CpuConfig, Discard, DiskConfig, FirmwareConfig, HugePages, Identity, LeaseConfig,
-    MediumConfig, NicConfig, OnError, VmmConfig, WatchdogConfig,
+    MediumConfig, NicConfig, OnError, SystemStrings, VmmConfig, WatchdogConfig,
 };
 
 use super::processor::for_vmm;
@@ -120,7 +120,8 @@ pub fn vmm_config(
         disks,
         cdroms: cdroms(identity, spec, allowed)?,
         nics: spec.nics.iter().map(|nic| nic_config(nic, identity.vm)).collect(),
-        identity: Identity { uuid: identity.vm.0, serial: identity.vm.to_string() },
+        boot_order: spec.boot_order.clone(),
+        identity: smbios_identity(&spec.smbios, identity.vm),
         release: identity.release,
         started_marker: places.mark,
         run_dir: places.run_dir,
@@ -143,6 +144,12 @@ pub fn vmm_config(
     };
     check(&config, identity.incoming)?;
     Ok(config)
+}
+
+fn smbios_identity(smbios: &Smbios, vm: VmId) -> Identity {
+    let Smbios { uuid: _, serial: _, manufacturer, product, version, sku, family } = smbios.clone();
+    let system = SystemStrings { manufacturer, product, version, sku, family };
+    Identity { uuid: smbios.uuid_of(vm), serial: smbios.serial_of(vm), system }
 }
 
 fn cdroms(identity: &GuestIdentity, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Vec<CdromConfig>, GuestFilesError> {
@@ -269,7 +276,8 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
         id: disk.id.clone(),
         path: place(&what, &disk.path)?,
         read_only: disk.read_only,
-        serial: disk.id.clone(),
+        serial: disk.serial.clone().unwrap_or_else(|| disk.id.clone()),
+        qemu_identity: disk.serial.is_some() && disk.bus == DiskBus::Scsi,
         slot: disk.slot,
         // Assume shared storage, because this host cannot know that no other host reaches it.
         shared: true,

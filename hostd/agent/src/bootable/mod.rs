@@ -45,14 +45,25 @@ pub fn doubts(name: &str, spec: &VmSpec, allowed: &[PathBuf]) -> Vec<Message> {
 
 /// Like [`doubts`], but the messages use the disk names in `called` instead of file paths.
 pub fn doubts_as(name: &str, spec: &VmSpec, allowed: &[PathBuf], called: &VmSpec) -> Vec<Message> {
-    let images: Vec<_> = spec.cdroms.iter().zip(&called.cdroms).filter(|(image, _)| !image.is_empty()).collect();
-    let is_no_iso = |(image, _): &&(&String, &String)| {
+    let images = spec.cdroms.iter().zip(&called.cdroms).filter(|(image, _)| !image.is_empty());
+    let is_not_iso = |image: &str| {
         let head = guest_files::medium(image, allowed).ok().and_then(|medium| head_of_file(&medium.path));
         head.is_some_and(|head| !is_iso(&head))
     };
-    let mut doubts: Vec<Message> = images.iter().filter(is_no_iso).map(|(_, image)| no_iso(name, image)).collect();
-    if spec.machine.has_firmware() && doubts.len() == images.len() {
-        let per_disk = spec.disks.iter().zip(&called.disks).map(|(disk, called)| {
+    let mut doubts: Vec<Message> =
+        images.filter(|(image, _)| is_not_iso(image)).map(|(_, image)| no_iso(name, image)).collect();
+    // The default order has every device, and keeps the order of the disks.
+    let position = |id: &str| match spec.boot_order.is_empty() {
+        true => Some(0),
+        false => spec.boot_order.iter().position(|listed| listed == id),
+    };
+    let may_boot_iso =
+        spec.drives().any(|(id, image)| !image.is_empty() && position(&id).is_some() && !is_not_iso(image));
+    if spec.machine.has_firmware() && !may_boot_iso {
+        let mut disks: Vec<_> =
+            spec.disks.iter().zip(&called.disks).filter(|(disk, _)| position(&disk.id).is_some()).collect();
+        disks.sort_by_key(|(disk, _)| position(&disk.id));
+        let per_disk = disks.into_iter().map(|(disk, called)| {
             let head = head_of_disk(&guest_files::disk_config(disk, allowed).ok()?)?;
             disk_warning(name, spec.machine, &called.path, &head)
         });

@@ -62,6 +62,19 @@ fn only_unbootable_images_produce_warnings() {
 }
 
 #[test]
+fn only_devices_in_the_boot_order_count() {
+    let dir = images();
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let disks = ["bios", "empty", "uefi"].map(|id| Disk::raw(id, &path(&format!("{id}.raw")))).to_vec();
+    let spec = VmSpec { machine: MachineType::QBios1, disks, cdroms: vec![path("good.iso")], ..VmSpec::default() };
+    for (order, expected) in [("bios", None), ("CD1 empty", None), ("uefi empty", Some("other-firmware"))] {
+        let spec = VmSpec { boot_order: order.split(' ').map(str::to_owned).collect(), ..spec.clone() };
+        let warnings = doubts("web", &spec, &[dir.path().to_owned()]);
+        assert_eq!(warnings.first().map(|warning| warning.code.as_str()), expected, "{order}");
+    }
+}
+
+#[test]
 fn corrupt_tables_produce_no_warning() {
     let dir = images();
     let path = dir.path().join("cloud.qcow2");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use super::{DISK_ID_MAX, device, invalid, path, place, text};
+use super::{DISK_ID_MAX, device, identity, invalid, path, place, text};
 use crate::decide::Context;
 use crate::first_boot::{self, FirstBootError};
 use crate::ids::VmId;
@@ -114,6 +114,8 @@ fn check(spec: &VmSpec) -> Result<(), Rejection> {
     cdroms(spec)?;
     nics(&spec.nics)?;
     slots(spec)?;
+    boot_order(spec)?;
+    identity::smbios(&spec.smbios)?;
     cpu(spec)?;
     migration_policy(&spec.migration)?;
     if spec.highly_available && spec.release == Some(ReleaseClass::Operator) {
@@ -177,6 +179,24 @@ fn kernel(spec: &VmSpec) -> Result<(), Rejection> {
             "firmware boots from the disks; for direct kernel boot, use `--firmware none --kernel PATH`",
         )),
     }
+}
+
+fn boot_order(spec: &VmSpec) -> Result<(), Rejection> {
+    let reject = |why: String| Err(invalid("boot order", why));
+    if !spec.boot_order.is_empty() && !spec.machine.has_firmware() {
+        return reject("direct kernel boot has none; add `--firmware uefi` or `--firmware bios`".to_owned());
+    }
+    let devices: Vec<String> = spec.boot_devices().collect();
+    for (index, id) in spec.boot_order.iter().enumerate() {
+        text("boot order", id, super::NOTE_MAX)?;
+        if !devices.contains(id) {
+            return reject(format!("the VM has no device {id:?}; its devices are: {}", devices.join(", ")));
+        }
+        if spec.boot_order[..index].contains(id) {
+            return reject(format!("{id} is listed twice"));
+        }
+    }
+    Ok(())
 }
 
 /// Rejects typographic quotes and no-break spaces: kernels recognize only ASCII quotes and spaces.
@@ -308,6 +328,7 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
         }
         device("disk id", &disk.id)?;
         place("disk path", &disk.path)?;
+        identity::disk_serial(disk)?;
         image(disk)?;
         disk.rate_limit.as_ref().map_or(Ok(()), rate_limit)?;
         let clashes = |other: &Disk| disk.volumes().any(|volume| other.volumes().any(|held| held.clashes(&volume)));
@@ -397,7 +418,7 @@ fn rate(name: &str, rate: Option<u64>, bounds: RangeInclusive<u64>, burst: Optio
 fn nics(nics: &[Nic]) -> Result<(), Rejection> {
     if nics.len() > VmSpec::MAX_NICS {
         return Err(invalid(
-            "nics",
+            "NICs",
             format!("{} were specified; at most {} are allowed", nics.len(), VmSpec::MAX_NICS),
         ));
     }
@@ -411,7 +432,7 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
         }
         let before = &nics[..index];
         if before.iter().any(|other| other.id == nic.id || nic.mac.is_some() && other.mac == nic.mac) {
-            return Err(invalid("nics", format!("the id or the MAC address of {} is listed twice", nic.id)));
+            return Err(invalid("NICs", format!("the id or the MAC address of {} is listed twice", nic.id)));
         }
     }
     Ok(())

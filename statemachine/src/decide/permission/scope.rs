@@ -149,6 +149,7 @@ fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec
         names_cards: unset.names_cards,
         on_watchdog: unset.on_watchdog,
         on_panic: unset.on_panic,
+        boot_order: unset.boot_order,
         ..spec.clone()
     };
     // A snapshot with memory stores the CPU model that the definition resolved to.

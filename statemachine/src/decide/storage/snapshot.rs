@@ -108,6 +108,7 @@ pub(super) fn restore(
     }
     attach::check_exclusive(&draft.state, id, &known.spec)?;
     vm::check_macs(&draft.context(), id, &known.spec)?;
+    vm::check_smbios_uuid(&draft.context(), id, &known.spec)?;
     if memory && known.memory.is_some() {
         // The CPU of the last host is known to be compatible.
         order.0.host = vm.last_exit.map(|exit| exit.host).filter(|host| draft.state.takes_guests(*host));

@@ -86,7 +86,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
         }
         Described::Vm { id: vm, name, spec } if !state.vms.contains(&vm) => {
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
-            let spec = checked(draft, &name, &without_used_macs(draft, vm, &spec))?;
+            let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
             let cluster = draft.context().cluster_or_default(None)?;
             crate::decide::vm::check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
@@ -104,9 +104,13 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
     Ok(())
 }
 
-/// A NIC whose MAC address is in use gets a generated one, so that one VM does not block the import of its domain.
-fn without_used_macs(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpec {
+/// A MAC address or an SMBIOS UUID that is in use is replaced by the default, so that one VM does not block the import of
+/// its domain.
+fn without_used_identifiers(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpec {
     let mut accepted = VmSpec { nics: Vec::new(), ..spec.clone() };
+    if crate::decide::vm::check_smbios_uuid(&draft.context(), vm, spec).is_err() {
+        accepted.smbios.uuid = None;
+    }
     for (index, nic) in spec.nics.iter().enumerate() {
         accepted.nics.push(nic.clone());
         if index < VmSpec::MAX_NICS && crate::decide::vm::check_macs(&draft.context(), vm, &accepted).is_err() {

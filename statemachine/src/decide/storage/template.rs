@@ -192,6 +192,9 @@ impl Duplicate {
 fn without_identity(spec: &VmSpec) -> VmSpec {
     let mut spec = spec.clone();
     spec.disks.retain(|disk| !disk.shareable);
+    spec.prune_boot_order();
+    // Disk serials stay, because the copied system may mount its disks by them.
+    (spec.smbios.uuid, spec.smbios.serial) = (None, String::new());
     spec.nics.iter_mut().for_each(|nic| nic.mac = None);
     // Variables that are only kept for a switch back to UEFI may hold TPM keys.
     spec.uefi_variables.take_if(|_| !spec.machine.has_variables());

@@ -6,7 +6,7 @@
 mod generator;
 mod limits;
 mod regressions;
-mod site;
+pub mod site;
 mod storage;
 
 use std::collections::BTreeSet;

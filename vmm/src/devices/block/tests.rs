@@ -50,6 +50,7 @@ pub(super) fn config(path: &std::path::Path) -> BlockConfig {
         path: path.to_owned(),
         read_only: false,
         serial: "disk-0001".into(),
+        qemu_identity: false,
         block_size: BlockSize::B512,
         discard: Discard::Unmap,
         format: DiskFormat::Raw,
@@ -270,6 +271,14 @@ fn the_serial_is_twenty_bytes() {
     let (status, used) = guest.execute(VIRTIO_BLK_T_GET_ID, 0, &[Buffer::In(at, 20)]);
     assert_eq!((status, used), (OK, 21));
     assert_eq!(&guest.driver.bytes(at, 20), b"disk-0001\0\0\0\0\0\0\0\0\0\0\0");
+}
+
+#[test]
+fn a_longer_serial_is_truncated_to_twenty_bytes() {
+    let mut guest = Guest::started(|config| config.serial = "0c1f6d52-8f0e-4b7a-9d55-3a6e1b2c4d5e".into());
+    let at = guest.driver.buffer(&[0; 36]);
+    assert_eq!(guest.execute(VIRTIO_BLK_T_GET_ID, 0, &[Buffer::In(at, 36)]), (OK, 21));
+    assert_eq!(&guest.driver.bytes(at, 21), b"0c1f6d52-8f0e-4b7a-9\0");
 }
 
 #[test]

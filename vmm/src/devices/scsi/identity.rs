@@ -2,7 +2,6 @@
 
 use super::{Answer, Command, Sense};
 
-const VENDOR: &str = "Quorate";
 const REVISION: &str = "1.0";
 /// Version SPC-3, and its response data format.
 const STANDARD: [u8; 2] = [5, 2];
@@ -13,6 +12,32 @@ const COMMAND_QUEUE: u8 = 1 << 1;
 const PAGES: u8 = 0x00;
 const SERIAL: u8 = 0x80;
 const DEVICE_IDENTIFICATION: u8 = 0x83;
+
+/// The vendor that a device reports, which also determines the format of its identifiers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Vendor {
+    Quorate,
+    /// udev builds `/dev/disk/by-id` names from the vendor, the product and the designator, so an imported guest needs
+    /// those of QEMU to find its disks.
+    Qemu,
+}
+
+impl Vendor {
+    fn field(self) -> Vec<u8> {
+        match self {
+            Vendor::Quorate => text("Quorate", 8),
+            Vendor::Qemu => text("QEMU", 8),
+        }
+    }
+
+    fn max_serial_bytes(self) -> usize {
+        match self {
+            // ATA's limit, so that ATA and SCSI report the same serial number.
+            Vendor::Quorate => 20,
+            Vendor::Qemu => 36,
+        }
+    }
+}
 
 #[derive(Debug, Clone)]
 pub struct Identity {
@@ -35,12 +60,16 @@ pub fn text(value: &str, len: usize) -> Vec<u8> {
 impl Identity {
     /// `others` are the VPD pages specific to this device type, in page number order.
     pub fn inquiry(&self, command: Command, others: &[(u8, Vec<u8>)]) -> Answer {
+        self.inquiry_as(Vendor::Quorate, command, others)
+    }
+
+    pub(super) fn inquiry_as(&self, vendor: Vendor, command: Command, others: &[(u8, Vec<u8>)]) -> Answer {
         let allocation = command.u16(3).into();
         let is_vpd = command.u8(1) & 1 != 0;
         let page = command.u8(2);
         if !is_vpd {
             return match page {
-                0 => Answer::data(self.standard(), allocation),
+                0 => Answer::data(self.standard(vendor), allocation),
                 _ => Answer::Sense(Sense::INVALID_FIELD),
             };
         }
@@ -49,8 +78,8 @@ impl Identity {
                 let others = others.iter().map(|(number, _)| *number);
                 [PAGES, SERIAL, DEVICE_IDENTIFICATION].into_iter().chain(others).collect()
             }
-            SERIAL => self.serial_field(),
-            DEVICE_IDENTIFICATION => self.designator(),
+            SERIAL => self.serial_field(vendor),
+            DEVICE_IDENTIFICATION => self.designator(vendor),
             _ => match others.iter().find(|(number, _)| *number == page) {
                 Some((_, body)) => body.clone(),
                 None => return Answer::Sense(Sense::INVALID_FIELD),
@@ -61,27 +90,30 @@ impl Identity {
         Answer::data(data, allocation)
     }
 
-    fn standard(&self) -> Vec<u8> {
+    fn standard(&self, vendor: Vendor) -> Vec<u8> {
         let mut data = vec![self.device_type, if self.is_removable { REMOVABLE } else { 0 }];
         data.extend(STANDARD);
         // The additional length and the capability flags.
         data.extend([31, 0, 0, if self.takes_many { COMMAND_QUEUE } else { 0 }]);
-        data.extend(text(VENDOR, 8));
+        data.extend(vendor.field());
         data.extend(text(self.product, 16));
         data.extend(text(REVISION, 4));
         data
     }
 
-    /// Truncated to ATA's limit, so that ATA and SCSI report the same serial number.
-    fn serial_field(&self) -> Vec<u8> {
-        text(&self.serial, self.serial.len().min(20))
+    fn serial_field(&self, vendor: Vendor) -> Vec<u8> {
+        text(&self.serial, self.serial.len().min(vendor.max_serial_bytes()))
     }
 
-    /// One ASCII designator that starts with the vendor ID.
-    fn designator(&self) -> Vec<u8> {
-        let mut name = text(VENDOR, 8);
-        name.extend(self.serial_field());
-        let mut data = vec![0x02, 0x01, 0, name.len() as u8];
+    /// One ASCII designator.
+    fn designator(&self, vendor: Vendor) -> Vec<u8> {
+        const VENDOR_SPECIFIC: u8 = 0;
+        const T10_VENDOR_ID: u8 = 1;
+        let (kind, name) = match vendor {
+            Vendor::Quorate => (T10_VENDOR_ID, [vendor.field(), self.serial_field(vendor)].concat()),
+            Vendor::Qemu => (VENDOR_SPECIFIC, self.serial_field(vendor)),
+        };
+        let mut data = vec![0x02, kind, 0, name.len() as u8];
         data.extend(name);
         data
     }

@@ -15,7 +15,7 @@ use crate::support::migration::{assert_rejected, load, run, save, save_while};
 use crate::support::picture::Screenshot;
 use crate::support::{TestVm, wait_for};
 
-const BIOS: &str = "/usr/share/seabios/bios-256k.bin";
+pub(super) const BIOS: &str = "/usr/share/seabios/bios-256k.bin";
 const VGA_BIOS: &str = "/usr/share/seabios/vgabios-stdvga.bin";
 
 global_asm!(
@@ -103,7 +103,7 @@ unsafe extern "C" {
 }
 
 /// A 1 MiB disk with this code in its boot sector.
-fn disk(code: &[u8]) -> Vec<u8> {
+pub(super) fn disk(code: &[u8]) -> Vec<u8> {
     let mut disk = vec![0; 1 << 20];
     disk[..code.len()].copy_from_slice(code);
     disk[510..512].copy_from_slice(&[0x55, 0xaa]);
@@ -115,7 +115,7 @@ fn between(start: *const u8, end: *const u8) -> &'static [u8] {
     unsafe { std::slice::from_raw_parts(start, end as usize - start as usize) }
 }
 
-fn machine(code: &[u8]) -> TestVm {
+pub(super) fn machine(code: &[u8]) -> TestVm {
     assert!(Path::new(BIOS).exists(), "{BIOS} is missing; run `make setup`");
     let mut vm = TestVm::new("");
     let disks: Vec<Value> = [("root", disk(code)), ("data", vec![0; 1 << 20])]
@@ -162,7 +162,7 @@ fn a_bios_waits_by_the_interrupts_of_the_clock_with_seabios() {
 }
 
 /// An ISO image that boots this code: the El Torito boot record in sector 17, the catalog in 18, the code in 19.
-fn iso(code: &[u8]) -> Vec<u8> {
+pub(super) fn iso(code: &[u8]) -> Vec<u8> {
     const SECTOR: usize = 2048;
     let mut image = vec![0; 64 * SECTOR];
     let record = &mut image[17 * SECTOR..];

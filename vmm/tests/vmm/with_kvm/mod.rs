@@ -1,5 +1,6 @@
 //! Tests that run a guest. They need `/dev/kvm`; a software KVM is enough.
 
+mod boot_order;
 mod cpu_models;
 mod device_migration;
 mod firmware;

@@ -121,6 +121,21 @@ fn a_driver_finds_a_controller_with_one_disk() {
     }
 }
 
+/// The expected bytes follow QEMU's `hw/scsi/scsi-disk.c`, with the `serial` and `device_id` that libvirt passes.
+#[test]
+fn a_disk_with_qemu_identity_reports_its_whole_serial_as_qemu_does() {
+    const SERIAL: &str = "0c1f6d52-8f0e-4b7a-9d55-3a6e1b2c4d5e";
+    let mut guest = Guest::started(on_scsi(|config| (config.serial, config.qemu_identity) = (SERIAL.into(), true)));
+    let mut inquire = |is_vpd: u8, page: u8, len: u8| {
+        let at = guest.driver.buffer(&[0; 64]);
+        assert_eq!(guest.scsi(&[0x12, is_vpd, page, 0, len, 0], &[Buffer::In(at, len.into())]), GOOD);
+        guest.driver.bytes(at, len.into())
+    };
+    assert_eq!(&inquire(0, 0, 32)[8..], b"QEMU    QEMU HARDDISK   ");
+    assert_eq!(inquire(1, 0x80, 40), [&[0, 0x80, 0, 36], SERIAL.as_bytes()].concat());
+    assert_eq!(inquire(1, 0x83, 44), [&[0, 0x83, 0, 40, 2, 0, 0, 36], SERIAL.as_bytes()].concat());
+}
+
 #[test]
 fn written_data_reads_back_and_reaches_the_file() {
     let mut guest = Guest::started(on_scsi(|_| {}));

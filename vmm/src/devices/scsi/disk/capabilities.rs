@@ -1,6 +1,6 @@
 //! Responses that describe the disk: capacity, block limits, thin provisioning and write cache.
 
-use super::super::identity::Identity;
+use super::super::identity::{Identity, Vendor};
 use super::super::{Answer, Command, mode};
 use super::Disk;
 
@@ -16,14 +16,15 @@ const CACHING: u8 = 0x08;
 impl Disk<'_> {
     pub(super) fn inquiry(&self, command: Command) -> Answer {
         let serial = String::from_utf8_lossy(self.serial).into_owned();
-        let identity =
-            Identity { device_type: DEVICE_TYPE, is_removable: false, takes_many: true, product: "DISK", serial };
+        let (vendor, product) =
+            if self.qemu_identity { (Vendor::Qemu, "QEMU HARDDISK") } else { (Vendor::Quorate, "DISK") };
+        let identity = Identity { device_type: DEVICE_TYPE, is_removable: false, takes_many: true, product, serial };
         let pages = [
             (BLOCK_LIMITS, self.block_limits()),
             (BLOCK_CHARACTERISTICS, block_characteristics()),
             (PROVISIONING, self.provisioning()),
         ];
-        identity.inquiry(command, &pages)
+        identity.inquiry_as(vendor, command, &pages)
     }
 
     fn block_limits(&self) -> Vec<u8> {

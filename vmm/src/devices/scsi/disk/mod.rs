@@ -22,8 +22,10 @@ use super::{Answer, Blocks, Command, Sense};
 /// The disk's guest-visible properties.
 #[derive(Debug, Clone, Copy)]
 pub struct Disk<'a> {
-    /// At most 20 bytes of ASCII.
+    /// ASCII. The guest sees 20 bytes, or 36 with `qemu_identity`.
     pub serial: &'a [u8],
+    /// Identify the disk as QEMU does.
+    pub qemu_identity: bool,
     pub blocks: u64,
     pub block_bytes: u32,
     pub read_only: bool,

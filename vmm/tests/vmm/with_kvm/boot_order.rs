@@ -1,0 +1,55 @@
+//! The explicit boot order, judged by what stock SeaBIOS boots.
+
+use serde_json::json;
+
+use super::firmware::{BIOS, disk, iso, machine};
+use crate::support::{TestVm, wait_for};
+
+/// Real-mode code that prints `<NAME>` to COM1 and halts.
+fn boot_code(name: &str) -> Vec<u8> {
+    // cli; mov dx, 0x3f8. With interrupts enabled, the BIOS would flush its own output in between.
+    const START: [u8; 4] = [0xfa, 0xba, 0xf8, 0x03];
+    const HALT_FOREVER: [u8; 3] = [0xf4, 0xeb, 0xfd];
+    // mov al, BYTE; out dx, al
+    let print = format!("<{name}>").into_bytes().into_iter().flat_map(|byte| [0xb0, byte, 0xee]);
+    START.into_iter().chain(print).chain(HALT_FOREVER).collect()
+}
+
+/// Every device except the drive `CD1` is bootable.
+fn guest(boot_order: &[&str]) -> TestVm {
+    let mut vm = machine(&[]);
+    let disks = [("root", "virtio"), ("data", "virtio"), ("sda", "scsi")].map(|(id, bus)| {
+        std::fs::write(vm.path(id), disk(&boot_code(id))).unwrap();
+        json!({"id": id, "path": vm.path(id), "bus": bus})
+    });
+    std::fs::write(vm.path("iso"), iso(&boot_code("CD2"))).unwrap();
+    let cdroms = json!([{"id": "CD1"}, {"id": "CD2", "medium": {"name": "rescue.iso", "path": vm.path("iso")}}]);
+    // Without the VGA BIOS, which is slow on a software KVM.
+    vm.set("firmware", json!({"code": BIOS}));
+    vm.set("disks", json!(disks)).set("cdroms", cdroms).set("boot_order", json!(boot_order));
+    vm
+}
+
+/// The device that was booted, or `nothing`.
+fn booted(vm: &TestVm) -> &'static str {
+    wait_for("the firmware to finish", || {
+        let console = vm.console();
+        let device = ["root", "data", "sda", "CD2"].into_iter().find(|id| console.contains(&format!("<{id}>")));
+        device.or(vm.log().contains("No bootable device").then_some("nothing"))
+    })
+}
+
+#[test]
+fn a_rescue_iso_boots_before_a_bootable_disk_with_seabios() {
+    assert_eq!(booted(guest(&["CD1", "CD2", "root"]).start()), "CD2");
+}
+
+#[test]
+fn a_scsi_disk_boots_before_the_first_disk_with_seabios() {
+    assert_eq!(booted(guest(&["unplugged", "sda", "root"]).start()), "sda");
+}
+
+#[test]
+fn unlisted_devices_are_not_booted_with_seabios() {
+    assert_eq!(booted(guest(&["CD1"]).start()), "nothing");
+}
