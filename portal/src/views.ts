@@ -8,6 +8,7 @@ export interface Disk {
   format: string;
   read_only: boolean;
   shareable: boolean;
+  serial?: string;
   bus?: string;
 }
 
@@ -38,6 +39,8 @@ export interface VmView {
     disks: Disk[];
     nics: Nic[];
     cdroms?: string[];
+    boot_order?: string[];
+    smbios?: { uuid: string | null } & Record<"manufacturer" | "product" | "version" | "serial" | "sku" | "family", string>;
     highly_available: boolean;
     cpu: { model: string };
     os?: string;

@@ -9,6 +9,7 @@ import { Facts, Section } from "./page.tsx";
 const MIB = 1024 * 1024;
 /** The default VM priority. */
 const MEDIUM = 50;
+const SMBIOS_FIELDS = ["uuid", "manufacturer", "product", "version", "serial", "sku", "family"] as const;
 
 export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
   const catalog = useCatalog();
@@ -30,6 +31,7 @@ export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
           [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
           [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
           spec ? [catalog.boots, catalog.firmware(spec.machine)] : null,
+          spec?.boot_order ? [catalog.bootOrder, spec.boot_order.join(", ")] : null,
           spec ? [catalog.cpuModel, spec.cpu.model] : null,
           view ? [catalog.runStrategy, catalog.runStrategies[view.run_strategy] ?? view.run_strategy] : null,
           spec ? [catalog.highlyAvailable, spec.highly_available ? catalog.yes : catalog.no] : null,
@@ -51,6 +53,7 @@ export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
               ]
             : null,
           [catalog.id, <code key="id">{row.id}</code>],
+          ...SMBIOS_FIELDS.map((field) => (spec?.smbios?.[field] ? ([catalog.smbios[field], spec.smbios[field]] as const) : null)),
         ]}
       />
       {view?.spec_pending && <p className="aside">{catalog.pending}</p>}

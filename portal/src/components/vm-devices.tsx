@@ -26,7 +26,12 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       id: disk.id,
       kind: catalog.disk,
       what: disk.path,
-      more: [!isStored(disk.path) && disk.format, disk.read_only && catalog.readOnly, disk.shareable && catalog.shared]
+      more: [
+        !isStored(disk.path) && disk.format,
+        disk.read_only && catalog.readOnly,
+        disk.shareable && catalog.shared,
+        disk.serial && catalog.diskSerial(disk.serial),
+      ]
         .filter(Boolean)
         .join(", "),
       writeRequest: { kind: "remove", id: disk.id } as const,

@@ -206,6 +206,17 @@ export const en = {
   boots: "Firmware",
   firmware: (machine: string) =>
     ({ "q-uefi-1": "UEFI", "q-bios-1": "BIOS", "q-direct-1": "None (direct kernel boot)" })[machine] ?? machine,
+  bootOrder: "Boot order",
+  smbios: {
+    uuid: "SMBIOS UUID",
+    manufacturer: "SMBIOS manufacturer",
+    product: "SMBIOS product",
+    version: "SMBIOS version",
+    serial: "SMBIOS serial number",
+    sku: "SMBIOS SKU",
+    family: "SMBIOS family",
+  },
+  diskSerial: (serial: string) => `serial ${serial}`,
   cpuModel: "CPU model",
   runStrategy: "Run strategy",
   runStrategies: byCode({ Manual: "Manual", Always: "Always (restart automatically)", Halted: "Halted (never run)" }),
