@@ -36,10 +36,36 @@ struct WatchdogSection {
     device: Option<PathBuf>,
 }
 
-/// Uses the defaults if the configuration is unreadable or invalid. hostd reports such errors.
-fn config(path: &Path) -> Config {
-    let text = std::fs::read(path).ok().and_then(|bytes| textfile::decode(&bytes).ok());
-    text.and_then(|text| toml::from_str(text.as_str()).ok()).unwrap_or_default()
+/// Returns the configuration and what is wrong with the file. An error must not stop this service, because guests with
+/// a lease may be running.
+fn config(path: &Path) -> (Config, Option<String>) {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string());
+    let text = match bytes.and_then(|bytes| textfile::decode(&bytes).map_err(|error| error.to_string())) {
+        Ok(text) => text,
+        Err(error) => return (Config::default(), Some(format!("cannot read {}: {error}", path.display()))),
+    };
+    match toml::from_str(text.as_str()) {
+        Ok(config) => (config, None),
+        Err(error) => {
+            let before = error.span().and_then(|span| text.as_str().get(..span.start)).unwrap_or_default();
+            let (line, why) = (before.matches('\n').count() + 1, error.message().replace('\n', "; "));
+            (from_valid_lines(text.as_str()), Some(format!("cannot parse {}, line {line}: {why}", path.display())))
+        }
+    }
+}
+
+/// Reads each line of an invalid file separately. With the wrong `run_dir`, no guest would be watched.
+fn from_valid_lines(text: &str) -> Config {
+    let (mut config, mut section) = (Config::default(), "");
+    for line in text.lines().map(str::trim) {
+        if line.starts_with('[') {
+            section = line;
+        } else if let Ok(Config { run_dir, watchdog }) = toml::from_str(&format!("{section}\n{line}")) {
+            config.run_dir = config.run_dir.or(run_dir);
+            config.watchdog.device = config.watchdog.device.or(watchdog.device);
+        }
+    }
+    config
 }
 
 fn main() -> ExitCode {
@@ -64,8 +90,15 @@ fn run(args: &Args) -> Result<()> {
     if let Err(error) = rustix::mm::mlockall(all) {
         tracing::warn!("cannot lock memory, so this process may be swapped out: {error}");
     }
-    let Config { run_dir, watchdog } = config(&args.config);
+    let (Config { run_dir, watchdog }, error) = config(&args.config);
     let watch = Watch { run_dir: run_dir.unwrap_or_else(|| "/run/quorate".into()), device: watchdog.device };
+    if let Some(error) = error {
+        let device = watch.device.as_ref().map_or("the first usable device".into(), |path| path.to_string_lossy());
+        tracing::error!(
+            "{error}; continuing with run_dir {} and {device}; fix the file, and reboot if these are wrong",
+            watch.run_dir.display()
+        );
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start")?;
     runtime.block_on(async {
         let stop = CancellationToken::new();
@@ -85,20 +118,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_configuration_keys_are_ignored() {
+    fn other_keys_are_ignored_and_an_invalid_file_is_reported() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |text: &str| {
             std::fs::write(file.path(), text).unwrap();
             config(file.path())
         };
-        let named = Config {
+        let named = || Config {
             run_dir: Some("/run/q".into()),
             watchdog: WatchdogSection { device: Some("/dev/watchdog1".into()) },
         };
         assert_eq!(
             read("name = 'h1'\nrun_dir = '/run/q'\n[watchdog]\ndevice = '/dev/watchdog1'\n[timers]\nx = 1\n"),
-            named
+            (named(), None)
         );
-        assert_eq!(read("\u{feff}run_dir = ["), Config::default());
+        assert_eq!(read("\u{feff}run_dir = [").0, Config::default());
+
+        let (salvaged, error) = read("run_dir = '/run/q'\nname = h1\n[watchdog]\ndevice = '/dev/watchdog1'\n");
+        assert_eq!(salvaged, named(), "an error in another line does not lose these keys");
+        let error = error.unwrap();
+        assert!(error.starts_with(&format!("cannot parse {}, line 2: ", file.path().display())), "{error}");
+        assert!(config(&file.path().join("missing")).1.unwrap().starts_with("cannot read "));
     }
 }
