@@ -46,7 +46,7 @@ fn main() -> ExitCode {
         let written = clap_mangen::Man::new(Arguments::command()).section("8").render(&mut std::io::stdout());
         return written.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
-    let config = match Config::load(&arguments.config) {
+    let mut config = match Config::load(&arguments.config) {
         Ok(config) => config,
         Err(error) => {
             eprintln!("hostd: {error}");
@@ -56,9 +56,17 @@ fn main() -> ExitCode {
     if arguments.check {
         return check(&arguments.config, &config);
     }
+    // Earlier releases started with a misspelled level, so it must not prevent a start after an upgrade.
+    let misspelled = misspelled_level(&arguments.config, &config);
+    if misspelled.is_some() {
+        config.log.level.insert_str(0, "info,");
+    }
     if let Err(error) = journal::start(&config.log) {
         eprintln!("hostd: {}: log.level is invalid: {error}", arguments.config.display());
         return ExitCode::from(2);
+    }
+    if let Some(why) = misspelled {
+        tracing::error!("{why}; the default level is info until then");
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -79,12 +87,20 @@ fn main() -> ExitCode {
     }
 }
 
+fn misspelled_level(path: &Path, config: &Config) -> Option<String> {
+    let why = journal::check_level(&config.log.level).err()?;
+    Some(format!(
+        "{}: log.level is invalid: {why}; use error, warn, info, debug, trace or MODULE=LEVEL",
+        path.display()
+    ))
+}
+
 /// Runs every check that could reject the configuration later.
 fn check(path: &Path, config: &Config) -> ExitCode {
     let invalid = match (config.check_for_site(path), journal::filter(&config.log)) {
         (Err(error), _) => Some(error.to_string()),
         (_, Err(error)) => Some(format!("{}: log.level is invalid: {error}", path.display())),
-        _ => None,
+        _ => misspelled_level(path, config),
     };
     if let Some(why) = invalid {
         eprintln!("hostd: {why}");

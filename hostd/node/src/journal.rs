@@ -12,7 +12,7 @@ use statemachine::{Fold, HostId, VmId};
 use tokio::sync::watch;
 use tracing::field::Field;
 use tracing_subscriber::field::MakeExt;
-use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::filter::{LevelFilter, ParseError};
 use tracing_subscriber::fmt::format::{self, Writer};
 use tracing_subscriber::{EnvFilter, reload};
 
@@ -36,6 +36,20 @@ pub fn filter(log: &Log) -> Result<EnvFilter, ParseError> {
         false => format!("openraft=error,{}", log.level),
     };
     EnvFilter::builder().parse(log_targets::translate(&level))
+}
+
+/// Rejects a misspelled level. The filter syntax takes it for a module name, and hostd would then log nothing.
+pub fn check_level(level: &str) -> Result<(), String> {
+    const CRATES: [&str; 5] = ["hostd", "consensus", "openraft", "statemachine", "storage"];
+    let is_valid = |directive: &&str| {
+        directive.contains(['=', '[', ']', ':'])
+            || directive.parse::<LevelFilter>().is_ok()
+            || CRATES.iter().any(|name| directive.starts_with(name))
+    };
+    match level.split(',').map(str::trim).find(|directive| !is_valid(directive)) {
+        Some(unknown) => Err(format!("{unknown:?} is not a log level")),
+        None => Ok(()),
+    }
 }
 
 pub fn start(log: &Log) -> Result<(), ParseError> {
@@ -69,6 +83,7 @@ pub fn start(log: &Log) -> Result<(), ParseError> {
 
 /// Changes the log level for `holds_for`. A later call replaces the level and restarts the timer.
 pub fn set(level: &str, holds_for: Duration) -> Result<(), String> {
+    check_level(level)?;
     let filter = filter(&Log { level: level.to_owned(), ..Log::default() }).map_err(|error| error.to_string())?;
     let number = LEVEL.change(filter);
     tokio::spawn(async move {
