@@ -10,7 +10,7 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
-use tokio_util::codec::{FramedRead, LinesCodec};
+use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 use vmm_control::protocol::MAX_LINE_BYTES;
 use vmm_control::{Call, Fault, Hello, Message, Notice, Request, Status};
 
@@ -46,6 +46,15 @@ pub enum ClientError {
 impl ClientError {
     pub fn is_refusal(&self) -> bool {
         matches!(self, ClientError::Refused(_))
+    }
+
+    /// An I/O error on the socket. When the VMM exits, a write gets EPIPE, and a read gets ECONNRESET if the VMM left a
+    /// request unread.
+    fn of_io(error: io::Error, other: fn(io::Error) -> ClientError) -> ClientError {
+        match error.kind() {
+            io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => ClientError::Closed,
+            _ => other(error),
+        }
     }
 }
 
@@ -125,7 +134,8 @@ impl VmmClient {
         let id = self.next_id;
         self.next_id += 1;
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, async {
-            self.writer.write_all(&Request { id, call }.encode()).await.map_err(ClientError::Write)?;
+            let written = self.writer.write_all(&Request { id, call }.encode()).await;
+            written.map_err(|error| ClientError::of_io(error, ClientError::Write))?;
             loop {
                 match self.receive().await? {
                     Message::Notice(notice) => {
@@ -167,7 +177,10 @@ impl VmmClient {
 
     async fn receive(&mut self) -> Result<Message, ClientError> {
         let line = self.lines.next().await.ok_or(ClientError::Closed)?;
-        let line = line.map_err(|error| ClientError::Nonsense(error.to_string()))?;
+        let line = line.map_err(|error| match error {
+            LinesCodecError::Io(error) => ClientError::of_io(error, ClientError::Read),
+            too_long => ClientError::Nonsense(too_long.to_string()),
+        })?;
         Message::decode(line.as_bytes()).map_err(|error| ClientError::Nonsense(error.to_string()))
     }
 }

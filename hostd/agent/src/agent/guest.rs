@@ -434,6 +434,11 @@ impl GuestTask {
         let done = client.order(call).await;
         match &done {
             Ok(()) => tracing::debug!(vm = %self.vm, epoch = %self.epoch, ?order, "order executed"),
+            // The VMM is exiting, and the exit is logged with its reason.
+            Err(ClientError::Closed) => {
+                tracing::debug!(vm = %self.vm, epoch = %self.epoch, ?order, "the VMM closed the connection");
+                self.send_event(GuestEvent::Undone(order)).await?;
+            }
             Err(error) => {
                 tracing::warn!(vm = %self.vm, epoch = %self.epoch, ?order, "order failed: {error}");
                 self.send_event(GuestEvent::Undone(order)).await?;

@@ -483,7 +483,8 @@ impl Loop {
     }
 
     fn set_gone(&mut self, vm: VmId, epoch: Epoch, release: ReleaseClass, ended: Ended) {
-        tracing::info!(%vm, %epoch, reason = ?ended.reason, "the guest has exited: {}", ended.detail);
+        let separator = if ended.detail.is_empty() { "" } else { ": " };
+        tracing::info!(%vm, %epoch, reason = ?ended.reason, "the guest has exited{separator}{}", ended.detail);
         self.monitors.remove(&vm);
         let mut guest = self.guests.remove(&vm).unwrap_or_else(|| Guest::launching(epoch, release));
         guest.epoch = epoch;
