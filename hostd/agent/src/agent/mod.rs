@@ -104,6 +104,8 @@ pub struct AgentHandle {
     vms_dir: PathBuf,
     guests: watch::Receiver<Arc<Vec<GuestView>>>,
     agents: Agents,
+    /// For the sizes of stored disks in usage samples.
+    pub(crate) stored: Resolver,
     going_down: watch::Sender<Arc<BTreeSet<VmId>>>,
     shutdown: CancellationToken,
     task: tokio::sync::Mutex<Option<JoinHandle<()>>>,
@@ -131,11 +133,11 @@ pub async fn spawn(
         agents: Agents::default(),
         dialer,
     };
-    let agents = launcher.agents.clone();
+    let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
     let probes = probes::keep(cluster.clone(), agents.clone());
     let handle = spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster, facts, grant, publish).await?;
     tasks::spawn("liveness-probes", &handle.shutdown, probes);
-    Ok(AgentHandle { agents, ..handle })
+    Ok(AgentHandle { agents, stored, ..handle })
 }
 
 /// Like [`spawn`], with a custom [`Processes`] implementation.
@@ -163,7 +165,15 @@ pub async fn spawn_on(
         shutdown: shutdown.clone(),
     };
     let task = tokio::sync::Mutex::new(Some(tasks::spawn_graceful("agent", &shutdown, reconciler.run(discovered))));
-    Ok(AgentHandle { vms_dir, guests, agents: Agents::default(), going_down, shutdown, task })
+    Ok(AgentHandle {
+        vms_dir,
+        guests,
+        agents: Agents::default(),
+        stored: Default::default(),
+        going_down,
+        shutdown,
+        task,
+    })
 }
 
 /// A snapshot of this host's guests.

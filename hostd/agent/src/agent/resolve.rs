@@ -1,12 +1,13 @@
 //! Resolves `disk:<id>` in a definition to the disk's current files on this host.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use statemachine::state::{BackingImage, Disk, VmSpec};
-use statemachine::storage::{DiskId, VolumeId, places_of};
+use statemachine::storage::{DiskId, VolumeId, extents, places_of};
 use statemachine::{Epoch, Fold, State, VmId};
 use storage::volumes::{Layer, Volumes};
 use tokio::sync::watch;
@@ -90,6 +91,20 @@ impl Resolver {
     pub(super) fn generation(&self, vm: VmId) -> Option<uuid::Uuid> {
         let (_, fold) = self.site.as_ref()?;
         fold.borrow().state.vm_generations.get(&vm).copied()
+    }
+
+    /// The virtual size of a stored disk, and the space of its volumes, including those of its snapshots but not those
+    /// of its template. Blocks on storage.
+    pub(crate) fn size_and_allocation(&self, disk: DiskId) -> Option<(u64, u64)> {
+        let (volumes, fold) = self.site.as_ref()?;
+        let fold = fold.borrow().clone();
+        let bytes = fold.state.volumes.get(&fold.state.disks.get(&disk)?.top?)?.bytes;
+        let own = fold.state.chain_of_disk(disk)?.into_iter().filter(|(_, volume)| volume.disk == disk);
+        let allocated = own.map(|(id, volume)| match volumes.store(volume.domain).ok()?.file(id) {
+            Some(file) => Some(file.metadata().ok()?.blocks() * 512),
+            None => Some(extents::bytes(&volume.extents)),
+        });
+        Some((bytes, allocated.sum::<Option<u64>>()?))
     }
 
     /// Waits for the domain metadata of disks that are about to be hot-plugged.

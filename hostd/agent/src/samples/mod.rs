@@ -89,7 +89,7 @@ impl Sampler {
             .collect();
         let vms: BTreeMap<VmId, _> =
             futures::stream::iter(queries).buffer_unordered(PARALLEL_QUERIES_MAX).collect().await;
-        sizes.look(&self.allowed_paths);
+        sizes.look(&self.allowed_paths, &self.agent.stored);
         Sample {
             id: now_ms,
             at: hostd_api::time::of_ms(now_ms),

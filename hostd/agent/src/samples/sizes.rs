@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use hostd_api::sample::StorageSample;
 use rustix::fs::SeekFrom;
+use statemachine::storage::DiskId;
+
+use crate::agent::resolve::Resolver;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_AGE: Duration = Duration::from_secs(300);
@@ -47,7 +50,7 @@ impl Sizes {
     }
 
     /// Starts a scan if one is due and the last has finished.
-    pub fn look(&self, dirs: &[PathBuf]) {
+    pub fn look(&self, dirs: &[PathBuf], stored: &Resolver) {
         let wanted = {
             let mut cache = lock(&self.0);
             if cache.is_scanning || cache.scanned_at.is_some_and(|scanned_at| scanned_at.elapsed() < SCAN_INTERVAL) {
@@ -56,10 +59,10 @@ impl Sizes {
             cache.is_scanning = true;
             std::mem::take(&mut cache.wanted)
         };
-        let (shared, dirs) = (self.0.clone(), dirs.to_owned());
+        let (shared, dirs, stored) = (self.0.clone(), dirs.to_owned(), stored.clone());
         // Use a plain thread, because the runtime would wait for its own at shutdown.
         std::thread::spawn(move || {
-            let disks = wanted.into_iter().filter_map(|path| Some((path.clone(), disk(&path)?))).collect();
+            let disks = wanted.into_iter().filter_map(|path| Some((path.clone(), disk(&path, &stored)?))).collect();
             let storage =
                 dirs.iter().filter_map(|directory| Some((directory.display().to_string(), storage(directory)?)));
             let storage = storage.collect();
@@ -76,7 +79,10 @@ impl Cache {
     }
 }
 
-fn disk(path: &Path) -> Option<DiskSize> {
+fn disk(path: &Path, stored: &Resolver) -> Option<DiskSize> {
+    if let Some(id) = path.to_str().and_then(DiskId::of_path) {
+        return stored.size_and_allocation(id).map(|(bytes, allocated_bytes)| DiskSize { bytes, allocated_bytes });
+    }
     let file = std::fs::File::open(path).ok()?;
     let facts = file.metadata().ok()?;
     // A block device reports no length in its metadata, and is fully allocated.
@@ -108,7 +114,7 @@ mod tests {
         let sizes = Sizes::default();
         let (name, dirs) = (path.to_str().unwrap(), [dir.path().to_owned()]);
         assert_eq!((sizes.disk(name), sizes.storage().len()), (None, 0), "there has been no scan yet");
-        sizes.look(&dirs);
+        sizes.look(&dirs, &Resolver::default());
         let until = Instant::now() + Duration::from_secs(20);
         while sizes.disk(name).is_none() && Instant::now() < until {
             std::thread::yield_now();
