@@ -42,9 +42,10 @@ test("VM state and scheduler rejection reasons have Korean translations", () => 
     [...states, ...hosts].filter((why) => /[a-z]{4}/.test(reasonInKorean(why))),
     [],
   );
+  assert.equal(reasonInKorean("8 MiB of memory requested, 1 of 4 MiB free"), "메모리 8 MiB 필요, 4 MiB 중 1 MiB 남음");
   assert.equal(
     reasonInKorean("n1: in maintenance; n2: 2048 MiB requested, 12 of 1024 MiB free; and 3 more hosts"),
-    "n1: 유지 보수 중; n2: 2048 MiB 필요, 1024 MiB 중 12 MiB 남음; 외 호스트 3대",
+    "n1: 유지 보수 중; n2: 메모리 2048 MiB 필요, 1024 MiB 중 12 MiB 남음; 외 호스트 3대",
   );
 });
 

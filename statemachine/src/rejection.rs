@@ -27,6 +27,17 @@ pub enum Noun {
     Job,
 }
 
+impl Noun {
+    /// The noun in a message. `Display` gives the short form that commands use.
+    pub(crate) fn label(self) -> String {
+        match self {
+            Noun::Vm => "VM".to_owned(),
+            Noun::Domain => "storage domain".to_owned(),
+            _ => self.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for Noun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -80,9 +91,9 @@ pub enum Rejection {
     AlreadyInitialised,
     #[error("this site is not initialized; run `quorate init` on its first host")]
     NotInitialised,
-    #[error("{noun} {name} does not exist; see `quorate {}`", list_command(.noun))]
+    #[error("{} {name} does not exist; see `quorate {}`", .noun.label(), list_command(.noun))]
     NotFound { noun: Noun, name: String },
-    #[error("{noun} {name} already exists; choose another name")]
+    #[error("{} {name} already exists; choose another name", .noun.label())]
     NameTaken { noun: Noun, name: String },
     #[error("{field} {} invalid: {why}", verb_for(.field))]
     Invalid { field: String, why: String },
@@ -94,7 +105,7 @@ pub enum Rejection {
     HostState { name: String, why: String },
     #[error("VM {name}: {why}")]
     VmState { name: String, why: String },
-    #[error("no host can run VM {name}: {}", .explanation.summary())]
+    #[error("no host can run VM {name}: {}", .explanation.message())]
     NoHostFits { name: String, explanation: Box<Explanation> },
     #[error(
         "disk {path} of VM {name} is in use by VM {holder}, which may write it; stop {holder}, or make the disk \
@@ -129,7 +140,7 @@ pub enum Rejection {
          install the newer quorate on all hosts (`quorate host list` shows versions)"
     )]
     FeatureLevel { needed: u32, level: u32 },
-    #[error("{noun} {name}: {why}")]
+    #[error("{} {name}: {why}", .noun.label())]
     StorageState { noun: Noun, name: String, why: String },
 }
 
@@ -163,6 +174,16 @@ fn list_command(noun: &Noun) -> String {
 }
 
 impl Rejection {
+    /// The error that a failed job stores in the event log. Stored text keeps the short form of its noun.
+    pub(crate) fn job_error(&self) -> String {
+        match self {
+            Rejection::NotFound { noun, .. }
+            | Rejection::NameTaken { noun, .. }
+            | Rejection::StorageState { noun, .. } => self.to_string().replacen(&noun.label(), &noun.to_string(), 1),
+            _ => self.to_string(),
+        }
+    }
+
     pub fn class(&self) -> RejectionClass {
         match self {
             Rejection::NotFound { .. } => RejectionClass::NotFound,

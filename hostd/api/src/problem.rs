@@ -243,6 +243,8 @@ fn field_key(label: &str) -> String {
     match label {
         "cloud-init settings" => "first boot".to_owned(),
         "MAC address" => "nic mac".to_owned(),
+        "storage domain name" => "storage name".to_owned(),
+        "VM" | "NICs" => label.to_lowercase(),
         "site upgrade" => "an upgrade of the site now".to_owned(),
         _ if label.starts_with("definition of ") => format!("the {label}"),
         _ if ACRONYMS.iter().any(|acronym| label.starts_with(acronym)) => label.to_lowercase(),
@@ -283,6 +285,7 @@ mod tests {
             ["VM name", "iSCSI target", "MAC address", "cloud-init settings", "kernel"].map(key),
             ["vm name", "iscsi target", "nic mac", "first boot", "kernel"]
         );
+        assert_eq!(["storage domain name", "VM", "NICs"].map(key), ["storage name", "vm", "nics"]);
     }
 
     #[test]

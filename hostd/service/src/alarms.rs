@@ -207,7 +207,7 @@ fn crash_loops(fold: &Fold) -> Vec<Message> {
         let because = why.map(|detail| format!(": {detail}")).unwrap_or_default();
         let name = &known.name;
         let text = format!(
-            "vm {name} exits repeatedly{because}; it is restarted with increasing delay until the cause is fixed; \
+            "VM {name} exits repeatedly{because}; it is restarted with increasing delay until the cause is fixed; \
              see `quorate vm show {name}`"
         );
         let why = why.unwrap_or_default().to_owned();

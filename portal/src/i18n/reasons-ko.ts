@@ -16,7 +16,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bits CPU does not support model (\S+)/g, "CPU가 $1 모델을 지원하지 않음"],
   [/(\d+) vCPUs requested, but it has (\d+) CPU threads/g, "vCPU $1개 필요, CPU 스레드 $2개"],
   [/(\d+) vCPUs requested, (\d+) of (\d+) free/g, "vCPU $1개 필요, $3개 중 $2개 남음"],
-  [/(\d+) MiB requested, (\d+) of (\d+) MiB free/g, "$1 MiB 필요, $3 MiB 중 $2 MiB 남음"],
+  [/(\d+) MiB (?:of memory )?requested, (\d+) of (\d+) MiB free/g, "메모리 $1 MiB 필요, $3 MiB 중 $2 MiB 남음"],
   [/\band (\d+) more hosts?\b/g, "외 호스트 $1대"],
   [/\bits cluster has no host\b/g, "클러스터에 호스트가 없습니다"],
   [/\bcannot be opened on this host\b/g, "이 호스트에서 열 수 없음"],

@@ -64,12 +64,25 @@ impl Explanation {
         }
     }
 
-    /// One sentence for an error.
+    /// The stored reasons in one sentence, for the `why` parameter of a message.
     pub fn summary(&self) -> String {
+        self.join_reasons(|_, reason| reason.to_owned())
+    }
+
+    /// One sentence for users. Unlike [`Self::summary`], it says that an amount in MiB is memory.
+    pub fn message(&self) -> String {
+        self.join_reasons(|filter, reason| match filter {
+            FilterName::Memory => reason.replacen(" MiB requested", " MiB of memory requested", 1),
+            _ => reason.to_owned(),
+        })
+    }
+
+    fn join_reasons(&self, text: fn(FilterName, &str) -> String) -> String {
         if self.considered == 0 {
             return "its cluster has no host".to_owned();
         }
-        let mut reasons: Vec<String> = self.filtered.iter().flat_map(|count| &count.reasons).cloned().collect();
+        let reasons = self.filtered.iter().flat_map(|count| count.reasons.iter().map(|it| text(count.filter, it)));
+        let mut reasons: Vec<String> = reasons.collect();
         let hosts: usize = self.filtered.iter().map(|count| count.hosts as usize).sum();
         match hosts.saturating_sub(reasons.len()) {
             0 => {}

@@ -192,5 +192,9 @@ fn a_guest_that_fits_restarts_elsewhere_and_the_others_have_a_reason() {
     let fate = |name| predicted[&cluster.vm(name)].clone();
     assert!(matches!(fate("vm0"), Fate::Starts(_)), "{:?}", fate("vm0"));
     assert!(matches!(fate("vm1"), Fate::Waits(why) if why.contains("not highly available")), "{:?}", fate("vm1"));
-    assert!(matches!(fate("vm2"), Fate::Waits(why) if why.matches("MiB requested").count() == 2), "{:?}", fate("vm2"));
+    assert!(
+        matches!(fate("vm2"), Fate::Waits(why) if why.matches("MiB of memory requested").count() == 2),
+        "{:?}",
+        fate("vm2")
+    );
 }

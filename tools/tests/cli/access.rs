@@ -67,7 +67,7 @@ fn a_rejected_start_is_an_event_of_its_vm_and_a_wrong_password_is_logged_with_it
     host.ok("vm create huge --kernel ~/images/missing --memory 4TiB");
     host.ok("vm create broken --kernel ~/images/missing --memory 64MiB");
     let ann = user_options(&dir, &host, "ann", "operator");
-    for (vm, reason) in [("huge", "4194304 MiB requested"), ("broken", "cannot be opened")] {
+    for (vm, reason) in [("huge", "4194304 MiB of memory requested"), ("broken", "cannot be opened")] {
         host.rejects(&format!("{ann} vm start {vm}"), reason);
         let events = || host.ok(&format!("-o json events --kind RequestFailed --entity vm/{vm}"));
         until("the failure is in the log", || !events().is_empty());

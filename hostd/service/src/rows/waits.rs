@@ -35,8 +35,8 @@ async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Mess
     for (id, vm) in waiting.take(VMS_MAX) {
         let objections = placing::objections(cluster, fold, (*id, vm), None, &mut silent).await;
         if let Err(explanation) = scheduler::place_among(state, vm, None, &objections, fold.head.seq) {
-            let why = explanation.summary();
-            let text = format!("no host can run it: {why}; it starts automatically when a host can");
+            let (why, message) = (explanation.summary(), explanation.message());
+            let text = format!("no host can run it: {message}; it starts automatically when a host can");
             found.insert(*id, Message::new("vm-fits-nowhere", [("vm", vm.name.clone()), ("why", why)], text));
         }
     }

@@ -38,7 +38,7 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
             let epoch = permit.filter(|permit| permit.host == host).map(|permit| permit.epoch);
             draft.emit(AttemptBegan { attempt: Attempt { job: id, host, epoch, tasks, fenced: false } });
         }
-        Err(why) => job::end(draft, id, Some(why.to_string())),
+        Err(why) => job::end(draft, id, Some(why.job_error())),
     }
     Ok(())
 }

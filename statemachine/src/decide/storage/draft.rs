@@ -106,7 +106,7 @@ pub(super) fn state_error(noun: Noun, name: &str, why: impl Into<String>) -> Rej
 
 /// Validates and normalizes a name. The rules for VM names apply, and the name must not parse as an id.
 pub(super) fn new_name(noun: Noun, typed: &str, is_taken: impl Fn(&str) -> bool) -> RuleResult<String> {
-    let field = format!("{noun} name");
+    let field = format!("{} name", noun.label());
     match names::vm(typed).map_err(|why| form::invalid(&field, why))? {
         name if name.parse::<Uuid>().is_ok() => Err(form::invalid(&field, "must not have the format of an id")),
         name if is_taken(&name) => Err(Rejection::NameTaken { noun, name }),

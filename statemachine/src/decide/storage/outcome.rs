@@ -56,7 +56,7 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
     match next.map(|next| [&next, remaining].concat()) {
         Ok(steps) if steps.is_empty() => job::end(draft, attempt.job, None),
         Ok(steps) => draft.emit(JobAdvanced { job: attempt.job, steps }),
-        Err(why) => job::end(draft, attempt.job, Some(why.to_string())),
+        Err(why) => job::end(draft, attempt.job, Some(why.job_error())),
     }
     Ok(())
 }

@@ -269,7 +269,7 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
         && shown.item.status == VmStatus::WaitForLaunch
         && let Some(waiting) = context.client.why(vm).await?.item.waiting
     {
-        output::advise(context.format, &format!("no host can run it now: {}", waiting.summary()));
+        output::advise(context.format, &format!("no host can run it now: {}", waiting.message()));
     }
     Ok(())
 }
