@@ -74,6 +74,9 @@ fn a_rejected_start_is_an_event_of_its_vm_and_a_wrong_password_is_logged_with_it
         let event: Value = serde_json::from_str(&events()).unwrap();
         assert_eq!(event["data"]["user"], "ann@local");
         assert!(event["data"]["reason"].as_str().unwrap().contains(reason), "{event}");
+        let simulated = host.ok(&format!("simulate start {vm}"));
+        assert!(simulated.contains("not start  the start would be rejected: "), "{simulated}");
+        assert!(simulated.contains(reason), "{simulated}");
     }
 
     let address = host.json("host show n1")["item"]["address"].take();

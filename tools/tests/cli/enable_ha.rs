@@ -31,7 +31,8 @@ fn with_kvm_enabling_ha_protects_a_running_vm_without_a_restart() {
     let process = call_vmm(&run_dir, "hello");
     assert_eq!(call_vmm(&run_dir, "status")["deadline_ns"], Value::Null);
 
-    n1.ok("vm change web --ha true");
+    let warnings = n1.warnings("vm change web --ha true");
+    assert!(!warnings.contains("pending"), "{warnings}");
     until("the permit has the class lease", || web()["release"] == "lease");
     let warnings = n1.warnings("vm show web");
     assert!(!warnings.contains("would not restart"), "{warnings}");

@@ -9,6 +9,7 @@ mod guides;
 mod ha_warnings;
 mod history;
 mod import;
+mod messages;
 mod openapi;
 mod portal;
 mod recovery;

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use hostd_api::problem::Code;
 use hostd_api::rehearsal::{Fate as FateName, FateView, RehearsalView, Suppose};
 use hostd_api::{Problem, find};
+use statemachine::command::{Actor, Command, Request};
 use statemachine::fencing::protection;
-use statemachine::fold::Fold;
+use statemachine::fold::{Decision, Fold};
 use statemachine::rehearsal::{Fate, Rehearsal};
-use statemachine::{HostId, VmId, scheduler};
+use statemachine::{Event, HostId, VmId};
 
 use super::Reader;
 use crate::member::Member;
@@ -61,15 +62,20 @@ async fn run_simulation(member: &Member, mut rehearsal: Rehearsal) -> BTreeMap<V
 
 async fn start(member: &Member, fold: &Fold, id: VmId) -> Result<RehearsalView, Problem> {
     let vm = fold.state.vms.get(&id).ok_or_else(|| Problem::new(Code::NotFound, "the VM no longer exists"))?;
-    let fate = match vm.permit {
-        Some(_) => Fate::Waits("it is already running".to_owned()),
-        None => {
-            let objections = placing::objections(member.node(), fold, (id, vm), None, &mut Silent::new()).await;
-            match scheduler::place_among(&fold.state, vm, None, &objections, fold.head.seq) {
-                Ok(found) => found.chosen.map_or_else(|| Fate::Waits(found.summary()), Fate::Starts),
-                Err(nowhere) => Fate::Waits(format!("no host can run it: {}", nowhere.summary())),
-            }
-        }
+    // Decide the real command, because the scheduler alone knows nothing of disks in use or suspended guests.
+    let command = Command::VmStart { vm: id, host: None };
+    let command = placing::considered_on(member.node(), fold, command, &mut Silent::new()).await;
+    let request = Request { actor: Actor::Root(member.own()), origin: member.own(), idempotency: None, command };
+    let granted = |event: &Event| match event {
+        Event::VmPermitGranted(granted) => Some(Fate::Starts(granted.host)),
+        _ => None,
+    };
+    let waits_for_job = || Fate::Waits("it waits for a storage job, and starts when the job ends".to_owned());
+    let fate = match fold.decide(&request, member.now_ms()) {
+        Decision::Rejected(rejection) => Fate::Waits(format!("the start would be rejected: {rejection}")),
+        _ if vm.permit.is_some() => Fate::Waits("it is already running".to_owned()),
+        Decision::Batch { batch, .. } => batch.events.iter().find_map(granted).unwrap_or_else(waits_for_job),
+        Decision::Settled(_) => waits_for_job(),
     };
     Ok(RehearsalView { applied_seq: fold.head.seq, remarks: Vec::new(), vms: vec![view(fold, id, fate)] })
 }

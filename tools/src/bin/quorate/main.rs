@@ -22,12 +22,13 @@ mod manual_tests;
 use std::process::ExitCode;
 
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue};
 
 use args::{Cli, Format};
 use exit::Failure;
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::try_parse().map_err(suggest_top_level_command) {
         Ok(cli) => cli,
         Err(error) => match requested_format() {
             // Help and version are plain text in every output format.
@@ -47,6 +48,18 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(format),
     }
+}
+
+/// Adds a tip to the error for `quorate vm snapshot list` or `quorate vm why`, which are top-level commands.
+fn suggest_top_level_command(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand)
+        && error.kind() == clap::error::ErrorKind::InvalidSubcommand
+        && ["disk", "events", "snapshot", "why"].contains(&typed.as_str())
+    {
+        let tip = format!("'{typed}' is a top-level command; see 'quorate {typed} --help'");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
 }
 
 fn requested_format() -> Format {

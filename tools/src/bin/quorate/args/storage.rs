@@ -35,6 +35,18 @@ pub struct Follow {
     pub no_wait: bool,
 }
 
+/// One line for each kind of domain. clap's own usage omits `--iscsi`, which is valid only together with `--lun`.
+fn domain_usage(verb: &str) -> String {
+    let places = [
+        "--path <DIRECTORY>",
+        "--shared <DIRECTORY>",
+        "--nfs <SERVER:/PATH>",
+        "--lun <DEVICE>",
+        "--iscsi <ADDRESS> --target <IQN> --lun <NUMBER>",
+    ];
+    places.map(|place| format!("quorate storage {verb} [OPTIONS] <NAME> {place}")).join("\n       ")
+}
+
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("place").required(true).args(["path", "shared", "nfs", "lun"])))]
 pub struct DomainArgs {
@@ -82,12 +94,13 @@ pub enum StorageCommand {
          quorate storage create data --nfs nas1:/export/vms\n  \
          quorate storage create san --lun 3600a098038303053\n  \
          quorate storage create fast --iscsi 192.0.2.7 --iscsi 198.51.100.7 --target iqn.2026-01.example:vms --lun 1")]
-    #[command(name = "create", alias = "add")]
+    #[command(name = "create", alias = "add", override_usage = domain_usage("create"))]
     Add(Box<DomainArgs>),
     /// Import a storage domain from another site or oVirt, with its disks, VMs, snapshots and templates
     #[command(after_help = "Examples:
   quorate --dry-run storage import old --nfs nas1:/export/ovirt
   quorate storage import old --nfs nas1:/export/ovirt")]
+    #[command(override_usage = domain_usage("import"))]
     Import {
         #[command(flatten)]
         domain: Box<DomainArgs>,

@@ -19,6 +19,7 @@ mod host;
 mod image_format;
 mod import;
 mod job;
+mod lookup;
 mod loopback;
 mod ovf_package;
 mod people;
@@ -126,7 +127,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Init(init) => site::init(context, init).await,
         Command::Join(join) => site::join(context, join).await,
         Command::Leave => site::leave(context).await,
-        Command::Status => output::show(context.format, &context.client.status().await?),
+        Command::Status => site::status(context).await,
         Command::Token(command) => token::run(context, command).await,
         Command::User(command) => people::user(context, command).await,
         Command::Role(command) => people::role(context, command).await,

@@ -13,5 +13,6 @@ pub async fn run(context: &Context, command: RehearseCommand) -> Result<(), Fail
         RehearseCommand::Maintenance { host } => Suppose::Maintenance(host),
         RehearseCommand::Start { vm } => Suppose::Start(vm),
     };
-    output::show(context.format, &context.client.rehearse(&scenario).await?)
+    let view = context.client.rehearse(&scenario).await?;
+    output::show(context.format, &output::Simulation { view, is_start: matches!(scenario, Suppose::Start(_)) })
 }

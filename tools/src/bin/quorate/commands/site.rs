@@ -125,6 +125,13 @@ async fn show_membership(context: &Context, membership: &Membership, wait: Wait)
     output::show(context.format, membership)
 }
 
+pub async fn status(context: &Context) -> Result<(), Failure> {
+    let status = context.client.status().await?;
+    let host_names =
+        if status.member.is_some() { super::lookup::host_names(context).await } else { Default::default() };
+    output::show(context.format, &output::StatusDetails { status, host_names })
+}
+
 pub async fn leave(context: &Context) -> Result<(), Failure> {
     let response = context.client.leave().await?;
     let sentence =

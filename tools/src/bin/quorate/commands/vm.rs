@@ -12,7 +12,7 @@ use statemachine::storage::{DISK_PREFIX, places_of, size_in_words};
 use statemachine::view::VmStatus;
 
 use super::definition::{self, first_boot_files};
-use super::{Context, cluster, console, devices, disk, export, provision, screen, template};
+use super::{Context, cluster, console, devices, disk, export, lookup, provision, screen, template};
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
@@ -130,16 +130,23 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     if patch.spec.is_some() {
         warn_of_boot(context, &args.vm, response.seq).await;
     }
-    warn_of_pending_release(context, patch.name.as_deref().unwrap_or(&args.vm), response.seq).await;
+    warn_of_pending_changes(context, patch.name.as_deref().unwrap_or(&args.vm), &patch, response.seq).await;
     output::done(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
 }
 
 /// The change is committed, so a failed read does not fail the command.
-async fn warn_of_pending_release(context: &Context, vm: &str, seq: Seq) {
-    if context.format == Format::Table
-        && let Ok(changed) = context.client.vm(vm, Some(seq)).await
-        && let Some(note) = output::pending_release(&changed.item)
-    {
+async fn warn_of_pending_changes(context: &Context, vm: &str, patch: &VmPatch, seq: Seq) {
+    if context.format != Format::Table {
+        return;
+    }
+    let Ok(Item { item: changed, .. }) = context.client.vm(vm, Some(seq)).await else { return };
+    if let Some(note) = output::pending_release(&changed) {
+        output::advise(context.format, &note);
+    }
+    // HA settings count as pending for a moment, until the running guest has taken them over.
+    let without_ha = patch.spec.clone().map(|spec| VmSpecBody { highly_available: None, release: None, ..spec });
+    if changed.spec_pending && without_ha.is_some_and(|spec| spec != VmSpecBody::default()) {
+        let note = format!("VM {vm} has changes pending until the next start; to apply them, stop it and start it");
         output::advise(context.format, &note);
     }
 }
@@ -219,7 +226,12 @@ async fn stop(context: &Context, vm: &str, power_off: bool, wait: Wait) -> Resul
     if !wait.wait {
         return output::done(context.format, &response, &format!("VM {vm} is being stopped (seq {})", response.seq));
     }
-    let stopped = wait_for(context, vm, &response, wait, is_down).await?;
+    let stopped = wait_for(context, vm, &response, wait, is_down).await.map_err(|failure| match failure {
+        Failure::WaitTimeout(why) if !power_off => Failure::WaitTimeout(format!(
+            "{why}; if the guest does not shut down, run `quorate vm stop {vm} --power-off`, which loses unsaved data"
+        )),
+        failure => failure,
+    })?;
     output::done(context.format, &response, &format!("VM {} is Down (seq {})", stopped.name, response.seq))
 }
 
@@ -258,7 +270,11 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
             *path = format!("{DISK_PREFIX}{} ({} on {})", item.name, size_in_words(item.bytes), item.storage);
         }
     }
-    output::show(context.format, &shown)?;
+    let (exit_host, exit_time) = match &shown.item.last_exit {
+        Some(exit) => (lookup::host_names(context).await.remove(&exit.host), lookup::time_of(context, exit.at).await),
+        None => (None, None),
+    };
+    output::show(context.format, &output::VmDetails { vm: shown.clone(), exit_host, exit_time })?;
     let spec = &shown.item.spec;
     let is_held = [spec.release, Some(shown.item.release)].contains(&Some(ReleaseClass::Storage));
     if spec.machine.has_firmware() || spec.highly_available || is_held {
@@ -300,7 +316,13 @@ pub(super) async fn wait_for(
         Ok(match check(&item, seq) {
             PollResult::Done(()) => PollResult::Done(item),
             PollResult::Pending(status_text) => PollResult::Pending(status_text),
-            PollResult::Failed(why) => PollResult::Failed(why),
+            PollResult::Failed(why) => {
+                let host = match item.last_exit.filter(|exit| exit.at > seq) {
+                    Some(exit) => lookup::host_names(context).await.remove(&exit.host),
+                    None => None,
+                };
+                PollResult::Failed(why + &host.map(|host| format!(" (on host {host})")).unwrap_or_default())
+            }
         })
     };
     wait::until(context.format, wait, &format!("VM {vm}"), poll).await

@@ -7,12 +7,22 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hostd_api::SecretText;
 use hostd_api::read::At;
 use hostd_api::webhook::{WebhookBody, WebhookResend};
+use hostd_api::write::WriteAnswer;
+use serde::Serialize;
 use statemachine::Seq;
 
 use super::Context;
-use crate::args::WebhookCommand;
+use crate::args::{Format, WebhookCommand};
 use crate::exit::Failure;
 use crate::output;
+
+/// The response with the generated secret, so that standard output is one JSON or YAML document.
+#[derive(Serialize)]
+struct WithSecret {
+    #[serde(flatten)]
+    response: WriteAnswer,
+    secret: String,
+}
 
 pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failure> {
     let client = &context.client;
@@ -29,6 +39,9 @@ pub async fn run(context: &Context, command: WebhookCommand) -> Result<(), Failu
             let body =
                 WebhookBody { url: SecretText::new(url), kinds, cloud_events, secret: SecretText::new(secret.clone()) };
             let response = client.webhook_set(&name, &body).await?;
+            if generated && context.format != Format::Table {
+                return output::done(context.format, &WithSecret { response, secret }, "");
+            }
             if generated {
                 output::advise(
                     context.format,

@@ -19,12 +19,13 @@ mod why;
 
 pub use affinity::AffinityStatus;
 pub use events::{EventLines, Names};
-pub use fields::{clock_offset, interval};
+pub use fields::interval;
 pub use load::{HostLoad, Load, VmLoad};
 pub use people::who_and_what;
-pub use site::disagreement;
+pub use rehearsal::Simulation;
+pub use site::{StatusDetails, disagreement};
 pub use table::{Table, pluralize};
-pub use vms::{exit_line, pending_release};
+pub use vms::{VmDetails, exit_line, pending_release};
 
 use std::io::{self, Write};
 

@@ -1,24 +1,36 @@
 //! Output of `quorate simulate`.
 
 use hostd_api::rehearsal::{Fate, RehearsalView};
+use serde::Serialize;
 
 use super::table::or_dash;
 use super::{Show, Table};
 
-impl Show for RehearsalView {
+#[derive(Serialize)]
+#[serde(transparent)]
+pub struct Simulation {
+    pub view: RehearsalView,
+    /// The scenario is a start request. Unlike a failover, a rejected request does not wait for a host.
+    #[serde(skip)]
+    pub is_start: bool,
+}
+
+impl Show for Simulation {
     fn table(&self) -> String {
-        let mut text: String = self.remarks.iter().map(|remark| format!("{remark}\n")).collect();
-        if self.vms.is_empty() {
-            if self.remarks.is_empty() {
+        let RehearsalView { remarks, vms, .. } = &self.view;
+        let mut text: String = remarks.iter().map(|remark| format!("{remark}\n")).collect();
+        if vms.is_empty() {
+            if remarks.is_empty() {
                 text.push_str("No guests are affected.\n");
             }
             return text;
         }
         let mut table = Table::with_header(&["VM", "NOW", "WOULD", "REASON"]);
-        for vm in &self.vms {
+        for vm in vms {
             let would = match (vm.fate, &vm.to) {
                 (Fate::Starts, Some(to)) => format!("start on {to}"),
                 (Fate::Moves, Some(to)) => format!("migrate to {to}"),
+                _ if self.is_start => "not start".to_owned(),
                 _ => "wait".to_owned(),
             };
             table.row(vec![vm.name.clone(), or_dash(vm.from.as_ref()), would, or_dash(vm.why.as_ref())]);

@@ -12,6 +12,7 @@ use hostd_api::status::Status;
 use hostd_api::token::{TokenCreated, TokenDetails, TokenState};
 use hostd_api::webhook::WebhookView;
 use jiff::Timestamp;
+use serde::Serialize;
 use statemachine::{HostId, Seq};
 
 use super::fields::{moment, relative_time};
@@ -37,22 +38,32 @@ impl Show for List<WebhookView> {
     }
 }
 
-impl Show for Status {
+#[derive(Serialize)]
+#[serde(transparent)]
+pub struct StatusDetails {
+    pub status: Status,
+    /// Hosts that are not in here are shown by ID.
+    #[serde(skip)]
+    pub host_names: BTreeMap<HostId, String>,
+}
+
+impl Show for StatusDetails {
     fn table(&self) -> String {
-        let mut table = Table::bare();
-        let Some(member) = &self.member else {
-            table.field("host", format!("{} ({})", self.host_name, self.address));
+        let (status, mut table) = (&self.status, Table::bare());
+        let Some(member) = &status.member else {
+            table.field("host", format!("{} ({})", status.host_name, status.address));
             table.field("site", "none: create one with `quorate init`, or join one with `quorate join TOKEN`");
-            table.field("version", &self.version);
+            table.field("version", &status.version);
             return table.render();
         };
+        let host = |id: &HostId| self.host_names.get(id).cloned().unwrap_or_else(|| format!("id {id}"));
         let hosts = |ids: &[HostId]| match ids.is_empty() {
             true => "-".to_owned(),
-            false => ids.iter().map(HostId::to_string).collect::<Vec<_>>().join(", "),
+            false => ids.iter().map(host).collect::<Vec<_>>().join(", "),
         };
         let counts = member.counts;
         table.field("site", format!("{} ({})", member.site_name, member.site));
-        table.field("host", format!("{} (id {}, {})", self.host_name, member.host, self.address));
+        table.field("host", format!("{} (id {}, {})", status.host_name, member.host, status.address));
         table.field("role", name(&member.role));
         table.field(
             "leader",
@@ -71,7 +82,7 @@ impl Show for Status {
             count => format!(", {count} unknown"),
         };
         table.field("vms", format!("{} of {} up{unknown}", counts.vms_up, counts.vms));
-        table.field("version", format!("{}, feature level {}", self.version, member.feature_level));
+        table.field("version", format!("{}, feature level {}", status.version, member.feature_level));
         for alarm in &member.alarms {
             table.field("ALARM", alarm);
         }

@@ -10,7 +10,7 @@ use statemachine::state::{BlockSize, Discard, Disk, DiskBus, Eviction, GuestFact
 use statemachine::state::{Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
 
-use super::fields::{clock_offset, relative_time};
+use super::fields::{clock_offset, moment, relative_time};
 use super::table::{memory, or_dash, yes_no};
 use super::{Show, Table, name, pluralize};
 
@@ -48,9 +48,20 @@ pub fn pending_release(vm: &VmView) -> Option<String> {
         .then(|| format!("release class {} applies at the next start{pause}", name(&defined)))
 }
 
-impl Show for Item<VmView> {
+#[derive(serde::Serialize)]
+#[serde(transparent)]
+pub struct VmDetails {
+    pub vm: Item<VmView>,
+    /// The name of the host of the last exit, if it is known.
+    #[serde(skip)]
+    pub exit_host: Option<String>,
+    #[serde(skip)]
+    pub exit_time: Option<Timestamp>,
+}
+
+impl Show for VmDetails {
     fn table(&self) -> String {
-        let vm = &self.item;
+        let vm = &self.vm.item;
         let spec = &vm.spec;
         let mut table = Table::bare();
         table.field("name", &vm.name);
@@ -150,7 +161,7 @@ impl Show for Item<VmView> {
             show_guest(&mut table, guest);
         }
         if let Some(exit) = &vm.last_exit {
-            table.field("last exit", exit_line(exit));
+            table.field("last exit", last_exit(exit, self.exit_host.as_deref(), self.exit_time));
         }
         if let Some(backoff) = &vm.setback {
             table.field("next start", next_start(backoff, Timestamp::now()));
@@ -242,10 +253,20 @@ fn next_start(backoff: &SetbackView, now: Timestamp) -> String {
     format!("{when}, after {failures} in a row")
 }
 
-/// `guest_powered_off on host 3 at seq 41: detail`.
+/// `start_failed: detail`.
 pub fn exit_line(exit: &ExitView) -> String {
-    let detail = if exit.detail.is_empty() { String::new() } else { format!(": {}", exit.detail) };
-    format!("{} on host {} at seq {}{detail}", name(&exit.reason), exit.host, exit.at)
+    format!("{}{}", name(&exit.reason), exit_detail(exit))
+}
+
+/// `start_failed on host n2 at 2026-12-01 08:25:02: detail`. An ID or seq replaces what is not known.
+fn last_exit(exit: &ExitView, host: Option<&str>, time: Option<Timestamp>) -> String {
+    let host = host.map_or_else(|| format!("id {}", exit.host), str::to_owned);
+    let time = time.map_or_else(|| format!("seq {}", exit.at), moment);
+    format!("{} on host {host} at {time}{}", name(&exit.reason), exit_detail(exit))
+}
+
+fn exit_detail(exit: &ExitView) -> String {
+    if exit.detail.is_empty() { String::new() } else { format!(": {}", exit.detail) }
 }
 
 #[cfg(test)]

@@ -20,13 +20,24 @@ impl Show for Item<WhyView> {
         }
         match &why.placement {
             Some(placement) => {
-                text.push_str(&format!("\nLast placement: {}\n", considered(placement)));
+                let note = if why.host_name.is_none() { " (from an earlier run)" } else { "" };
+                text.push_str(&format!("\nLast placement{note}: {}\n", considered(placement)));
                 text.push_str(&explanation(placement));
+            }
+            None if why.host_name.is_some() => {
+                text.push_str("No placement is stored for this host, for example after an aborted migration.\n");
             }
             None if why.waiting.is_none() => {
                 text.push_str(&format!("It was never placed; start it with `quorate vm start {}`.\n", why.name));
             }
             None => {}
+        }
+        if why.host_name.is_none() && why.waiting.is_none() {
+            text.push_str(&format!(
+                "\nA rejected start is not shown here. To see whether the VM can start now, run `quorate simulate start \
+                 {}`.\n",
+                why.name
+            ));
         }
         text
     }

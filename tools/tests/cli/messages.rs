@@ -1,0 +1,70 @@
+//! Messages that misled a new user.
+
+use std::fs;
+use std::net::TcpListener;
+
+use crate::site::{TestDir, until};
+
+#[test]
+fn errors_name_their_object_and_a_command_that_works() {
+    let dir = TestDir::new();
+    let mut host = dir.site("n1");
+    host.ok("vm create web --kernel ~/images/missing");
+    for (line, expected) in [
+        ("vm show db", "VM db does not exist; see `quorate vm list`"),
+        ("vm create web --kernel ~/images/missing", "VM web already exists"),
+        ("storage show one", "storage domain one does not exist; see `quorate storage list`"),
+        ("storage create o,ne --path ~/one", "storage domain name is invalid"),
+        ("storage create one", "storage create [OPTIONS] <NAME> --iscsi <ADDRESS> --target <IQN>"),
+        ("storage import one", "storage import [OPTIONS] <NAME> --iscsi <ADDRESS> --target <IQN>"),
+        ("snapshot restore web old", "snapshot old does not exist; see `quorate snapshot list web`"),
+        ("vm snapshot list web", "see 'quorate snapshot --help'"),
+        ("host log-level n1 inof", "\"inof\" is not a log level"),
+    ] {
+        host.rejects(line, expected);
+    }
+    let status = host.ok("status");
+    assert!(status.lines().any(|line| line.split_whitespace().eq(["voters:", "n1"])), "{status}");
+
+    let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
+    let saved = host.json(&format!("webhook set chat http://{}/ --kind HostFenced", receiver.local_addr().unwrap()));
+    assert!(saved["seq"].is_u64() && saved["secret"].as_str().unwrap().len() == 43, "{saved}");
+
+    // Releases started with a misspelled level.
+    dir.sh("printf '\\n[log]\\nlevel = \"inof\"\\n' >>n1/hostd.toml");
+    host.restart();
+    let log = fs::read_to_string(dir.path("n1/log")).unwrap();
+    let (_, after) = log.split_once("log.level is invalid: \"inof\" is not a log level").expect(&log);
+    assert!(after.contains(" INFO "), "{after}");
+}
+
+#[test]
+fn with_kvm_a_vm_explains_pending_changes_its_exit_and_a_rejected_start() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("storage create one --path ~/one");
+    host.ok("vm create web --image writer.raw --firmware bios --memory 64MiB --start --wait");
+    let warnings = host.warnings("vm set web --memory 4TiB");
+    assert!(warnings.contains("VM web has changes pending until the next start"), "{warnings}");
+    host.ok("vm create twin --firmware bios --memory 64MiB --disk id=root,path=~/images/disk.raw");
+    host.ok("vm create other --firmware bios --memory 64MiB --disk id=root,path=~/images/disk.raw");
+    dir.sh("cp writer.raw images/disk.raw");
+    host.ok("vm start twin");
+    let simulated = host.ok("simulate start other");
+    assert!(simulated.contains("would be rejected") && simulated.contains("in use by VM twin"), "{simulated}");
+
+    // This guest ignores the power button.
+    host.rejects("vm stop web --wait --timeout 1s", "run `quorate vm stop web --power-off`");
+    host.ok("vm stop web --power-off --wait");
+    let event = host.json("events --kind VmObservedExit --entity vm/web");
+    let time = dir.sh(&format!("date -d {} '+%F %T'", event["at"]));
+    let shown = host.ok("vm show web");
+    assert!(shown.contains(&format!("powered_off on host n1 at {time}")), "{shown}");
+    let log = || fs::read_to_string(dir.path("n1/log")).unwrap();
+    until("the exit is logged", || log().contains("the guest has exited vm=web"));
+    assert!(!log().contains("lost the connection to the VMM"), "{}", log());
+
+    host.rejects("vm start web", "4194304 MiB of memory requested");
+    let why = host.ok("why web");
+    assert!(why.contains("(from an earlier run)") && why.contains("`quorate simulate start web`"), "{why}");
+}
