@@ -3,17 +3,20 @@
 //! kvmclock and the other paravirtual leaves (0x4000_0000) are passed through from KVM. For Windows, [`hyperv`] inserts
 //! its leaves before them.
 
+use std::arch::x86_64::__cpuid_count;
+
 use kvm_bindings::KVM_MAX_CPUID_ENTRIES;
 use kvm_ioctls::{Cap, Kvm};
 use vmm_control::CpuConfig;
 
-use super::leaves::{Leaf, Leaves};
-use super::{hyperv, msr};
+use super::leaves::{EMULATED_FEATURES, Leaf, Leaves, Register};
+use super::{amx, hyperv, msr};
 use crate::machine::kvm::{KvmError, ioctl_failed};
 
 const LEAF_LAST: u32 = 0x0;
 const LEAF_FEATURES: u32 = 0x1;
 const LEAF_CACHES: u32 = 0x4;
+const LEAF_EXTENDED_FEATURES: u32 = 0x7;
 const LEAF_PMU: u32 = 0xa;
 const LEAF_TOPOLOGY: u32 = 0xb;
 const LEAF_TOPOLOGY_V2: u32 = 0x1f;
@@ -35,19 +38,33 @@ const AMD_ECX_CMP_LEGACY: u32 = 1 << 1;
 const LEVEL_THREAD: u32 = 1;
 const LEVEL_CORE: u32 = 2;
 
-/// Returns the leaves that this host's KVM can expose to guests.
+/// Returns the leaves that this host's KVM can expose to guests. The first call requests the AMX permission, so it must
+/// precede the sandbox and the first vCPU.
 pub fn supported(kvm: &Kvm) -> Result<Leaves, KvmError> {
+    amx::request_permission();
+    permitted(kvm)
+}
+
+/// Returns the leaves that KVM can expose with the permissions that this process already has.
+pub(super) fn permitted(kvm: &Kvm) -> Result<Leaves, KvmError> {
     let cpuid =
         kvm.get_supported_cpuid(KVM_MAX_CPUID_ENTRIES).map_err(ioctl_failed("list the supported CPUID leaves"))?;
     let mut leaves = Leaves::from(&cpuid);
     if kvm.check_extension(Cap::TscDeadlineTimer) {
         leaves.entry(LEAF_FEATURES, 0).ecx |= ECX_TSC_DEADLINE;
     }
+    leaves.entry(EMULATED_FEATURES, 0).edx = leaves.value(LEAF_EXTENDED_FEATURES, 0, Register::Edx) & !hardware_edx();
     leaves.0.extend(hyperv::supported(kvm)?);
     Ok(match msr::arch_capabilities_of_host(kvm)? {
         Some(value) => leaves.with_arch_capabilities(value),
         None => leaves,
     })
+}
+
+/// EDX of leaf 7 on the host's CPU. For a leaf that it lacks, a CPU may return the values of another.
+fn hardware_edx() -> u32 {
+    let has_leaf = __cpuid_count(LEAF_LAST, 0).eax >= LEAF_EXTENDED_FEATURES;
+    if has_leaf { __cpuid_count(LEAF_EXTENDED_FEATURES, 0).edx } else { 0 }
 }
 
 /// The position of one vCPU in the guest's topology.

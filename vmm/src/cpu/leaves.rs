@@ -14,6 +14,8 @@ const PSEUDO_LEAF_BASE: u32 = 0xfffe_0000;
 pub const HYPERV: u32 = PSEUDO_LEAF_BASE;
 /// IA32_ARCH_CAPABILITIES: the low half in EAX, the high half in EDX.
 pub const ARCH_CAPABILITIES: u32 = 0xffff_010a;
+/// The bits of leaf 7 that KVM supports although the host's CPU lacks them. Only EDX is filled in.
+pub(crate) const EMULATED_FEATURES: u32 = 0xffff_0007;
 
 /// One CPUID leaf. Mirrors KVM's struct field by field, so that saved state is human-readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

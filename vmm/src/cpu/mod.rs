@@ -4,6 +4,7 @@
 //! All vCPU threads pass one gate ([`gate`]) before each guest entry, and run queued work ([`work`]) while parked at
 //! it. [`report`] describes the host's CPU capabilities to the cluster.
 
+mod amx;
 pub mod cpuid;
 pub mod gate;
 pub mod hyperv;
@@ -29,3 +30,5 @@ mod cpuid_tests;
 mod hyperv_tests;
 #[cfg(test)]
 pub(crate) mod model_tests;
+#[cfg(test)]
+mod server_tests;

@@ -10,7 +10,8 @@
 
 use vmm_control::CpuModel;
 
-use super::leaves::{ARCH_CAPABILITIES, Leaf, Leaves, Register};
+use super::amx;
+use super::leaves::{ARCH_CAPABILITIES, EMULATED_FEATURES, Leaf, Leaves, Register};
 use crate::saved::processor::Model;
 
 /// Minimum physical address width exposed to a guest. Every 64-bit server and desktop CPU of these levels supports it.
@@ -28,6 +29,8 @@ const XSAVE_MIN_BYTES: u32 = 576;
 const HYPERVISOR: (u32, Register, u32) = (0x1, Register::Ecx, 31);
 /// TOPOEXT: advertises leaves 0x8000_001d and 0x8000_001e, which the VMM synthesizes regardless of the host.
 const AMD_TOPOLOGY_LEAVES: (u32, Register, u32) = (0x8000_0001, Register::Ecx, 22);
+/// The bit of leaf 7 that advertises IA32_ARCH_CAPABILITIES.
+const EDX_ARCH_CAPABILITIES: u32 = 1 << 29;
 /// Bits of leaf 1 that AMD CPUs mirror in leaf 0x8000_0001.
 const AMD_ALIASES: u32 = 0x0183_f3ff;
 
@@ -210,9 +213,9 @@ fn offers(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
 /// fields. `address_bits` is the physical address width that the guest's memory map needs.
 pub fn leaves(model: CpuModel, supported: &Leaves, address_bits: u32) -> Result<Leaves, ModelError> {
     match model {
-        CpuModel::Host => return Ok(without_nested(supported)),
+        CpuModel::Host => return Ok(without_nested(passthrough(supported))),
         CpuModel::HostNested if [VMX, SVM].iter().any(|feature| offers(supported, feature)) => {
-            return Ok(supported.clone());
+            return Ok(passthrough(supported));
         }
         CpuModel::HostNested => {
             let missing = vec!["nested virtualization (load kvm_intel or kvm_amd with nested=1)".to_owned()];
@@ -235,8 +238,21 @@ pub fn limit_addresses(guest_cpuid: &mut Leaves, bits: u32) {
     }
 }
 
-fn without_nested(supported: &Leaves) -> Leaves {
+/// KVM's leaves, without the features that crash guests. A restored guest keeps its saved CPUID, which is checked
+/// against `supported`, so hiding a feature here affects only guests that boot.
+fn passthrough(supported: &Leaves) -> Leaves {
     let mut guest_cpuid = supported.clone();
+    amx::hide_if_incomplete(&mut guest_cpuid);
+    // KVM emulates IA32_ARCH_CAPABILITIES on every CPU, but some builds of Windows crash if an AMD CPU advertises it.
+    // QEMU hides it too (commit d3a24134e3).
+    if supported.value(EMULATED_FEATURES, 0, Edx) & EDX_ARCH_CAPABILITIES != 0 {
+        guest_cpuid.entry(0x7, 0).edx &= !EDX_ARCH_CAPABILITIES;
+        guest_cpuid.0.retain(|leaf| leaf.function != ARCH_CAPABILITIES);
+    }
+    guest_cpuid
+}
+
+fn without_nested(mut guest_cpuid: Leaves) -> Leaves {
     for leaf in &mut guest_cpuid.0 {
         for (_, function, register, bit) in [VMX, SVM] {
             if leaf.function == function {

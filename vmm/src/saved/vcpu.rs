@@ -408,12 +408,11 @@ mod tests {
         let mut sregs = old.vcpu.get_sregs().unwrap();
         sregs.cs.base = 0x1234_0000;
         old.vcpu.set_sregs(&sregs).unwrap();
-        let mut xsave = old.vcpu.get_xsave().unwrap();
+        let mut xsave = read_xsave(&old.vcpu, old.capabilities.xsave_bytes).unwrap();
         // Set XMM0 and mark SSE as in use; it is in the 512-byte legacy region of every CPU.
-        xsave.region[40] = 0x5555_aaaa;
-        xsave.region[128] |= 0b10;
-        // SAFETY: no feature beyond the region is enabled for this process.
-        unsafe { old.vcpu.set_xsave(&xsave) }.unwrap();
+        xsave[160..164].copy_from_slice(&0x5555_aaaau32.to_le_bytes());
+        xsave[512] |= 0b10;
+        write_xsave(&old.vcpu, &xsave).unwrap();
         let star = kvm_msr_entry { index: 0xc000_0081, data: 0x0023_0010_0000_0000, ..Default::default() };
         msr::write(&old.vcpu, &[star]).unwrap();
 
