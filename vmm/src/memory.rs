@@ -6,6 +6,7 @@
 //! Plain RAM is private anonymous memory, faulted in on demand and returned to the host by the balloon.
 //! [Reserved](huge_pages) RAM is a file of huge pages that are all allocated before the guest starts.
 
+mod aligned;
 pub mod huge_pages;
 
 use rustix::mm::{Advice, madvise};
@@ -38,14 +39,20 @@ pub fn allocate(layout: &Layout, reserved: Option<&Reserved>) -> Result<GuestMem
     let ram = layout.ram();
     let bytes = ram.iter().map(|window| window.size).sum();
     let pages = reserved.map(Reserved::take).transpose()?;
+    let failed = |source| MemoryError::Map { bytes, source };
     let mut offset = 0;
-    let mut ranges: Vec<(GuestAddress, usize, Option<FileOffset>)> = Vec::with_capacity(ram.len());
+    let mut regions = Vec::with_capacity(ram.len());
     for window in &ram {
-        let file_offset = pages.as_ref().map(|pages| FileOffset::from_arc(pages.file.clone(), offset));
-        ranges.push((GuestAddress(window.base), window.size as usize, file_offset));
+        let (base, size) = (GuestAddress(window.base), window.size as usize);
+        let region = match &pages {
+            // The kernel aligns a mapping of huge pages.
+            Some(pages) => GuestRegion::from_range(base, size, Some(FileOffset::from_arc(pages.file.clone(), offset))),
+            None => aligned::map(base, size),
+        };
+        regions.push(region.map_err(failed)?);
         offset += window.size;
     }
-    let memory = GuestMemory::from_ranges_with_files(&ranges).map_err(|source| MemoryError::Map { bytes, source })?;
+    let memory = GuestMemory::from_regions(regions).map_err(|error| failed(error.into()))?;
     for region in memory.iter() {
         advise(region);
         if pages.as_ref().is_some_and(|pages| pages.were_used) {
@@ -69,6 +76,30 @@ fn advise(region: &GuestRegion) {
         // SAFETY: the range is the region's own mapping, and neither advice changes what it holds.
         if let Err(error) = unsafe { madvise(start, region.len() as usize, advice) } {
             tracing::debug!(%error, ?advice, "madvise on guest memory failed");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vm_memory::Address;
+
+    use super::*;
+
+    /// Newer kernels align a mapping themselves if its size is a multiple of 2 MiB, so most of these sizes are not.
+    #[test]
+    fn guest_and_host_addresses_are_congruent_modulo_2_mib() {
+        let mut mapped = Vec::new();
+        for mib in [17, 33, 64, 2047, 2049, 2048 + 33, 5 << 10] {
+            let memory = allocate(&Layout::new(mib << 20, mib << 20), None).unwrap();
+            assert_eq!(memory.iter().map(|region| region.len()).sum::<u64>(), mib << 20);
+            for region in memory.iter() {
+                let (guest, host) = (region.start_addr().raw_value(), region.as_ptr() as u64);
+                assert_eq!(host % (2 << 20), guest % (2 << 20), "{mib} MiB, region at {guest:#x}");
+                assert!(region.owned(), "dropping the memory must unmap it");
+            }
+            // Keep the mapping, so that the next one starts from another address.
+            mapped.push(memory);
         }
     }
 }
