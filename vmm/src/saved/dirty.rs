@@ -77,6 +77,13 @@ impl PageSet {
         }
         Some((first, end - first))
     }
+
+    /// Removes the next run at or after the page `cursor`, and advances the cursor past it.
+    fn take_from(&mut self, cursor: &mut u64, most: u64) -> Option<PageRun> {
+        let (first, pages) = self.take_run(*cursor, most)?;
+        *cursor = first + pages;
+        Some(PageRun { address: self.base + first * PAGE_BYTES, pages })
+    }
 }
 
 /// The dirty log of one live save. Dropping it disables KVM's dirty logging.
@@ -118,11 +125,17 @@ impl<'a> DirtyLog<'a> {
     pub fn take(&mut self, most: u64) -> impl Iterator<Item = PageRun> {
         self.pending.iter_mut().flat_map(move |set| {
             let mut from = 0;
-            std::iter::from_fn(move || {
-                let (first, pages) = set.take_run(from, most)?;
-                from = first + pages;
-                Some(PageRun { address: set.base + first * PAGE_BYTES, pages })
-            })
+            std::iter::from_fn(move || set.take_from(&mut from, most))
+        })
+    }
+
+    /// Removes all pending pages and returns them in runs of at most `most` pages. The log can be collected while they
+    /// are sent; those pages are pending for the next round.
+    pub(super) fn take_round(&mut self, most: u64) -> impl Iterator<Item = PageRun> + use<> {
+        let empty = self.pending.iter().map(|set| PageSet::new(set.base, set.pages)).collect();
+        std::mem::replace(&mut self.pending, empty).into_iter().flat_map(move |mut set| {
+            let mut from = 0;
+            std::iter::from_fn(move || set.take_from(&mut from, most))
         })
     }
 }
@@ -185,6 +198,17 @@ mod tests {
         assert_eq!(log.pages(), 0);
         log.collect().unwrap();
         assert_eq!(runs(&mut log), [(0x3000, 1)], "a write after a collection appears in the next one");
+        // A collection within a round changes neither that round nor loses a page, behind its cursor or ahead of it.
+        memory.write_slice(&[2; 3 * 4096], GuestAddress(0x2000)).unwrap();
+        log.collect().unwrap();
+        let mut round = log.take_round(1).map(|run| run.address);
+        assert_eq!(round.next(), Some(0x2000));
+        for address in [0x2000, 0x4000, 0x9000] {
+            memory.write_slice(b"during", GuestAddress(address)).unwrap();
+        }
+        log.collect().unwrap();
+        assert_eq!(round.collect::<Vec<_>>(), [0x3000, 0x4000]);
+        assert_eq!(runs(&mut log), [(0x2000, 1), (0x4000, 1), (0x9000, 1)]);
         // An aborted copy.
         memory.write_slice(b"lost", GuestAddress(0x3000)).unwrap();
         log.collect().unwrap();

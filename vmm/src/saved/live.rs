@@ -16,7 +16,7 @@ use super::dirty::DirtyLog;
 use super::frame::{MAX_RUN_PAGES, PAGE_BYTES};
 use super::memory;
 use super::parts::Parts;
-use super::precopy::{Limits, Next, Precopy, Round};
+use super::precopy::{Limits, Next, Precopy, Round, SAMPLE_INTERVAL};
 use super::session::{SaveError, Saves};
 use super::stream::GuestWriter;
 use super::throttle::Throttle;
@@ -43,23 +43,38 @@ pub(super) fn copy<W: Write>(
     let mut pace = Pace { saves, socket, started, limiter, paid_bytes: writer.bytes() };
     let mut throttle = Throttle::new(Arc::clone(&parts.shared.gate));
     let progress = saves.progress();
+    let mut set_throttle = |percent| {
+        progress.throttle_percent.store(percent, Ordering::Relaxed);
+        throttle.set(percent).map_err(SaveError::Throttle)
+    };
     loop {
         let nth = progress.round.fetch_add(1, Ordering::Relaxed) + 1;
         let (started, before) = (Instant::now(), writer.bytes());
         let pages = if nth == 1 { parts.pages() } else { log.pages() };
-        let mut ended = Ok(());
-        let should_continue = |done: u64, writer: &GuestWriter<W>| {
+        let resend = (nth > 1).then(|| log.take_round(MAX_RUN_PAGES));
+        let mut sampled_at = started;
+        let mut step = |done: u64, writer: &GuestWriter<W>| -> Result<(), SaveError> {
             if nth == 1 {
                 progress.pages_done.store(done, Ordering::Relaxed);
             }
             progress.remaining_bytes.store((pages - done) * PAGE_BYTES, Ordering::Relaxed);
             progress.has_sent(writer);
-            ended = pace.wait_for_budget(&precopy, started, writer.bytes());
+            pace.wait_for_budget(&precopy, started, writer.bytes())?;
+            if sampled_at.elapsed() >= SAMPLE_INTERVAL {
+                log.collect()?;
+                set_throttle(precopy.during(done * PAGE_BYTES, log.pages() * PAGE_BYTES))?;
+                sampled_at = Instant::now();
+            }
+            Ok(())
+        };
+        let mut ended = Ok(());
+        let should_continue = |done: u64, writer: &GuestWriter<W>| {
+            ended = step(done, writer);
             ended.is_ok()
         };
-        let copied = match nth {
-            1 => memory::send_all(&parts.memory, writer, should_continue),
-            _ => memory::send_again(&parts.memory, writer, log.take(MAX_RUN_PAGES), should_continue),
+        let copied = match resend {
+            None => memory::send_all(&parts.memory, writer, should_continue),
+            Some(runs) => memory::send_again(&parts.memory, writer, runs, should_continue),
         };
         // Report the cause of an abort before the generic abort error.
         ended?;
@@ -76,10 +91,7 @@ pub(super) fn copy<W: Write>(
         let next = precopy.after(Round { sent_bytes, took, dirty_bytes });
         tracing::debug!(round = nth, sent_bytes, ?took, dirty_bytes, ?next, "pre-copy round finished");
         match next {
-            Next::Round { throttle_percent } => {
-                throttle.set(throttle_percent).map_err(SaveError::Throttle)?;
-                progress.throttle_percent.store(throttle_percent, Ordering::Relaxed);
-            }
+            Next::Round { throttle_percent } => set_throttle(throttle_percent)?,
             Next::Final => return Ok(throttle),
             Next::GiveUp(reason) => return Err(reason.into()),
         }

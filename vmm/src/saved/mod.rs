@@ -37,6 +37,9 @@ pub mod throttle;
 pub mod vcpu;
 pub mod vm;
 
+#[cfg(test)]
+mod convergence_tests;
+
 #[doc(hidden)]
 #[deprecated(note = "use `state::Blob`")]
 pub mod blob {

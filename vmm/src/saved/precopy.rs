@@ -1,10 +1,11 @@
 //! The convergence policy of pre-copy, as pure logic without clock, memory or socket access.
 //!
 //! Each round sends the pages that were dirty when it started. The guest is paused once the remainder can be sent
-//! within the allowed downtime, unless another round would shorten the pause further. If rounds do not shrink, the
-//! vCPUs are throttled in steps, like QEMU's auto-converge. If that fails too, the copy is aborted and the guest keeps
-//! running on the source. The timeouts are KubeVirt's defaults: 150 seconds without progress, and 800 seconds per GiB
-//! in total.
+//! within the allowed downtime, unless another round would shorten the pause further. If the guest dirties memory about
+//! as fast as it is sent, the vCPUs are throttled (auto-converge) by as much as the measured rates require. The rates
+//! are also sampled within a round, because a round of a large guest takes minutes. If full throttling fails too, the
+//! copy is aborted and the guest keeps running on the source. The timeouts are KubeVirt's defaults: 150 seconds without
+//! progress, and 800 seconds per GiB in total.
 
 use std::time::Duration;
 
@@ -17,10 +18,12 @@ const MIN_TOTAL_TIMEOUT: Duration = Duration::from_secs(150);
 const SHORTENING_ROUNDS: u32 = 2;
 /// A round counts as shrinking only if it leaves at most this many eighths of the dirty memory.
 const SHRINK_THRESHOLD_EIGHTHS: u64 = 7;
-/// Number of non-shrinking rounds tolerated before throttling starts.
-const ROUNDS_BEFORE_THROTTLE: u32 = 1;
-const FIRST_THROTTLE_PERCENT: u8 = 20;
-const THROTTLE_STEP_PERCENT: u8 = 10;
+/// Number of non-shrinking measurements tolerated before throttling starts.
+const MEASUREMENTS_BEFORE_THROTTLE: u32 = 1;
+/// One measurement divides the vCPUs' running time by at most this, so that a burst does not stop the guest.
+const MAX_SLOWDOWN_STEP: u8 = 4;
+/// How often the dirty log is read within a round, as in QEMU. Each reading write-protects the dirty pages again.
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Below 100, because a vCPU that never runs could not finish work that others wait for.
 pub const MAX_THROTTLE_PERCENT: u8 = 99;
 
@@ -75,6 +78,18 @@ pub enum GiveUp {
     TooLong { seconds: u64 },
 }
 
+/// The state of the round in progress.
+#[derive(Debug, Clone, Copy, Default)]
+struct CurrentRound {
+    /// The throttle with which the round started.
+    throttle_percent: u8,
+    /// The arguments of the last sample.
+    done_bytes: u64,
+    dirty_bytes: u64,
+    /// A sample has shown that the round does not shrink. Its end must not count that again.
+    is_counted: bool,
+}
+
 /// The convergence state of one copy.
 #[derive(Debug, Clone)]
 pub struct Precopy {
@@ -82,14 +97,15 @@ pub struct Precopy {
     elapsed: Duration,
     /// Dirty memory after the last round; initially all memory.
     dirty_bytes: u64,
-    /// The smallest remainder of any round, and when it was reached.
+    /// The smallest remainder since the throttle reached its maximum, and when it was reached.
     least_bytes: u64,
     least_at: Duration,
     /// Extra rounds run although the guest could have been paused.
     shortening_rounds: u32,
-    /// Rounds that did not shrink the dirty set.
-    non_shrinking_rounds: u32,
+    /// Rounds and samples in which the dirty set did not shrink.
+    non_shrinking: u32,
     throttle_percent: u8,
+    current: CurrentRound,
 }
 
 impl Precopy {
@@ -101,8 +117,9 @@ impl Precopy {
             least_bytes: memory_bytes,
             least_at: Duration::ZERO,
             shortening_rounds: 0,
-            non_shrinking_rounds: 0,
+            non_shrinking: 0,
             throttle_percent: 0,
+            current: CurrentRound::default(),
         }
     }
 
@@ -110,6 +127,20 @@ impl Precopy {
     pub fn overtime(&self, in_round: Duration) -> Option<GiveUp> {
         let seconds = self.limits.total.as_secs();
         (self.elapsed.saturating_add(in_round) > self.limits.total).then_some(GiveUp::TooLong { seconds })
+    }
+
+    /// Returns the throttle for a sample within a round. Since the round started, `done_bytes` of its memory were sent
+    /// or skipped, and `dirty_bytes` became dirty.
+    pub(super) fn during(&mut self, done_bytes: u64, dirty_bytes: u64) -> u8 {
+        let sent = done_bytes.saturating_sub(self.current.done_bytes);
+        let dirtied = dirty_bytes.saturating_sub(self.current.dirty_bytes);
+        (self.current.done_bytes, self.current.dirty_bytes) = (done_bytes, dirty_bytes);
+        // A working set below half of the round lets the round shrink, however fast the guest rewrites it.
+        if dirty_bytes > self.dirty_bytes / 2 && !shrinks(sent, dirtied) {
+            self.current.is_counted = true;
+            self.slow_down(sent, dirtied);
+        }
+        self.throttle_percent
     }
 
     /// Decides the next step after a round.
@@ -130,7 +161,8 @@ impl Precopy {
         if let Some(reason) = overtime {
             return Next::GiveUp(reason);
         }
-        if dirty_bytes < self.least_bytes {
+        // Only rounds that ran at full throttle from their start count towards the progress timeout.
+        if self.current.throttle_percent < MAX_THROTTLE_PERCENT || dirty_bytes < self.least_bytes {
             (self.least_bytes, self.least_at) = (dirty_bytes, self.elapsed);
         }
         let stuck = self.elapsed.saturating_sub(self.least_at);
@@ -138,18 +170,31 @@ impl Precopy {
             let (seconds, throttle_percent) = (stuck.as_secs(), self.throttle_percent);
             return Next::GiveUp(GiveUp::NoProgress { seconds, throttle_percent });
         }
-        if dirty_bytes > self.dirty_bytes / 8 * SHRINK_THRESHOLD_EIGHTHS {
-            self.non_shrinking_rounds = self.non_shrinking_rounds.saturating_add(1);
-            if self.non_shrinking_rounds > ROUNDS_BEFORE_THROTTLE {
-                self.throttle_percent = match self.throttle_percent {
-                    0 => FIRST_THROTTLE_PERCENT,
-                    now => now.saturating_add(THROTTLE_STEP_PERCENT).min(MAX_THROTTLE_PERCENT),
-                };
-            }
+        if !self.current.is_counted && !shrinks(self.dirty_bytes, dirty_bytes) {
+            self.slow_down(self.dirty_bytes, dirty_bytes);
         }
         self.dirty_bytes = dirty_bytes;
+        self.current = CurrentRound { throttle_percent: self.throttle_percent, ..CurrentRound::default() };
         Next::Round { throttle_percent: self.throttle_percent }
     }
+
+    /// Raises the throttle so that the guest dirties half as much as is sent, assuming that its writes are proportional
+    /// to its running time. The arguments are measured over the same time, and do not [shrink](shrinks).
+    fn slow_down(&mut self, sent_bytes: u64, dirtied_bytes: u64) {
+        self.non_shrinking = self.non_shrinking.saturating_add(1);
+        if self.non_shrinking <= MEASUREMENTS_BEFORE_THROTTLE {
+            return;
+        }
+        let running = 100 - self.throttle_percent;
+        let target = u128::from(running) * u128::from(sent_bytes) / (2 * u128::from(dirtied_bytes)).max(1);
+        let target = u8::try_from(target).unwrap_or(running).clamp(running / MAX_SLOWDOWN_STEP, running);
+        self.throttle_percent = (100 - target).min(MAX_THROTTLE_PERCENT);
+    }
+}
+
+/// Whether the dirty set shrinks noticeably if `dirtied_bytes` are written while `sent_bytes` are sent.
+fn shrinks(sent_bytes: u64, dirtied_bytes: u64) -> bool {
+    dirtied_bytes <= sent_bytes / 8 * SHRINK_THRESHOLD_EIGHTHS
 }
 
 /// Whether `dirty_bytes` can be sent within `budget` at the last round's rate. A round that sent nothing gives no rate.
@@ -215,15 +260,25 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        assert_eq!(throttle, [0, 0, 20, 20, 30, 40, 50, 60, 70, 80, 90, 99, 99]);
+        assert_eq!(throttle, [0, 0, 50, 50, 80, 90, 95, 98, 99, 99, 99, 99, 99]);
+    }
+
+    #[test]
+    fn a_burst_raises_the_throttle_by_a_bounded_step() {
+        let mut precopy = precopy();
+        assert_eq!(precopy.during(MIB, 600 * MIB), 0);
+        assert_eq!(precopy.during(2 * MIB, 1000 * MIB), 75);
+        assert_eq!(precopy.during(500 * MIB, 1000 * MIB), 75);
+        assert_eq!(precopy.after(round(1024, 20_000, 1000)), Next::Round { throttle_percent: 75 });
     }
 
     #[test]
     fn copy_without_progress_is_aborted() {
-        let mut precopy = precopy();
-        assert!(matches!(precopy.after(round(1024, 100_000, 500)), Next::Round { .. }));
-        assert!(matches!(precopy.after(round(500, 100_000, 500)), Next::Round { .. }));
-        let given_up = Next::GiveUp(GiveUp::NoProgress { seconds: 150, throttle_percent: 0 });
+        let mut precopy = Precopy::new(Limits::new(Duration::ZERO, Some(Duration::MAX), MEMORY), MEMORY);
+        for throttle_percent in [0, 0, 50, 75, 88, 94, 97, 99, 99] {
+            assert_eq!(precopy.after(round(500, 100_000, 500)), Next::Round { throttle_percent });
+        }
+        let given_up = Next::GiveUp(GiveUp::NoProgress { seconds: 150, throttle_percent: 99 });
         assert_eq!(precopy.after(round(500, 50_000, 500)), given_up);
 
         let mut gaining = self::precopy();
@@ -264,7 +319,6 @@ mod tests {
                 match precopy.after(Round { sent_bytes, took, dirty_bytes }) {
                     Next::Round { throttle_percent } => {
                         prop_assert!(throttle_percent >= before && throttle_percent <= MAX_THROTTLE_PERCENT);
-                        prop_assert!(throttle_percent == 0 || throttle_percent >= FIRST_THROTTLE_PERCENT);
                         prop_assert!(elapsed <= limits.total);
                         before = throttle_percent;
                     }
@@ -278,7 +332,7 @@ mod tests {
                         break;
                     }
                     Next::GiveUp(GiveUp::NoProgress { .. }) => {
-                        prop_assert!(elapsed >= PROGRESS_TIMEOUT);
+                        prop_assert!(elapsed >= PROGRESS_TIMEOUT && before == MAX_THROTTLE_PERCENT);
                         break;
                     }
                 }
