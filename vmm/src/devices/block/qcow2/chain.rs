@@ -84,7 +84,8 @@ fn open_layer(
     let storage = ImageStorage::new(Arc::clone(&layer.file));
     let opened = catch_unwind(AssertUnwindSafe(|| {
         if is_qcow2 {
-            let builder = Qcow2::<ImageStorage>::builder(storage).write(write).backing(backing).data_file(None);
+            let data = Some(storage.for_data());
+            let builder = Qcow2::<ImageStorage>::builder(storage).write(write).backing(backing).data_file(data);
             builder.open(DenyImplicitOpenGate::default()).map(FormatAccess::new)
         } else {
             let builder = Raw::builder(storage).write(write);

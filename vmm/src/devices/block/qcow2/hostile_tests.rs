@@ -239,8 +239,6 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 /// Set `PROPTEST_CASES` to run more cases, and `PROPTEST_RNG_SEED` to run other ones.
-///
-/// Known bug: with seed 180, a request to a damaged image keeps writing tables instead of returning.
 fn cases() -> ProptestConfig {
     let default = ProptestConfig::default();
     let rng_seed = match default.rng_seed {

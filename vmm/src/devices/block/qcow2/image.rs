@@ -72,15 +72,19 @@ impl Image {
         }
     }
 
-    /// Runs `imago` code and catches its panics.
+    /// Runs `imago` code, and disables the image if it panics or tries to overwrite metadata.
     fn guarded<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         if self.is_broken() {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
-        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
+        let result = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
             self.mark_broken("the qcow2 library panicked");
             Err(io::Error::from_raw_os_error(libc::EIO))
-        })
+        });
+        if result.is_err() && self.file.has_blocked_data() {
+            self.mark_broken("a request would have overwritten its metadata with guest data");
+        }
+        result
     }
 
     fn shared<T>(&self, work: impl FnOnce(&FormatAccess<ImageStorage>) -> io::Result<T>) -> io::Result<T> {
@@ -252,6 +256,7 @@ impl Image {
                 break;
             }
             if let Mapping::Raw { offset, writable: true, .. } = mapping {
+                self.file.check_data(offset, len)?;
                 found.push((offset, len));
             }
             at += len;

@@ -7,7 +7,7 @@
 //!    that is malformed, exceeds the file, or would let guest data overwrite the image's tables.
 //! 3. `imago` opens the image on [`storage`], our file wrapper, which has a fence that blocks all writes. Tables are
 //!    written in a crash-safe [`order`]; [`repair`] fixes any refcounts that are still too low when the image is
-//!    opened.
+//!    opened. `overlap` keeps guest data from overwriting the tables.
 //! 4. [`image`] executes requests. A panic in `imago` disables the image, not the process: every later request fails.
 //!
 //! `imago` uses blocking I/O, so the [`worker`](super::worker) threads serve an image.
@@ -17,6 +17,7 @@ pub mod counts;
 pub mod exercise;
 pub mod image;
 pub mod order;
+mod overlap;
 pub mod repair;
 pub mod storage;
 pub mod tables;
@@ -27,6 +28,8 @@ mod crash_tests;
 pub(in crate::devices::block) mod hostile_tests;
 #[cfg(test)]
 mod interop_tests;
+#[cfg(test)]
+mod overlap_tests;
 #[cfg(test)]
 mod repair_tests;
 #[cfg(test)]

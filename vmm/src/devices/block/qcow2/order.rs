@@ -35,6 +35,10 @@ pub struct Order {
     pub blocks: Vec<u64>,
     /// Clusters that hold an L2 table or a refcount block, or held one.
     tables: HashSet<u64>,
+    /// The clusters that the L1 table points to.
+    l2_tables: HashSet<u64>,
+    /// Clusters whose L2 table was replaced by a copy. They may hold guest data again.
+    replaced: HashSet<u64>,
 }
 
 /// The pointers that a table write changes.
@@ -66,18 +70,31 @@ impl Order {
             reftable_offset: header.reftable_offset,
             blocks,
             tables: clusters.copied().collect(),
+            l2_tables: tables.l2_tables.iter().copied().collect(),
+            replaced: HashSet::new(),
         }
     }
 
     /// Whether a write touches header or tables.
     pub fn concerns(&self, write: &Range<u64>) -> bool {
-        let first = write.start >> self.cluster_bits;
-        let end = write.end.div_ceil(1 << self.cluster_bits);
-        let overlaps = |table: Range<u64>| write.start < table.end && table.start < write.end;
-        first == 0
-            || overlaps(self.l1_range())
-            || overlaps(self.reftable_range())
-            || (first..end).any(|cluster| self.tables.contains(&cluster))
+        let mut clusters = write.start >> self.cluster_bits..write.end.div_ceil(1 << self.cluster_bits);
+        self.touches_top_level(write) || clusters.any(|cluster| self.tables.contains(&cluster))
+    }
+
+    /// Whether a cluster currently holds the header or a table.
+    pub(super) fn is_metadata(&self, cluster: u64) -> bool {
+        self.touches_top_level(&(cluster << self.cluster_bits..(cluster + 1) << self.cluster_bits))
+            || (self.tables.contains(&cluster) && !self.replaced.contains(&cluster))
+    }
+
+    pub(super) fn is_l2_table(&self, cluster: u64) -> bool {
+        self.l2_tables.contains(&cluster)
+    }
+
+    /// Whether a range of bytes touches the header, the L1 table or the refcount table.
+    fn touches_top_level(&self, range: &Range<u64>) -> bool {
+        let overlaps = |table: Range<u64>| range.start < table.end && table.start < range.end;
+        range.start >> self.cluster_bits == 0 || overlaps(self.l1_range()) || overlaps(self.reftable_range())
     }
 
     fn l1_range(&self) -> Range<u64> {
@@ -115,14 +132,26 @@ impl Order {
     pub fn follow(&mut self, pointers: &Pointers, blocks: Option<Vec<u64>>) {
         self.tables.extend(self.new_tables(pointers));
         for (at, entry) in &pointers.l1 {
-            self.l1[*at] = *entry;
+            let old = std::mem::replace(&mut self.l1[*at], *entry);
+            let [old, new] = [old, *entry].map(|entry| (entry & L2_OFFSET) >> self.cluster_bits);
+            if self.l2_tables.remove(&old) {
+                self.replaced.insert(old);
+            }
+            if new != 0 {
+                self.l2_tables.insert(new);
+                self.replaced.remove(&new);
+            }
         }
         for (at, entry) in &pointers.blocks {
             self.blocks[*at] = *entry;
+            self.replaced.remove(&(entry >> self.cluster_bits));
         }
         if let (Some((offset, _)), Some(blocks)) = (pointers.reftable, blocks) {
             self.reftable_offset = offset;
-            self.tables.extend(blocks.iter().filter(|block| **block != 0).map(|block| block >> self.cluster_bits));
+            for cluster in blocks.iter().filter(|block| **block != 0).map(|block| block >> self.cluster_bits) {
+                self.tables.insert(cluster);
+                self.replaced.remove(&cluster);
+            }
             self.blocks = blocks;
         }
     }

@@ -32,7 +32,8 @@ pub fn repair(path: &Path, header: &Header, tables: &Tables, file: &impl WriteAt
     for table in &tables.l2_tables {
         let bytes = file.read_at(table << header.cluster_bits, header.cluster_bytes() as usize).map_err(failed)?;
         let (words, _) = bytes.as_chunks::<8>();
-        let mut data: Vec<u64> = words.iter().flat_map(|word| clusters(u64::from_be_bytes(*word), header)).collect();
+        let mut data: Vec<u64> =
+            words.iter().flat_map(|word| clusters(u64::from_be_bytes(*word), header.cluster_bits)).collect();
         data.sort_unstable();
         data.dedup();
         for cluster in data {
@@ -58,16 +59,16 @@ pub fn repair(path: &Path, header: &Header, tables: &Tables, file: &impl WriteAt
     Ok(())
 }
 
-/// The clusters that an L2 entry points to.
-fn clusters(entry: u64, header: &Header) -> std::ops::Range<u64> {
+/// The clusters that an L2 entry points to, and that `imago` frees with it.
+pub(super) fn clusters(entry: u64, cluster_bits: u32) -> std::ops::Range<u64> {
     if entry & COMPRESSED == 0 {
-        let cluster = (entry & OFFSET) >> header.cluster_bits;
-        return if cluster == 0 { 0..0 } else { cluster..cluster + 1 };
+        let cluster = (entry & OFFSET) >> cluster_bits;
+        return if entry & OFFSET == 0 { 0..0 } else { cluster..cluster + 1 };
     }
-    // The low bits are the offset; the bits above them are the number of additional sectors.
-    let offset_bits = 62 - (header.cluster_bits - 8);
-    let offset = entry & ((1 << offset_bits) - 1);
+    // The low bits are the offset, of which at most 56 count; the bits above them are the number of additional sectors.
+    let offset_bits = 62 - (cluster_bits - 8);
+    let offset = entry & ((1 << offset_bits.min(56)) - 1);
     let sectors = (entry & (COMPRESSED - 1)) >> offset_bits;
     let end = offset / SECTOR * SECTOR + (sectors + 1) * SECTOR;
-    offset >> header.cluster_bits..end.div_ceil(header.cluster_bytes())
+    offset >> cluster_bits..end.div_ceil(1 << cluster_bits)
 }

@@ -19,6 +19,7 @@ use super::super::dirty::DirtyLog;
 use super::super::disk::AlignedBuffer;
 use super::counts::{Counts, WriteAt};
 use super::order::Order;
+use super::overlap::OverlapCheck;
 use super::tables::ReadAt;
 use crate::sync::locked;
 
@@ -37,6 +38,7 @@ pub struct ImageFile {
     failures: AtomicU64,
     /// Set only for a writable image.
     order: OnceLock<RwLock<Order>>,
+    overlap: OverlapCheck,
     /// Serializes table writes and syncs.
     table_lock: Mutex<FailedWrites>,
     /// There are writes that may not be durable yet.
@@ -63,6 +65,7 @@ impl ImageFile {
             fenced: AtomicBool::new(false),
             failures: AtomicU64::new(0),
             order: OnceLock::new(),
+            overlap: OverlapCheck::default(),
             table_lock: Mutex::default(),
             unsynced: AtomicBool::new(false),
             written: OnceLock::new(),
@@ -169,12 +172,20 @@ impl ImageFile {
         self.with_order(query)
     }
 
+    /// Fails if a range that should hold guest data holds metadata.
+    pub(super) fn check_data(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.with_order(|order| self.overlap.check_data(order, offset..offset.saturating_add(len))).unwrap_or(Ok(()))
+    }
+
+    /// Whether a request has tried to overwrite metadata with guest data.
+    pub(super) fn has_blocked_data(&self) -> bool {
+        self.overlap.has_blocked_data()
+    }
+
     /// Writes to the header or a table, after all earlier writes are durable.
     fn write_table(&self, list: Vec<libc::iovec>, offset: u64) -> io::Result<u64> {
         // SAFETY: the caller's buffers are valid as long as `list` is in use, and initialized.
-        let parts =
-            list.iter().map(|part| unsafe { std::slice::from_raw_parts(part.iov_base.cast::<u8>(), part.iov_len) });
-        let bytes: Vec<u8> = parts.flatten().copied().collect();
+        let bytes = unsafe { gather(&list) };
         let mut failed = locked(&self.table_lock);
         let done = self.retry_writes(&mut failed).and_then(|()| self.put_table(list, &bytes, offset));
         if done.is_err() && self.with_order(|order| order.pointers(offset, &bytes).has_entries()).unwrap_or(false) {
@@ -207,6 +218,10 @@ impl ImageFile {
     /// The entries of a refcount table.
     fn blocks(&self, at: u64, clusters: u64) -> io::Result<Vec<u64>> {
         let bits = self.with_order(|order| order.cluster_bits).unwrap_or_default();
+        // The table is written before the pointer to it. This also bounds the allocation below.
+        if at.saturating_add(clusters << bits) > self.bytes()? {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the new refcount table is not within the file"));
+        }
         let bytes = self.read_at(at, (clusters << bits) as usize)?;
         let (words, _) = bytes.as_chunks::<8>();
         Ok(words.iter().map(|word| u64::from_be_bytes(*word)).collect())
@@ -316,6 +331,16 @@ fn file_offset(value: u64) -> io::Result<i64> {
     i64::try_from(value).map_err(|_| io::ErrorKind::InvalidInput.into())
 }
 
+/// Concatenates the buffers.
+///
+/// # Safety
+/// Each buffer must be valid and initialized.
+unsafe fn gather(list: &[libc::iovec]) -> Vec<u8> {
+    // SAFETY: the caller guarantees it.
+    let parts = list.iter().map(|part| unsafe { std::slice::from_raw_parts(part.iov_base.cast::<u8>(), part.iov_len) });
+    parts.collect::<Vec<_>>().concat()
+}
+
 /// Advances the buffers by `bytes`.
 fn advance(list: &mut [libc::iovec], mut bytes: usize) {
     for buffer in list {
@@ -364,12 +389,30 @@ impl WriteAt for ImageFile {
 #[derive(Debug)]
 pub struct ImageStorage {
     file: Arc<ImageFile>,
-    helper: CommonStorageHelper,
+    /// Serializes unaligned writes, so both storages of a file share it.
+    helper: Arc<CommonStorageHelper>,
+    /// `imago` uses this storage only for guest data.
+    is_for_data: bool,
 }
 
 impl ImageStorage {
     pub fn new(file: Arc<ImageFile>) -> Self {
-        Self { file, helper: CommonStorageHelper::default() }
+        Self { file, helper: Arc::default(), is_for_data: false }
+    }
+
+    /// A second storage on the same file, to pass to `imago` as the data file. That separates its writes of guest data
+    /// from those of metadata; clusters are still allocated as the header specifies.
+    pub(super) fn for_data(&self) -> Self {
+        Self { file: Arc::clone(&self.file), helper: Arc::clone(&self.helper), is_for_data: true }
+    }
+
+    fn check_write(&self, offset: u64, len: u64) -> io::Result<()> {
+        // Clusters below the O_DIRECT alignment are written together with their neighbors, which may be tables.
+        let is_exact = |order: &Order| self.file.align <= 1 << order.cluster_bits;
+        if self.is_for_data && self.file.with_order(is_exact) == Some(true) {
+            self.file.check_data(offset, len)?;
+        }
+        Ok(())
     }
 
     pub fn file(&self) -> &ImageFile {
@@ -400,7 +443,8 @@ impl Storage for ImageStorage {
         let file = &*self.file;
         // SAFETY: `bufv` outlives the list.
         let list = unsafe { bufv.as_iovec() }.to_vec();
-        let done = file.transfer(list, offset, |list, at| {
+        let range = offset..offset.saturating_add(bufv.len());
+        let done = file.transfer(list.clone(), offset, |list, at| {
             // SAFETY: as above.
             unsafe { libc::preadv(file.file.as_raw_fd(), list.as_ptr(), list.len() as i32, at) }
         })?;
@@ -408,12 +452,18 @@ impl Storage for ImageStorage {
             let (_, mut rest) = bufv.split_at(done);
             rest.fill(0);
         }
-        Ok(())
+        if self.is_for_data {
+            return Ok(());
+        }
+        // SAFETY: the caller's buffers are valid until this returns, and were filled above.
+        let content = || unsafe { gather(&list) };
+        file.with_order(|order| file.overlap.check_read(&file.path, order, range, content)).unwrap_or(Ok(()))
     }
 
     unsafe fn pure_writev(&self, bufv: IoVector<'_>, offset: u64) -> io::Result<()> {
         let file = &*self.file;
         file.may_write()?;
+        self.check_write(offset, bufv.len())?;
         file.will_write(offset.saturating_add(bufv.len()))?;
         // SAFETY: `bufv` outlives the list.
         let list = unsafe { bufv.as_iovec() }.to_vec();
@@ -432,14 +482,17 @@ impl Storage for ImageStorage {
     }
 
     unsafe fn pure_write_zeroes(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.check_write(offset, length)?;
         self.file.allocate(libc::FALLOC_FL_ZERO_RANGE, offset, length)
     }
 
     unsafe fn pure_write_allocated_zeroes(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.check_write(offset, length)?;
         self.file.allocate(libc::FALLOC_FL_ZERO_RANGE, offset, length)
     }
 
     unsafe fn pure_discard(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.check_write(offset, length)?;
         self.file.punch(offset, length)
     }
 
