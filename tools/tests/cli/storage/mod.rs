@@ -7,6 +7,7 @@ mod disks;
 mod firmware;
 mod generation_id;
 mod guests;
+mod identity;
 mod images;
 mod imports;
 mod leases;

@@ -25,6 +25,7 @@ pub fn parse_disk(text: &str) -> Result<DiskBody, String> {
             Some(("block-size", value)) => disk.block_size = parse_block_size(value).map_err(invalid)?,
             Some(("bus", value)) => disk.bus = parse_bus(value).map_err(invalid)?,
             Some(("slot", value)) => disk.slot = Some(parse_slot(value).map_err(invalid)?),
+            Some(("serial", value)) => disk.serial = Some(value.to_owned()),
             Some(("iops", value)) => limit.iops = Some(parse_number(value).map_err(invalid)?),
             Some(("mib-per-second", value)) => {
                 let mib = parse_number(value).map_err(invalid)?;

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use statemachine::state::{MachineType, Nic};
 
+use super::smbios::{SmbiosOptions, parse_smbios};
 use super::{
     CpuArgs, DuplicateArgs, FirstBootArgs, FirstBootFiles, InstanceType, MigrationArgs, OriginArgs, Os, Pages, Panic,
     Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
@@ -217,6 +218,9 @@ pub struct ChangeArgs {
     /// Remove all CD-ROM drives
     #[arg(long, conflicts_with = "cdrom")]
     pub no_cdroms: bool,
+    /// Restore the default boot order
+    #[arg(long, conflicts_with = "boot_order")]
+    pub no_boot_order: bool,
     /// Remove all NICs
     #[arg(long, conflicts_with = "nic")]
     pub no_nics: bool,
@@ -257,6 +261,15 @@ pub struct MachineArgs {
     /// CD-ROM drive with this ISO image: a host path, disk:NAME, or `none`; repeatable, replaces all drives
     #[arg(long, value_name = "PATH")]
     pub cdrom: Vec<String>,
+    /// The only devices to boot, in order: disk IDs, NIC IDs, and CD1 to CD4, such as CD1,root
+    #[arg(long, value_name = "DEVICES", value_delimiter = ',')]
+    pub boot_order: Vec<String>,
+    /// SMBIOS system information: NAME=VALUE[,NAME=VALUE...]
+    ///
+    /// Names: uuid, manufacturer, product, version, serial, sku, family. Omitted fields are kept, and an empty value
+    /// restores the default. Write a comma in a value as two commas.
+    #[arg(long, value_name = "FIELDS", value_parser = parse_smbios)]
+    pub smbios: Option<SmbiosOptions>,
     /// Guest operating system; Windows needs additional hypervisor features [default: other]
     #[arg(long, value_enum)]
     pub os: Option<Os>,
@@ -298,7 +311,8 @@ pub struct MachineArgs {
     /// backing=PATH:FORMAT, once for each image in the qcow2 backing chain, nearest first;
     /// on-error=stop|report|ignore|enospc [stop]; iops=N and mib-per-second=N, rate limits; discard=unmap|ignore
     /// [unmap], for space that the guest frees; block-size=512|4096|device [512]; bus=virtio|scsi [virtio], scsi for a
-    /// guest that has virtio_scsi but not virtio_blk; slot=N, the device's slot in the guest.
+    /// guest that has virtio_scsi but not virtio_blk; slot=N, the device's slot in the guest; serial=TEXT [the id], the
+    /// serial number that the guest sees.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
     /// NIC: id=NAME,bridge=BRIDGE[,mac=ADDRESS][,slot=N]; repeatable, replaces all NICs
@@ -346,6 +360,10 @@ impl MachineArgs {
         over(&mut spec.uefi_variables, self.uefi_variables);
         let image = |path: String| if path == "none" { String::new() } else { path };
         over(&mut spec.cdroms, (!self.cdrom.is_empty()).then(|| self.cdrom.into_iter().map(image).collect()));
+        over(&mut spec.boot_order, (!self.boot_order.is_empty()).then_some(self.boot_order));
+        if let Some(options) = &self.smbios {
+            options.apply(spec.smbios.get_or_insert_default());
+        }
         over(&mut spec.os, self.os.map(Into::into));
         over(&mut spec.clock_offset_minutes, self.clock_offset);
         over(&mut spec.tpm, self.tpm);

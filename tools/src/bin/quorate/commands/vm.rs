@@ -108,7 +108,11 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
 async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     let machine = &args.machine;
     let (mut parts, mut name) = (VmSpecBody::default(), args.vm.clone());
-    if machine.cpu.is_given() || machine.first_boot.is_given() || machine.migration.is_given() {
+    if machine.cpu.is_given()
+        || machine.first_boot.is_given()
+        || machine.migration.is_given()
+        || machine.smbios.is_some()
+    {
         let vm = context.client.vm(&args.vm, None).await?.item;
         present_parts(&vm, machine, &mut parts)?;
         name = vm.name;
@@ -170,9 +174,13 @@ fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch,
     if args.no_cdroms {
         spec.cdroms = Some(Vec::new());
     }
+    if args.no_boot_order {
+        spec.boot_order = Some(Vec::new());
+    }
     let mut scheduling = None;
     args.scheduling.clone().apply(&mut scheduling);
-    let removes = args.no_initrd || args.no_disks || args.no_nics || args.no_cdroms || args.no_first_boot;
+    let removes =
+        args.no_initrd || args.no_disks || args.no_nics || args.no_cdroms || args.no_first_boot || args.no_boot_order;
     Ok(VmPatch {
         name: args.rename.clone(),
         run_strategy: args.run_strategy.map(Into::into),
@@ -182,7 +190,7 @@ fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch,
     })
 }
 
-/// Copies the current CPU, cloud-init and migration settings into `spec`, so that unspecified values are kept.
+/// Copies the current CPU, cloud-init, migration and SMBIOS settings into `spec`, so that unspecified values are kept.
 fn present_parts(vm: &VmView, machine: &MachineArgs, spec: &mut VmSpecBody) -> Result<(), Failure> {
     if machine.cpu.is_given() {
         spec.cpu = Some(as_body(&vm.spec.cpu)?);
@@ -192,6 +200,9 @@ fn present_parts(vm: &VmView, machine: &MachineArgs, spec: &mut VmSpecBody) -> R
     }
     if machine.migration.is_given() {
         spec.migration = Some(as_body(&vm.spec.migration)?);
+    }
+    if machine.smbios.is_some() {
+        spec.smbios = Some(vm.spec.smbios.clone());
     }
     Ok(())
 }

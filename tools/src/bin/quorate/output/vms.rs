@@ -96,6 +96,10 @@ impl Show for VmDetails {
         table.field("vcpus", spec.vcpus);
         table.field("memory", memory(spec.memory_mib));
         match spec.machine {
+            MachineType::QUefi1 | MachineType::QBios1 if !spec.boot_order.is_empty() => {
+                table.field("boots", if spec.machine.has_variables() { "by UEFI" } else { "by SeaBIOS" });
+                table.field("boot order", spec.boot_order.join(", "));
+            }
             MachineType::QUefi1 => table.field("boots", "from disk, UEFI"),
             MachineType::QBios1 => table.field("boots", "from the first disk, SeaBIOS"),
             MachineType::QDirect1 => {
@@ -117,8 +121,16 @@ impl Show for VmDetails {
         if spec.virtio_transitional {
             table.field("virtio", "transitional");
         }
-        // Tagged fields are listed under their API names when they are set.
-        if let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(VmFields::of(spec)) {
+        if let Some(uuid) = spec.smbios.uuid {
+            table.field("smbios uuid", uuid);
+        }
+        for (name, value) in spec.smbios.strings().into_iter().filter(|(_, value)| !value.is_empty()) {
+            table.field(&format!("smbios {name}"), value);
+        }
+        // Other tagged fields are listed under their API names when they are set.
+        let mut tagged = VmFields::of(spec);
+        (tagged.smbios, tagged.boot_order) = (None, None);
+        if let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(tagged) {
             for (name, value) in &fields {
                 let text =
                     value.as_bool().map(yes_no).or(value.as_str()).map_or_else(|| value.to_string(), str::to_owned);
@@ -222,6 +234,9 @@ fn disk_line(disk: &Disk) -> String {
     }
     if disk.bus == DiskBus::Scsi {
         line.push_str(", on virtio-scsi");
+    }
+    if let Some(serial) = &disk.serial {
+        line.push_str(&format!(", serial {serial}"));
     }
     if disk.discard == Discard::Ignore {
         line.push_str(", discard ignored");
