@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use virtio_bindings::virtio_blk::{VIRTIO_BLK_T_DISCARD, VIRTIO_BLK_T_FLUSH, VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
 use vm_memory::bitmap::Bitmap;
@@ -11,6 +12,8 @@ use vmm_sys_util::eventfd::{EFD_NONBLOCK, EventFd};
 
 use super::backend::{Backend, Completion, Io, Token};
 use super::config::BlockConfig;
+use super::engine::Served;
+use super::engine_fixture::EngineFixture;
 use super::tests::{Guest, NO_STATUS, OK, guest_on_with, pattern};
 use crate::lease::quiesce::Quiesce;
 use crate::sync::locked;
@@ -313,20 +316,20 @@ fn an_invalid_request_is_not_a_storage_error() {
     assert_eq!(guest.stops(), 0);
 }
 
-fn throttled_guest(limit: RateLimit) -> Guest {
-    Guest::started(|config| config.rate_limit = Some(limit))
-}
-
 #[test]
 fn a_throttled_disk_completes_all_requests_in_order() {
-    let mut guest = throttled_guest(RateLimit { iops: Some(400), burst_iops: Some(4), ..RateLimit::default() });
+    let limit = RateLimit { iops: Some(400), burst_iops: Some(4), ..RateLimit::default() };
+    // This backend completes requests in submission order.
+    let (mut guest, _injector) = guest_with_injector(|config| config.rate_limit = Some(limit));
     let at = guest.driver.buffer(&pattern(512, 4));
+    // The disk must find all requests at once, so that they exceed the burst however slow this thread is.
+    guest.gate.hold();
+    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
     let mut heads: Vec<_> = (0..40).map(|i| guest.driver_head(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
     heads.push(guest.driver_head(VIRTIO_BLK_T_FLUSH, 0, &[]));
+    guest.gate.release();
     let completed: Vec<u16> = heads.iter().map(|_| guest.driver.used(0).0).collect();
-    // The kernel completes requests in any order, so a burst of writes may still be in flight with the flush.
-    let flush = completed.iter().rev().take(5).find(|head| heads.last() == Some(*head));
-    assert!(flush.is_some(), "the flush is submitted in ring order: {completed:?}");
+    assert_eq!(completed, heads);
     let metrics = guest.handle.metrics();
     assert!(metrics.throttled.get() > 0 && metrics.throttled_us.get() > 0, "{metrics:?}");
     assert_eq!((metrics.writes.get(), metrics.flushes.get(), metrics.parked.get()), (40, 1, 0));
@@ -334,41 +337,41 @@ fn a_throttled_disk_completes_all_requests_in_order() {
 
 #[test]
 fn a_flush_is_not_throttled() {
-    let mut guest = throttled_guest(RateLimit { iops: Some(1), ..RateLimit::default() });
-    assert_eq!(guest.write_disk(0, &[1; 512]), OK);
-    for _ in 0..3 {
-        assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
+    let mut disk = EngineFixture::new(Some(RateLimit { iops: Some(1), ..RateLimit::default() }));
+    let data = [Buffer::Out(disk.driver.buffer(&[1; 512]), 512)];
+    for (kind, data) in [(VIRTIO_BLK_T_OUT, &data[..]), (VIRTIO_BLK_T_FLUSH, &[]), (VIRTIO_BLK_T_FLUSH, &[])] {
+        let request = disk.submit(kind, data);
+        assert_eq!(disk.complete(request), OK);
     }
-    assert_eq!(guest.handle.metrics().throttled.get(), 0);
+    assert_eq!((disk.now, disk.metrics.throttled.get()), (Duration::ZERO, 0));
 }
 
 #[test]
 fn the_byte_limit_applies_without_an_iops_limit() {
     let limit = RateLimit { bytes_per_second: Some(1 << 20), burst_bytes: Some(16 << 10), ..RateLimit::default() };
-    let mut guest = throttled_guest(limit);
-    for sector in 0..4 {
-        assert_eq!(guest.write_disk(sector * 32, &pattern(16 << 10, 1)), OK);
+    let mut disk = EngineFixture::new(Some(limit));
+    let at = disk.driver.buffer(&pattern(16 << 10, 1));
+    for _ in 0..4 {
+        let write = disk.submit(VIRTIO_BLK_T_OUT, &[Buffer::Out(at, 16 << 10)]);
+        assert_eq!(disk.complete(write), OK);
     }
-    let metrics = guest.handle.metrics();
     // Three requests wait for a burst each, which is 1/64 of a second.
-    assert!(metrics.throttled.get() >= 2, "{metrics:?}");
-    assert!(metrics.throttled_us.get() >= 20_000, "{metrics:?}");
+    assert_eq!(disk.now, Duration::from_secs(3) / 64);
+    assert_eq!((disk.metrics.throttled.get(), disk.metrics.throttled_us.get()), (3, 3_000_000 / 64));
 }
 
 #[test]
 fn throttled_requests_are_quiesced_like_others() {
-    let mut guest = throttled_guest(RateLimit { iops: Some(1), ..RateLimit::default() });
-    let at = guest.driver.buffer(&[1; 512]);
-    let request: Vec<_> = (0..2).map(|i| guest.submit_request(VIRTIO_BLK_T_OUT, i, &[Buffer::Out(at, 512)])).collect();
-    guest.driver.used(0);
-    guest.gate.close();
-    guest.handle.cancel_and_drain(guest.deadline()).unwrap();
-    guest.handle.close();
-    assert_eq!(guest.status(request[1]), NO_STATUS);
-    guest.handle.reopen().unwrap();
-    guest.gate.open();
-    guest.driver.used(0);
-    assert_eq!(guest.status(request[1]), OK);
+    let mut disk = EngineFixture::new(Some(RateLimit { iops: Some(1), ..RateLimit::default() }));
+    let at = disk.driver.buffer(&[1; 512]);
+    let writes = [(); 2].map(|()| disk.submit(VIRTIO_BLK_T_OUT, &[Buffer::Out(at, 512)]));
+    assert_eq!(disk.step(), Served::Throttled(Duration::from_secs(1)));
+    disk.expire_lease();
+    disk.now += Duration::from_secs(2);
+    assert_eq!(disk.step(), Served::Stalled);
+    assert_eq!(writes.map(|write| disk.status(write)), [OK, NO_STATUS]);
+    disk.renew_lease();
+    assert_eq!((disk.complete(writes[1]), disk.transfer_sizes()), (OK, vec![512, 512]));
 }
 
 #[test]

@@ -45,6 +45,8 @@ pub mod virtio_scsi;
 pub mod worker;
 
 #[cfg(test)]
+mod engine_fixture;
+#[cfg(test)]
 mod fault_tests;
 #[cfg(test)]
 pub(crate) mod hung_disk_tests;
