@@ -1,92 +1,28 @@
-//! Tests that large requests keep the size of a submission and the bounce buffers bounded. The tests drive the engine
-//! themselves.
+//! Tests that large requests keep the size of a submission, the bursts and the memory use bounded.
 
-use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use virtio_bindings::virtio_blk::{VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
 use vm_memory::bitmap::Bitmap;
 use vm_memory::{GuestAddress, GuestMemoryBackend, GuestMemoryRegion};
+use vmm_control::RateLimit;
 
-use super::config::{Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE};
-use super::engine::Engine;
-use super::tests::{NO_STATUS, OK, config};
-use super::worker::{Medium, Work, Workers};
-use crate::lease::quiesce::DiskGate;
-use crate::sync::locked;
-use crate::virtio::testing::{Buffer, FakeDriver, MEMORY_BYTES, activated, test_data};
+use super::config::MAX_REQUEST_BYTES;
+use super::engine::Served;
+use super::engine_fixture::EngineFixture;
+use super::tests::{NO_STATUS, OK};
+use crate::virtio::testing::{Buffer, MEMORY_BYTES, test_data};
 
 const MIB: u32 = 1 << 20;
-const DISK_BYTES: u64 = 32 << 20;
-
-/// A file that records the size of each transfer.
-struct RecordingFile {
-    file: File,
-    sizes: Arc<Mutex<Vec<u64>>>,
-    /// The first transfer ends as if a drain had canceled it.
-    cancels_first: bool,
-}
-
-impl Medium for RecordingFile {
-    fn name(&self) -> &'static str {
-        "recording"
-    }
-
-    fn carry_out(&self, work: &Work) -> i64 {
-        let mut sizes = locked(&self.sizes);
-        if let Work::Read { buffers, .. } | Work::Write { buffers, .. } = work {
-            sizes.push(buffers.0.iter().map(|buffer| buffer.iov_len as u64).sum());
-        }
-        if self.cancels_first && sizes.len() == 1 { -i64::from(libc::ECANCELED) } else { self.file.carry_out(work) }
-    }
-}
-
-struct Fixture {
-    driver: FakeDriver,
-    engine: Engine,
-    file: File,
-    sizes: Arc<Mutex<Vec<u64>>>,
-}
-
-impl Fixture {
-    fn new(cancels_first: bool) -> Self {
-        let (file, sizes) = (tempfile::tempfile().unwrap(), Arc::default());
-        file.set_len(DISK_BYTES).unwrap();
-        let config = config("unused".as_ref());
-        let mut engine = Engine::new(&config, Geometry::new(&config, DISK_BYTES), DiskGate::new(), Arc::default());
-        let medium = RecordingFile { file: file.try_clone().unwrap(), sizes: Arc::clone(&sizes), cancels_first };
-        engine.open(Box::new(Workers::new(medium).unwrap()), Some(512));
-        let (driver, mut activation) = activated(0, &[QUEUE_SIZE]);
-        engine.activate(activation.take(0, QUEUE_SIZE.into()).unwrap().0, None, false);
-        Self { driver, engine, file, sizes }
-    }
-
-    /// Submits a request for sector 0. Returns the address of its status.
-    fn submit(&mut self, kind: u32, data: &[Buffer]) -> u64 {
-        let header = Buffer::Out(self.driver.buffer(&u128::from(kind).to_le_bytes()), 16);
-        let status_at = self.driver.buffer(&[NO_STATUS]);
-        self.driver.submit(0, &[&[header], data, &[Buffer::In(status_at, 1)]].concat());
-        status_at
-    }
-
-    /// Runs the engine until a request completes, and returns its status.
-    fn complete(&mut self, status_at: u64) -> u8 {
-        self.driver.wait("the request to complete", |driver| {
-            self.engine.serve(Duration::ZERO).unwrap();
-            self.engine.reap(Duration::ZERO).unwrap();
-            driver.bytes(status_at, 1) != [NO_STATUS]
-        });
-        self.driver.bytes(status_at, 1)[0]
-    }
-}
+/// The parts of a request of 17 MiB.
+const PARTS: [u64; 2] = [MAX_REQUEST_BYTES, (17 << 20) - MAX_REQUEST_BYTES];
 
 #[test]
 fn a_request_above_the_submission_limit_is_transferred_in_parts() {
     // Buffers at an odd address need a bounce buffer.
     for misalignment in [0, 1] {
-        let mut disk = Fixture::new(false);
+        let mut disk = EngineFixture::new(None);
         let mut allocate = |len: u32| disk.driver.buffer(&test_data(len as usize + 1)) + misalignment;
         let (source, ignored, first, straddling) =
             (allocate(MIB + 17 * 512), allocate(MIB), allocate(MIB), allocate(MIB));
@@ -116,17 +52,62 @@ fn a_request_above_the_submission_limit_is_transferred_in_parts() {
         let region = disk.driver.memory.find_region(GuestAddress(last)).unwrap();
         assert!(region.bitmap().dirty_at(last as usize + MIB as usize - 1), "migration would miss the last part");
 
-        let parts = [MAX_REQUEST_BYTES, 17 * u64::from(MIB) - MAX_REQUEST_BYTES];
-        assert_eq!(*locked(&disk.sizes), parts.repeat(2));
+        assert_eq!(disk.transfer_sizes(), PARTS.repeat(2));
     }
 }
 
 #[test]
 fn a_canceled_request_does_not_wait_behind_one_that_needs_its_bounce_buffer() {
-    let mut disk = Fixture::new(true);
+    let mut disk = EngineFixture::new(None);
+    disk.cancel_first_transfer();
     let unaligned = disk.driver.buffer(&test_data(MIB as usize + 1)) + 1;
     // The bounce limit admits one of these requests at a time.
     let writes = [9, 8].map(|count| disk.submit(VIRTIO_BLK_T_OUT, &vec![Buffer::Out(unaligned, MIB); count]));
     assert_eq!(writes.map(|write| disk.complete(write)), [OK, OK]);
-    assert_eq!(*locked(&disk.sizes), [9 << 20, 9 << 20, 8 << 20]);
+    assert_eq!(disk.transfer_sizes(), [9 << 20, 9 << 20, 8 << 20]);
+}
+
+#[test]
+fn no_part_is_written_after_the_gate_closes() {
+    let mut disk = EngineFixture::new(None);
+    let source = disk.driver.buffer(&test_data(MIB as usize + 1)) + 1;
+    let write = disk.submit(VIRTIO_BLK_T_OUT, &[Buffer::Out(source, MIB); 17]);
+    disk.step();
+    disk.gate.close();
+    assert_eq!(disk.step(), Served::Stalled);
+    disk.expire_lease();
+    assert_eq!((disk.status(write), disk.transfer_sizes()), (NO_STATUS, vec![PARTS[0]]));
+
+    disk.renew_lease();
+    assert_eq!((disk.complete(write), disk.transfer_sizes()), (OK, PARTS.to_vec()));
+    let mut in_file = vec![0; 17 << 20];
+    disk.file.read_exact_at(&mut in_file, 0).unwrap();
+    assert!(in_file == disk.driver.gather(&[(source, MIB); 17]), "the file differs from the written data");
+}
+
+#[test]
+fn the_rate_limit_applies_to_each_part() {
+    let limit = RateLimit { bytes_per_second: Some(1 << 20), burst_bytes: Some(1 << 20), ..RateLimit::default() };
+    let mut disk = EngineFixture::new(Some(limit));
+    let (large, small) = (disk.driver.buffer(&test_data(MIB as usize)), disk.driver.buffer(&[0; 512]));
+    let read = disk.submit(VIRTIO_BLK_T_IN, &[Buffer::In(large, MIB); 17]);
+    // The second part waits until the bucket has refilled from the 15.875 MiB of the first.
+    assert_eq!((disk.complete(read), disk.now), (OK, Duration::from_millis(15_875)));
+    // The parts are charged 17 MiB in total, of which the burst covers one.
+    let read = disk.submit(VIRTIO_BLK_T_IN, &[Buffer::In(small, 512)]);
+    assert_eq!((disk.complete(read), disk.now.as_millis()), (OK, 16_000));
+}
+
+/// The saved state lists every buffer of the pending requests, and a guest whose state is too large cannot migrate.
+#[test]
+fn long_chains_stay_in_the_ring_while_65536_buffers_are_pending() {
+    let mut disk = EngineFixture::new(None);
+    let source = disk.driver.buffer(&[1; 4]);
+    let mut buffers = [Buffer::Out(source, 1); 1022];
+    buffers[0] = Buffer::Out(source, 3);
+    let writes: Vec<u64> = (0..66).map(|_| disk.submit(VIRTIO_BLK_T_OUT, &buffers)).collect();
+    disk.step();
+    assert_eq!(disk.transfer_sizes().len(), 65536usize.div_ceil(1022), "requests in the first batch");
+    disk.step();
+    assert_eq!(writes.iter().map(|write| disk.status(*write)).collect::<Vec<_>>(), [OK; 66]);
 }

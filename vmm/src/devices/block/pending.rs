@@ -41,7 +41,8 @@ pub(super) struct Pending {
     pub(super) received_at: Option<Duration>,
 }
 
-/// A request's rate limit state. A request is charged once, however often it is submitted.
+/// A request's rate limit state. Each part is charged once, like a request of its size, however often it is
+/// submitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Charge {
     Uncharged,
@@ -111,9 +112,8 @@ impl Pending {
             return Prepared::Ready { bounced: 0 };
         }
         let access = if is_write { Permissions::Read } else { Permissions::Write };
-        let start = self.done / MAX_REQUEST_BYTES * MAX_REQUEST_BYTES;
-        self.part = start..self.request.data.len().min(start + MAX_REQUEST_BYTES);
-        let data = self.part_data();
+        self.part = self.next_part();
+        let (start, data) = (self.part.start, self.part_data());
         let mut list = Vec::with_capacity(data.count());
         if !data.host_buffers(&self.memory, access, self.done - start, &mut list) {
             return Prepared::Unusable;
@@ -139,6 +139,12 @@ impl Pending {
         self.buffers.list = vec![libc::iovec { iov_base: bounce.as_mut_ptr().cast(), iov_len: bounce.len() }];
         self.buffers.bounce = Some(bounce);
         Prepared::Ready { bounced: len }
+    }
+
+    /// The part that contains the next byte to transfer. Empty for a request without data.
+    pub(super) fn next_part(&self) -> Range<u64> {
+        let start = self.done / MAX_REQUEST_BYTES * MAX_REQUEST_BYTES;
+        start..self.request.data.len().min(start + MAX_REQUEST_BYTES)
     }
 
     /// The guest's buffers for the current part.
@@ -200,6 +206,9 @@ impl Pending {
                     // The file is shorter than the disk, so it was truncated.
                     Step::Failed(libc::EIO)
                 } else {
+                    if self.is_part_complete() {
+                        self.charge = Charge::Uncharged;
+                    }
                     Step::Resubmit
                 }
             }

@@ -36,6 +36,10 @@ use crate::virtio::{DeviceQueue, QueueError};
 
 /// The limit on the total size of the bounce buffers for unaligned requests.
 const BOUNCE_BYTES: u64 = MAX_REQUEST_BYTES;
+/// Requests stay in the ring while the pending ones have this many data buffers. The saved state lists them all, and
+/// the disks of a guest must fit in [`MAX_STATE_BYTES`](crate::saved::frame::MAX_STATE_BYTES) together. A driver that
+/// respects `seg_max` never reaches this limit.
+const PENDING_BUFFERS: usize = QUEUE_SIZE as usize * QUEUE_SIZE as usize;
 /// The currently open backend.
 struct Open {
     backend: Box<dyn Backend>,
@@ -67,6 +71,8 @@ pub struct Engine {
     /// There are completions of which the driver has not been notified.
     needs_notification: bool,
     bounce_bytes: u64,
+    /// The data buffers of all requests that have a slot.
+    pending_buffers: usize,
     /// Written through the page cache since the last flush.
     dirty: bool,
     /// A write began after the last flush of a drain did, which happens if the guest resumes before that flush ends.
@@ -113,6 +119,7 @@ impl Engine {
             in_flight: 0,
             needs_notification: false,
             bounce_bytes: 0,
+            pending_buffers: 0,
             dirty: false,
             written_since_flush: false,
             draining: None,
@@ -232,8 +239,9 @@ impl Engine {
             let Some(queue) = self.queue.as_mut() else {
                 return Ok(None);
             };
+            let is_full = self.free.is_empty() || self.pending_buffers >= PENDING_BUFFERS;
             // A policy may have stopped the disk within this loop.
-            if self.free.is_empty() || stopped.is_some() || !self.held.is_empty() {
+            if is_full || stopped.is_some() || !self.held.is_empty() {
                 break;
             }
             queue.disable_doorbell()?;
@@ -268,6 +276,7 @@ impl Engine {
         if request.data.len() > VERSION_2_TRANSFER_BYTES {
             self.has_large_requests.store(true, Ordering::SeqCst);
         }
+        self.pending_buffers += request.data.count();
         let pending = Pending::new(request, queue.memory().clone(), self.write_through);
         self.slots[slot] = Some(Box::new(Pending { received_at: Some(now), ..pending }));
         let waits = self.start(slot, now);
@@ -277,7 +286,7 @@ impl Engine {
         waits
     }
 
-    /// Charges a request to the rate limit, unless it was already charged. Returns the delay if it must wait.
+    /// Charges a request's next part to the rate limit, unless that was already done. Returns the delay if it must wait.
     fn charge_rate_limit(&mut self, slot: usize, now: Duration) -> Option<Served> {
         let limiter = self.limiter.as_mut()?;
         let pending = self.slots[slot].as_mut()?;
@@ -285,7 +294,10 @@ impl Engine {
             // A flush is free: the guest does not choose its size, and the writes that it waits for were charged.
             (Charge::Charged, _) | (_, Operation::Flush) => return None,
             (_, Operation::Discard { .. } | Operation::Zero { .. }) => 0,
-            (_, Operation::Read { .. } | Operation::Write { .. }) => pending.request.data.len(),
+            (_, Operation::Read { .. } | Operation::Write { .. }) => {
+                let part = pending.next_part();
+                part.end - part.start
+            }
         };
         match (limiter.pay(now, bytes), pending.charge) {
             (Ok(()), charge) => {
@@ -467,6 +479,7 @@ impl Engine {
     fn release(&mut self, slot: usize) -> Option<Box<Pending>> {
         self.drop_bounce(slot);
         let pending = self.slots[slot].take()?;
+        self.pending_buffers -= pending.request.data.count();
         self.free.push(slot);
         Some(pending)
     }

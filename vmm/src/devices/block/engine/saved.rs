@@ -41,6 +41,7 @@ impl Engine {
                 break;
             };
             queue.adopt(1);
+            self.pending_buffers += request.data.count();
             self.slots[slot] = Some(Box::new(Pending::new(request, memory.clone(), self.write_through)));
             self.parked.push_back(slot);
         }
