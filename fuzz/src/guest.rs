@@ -41,6 +41,8 @@ const LOW: u8 = 6;
 const ANYWHERE: u8 = 7;
 const LONG: u8 = 8;
 pub const WRITE: u8 = 16;
+/// Only for [`many_buffers`]: a repeat count follows. Three bits, so that most random segments are single.
+const REPEATED: u8 = 0xe0;
 
 const NEXT_FLAG: u16 = 1;
 const WRITE_FLAG: u16 = 2;
@@ -51,9 +53,10 @@ const RINGS: u64 = 0x1000;
 const RING_STRIDE: u64 = 0x2000;
 const AVAIL: u64 = 0x1000;
 const USED: u64 = 0x1400;
-const TABLES: u64 = 0xd000;
 const BUFFERS: u64 = 0x1_0000;
 const MAX_SEGMENTS: usize = 300;
+/// Somewhat more than the longest chain that any device accepts.
+const MAX_REPEATED_SEGMENTS: usize = vmm::devices::block::config::MAX_CHAIN_BUFFERS + 8;
 
 /// A buffer of a chain.
 #[derive(Debug, Clone, Copy)]
@@ -205,20 +208,23 @@ impl Guest {
 
     /// Writes a chain of these buffers, and offers it.
     pub fn chain(&mut self, queue: usize, head: Option<u8>, form: u8, buffers: &[Buffer]) {
+        // Indirect tables use the space between the rings and the buffers.
+        let tables = RINGS + self.rings.len() as u64 * RING_STRIDE;
+        let table_entries = ((BUFFERS - tables) / 16) as usize;
         let ring = &mut self.rings[queue];
         let (base, size) = (ring.base, ring.size);
         let head = head.map_or(ring.next_descriptor, u16::from) % size;
         let indirect = form & INDIRECT != 0;
-        let count = buffers.len().min(if indirect { MAX_SEGMENTS } else { usize::from(size) });
+        let count = buffers.len().min(if indirect { table_entries } else { usize::from(size) });
         let mut table = base;
         if indirect {
             // Tables are allocated sequentially and wrap around, so a new table may overwrite one that the device has
             // not read.
             let bytes = count as u64 * 16;
-            if TABLES + ring.next_table + bytes > BUFFERS {
+            if tables + ring.next_table + bytes > BUFFERS {
                 ring.next_table = 0;
             }
-            table = TABLES + ring.next_table;
+            table = tables + ring.next_table;
             ring.next_table += bytes;
             ring.next_descriptor = (head + 1) % size;
         } else {
@@ -356,11 +362,32 @@ pub fn buffers(fields: &mut Fields) -> Vec<Buffer> {
     let mut buffers = Vec::new();
     while !fields.is_empty() && buffers.len() < MAX_SEGMENTS {
         let kind = fields.u8();
-        let address = address(fields, kind);
-        let len = if kind & LONG != 0 { fields.u32() } else { u32::from(fields.u16() % 0x2000) };
-        buffers.push(Buffer { address, len, write: kind & WRITE != 0 });
+        buffers.push(buffer(fields, kind));
     }
     buffers
+}
+
+/// Like [`buffers`], but a segment can be repeated, so that a short input reaches a disk's limit on the chain length.
+pub fn many_buffers(fields: &mut Fields) -> Vec<Buffer> {
+    let mut buffers = Vec::new();
+    while !fields.is_empty() && buffers.len() < MAX_REPEATED_SEGMENTS {
+        let kind = fields.u8();
+        let buffer = buffer(fields, kind);
+        let count = if kind & REPEATED == REPEATED { usize::from(fields.u16()) % MAX_REPEATED_SEGMENTS } else { 1 };
+        buffers.resize((buffers.len() + count).min(MAX_REPEATED_SEGMENTS), buffer);
+    }
+    buffers
+}
+
+fn buffer(fields: &mut Fields, kind: u8) -> Buffer {
+    let address = address(fields, kind);
+    let len = if kind & LONG != 0 { fields.u32() } else { u32::from(fields.u16() % 0x2000) };
+    Buffer { address, len, write: kind & WRITE != 0 }
+}
+
+/// The bytes from which [`many_buffers`] reads `count` equal buffers.
+pub fn repeated_buffer_bytes(kind: u8, offset: u16, len: u16, count: u16) -> Vec<u8> {
+    [buffer_bytes(kind | REPEATED, offset, len), count.to_le_bytes().to_vec()].concat()
 }
 
 /// The bytes that [`buffers`] reads.

@@ -17,7 +17,7 @@ use vmm::bus::PioDevice;
 use vmm::console_hub::ConsoleHub;
 use vmm::cpu::gate::RunGate;
 use vmm::devices::balloon::state::SavedBalloon;
-use vmm::devices::block::config::{Geometry, MAX_SEGMENTS, QUEUE_SIZE};
+use vmm::devices::block::config::{Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE};
 use vmm::devices::block::engine::Engine;
 use vmm::devices::block::request::Request;
 use vmm::devices::block::state::SavedBlock;
@@ -244,7 +244,7 @@ pub fn take_disk(state: &Value) -> bool {
     let mut engine = Engine::new(&config, geometry.clone(), DiskGate::new(), Arc::new(BlockMetrics::default()));
     // The ring is empty: the pending requests were popped before the save.
     let at = QueuePosition { next_avail: 0, next_used: 0u16.wrapping_sub(requests.len() as u16) };
-    engine.activate(guest.device_queue(0, at, MAX_SEGMENTS as usize + 2), None, false);
+    engine.activate(guest.device_queue(0, at, MAX_CHAIN_BUFFERS), None, false);
     let count = requests.len();
     engine.adopt(requests);
     let standing = engine.standing().expect("no I/O is in flight");

@@ -9,7 +9,7 @@ use fuzz::disk::{SharedScript, Storage, locked, memory_file};
 use fuzz::guest::{self, Buffer, Guest, OWN};
 use fuzz::{Fields, Pieces, joined, keep_samples, qcow2};
 use libfuzzer_sys::fuzz_target;
-use vmm::devices::block::config::{Geometry, MAX_SEGMENTS, QUEUE_SIZE};
+use vmm::devices::block::config::{Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE};
 use vmm::devices::block::engine::Engine;
 use vmm::devices::block::qcow2::exercise::open_bytes;
 use vmm::devices::block::state::SavedBlock;
@@ -151,7 +151,7 @@ impl Disk {
     }
 
     fn activate(&mut self, at: QueuePosition) {
-        let queue = self.guest.device_queue(0, at, MAX_SEGMENTS as usize + 2);
+        let queue = self.guest.device_queue(0, at, MAX_CHAIN_BUFFERS);
         self.engine.activate(queue, None, self.write_through);
         self.needs_reset = false;
     }
@@ -253,7 +253,7 @@ impl Disk {
             near => u64::from(near),
         };
         let (form, header_at, status_at) = (fields.u8(), fields.u16(), fields.u16());
-        let data = guest::buffers(&mut fields);
+        let data = guest::many_buffers(&mut fields);
         self.submit(kind, sector, form, header_at, status_at, &data, &[]);
     }
 
@@ -380,8 +380,8 @@ fn samples() -> Vec<Vec<u8>> {
         joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
     };
     let turn = |tags: &[u8]| tags.iter().map(|tag| (*tag, vec![])).collect::<Vec<_>>();
-    // A write with the maximum number of buffers, the first of which includes the header. Storage fails it, so it stays
-    // pending.
+    // A write that uses every descriptor of the ring, the first of which includes the header. Storage fails it, so it
+    // stays pending.
     let most = || {
         let mut header = [0; HEADER_BYTES as usize + 3];
         header[3] = 1;
@@ -394,8 +394,17 @@ fn samples() -> Vec<Vec<u8>> {
     let pieces =
         [vec![(0, vec![]), (SCRIPT, vec![5])], most(), turn(&[SERVE, SERVE, MIGRATE, OPEN, RETRY, SERVE])].concat();
     let most = joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())));
+    // The longest chain, which is migrated while it is pending, and one that is too long.
+    let indirect_write = |count: u16| {
+        let data = [guest::buffer_bytes(0, 0x1000, 3), guest::repeated_buffer_bytes(0, 0x1000, 1, count - 3)];
+        let mut pieces = vec![(0, vec![]), (SCRIPT, vec![5]), request(1, 0, guest::INDIRECT, &data)];
+        pieces.extend(turn(&[SERVE, SERVE, MIGRATE, OPEN, RETRY, SERVE, SERVE]));
+        joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
+    };
     vec![
         most,
+        indirect_write(MAX_CHAIN_BUFFERS as u16),
+        indirect_write(MAX_CHAIN_BUFFERS as u16 + 1),
         sample(64, &[], &[], turn(&[CLOSE, MIGRATE, OPEN])),
         sample(65, &[], &[], turn(&[RESET])),
         sample(32 | 8, &[], &[1, 2, 3, 4, 5, 6, 7], turn(&[RESET, SERVE])),

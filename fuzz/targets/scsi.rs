@@ -10,7 +10,7 @@ use fuzz::disk::{SharedScript, Storage, locked, memory_file};
 use fuzz::guest::{self, Buffer, Guest, OWN};
 use fuzz::{Fields, Pieces, joined, keep_samples};
 use libfuzzer_sys::fuzz_target;
-use vmm::devices::block::config::{Geometry, MAX_SEGMENTS};
+use vmm::devices::block::config::{Geometry, MAX_CHAIN_BUFFERS};
 use vmm::devices::block::engine::Engine;
 use vmm::devices::block::state::SavedBlock;
 use vmm::devices::block::virtio_scsi::{CONTROL_QUEUE, CONTROL_QUEUE_SIZE, QUEUE_SIZES, REQUEST_QUEUE};
@@ -92,7 +92,7 @@ impl Disk {
     fn begin(&mut self, requests: QueuePosition, control: QueuePosition) {
         let storage = Storage::new(Arc::clone(&self.medium), DISK_BYTES, Arc::clone(&self.script));
         self.engine.open(Box::new(storage), None);
-        let queue = self.guest.device_queue(REQUEST_QUEUE.into(), requests, MAX_SEGMENTS as usize + 2);
+        let queue = self.guest.device_queue(REQUEST_QUEUE.into(), requests, MAX_CHAIN_BUFFERS);
         let control = self.guest.device_queue(CONTROL_QUEUE.into(), control, CONTROL_QUEUE_SIZE.into());
         self.engine.activate(queue, Some(control), false);
     }
@@ -107,7 +107,7 @@ impl Disk {
                 let (form, command) = (fields.u8(), fields.bytes(16));
                 self.guest.poke(HEADER.address, &[&UNIT[..], &[0; 11], command].concat());
                 let (back, out): (Vec<Buffer>, Vec<Buffer>) =
-                    guest::buffers(&mut fields).into_iter().partition(|buffer| buffer.write);
+                    guest::many_buffers(&mut fields).into_iter().partition(|buffer| buffer.write);
                 let chain = [&[HEADER][..], &out, &[RESPONSE], &back].concat();
                 self.guest.chain(REQUEST_QUEUE.into(), None, form, &chain);
             }
@@ -212,7 +212,18 @@ fn samples() -> Vec<Vec<u8>> {
         pieces.extend([(last, Vec::new()), serve(), (RETRY, Vec::new()), serve(), serve()]);
         joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
     };
+    // The longest chain, which is migrated while it is pending, and one that is too long.
+    let indirect_write = |count: u16| {
+        let data = [guest::buffer_bytes(0, 0x1000, 3), guest::repeated_buffer_bytes(0, 0x1000, 1, count - 3)];
+        let (tag, mut write) = command(&[0x2a, 0, 0, 0, 0, 3, 0, 0, 2, 0], &data);
+        write[0] = guest::INDIRECT;
+        let mut pieces = vec![(8, Vec::new()), (SCRIPT, vec![5]), (tag, write)];
+        pieces.extend([serve(), serve(), (MIGRATE, Vec::new()), serve(), serve()]);
+        joined(pieces.iter().map(|(tag, body)| (*tag, body.as_slice())))
+    };
     vec![
+        indirect_write(MAX_CHAIN_BUFFERS as u16),
+        indirect_write(MAX_CHAIN_BUFFERS as u16 + 1),
         sample(0, &[], MIGRATE),
         sample(16 | 8, &[5, 5, 1, 2], MIGRATE),
         sample(1, &[], RESET),

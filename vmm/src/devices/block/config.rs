@@ -19,7 +19,7 @@ pub const QUEUE_SIZE: u16 = 256;
 /// The data segments per request advertised to drivers; header and status use the other two descriptors of the ring.
 pub const MAX_SEGMENTS: u32 = QUEUE_SIZE as u32 - 2;
 /// The most buffers accepted in one chain, as in QEMU. Windows' vioscsi ignores [`MAX_SEGMENTS`] and sends up to 515.
-pub(super) const MAX_CHAIN_BUFFERS: usize = 1024;
+pub const MAX_CHAIN_BUFFERS: usize = 1024;
 /// The value of `size_max`, which applies only to a restored guest that has negotiated SIZE_MAX.
 pub const MAX_SEGMENT_BYTES: u32 = 64 << 10;
 /// The most bytes in one submission to the storage, and the maximum transfer length of a SCSI disk. A larger virtio-blk
