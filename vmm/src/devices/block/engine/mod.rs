@@ -286,7 +286,7 @@ impl Engine {
         waits
     }
 
-    /// Charges a request's next part to the rate limit, unless that was already done. Returns the delay if it must wait.
+    /// Charges a request's next part to the rate limit, once. Returns the delay if it must wait.
     fn charge_rate_limit(&mut self, slot: usize, now: Duration) -> Option<Served> {
         let limiter = self.limiter.as_mut()?;
         let pending = self.slots[slot].as_mut()?;
