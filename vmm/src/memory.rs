@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn guest_and_host_addresses_are_congruent_modulo_2_mib() {
         let mut mapped = Vec::new();
-        for mib in [17, 33, 64, 2047, 2049, 2048 + 33, 5 << 10] {
+        for mib in [17, 33, 64, 2047, 2048 + 3, 2048 + 33, 5 << 10] {
             let memory = allocate(&Layout::new(mib << 20, mib << 20), None).unwrap();
             assert_eq!(memory.iter().map(|region| region.len()).sum::<u64>(), mib << 20);
             for region in memory.iter() {

@@ -24,7 +24,8 @@ pub(super) fn map(base: GuestAddress, size: usize) -> Result<GuestRegion, FromRa
         let region = GuestRegion::from_range(base, size, None)?;
         let start = region.as_ptr() as usize;
         let excess = start.wrapping_sub(base.0 as usize) % HUGE_PAGE_BYTES;
-        if excess == 0 {
+        // A smaller region holds no huge page, and its gap may be too small for any spacer to move it.
+        if excess == 0 || size < HUGE_PAGE_BYTES {
             return Ok(region);
         }
         if spacers.len() == MAX_ATTEMPTS {
