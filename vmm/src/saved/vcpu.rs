@@ -364,8 +364,9 @@ mod tests {
     fn one(kvm: &Kvm) -> TestVcpu {
         let memory = allocate(&Layout::new(16 << 20, 16 << 20), None).unwrap();
         let vm = KvmVm::new(kvm, &memory).unwrap();
-        let vcpu = vm.create_vcpu(0).unwrap();
+        // The first vCPU locks the AMX permission, so request it first, as the VMM does.
         let supported = cpuid::supported(kvm).unwrap();
+        let vcpu = vm.create_vcpu(0).unwrap();
         let given = cpuid::for_vcpu(&supported, CpuConfig::of(CpuModel::Host, 1), 0).to_kvm().unwrap();
         vcpu.set_cpuid2(&given).unwrap();
         msr::set_capabilities(&vcpu, &supported).unwrap();
@@ -427,6 +428,30 @@ mod tests {
         let again = new.save();
         assert!(again.msrs[&MSR_TSC] >= saved.msrs[&MSR_TSC], "the TSC never goes back");
         assert_eq!(without_tsc(again), without_tsc(saved));
+    }
+
+    /// A host with AMX saves every guest through `KVM_GET_XSAVE2`. KVM ignores the excess of a buffer, so any CPU can
+    /// run that path.
+    #[test]
+    fn xsave_state_larger_than_a_page_round_trips_with_kvm() {
+        let (old, new) = two();
+        let bytes = old.capabilities.xsave_bytes;
+        let mut state = read_xsave(&old.vcpu, bytes).unwrap();
+        // XMM0, and the SSE bit of XSTATE_BV.
+        state[160..176].fill(0x5a);
+        state[512] |= 0b10;
+        write_xsave(&old.vcpu, &state).unwrap();
+        let expected = read_xsave(&old.vcpu, bytes).unwrap();
+        let padded = [&expected[..], &[0; 8192]].concat();
+
+        write_xsave(&new.vcpu, &padded).unwrap();
+        let restored = read_xsave(&new.vcpu, bytes).unwrap();
+        assert_eq!(restored[160..176], [0x5a; 16]);
+        assert_eq!(restored, expected);
+        // Linux has this ioctl since 5.17.
+        if open().unwrap().check_extension(Cap::Xsave2) {
+            assert_eq!(read_xsave(&old.vcpu, padded.len()).unwrap(), padded);
+        }
     }
 
     #[test]
