@@ -1,8 +1,11 @@
-//! Tests images whose L2 entries lead to their own metadata. No request may overwrite that metadata.
+//! Tests the overlap checks: no request may overwrite metadata, but guest data may reuse a cluster that held some.
+
+use vmm_control::DiskFormat;
 
 use super::Image;
 use super::exercise::open_bytes;
 use super::hostile_tests::image;
+use super::interop_tests::{Images, noise};
 use super::tables::ReadAt;
 
 const CLUSTER: usize = 512;
@@ -88,4 +91,27 @@ fn the_cluster_of_a_replaced_table_can_hold_data() {
     image.write(512, &[7; 512]).unwrap();
     image.flush().unwrap();
     assert_eq!(content(&image)[4 * CLUSTER..][..CLUSTER], [7; CLUSTER]);
+}
+
+/// With these options the first refcount table, in cluster 1, covers 2 MiB of the file.
+#[test]
+fn the_cluster_of_a_moved_refcount_table_can_hold_data() {
+    const FILLED: usize = 1792 << 10;
+    let images = Images::new();
+    let mut model = noise(FILLED as u64, 1);
+    model.resize(FILLED + (320 << 10), 0);
+    images.raw("base.raw", &model);
+    let options = "cluster_size=512,refcount_bits=64";
+    images.qemu_img(&["convert", "-f", "raw", "-O", "qcow2", "-o", options, "base.raw", "disk.qcow2"]);
+    let image = images.open(&[("disk.qcow2", DiskFormat::Qcow2)]).unwrap();
+    assert_eq!(content(&image)[48..56], (CLUSTER as u64).to_be_bytes(), "the offset of the refcount table");
+
+    for offset in (FILLED..model.len()).step_by(4096) {
+        image.write(offset as u64, &[7; 4096]).unwrap();
+    }
+    model[FILLED..].fill(7);
+    image.flush().unwrap();
+    assert_eq!(content(&image)[CLUSTER..][..CLUSTER], [7; CLUSTER]);
+    drop(image);
+    images.assert_consistent("disk.qcow2", &model);
 }
