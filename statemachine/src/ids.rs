@@ -183,6 +183,12 @@ pub(crate) fn storage_id(site: SiteId, seq: Seq, generation: u32, number: u32) -
     derived(b"quorate storage id\0", site, seq, &[generation.to_be_bytes(), number.to_be_bytes()].concat())
 }
 
+/// Replaces the ID of an imported VM as the source of its default UUID and MAC addresses, if those are in use. It does not
+/// depend on the batch, so that the dry run of an import reports the final values.
+pub(crate) fn substitute_vm_id(site: SiteId, vm: VmId) -> VmId {
+    VmId(derived(b"quorate substitute vm id\0", site, Seq::ZERO, vm.0.as_bytes()))
+}
+
 fn derived(purpose: &[u8], site: SiteId, seq: Seq, more: &[u8]) -> Uuid {
     let hash = blake3::hash(&[purpose, site.0.as_bytes(), &seq.0.to_be_bytes(), more].concat());
     let mut bytes = [0; 16];

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use uuid::Uuid;
+
 use super::context::{migration_in_progress, running, wrong_state};
 use super::storage::attach;
 use super::{Context, Decided, affinity, devices, form, migration, suspension};
@@ -15,7 +17,7 @@ use crate::ids::{self, ClusterId, Epoch, HostId, VmId};
 use crate::rejection::{Noun, Rejection};
 use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Liveness, Nic, ReleaseClass,
-    RunStrategy, StopMode, Vm, VmSpec, Volume,
+    RunStrategy, State, StopMode, Vm, VmSpec, Volume,
 };
 use crate::storage::{Step, Then, disks_of};
 
@@ -169,18 +171,20 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
 /// confuse two machines with one UUID. Serial numbers may repeat, as under oVirt's serial number policies.
 pub(super) fn check_smbios_uuid(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     let (state, uuid) = (context.state, spec.smbios.uuid_of(vm));
-    // Only a change is checked: a VM cannot choose its ID, which is its UUID at first.
+    // Only a change is checked: a new VM cannot choose its ID, which is its UUID at first. A domain import replaces a
+    // default UUID that is in use.
     if uuid == state.vms.get(&vm).map_or(vm.0, |known| known.spec.smbios.uuid_of(vm)) {
         return Ok(());
     }
-    for (id, other) in state.vms.iter().filter(|(id, _)| **id != vm) {
-        // A running or suspended guest keeps its old UUID until it stops.
-        if state.specs_of(id, other).any(|spec| spec.smbios.uuid_of(*id) == uuid) {
-            let why = format!("{uuid} is in use by VM {}; specify another UUID, or change that VM first", other.name);
-            return Err(form::invalid("SMBIOS uuid", why));
-        }
-    }
-    Ok(())
+    let Some(other) = other_vm_with_uuid(state, vm, uuid) else { return Ok(()) };
+    let why = format!("{uuid} is in use by VM {}; specify another UUID, or change that VM first", other.name);
+    Err(form::invalid("SMBIOS uuid", why))
+}
+
+/// A VM other than `vm` that has this SMBIOS UUID. A running or suspended guest keeps its old UUID until it stops.
+pub(super) fn other_vm_with_uuid(state: &State, vm: VmId, uuid: Uuid) -> Option<&Vm> {
+    let has_uuid = |id: &VmId, other: &Vm| state.specs_of(id, other).any(|spec| spec.smbios.uuid_of(*id) == uuid);
+    state.vms.iter().find(|(id, other)| **id != vm && has_uuid(id, other)).map(|(_, other)| other)
 }
 
 /// Whether `desired` changes the desired state. A shutdown request does not override a power-off.

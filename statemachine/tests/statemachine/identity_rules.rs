@@ -167,6 +167,27 @@ fn a_vm_on_an_imported_domain_loses_a_uuid_that_is_in_use() {
     assert_eq!(["twin", "other"].map(|name| spec_of(&cluster, name).smbios.uuid), [None, Some(unused)]);
 }
 
+/// `copy` came from an OVA file of the VM, so it has the UUID and the MAC address that the VM's ID gives by default.
+#[test]
+fn a_vm_on_an_imported_domain_gets_new_identifiers_if_its_defaults_are_in_use() {
+    let (id, nic) = (VmId(UUID), Nic::new("lan", "br0"));
+    let mac = nic.mac_of(id);
+    for (uuid, nics) in [(None, vec![]), (Some(UUID), vec![]), (None, vec![nic.clone()])] {
+        let mut cluster = Cluster::of(1);
+        let copied_nics = vec![Nic { mac: Some(mac), ..nic.clone() }];
+        cluster.root(define("copy", VmSpec { smbios: with_uuid(UUID), nics: copied_nics, ..bios(&[]) })).unwrap();
+        let (domain, place) = (DomainId(Uuid::from_u128(1)), DomainPlace::Shared { path: "/srv/nas".to_owned() });
+        let add = StorageCommand::DomainAdd { domain, name: "nas".to_owned(), place, secret: None, generation: 1 };
+        cluster.root(add.into()).unwrap();
+        let spec = VmSpec { smbios: Smbios { uuid, ..Smbios::default() }, nics, ..Cluster::spec(1, 64) };
+        let items = vec![Described::Vm { id, name: "original".to_owned(), spec: spec.into() }];
+        cluster.root(StorageCommand::DomainStock { domain, items }.into()).unwrap();
+        let imported = spec_of(&cluster, "original");
+        assert_ne!(imported.smbios.uuid_of(id), UUID);
+        assert!(imported.nics.iter().all(|nic| nic.mac_of(id) != mac));
+    }
+}
+
 /// Turns `web` into an imported BIOS VM that boots a shareable disk first.
 fn imported_site() -> (Site, VmId, Smbios) {
     let mut site = Site::new();

@@ -9,10 +9,11 @@ use super::draft::{Draft, free_name, state_error};
 use super::job::Order;
 use super::{RuleResult, attach, generation, stock_snapshots};
 use crate::decide::form;
+use crate::decide::vm::{check_can_define, check_macs, other_vm_with_uuid};
 use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
-use crate::ids::VmId;
+use crate::ids::{self, VmId};
 use crate::rejection::Noun;
-use crate::state::{RunStrategy, VmSpec};
+use crate::state::{Nic, RunStrategy, VmSpec};
 use crate::storage::{
     Described, DiskOwner, Domain, DomainId, DomainPhase, JobKind, Snapshot, StoredDisk, Template, Then, disks_of,
     extents,
@@ -88,7 +89,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
             let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
             let cluster = draft.context().cluster_or_default(None)?;
-            crate::decide::vm::check_can_define(&draft.context(), vm, &spec)?;
+            check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
             generation::renew(draft, vm);
         }
@@ -105,16 +106,22 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
 }
 
 /// A MAC address or an SMBIOS UUID that is in use is replaced by the default, so that one VM does not block the import of
-/// its domain.
+/// its domain. If the default is in use too, as after the import of an OVA file of the same VM, a new value is derived.
 fn without_used_identifiers(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpec {
+    let substitute = ids::substitute_vm_id(draft.state.history_id(), vm);
     let mut accepted = VmSpec { nics: Vec::new(), ..spec.clone() };
-    if crate::decide::vm::check_smbios_uuid(&draft.context(), vm, spec).is_err() {
-        accepted.smbios.uuid = None;
+    for replacement in [None, Some(substitute.0)] {
+        if other_vm_with_uuid(&draft.state, vm, accepted.smbios.uuid_of(vm)).is_some() {
+            accepted.smbios.uuid = replacement;
+        }
     }
     for (index, nic) in spec.nics.iter().enumerate() {
         accepted.nics.push(nic.clone());
-        if index < VmSpec::MAX_NICS && crate::decide::vm::check_macs(&draft.context(), vm, &accepted).is_err() {
-            accepted.nics[index].mac = None;
+        for replacement in [None, Some(Nic::new(&nic.id, &nic.bridge).mac_of(substitute))] {
+            if index >= VmSpec::MAX_NICS || check_macs(&draft.context(), vm, &accepted).is_ok() {
+                break;
+            }
+            accepted.nics[index].mac = replacement;
         }
     }
     accepted
