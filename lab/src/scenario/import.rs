@@ -93,7 +93,9 @@ async fn import(stage: &Stage, old: &Path, vm: &str, (file, text): (&str, &str),
     stage.log_step(&format!("{file}: import, convert the disk if needed, and boot"));
     std::fs::write(old.join(file), text).context("write a definition")?;
     stage.push(HOST, &old.join(file), &format!("/tmp/{file}")).await?;
-    let bridges = "--bridge virbr0=br0 --bridge vmbr0=br0";
+    // A mapping that the file does not need is rejected.
+    let networks = ["virbr0", "vmbr0"].into_iter().filter(|network| text.contains(network));
+    let bridges = networks.map(|network| format!("--bridge {network}=br0")).collect::<Vec<_>>().join(" ");
     let output = stage.sh(HOST, &format!("cd /tmp && quorate import {file} {bridges} 2>&1")).await?;
     output.lines().for_each(|line| println!("  {line}"));
     for line in output.lines().filter(|line| line.trim_start().starts_with("qemu-img ")) {

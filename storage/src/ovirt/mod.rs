@@ -1,6 +1,6 @@
 //! Imports data domains of oVirt 4 and Oracle Linux Virtualization Manager in place, without copying data.
 //!
-//! [`layout`] finds the volumes in files or in a volume group, [`ovf`] parses the engine's VM definitions, [`describe`]
+//! [`layout`] finds the volumes in files or in a volume group, [`ovf`] converts the engine's VM definitions, [`describe`]
 //! converts both to a Quorate description, and [`take_over`] is the only module that writes.
 
 mod describe;
@@ -19,7 +19,7 @@ use crate::medium::Medium;
 pub(crate) fn scan(medium: &Medium, state: &State) -> Result<Found> {
     let mut domain = Domain::read(medium)?;
     let changes_headers = domain.rename_copies(state);
-    let (description, mut notes) = describe::describe(&domain);
+    let (description, mut notes) = describe::describe(&domain, state.feature_level());
     notes.extend(changes_headers.then(|| {
         "a template on this domain is also on an imported one; the import changes the headers of its thin clones, so \
          oVirt cannot open them afterwards, even if no guest has run"

@@ -1,14 +1,18 @@
-//! Parses the VM and template definitions in an OVF_STORE. They use the engine's own variant of OVF, with IDs,
-//! snapshots and layers that no export has.
+//! Converts the VM and template definitions in an OVF_STORE, which `vmdef` reads. Their disks, layers and snapshots stay
+//! on the domain, so this module maps them to IDs instead of copying them.
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use roxmltree::{Document, Node};
 use statemachine::names;
-use statemachine::state::{Cpu, Disk, DiskBus, MachineType, MemoryPages, Nic, OsKind, Topology, VmSpec};
+use statemachine::state::{Smbios, VmSpec};
 use statemachine::storage::{DiskId, SnapshotId, VolumeId};
 use uuid::Uuid;
+use vmdef::{Converted, Options, OvirtSnapshot, OvirtStorage, Selection, SourceVm};
+
+/// The feature level of SMBIOS settings, disk serials and the boot order.
+const IDENTITY_LEVEL: u32 = 12;
+/// The bytes of a disk's serial number that virtio-blk shows.
+const VIRTIO_SERIAL_BYTES: usize = 20;
 
 pub(super) struct Machine {
     pub(super) id: Uuid,
@@ -32,182 +36,95 @@ pub(super) struct OvfSnapshot {
     pub(super) volumes: BTreeMap<DiskId, VolumeId>,
 }
 
-fn all<'a, 'i>(node: Node<'a, 'i>, name: &'static str) -> impl Iterator<Item = Node<'a, 'i>> {
-    node.descendants().filter(move |it| it.tag_name().name() == name)
-}
-
-/// The text of the child element `name`, or else the attribute's value, in any namespace.
-fn value<'a>(node: Node<'a, '_>, name: &str) -> &'a str {
-    let child = node.children().find(|it| it.tag_name().name() == name).and_then(|it| it.text());
-    child.or_else(|| node.attributes().find(|it| it.name() == name).map(|it| it.value())).unwrap_or_default().trim()
-}
-
 /// The disk with a VM's UEFI variables.
 pub(super) fn variables_of(vm: Uuid) -> DiskId {
     DiskId(super::derived(vm, b"variables"))
 }
 
-fn layer(disk: Node<'_, '_>) -> Option<(DiskId, VolumeId)> {
-    let (disk, volume) = value(disk, "fileRef").split_once('/')?;
+/// Parses the file name of a layer, `DISK/VOLUME`.
+fn layer(file: &str) -> Option<(DiskId, VolumeId)> {
+    let (disk, volume) = file.split_once('/')?;
     Some((disk.parse().ok()?, volume.parse().ok()?))
 }
 
-pub(super) fn read(id: Uuid, text: &str) -> Result<Machine, String> {
-    let document = Document::parse(text).map_err(|error| error.to_string())?;
-    let (root, mut notes) = (document.root_element(), Vec::new());
-    let content = all(root, "Content").next().ok_or("it has no <Content>")?;
-    let now = spec(id, root, &mut notes)?;
-    let mut snapshots = Vec::new();
-    let of_type = |kind: &'static str| all(root, "Snapshot").filter(move |it| value(*it, "Type") == kind);
-    let layers_of = |snapshot: Node<'_, '_>| -> BTreeMap<DiskId, VolumeId> {
-        let layers = all(root, "Disk").filter(|disk| value(*disk, "vm_snapshot_id") == value(snapshot, "id"));
-        layers.filter_map(layer).collect()
+fn parse(text: &str) -> Result<SourceVm, String> {
+    vmdef::read(text, "", &Selection::default()).map_err(|error| error.to_string())
+}
+
+/// `feature_level` is that of the importing site.
+pub(super) fn read(id: Uuid, text: &str, feature_level: u32) -> Result<Machine, String> {
+    let mut source = parse(text)?;
+    let OvirtStorage { template_version: version, layers, snapshots: listed } = std::mem::take(&mut source.ovirt);
+    let name = source.name.clone();
+    let (now, mut notes) = spec(id, source, feature_level)?;
+    let volumes_of = |snapshot: &OvirtSnapshot| -> BTreeMap<DiskId, VolumeId> {
+        layers.iter().filter(|it| it.snapshot_id == snapshot.id).filter_map(|it| layer(&it.file)).collect()
     };
-    for snapshot in of_type("REGULAR") {
-        let volumes = layers_of(snapshot);
-        let encoded: String = value(snapshot, "VmConfiguration").split_whitespace().collect();
-        let then = base64::engine::general_purpose::STANDARD
-            .decode(encoded)
-            .ok()
-            .and_then(|bytes| String::from_utf8(bytes).ok());
-        let then = then.and_then(|text| spec(id, Document::parse(&text).ok()?.root_element(), &mut Vec::new()).ok());
-        let created = jiff::civil::DateTime::strptime("%Y/%m/%d %H:%M:%S", value(snapshot, "CreationDate"));
-        let at_ms = created
-            .and_then(|created| jiff::tz::Offset::UTC.to_timestamp(created))
-            .map_or(0, |at| at.as_millisecond().max(0) as u64);
-        let text = value(snapshot, "Description").to_owned();
-        if !value(snapshot, "Memory").is_empty() {
+    let mut snapshots = Vec::new();
+    for snapshot in listed.iter().filter(|snapshot| !snapshot.is_active) {
+        let text = snapshot.description.clone();
+        let then = snapshot.definition.as_deref().and_then(|ovf| spec(id, parse(ovf).ok()?, feature_level).ok());
+        if then.is_none() {
+            notes.push(format!("snapshot {text:?} has no readable definition, so it gets the current one"));
+        }
+        if !snapshot.memory.is_empty() {
             notes.push(format!("snapshot {text:?} is imported without its memory, which is in QEMU's format"));
         }
-        let id = value(snapshot, "id").parse().map_err(|_| "a snapshot has no id")?;
-        snapshots.push(OvfSnapshot { id, text, at_ms, spec: then.unwrap_or_else(|| now.clone()), volumes });
+        let at_ms = jiff::civil::DateTime::strptime("%Y/%m/%d %H:%M:%S", &snapshot.created)
+            .and_then(|created| jiff::tz::Offset::UTC.to_timestamp(created))
+            .map_or(0, |at| at.as_millisecond().max(0) as u64);
+        let id = snapshot.id.parse().map_err(|_| "a snapshot has no id")?;
+        let spec = then.map_or_else(|| now.clone(), |(spec, _)| spec);
+        snapshots.push(OvfSnapshot { id, text, at_ms, spec, volumes: volumes_of(snapshot) });
     }
-    let version = (!value(content, "TemplateType").is_empty())
-        .then(|| value(content, "TemplateVersionNumber").parse().unwrap_or(1));
-    let active = of_type("ACTIVE").flat_map(layers_of).collect();
-    let wiped = all(root, "Disk").filter(|disk| value(*disk, "wipe-after-delete") == "true");
-    let wiped = wiped.filter_map(layer).map(|(disk, _)| disk).collect();
-    notes.extend(unsupported_settings(content));
-    Ok(Machine { id, name: value(content, "Name").to_owned(), version, spec: now, snapshots, active, wiped, notes })
+    let active = listed.iter().filter(|snapshot| snapshot.is_active).flat_map(volumes_of).collect();
+    let wiped = layers.iter().filter(|it| it.wipe_after_delete).filter_map(|it| Some(layer(&it.file)?.0)).collect();
+    Ok(Machine { id, name, version, spec: now, snapshots, active, wiped, notes })
 }
 
-fn unsupported_settings(content: Node<'_, '_>) -> Vec<String> {
-    let flags = [
-        ("DeleteProtected", "delete protection is not imported: `quorate vm delete` deletes it with its disks"),
-        ("IsStateless", "it was stateless in oVirt, but its writes persist here"),
+/// Returns the definition, and notes about the settings that it lacks.
+fn spec(id: Uuid, mut source: SourceVm, feature_level: u32) -> Result<(VmSpec, Vec<String>), String> {
+    source.disks.retain_mut(|disk| {
+        let stored = layer(&disk.image.location.to_string());
+        match stored {
+            // The ID is the default serial number, so /dev/disk/by-id stays the same at every feature level.
+            Some((id, _)) => disk.id = id.to_string()[..VIRTIO_SERIAL_BYTES].to_owned(),
+            None => {
+                source.notices.push(format!("its disk {:?}, which is not a volume of a storage domain", disk.alias))
+            }
+        }
+        stored.is_some()
+    });
+    for (number, nic) in (1..).zip(&mut source.nics) {
+        let is_valid = names::device(&nic.alias).is_ok() && nic.alias.len() <= 15;
+        nic.id = if is_valid { nic.alias.clone() } else { format!("card{number}") };
+    }
+    // The VM keeps its ID, which is the default UUID.
+    source.smbios.uuid.take_if(|uuid| *uuid == id);
+    let options = Options { name: source.name.clone(), ..Options::default() };
+    let Converted { mut spec, images, mut notices, .. } =
+        source.convert(&options).map_err(|error| error.to_string())?;
+    for (disk, chain) in spec.disks.iter_mut().zip(images) {
+        let stored = chain.first().and_then(|image| layer(&image.location.to_string()));
+        disk.path = stored.map(|(id, _)| id.path()).unwrap_or_default();
+    }
+    spec.uefi_variables = spec.machine.has_variables().then(|| variables_of(id).path());
+    if feature_level < IDENTITY_LEVEL {
+        notices.extend(remove_identity(&mut spec));
+    }
+    Ok((spec, notices.into_iter().map(|notice| format!("not imported: {notice}")).collect()))
+}
+
+/// Removes the settings that a site below [`IDENTITY_LEVEL`] would reject, and returns a notice if there were any.
+fn remove_identity(spec: &mut VmSpec) -> Option<String> {
+    let serials = spec.disks.iter_mut().filter_map(|disk| disk.serial.take()).count();
+    let removed = [
+        (std::mem::take(&mut spec.smbios) != Smbios::default(), "its SMBIOS settings"),
+        (!std::mem::take(&mut spec.boot_order).is_empty(), "its boot order"),
+        (serials > 0, "the serial numbers of its disks beyond 20 characters"),
     ];
-    let mut notes: Vec<_> =
-        flags.iter().filter(|(name, _)| value(content, name) == "true").map(|(_, note)| (*note).to_owned()).collect();
-    let zone = value(content, "TimeZone");
-    if !["", "Etc/GMT", "Etc/UTC", "UTC", "Greenwich Standard Time"].contains(&zone) {
-        notes.push(format!(
-            "its hardware clock ran in the time zone {zone:?}, and runs in UTC here; set the offset with `quorate vm \
-             set VM --clock-offset +HH:MM`"
-        ));
-    }
-    notes
-}
-
-fn spec(id: Uuid, root: Node<'_, '_>, notes: &mut Vec<String>) -> Result<VmSpec, String> {
-    let content = all(root, "Content").next().ok_or("it has no <Content>")?;
-    let items = |kind: &'static str| all(content, "Item").filter(move |item| value(*item, "ResourceType") == kind);
-    let cpu = items("3").next().ok_or("it has no CPU definition")?;
-    let [sockets, cores, threads] =
-        ["num_of_sockets", "cpu_per_socket", "threads_per_cpu"].map(|name| value(cpu, name).parse().unwrap_or(1));
-    let topology = Some(Topology { sockets, cores, threads })
-        .filter(|it| it.vcpus().is_some_and(|all| (1..=VmSpec::MAX_VCPUS).contains(&all)));
-    if topology.is_none() {
-        notes.push(format!("it gets {} vCPUs, the maximum for a VM", VmSpec::MAX_VCPUS));
-    }
-    let declared: Option<u64> = items("4").next().and_then(|item| value(item, "VirtualQuantity").parse().ok());
-    let declared =
-        declared.filter(|mib| (1..=VmSpec::MAX_MEMORY_MIB).contains(mib)).ok_or("it has no valid memory size")?;
-    let memory_mib = declared.max(VmSpec::MIN_MEMORY_MIB).next_multiple_of(MemoryPages::default().mib());
-    if memory_mib != declared {
-        notes.push(format!("its memory is rounded up from {declared} to {memory_mib} MiB"));
-    }
-    // The values are one less than in the engine's API: i440FX, then Q35 with BIOS, UEFI, Secure Boot.
-    let chipset = value(content, "BiosType");
-    let is_uefi = matches!(chipset, "2" | "3");
-    if is_uefi {
-        notes.push("it gets new UEFI variables and no TPM: its disk needs \\EFI\\BOOT\\BOOTX64.EFI, and BitLocker its recovery key".to_owned());
-    }
-    let system =
-        all(content, "Section").find(|section| value(*section, "type").ends_with("OperatingSystemSection_Type"));
-    let is_windows = system.is_some_and(|section| value(section, "Description").to_lowercase().contains("windows"));
-    let unplugged: Vec<&str> = items("17")
-        .filter(|item| value(*item, "IsPlugged") == "false")
-        .map(|item| value(item, "HostResource"))
-        .collect();
-    let (disks, nics) = (disks(root, &unplugged, notes), nics(items("10"), notes));
-    Ok(VmSpec {
-        machine: if is_uefi { MachineType::QUefi1 } else { MachineType::QBios1 },
-        vcpus: topology.and_then(|it| it.vcpus()).unwrap_or(VmSpec::MAX_VCPUS),
-        cpu: Cpu { topology, ..Cpu::default() },
-        memory_mib,
-        uefi_variables: is_uefi.then(|| variables_of(id).path()),
-        secure_boot: chipset == "3",
-        virtio_transitional: matches!(chipset, "0" | "") && disks.len() + nics.len() <= VmSpec::MAX_TRANSITIONAL,
-        os: if is_windows { OsKind::Windows } else { OsKind::default() },
-        highly_available: value(content, "AutoStartup") == "true",
-        cdroms: vec![String::new()],
-        disks,
-        nics,
-        ..VmSpec::default()
+    let removed: Vec<_> = removed.into_iter().filter_map(|(applies, what)| applies.then_some(what)).collect();
+    (!removed.is_empty()).then(|| {
+        format!("{}, which need feature level {IDENTITY_LEVEL}; run `quorate site upgrade` first", removed.join(", "))
     })
-}
-
-/// The VM's disks, boot disk first. The OVF has one `<Disk>` per layer.
-fn disks(root: Node<'_, '_>, unplugged: &[&str], notes: &mut Vec<String>) -> Vec<Disk> {
-    let is_memory =
-        |id: DiskId| all(root, "Memory").any(|memory| memory.text().is_some_and(|text| text.contains(&id.to_string())));
-    let mut nodes: Vec<_> = all(root, "Disk").collect();
-    nodes.sort_by_key(|node| value(*node, "boot") != "true");
-    let mut disks: Vec<Disk> = Vec::new();
-    for node in nodes {
-        let (alias, interface) = (value(node, "disk-alias"), value(node, "disk-interface"));
-        let Some((id, _)) = layer(node).filter(|_| disks.len() < VmSpec::MAX_DISKS - 1) else {
-            notes.push(format!("disk {alias:?} is not attached: it is a direct LUN, or exceeds the disk limit"));
-            continue;
-        };
-        let text = id.to_string();
-        if disks.iter().any(|disk| disk.path == id.path())
-            || is_memory(id)
-            || unplugged.iter().any(|it| it.starts_with(&text))
-        {
-            continue;
-        }
-        if !interface.starts_with("VirtIO") {
-            notes.push(format!("disk {alias:?} was {interface:?} and is now virtio; the guest needs a virtio driver"));
-        }
-        let bus = if interface == "VirtIO_SCSI" { DiskBus::Scsi } else { DiskBus::Virtio };
-        let [read_only, shareable] = ["read-only", "shareable"].map(|name| value(node, name) == "true");
-        // Keep the serial number that the guest uses in /dev/disk/by-id.
-        disks.push(Disk { bus, read_only, shareable, ..Disk::raw(&text[..20], &id.path()) });
-    }
-    disks
-}
-
-fn nics<'a, 'i: 'a>(items: impl Iterator<Item = Node<'a, 'i>>, notes: &mut Vec<String>) -> Vec<Nic> {
-    let mut nics: Vec<Nic> = Vec::new();
-    for (number, item) in (1..).zip(items) {
-        let (name, network) = (value(item, "Name"), value(item, "Connection"));
-        let is_bridge =
-            (1..=Nic::MAX_BRIDGE_NAME).contains(&network.len()) && names::host(&network.replace('_', "a")).is_ok();
-        if !is_bridge || value(item, "Linked") == "false" || nics.len() == VmSpec::MAX_NICS {
-            let mac = value(item, "MACAddress");
-            notes.push(format!(
-                "NIC {name:?} ({mac:?}) is not imported: its link was down, or its network {network:?} is not a \
-                 valid bridge name"
-            ));
-            continue;
-        }
-        if value(item, "ResourceSubType") != "3" {
-            notes.push(format!("NIC {name:?} is now virtio; the guest needs a virtio driver"));
-        }
-        let is_valid_name = names::device(name).is_ok() && name.len() <= 15 && nics.iter().all(|nic| nic.id != name);
-        let id = if is_valid_name { name.to_owned() } else { format!("card{number}") };
-        nics.push(Nic { id, bridge: network.to_owned(), mac: value(item, "MACAddress").parse().ok(), slot: None });
-    }
-    nics
 }

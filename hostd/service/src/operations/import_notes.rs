@@ -26,6 +26,9 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
                     }));
                     continue;
                 }
+                found.notes.extend(spec.smbios.uuid.filter(|uuid| vm.spec.smbios.uuid != Some(*uuid)).map(|uuid| {
+                    format!("VM {name}: the SMBIOS UUID {uuid} is in use, so it gets {}", vm.spec.smbios.uuid_of(*id))
+                }));
                 for (nic, original) in vm.spec.nics.iter().zip(&spec.nics) {
                     found.notes.extend(original.mac.filter(|mac| nic.mac != Some(*mac)).map(|mac| {
                         format!(

@@ -51,6 +51,7 @@ fn unusual_vms_are_adjusted_and_their_settings_are_imported_or_listed() {
     let report = host.ok("storage import old --shared ~/one");
     let [web, win] = ["web", "win"].map(|vm| host.json(&format!("vm show {vm}"))["item"]["spec"].take());
     assert_eq!(win["memory_mib"], 1026);
+    assert_eq!(web["disks"][0]["serial"], host.json("disk show web_Disk1")["item"]["id"]);
     assert!(web["nics"][0]["mac"].is_string() && win["nics"][0]["mac"] != web["nics"][0]["mac"], "{web} {win}");
     assert_eq!(
         ["디스크-1", "web_Disk1"].map(|disk| host.json(&format!("disk show {disk}"))["item"]["wipe"].take()),

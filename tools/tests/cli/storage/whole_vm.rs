@@ -14,12 +14,14 @@ fn write_variables(dir: &TestDir, host: &Host, disk: &str) -> Vec<u8> {
     fs::read(dir.path("pattern")).unwrap()
 }
 
-/// The definition without the ids of disks.
+/// The definition without the ids of disks, and with the UUID and the serial number that the guest sees.
 fn definition(host: &Host, vm: &str) -> Value {
     let mut shown = host.json(&format!("vm show {vm}"))["item"].take();
     shown["spec"]["disks"].as_array_mut().unwrap().iter_mut().for_each(|disk| drop(disk["path"].take()));
     shown["spec"]["uefi_variables"].take();
-    serde_json::json!([shown["spec"], shown["scheduling"]])
+    let smbios = shown["spec"].as_object_mut().unwrap().remove("smbios");
+    let identity = ["uuid", "serial"].map(|field| smbios.as_ref().map_or(&shown["id"], |smbios| &smbios[field]));
+    serde_json::json!([shown["spec"], shown["scheduling"], identity])
 }
 
 #[test]

@@ -4,9 +4,11 @@ mod devices;
 mod disks;
 mod first_boot;
 mod guest;
+mod import;
 mod parts;
 mod people;
 mod scheduling;
+mod smbios;
 mod snapshots;
 mod storage;
 mod values;
@@ -16,6 +18,7 @@ pub use devices::*;
 pub use disks::*;
 pub use first_boot::*;
 pub use guest::*;
+pub use import::*;
 pub use parts::*;
 pub use people::*;
 pub use scheduling::*;
@@ -138,7 +141,7 @@ pub enum Command {
     /// Manage storage jobs
     #[command(subcommand)]
     Job(JobCommand),
-    /// Import a VM from libvirt, oVirt, Proxmox VE, VMware or VirtualBox
+    /// Import a VM from libvirt, oVirt, Proxmox VE, VMware, VirtualBox or KubeVirt
     #[command(after_help = "Examples:\n  \
          virsh dumpxml web1 >web1.xml && quorate import web1.xml --bridge default=br0\n  \
          quorate import 101.conf --images /srv/vm          /etc/pve/qemu-server/101.conf\n  \
@@ -516,33 +519,6 @@ pub enum HostCommand {
     #[command(after_help = "Example:\n  quorate host delete n2")]
     #[command(name = "delete", alias = "remove")]
     Remove { host: String },
-}
-
-#[derive(Debug, Args)]
-pub struct ImportArgs {
-    /// libvirt domain XML, Proxmox VE VMID.conf, .ovf or .ova
-    pub file: PathBuf,
-    /// Name of the new VM [default: the original name]
-    #[arg(long)]
-    pub name: Option<String>,
-    /// Directory on the hosts that will hold the disks [default: their current location, if hosts can read it]
-    #[arg(long, value_name = "PATH")]
-    pub images: Option<String>,
-    /// Map a source bridge or network to a host bridge; repeatable
-    #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
-    pub bridge: Vec<(String, String)>,
-    /// Boot with BIOS even if the source used UEFI; cloud images support both
-    #[arg(long)]
-    pub bios: bool,
-    /// Upload the disks of an .ova or .ovf to a storage domain
-    #[arg(long, conflicts_with_all = ["images", "show"])]
-    pub upload: bool,
-    /// Storage domain for --upload
-    #[arg(long, value_name = "DOMAIN", requires = "upload")]
-    pub storage: Option<String>,
-    /// Print the definition without creating the VM
-    #[arg(long)]
-    pub show: bool,
 }
 
 #[derive(Debug, Subcommand)]

@@ -36,6 +36,8 @@ fn definition(text: &Text, given: Option<&str>) -> Result<VmCreate, String> {
     let Some(body) = value.as_mapping_mut() else {
         return Err("not a VM definition: expected `name: NAME`, followed by `spec:`".to_owned());
     };
+    // The output of `quorate import --show -o json` is a definition, followed by a report.
+    body.retain(|key, _| !key.as_str().is_some_and(|key| crate::import::REPORT_FIELDS.contains(&key)));
     if let Some(name) = given
         && !body.contains_key("name")
     {
@@ -62,7 +64,7 @@ pub fn first_boot_files(args: &FirstBootArgs) -> Result<FirstBootFiles, Failure>
 fn ssh_key(text: &str) -> Result<String, Failure> {
     let path = Path::new(text);
     if text.trim().contains(char::is_whitespace) && !path.is_file() {
-        return Ok(text.to_owned());
+        return check_key_spaces(text.to_owned());
     }
     let why = |why: String| {
         Failure::Local(format!(
@@ -70,7 +72,18 @@ fn ssh_key(text: &str) -> Result<String, Failure> {
         ))
     };
     let bytes = read(path, FirstBoot::MAX_KEYS * FirstBoot::MAX_KEY_BYTES).map_err(|error| why(error.to_string()))?;
-    textfile::decode(&bytes).and_then(Text::whole).map_err(|error| why(error.to_string()))
+    check_key_spaces(textfile::decode(&bytes).and_then(Text::whole).map_err(|error| why(error.to_string()))?)
+}
+
+/// Rejects look-alike characters in the type and the data of a key, as a mail client or a web page inserts them. The
+/// comment after them may contain any character.
+fn check_key_spaces(keys: String) -> Result<String, Failure> {
+    let starts: Vec<String> =
+        keys.lines().map(|line| line.trim().split(' ').take(2).collect::<Vec<_>>().join(" ")).collect();
+    match textfile::cause(&starts.join("\n")) {
+        Some(cause) => Err(Failure::Local(format!("invalid SSH key: {cause}"))),
+        None => Ok(keys),
+    }
 }
 
 fn user_data(path: &Path) -> Result<String, Failure> {

@@ -79,6 +79,9 @@ fn keys_are_lines_or_files_with_them() {
     let saved = file(format!("\u{feff}{key}\r\n").as_bytes());
     assert_eq!(ssh_key(key).unwrap(), key);
     assert_eq!(ssh_key(saved.path().to_str().unwrap()).unwrap().trim(), key);
+    let error = ssh_key("ssh-ed25519\u{a0}AAAA\u{a0}me").unwrap_err().to_string();
+    assert!(error.contains("non-ASCII space (U+00A0)"), "{error}");
+    assert!(ssh_key("ssh-ed25519 AAAA my\u{a0}“laptop”").is_ok());
     let error = ssh_key("/no/such/id.pub").unwrap_err().to_string();
     assert!(error.contains("ssh-ed25519 AAAA") && error.contains("No such file"), "{error}");
 }

@@ -1,148 +1,163 @@
 //! `quorate import`: creates a VM from another product's definition.
 
-use std::io::Read;
 use std::path::Path;
 
 use hostd_api::storage::DiskCreate;
-use hostd_api::vm::VmCreate;
-use textfile::decode;
+use hostd_api::write::WriteAnswer;
+use serde::Serialize;
 use tools::client::ClientError;
+use vmdef::{Image, Location, Selection};
 
-use super::Context;
-use super::ovf_package::{image, is_ova, verify_envelope};
 use super::provision::{self, NewDisk};
-use crate::args::{ImportArgs, unique_pairs};
+use super::{Context, ovf_package};
+use crate::args::{Format, ImportArgs, unique_pairs};
 use crate::exit::Failure;
-use crate::import::{self, ImportOptions, Imported};
+use crate::import::{self, ImportOptions, Imported, native, quoted, site, text};
 use crate::output;
 
-/// Real definitions are a few kilobytes.
-const MAX_DEFINITION_BYTES: usize = 4 << 20;
 const COPY_DISKS: &str = "shut down the source VM and run these commands on the machine that has its disks; if that is not a host of this \
      site, copy the results to the same paths on the hosts:";
 
-const ONLY_WITH_UPLOAD: &str =
-    "its other settings, UEFI variables and TPM state; --upload without --bios restores them";
+/// A result in JSON or YAML. The names of the other fields are in [`import::REPORT_FIELDS`].
+#[derive(Serialize)]
+struct Report<'a, T> {
+    #[serde(flatten)]
+    result: &'a T,
+    not_imported: &'a [String],
+    copy_commands: &'a [String],
+    next_steps: &'a str,
+}
 
-/// The members of an OVF package to upload.
-struct Files {
-    disks: Vec<String>,
-    variables: Option<String>,
+impl<'a, T> Report<'a, T> {
+    fn new(result: &'a T, imported: &'a Imported) -> Report<'a, T> {
+        let Imported { not_imported, copy_commands, next_steps, .. } = imported;
+        Report { result, not_imported, copy_commands, next_steps }
+    }
+}
+
+fn failure(file: &Path, why: impl std::fmt::Display) -> Failure {
+    Failure::Local(format!("cannot import {}: {why}", file.display()))
 }
 
 pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
-    let path = args.file.display().to_string();
-    let failed = |why: String| Failure::Local(format!("cannot import {path}: {why}"));
-    let bytes = definition(&args.file).map_err(failed)?;
-    let text = decode(&bytes).map_err(|error| failed(error.to_string()))?;
+    let directory = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let options = ImportOptions {
-        name: args.name,
-        images: args.images,
-        bridges: unique_pairs("--bridge", args.bridge).map_err(Failure::Usage)?,
-        by_bios: args.bios,
-        local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
+        name: args.name.clone(),
+        images: args.images.clone(),
+        source_directory: directory.display().to_string(),
+        upload: args.upload,
+        conversion: vmdef::Options {
+            bridges: unique_pairs("--bridge", args.bridge.clone()).map_err(Failure::Usage)?,
+            nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
+            force_bios: args.bios,
+            local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
+            ..vmdef::Options::default()
+        },
     };
-    let (imported, files) = match import::native::read(text.as_str(), &options).map_err(failed)? {
-        Some(own) if args.upload && !args.bios => {
-            verify_envelope(context, &args.file).map_err(failed)?;
-            let spec = &own.definition.spec;
-            if let Some(file) = spec.kernel.iter().chain(&spec.initrd).next() {
-                return Err(failed(format!(
-                    "it boots {file:?}, and a package may not choose files of the hosts; import it with --bios, then \
-                     set the kernel with `quorate vm set`"
-                )));
-            }
-            let disks = spec.disks.iter().flatten().map(|disk| disk.path.clone()).collect();
-            let files = Files { disks, variables: spec.uefi_variables.clone() };
-            (own, files)
-        }
-        own => {
-            let found = import::read(text.as_str(), &path).map_err(failed)?;
-            let files = Files { disks: found.files.clone(), variables: None };
-            let mut imported = found.into_vm(&options).map_err(failed)?;
-            imported.not_taken.extend(own.map(|_| ONLY_WITH_UPLOAD.to_owned()));
-            (imported, files)
-        }
-    };
-    let Imported { definition, mut copy, not_taken, start } = imported;
-    if args.upload && files.disks.is_empty() {
-        return Err(failed(
-            "only an OVF package contains its disks; import without --upload, then run `quorate disk adopt`".to_owned(),
-        ));
+    let mut imported = read(context, &args, &options).map_err(|why| failure(&args.file, why))?;
+    if ovf_package::is_ova(&args.file) && !imported.copy_commands.is_empty() {
+        let (archive, directory) = (quoted(&args.file.display().to_string()), quoted(&options.source_directory));
+        imported.copy_commands.insert(0, format!("tar -xf {archive} -C {directory}"));
     }
-    copy.retain(|_| !args.upload);
-    if is_ova(&args.file) && !copy.is_empty() {
-        let directory = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-        copy.insert(
-            0,
-            format!("tar -xf {} -C {}", import::quoted(&path), import::quoted(&directory.display().to_string())),
-        );
+    let mapping = |network: &String| format!("--bridge {}", quoted(&format!("{network}=BRIDGE")));
+    let mappings: Vec<_> = imported.invalid_bridges.iter().map(mapping).collect();
+    if !mappings.is_empty() {
+        let why = format!("a network name is not a valid bridge name; add {}", mappings.join(" "));
+        match args.show {
+            true => imported.not_imported.push(why),
+            false => return Err(failure(&args.file, why)),
+        }
     }
-    let defined = if args.show {
-        output::print(&serde_norway::to_string(&definition).map_err(|error| failed(error.to_string()))?)
-    } else {
-        define(context, definition, args.upload.then_some((args.file.as_path(), &files, args.storage))).await
+    let result = match args.show {
+        true => show(context, &imported),
+        false => create(context, &args, &mut imported).await,
     };
     // A dry run ends with `Tried`.
-    if matches!(defined, Ok(()) | Err(Failure::Client(ClientError::Tried(_)))) {
-        for (title, lines) in [("not imported:", not_taken), (COPY_DISKS, copy)] {
+    if matches!(result, Ok(()) | Err(Failure::Client(ClientError::Tried(_)))) {
+        for (title, lines) in [("not imported:", &imported.not_imported), (COPY_DISKS, &imported.copy_commands)] {
             if !lines.is_empty() {
                 output::warn(&format!("{title}\n  {}", lines.join("\n  ")));
             }
         }
-        output::warn(&start);
+        output::warn(&imported.next_steps);
     }
-    defined
+    result
 }
 
-/// `upload`: the OVF or OVA file, the names of its disks, and their storage domain.
-async fn define(
-    context: &Context,
-    definition: VmCreate,
-    upload: Option<(&Path, &Files, Option<String>)>,
-) -> Result<(), Failure> {
-    let response = match upload {
-        Some((envelope, files, storage)) => {
-            let body = DiskCreate { storage, ..DiskCreate::default() };
-            let open = |name: &String| {
-                image(context, envelope, name).map(|file| NewDisk { body: body.clone(), file: Some(file) })
-            };
-            let disks = files.disks.iter().map(open).collect::<Result<_, _>>()?;
-            provision::with_disks(context, definition.clone(), disks, files.variables.as_ref().map(open).transpose()?)
-                .await?
+fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<Imported, String> {
+    let bytes = text::in_declared_encoding(ovf_package::definition(&args.file)?);
+    let text = textfile::decode(&bytes).map_err(|error| error.to_string())?;
+    let saved = native::saved_definition(text.as_str())?;
+    let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
+    let selection = Selection { vm: args.vm.clone(), configuration: args.configuration.clone() };
+    let source = vmdef::read(text.as_str(), &stem, &selection).map_err(|why| match textfile::cause(text.as_str()) {
+        // XML parsers accept tabs, and name the other characters themselves.
+        Some(cause) if matches!(why, vmdef::Error::Syntax { format, .. } if format != "XML") => {
+            format!("{why} ({cause})")
         }
-        None => context.client.vm_create(&definition).await?,
-    };
-    output::done(context.format, &response, &format!("VM {} created (seq {})", definition.name, response.seq))
+        _ => why.to_string(),
+    })?;
+    // Without --upload, a VM with direct kernel boot is read like another product's, and its kernel is reported.
+    if let Some(saved) = saved.filter(|saved| !args.bios && (args.upload || saved.spec.kernel.is_none())) {
+        if args.upload {
+            ovf_package::verify_envelope(context, &args.file)?;
+        }
+        return native::restore(saved, options);
+    }
+    // Undecodable bytes are tolerated in comments and descriptions, but not in the values that are imported.
+    let values = format!("{:?}", vmdef::SourceVm { notices: Vec::new(), ..source.clone() });
+    match text.unreadable(&values) {
+        Some(why) => Err(why.to_string()),
+        None => import::from_source(source, options),
+    }
 }
 
-/// The file, or the first .ovf of an .ova.
-fn definition(path: &Path) -> Result<Vec<u8>, String> {
-    let to_message = |error: std::io::Error| error.to_string();
-    let whole = |file: &mut dyn Read| {
-        let mut bytes = Vec::new();
-        file.take(MAX_DEFINITION_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(to_message)?;
-        match bytes.len() > MAX_DEFINITION_BYTES {
-            true => Err(format!(
-                "it has more than {MAX_DEFINITION_BYTES} bytes, too many for a VM's definition; for a disk image, use `quorate vm create \
-                 NAME --image FILE`"
-            )),
-            false => Ok(bytes),
-        }
+fn show(context: &Context, imported: &Imported) -> Result<(), Failure> {
+    if context.format == Format::Json {
+        return output::done(context.format, &Report::new(&imported.definition, imported), "");
+    }
+    let yaml = text::portable_yaml(&imported.definition);
+    output::print(&yaml.map_err(|why| Failure::Local(format!("cannot serialize the definition: {why}")))?)
+}
+
+async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -> Result<(), Failure> {
+    // If the user may not read these, hostd still rejects what the site cannot accept.
+    let member = context.client.status().await.ok().and_then(|status| status.member);
+    if member.is_some_and(|member| member.feature_level < site::IDENTITY_LEVEL) {
+        site::remove_identity(imported);
+    } else if let Ok(vms) = context.client.vms().await {
+        site::remove_used_uuid(imported, &vms.items);
+    }
+    let response = match args.upload {
+        true => upload(context, args, imported).await?,
+        false => context.client.vm_create(&imported.definition).await?,
     };
-    let mut file = std::fs::File::open(path).map_err(to_message)?;
-    if !is_ova(path) {
-        return whole(&mut file);
-    }
-    let mut archive = tar::Archive::new(file);
-    for entry in archive.entries().map_err(to_message)? {
-        let mut entry = entry.map_err(to_message)?;
-        let is_ovf = entry
-            .path()
-            .is_ok_and(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("ovf")));
-        if is_ovf {
-            return whole(&mut entry);
+    let sentence = format!("VM {} created (seq {})", imported.definition.name, response.seq);
+    output::done(context.format, &Report::new(&response, imported), &sentence)
+}
+
+async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Result<WriteAnswer, Failure> {
+    let no_package = || {
+        failure(
+            &args.file,
+            "only an OVF package contains its disks; import without --upload, then run `quorate disk adopt`",
+        )
+    };
+    let body = DiskCreate { storage: args.storage.clone(), ..DiskCreate::default() };
+    let open = |image: &Image| match &image.location {
+        Location::File { name, chunked, .. } => {
+            let file = ovf_package::image(context, &args.file, name, *chunked)?;
+            Ok(NewDisk { body: body.clone(), file: Some(file) })
         }
+        Location::Empty { bytes } => {
+            Ok(NewDisk { body: DiskCreate { bytes: Some(bytes.next_multiple_of(512)), ..body.clone() }, file: None })
+        }
+        _ => Err(no_package()),
+    };
+    if imported.images.is_empty() {
+        return Err(no_package());
     }
-    Err("the archive contains no .ovf file".to_owned())
+    let disks = imported.images.iter().map(open).collect::<Result<_, _>>()?;
+    let variables = imported.uefi_variables.as_ref().map(open).transpose()?;
+    provision::with_disks(context, imported.definition.clone(), disks, variables).await
 }

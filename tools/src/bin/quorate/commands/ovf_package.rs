@@ -7,11 +7,15 @@ use std::path::{Path, PathBuf};
 
 use ring::digest;
 
+use super::image_format::{self, Container};
 use super::upload::ImageFile;
-use super::{Context, job};
+use super::{Context, job, unpack};
 use crate::exit::Failure;
 
 const MANIFEST_MAX_BYTES: u64 = 1 << 20;
+/// Real definitions are a few kilobytes.
+const DEFINITION_MAX_BYTES: usize = 4 << 20;
+const TAR_BLOCK_BYTES: u64 = 512;
 
 /// A file, or a part of the archive.
 struct Member {
@@ -31,33 +35,93 @@ impl Member {
     }
 }
 
+/// The first block of a regular file. A pipe can be read only once, so it is left alone.
+fn first_block(path: &Path) -> Vec<u8> {
+    let mut block = Vec::new();
+    if path.is_file() {
+        // The caller's next read reports any error.
+        let _ = File::open(path).and_then(|file| file.take(TAR_BLOCK_BYTES).read_to_end(&mut block));
+    }
+    block
+}
+
 pub fn is_ova(path: &Path) -> bool {
-    has_extension(path, "ova")
+    has_extension(path, "ova") || first_block(path).get(257..262) == Some(b"ustar")
 }
 
 fn has_extension(path: &Path, wanted: &str) -> bool {
     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted))
 }
 
-/// The disk that the envelope calls `name`, verified against the package's manifest if it has one.
-pub fn image(context: &Context, envelope: &Path, name: &str) -> Result<ImageFile, Failure> {
-    let verified = || {
-        let member = disk(envelope, name)?;
-        let manifest =
-            manifest(envelope).map_err(|why| format!("cannot be verified: the manifest is unreadable: {why}"))?;
-        let checksums: Vec<_> = checksums(&manifest, name).collect();
-        if checksums.is_empty() && !manifest.trim().is_empty() {
-            crate::output::warn(&format!(
-                "{name:?} is not verified: the manifest has no line `SHA256({name})= CHECKSUM`"
-            ));
+/// The tar of macOS adds a `._NAME` file with attributes before each member.
+fn is_attributes(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"))
+}
+
+/// The content of a definition file, or of the first .ovf in an OVA.
+pub fn definition(path: &Path) -> Result<Vec<u8>, String> {
+    if let Ok(Container::Compressed(decompressor)) = image_format::detect(&first_block(path), &[]) {
+        let program = decompressor.program;
+        return Err(format!(
+            "it is compressed with {program}; unpack it with `{program} -dc <FILE >NEW`, and import that"
+        ));
+    }
+    let read = || match is_ova(path) && path.metadata()?.len() > 0 {
+        true => {
+            let member = in_archive(path, |name| has_extension(name, "ovf") && !is_attributes(name))?;
+            let member = member.ok_or_else(|| io::Error::other("the archive contains no .ovf file"))?;
+            textfile::read(member.reader()?, DEFINITION_MAX_BYTES)
         }
-        let is_verified = !checksums.is_empty();
-        checksums.into_iter().try_for_each(|(algorithm, expected)| verify(context, &member, algorithm, expected))?;
-        Ok::<_, String>((member, is_verified))
+        false => textfile::read(File::open(path)?, DEFINITION_MAX_BYTES),
     };
-    let failed = |why| Failure::Local(format!("cannot import {}: its disk {name:?} {why}", envelope.display()));
-    let (Member { path, range }, is_verified) = verified().map_err(failed)?;
-    ImageFile::part(context, &path, range, is_verified)
+    read().map_err(|why| match why.kind() {
+        io::ErrorKind::FileTooLarge => format!(
+            "it has more than {DEFINITION_MAX_BYTES} bytes, too many for a VM's definition; for a disk image, use \
+             `quorate vm create NAME --image FILE`"
+        ),
+        _ => why.to_string(),
+    })
+}
+
+/// The disk that the envelope calls `name`, verified against the package's manifest if it has one. A `chunked` disk is
+/// stored as `NAME.000000000`, `NAME.000000001` and so on.
+pub fn image(context: &Context, envelope: &Path, name: &str, chunked: bool) -> Result<ImageFile, Failure> {
+    let failed = |name: &str, why: String| {
+        Failure::Local(format!("cannot import {}: its disk {name:?} {why}", envelope.display()))
+    };
+    let manifest = manifest(envelope)
+        .map_err(|why| failed(name, format!("cannot be verified: the manifest is unreadable: {why}")))?;
+    let is_listed = |name: &str| checksums(&manifest, name).next().is_some();
+    let check = |member: &Member, name: &str| {
+        let verified = checksums(&manifest, name).try_for_each(|(kind, sum)| verify(context, member, kind, sum));
+        verified.map_err(|why| failed(name, why))
+    };
+    let mut is_verified = is_listed(name);
+    let mut joined = None;
+    let member = if chunked {
+        let unwritable = |why: io::Error| failed(name, format!("cannot be joined: {}", unpack::in_directory(why)));
+        let file = joined.insert(tempfile::NamedTempFile::new_in(unpack::directory()).map_err(unwritable)?);
+        let mut are_chunks_verified = true;
+        for (index, chunk) in (0..u32::MAX).map(|index| (index, format!("{name}.{index:09}"))) {
+            let member = match disk(envelope, &chunk) {
+                Ok(member) => member,
+                Err(why) if index == 0 || is_listed(&chunk) => return Err(failed(&chunk, why)),
+                Err(_) => break,
+            };
+            check(&member, &chunk)?;
+            are_chunks_verified &= is_listed(&chunk);
+            member.reader().and_then(|mut reader| io::copy(&mut reader, file)).map_err(unwritable)?;
+        }
+        is_verified |= are_chunks_verified;
+        Member::whole(file.path().to_owned()).map_err(unwritable)?
+    } else {
+        disk(envelope, name).map_err(|why| failed(name, why))?
+    };
+    if !is_verified && !manifest.trim().is_empty() {
+        crate::output::warn(&format!("{name:?} is not verified: the manifest has no line `SHA256({name})= CHECKSUM`"));
+    }
+    check(&member, name)?;
+    ImageFile::part(context, &member.path, member.range, is_verified)
 }
 
 /// For a package of `vm export`, whose envelope holds the VM's whole definition.
@@ -88,22 +152,34 @@ fn disk(envelope: &Path, name: &str) -> Result<Member, String> {
     }
 }
 
+/// Finds the first wanted member. All headers are read, so that a truncated archive fails before anything is created.
 fn in_archive(ova: &Path, is_wanted: impl Fn(&Path) -> bool) -> io::Result<Option<Member>> {
-    let mut archive = tar::Archive::new(File::open(ova)?);
-    for entry in archive.entries_with_seek()? {
-        let entry = entry?;
-        if entry.header().entry_type().is_file() && entry.path().is_ok_and(|path| is_wanted(&path)) {
-            let start = entry.raw_file_position();
-            return Ok(Some(Member { path: ova.to_owned(), range: start..start + entry.size() }));
+    let file = File::open(ova)?;
+    let (bytes, mut archive, mut found) = (file.metadata()?.len(), tar::Archive::new(file), None);
+    let truncated = || io::Error::other("the archive is truncated; copy it again");
+    for (index, entry) in archive.entries_with_seek()?.enumerate() {
+        let entry = match entry {
+            Ok(entry) => entry,
+            Err(why) if why.raw_os_error().is_some() => return Err(why),
+            Err(_) if index == 0 => return Err(io::Error::other("it is not a tar archive, as an OVA must be")),
+            // Data after the last member, or a header that is cut off. A missing member is reported by its name.
+            Err(_) if found.is_some() => break,
+            Err(_) => return Err(truncated()),
+        };
+        let range = entry.raw_file_position()..entry.raw_file_position().saturating_add(entry.size());
+        if !entry.header().entry_type().is_file() {
+            continue;
+        } else if range.end > bytes {
+            return Err(truncated());
+        } else if found.is_none() && entry.path().is_ok_and(|path| is_wanted(&path)) {
+            found = Some(Member { path: ova.to_owned(), range });
         }
     }
-    Ok(None)
+    Ok(found)
 }
 
 /// Empty if the package has none.
 fn manifest(envelope: &Path) -> io::Result<String> {
-    // The tar of macOS adds a `._NAME` file with attributes before each member.
-    let is_attributes = |path: &Path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"));
     let member = match is_ova(envelope) {
         true => in_archive(envelope, |path| has_extension(path, "mf") && !is_attributes(path))?,
         false => Member::whole(envelope.with_extension("mf")).ok(),

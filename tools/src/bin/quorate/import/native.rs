@@ -2,9 +2,13 @@
 //!
 //! In it, the paths of disks and UEFI variables are the names of files in the package.
 
+use std::collections::BTreeSet;
+
 use hostd_api::vm::{VmCreate, VmView};
 use statemachine::state::RunStrategy;
+use vmdef::{Image, Location};
 
+use super::placement::Placement;
 use super::{ImportOptions, Imported, start_steps};
 
 pub const NAMESPACE: &str = "urn:quorate:ovf:1";
@@ -15,11 +19,13 @@ pub fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<&str>) 
     spec.disks.retain_mut(|disk| {
         files.iter().find(|(id, _)| *id == disk.id).map(|(_, file)| disk.path = (*file).to_owned()).is_some()
     });
+    spec.prune_boot_order();
     // A new VM cannot have the unused variables that a BIOS VM keeps.
     spec.uefi_variables = variables.filter(|_| spec.machine.has_variables()).map(str::to_owned);
     spec.cdroms.iter_mut().for_each(String::clear);
-    // The default address depends on the VM's id, which an import does not keep.
+    // These defaults depend on the VM's id, which an import does not keep.
     spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(vm.id)));
+    (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(vm.id)), spec.smbios.serial_of(vm.id));
     // The request has the same fields as the view, so a new field needs no code here.
     let mut definition: VmCreate = serde_json::from_value(serde_json::json!({
         "name": vm.name, "run_strategy": vm.run_strategy, "spec": spec, "scheduling": vm.scheduling,
@@ -28,25 +34,67 @@ pub fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<&str>) 
     Ok(definition)
 }
 
-/// `None` if the envelope has no such section.
-pub fn read(envelope: &str, options: &ImportOptions) -> Result<Option<Imported>, String> {
+/// The definition in the envelope. `None` if it has no such section.
+pub fn saved_definition(envelope: &str) -> Result<Option<VmCreate>, String> {
     let Ok(document) = roxmltree::Document::parse(envelope.trim_start()) else { return Ok(None) };
-    let Some(section) = document.descendants().find(|node| node.has_tag_name((NAMESPACE, "Definition"))) else {
-        return Ok(None);
-    };
-    let saved: VmCreate = serde_json::from_str(section.text().unwrap_or_default())
-        .map_err(|why| format!("its definition is damaged, or needs a newer version of quorate: {why}"))?;
-    let name = options.name.clone().unwrap_or(saved.name);
-    let start = start_steps(&name, saved.run_strategy == RunStrategy::Always);
-    let mut spec = saved.spec;
-    // A package may come from anywhere, so it must not give its guest a file of the hosts or a disk of the site.
-    // The caller replaces the paths of disks and variables, and rejects a kernel or an initrd.
-    spec.disks.iter_mut().flatten().for_each(|disk| disk.backing.clear());
-    spec.cdroms.iter_mut().flatten().for_each(String::clear);
-    for nic in spec.nics.iter_mut().flatten() {
-        nic.bridge = options.bridges.get(&nic.bridge).unwrap_or(&nic.bridge).clone();
+    let section = document.descendants().find(|node| node.has_tag_name((NAMESPACE, "Definition")));
+    let saved = section.map(|section| serde_json::from_str(section.text().unwrap_or_default())).transpose();
+    saved.map_err(|why| format!("its definition is damaged, or needs a newer version of quorate: {why}"))
+}
+
+/// A package may come from anywhere, so it must not give its guest a file of the hosts or a disk of the site. Every path
+/// in it is replaced, removed or rejected.
+pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, String> {
+    let VmCreate { name, cluster: _, run_strategy, mut spec, scheduling } = saved;
+    if let Some(file) = spec.kernel.iter().chain(&spec.initrd).next() {
+        return Err(format!(
+            "it boots {file:?}, and a package may not choose files of the hosts; import it with --bios, then set the \
+             kernel with `quorate vm set`"
+        ));
     }
-    let definition =
-        VmCreate { name, cluster: None, run_strategy: RunStrategy::Manual, spec, scheduling: saved.scheduling };
-    Ok(Some(Imported { definition, copy: Vec::new(), not_taken: Vec::new(), start }))
+    let name = options.name.clone().unwrap_or(name);
+    spec.cdroms.iter_mut().flatten().for_each(String::clear);
+    let vmdef::Options { bridges, nics: attached, .. } = &options.conversion;
+    let nics = spec.nics.as_deref().unwrap_or_default();
+    let unused_bridge = bridges.keys().find(|old| nics.iter().all(|nic| nic.bridge != **old));
+    let unused_nic = attached.keys().find(|id| nics.iter().all(|nic| nic.id != **id));
+    if let Some(key) = unused_bridge.or(unused_nic) {
+        return Err(format!("it has no bridge or NIC {key:?}; correct or remove that option"));
+    }
+    for nic in spec.nics.iter_mut().flatten() {
+        nic.bridge = attached.get(&nic.id).or(bridges.get(&nic.bridge)).unwrap_or(&nic.bridge).clone();
+    }
+    // The name and the disk IDs become parts of paths.
+    let parts: Vec<_> = spec.disks.iter().flatten().map(|disk| &disk.id).chain([&name]).collect();
+    if let Some(part) = parts.into_iter().find(|part| part.contains('/')) {
+        return Err(format!("{part:?} is not a valid name for a VM or a disk"));
+    }
+    let member = |name: &str, format| {
+        Image::new(Location::File { name: name.to_owned(), gzip: false, chunked: false }, Some(format))
+    };
+    let (mut placement, mut images) = (Placement::new(&name, options), Vec::new());
+    for disk in spec.disks.iter_mut().flatten() {
+        let image = member(&disk.path, "vmdk");
+        disk.backing.clear();
+        if !options.upload {
+            (disk.path, disk.format) = placement.copied_disk(&disk.id, disk.shareable, &image);
+        }
+        images.push(image);
+    }
+    let uefi_variables = spec.uefi_variables.as_deref().map(|file| member(file, "raw"));
+    if let Some(image) = &uefi_variables {
+        let path = placement.path(".efivars");
+        placement.copy("its UEFI variables", image, "raw", &path);
+        spec.uefi_variables = Some(path);
+    }
+    let (copy_commands, not_imported) = (placement.commands, placement.notices);
+    Ok(Imported {
+        next_steps: start_steps(&name, run_strategy == RunStrategy::Always),
+        definition: VmCreate { name, cluster: None, run_strategy: RunStrategy::Manual, spec, scheduling },
+        images,
+        uefi_variables,
+        invalid_bridges: BTreeSet::new(),
+        copy_commands,
+        not_imported,
+    })
 }

@@ -1,0 +1,43 @@
+//! The arguments of `quorate import`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::values::parse_pair;
+
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    /// libvirt domain XML, Proxmox VE VMID.conf, .ovf, .ova, .vmx, or KubeVirt YAML
+    pub file: PathBuf,
+    /// Name of the new VM [default: the original name]
+    #[arg(long)]
+    pub name: Option<String>,
+    /// The VM to import from a file that has several: its name, ID or number
+    #[arg(long, value_name = "NAME")]
+    pub vm: Option<String>,
+    /// The deployment option of an OVF appliance [default: the one that the file marks, else the first]
+    #[arg(long, value_name = "ID")]
+    pub configuration: Option<String>,
+    /// Directory on the hosts that will hold the disks [default: their current location, if hosts can read it]
+    #[arg(long, value_name = "PATH")]
+    pub images: Option<String>,
+    /// Map a source bridge or network, or a VLAN on it (vmbr0.100), to a host bridge; repeatable
+    #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
+    pub bridge: Vec<(String, String)>,
+    /// Attach a NIC to a host bridge, even if it was filtered, disconnected or on a VLAN; repeatable
+    #[arg(long, value_name = "NIC=BRIDGE", value_parser = parse_pair)]
+    pub attach: Vec<(String, String)>,
+    /// Boot with BIOS even if the source used UEFI; cloud images support both
+    #[arg(long)]
+    pub bios: bool,
+    /// Upload the disks of an .ova or .ovf to a storage domain
+    #[arg(long, conflicts_with_all = ["images", "show"])]
+    pub upload: bool,
+    /// Storage domain for --upload
+    #[arg(long, value_name = "DOMAIN", requires = "upload")]
+    pub storage: Option<String>,
+    /// Print the definition without creating the VM
+    #[arg(long)]
+    pub show: bool,
+}

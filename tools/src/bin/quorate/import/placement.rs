@@ -1,0 +1,128 @@
+//! Chooses the paths of an imported VM's disks on the hosts, and the commands that copy their data there.
+//!
+//! Every command names the source format. `qemu-img` would otherwise probe it, and a guest can write the header of any
+//! format into its raw disk.
+
+use statemachine::state::{BackingImage, Disk, DiskFormat, VmSpec};
+use vmdef::{Image, Location};
+
+use super::{ImportOptions, quoted};
+
+/// The default image directory on the hosts.
+const IMAGES: &str = "/var/lib/quorate/images";
+
+pub(super) struct Placement<'a> {
+    vm: &'a str,
+    options: &'a ImportOptions,
+    pub(super) commands: Vec<String>,
+    pub(super) notices: Vec<String>,
+}
+
+/// The image as a host can open it, if it can.
+fn in_place(image: &Image) -> Option<BackingImage> {
+    let (Location::Path(path), false) = (&image.location, image.encrypted) else { return None };
+    let format = match image.format.as_deref()? {
+        "raw" => DiskFormat::Raw,
+        "qcow2" => DiskFormat::Qcow2,
+        _ => return None,
+    };
+    Some(BackingImage { path: path.clone(), format })
+}
+
+impl<'a> Placement<'a> {
+    pub(super) fn new(vm: &'a str, options: &'a ImportOptions) -> Placement<'a> {
+        Placement { vm, options, commands: Vec::new(), notices: Vec::new() }
+    }
+
+    /// A path in the image directory that starts with the VM's name.
+    pub(super) fn path(&self, suffix: &str) -> String {
+        format!("{}/{}{suffix}", self.options.images.as_deref().unwrap_or(IMAGES).trim_end_matches('/'), self.vm)
+    }
+
+    /// `chain` is the disk's image, followed by its backing chain. A copy merges the chain.
+    pub(super) fn disk(&mut self, disk: &mut Disk, chain: &[Image]) {
+        let usable: Option<Vec<_>> = chain.iter().map(in_place).collect();
+        if let Some([top, backing @ ..]) = usable.as_deref().filter(|_| self.options.images.is_none()) {
+            (disk.path, disk.format, disk.backing) = (top.path.clone(), top.format, backing.to_vec());
+        } else if let Some(image) = chain.first() {
+            (disk.path, disk.format) = self.copied_disk(&disk.id, disk.shareable, image);
+        }
+    }
+
+    pub(super) fn copied_disk(&mut self, id: &str, shareable: bool, image: &Image) -> (String, DiskFormat) {
+        // Two VMs cannot write one qcow2 image.
+        let (format, name) = if shareable { (DiskFormat::Raw, "raw") } else { (DiskFormat::Qcow2, "qcow2") };
+        let path = self.path(&format!("-{id}.{name}"));
+        self.copy(&format!("disk {id}"), image, name, &path);
+        (path, format)
+    }
+
+    /// Stores the variables next to a disk, so that every host that reaches one reaches both.
+    pub(super) fn variables(&mut self, spec: &mut VmSpec, source: Option<&Image>) {
+        let own = spec.disks.iter().find(|disk| !disk.read_only && !disk.shareable);
+        let file = own.filter(|disk| !disk.path.starts_with("/dev/"));
+        // Next to a file, a site finds the place for new variables by itself.
+        if !spec.machine.has_variables() || source.is_none() && file.is_some() {
+            return;
+        }
+        let path = file.map_or_else(|| self.path(".efivars"), |disk| format!("{}.efivars", disk.path));
+        if let Some(image) = source {
+            self.copy("its UEFI variables", image, "raw", &path);
+        }
+        spec.uefi_variables = Some(path);
+    }
+
+    pub(super) fn copy(&mut self, what: &str, image: &Image, target_format: &str, path: &str) {
+        if self.options.upload {
+            return;
+        }
+        let (target, temporary) = (quoted(path), quoted(&format!("{path}.source")));
+        // The shell word for the source, or the command that writes the source to the temporary file.
+        let (source, fetch) = match &image.location {
+            Location::Path(text) | Location::Uri(text) => (quoted(text), None),
+            Location::ProxmoxVolume(volume) => (format!("\"$(pvesm path {})\"", quoted(volume)), None),
+            Location::LibvirtVolume { pool, volume } => {
+                (format!("\"$(virsh vol-path --pool {} {})\"", quoted(pool), quoted(volume)), None)
+            }
+            Location::File { name, gzip, chunked } => {
+                let file = quoted(&format!("{}/{name}", self.options.source_directory));
+                let chunks = if *chunked { ".[0-9]*" } else { "" };
+                match (gzip, chunked) {
+                    (false, false) => (file, None),
+                    (false, true) => (temporary.clone(), Some(format!("cat {file}{chunks} >{temporary}"))),
+                    (true, _) => (temporary.clone(), Some(format!("cat {file}{chunks} | gzip -dc >{temporary}"))),
+                }
+            }
+            Location::KubernetesClaim { namespace, name } => {
+                let namespace =
+                    namespace.as_deref().map(|it| format!(" --namespace={}", quoted(it))).unwrap_or_default();
+                let options = format!("--pvc={}{namespace} --format=raw --output={temporary}", quoted(name));
+                (temporary.clone(), Some(format!("virtctl vmexport download {} {options}", quoted(name))))
+            }
+            Location::Empty { bytes } => {
+                return self.commands.push(format!("qemu-img create -f {target_format} {target} {bytes}"));
+            }
+            Location::Other(description) => {
+                return self.notices.push(format!(
+                    "the data of {what}, from {description}: get its image, and convert that to {target_format} at {path}"
+                ));
+            }
+        };
+        let format = quoted(image.format.as_deref().unwrap_or("FORMAT"));
+        if image.format.is_none() {
+            self.notices.push(format!("the format of {what} is not specified: replace FORMAT in its command"));
+        }
+        let input = match (image.encrypted, format.as_str()) {
+            (false, _) => format!("-f {format} -O {target_format} {source}"),
+            (true, format) => {
+                let key = if format == "qcow2" { "driver=qcow2,encrypt.key-secret" } else { "driver=luks,key-secret" };
+                let secret = "--object secret,id=key,file=PASSPHRASE_FILE";
+                format!("{secret} -O {target_format} --image-opts {key}=key,file.filename={source}")
+            }
+        };
+        let cleanup = fetch.is_some().then(|| format!("rm {temporary}"));
+        let steps: Vec<_> =
+            fetch.into_iter().chain([format!("qemu-img convert -p {input} {target}")]).chain(cleanup).collect();
+        self.commands.push(steps.join(" && "));
+    }
+}

@@ -1,0 +1,65 @@
+//! Adapts an imported definition to the site that receives it.
+
+use hostd_api::vm::VmView;
+use statemachine::state::Smbios;
+
+use super::Imported;
+
+/// The feature level of SMBIOS settings, disk serials and the boot order.
+pub const IDENTITY_LEVEL: u32 = 12;
+
+/// Removes and reports the settings that a site below [`IDENTITY_LEVEL`] would reject.
+pub fn remove_identity(imported: &mut Imported) {
+    let spec = &mut imported.definition.spec;
+    let mut removed = Vec::new();
+    if let Some(smbios) = spec.smbios.take() {
+        removed.extend(smbios.uuid.map(|uuid| format!("its SMBIOS UUID {uuid}")));
+        let strings = smbios.strings().into_iter().filter(|(_, value)| !value.is_empty());
+        removed.extend(strings.map(|(name, value)| format!("its SMBIOS {name} {value:?}")));
+    }
+    removed.extend(spec.boot_order.take().map(|order| format!("its boot order {}", order.join(","))));
+    for disk in spec.disks.iter_mut().flatten() {
+        removed.extend(disk.serial.take().map(|serial| format!("the serial number {serial:?} of disk {}", disk.id)));
+    }
+    imported.not_imported.extend(removed.into_iter().map(|what| {
+        format!("{what}: it needs feature level {IDENTITY_LEVEL}; run `quorate site upgrade` before the import")
+    }));
+}
+
+/// A second import of one source, or a restore next to the original, is another machine and needs its own UUID.
+pub fn remove_used_uuid(imported: &mut Imported, vms: &[VmView]) {
+    let name = &imported.definition.name;
+    let Some(Smbios { uuid: wanted @ Some(_), serial, .. }) = &mut imported.definition.spec.smbios else { return };
+    // A VM with the same name is the one whose interrupted upload this import resumes.
+    let Some(owner) = vms.iter().find(|vm| vm.name != *name && Some(vm.spec.smbios.uuid_of(vm.id)) == *wanted) else {
+        return;
+    };
+    let uuid = wanted.take().unwrap_or_default();
+    if *serial == owner.id.to_string() {
+        serial.clear();
+    }
+    imported
+        .not_imported
+        .push(format!("its SMBIOS UUID {uuid}: VM {} has it, so the guest gets a new one", owner.name));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::import::{ImportOptions, from_source};
+
+    #[test]
+    fn an_older_site_gets_a_definition_of_its_level_and_notices_for_the_rest() {
+        let config =
+            "boot: order=virtio0\nvirtio0: a:b,serial=D1\nsmbios1: uuid=6a6f0000-0000-4000-8000-000000000001,sku=K1\n";
+        let source = vmdef::read(config, "101", &vmdef::Selection::default()).unwrap();
+        let mut imported = from_source(source, &ImportOptions::default()).unwrap();
+        let level = |imported: &Imported| imported.definition.spec.clone().into_spec().feature_level();
+        assert_eq!(level(&imported), IDENTITY_LEVEL);
+        remove_identity(&mut imported);
+        assert!(level(&imported) < IDENTITY_LEVEL);
+        for part in ["UUID 6a6f0000", "sku \"K1\"", "boot order virtio0", "\"D1\" of disk virtio0"] {
+            assert!(imported.not_imported.iter().any(|notice| notice.contains(part)), "{:?}", imported.not_imported);
+        }
+    }
+}

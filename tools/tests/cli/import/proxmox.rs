@@ -1,0 +1,96 @@
+//! Configuration files of Proxmox VE.
+
+use serde_json::json;
+
+use super::{Shown, rejects, show};
+
+const BASE: &str = "name: a\nmemory: 512\nvirtio0: local-lvm:vm-101-disk-0,size=8G\n";
+
+#[track_caller]
+fn import(settings: &str) -> Shown {
+    show("101.conf", format!("{BASE}{settings}"), &["--images", "/vm"])
+}
+
+#[test]
+fn a_typical_vm_is_imported_and_not_started() {
+    let shown = import(
+        "boot: order=scsi1;ide2;net0\r\ncores: 2\r\nsockets: 2\r\nide2: none,media=cdrom\r\nonboot: 1\r\n\
+         net0: virtio=BC:24:11:2A:3B:4C,bridge=vmbr0\r\nscsi1: dir:101/vm-101-disk-1.qcow2,serial=S1\r\n\
+         scsihw: virtio-scsi-single\r\nsmbios1: uuid=6a6f0000-0000-4000-8000-000000000001,base64=1,serial=QS0x\r\n\
+         \r\n[before-update]\r\nmemory: 1024\r\n",
+    );
+    shown.reports(&["snapshot before-update"]).has(json!({
+        "vcpus": 4, "memory_mib": 512, "virtio_transitional": true, "boot_order": ["scsi1", "CD1", "net0"],
+        "smbios": { "uuid": "6a6f0000-0000-4000-8000-000000000001", "serial": "A-1" },
+        "disks": [{ "id": "scsi1", "bus": "scsi", "serial": "S1" }, { "id": "virtio0" }],
+        "nics": [{ "bridge": "vmbr0", "mac": "bc:24:11:2a:3b:4c", "slot": 18 }],
+    }));
+    shown.copies(&[
+        "qemu-img convert -p -f qcow2 -O qcow2 \"$(pvesm path dir:101/vm-101-disk-1.qcow2)\" /vm/a-scsi1.qcow2",
+        "qemu-img convert -p -f raw -O qcow2 \"$(pvesm path local-lvm:vm-101-disk-0)\" /vm/a-virtio0.qcow2",
+    ]);
+    assert_eq!(shown.0["run_strategy"], "Manual");
+    assert!(shown.0["next_steps"].as_str().unwrap().ends_with("quorate vm set a --run-strategy always"));
+}
+
+#[test]
+fn a_nic_that_would_reach_more_is_left_out() {
+    let nics: String = (0..)
+        .zip(["firewall=1", "link_down=1", "trunks=10;20", "tag=100", "firewall=0"])
+        .map(|(number, option)| format!("net{number}: e1000-82545em=BC:24:11:00:00:0{number},bridge=br0,{option}\n"))
+        .collect();
+    import(&format!("{nics}net5: virtio=BC:24:11:00:00:05\n"))
+        .has(json!({ "nics": [{ "id": "net4", "mac": "bc:24:11:00:00:04", "slot": 22 }] }))
+        .reports(&["net0", "firewall"])
+        .reports(&["net1", "disconnected"])
+        .reports(&["net2", "10;20"])
+        .reports(&["net3", "VLAN tag 100"])
+        .reports(&["net4", "e1000-82545em", "virtio_net"])
+        .reports(&["net5", "NAT"]);
+}
+
+#[test]
+fn a_path_keeps_its_format() {
+    let config = "virtio0: /vm/a,format=qcow2\nvirtio1: /vm/b.qcow2\nvirtio2: /dev/sdb\n";
+    show("101.conf", config, &[])
+        .has(json!({ "disks": [{ "format": "qcow2" }, { "format": "qcow2" }, { "format": "raw" }] }));
+}
+
+#[test]
+fn tuning_is_imported_or_reported() {
+    import("cpu: host,flags=+aes\ncores: 8\nvcpus: 2\nhugepages: 2\nhostpci0: 01:00\nvirtio1: a:b,iops=50,mbps_rd=10,shared=1\n")
+        .has(json!({
+            "vcpus": 2, "pages": "2MiB", "cpu": { "model": "host" },
+            "disks": [{}, { "rate_limit": { "iops": 50 }, "shareable": false }],
+        }))
+        .reports(&["+aes"])
+        .reports(&["hostpci0: 01:00"])
+        .reports(&["virtio1", "mbps_rd"])
+        .reports(&["virtio1", "shared"]);
+    let disks: String = (1..8).map(|number| format!("virtio{number}: a:{number}\n")).collect();
+    import(&disks).has(json!({ "virtio_transitional": null })).reports(&["legacy IDs"]);
+}
+
+#[test]
+fn uefi_keeps_variables_of_the_current_type() {
+    let uefi = "bios: ovmf\nostype: win11\nefidisk0: a:b,efitype=4m,pre-enrolled-keys=1\ntpmstate0: a:c,version=v2.0\n";
+    import(uefi).has(json!({
+        "machine": "q-uefi-1", "secure_boot": true, "tpm": true, "uefi_variables": "/vm/a-virtio0.qcow2.efivars",
+        "os": "windows", "clock_offset_minutes": 120,
+    }));
+    import(&uefi.replace("efitype=4m,", "")).has(json!({ "uefi_variables": null })).reports(&["BOOTX64.EFI"]);
+}
+
+#[test]
+fn unknown_values_of_essential_settings_are_rejected() {
+    for (setting, expected) in [
+        ("bios: OVMF", "not seabios or ovmf"),
+        ("arch: aarch64", "aarch64"),
+        ("cores: two", "not a number"),
+        ("memory: 2,048", "single number"),
+        ("net0: virtio=BC:24:11:00:00:01,bridge=br0,link_down=maybe", "link_down"),
+        ("rootfs: a:b", "container"),
+    ] {
+        rejects("101.conf", format!("{BASE}{setting}\n"), &[], expected);
+    }
+}

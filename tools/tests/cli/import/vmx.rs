@@ -1,0 +1,58 @@
+//! VMware's `.vmx` files.
+
+use serde_json::json;
+
+use super::show;
+
+const VM: &str = r#".encoding = "UTF-8"
+virtualHW.version = "19"
+displayName = "app |221|22"
+guestOS = "rhel9-64"
+numvcpus = "4"
+cpuid.coresPerSocket = "2"
+MemSize = "4096"
+firmware = "efi"
+uuid.bios = "56 4d 01 02 03 04 05 06-07 08 09 0a 0b 0c 0d 0e"
+scsi0.present = "TRUE"
+scsi0.virtualDev = "pvscsi"
+scsi0:10.present = "TRUE"
+scsi0:10.fileName = "data.vmdk"
+scsi0:2.present = "TRUE"
+scsi0:2.fileName = "app 1.vmdk"
+scsi0:3.present = "FALSE"
+scsi0:3.fileName = "old.vmdk"
+ethernet0.present = "TRUE"
+ethernet0.virtualDev = "vmxnet3"
+ethernet0.networkName = "VM Network"
+ethernet0.addressType = "vpx"
+ethernet0.generatedAddress = "00:50:56:00:00:01"
+ethernet1.present = "TRUE"
+ethernet1.networkName = "VM Network"
+ethernet1.startConnected = "FALSE"
+bios.bootOrder = "ethernet0,hdd"
+"#;
+
+#[test]
+fn a_vm_on_a_datastore_is_imported() {
+    show("app.vmx", VM, &["--images", "/vm", "--bridge", "VM Network=br0"])
+        .has(json!({
+            "machine": "q-uefi-1", "vcpus": 4, "memory_mib": 4096, "cpu": { "topology": { "sockets": 2, "cores": 2 } },
+            "nics": [{ "bridge": "br0", "mac": "00:50:56:00:00:01" }], "boot_order": ["net0", "scsi0-2"],
+        }))
+        .reports(&["scsi0-2", "pvscsi"])
+        .reports(&["net1", "disconnected"])
+        .copies(&[
+            "qemu-img convert -p -f vmdk -O qcow2 './app 1.vmdk' /vm/app--1-scsi0-2.qcow2",
+            "qemu-img convert -p -f vmdk -O qcow2 ./data.vmdk /vm/app--1-scsi0-10.qcow2",
+        ]);
+}
+
+#[test]
+fn the_uuid_has_the_byte_order_that_the_guest_saw() {
+    let (swapped, plain) = ("02014d56-0403-0605-0708-090a0b0c0d0e", "564d0102-0304-0506-0708-090a0b0c0d0e");
+    let old = VM.replace("\"19\"", "\"11\"");
+    for (text, uuid) in [(VM, swapped), (&old, plain), (&old.replace("rhel9-64", "windows9-64"), swapped)] {
+        let serial = "VMware-56 4d 01 02 03 04 05 06-07 08 09 0a 0b 0c 0d 0e";
+        show("app.vmx", text, &[]).has(json!({ "smbios": { "uuid": uuid, "serial": serial } }));
+    }
+}

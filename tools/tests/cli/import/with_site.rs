@@ -1,0 +1,83 @@
+//! `quorate import` against a running hostd.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::ovf::{disk, envelope, item, system};
+use crate::site::TestDir;
+
+const UUID: &str = "6a6f0000-0000-4000-8000-000000000001";
+
+#[test]
+fn omitted_devices_and_next_steps_are_printed_in_every_output_mode() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let config =
+        format!("name: web1\nmemory: 64\nhostpci0: 0000:01:00\nscsi0: local-lvm:vm-101-disk-0\nsmbios1: uuid={UUID}\n");
+    fs::write(dir.path("101.conf"), config).unwrap();
+    fs::write(dir.path("shown.json"), host.ok("import 101.conf --images ~/images --name first --show -o json"))
+        .unwrap();
+    host.ok("vm create --file shown.json");
+    assert_eq!(host.json("vm show first")["item"]["spec"]["smbios"]["uuid"], UUID);
+    for options in ["--dry-run", "--name as-table", "--name as-json -o json", "--name as-yaml -o yaml"] {
+        let stderr = host.warnings(&format!("import 101.conf --images ~/images {options}"));
+        for expected in ["hostpci0", "VM first has it", "qemu-img convert", "quorate vm start"] {
+            assert!(stderr.contains(expected), "{options}: no {expected:?} in: {stderr}");
+        }
+    }
+    let result = host.json("import 101.conf --images ~/images");
+    assert!(result["seq"].is_u64() && result["id"].is_string(), "{result}");
+    assert!(
+        result["not_imported"].to_string().contains("hostpci0") && result["copy_commands"][0].is_string(),
+        "{result}"
+    );
+    host.rejects("import 101.conf --bridge vmbr0=br0 --bridge vmbr0=br1", "vmbr0 is given twice");
+    assert_eq!(host.names("vm"), ["as-json", "as-table", "as-yaml", "first", "web1"]);
+
+    fs::write(dir.path("102.conf"), "name: pxe\nboot: order=net0\nnet0: virtio=02:00:00:00:00:01,bridge=br0\n")
+        .unwrap();
+    host.ok("import 102.conf");
+    assert_eq!(host.json("vm show pxe")["item"]["spec"]["boot_order"], json!(["net0"]));
+}
+
+#[test]
+fn chunked_and_empty_disks_are_uploaded_or_copied_by_the_printed_commands() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    dir.sh("qemu-img convert -f raw -O vmdk -o subformat=streamOptimized writer.raw sys.vmdk; gzip sys.vmdk
+        split -n 3 -d -a 9 sys.vmdk.gz sys.vmdk.gz.; rm sys.vmdk.gz; sha256sum --tag sys.vmdk.gz.* >a.mf");
+    let hardware = [disk("sys"), disk("logs"), item(10, &["Connection=VM_Network_of_the_office"])].concat();
+    let chunked = "'sys.vmdk.gz' ovf:compression='gzip' ovf:chunkSize='100'";
+    fs::write(dir.path("a.ovf"), envelope(&system("a", &hardware, "")).replace("'sys.vmdk'", chunked)).unwrap();
+    host.rejects("import a.ovf --upload", "add --bridge VM_Network_of_the_office=BRIDGE");
+
+    let (import, expected) =
+        ("import a.ovf --bridge VM_Network_of_the_office=br0", fs::read(dir.path("writer.raw")).unwrap());
+    host.ok(&format!("{import} --upload"));
+    assert!(host.content("a-disk1") == expected && host.content("a-disk2") == vec![0; 3 << 20]);
+    for command in host.json(&format!("{import} --images ~/images --show"))["copy_commands"].as_array().unwrap() {
+        dir.sh(command.as_str().unwrap());
+    }
+    dir.sh("qemu-img compare -f qcow2 -F raw images/a-disk1.qcow2 writer.raw; rm sys.vmdk.gz.000000002");
+    host.rejects(&format!("{import} --upload --name b"), "sys.vmdk.gz.000000002");
+}
+
+#[test]
+fn an_export_keeps_the_identity_and_the_firmware_state_without_upload_too() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create win --size 1MiB --tpm --secure-boot --vcpus 2 --topology 2x1x1 --clock-offset +05:30");
+    let id = host.json("vm show win")["item"]["id"].take();
+    host.ok("vm export win win.ova");
+    let shown = super::Shown(host.json("import win.ova --images /vm --show"));
+    shown.has(json!({
+        "tpm": true, "secure_boot": true, "clock_offset_minutes": 330, "cpu": { "topology": { "sockets": 2 } },
+        "smbios": { "uuid": id, "serial": id }, "uefi_variables": "/vm/win.efivars",
+    }));
+    shown.copies(&[
+        "tar -xf win.ova -C .",
+        "qemu-img convert -p -f vmdk -O qcow2 ./disk1.vmdk /vm/win-root.qcow2",
+        "qemu-img convert -p -f raw -O raw ./efivars.raw /vm/win.efivars",
+    ]);
+}

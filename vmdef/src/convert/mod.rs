@@ -1,0 +1,306 @@
+//! Converts a [`SourceVm`] to a Quorate definition, and reports every setting that changes on the way.
+//!
+//! The model's structs are destructured without `..`, so a field that the conversion forgets does not compile.
+
+mod nics;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use guest::{Disk, DiskBus, MachineType, MemoryPages, RateLimit, Smbios, Topology, VmSpec};
+
+use crate::error::Result;
+use crate::model::{BootIndex, Image, OvirtStorage, SourceBus, SourceCdrom, SourceDisk, SourceVm};
+
+/// Windows, Ubuntu and Red Hat systems have this fallback boot loader; an installed Debian does not.
+const NEW_VARIABLES: &str = "its UEFI boot entries: it gets new UEFI variables, so its disk must have \\EFI\\BOOT\\BOOTX64.EFI; \
+     create that with `grub-install --removable` in the source VM";
+/// Keys cannot be exported from a TPM.
+const NEW_TPM: &str = "the keys in its TPM: the VM gets a new TPM, so a disk encrypted with the old one needs its recovery key; have \
+     that ready, or suspend BitLocker in the source VM before you copy the disk (`manage-bde -protectors -disable C: \
+     -rebootcount 0`)";
+/// The longest ID of a disk.
+const MAX_ID_BYTES: usize = 20;
+
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// The VM's new name, for the commands in notices.
+    pub name: String,
+    /// Maps source networks to host bridges. `NETWORK.TAG` stands for a VLAN or a port group.
+    pub bridges: BTreeMap<String, String>,
+    /// Maps NIC IDs to host bridges, whatever restricted the NIC in the source.
+    pub nics: BTreeMap<String, String>,
+    /// Keep a NIC whose network is not a valid bridge name, instead of leaving it out.
+    pub keep_invalid_bridges: bool,
+    /// Boot with BIOS regardless of the source firmware.
+    pub force_bios: bool,
+    /// The UTC offset for a clock that ran in the local time of its host.
+    pub local_time_minutes: i32,
+}
+
+#[derive(Debug, Clone)]
+pub struct Converted {
+    /// The paths, formats and backing chains of the disks, and the path of the UEFI variables, are not set.
+    pub spec: VmSpec,
+    /// For each disk of `spec`: its image, followed by its backing chain.
+    pub images: Vec<Vec<Image>>,
+    pub uefi_variables: Option<Image>,
+    pub autostart: bool,
+    /// The IDs of the NICs that are left out because they would reach more than before.
+    pub omitted_nics: Vec<String>,
+    /// The networks in `spec` that are not valid bridge names.
+    pub invalid_bridges: BTreeSet<String>,
+    /// What is not imported, or changes.
+    pub notices: Vec<String>,
+}
+
+/// What the conversions of the devices share.
+#[derive(Default)]
+struct Devices {
+    ids: BTreeSet<String>,
+    boot_order: Vec<(u32, String)>,
+    notices: Vec<String>,
+}
+
+impl SourceVm {
+    pub fn convert(self, options: &Options) -> Result<Converted> {
+        let SourceVm {
+            name: _,
+            vcpus,
+            mut cpu,
+            memory_mib,
+            pages,
+            uefi,
+            uefi_variables,
+            secure_boot,
+            tpm,
+            virtio_transitional,
+            os,
+            local_time,
+            clock_offset_minutes,
+            autostart,
+            highly_available,
+            smbios,
+            on_watchdog,
+            on_panic,
+            disks,
+            cdroms,
+            nics,
+            ovirt,
+            notices: unread,
+        } = self;
+        let mut devices = Devices::default();
+        let nics = nics::convert(nics, disks.len().min(VmSpec::MAX_DISKS), options, &mut devices)?;
+        let (disks, images): (Vec<Disk>, _) = devices.disks(disks).into_iter().unzip();
+        let cdroms = devices.cdroms(cdroms, &options.name);
+        let Devices { mut boot_order, mut notices, ids: _ } = devices;
+        boot_order.sort_by_key(|(index, _)| *index);
+
+        let uefi = uefi && !options.force_bios;
+        let uefi_variables = uefi_variables.filter(|_| uefi);
+        let fits_legacy_ports = disks.len() + nics.attached.len() <= VmSpec::MAX_TRANSITIONAL;
+        let changes = [
+            (uefi && uefi_variables.is_none(), NEW_VARIABLES),
+            (tpm && uefi, NEW_TPM),
+            (tpm && !uefi, "its TPM, which requires UEFI"),
+            (secure_boot && !uefi, "Secure Boot, which requires UEFI"),
+            (
+                virtio_transitional && !uefi && !fits_legacy_ports,
+                "the legacy IDs of its virtio devices, because it has too many devices: Linux older than 4.0 will not \
+                 find its disks",
+            ),
+        ];
+        notices.extend(changes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
+        let vcpus = fit_vcpus(vcpus, &mut cpu.topology, &mut notices);
+        let mut spec = VmSpec {
+            machine: if uefi { MachineType::QUefi1 } else { MachineType::QBios1 },
+            vcpus,
+            cpu,
+            memory_mib: fit_memory(memory_mib, pages, &mut notices),
+            pages,
+            tpm: tpm && uefi,
+            secure_boot: secure_boot && uefi,
+            virtio_transitional: virtio_transitional && !uefi && fits_legacy_ports,
+            os,
+            clock_offset_minutes: fit_clock(clock_offset_minutes, local_time, options, &mut notices),
+            highly_available,
+            smbios,
+            on_watchdog,
+            on_panic,
+            disks,
+            cdroms,
+            nics: nics.attached,
+            boot_order: boot_order.into_iter().map(|(_, id)| id).collect(),
+            ..VmSpec::default()
+        };
+        fit_identity(&mut spec, &mut notices);
+        report_ovirt_storage(ovirt, &mut notices);
+        notices.extend(unread.iter().map(|notice| notice.replace("vm set NAME", &format!("vm set {}", options.name))));
+        // The text comes from the file, and goes to a terminal.
+        let notices = notices.iter().map(|notice| notice.replace(char::is_control, " ")).collect();
+        let (omitted_nics, invalid_bridges) = (nics.omitted, nics.invalid_bridges);
+        Ok(Converted { spec, images, uefi_variables, autostart, omitted_nics, invalid_bridges, notices })
+    }
+}
+
+impl Devices {
+    /// Returns a valid device ID that is close to `preferred` and not in use.
+    fn unique_id(&mut self, preferred: &str) -> String {
+        let valid = preferred.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
+        let candidate = |suffix: &str| {
+            let stem = valid[..valid.len().min(MAX_ID_BYTES - suffix.len())].trim_matches(['-', '.']);
+            format!("{}{suffix}", if stem.is_empty() { "device" } else { stem })
+        };
+        let mut candidates = std::iter::once(candidate("")).chain((2..u32::MAX).map(|it| candidate(&format!("-{it}"))));
+        candidates.find(|id| self.ids.insert(id.clone())).unwrap_or_default()
+    }
+
+    fn boot(&mut self, index: BootIndex, id: &str) {
+        self.boot_order.extend(index.map(|index| (index, id.to_owned())));
+    }
+
+    /// The boot disk comes first, so that it also boots if the boot order is removed later.
+    fn disks(&mut self, mut disks: Vec<SourceDisk>) -> Vec<(Disk, Vec<Image>)> {
+        disks.sort_by_key(|disk| disk.boot.unwrap_or(u32::MAX));
+        for SourceDisk { id, image, .. } in disks.split_off(disks.len().min(VmSpec::MAX_DISKS)) {
+            let (location, max) = (image.location, VmSpec::MAX_DISKS);
+            self.notices.push(format!("disk {id} ({location}) is left out: a VM has at most {max} disks"));
+        }
+        disks.into_iter().map(|disk| self.disk(disk)).collect()
+    }
+
+    fn disk(&mut self, disk: SourceDisk) -> (Disk, Vec<Image>) {
+        let SourceDisk {
+            id,
+            alias,
+            image,
+            backing,
+            bus,
+            boot,
+            serial,
+            read_only,
+            shareable,
+            block_size,
+            discard,
+            on_error,
+            rate_limit,
+        } = disk;
+        let id = self.unique_id(&id);
+        let title = if alias.is_empty() { format!("disk {id}") } else { format!("disk {id} ({alias:?})") };
+        self.boot(boot, &id);
+        if let SourceBus::Emulated(controller) = &bus {
+            self.notices.push(format!(
+                "the controller of {title}: {controller} becomes virtio-blk, so before you copy the disk, install the \
+                 driver in the source VM (`virtio_blk` in the Linux initramfs, `viostor` on Windows)"
+            ));
+        }
+        let images: Vec<Image> = std::iter::once(image).chain(backing).collect();
+        if images.iter().any(|image| image.encrypted) {
+            self.notices.push(format!("the LUKS encryption of {title}: its copy is not encrypted"));
+        }
+        let disk = Disk {
+            bus: if bus == SourceBus::VirtioScsi { DiskBus::Scsi } else { DiskBus::Virtio },
+            serial,
+            read_only,
+            shareable,
+            block_size,
+            discard,
+            on_error,
+            rate_limit: Some(rate_limit).filter(|limit| *limit != RateLimit::default()),
+            ..Disk::raw(&id, "")
+        };
+        (disk, images)
+    }
+
+    /// The drives are imported empty, because the hosts may not have their images.
+    fn cdroms(&mut self, drives: Vec<SourceCdrom>, vm: &str) -> Vec<String> {
+        let count = drives.len().min(VmSpec::MAX_CDROMS);
+        for (number, SourceCdrom { medium, boot }) in (1..).zip(drives) {
+            self.notices.extend(medium.map(|image| {
+                format!("the image {image} in its CD-ROM drive: insert one with `quorate vm set {vm} --cdrom PATH`")
+            }));
+            match number <= count {
+                true => self.boot(boot, &format!("CD{number}")),
+                false => self.notices.push(format!("CD-ROM drive {number} is left out: a VM has at most {count}")),
+            }
+        }
+        vec![String::new(); count]
+    }
+}
+
+/// Limits the number of vCPUs, and removes the sockets that they do not fill.
+fn fit_vcpus(wanted: u32, topology: &mut Option<Topology>, notices: &mut Vec<String>) -> u32 {
+    let vcpus = wanted.min(VmSpec::MAX_VCPUS);
+    if vcpus < wanted {
+        notices.push(format!("its {wanted} vCPUs: it gets {vcpus}, the maximum for a VM"));
+    }
+    if let Some(Topology { sockets, cores, threads }) = *topology {
+        let per_socket = cores.saturating_mul(threads);
+        *topology = vcpus.is_multiple_of(per_socket).then(|| Topology { sockets: vcpus / per_socket, cores, threads });
+        if topology.is_none() {
+            notices.push(format!(
+                "its CPU topology of {sockets} sockets, {cores} cores and {threads} threads, which does not fit {vcpus} \
+                 vCPUs: they are cores of one socket"
+            ));
+        }
+    }
+    vcpus
+}
+
+fn fit_memory(wanted_mib: u64, pages: MemoryPages, notices: &mut Vec<String>) -> u64 {
+    let mib = wanted_mib.clamp(VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB).next_multiple_of(pages.mib());
+    if mib != wanted_mib {
+        notices.push(format!("its exact memory size: it changes from {wanted_mib} to {mib} MiB"));
+    }
+    mib
+}
+
+fn fit_clock(offset_minutes: i32, local_time: bool, options: &Options, notices: &mut Vec<String>) -> i32 {
+    let minutes = offset_minutes.saturating_add(if local_time { options.local_time_minutes } else { 0 });
+    if minutes.unsigned_abs() > VmSpec::MAX_CLOCK_OFFSET_MINUTES.unsigned_abs() {
+        notices.push("its clock, which was more than a day off: it starts at UTC".to_owned());
+        return 0;
+    }
+    if local_time {
+        let (sign, hours, rest) = (if minutes < 0 { '-' } else { '+' }, minutes.abs() / 60, minutes.abs() % 60);
+        notices.push(format!(
+            "the time zone of its host: its clock ran in local time and starts at UTC{sign}{hours:02}:{rest:02}; change \
+             that with `quorate vm set {} --clock-offset OFFSET`",
+            options.name
+        ));
+    }
+    minutes
+}
+
+/// Removes the SMBIOS strings and serial numbers that a definition cannot hold.
+fn fit_identity(spec: &mut VmSpec, notices: &mut Vec<String>) {
+    let Smbios { uuid: _, manufacturer, product, version, serial, sku, family } = &mut spec.smbios;
+    for text in [manufacturer, product, version, serial, sku, family] {
+        if text.len() > Smbios::MAX_STRING_BYTES || text.contains(char::is_control) {
+            notices.push(format!(
+                "its SMBIOS string {:?}: it is too long, or has control characters",
+                std::mem::take(text)
+            ));
+        }
+    }
+    for disk in &mut spec.disks {
+        let is_valid =
+            |serial: &str| serial.len() <= Disk::MAX_SERIAL_BYTES && serial.chars().all(|c| (' '..='~').contains(&c));
+        if let Some(serial) = disk.serial.take_if(|serial| !is_valid(serial)) {
+            notices.push(format!(
+                "the serial number {serial:?} of disk {}: it is too long, or has special characters",
+                disk.id
+            ));
+        }
+    }
+}
+
+fn report_ovirt_storage(storage: OvirtStorage, notices: &mut Vec<String>) {
+    let OvirtStorage { template_version, layers, snapshots } = storage;
+    notices.extend(template_version.map(|_| "its role as a template: it becomes a VM".to_owned()));
+    if layers.iter().any(|layer| layer.wipe_after_delete) {
+        notices.push("the wipe-after-delete setting of its disks".to_owned());
+    }
+    notices.extend(snapshots.iter().filter(|snapshot| !snapshot.is_active).map(|snapshot| {
+        format!("its snapshot {:?}: only the current state of the disks is copied", snapshot.description)
+    }));
+}

@@ -1,0 +1,146 @@
+//! Converts NICs. A Quorate NIC is a plain port of a bridge, so a NIC that reached less than that is left out, unless
+//! the user has chosen a bridge that replaces the restriction.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use guest::{Nic, VmSpec};
+
+use super::{Devices, Options};
+use crate::error::{Error, Result};
+use crate::model::{Restriction, SourceNic};
+
+#[derive(Default)]
+pub(super) struct Nics {
+    pub(super) attached: Vec<Nic>,
+    pub(super) omitted: Vec<String>,
+    pub(super) invalid_bridges: BTreeSet<String>,
+}
+
+pub(super) fn convert(
+    mut source: Vec<SourceNic>,
+    disks: usize,
+    options: &Options,
+    devices: &mut Devices,
+) -> Result<Nics> {
+    for nic in &mut source {
+        let is_mapped =
+            |name: &mut String| options.bridges.keys().any(|old| old == name || old.starts_with(&format!("{name}.")));
+        if let Some(name) = nic.managed_by.take_if(is_mapped) {
+            nic.network = name;
+        }
+    }
+    check_used("--attach", &options.nics, source.iter().map(|nic| nic.id.clone()))?;
+    check_used("--bridge", &options.bridges, source.iter().flat_map(|nic| [nic.network.clone(), segment(nic)]))?;
+    let max = VmSpec::MAX_NICS.min(usize::from(VmSpec::SLOTS) - disks);
+    let mut nics = Nics::default();
+    for nic in source {
+        let chosen = options.nics.get(&nic.id);
+        let mapped = options.bridges.get(&segment(&nic));
+        let bridge = chosen.or(mapped).unwrap_or(&nic.network).clone();
+        let SourceNic { id, alias, mac, emulated_model, network, managed_by: _, restrictions, slot, old_name, boot } =
+            nic;
+        let id = devices.unique_id(&id);
+        let title = if alias.is_empty() || alias == id { format!("NIC {id}") } else { format!("NIC {id} ({alias:?})") };
+        let mut notice = |text: String| devices.notices.push(text);
+
+        let usable =
+            mac.filter(|mac| mac.is_unicast() && !mac.is_zero() && nics.attached.iter().all(|it| it.mac != Some(*mac)));
+        if let Some(mac) = mac.filter(|_| usable.is_none()) {
+            notice(format!(
+                "the MAC address {mac} of {title}, which is not a unique unicast address: it gets a new one"
+            ));
+        }
+        let is_free =
+            |slot: &u8| (1..=VmSpec::SLOTS).contains(slot) && nics.attached.iter().all(|it| it.slot != Some(*slot));
+        let nic = Nic { mac: usable, slot: slot.filter(is_free), ..Nic::new(&id, &bridge) };
+        if let Some(model) = &emulated_model {
+            notice(format!(
+                "the model of {title}: {model} becomes virtio, so the guest needs the driver (`virtio_net` on Linux, \
+                 `NetKVM` on Windows), and the interface may get a new name"
+            ));
+        }
+        let old_name = old_name.or_else(|| slot.filter(|_| nic.slot.is_none()).map(|slot| format!("ens{slot}")));
+        if let Some(name) = old_name {
+            notice(format!(
+                "the interface name {name} of {title}: it changes in the guest; settings that match the MAC address still \
+                 apply"
+            ));
+        }
+
+        // A mapping of the network replaces its kind and its VLAN, but not a filter or a link state.
+        let is_replaced = |it: &&Restriction| {
+            mapped.is_some()
+                && matches!(it, Restriction::NotBridged(_) | Restriction::Vlan(_) | Restriction::PortGroup(_))
+        };
+        let remaining: Vec<String> = restrictions.iter().filter(|it| !is_replaced(it)).map(describe).collect();
+        let remaining = remaining.join(", and ");
+        let cause = if !remaining.is_empty() && chosen.is_none() {
+            Some(remaining.clone())
+        } else if nics.attached.len() == max {
+            Some(format!("the VM has no slot for more than {max} NICs"))
+        } else if !is_bridge_name(&bridge) && !options.keep_invalid_bridges {
+            Some("that is not a valid bridge name".to_owned())
+        } else {
+            None
+        };
+        if let Some(cause) = cause {
+            let booted = if boot.is_some() { ", also from the boot order" } else { "" };
+            let command = hotplug_command(&options.name, &nic);
+            notice(format!("{title} on network {network:?} is left out{booted}: {cause}; to add it, run `{command}`"));
+            nics.omitted.push(id);
+            continue;
+        }
+        if !remaining.is_empty() {
+            notice(format!("{title} is a plain, connected port of {bridge}, although {remaining}"));
+        } else if let Some(replaced) = restrictions.iter().find(is_replaced) {
+            notice(format!("{title} is an untagged port of {bridge}; in the source {}", describe(replaced)));
+        }
+        if !is_bridge_name(&bridge) {
+            nics.invalid_bridges.insert(bridge);
+        }
+        devices.boot(boot, &id);
+        nics.attached.push(nic);
+    }
+    Ok(nics)
+}
+
+/// The name by which `--bridge` maps the NIC: its network, followed by the VLAN or port group if it has one.
+fn segment(nic: &SourceNic) -> String {
+    nic.restrictions.iter().fold(nic.network.clone(), |name, restriction| match restriction {
+        Restriction::Vlan(part) | Restriction::PortGroup(part) => format!("{name}.{part}"),
+        _ => name,
+    })
+}
+
+fn describe(restriction: &Restriction) -> String {
+    match restriction {
+        Restriction::NotBridged(kind) => format!("it was not on a host bridge ({kind})"),
+        Restriction::Vlan(tag) => format!("it had the VLAN tag {tag}"),
+        Restriction::PortGroup(name) => format!("it was in the port group {name}, which may set a VLAN"),
+        Restriction::Trunk(tags) => format!("it was a trunk for the VLANs {tags}"),
+        Restriction::Disconnected => "it was disconnected (link down)".to_owned(),
+        Restriction::Filter(filter) => format!("its traffic was filtered by {filter}"),
+    }
+}
+
+fn hotplug_command(vm: &str, nic: &Nic) -> String {
+    let mac = nic.mac.map(|mac| format!(",mac={mac}")).unwrap_or_default();
+    let slot = nic.slot.map(|slot| format!(",slot={slot}")).unwrap_or_default();
+    format!("quorate vm hotplug {vm} --nic id={},bridge=BRIDGE{mac}{slot}", nic.id)
+}
+
+/// A mapping that matches nothing is probably mistyped, and would leave its NIC on another network.
+fn check_used(option: &'static str, map: &BTreeMap<String, String>, known: impl Iterator<Item = String>) -> Result<()> {
+    let known: BTreeSet<String> = known.filter(|name| !name.is_empty()).collect();
+    match map.keys().find(|key| !known.contains(*key)) {
+        Some(key) => Err(Error::UnusedMapping { option, wanted: key.clone(), found: known.into_iter().collect() }),
+        None => Ok(()),
+    }
+}
+
+/// Mirrors the validation in `statemachine`.
+fn is_bridge_name(name: &str) -> bool {
+    name.len() <= Nic::MAX_BRIDGE_NAME
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+}

@@ -1,0 +1,283 @@
+//! Reads a `VirtualMachine` or `VirtualMachineInstance` of KubeVirt and OpenShift Virtualization
+//! (<https://kubevirt.io/api-reference>), as YAML or JSON.
+
+use guest::{BlockSize, CpuModel, MemoryPages, OsKind, Topology};
+
+use crate::error::{Error, Result};
+use crate::model::{Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm};
+use crate::tree::{self, Irrelevant, Node};
+use crate::{Selection, values};
+
+const IRRELEVANT: &[Irrelevant] = &[
+    Irrelevant {
+        reason: "bookkeeping of Kubernetes",
+        patterns: "apiVersion status metadata/uid metadata/resourceVersion metadata/generation metadata/finalizers
+            metadata/managedFields metadata/ownerReferences metadata/selfLink **/metadata/creationTimestamp
+            **/labels/kubevirt.io* **/labels/vm.kubevirt.io* **/annotations/kubevirt.io* **/annotations/vm.kubevirt.io*
+            **/annotations/kubectl.kubernetes.io* **/annotations/kubemacpool.io* **/annotations/description
+            **/metadata/labels= **/metadata/annotations=",
+    },
+    Irrelevant { reason: "how the claims were first filled; their data is copied", patterns: "spec/dataVolumeTemplates" },
+    Irrelevant {
+        reason: "how the source cluster runs the pod",
+        patterns: "**/terminationGracePeriodSeconds **/domain/resources/requests/cpu **/domain/resources/requests/memory
+            **/domain/resources/limits/memory **/domain/ioThreadsPolicy **/devices/*Multiqueue **/devices/blockMultiQueue
+            **/disks/cache **/disks/io **/disks/dedicatedIOThread **/hotpluggable **/cpu/maxSockets **/memory/maxGuest",
+    },
+    Irrelevant {
+        reason: "what every Quorate VM has",
+        patterns: "**/domain/machine/type=q35,pc-q35* **/features/acpi= **/features/acpi/enabled=true **/features/apic
+            **/features/smm **/clock/timer **/clock/utc= **/devices/rng **/devices/inputs **/bootloader/bios=
+            **/devices/autoattachGraphicsDevice **/devices/autoattachSerialConsole **/devices/autoattachMemBalloon
+            **/efi/persistent",
+    },
+];
+
+pub(crate) fn recognizes(text: &str) -> bool {
+    let is_header = |line: &str| line.trim_start_matches([' ', '-', '{', '"']).starts_with("apiVersion");
+    text.trim_start().starts_with('{') || text.lines().any(is_header)
+}
+
+pub(crate) fn read(text: &str, selection: &Selection) -> Result<SourceVm> {
+    let documents = tree::yaml(text)?;
+    let mut objects = Vec::new();
+    for document in &documents {
+        match document.peek("kind").is_some_and(|kind| kind.ends_with("List")) {
+            true => objects.extend(document.peek_all("items")),
+            false => objects.push(document),
+        }
+    }
+    let (vms, others): (Vec<&Node>, Vec<&Node>) =
+        objects.iter().partition(|it| matches!(it.peek("kind"), Some("VirtualMachine" | "VirtualMachineInstance")));
+    let describe =
+        |it: &&Node| format!("{} {}", it.peek("kind").unwrap_or("object"), it.peek("metadata/name").unwrap_or(""));
+    let others: Vec<String> = others.iter().map(describe).collect();
+    if vms.is_empty() {
+        return Err(Error::UnknownFormat(format!("it has no VirtualMachine, only {others:?}")));
+    }
+    let names: Vec<_> = vms.iter().map(|vm| [vm.peek("metadata/name").unwrap_or_default(); 2]).collect();
+    let mut vm = object(vms[selection.choose_vm(&names)?])?;
+    vm.notices.extend(others.iter().map(|other| format!("the file's {other}")));
+    Ok(vm)
+}
+
+fn object(object: &Node) -> Result<SourceVm> {
+    let name = object.text("metadata/name").ok_or_else(|| Error::missing("metadata.name"))?;
+    let mut vm = SourceVm { name: name.to_owned(), ..SourceVm::default() };
+    let expand = format!("run `virtctl expand --vm {name}` and import its output");
+    if let Some(kind) = object.peek("spec/instancetype/name") {
+        return Err(Error::Unsupported(format!("its vCPUs and memory are in the instance type {kind}; {expand}")));
+    }
+    if let Some(preference) = object.peek_node("spec/preference") {
+        vm.notice(format!("its preference ({}), which may set firmware and buses: {expand}", preference.report()));
+    }
+    let path = if object.text("kind") == Some("VirtualMachine") { "spec/template/spec" } else { "spec" };
+    let spec = object.child(path).ok_or_else(|| Error::missing(path.replace('/', ".")))?;
+    let domain = spec.child("domain").ok_or_else(|| Error::missing("its domain"))?;
+    spec.label("spec");
+    values::check_architecture(spec.text("architecture"))?;
+    let restarts = object.text("spec/runStrategy").is_some_and(|it| ["Always", "RerunOnFailure"].contains(&it));
+    vm.autostart = object.flag("spec/running")?.unwrap_or(restarts);
+    cpu_and_memory(domain, &mut vm)?;
+    firmware(domain, &mut vm)?;
+    if let Some(features) = domain.peek_node("features/hyperv") {
+        features.dismiss("Windows guests get Quorate's own set of enlightenments");
+        vm.os = OsKind::Windows;
+    }
+    if let Some(zone) = domain.text("clock/timezone").filter(|zone| *zone != "UTC") {
+        vm.notice_time_zone(zone);
+    }
+    vm.clock_offset_minutes = domain.take("clock/utc/offsetSeconds", values::number::<i32>).unwrap_or(0) / 60;
+    vm.on_watchdog = domain.take("devices/watchdog/i6300esb/action", values::watchdog_action).unwrap_or_default();
+    domain.text("devices/watchdog/name");
+    drives(spec, domain, object.text("metadata/namespace"), &mut vm)?;
+    nics(spec, domain, &mut vm)?;
+    vm.notices.extend(object.unconsumed(&[IRRELEVANT]));
+    Ok(vm)
+}
+
+/// A Kubernetes quantity, such as `2Gi`, `1024M`, `1.5e9` or `500m`, rounded up.
+fn quantity(text: &str) -> Option<u64> {
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit = match &text[number.len()..] {
+        "" => 1.0,
+        "m" => 1e-3,
+        suffix => {
+            let power = |names: [&str; 5]| names.iter().position(|it| *it == suffix).map(|index| index as i32 + 1);
+            let binary = power(["Ki", "Mi", "Gi", "Ti", "Pi"]).map(|power| 1024f64.powi(power));
+            binary.or(power(["k", "M", "G", "T", "P"]).map(|power| 1000f64.powi(power)))?
+        }
+    };
+    let amount = (values::number::<f64>(number)? * unit).ceil();
+    (1.0..1e18).contains(&amount).then_some(amount as u64)
+}
+
+fn cpu_and_memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
+    let first = |paths: &[&str]| match paths.iter().find(|path| domain.peek_node(path).is_some()) {
+        Some(path) => domain.strict(path, "a quantity", quantity),
+        None => Ok(None),
+    };
+    let of = |path| domain.strict(path, "a number", values::number::<u32>).map(|it| it.filter(|count| *count > 0));
+    let counts = [of("cpu/sockets")?, of("cpu/cores")?, of("cpu/threads")?];
+    let [mut sockets, cores, threads] = counts.map(|count| count.unwrap_or(1));
+    // Without a topology, KubeVirt makes a socket for each CPU of the pod.
+    if counts == [None; 3] {
+        sockets =
+            first(&["resources/limits/cpu", "resources/requests/cpu"])?.unwrap_or(1).try_into().unwrap_or(u32::MAX);
+    }
+    let topology = Topology { sockets, cores, threads };
+    (vm.vcpus, vm.cpu.topology) = (topology.vcpus().unwrap_or(u32::MAX), Some(topology));
+    match domain.text("cpu/model") {
+        None | Some("host-model") => {}
+        Some("host-passthrough") => vm.cpu.model = CpuModel::Host,
+        Some(other) => vm.notice_cpu_model(other),
+    }
+    let bytes = first(&["memory/guest", "resources/requests/memory", "resources/limits/memory"])?;
+    vm.memory_mib = bytes.ok_or_else(|| Error::missing("its memory size"))?.div_ceil(1 << 20);
+    let pages = |size: &str| {
+        [MemoryPages::Mib2, MemoryPages::Gib1].into_iter().find(|it| quantity(size) == Some(it.mib() << 20))
+    };
+    vm.pages = domain.take("memory/hugepages/pageSize", pages).unwrap_or_default();
+    Ok(())
+}
+
+fn firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
+    if let Some(efi) = domain.child("firmware/bootloader/efi") {
+        (vm.uefi, vm.secure_boot) = (true, efi.flag("secureBoot")?.unwrap_or(true));
+    }
+    if let Some(tpm) = domain.child("devices/tpm") {
+        vm.tpm = tpm.flag("enabled")?.unwrap_or(true);
+        tpm.dismiss("the conversion reports that the TPM is new");
+    }
+    vm.virtio_transitional = domain.flag("devices/useVirtioTransitional")?.unwrap_or(false);
+    vm.smbios.uuid = domain.take("firmware/uuid", values::uuid);
+    vm.smbios.serial = domain.text("firmware/serial").unwrap_or_default().to_owned();
+    if vm.smbios.uuid.is_none() {
+        vm.notice("its SMBIOS UUID, which is not in the file: the guest gets a new one");
+    }
+    Ok(())
+}
+
+fn drives(spec: &Node, domain: &Node, namespace: Option<&str>, vm: &mut SourceVm) -> Result<()> {
+    let (volumes, listed) = (spec.children("volumes"), domain.children("devices/disks"));
+    // KubeVirt adds a disk with default settings for a volume that nothing refers to.
+    let users: Vec<_> = domain.peek_node("devices").into_iter().flat_map(Node::peek_children).collect();
+    let unlisted = volumes.iter().filter_map(|volume| volume.peek("name"));
+    let unlisted = unlisted.filter(|name| users.iter().all(|user| user.peek("name") != Some(name)));
+    let added: Vec<_> =
+        unlisted.map(|name| Node::new("disks", "", vec![Node::new("name", name, Vec::new())])).collect();
+    for drive in listed.into_iter().chain(&added) {
+        let name = drive.text("name").unwrap_or("disk");
+        drive.label(format!("disk {name}"));
+        let volume = volumes.iter().find(|volume| volume.peek("name") == Some(name));
+        let source = volume.and_then(|volume| {
+            volume.label(format!("volume {}", volume.text("name")?));
+            volume.peek_children().find(|source| source.peek_children().next().is_some())
+        });
+        if let Some(source) = source.filter(|source| source.name().starts_with("cloudInit")) {
+            vm.notice_cloud_init(&format!("volume {name}"));
+            source.dismiss("reported without its content, which may have passwords");
+            drive.dismiss("the drive of the cloud-init volume");
+            continue;
+        }
+        let (boot, image) = (drive.count("bootOrder")?, source.and_then(|source| image(source, namespace)));
+        if drive.peek_node("cdrom").is_some() {
+            vm.cdroms.push(SourceCdrom { medium: image.map(|image| image.location.to_string()), boot });
+            drive.dismiss("the other settings belong to the medium, which is reported");
+            continue;
+        }
+        match image {
+            Some(image) => vm.disks.push(SourceDisk { id: name.to_owned(), image, boot, ..disk(drive)? }),
+            None => vm.notice(format!("its disk {name}, which has no volume that can be copied: {}", drive.report())),
+        }
+    }
+    Ok(())
+}
+
+/// The settings of a disk, without its image.
+fn disk(drive: &Node) -> Result<SourceDisk> {
+    drive.child("disk");
+    let mut disk = SourceDisk {
+        bus: match drive.text("disk/bus").or_else(|| drive.peek("lun/bus")).unwrap_or("sata") {
+            "virtio" => SourceBus::Virtio,
+            "scsi" => SourceBus::VirtioScsi,
+            other => SourceBus::Emulated(other.to_owned()),
+        },
+        serial: drive.text("serial").map(str::to_owned),
+        read_only: drive.flag("disk/readonly")?.or(drive.flag("lun/readonly")?).unwrap_or(false),
+        shareable: drive.flag("shareable")?.unwrap_or(false),
+        on_error: drive.take("errorPolicy", values::error_policy).unwrap_or_default(),
+        ..SourceDisk::default()
+    };
+    if drive.take_if("blockSize/custom/logical", "4096") {
+        disk.block_size = BlockSize::B4096;
+    }
+    Ok(disk)
+}
+
+fn image(source: &Node, namespace: Option<&str>) -> Option<Image> {
+    let claim =
+        |name: &str| Location::KubernetesClaim { namespace: namespace.map(str::to_owned), name: name.to_owned() };
+    let location = match source.name() {
+        "persistentVolumeClaim" => claim(source.text("claimName")?),
+        "dataVolume" => claim(source.text("name")?),
+        "hostDisk" => Location::of_path(source.text("path")?),
+        "emptyDisk" => Location::Empty { bytes: source.take("capacity", quantity)? },
+        "containerDisk" => {
+            let description = format!("the containerDisk {}", source.text("image")?);
+            return Some(Image::new(Location::Other(description), None));
+        }
+        "ephemeral" => Location::Other(format!(
+            "the claim {} of an ephemeral volume",
+            source.text("persistentVolumeClaim/claimName")?
+        )),
+        _ => return None,
+    };
+    Some(Image::new(location, Some("raw")))
+}
+
+fn nics(spec: &Node, domain: &Node, vm: &mut SourceVm) -> Result<()> {
+    let (interfaces, networks) = (domain.children("devices/interfaces"), spec.children("networks"));
+    if domain.flag("devices/autoattachPodInterface")? != Some(false) && interfaces.is_empty() {
+        let restrictions = vec![Restriction::NotBridged("the pod network".to_owned())];
+        vm.nics.push(SourceNic {
+            id: "net0".to_owned(),
+            network: "pod".to_owned(),
+            restrictions,
+            ..SourceNic::default()
+        });
+    }
+    for (number, interface) in interfaces.into_iter().enumerate() {
+        let (name, model) = (interface.text("name").unwrap_or_default(), interface.text("model").unwrap_or("virtio"));
+        let mut nic = SourceNic {
+            id: format!("net{number}"),
+            alias: name.to_owned(),
+            mac: interface.take("macAddress", values::mac),
+            emulated_model: (model != "virtio").then(|| model.to_owned()),
+            boot: interface.count("bootOrder")?,
+            ..SourceNic::default()
+        };
+        interface.label(format!("NIC {}", nic.id));
+        let network = networks.iter().find(|network| network.peek("name") == Some(name));
+        let binding = ["bridge", "masquerade", "sriov"].into_iter().find(|binding| interface.child(binding).is_some());
+        // The VLAN and the bridge of an attachment are in its NetworkAttachmentDefinition, not in this file.
+        let (network, kind) = match network.map(|it| (it.text("name"), it.text("multus/networkName"), it.child("pod")))
+        {
+            Some((_, Some(attachment), _)) => (attachment, "a Multus network, whose VLAN is not in the file"),
+            Some((.., Some(_))) => ("pod", "the pod network"),
+            _ => (name, "an undefined network"),
+        };
+        nic.network = network.to_owned();
+        nic.restrictions.push(Restriction::NotBridged(format!("{kind}, binding {}", binding.unwrap_or("default"))));
+        let is_down = |state: &str| ["up", "down", "absent"].contains(&state).then_some(state != "up");
+        if interface.strict("state", "up, down or absent", is_down)? == Some(true) {
+            nic.restrictions.push(Restriction::Disconnected);
+        }
+        let ports: Vec<_> = interface.peek_all("ports").map(Node::report).collect();
+        if !ports.is_empty() {
+            nic.restrictions.push(Restriction::Filter(format!("a list of open ports ({})", ports.join(", "))));
+        }
+        vm.nics.push(nic);
+    }
+    Ok(())
+}

@@ -1,0 +1,208 @@
+//! Reads the `<devices>` of a libvirt domain.
+
+use guest::{BlockSize, Discard};
+
+use crate::error::Result;
+use crate::model::{Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm};
+use crate::tree::Node;
+use crate::values;
+
+pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
+    // libvirt orders drives by target name within a bus, and buses by their first drive.
+    let all = devices.children("disk");
+    let mut drives = all.clone();
+    drives.sort_by_key(|drive| {
+        let name = drive.peek("target/@dev").unwrap_or_default();
+        (all.iter().position(|other| other.peek("target/@bus") == drive.peek("target/@bus")), name.len(), name)
+    });
+    for drive in drives {
+        let (kind, name) = (drive.text("@device").unwrap_or("disk"), drive.text("target/@dev").unwrap_or("disk"));
+        drive.label(format!("{kind} {name}"));
+        match kind {
+            "cdrom" => cdrom(drive, vm)?,
+            "disk" | "lun" => disk(drive, name, devices, vm)?,
+            _ => vm.notice(format!("its {kind} {name}: {}", drive.report())),
+        }
+        if kind == "lun" {
+            vm.notice(format!("the SCSI passthrough of lun {name}: it becomes an ordinary disk"));
+        }
+    }
+    for (number, interface) in devices.children("interface").into_iter().enumerate() {
+        vm.nics.push(nic(interface, format!("net{number}"))?);
+    }
+    if let Some(tpm) = devices.peek_node("tpm")
+        && tpm.peek("backend/@version") != Some("1.2")
+        && tpm.peek("backend/@type").is_none_or(|kind| kind == "emulator")
+    {
+        tpm.dismiss("the conversion reports that the TPM is new");
+        vm.tpm = true;
+    }
+    vm.on_watchdog = devices.take("watchdog/@action", values::watchdog_action).unwrap_or_default();
+    Ok(())
+}
+
+fn cdrom(drive: &Node, vm: &mut SourceVm) -> Result<()> {
+    let medium = location(drive).map(|location| location.to_string());
+    vm.cdroms.push(SourceCdrom { medium, boot: drive.count("boot/@order")? });
+    drive.dismiss("the other settings belong to the medium, which is reported");
+    Ok(())
+}
+
+fn disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<()> {
+    let Some(location) = location(drive) else {
+        vm.notice(format!("its disk {name}, which has no image that can be copied: {}", drive.report()));
+        return Ok(());
+    };
+    let implied = values::format_of_suffix(&location.to_string()).unwrap_or("raw");
+    let format = drive.text("driver/@type").unwrap_or_else(|| {
+        if implied != "raw" {
+            vm.notice(format!(
+                "the format of disk {name} is not specified: it is taken as {implied}, by the file name"
+            ));
+        }
+        implied
+    });
+    let mut disk = SourceDisk {
+        id: name.to_owned(),
+        image: Image { encrypted: is_encrypted(drive), ..Image::new(location, Some(format)) },
+        backing: backing_chain(drive),
+        bus: bus(drive, name, devices),
+        boot: drive.count("boot/@order")?,
+        serial: drive.text("serial").map(str::to_owned),
+        read_only: drive.child("readonly").is_some(),
+        shareable: drive.child("shareable").is_some(),
+        on_error: drive.take("driver/@error_policy", values::error_policy).unwrap_or_default(),
+        ..SourceDisk::default()
+    };
+    if drive.take_if("driver/@discard", "ignore") {
+        disk.discard = Discard::Ignore;
+    }
+    if drive.take_if("blockio/@logical_block_size", "4096") {
+        disk.block_size = BlockSize::B4096;
+        drive.take_if("blockio/@physical_block_size", "4096");
+    }
+    disk.rate_limit.iops = drive.take("iotune/total_iops_sec", values::iops);
+    disk.rate_limit.bytes_per_second =
+        drive.take("iotune/total_bytes_sec", |bytes| values::bytes_per_second(values::number(bytes)?));
+    vm.disks.push(disk);
+    Ok(())
+}
+
+fn is_encrypted(drive: &Node) -> bool {
+    let encryption = drive.peek_node("source/encryption").or_else(|| drive.peek_node("encryption"));
+    encryption.inspect(|it| it.dismiss("the conversion reports that the copy is decrypted")).is_some()
+}
+
+/// An empty `<backingStore/>` ends the chain.
+fn backing_chain(drive: &Node) -> Vec<Image> {
+    let stores = std::iter::successors(drive.child("backingStore"), |store| store.child("backingStore"));
+    let image = |store: &Node| {
+        Some(Image { encrypted: is_encrypted(store), ..Image::new(location(store)?, store.text("format/@type")) })
+    };
+    stores.map_while(image).collect()
+}
+
+fn location(drive: &Node) -> Option<Location> {
+    let source = drive.peek_node("source")?;
+    if let Some(path) = drive.text("source/@file").or_else(|| drive.text("source/@dev")) {
+        // The ESX driver writes `[datastore] directory/file.vmdk`.
+        return Some(if path.starts_with('[') { Location::Other(path.to_owned()) } else { Location::of_path(path) });
+    }
+    if let Some((pool, volume)) = source.peek("@pool").zip(source.peek("@volume")) {
+        source.text("@pool").and(source.text("@volume"));
+        return Some(Location::LibvirtVolume { pool: pool.to_owned(), volume: volume.to_owned() });
+    }
+    let (protocol, name) = (source.text("@protocol")?, source.text("@name").unwrap_or_default());
+    let address = |host: &Node| {
+        let name = host.text("@name")?;
+        let name = if name.contains(':') { format!("[{name}]") } else { name.to_owned() };
+        Some(host.text("@port").map_or_else(|| name.clone(), |port| format!("{name}:{port}")))
+    };
+    if protocol == "rbd" {
+        let monitors: Vec<_> = source.children("host").into_iter().filter_map(address).collect();
+        let monitors = monitors.join("\\;").replace(':', "\\:");
+        let snapshot = source.text("snapshot/@name").map(|name| format!("@{name}")).unwrap_or_default();
+        let option = if monitors.is_empty() { "" } else { ":mon_host=" };
+        return Some(Location::Uri(format!("rbd:{name}{snapshot}{option}{monitors}")));
+    }
+    let name = name.trim_start_matches('/');
+    if let Some(socket) = source.text("host/@socket") {
+        return Some(Location::Uri(format!("{protocol}+unix:///{name}?socket={socket}")));
+    }
+    // libvirt's default is LUN 0, and QEMU has none.
+    let lun = if protocol == "iscsi" && !name.contains('/') { "/0" } else { "" };
+    let host = source.child("host").and_then(address).unwrap_or_default();
+    Some(Location::Uri(format!("{protocol}://{host}/{name}{lun}")))
+}
+
+/// For a SCSI disk, the bus depends on the controller that its address refers to.
+fn bus(drive: &Node, name: &str, devices: &Node) -> SourceBus {
+    let implied = match name.get(..2) {
+        Some("vd") => "virtio",
+        Some("sd") => "scsi",
+        _ => "ide",
+    };
+    let index = drive.peek("address/@controller").unwrap_or("0");
+    let is_its = |it: &&Node| it.peek("@type") == Some("scsi") && it.peek("@index").unwrap_or("0") == index;
+    let model = devices.peek_all("controller").find(is_its).and_then(|controller| controller.peek("@model"));
+    match (drive.text("target/@bus").unwrap_or(implied), model) {
+        ("virtio", _) => SourceBus::Virtio,
+        ("scsi", Some(model)) if model.starts_with("virtio") => SourceBus::VirtioScsi,
+        ("scsi", Some(model)) => SourceBus::Emulated(format!("scsi ({model})")),
+        (other, _) => SourceBus::Emulated(other.to_owned()),
+    }
+}
+
+fn nic(interface: &Node, id: String) -> Result<SourceNic> {
+    interface.label(format!("NIC {id}"));
+    let model = interface.text("model/@type").unwrap_or("the hypervisor's default model");
+    let mut nic = SourceNic {
+        id,
+        mac: interface.take("mac/@address", values::mac),
+        emulated_model: (!model.starts_with("virtio")).then(|| model.to_owned()),
+        boot: interface.count("boot/@order")?,
+        ..SourceNic::default()
+    };
+    let kind = interface.text("@type").unwrap_or("unknown");
+    let (bridge, network) = (interface.text("source/@bridge"), interface.text("source/@network"));
+    nic.managed_by = bridge.and(network).map(str::to_owned);
+    match (kind, bridge.or(network)) {
+        // vdsm's placeholder for a NIC without a network.
+        (_, Some(";vdsmdummy;")) => nic.restrictions.push(Restriction::Disconnected),
+        ("bridge" | "network", Some(name)) => nic.network = name.to_owned(),
+        (_, name) => {
+            nic.network = name.or_else(|| interface.text("source/@dev")).unwrap_or(kind).to_owned();
+            nic.restrictions.push(Restriction::NotBridged(format!("type {kind}")));
+        }
+    }
+    nic.restrictions.extend(restrictions(interface)?);
+    let hex = |path| interface.peek(path).and_then(values::hex);
+    if let Some((bus, slot)) = hex("address/@bus").zip(hex("address/@slot")) {
+        nic.set_pci_address(bus, slot);
+    }
+    Ok(nic)
+}
+
+fn restrictions(interface: &Node) -> Result<Vec<Restriction>> {
+    let mut found = Vec::new();
+    if let Some(vlan) = interface.child("vlan") {
+        let tags: Vec<_> = vlan.children("tag").iter().filter_map(|tag| tag.text("@id")).collect();
+        found.push(match (vlan.flag("@trunk")?, &tags[..]) {
+            (None | Some(false), [tag]) => Restriction::Vlan((*tag).to_owned()),
+            _ => Restriction::Trunk(tags.join(", ")),
+        });
+    }
+    found.extend(interface.text("source/@portgroup").map(|name| Restriction::PortGroup(name.to_owned())));
+    let is_down = |state: &str| ["up", "down"].contains(&state).then_some(state == "down");
+    if interface.strict("link/@state", "up or down", is_down)? == Some(true) {
+        found.push(Restriction::Disconnected);
+    }
+    if interface.flag("port/@isolated")? == Some(true) {
+        found.push(Restriction::Filter("port isolation".to_owned()));
+    }
+    // Open vSwitch, OVN and 802.1Qb* apply their own rules to a virtual port.
+    for name in ["filterref", "virtualport"] {
+        found.extend(interface.peek_node(name).map(|node| Restriction::Filter(format!("{name} {}", node.report()))));
+    }
+    Ok(found)
+}

@@ -1,0 +1,223 @@
+//! Reads libvirt domain XML (<https://libvirt.org/formatdomain.html>), including the dumps of oVirt hosts.
+
+mod devices;
+mod irrelevant;
+
+use guest::{CpuModel, MemoryPages, OnPanic, OsKind, Topology};
+
+use crate::error::{Error, Result};
+use crate::model::{BootClass, Image, Location, SourceVm};
+use crate::tree::Node;
+use crate::values;
+
+pub(crate) fn read(domain: &Node) -> Result<SourceVm> {
+    let name = domain.text("name").ok_or_else(|| Error::missing("a <name>"))?;
+    let mut vm = SourceVm { name: name.to_owned(), ..SourceVm::default() };
+    firmware(domain, &mut vm)?;
+    cpu(domain, &mut vm)?;
+    memory(domain, &mut vm)?;
+    identity(domain, &mut vm);
+    clock(domain, &mut vm);
+    if is_windows(domain) {
+        vm.os = OsKind::Windows;
+    }
+    // Without a panic device, libvirt never learns of a crash.
+    if domain.peek_node("devices/panic").is_some() {
+        vm.on_panic = domain.take("on_crash", panic_action).unwrap_or_default();
+    } else if let Some(action) = domain.peek_node("on_crash") {
+        action.dismiss("no device reports a crash");
+    }
+    if let Some(devices) = domain.child("devices") {
+        devices::read(devices, &mut vm)?;
+    }
+    // libvirt rejects a domain that has both kinds of boot order. In that case the classes remain, and are reported.
+    if !vm.has_boot_order() {
+        let classes: Vec<_> = domain.children("os/boot").iter().filter_map(|it| it.take("@dev", boot_class)).collect();
+        vm.boot_by_class(&classes, 1);
+    }
+    vm.notices.extend(domain.unconsumed(&[irrelevant::SETTINGS]));
+    Ok(vm)
+}
+
+fn boot_class(device: &str) -> Option<BootClass> {
+    match device {
+        "hd" => Some(BootClass::Disk),
+        "cdrom" => Some(BootClass::Cdrom),
+        "network" => Some(BootClass::Network),
+        _ => None,
+    }
+}
+
+fn panic_action(action: &str) -> Option<OnPanic> {
+    match action {
+        "destroy" => Some(OnPanic::PowerOff),
+        "restart" => Some(OnPanic::Reset),
+        "preserve" => Some(OnPanic::Pause),
+        _ => None,
+    }
+}
+
+fn firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
+    let Some(os) = domain.child("os") else { return Ok(()) };
+    values::check_architecture(os.text("type/@arch"))?;
+    if let Some(kind) = os.text("type").filter(|kind| *kind != "hvm") {
+        return Err(Error::Unsupported(format!(
+            "its OS type is {kind:?}: it is a container or a paravirtualized guest, and Quorate runs only full VMs (hvm)"
+        )));
+    }
+    let is_pc =
+        |machine: &str| (values::is_i440fx(machine) || machine.contains("q35")).then(|| values::is_i440fx(machine));
+    vm.virtio_transitional = os.take("type/@machine", is_pc).unwrap_or(false);
+    let is_efi = |name: &str| ["bios", "efi"].contains(&name).then_some(name == "efi");
+    let is_ovmf = |path: &str| ["ovmf", "edk2"].iter().any(|it| path.to_lowercase().contains(it)).then_some(());
+    let (declared, by_path) = (os.strict("@firmware", "bios or efi", is_efi)?, os.take("loader", is_ovmf));
+    vm.uefi = os.take_if("loader/@type", "pflash") || declared == Some(true) || by_path.is_some();
+    let feature = |name: &str| {
+        let node = os.peek_node("firmware")?.peek_all("feature").find(|it| it.peek("@name") == Some(name))?;
+        os.child("firmware").and(node.text("@name")).and(node.take("@enabled", values::boolean))
+    };
+    // `secure` only selects a firmware build that supports Secure Boot. Without keys, that build boots anything.
+    let (is_capable, is_enabled, has_keys) =
+        (os.flag("loader/@secure")?, feature("secure-boot"), feature("enrolled-keys"));
+    vm.secure_boot = is_enabled.or(is_capable).or(has_keys) == Some(true) && has_keys != Some(false);
+    if vm.uefi
+        && let Some(nvram) = os.child("nvram")
+    {
+        let path = nvram.text("").or_else(|| nvram.text("source/@file")).or_else(|| nvram.text("source/@dev"));
+        let format = nvram.text("@format").unwrap_or("raw");
+        vm.uefi_variables = path.map(|path| Image::new(Location::of_path(path), Some(format)));
+    }
+    if let Some(kernel) = os.text("kernel") {
+        vm.notice(format!("its kernel {kernel}: use `quorate vm set NAME --firmware none --kernel PATH`"));
+    }
+    Ok(())
+}
+
+fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
+    let maximum = domain.count("vcpu")?.unwrap_or(1);
+    vm.vcpus = domain.count("vcpu/@current")?.unwrap_or(maximum);
+    if vm.vcpus < maximum {
+        vm.notice(format!("vCPU hot plug up to {maximum}: it gets the {} that it ran with", vm.vcpus));
+    }
+    let Some(cpu) = domain.child("cpu") else { return Ok(()) };
+    if let Some(topology) = cpu.child("topology") {
+        let of = |name| topology.count(name).map(|count| count.unwrap_or(1));
+        let cores = of("@cores")?.saturating_mul(of("@dies")?).saturating_mul(of("@clusters")?);
+        vm.cpu.topology = Some(Topology { sockets: of("@sockets")?, cores, threads: of("@threads")? });
+    }
+    let model = |mode: &str| match mode {
+        "host-passthrough" | "maximum" => Some(CpuModel::Host),
+        "host-model" | "custom" => Some(CpuModel::Cluster),
+        _ => None,
+    };
+    vm.cpu.model = cpu.take("@mode", model).unwrap_or_default();
+    if let Some(name) = cpu.text("model") {
+        vm.notice_cpu_model(name);
+    }
+    let flag = |it: &&Node| Some(format!("{} {}", it.text("@policy").unwrap_or("require"), it.text("@name")?));
+    let flags: Vec<String> = cpu.children("feature").iter().filter_map(flag).collect();
+    if !flags.is_empty() {
+        vm.notice(format!("its CPU features: {}", flags.join(", ")));
+    }
+    Ok(())
+}
+
+/// The size in bytes of a libvirt unit.
+fn unit(name: &str) -> Option<u64> {
+    let name = name.to_ascii_lowercase();
+    if ["b", "byte", "bytes"].contains(&name.as_str()) {
+        return Some(1);
+    }
+    let (prefix, suffix) = name.split_at_checked(1)?;
+    let power = ["k", "m", "g", "t"].iter().position(|it| *it == prefix)? as u32 + 1;
+    match suffix {
+        "" | "ib" => Some(1024u64.pow(power)),
+        "b" => Some(1000u64.pow(power)),
+        _ => None,
+    }
+}
+
+/// The size at `path` of `node`, in bytes.
+fn size(node: &Node, path: &str) -> Result<Option<u64>> {
+    let unit = node.strict("@unit", "a unit of size", unit)?.unwrap_or(1 << 10);
+    node.strict(path, "a valid size", |amount| values::number::<u64>(amount)?.checked_mul(unit))
+}
+
+fn memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
+    let mib = |name| match domain.child(name) {
+        Some(node) => size(node, "").map(|bytes| bytes.map(|bytes| bytes.div_ceil(1 << 20))),
+        None => Ok(None),
+    };
+    let (total, current) = (mib("memory")?, mib("currentMemory")?);
+    let mut in_cells = None;
+    let cells = domain.peek_node("cpu/numa").map_or(0, |numa| numa.peek_all("cell").count());
+    // A single NUMA node is what every guest has. oVirt defines one for memory hot plug.
+    for cell in domain.peek_node("cpu/numa").into_iter().flat_map(|numa| numa.peek_all("cell")) {
+        let bytes = size(cell, "@memory")?.unwrap_or(0);
+        in_cells = Some(bytes.div_ceil(1 << 20).saturating_add(in_cells.unwrap_or(0)));
+    }
+    if cells > 1
+        && let Some(numa) = domain.peek_node("cpu/numa")
+    {
+        vm.notice(format!("its {cells} NUMA nodes: {}", numa.report()));
+    }
+    vm.memory_mib = total.or(in_cells).or(current).ok_or_else(|| Error::missing("its <memory>"))?;
+    if let Some(current) = current.filter(|current| *current < vm.memory_mib) {
+        vm.notice(format!("its balloon target (currentMemory) of {current} MiB: it gets all {} MiB", vm.memory_mib));
+    }
+    if let Some(pages) = domain.child("memoryBacking/hugepages") {
+        let bytes = pages.child("page").map(|page| size(page, "@size")).transpose()?.flatten().unwrap_or(2 << 20);
+        vm.pages = if bytes == 1 << 30 { MemoryPages::Gib1 } else { MemoryPages::Mib2 };
+        if bytes != vm.pages.mib() << 20 {
+            vm.notice(format!("the size of its huge pages, {bytes} bytes: it gets pages of 2 MiB"));
+        }
+    }
+    Ok(())
+}
+
+fn identity(domain: &Node, vm: &mut SourceVm) {
+    let uuid = domain.take("uuid", values::uuid);
+    vm.smbios.uuid = domain.take("hwuuid", values::uuid).or(uuid);
+    // In the other modes the guest does not see <sysinfo>.
+    if !domain.take_if("os/smbios/@mode", "sysinfo") {
+        return;
+    }
+    let Some(sysinfo) = domain.peek_all("sysinfo").find(|sysinfo| sysinfo.take_if("@type", "smbios")) else { return };
+    for entry in sysinfo.child("system").into_iter().flat_map(|system| system.peek_all("entry")) {
+        let field = match entry.peek("@name").unwrap_or_default() {
+            "manufacturer" => &mut vm.smbios.manufacturer,
+            "product" => &mut vm.smbios.product,
+            "version" => &mut vm.smbios.version,
+            "serial" => &mut vm.smbios.serial,
+            "sku" => &mut vm.smbios.sku,
+            "family" => &mut vm.smbios.family,
+            "uuid" => {
+                if let Some(uuid) = entry.take("", values::uuid) {
+                    vm.smbios.uuid = entry.text("@name").and(Some(uuid));
+                }
+                continue;
+            }
+            _ => continue,
+        };
+        *field = entry.text("@name").and(entry.text("")).unwrap_or_default().to_owned();
+    }
+}
+
+/// Detects Windows by Hyper-V enlightenments or by libosinfo metadata, which `virt-install` writes.
+fn is_windows(domain: &Node) -> bool {
+    let system = domain.text("metadata/libosinfo/os/@id");
+    domain.child("features/hyperv").is_some() || system.is_some_and(|id| id.contains("microsoft.com/win"))
+}
+
+/// Reads `<clock offset='variable' adjustment='3600' basis='utc'>`. The adjustment is in seconds and tracks the guest's
+/// changes.
+fn clock(domain: &Node, vm: &mut SourceVm) {
+    let Some(clock) = domain.child("clock") else { return };
+    if clock.take_if("@offset", "timezone") {
+        return vm.notice_time_zone(clock.text("@timezone").unwrap_or_default());
+    }
+    vm.local_time = clock.take_if("@offset", "localtime")
+        || clock.take_if("@offset", "variable") && clock.take_if("@basis", "localtime");
+    let seconds = clock.take("@adjustment", values::number::<i32>).unwrap_or(0);
+    vm.clock_offset_minutes = (f64::from(seconds) / 60.0).round() as i32;
+}

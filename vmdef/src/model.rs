@@ -1,0 +1,281 @@
+//! A VM as another product defines it. Readers record facts here, and `convert` applies Quorate's limits to them.
+
+use guest::{BlockSize, Cpu, Discard, MemoryPages, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, Smbios};
+use pnet_base::MacAddr;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SourceVm {
+    pub name: String,
+    /// The vCPUs that the guest ran with. The topology may have sockets for more.
+    pub vcpus: u32,
+    pub cpu: Cpu,
+    pub memory_mib: u64,
+    pub pages: MemoryPages,
+    pub uefi: bool,
+    pub uefi_variables: Option<Image>,
+    pub secure_boot: bool,
+    /// The VM has a TPM 2.0.
+    pub tpm: bool,
+    /// The devices had PCI IDs from before virtio 1.0, as on QEMU's i440fx machine. Guests identify their boot device
+    /// by those IDs.
+    pub virtio_transitional: bool,
+    pub os: OsKind,
+    /// The hardware clock uses the host's local time instead of UTC.
+    pub local_time: bool,
+    /// The clock's offset from that base.
+    pub clock_offset_minutes: i32,
+    /// The VM starts with its host.
+    pub autostart: bool,
+    pub highly_available: bool,
+    /// The values that the guest reads, whatever byte order the file uses for the UUID.
+    pub smbios: Smbios,
+    pub on_watchdog: OnWatchdog,
+    pub on_panic: OnPanic,
+    /// In the order in which the source's firmware finds them.
+    pub disks: Vec<SourceDisk>,
+    pub cdroms: Vec<SourceCdrom>,
+    pub nics: Vec<SourceNic>,
+    /// A caller that imports these takes them out. Otherwise the conversion reports them.
+    pub ovirt: OvirtStorage,
+    /// The settings that the model cannot hold.
+    pub notices: Vec<String>,
+}
+
+/// A device's position in the boot order, lowest first. If no device has one, the source uses its default order.
+pub type BootIndex = Option<u32>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SourceDisk {
+    /// The preferred device ID, such as `sda` or `scsi0`.
+    pub id: String,
+    /// The name that the source shows to users, if it has one.
+    pub alias: String,
+    pub image: Image,
+    /// The backing chain, nearest image first.
+    pub backing: Vec<Image>,
+    pub bus: SourceBus,
+    pub boot: BootIndex,
+    pub serial: Option<String>,
+    pub read_only: bool,
+    pub shareable: bool,
+    pub block_size: BlockSize,
+    pub discard: Discard,
+    pub on_error: OnError,
+    pub rate_limit: RateLimit,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum SourceBus {
+    #[default]
+    Virtio,
+    VirtioScsi,
+    /// The source's name for an emulated controller, such as `sata` or `pvscsi`.
+    Emulated(String),
+}
+
+/// The data of a disk.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Image {
+    pub location: Location,
+    /// The format as `qemu-img` names it. `None` if the definition does not specify it.
+    pub format: Option<String>,
+    /// The hypervisor encrypts the image with LUKS.
+    pub encrypted: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Location {
+    /// An absolute path on the source host.
+    Path(String),
+    /// A file next to the definition, or in its archive.
+    File {
+        name: String,
+        gzip: bool,
+        chunked: bool,
+    },
+    /// A network address in QEMU's syntax.
+    Uri(String),
+    LibvirtVolume {
+        pool: String,
+        volume: String,
+    },
+    ProxmoxVolume(String),
+    KubernetesClaim {
+        namespace: Option<String>,
+        name: String,
+    },
+    /// A new disk without data.
+    Empty {
+        bytes: u64,
+    },
+    /// A description of data that no single command can copy, such as a container image.
+    Other(String),
+}
+
+impl Default for Location {
+    fn default() -> Location {
+        Location::Empty { bytes: 0 }
+    }
+}
+
+impl Location {
+    /// An absolute path, or a name relative to the definition.
+    pub(crate) fn of_path(path: &str) -> Location {
+        match path.starts_with('/') {
+            true => Location::Path(path.to_owned()),
+            false => Location::File { name: path.to_owned(), gzip: false, chunked: false },
+        }
+    }
+}
+
+impl std::fmt::Display for Location {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Location::Path(text) | Location::Uri(text) | Location::ProxmoxVolume(text) | Location::Other(text) => {
+                f.write_str(text)
+            }
+            Location::File { name, .. } | Location::KubernetesClaim { name, .. } => f.write_str(name),
+            Location::LibvirtVolume { pool, volume } => write!(f, "{pool}/{volume}"),
+            Location::Empty { bytes } => write!(f, "{bytes} empty bytes"),
+        }
+    }
+}
+
+impl Image {
+    pub fn new(location: Location, format: Option<&str>) -> Image {
+        Image { location, format: format.map(str::to_owned), encrypted: false }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SourceCdrom {
+    pub medium: Option<String>,
+    pub boot: BootIndex,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SourceNic {
+    /// The preferred device ID, such as `net0`.
+    pub id: String,
+    /// The name that the source shows to users, if it has one.
+    pub alias: String,
+    pub mac: Option<MacAddr>,
+    /// The model, unless it is virtio.
+    pub emulated_model: Option<String>,
+    /// The source's bridge or network. Empty if the NIC has none.
+    pub network: String,
+    /// The libvirt network that manages the bridge `network`. A user may map either name.
+    pub managed_by: Option<String>,
+    /// Everything that limits the NIC to less than a plain port of the bridge `network`.
+    pub restrictions: Vec<Restriction>,
+    /// The PCI slot, which determines the interface name in the guest, such as `ens18`.
+    pub slot: Option<u8>,
+    /// The interface name in the guest, if it is known to change.
+    pub old_name: Option<String>,
+    pub boot: BootIndex,
+}
+
+impl SourceNic {
+    /// On bus 0, a guest names a NIC by its slot; on other buses, by bus and slot.
+    pub(crate) fn set_pci_address(&mut self, bus: u8, slot: u8) {
+        match bus {
+            0 => self.slot = Some(slot),
+            _ => self.old_name = Some(format!("enp{bus}s{slot}")),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Restriction {
+    /// The network is not a bridge. The text names its kind, such as NAT.
+    NotBridged(String),
+    Vlan(String),
+    /// A libvirt port group, which may set a VLAN.
+    PortGroup(String),
+    /// The tagged VLANs that pass.
+    Trunk(String),
+    Disconnected,
+    /// A description of a firewall, a filter or port isolation.
+    Filter(String),
+}
+
+/// The parts of an oVirt OVF that describe volumes and snapshots on a storage domain.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct OvirtStorage {
+    /// `None` for a VM.
+    pub template_version: Option<u32>,
+    pub layers: Vec<OvirtLayer>,
+    pub snapshots: Vec<OvirtSnapshot>,
+}
+
+/// A volume in a disk's backing chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OvirtLayer {
+    /// `DISK/VOLUME` on a storage domain.
+    pub file: String,
+    pub snapshot_id: String,
+    pub wipe_after_delete: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OvirtSnapshot {
+    pub id: String,
+    /// oVirt lists the current state of a VM as its active snapshot.
+    pub is_active: bool,
+    pub description: String,
+    /// `2024/03/05 14:02:11`, in UTC.
+    pub created: String,
+    /// The IDs of the disks with the saved memory. Empty if there is none.
+    pub memory: String,
+    /// The OVF of the VM at that time.
+    pub definition: Option<String>,
+}
+
+/// A class of boot devices, for sources that order classes instead of devices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BootClass {
+    Disk,
+    Cdrom,
+    Network,
+}
+
+impl SourceVm {
+    pub(crate) fn has_boot_order(&self) -> bool {
+        let disks = self.disks.iter().map(|disk| disk.boot);
+        let others = self.cdroms.iter().map(|drive| drive.boot).chain(self.nics.iter().map(|nic| nic.boot));
+        disks.chain(others).any(|index| index.is_some())
+    }
+
+    /// Gives a boot index to the first disk, and to the first `limit` CD-ROM drives and NICs.
+    pub(crate) fn boot_by_class(&mut self, classes: &[BootClass], limit: usize) {
+        let mut indexes = 1..;
+        for class in classes {
+            let devices: Vec<&mut BootIndex> = match class {
+                BootClass::Disk => self.disks.iter_mut().take(1).map(|disk| &mut disk.boot).collect(),
+                BootClass::Cdrom => self.cdroms.iter_mut().take(limit).map(|drive| &mut drive.boot).collect(),
+                BootClass::Network => self.nics.iter_mut().take(limit).map(|nic| &mut nic.boot).collect(),
+            };
+            devices.into_iter().filter(|boot| boot.is_none()).for_each(|boot| *boot = indexes.next());
+        }
+    }
+
+    pub(crate) fn notice(&mut self, text: impl Into<String>) {
+        self.notices.push(text.into());
+    }
+
+    pub(crate) fn notice_cpu_model(&mut self, model: &str) {
+        self.notice(format!(
+            "its CPU model {model}: it gets the cluster's; choose another with `quorate vm set NAME --cpu`"
+        ));
+    }
+
+    pub(crate) fn notice_time_zone(&mut self, zone: &str) {
+        self.notice(format!(
+            "the time zone {zone:?} of its hardware clock: set the offset with `quorate vm set NAME --clock-offset +HH:MM`"
+        ));
+    }
+
+    pub(crate) fn notice_cloud_init(&mut self, what: &str) {
+        self.notice(format!("its cloud-init settings ({what}): set users, keys and addresses with `quorate vm set`"));
+    }
+}

@@ -1,0 +1,223 @@
+//! Reads the items of a `VirtualHardwareSection` (CIM_ResourceAllocationSettingData).
+
+use guest::Topology;
+
+use super::disks::{Catalog, unit};
+use super::ovirt;
+use crate::error::{Error, Result};
+use crate::model::{BootIndex, Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm};
+use crate::tree::Node;
+use crate::values;
+
+/// Values of `ResourceType`.
+mod resource {
+    pub const CPU: u32 = 3;
+    pub const MEMORY: u32 = 4;
+    pub const IDE_CONTROLLER: u32 = 5;
+    pub const SCSI_CONTROLLER: u32 = 6;
+    pub const ETHERNET: u32 = 10;
+    pub const CD: u32 = 15;
+    pub const DVD: u32 = 16;
+    pub const DISK: u32 = 17;
+    pub const LOGICAL_DISK: u32 = 31;
+}
+
+/// The devices that the `Item` elements describe, and the boot order.
+pub(super) fn read(
+    system: &Node,
+    section: &Node,
+    catalog: &Catalog<'_>,
+    is_ovirt: bool,
+    vm: &mut SourceVm,
+) -> Result<()> {
+    // The items with other bounds give the range in which a user may change a value.
+    for item in section.peek_all("Item").filter(|item| matches!(item.peek("@bound"), Some("min" | "max"))) {
+        item.dismiss("the VM gets the normal value");
+    }
+    let items: Vec<&Node> = section.peek_all("Item").collect();
+    let of_kind = |kinds: &[u32]| -> Vec<&Node> {
+        let is_wanted = |item: &&Node| {
+            item.take("ResourceType", |it| values::number::<u32>(it).filter(|it| kinds.contains(it))).is_some()
+        };
+        items.iter().copied().filter(is_wanted).collect()
+    };
+    let only = |kind, what: &str| match of_kind(&[kind])[..] {
+        [item] => Ok(item),
+        [] => Err(Error::missing(what)),
+        _ => Err(Error::Unsupported(format!("it specifies {what} more than once; remove all items but one"))),
+    };
+    cpu(only(resource::CPU, "the number of vCPUs")?, section, vm)?;
+    vm.memory_mib = memory(only(resource::MEMORY, "the memory size")?)?;
+    let boot_sections = system.children("BootOrderSection");
+    let boot = |item: &Node, class: &str| boot_index(item, class, &boot_sections);
+    let disks = of_kind(&[resource::DISK, resource::LOGICAL_DISK]);
+    if is_ovirt {
+        ovirt::read_disks(&disks, catalog, vm)?;
+    } else {
+        for (number, (item, bus)) in (1..).zip(in_firmware_order(disks, &items)) {
+            let id = format!("disk{number}");
+            item.label(format!("disk {id}"));
+            let image = image(item, catalog)?;
+            vm.disks.push(SourceDisk { id, image, bus, boot: boot(item, "disk"), ..SourceDisk::default() });
+        }
+    }
+    for item in of_kind(&[resource::CD, resource::DVD]) {
+        let resource = item.text("HostResource");
+        let file = resource.map(|resource| catalog.file(resource)).transpose()?.flatten();
+        let medium = file.map(|file| file.to_string()).or(resource.or(item.peek("SpecParams/path")).map(str::to_owned));
+        vm.cdroms.push(SourceCdrom { medium, boot: boot(item, "cdrom") });
+        item.dismiss("the other settings belong to the medium, which is reported");
+    }
+    for (number, item) in of_kind(&[resource::ETHERNET]).into_iter().enumerate() {
+        let mut nic = SourceNic { boot: boot(item, "net"), ..nic(item, format!("net{number}"), is_ovirt)? };
+        if is_ovirt {
+            ovirt::read_nic(item, &mut nic, vm);
+        }
+        vm.nics.push(nic);
+    }
+    for item in items.iter().filter(|item| !item.is_entered()) {
+        if item.peek("ResourceSubType") == Some("vmware.vtpm") || item.peek("Type") == Some("tpm") {
+            item.dismiss("the conversion reports that the TPM is new");
+            vm.tpm = true;
+        } else if item.peek("Type") == Some("watchdog")
+            && let Some(action) = item.take("SpecParams/action", values::watchdog_action)
+        {
+            item.dismiss("every VM has a watchdog");
+            vm.on_watchdog = action;
+        } else if item.peek("HostResource").is_some()
+            || item.peek("ResourceSubType").is_some_and(|it| it.contains("nvdimm"))
+        {
+            // An NVDIMM has the resource type of a storage controller, which would need no notice.
+            vm.notice(format!("its device {:?}: {}", title(item).unwrap_or("without a name"), item.report()));
+        }
+        item.label(format!("its device {:?}", title(item).unwrap_or("without a name")));
+    }
+    Ok(())
+}
+
+fn title(item: &Node) -> Option<&str> {
+    ["ElementName", "Caption", "Device", "ResourceSubType", "Description"].into_iter().find_map(|path| item.peek(path))
+}
+
+fn cpu(item: &Node, section: &Node, vm: &mut SourceVm) -> Result<()> {
+    item.label("CPU");
+    let count = item.strict("VirtualQuantity", "a number of vCPUs", values::positive)?;
+    let threads = item.count("threads_per_cpu")?.or(section.take("config:simultaneousThreads", values::positive));
+    // vSphere 8 writes 0 to let the host choose.
+    let cores = item.strict("CoresPerSocket", "a number", values::number::<u32>)?.filter(|cores| *cores > 0);
+    let threads = threads.unwrap_or(1);
+    vm.cpu.topology = match (item.count("num_of_sockets")?, item.count("cpu_per_socket")?, cores.zip(count)) {
+        (Some(sockets), cores, _) => Some(Topology { sockets, cores: cores.unwrap_or(1), threads }),
+        (None, _, Some((cores, count))) => Some(Topology { sockets: count / cores, cores: cores / threads, threads }),
+        _ => None,
+    };
+    let by_topology = vm.cpu.topology.map(|topology| topology.vcpus().unwrap_or(u32::MAX));
+    vm.vcpus = count.or(by_topology).ok_or_else(|| Error::missing("the number of vCPUs"))?;
+    Ok(())
+}
+
+fn memory(item: &Node) -> Result<u64> {
+    item.label("memory");
+    let path = if item.peek("VirtualQuantityUnits").and_then(unit).is_some() {
+        "VirtualQuantityUnits"
+    } else {
+        "AllocationUnits"
+    };
+    let unit = item.strict(path, "a unit of size", unit)?.unwrap_or(1 << 20);
+    let bytes = |amount: &str| values::number::<u64>(amount)?.checked_mul(unit).filter(|bytes| *bytes > 0);
+    let bytes = item.strict("VirtualQuantity", "a size", bytes)?;
+    bytes.map(|bytes| bytes.div_ceil(1 << 20)).ok_or_else(|| Error::missing("the memory size"))
+}
+
+/// oVirt has the index in the item. VMware has one `BootOrderSection` per device, without an ID for the CD-ROM.
+fn boot_index(item: &Node, class: &str, sections: &[&Node]) -> BootIndex {
+    let is_its = |section: &Node| match section.peek("@instanceId") {
+        Some(id) => item.peek("InstanceID") == Some(id),
+        None => section.peek("@type") == Some(class),
+    };
+    let listed = (1..).zip(sections).find(|(_, section)| is_its(section)).map(|(index, section)| {
+        section.text("@type").and(section.text("@instanceId"));
+        index
+    });
+    item.take("BootOrder", values::number::<u32>).filter(|index| *index > 0).or(listed)
+}
+
+/// Sorts disks as VMware's firmware scans them: IDE, SCSI and then other controllers, each by bus and unit number.
+fn in_firmware_order<'a>(disks: Vec<&'a Node>, items: &[&Node]) -> Vec<(&'a Node, SourceBus)> {
+    let number = |node: &Node, path: &str| node.peek(path).and_then(values::number::<u32>);
+    let place = |disk: &'a Node| {
+        let parent = disk.text("Parent");
+        let position = items.iter().position(|item| parent.is_some() && item.peek("InstanceID") == parent);
+        let controller = position.map(|position| items[position]);
+        let model = controller.and_then(|it| it.peek("ResourceSubType")).unwrap_or_default();
+        let (rank, kind) = match controller.and_then(|it| number(it, "ResourceType")) {
+            Some(resource::IDE_CONTROLLER) => (0, "ide"),
+            Some(resource::SCSI_CONTROLLER) => (1, "scsi"),
+            Some(_) if model.to_lowercase().contains("nvme") => (3, "nvme"),
+            Some(_) => (2, "sata"),
+            None => (4, "an unspecified controller"),
+        };
+        let bus = match model.to_lowercase().replace(['_', '-'], "").as_str() {
+            "virtio" => SourceBus::Virtio,
+            "virtioscsi" => SourceBus::VirtioScsi,
+            "" => SourceBus::Emulated(kind.to_owned()),
+            _ => SourceBus::Emulated(format!("{kind} ({model})")),
+        };
+        let address = controller.and_then(|it| number(it, "Address").or(number(it, "BusNumber")));
+        ((rank, address, position, number(disk, "AddressOnParent")), disk, bus)
+    };
+    let mut placed: Vec<_> = disks.into_iter().map(place).collect();
+    placed.sort_by_key(|(key, ..)| *key);
+    placed.into_iter().map(|(_, disk, bus)| (disk, bus)).collect()
+}
+
+fn image(item: &Node, catalog: &Catalog<'_>) -> Result<Image> {
+    let missing = || Error::missing(format!("the image of its disk {:?}", title(item).unwrap_or("without a name")));
+    let Some(resource) = item.text("HostResource") else {
+        // vCloud Director describes a new disk in MiB.
+        let mib = item.take("HostResource/@capacity", values::positive).ok_or_else(missing)?;
+        return Ok(Image::new(Location::Empty { bytes: u64::from(mib) << 20 }, None));
+    };
+    if let Some(disk) = catalog.disk(resource).filter(|_| !resource.contains("/file/")) {
+        return catalog.image(disk);
+    }
+    let file = catalog.file(resource)?.ok_or_else(missing)?;
+    let format = values::format_of_suffix(file.to_string().trim_end_matches(".gz"));
+    Ok(Image::new(file, format))
+}
+
+fn nic(item: &Node, id: String, is_ovirt: bool) -> Result<SourceNic> {
+    item.label(format!("NIC {id}"));
+    let model = match (item.text("ResourceSubType").unwrap_or("an unspecified model"), is_ovirt) {
+        ("0" | "1", true) => "rtl8139",
+        ("2", true) => "e1000",
+        ("3", true) => "virtio",
+        ("5", true) => "PCI passthrough",
+        ("6", true) => "e1000e",
+        (model, _) => model,
+    };
+    let mut nic = SourceNic {
+        id,
+        alias: item.text("Name").unwrap_or_default().to_owned(),
+        mac: item.take("MACAddress", values::mac).or_else(|| item.take("Address", values::mac)),
+        emulated_model: (!model.to_lowercase().starts_with("virtio")).then(|| model.to_owned()),
+        network: item.text("Connection").unwrap_or_default().to_owned(),
+        ..SourceNic::default()
+    };
+    let mut is_connected = !["", "none"].contains(&nic.network.as_str());
+    for path in ["AutomaticAllocation", "Linked", "IsPlugged"].into_iter().filter(|path| item.peek(path).is_some()) {
+        is_connected &= item.flag(path)? != Some(false);
+    }
+    if !is_connected {
+        nic.restrictions.push(Restriction::Disconnected);
+    }
+    // VirtualBox and VMware Workstation write the kind of attachment in place of a network name.
+    let kinds = ["nat", "natnetwork", "hostonly", "hostonlynetwork", "internal", "generic", "bridged"];
+    if model == "PCI passthrough" {
+        nic.restrictions.push(Restriction::NotBridged(model.to_owned()));
+    } else if !is_ovirt && kinds.contains(&nic.network.to_lowercase().as_str()) {
+        nic.restrictions.push(Restriction::NotBridged(format!("attachment type {}", nic.network)));
+    }
+    nic.restrictions.extend(item.text("VLANId").map(|tag| Restriction::Vlan(tag.to_owned())));
+    Ok(nic)
+}

@@ -1,0 +1,78 @@
+//! Reads `<vbox:Machine>`, in which VirtualBox exports the settings that OVF has no place for.
+
+use guest::OsKind;
+use uuid::Uuid;
+
+use crate::error::Result;
+use crate::model::{BootClass, Restriction, SourceVm};
+use crate::tree::Node;
+use crate::values;
+
+pub(super) fn read(machine: &Node, vm: &mut SourceVm) -> Result<()> {
+    machine.label("VirtualBox");
+    let Some(hardware) = machine.child("Hardware") else { return Ok(()) };
+    let is_efi = |kind: &str| ["BIOS", "EFI", "EFI32", "EFI64", "EFIDUAL"].contains(&kind).then_some(kind != "BIOS");
+    vm.uefi |= hardware.strict("Firmware/@type", "BIOS or EFI", is_efi)?.unwrap_or(false);
+    if hardware.peek("Firmware/@type") == Some("EFI32") {
+        vm.notice("its 32-bit UEFI firmware: it gets 64-bit firmware");
+    }
+    vm.tpm |= hardware.take_if("TrustedPlatformModule/@type", "v2_0");
+    // VirtualBox omits the element at its default, which is local time for every system.
+    let clock = hardware.text("RTC/@localOrUTC").or_else(|| hardware.text("Platform/RTC/@localOrUTC"));
+    vm.local_time = clock != Some("UTC");
+    identity(machine, hardware, vm)?;
+    adapters(machine, hardware, vm)?;
+    let mut order = Vec::new();
+    for entry in hardware.children("Boot/Order") {
+        let class = |device: &str| match device {
+            "HardDisk" => Some(Some(BootClass::Disk)),
+            "DVD" => Some(Some(BootClass::Cdrom)),
+            "Network" => Some(Some(BootClass::Network)),
+            // A floppy drive has its own notice.
+            "None" | "Floppy" => Some(None),
+            _ => None,
+        };
+        order.extend(entry.count("@position")?.zip(entry.take("@device", class).flatten()));
+    }
+    order.sort_by_key(|(position, _)| *position);
+    vm.boot_by_class(&order.into_iter().map(|(_, class)| class).collect::<Vec<_>>(), 1);
+    Ok(())
+}
+
+/// VirtualBox has SMBIOS 2.5, in which Windows reads the first three fields of the UUID as little endian, and other
+/// systems as big endian.
+fn identity(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<()> {
+    let own = machine.take("@uuid", values::uuid);
+    let [old, new] =
+        ["BIOS", "Firmware"].map(|parent| hardware.flag(&format!("{parent}/SmbiosUuidLittleEndian/@enabled")));
+    let is_swapped = old?.or(new?).unwrap_or(false) != (vm.os == OsKind::Windows);
+    let uuid = hardware.take("@uuid", values::uuid).or(own);
+    vm.smbios.uuid = uuid.map(|uuid| if is_swapped { Uuid::from_bytes_le(uuid.into_bytes()) } else { uuid });
+    if let Some((written, seen)) = uuid.zip(vm.smbios.uuid).filter(|(written, seen)| written != seen) {
+        vm.notice(format!("the byte order of its SMBIOS UUID {written}: it gets {seen}, as the guest read it"));
+    }
+    Ok(())
+}
+
+/// The enabled adapters correspond to the Ethernet items, in order. An adapter without an item remains, and is reported.
+fn adapters(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<()> {
+    let Some(network) = hardware.child("Network") else { return Ok(()) };
+    // The cable is connected by default from version 1.16 of the settings on.
+    let minor = machine.peek("@version").and_then(|version| values::number::<u32>(version.split(['.', '-']).nth(1)?));
+    let is_connected_by_default = minor.is_none_or(|minor| minor >= 16);
+    let (enabled, disabled): (Vec<&Node>, Vec<&Node>) =
+        network.peek_all("Adapter").partition(|adapter| adapter.peek("@enabled") == Some("true"));
+    disabled.iter().for_each(|adapter| adapter.dismiss("the VM does not have the NIC"));
+    for (adapter, nic) in enabled.into_iter().zip(&mut vm.nics) {
+        adapter.label(format!("NIC {}", nic.id));
+        adapter.text("@enabled");
+        nic.mac = adapter.take("@MACAddress", values::mac).or(nic.mac);
+        if adapter.text("@type") == Some("virtio") {
+            nic.emulated_model = None;
+        }
+        if !adapter.flag("@cable")?.unwrap_or(is_connected_by_default) {
+            nic.restrictions.push(Restriction::Disconnected);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,324 @@
+//! Reads Proxmox VE's `/etc/pve/qemu-server/VMID.conf` (`man 5 qm.conf`): one setting per line, followed by sections
+//! for snapshots and pending changes.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use guest::{Cpu, CpuModel, Discard, MemoryPages, OsKind, Topology, VmSpec};
+
+use crate::error::{Error, Result};
+use crate::model::{
+    BootClass, BootIndex, Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm,
+};
+use crate::tree::{Irrelevant, Node};
+use crate::values;
+
+const IRRELEVANT: &[Irrelevant] = &[
+    Irrelevant { reason: "text for users", patterns: "description" },
+    Irrelevant { reason: "bookkeeping of Proxmox VE", patterns: "digest meta parent fleecing-images" },
+    Irrelevant { reason: "an imported VM is a new generation, and Quorate assigns the ID", patterns: "vmgenid" },
+    Irrelevant {
+        reason: "what every Quorate VM has or does",
+        patterns: "agent acpi=1 kvm=1 reboot=1 numa=0 balloon=0 tablet hotplug rng0 serial0=socket tdf freeze=0
+            protection=0 template=0 cpulimit=0 watchdog/model",
+    },
+    Irrelevant { reason: "every VM has a VGA display with a VNC console", patterns: "vga keyboard" },
+    Irrelevant {
+        reason: "I/O tuning and jobs of the source host, which the guest does not see",
+        patterns: "**/cache **/aio **/iothread **/queues **/detect_zeroes **/backup **/replicate",
+    },
+    Irrelevant { reason: "the image has the size", patterns: "**/size" },
+    Irrelevant { reason: "Quorate's default", patterns: "**/discard=on **/media=disk **/ssd=0 **/snapshot=0" },
+];
+
+/// In the order in which Proxmox VE looks for the first disk.
+const DRIVE_BUSES: [&str; 4] = ["ide", "scsi", "virtio", "sata"];
+/// The PCI slot of `net0`. The NICs up to `net5` use the following slots, and the others are on a bridge.
+const FIRST_NIC_SLOT: u8 = 18;
+/// Common settings without options, by which a file is recognized if it has no device.
+const PLAIN_SETTINGS: [&str; 8] = ["name", "cores", "sockets", "ostype", "bios", "agent", "vga", "vmgenid"];
+/// The keys of a `netN` value that are not a NIC model.
+const NIC_OPTIONS: [&str; 10] =
+    ["model", "macaddr", "bridge", "firewall", "link_down", "mtu", "queues", "rate", "tag", "trunks"];
+
+pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
+    let mut vm = SourceVm::default();
+    let config = parse(text, &mut vm)?;
+    values::check_architecture(config.text("arch"))?;
+    vm.name = config.text("name").map_or_else(|| format!("vm{file_stem}"), str::to_owned);
+    vm.autostart = config.flag("onboot")?.unwrap_or(false);
+    cpu_and_memory(&config, &mut vm)?;
+    firmware(&config, &mut vm)?;
+    smbios(&config, &mut vm)?;
+    // Windows types (`win11`, `w2k8`, `wvista`, `wxp`) use local time unless `localtime` disables it.
+    if config.text("ostype").is_some_and(|system| system.starts_with(['w', 'W'])) {
+        vm.os = OsKind::Windows;
+    }
+    vm.local_time = config.flag("localtime")?.unwrap_or(vm.os == OsKind::Windows);
+    vm.on_watchdog = config.take("watchdog/action", values::watchdog_action).unwrap_or_default();
+    devices(&config, &mut vm)?;
+    vm.notices.extend(config.unconsumed(&[IRRELEVANT]));
+    Ok(vm)
+}
+
+/// Splits `scsi12` into `scsi` and 12.
+fn numbered(key: &str) -> Option<(&str, u8)> {
+    let (kind, number) = key.split_at(key.find(|c: char| c.is_ascii_digit())?);
+    Some((kind, number.parse().ok()?))
+}
+
+/// For a setting whose value is a list of options: the name of the option that may be written without its name.
+fn default_option(key: &str) -> Option<&'static str> {
+    match numbered(key).map_or(key, |(kind, _)| kind) {
+        "ide" | "scsi" | "virtio" | "sata" | "efidisk" | "tpmstate" => Some("file"),
+        "net" | "watchdog" => Some("model"),
+        "cpu" => Some("cputype"),
+        "memory" => Some("current"),
+        "machine" => Some("type"),
+        "boot" => Some("legacy"),
+        "smbios" => Some("unnamed"),
+        _ => None,
+    }
+}
+
+fn parse(text: &str, vm: &mut SourceVm) -> Result<Node> {
+    let lines = || text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let is_key = |key: &str| {
+        key.starts_with(|c: char| c.is_ascii_lowercase())
+            && key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-.".contains(c))
+    };
+    let mut settings = Vec::new();
+    for line in lines().take_while(|line| !line.starts_with('[')) {
+        let setting = line.split_once(':').map(|(key, value)| (key.trim(), value.trim()));
+        let (key, value) = setting.filter(|(key, _)| is_key(key)).ok_or_else(|| {
+            let start: String = line.chars().take(60).collect();
+            Error::UnknownFormat(format!("{start:?} is not a Proxmox VE setting, and the file is not XML"))
+        })?;
+        let (key, value) = match key {
+            "cdrom" => ("ide2", format!("{value},media=cdrom")),
+            _ => (key, value.to_owned()),
+        };
+        settings.push(match default_option(key) {
+            Some(default) => {
+                let options = value.split(',').map(str::trim).filter(|option| !option.is_empty());
+                let options = options.map(|option| option.split_once('=').unwrap_or((default, option)));
+                let mut node = Node::of_settings(options.map(|(k, v)| Node::new(k.trim(), v, Vec::new())).collect());
+                node.rename(key);
+                node
+            }
+            None => Node::new(key, &value, Vec::new()),
+        });
+    }
+    let config = Node::of_settings(settings);
+    let is_hardware = |setting: &Node| default_option(setting.name()).is_some();
+    if config.peek_node("rootfs").is_some() {
+        return Err(Error::Unsupported("it defines a container, and Quorate runs only VMs".to_owned()));
+    } else if config.peek_node("spec").is_some() {
+        return Err(Error::Unsupported("it is a Quorate definition; use `quorate vm create --file`".to_owned()));
+    } else if !config.peek_children().any(|it| is_hardware(it) || PLAIN_SETTINGS.contains(&it.name())) {
+        return Err(Error::UnknownFormat("it has no hardware settings of a VM".to_owned()));
+    }
+    for section in lines().filter_map(|line| line.strip_prefix('[')).map(|line| line.trim_end_matches(']')) {
+        match section {
+            "PENDING" => vm.notice("its pending changes ([PENDING]): it gets the settings that it ran with"),
+            _ if section.starts_with("special:") => vm.notice(format!("its section [{section}]")),
+            _ => vm.notice(format!("its snapshot {section}: only the current state of the disks is copied")),
+        }
+    }
+    Ok(config)
+}
+
+fn cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
+    let (sockets, cores) = (config.count("sockets")?.unwrap_or(1), config.count("cores")?.unwrap_or(1));
+    let maximum = sockets.saturating_mul(cores);
+    vm.vcpus = config.count("vcpus")?.unwrap_or(maximum);
+    if vm.vcpus < maximum {
+        vm.notice(format!("vCPU hot plug up to {maximum}: it gets the {} that it ran with", vm.vcpus));
+    }
+    vm.cpu.topology = (sockets > 1).then_some(Topology { sockets, cores, threads: 1 });
+    match config.text("cpu/cputype") {
+        None => {}
+        Some("host" | "max") => vm.cpu.model = CpuModel::Host,
+        Some("x86-64-v2" | "x86-64-v2-AES") => vm.cpu.model = CpuModel::V2,
+        Some("x86-64-v3") => vm.cpu.model = CpuModel::V3,
+        Some(other) => vm.notice_cpu_model(other),
+    }
+    vm.cpu.weight = config.take("cpuunits", |units| values::positive(units).filter(|it| *it <= Cpu::MAX_WEIGHT));
+    let percent = |threads: &str| Some((values::number::<f64>(threads)? * 100.0).round() as u32);
+    let bounds = Cpu::MIN_CAP_PERCENT..=VmSpec::MAX_VCPUS * 100;
+    vm.cpu.cap_percent = config.take("cpulimit", |limit| percent(limit).filter(|it| bounds.contains(it)));
+    vm.memory_mib = config.strict("memory/current", "a number of MiB", values::positive)?.unwrap_or(512).into();
+    if config.peek_node("memory").is_some_and(|memory| memory.peek_children().count() != 1) {
+        return Err(Error::missing("`memory` as a single number of MiB"));
+    }
+    let pages = |size: &str| match size {
+        "2" | "any" => Some(MemoryPages::Mib2),
+        "1024" => Some(MemoryPages::Gib1),
+        _ => None,
+    };
+    vm.pages = config.take("hugepages", pages).unwrap_or_default();
+    Ok(())
+}
+
+fn firmware(config: &Node, vm: &mut SourceVm) -> Result<()> {
+    let is_ovmf = |name: &str| ["seabios", "ovmf"].contains(&name).then_some(name == "ovmf");
+    vm.uefi = config.strict("bios", "seabios or ovmf", is_ovmf)?.unwrap_or(false);
+    vm.virtio_transitional = config.text("machine/type").is_none_or(values::is_i440fx);
+    // Variables of the older type `2m` belong to an incompatible firmware build, so they remain and are reported.
+    if let Some(disk) = config.peek_node("efidisk0").filter(|disk| vm.uefi && disk.take_if("efitype", "4m")) {
+        vm.uefi_variables = image(disk);
+        vm.secure_boot = disk.flag("pre-enrolled-keys")?.unwrap_or(false);
+    }
+    if let Some(state) = config.peek_node("tpmstate0").filter(|state| state.peek("version") == Some("v2.0")) {
+        state.dismiss("the conversion reports that the TPM is new");
+        vm.tpm = true;
+    }
+    Ok(())
+}
+
+fn smbios(config: &Node, vm: &mut SourceVm) -> Result<()> {
+    let Some(options) = config.child("smbios1") else { return Ok(()) };
+    let is_encoded = options.flag("base64")?.unwrap_or(false);
+    let decode = |text: &str| match is_encoded {
+        true => String::from_utf8(STANDARD.decode(text).ok()?).ok(),
+        false => Some(text.to_owned()),
+    };
+    let [manufacturer, product, version, serial, sku, family] =
+        ["manufacturer", "product", "version", "serial", "sku", "family"]
+            .map(|name| options.take(name, decode).unwrap_or_default());
+    let uuid = options.take("uuid", values::uuid);
+    vm.smbios = guest::Smbios { uuid, manufacturer, product, version, serial, sku, family };
+    Ok(())
+}
+
+fn devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
+    let of_kind = |kind: &str| {
+        let number = |node: &Node| numbered(node.name()).filter(|(found, _)| *found == kind).map(|(_, number)| number);
+        let mut nodes: Vec<_> = config.peek_children().filter_map(|node| Some((number(node)?, node))).collect();
+        nodes.sort_by_key(|(number, _)| *number);
+        nodes
+    };
+    let order: Option<Vec<&str>> =
+        config.text("boot/order").map(|order| order.split([';', ' ']).filter(|it| !it.is_empty()).collect());
+    let position = |key: &str| (1..).zip(order.iter().flatten()).find(|(_, it)| **it == key).map(|(index, _)| index);
+    for key in order.iter().flatten() {
+        let is_device = numbered(key).is_some_and(|(kind, _)| kind == "net" || DRIVE_BUSES.contains(&kind));
+        if !is_device || config.peek_node(key).is_none() {
+            vm.notice(format!("{key} in its boot order"));
+        }
+    }
+    let controller = config.text("scsihw").unwrap_or("lsi");
+    for kind in DRIVE_BUSES {
+        let bus = match kind {
+            "virtio" => SourceBus::Virtio,
+            "scsi" if controller.starts_with("virtio-scsi") => SourceBus::VirtioScsi,
+            "scsi" => SourceBus::Emulated(format!("scsi ({controller})")),
+            _ => SourceBus::Emulated(kind.to_owned()),
+        };
+        for (_, node) in of_kind(kind) {
+            drive(node, bus.clone(), position(node.name()), vm)?;
+        }
+    }
+    for (number, node) in of_kind("net") {
+        let slot = (number <= 5).then(|| FIRST_NIC_SLOT + number);
+        vm.nics.push(SourceNic { slot, boot: position(node.name()), ..nic(node)? });
+    }
+    let boot_disk = config.text("bootdisk");
+    if order.is_none() {
+        legacy_boot_order(config, boot_disk, vm);
+    }
+    Ok(())
+}
+
+/// `boot: cdn` orders the classes disk, CD-ROM and network, and `bootdisk` chooses the disk.
+fn legacy_boot_order(config: &Node, boot_disk: Option<&str>, vm: &mut SourceVm) {
+    config.child("boot");
+    let letters = config.take("boot/legacy", |it| it.chars().all(|letter| "acdn".contains(letter)).then_some(it));
+    if letters.is_none() && boot_disk.is_none() {
+        return;
+    }
+    let class = |letter| match letter {
+        'c' => Some(BootClass::Disk),
+        'd' => Some(BootClass::Cdrom),
+        'n' => Some(BootClass::Network),
+        // Proxmox VE has no floppy drives.
+        _ => None,
+    };
+    vm.disks.sort_by_key(|disk| Some(disk.id.as_str()) != boot_disk);
+    vm.boot_by_class(&letters.unwrap_or("cdn").chars().filter_map(class).collect::<Vec<_>>(), usize::MAX);
+}
+
+/// `STORAGE:VOLUME` or a path. Volumes without a suffix are block devices, which are raw.
+fn image(drive: &Node) -> Option<Image> {
+    let volume = drive.text("file").or_else(|| drive.text("volume")).filter(|volume| *volume != "none")?;
+    let format = drive.text("format").or_else(|| values::format_of_suffix(volume)).unwrap_or("raw");
+    let location = match volume.starts_with('/') {
+        true => Location::Path(volume.to_owned()),
+        false => Location::ProxmoxVolume(volume.to_owned()),
+    };
+    Some(Image::new(location, Some(format)))
+}
+
+fn drive(node: &Node, bus: SourceBus, boot: BootIndex, vm: &mut SourceVm) -> Result<()> {
+    let (key, image) = (node.name(), image(node));
+    let volume = image.as_ref().map(|image| image.location.to_string());
+    let stem = volume.as_deref().map(|it| it.trim_end_matches(".qcow2").trim_end_matches(".raw")).unwrap_or_default();
+    if stem.ends_with("-cloudinit") || stem.ends_with(":cloudinit") {
+        vm.notice_cloud_init(&format!("{key}: {}", node.report()));
+        return Ok(());
+    }
+    let is_cdrom = |media: &str| ["disk", "cdrom"].contains(&media).then_some(media == "cdrom");
+    if node.strict("media", "disk or cdrom", is_cdrom)? == Some(true) || stem == "cdrom" {
+        vm.cdroms.push(SourceCdrom { medium: volume, boot });
+        return Ok(());
+    }
+    let Some(image) = image else {
+        vm.notice(format!("its disk {key}, which has no volume: {}", node.report()));
+        return Ok(());
+    };
+    let mut disk = SourceDisk {
+        id: key.to_owned(),
+        image,
+        bus,
+        boot,
+        // Proxmox VE decodes percent signs, so such a serial is reported instead.
+        serial: node.take("serial", |serial| (!serial.contains('%')).then(|| serial.to_owned())),
+        read_only: node.flag("ro")?.unwrap_or(false),
+        on_error: node.take("werror", values::error_policy).unwrap_or_default(),
+        ..SourceDisk::default()
+    };
+    if node.take_if("discard", "ignore") {
+        disk.discard = Discard::Ignore;
+    }
+    let mebibytes = |text: &str| values::bytes_per_second((values::number::<f64>(text)? * 1048576.0) as u64);
+    disk.rate_limit.iops = node.take("iops", values::iops);
+    disk.rate_limit.bytes_per_second = node.take("mbps", mebibytes);
+    // The option declares that every node reaches the volume. It does not mean that several VMs write to it.
+    if node.flag("shared")? == Some(true) {
+        vm.notice(format!("{key} shared=1: only this VM may write the disk; if others do too, make it `shareable`"));
+    }
+    vm.disks.push(disk);
+    Ok(())
+}
+
+/// `virtio=BC:24:11:2A:3B:4C,bridge=vmbr0,tag=100`.
+fn nic(node: &Node) -> Result<SourceNic> {
+    let is_model = |it: &&Node| !NIC_OPTIONS.contains(&it.name()) && it.peek("").and_then(values::mac).is_some();
+    let short = node.enter().peek_children().find(is_model);
+    let model = short.map(Node::name).or_else(|| node.text("model")).unwrap_or("an unspecified model");
+    let mut nic = SourceNic {
+        id: node.name().to_owned(),
+        mac: short.and_then(|it| it.take("", values::mac)).or_else(|| node.take("macaddr", values::mac)),
+        emulated_model: (model != "virtio").then(|| model.to_owned()),
+        network: node.text("bridge").unwrap_or("user").to_owned(),
+        ..SourceNic::default()
+    };
+    let restrictions = [
+        node.peek("bridge").is_none().then(|| Restriction::NotBridged("user-mode NAT".to_owned())),
+        node.text("tag").map(|tag| Restriction::Vlan(tag.to_owned())),
+        node.text("trunks").map(|tags| Restriction::Trunk(tags.to_owned())),
+        (node.flag("link_down")? == Some(true)).then_some(Restriction::Disconnected),
+        (node.flag("firewall")? == Some(true)).then(|| Restriction::Filter("the Proxmox VE firewall".to_owned())),
+    ];
+    nic.restrictions.extend(restrictions.into_iter().flatten());
+    Ok(nic)
+}

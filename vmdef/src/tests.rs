@@ -1,0 +1,90 @@
+//! The guarantee of the crate: no setting is dropped silently. `tools/tests/cli/import` has the tests of single settings.
+
+use super::*;
+
+const LIBVIRT: &str = "<domain type='kvm'><name>a</name><memory unit='MiB'>64</memory><vcpu>1</vcpu>
+    <os><type arch='x86_64'>hvm</type></os><pm><suspend-to-mem enabled='no'/></pm><devices>
+    <disk><driver type='raw'/><source file='/a'/><target dev='vda' bus='virtio'/></disk>
+    <interface type='bridge'><source bridge='br0'/><model type='virtio'/></interface></devices></domain>";
+const OVF: &str = "<Envelope><References><File id='f' href='a.vmdk'/></References>
+    <DiskSection><Disk diskId='d' fileRef='f'/></DiskSection><VirtualSystem id='a'><VirtualHardwareSection>
+    <Item><ResourceType>3</ResourceType><VirtualQuantity>1</VirtualQuantity></Item>
+    <Item><ResourceType>4</ResourceType><VirtualQuantity>64</VirtualQuantity></Item>
+    <Item><ResourceType>17</ResourceType><HostResource>ovf:/disk/d</HostResource></Item>
+    <Item><ResourceType>10</ResourceType><Connection>br0</Connection></Item>
+    <Config key='firmware' value='bios'/></VirtualHardwareSection></VirtualSystem></Envelope>";
+const PROXMOX: &str =
+    "memory: 64\ncpu: host\nvirtio0: a:b\nnet0: virtio=02:00:00:00:00:01,bridge=br0\nboot: order=virtio0\n";
+const VMX: &str = "memSize = \"64\"\nscsi0:0.present = \"TRUE\"\nscsi0:0.fileName = \"a.vmdk\"\n";
+const KUBEVIRT: &str = "{apiVersion: v1, kind: VirtualMachineInstance, metadata: {name: a}, spec: {domain: {
+    memory: {guest: 64Mi}, firmware: {uuid: 11111111-2222-4333-8444-555555555555}, devices: {
+    disks: [{name: d, disk: {bus: virtio}}], interfaces: [{name: n, bridge: {}}]}},
+    networks: [{name: n, multus: {networkName: x}}], volumes: [{name: d, dataVolume: {name: v}}]}}";
+
+fn notices(text: &str) -> Vec<String> {
+    read(text, "a", &Selection::default()).unwrap_or_else(|why| panic!("{why}: {text}")).notices
+}
+
+/// Inserts `addition` at each offset in turn, and expects a notice about it.
+fn assert_reported(text: &str, offsets: impl Iterator<Item = usize>, addition: &str) {
+    assert_eq!(notices(text), [""; 0]);
+    let mut count = 0;
+    for offset in offsets {
+        let changed = format!("{}{addition}{}", &text[..offset], &text[offset..]);
+        assert!(notices(&changed).iter().any(|notice| notice.contains("novel")), "{changed}");
+        count += 1;
+    }
+    assert!(count > 0);
+}
+
+#[test]
+fn an_unknown_element_or_attribute_is_reported_wherever_it_is() {
+    for text in [LIBVIRT, OVF] {
+        assert_reported(text, text.match_indices("</").map(|(at, _)| at), "<novel/>");
+        // The attributes of an envelope are its version, language and schema.
+        let tags = text.match_indices('<').skip(1).filter(|(at, _)| !text[*at..].starts_with("</"));
+        assert_reported(text, tags.map(|(at, _)| at + text[at..].find([' ', '>']).unwrap()), " novel='1'");
+    }
+}
+
+#[test]
+fn an_unknown_key_or_option_is_reported_wherever_it_is() {
+    assert_reported(PROXMOX, [0].into_iter(), "novel: 1\n");
+    assert_reported(PROXMOX, PROXMOX.match_indices('\n').skip(1).map(|(at, _)| at), ",novel=1");
+    for line in ["novel = \"1\"\n", "scsi0:0.novel = \"1\"\n", "novel0.present = \"TRUE\"\n"] {
+        assert_reported(VMX, [0].into_iter(), line);
+    }
+    assert_reported(KUBEVIRT, KUBEVIRT.match_indices('{').map(|(at, _)| at + 1), "novel: 1, ");
+}
+
+#[test]
+fn an_unknown_or_overridden_value_is_reported() {
+    for (text, expected) in [
+        (LIBVIRT.replace("enabled='no'", "enabled='yes'"), "pm/suspend-to-mem/enabled: yes"),
+        (LIBVIRT.replace("<driver", "<driver error_policy='retry'"), "disk vda driver/error_policy: retry"),
+        (LIBVIRT.replace("<vcpu>", "<name>b</name><vcpu>"), "name: b"),
+        (format!("memory: 32\n{PROXMOX}"), "overridden memory: current=32"),
+    ] {
+        assert_eq!(notices(&text), [expected]);
+    }
+}
+
+#[test]
+fn notices_hide_passwords() {
+    let property = "<ProductSection><Property key='root' value='hunter2'/></ProductSection><VirtualHardwareSection>";
+    for text in [
+        format!("{PROXMOX}cipassword: hunter2\n"),
+        format!("{VMX}guestinfo.userdata = \"hunter2\"\n"),
+        OVF.replace("<VirtualHardwareSection>", property),
+        KUBEVIRT.replace("dataVolume: {name: v}", "cloudInitNoCloud: {networkData: hunter2}"),
+    ] {
+        let found = notices(&text);
+        assert!(found.len() == 1 && !found[0].contains("hunter2"), "{found:?}");
+    }
+}
+
+#[test]
+fn deep_nesting_is_rejected() {
+    let text = format!("<domain>{}{}</domain>", "<a>".repeat(200), "</a>".repeat(200));
+    assert!(matches!(read(&text, "a", &Selection::default()), Err(Error::Syntax { .. })));
+}
