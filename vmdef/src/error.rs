@@ -28,7 +28,7 @@ pub enum Error {
     Unsupported(String),
     #[error("it contains {} VMs ({}); import them one at a time with `--vm NAME`", .0.len(), .0.join(", "))]
     SeveralVms(Vec<String>),
-    #[error("--vm {wanted:?} does not match exactly one of its VMs ({}); specify a name or a number", .found.join(", "))]
+    #[error("--vm {wanted:?} does not match exactly one VM ({}); specify a name or a number", .found.join(", "))]
     NoSuchVm { wanted: String, found: Vec<String> },
     #[error("--configuration {wanted:?} is not one of its deployment options {found:?}")]
     NoSuchConfiguration { wanted: String, found: Vec<String> },

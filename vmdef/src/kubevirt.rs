@@ -17,12 +17,17 @@ const IRRELEVANT: &[Irrelevant] = &[
             **/annotations/kubectl.kubernetes.io* **/annotations/kubemacpool.io* **/annotations/description
             **/metadata/labels= **/metadata/annotations=",
     },
-    Irrelevant { reason: "how the claims were first filled; their data is copied", patterns: "spec/dataVolumeTemplates" },
+    Irrelevant {
+        reason: "how the claims were first filled; their data is copied",
+        patterns: "spec/dataVolumeTemplates",
+    },
     Irrelevant {
         reason: "how the source cluster runs the pod",
-        patterns: "**/terminationGracePeriodSeconds **/domain/resources/requests/cpu **/domain/resources/requests/memory
-            **/domain/resources/limits/memory **/domain/ioThreadsPolicy **/devices/*Multiqueue **/devices/blockMultiQueue
-            **/disks/cache **/disks/io **/disks/dedicatedIOThread **/hotpluggable **/cpu/maxSockets **/memory/maxGuest",
+        patterns:
+            "**/terminationGracePeriodSeconds **/domain/resources/requests/cpu **/domain/resources/requests/memory
+            **/domain/resources/limits/memory **/domain/ioThreadsPolicy **/devices/*Multiqueue
+            **/devices/blockMultiQueue **/disks/cache **/disks/io **/disks/dedicatedIOThread **/hotpluggable
+            **/cpu/maxSockets **/memory/maxGuest",
     },
     Irrelevant {
         reason: "what every Quorate VM has",

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! Nothing in the input can be dropped silently. Every format is parsed into the same tree, which records the nodes
-//! that a reader has consumed. Each remaining node either matches the reader's table of irrelevant settings, which gives
-//! a reason for every entry, or becomes a notice. Start reading at `tree/mod.rs` and `model.rs`.
+//! that a reader has consumed. Each remaining node either matches the reader's table of irrelevant settings, which
+//! gives a reason for every entry, or becomes a notice. Start reading at `tree/mod.rs` and `model.rs`.
 //!
 //! The crate does no I/O. Its callers decide where the disks are stored.
 

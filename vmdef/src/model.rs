@@ -271,7 +271,8 @@ impl SourceVm {
 
     pub(crate) fn notice_time_zone(&mut self, zone: &str) {
         self.notice(format!(
-            "the time zone {zone:?} of its hardware clock: set the offset with `quorate vm set NAME --clock-offset +HH:MM`"
+            "the time zone {zone:?} of its hardware clock: set the offset with `quorate vm set NAME --clock-offset \
+             +HH:MM`"
         ));
     }
 

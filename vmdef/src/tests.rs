@@ -1,4 +1,5 @@
-//! The guarantee of the crate: no setting is dropped silently. `tools/tests/cli/import` has the tests of single settings.
+//! The guarantee of the crate: no setting is dropped silently. `tools/tests/cli/import` has the tests of single
+//! settings.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Reads VMware's `.vmx` files, as they lie on an ESXi datastore or next to a Workstation VM. Keys are case-insensitive.
+//! Reads VMware's `.vmx` files, as they lie on an ESXi datastore or next to a Workstation VM. Keys are
+//! case-insensitive.
 
 use guest::{OsKind, Topology};
 

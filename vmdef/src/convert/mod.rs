@@ -12,12 +12,14 @@ use crate::error::Result;
 use crate::model::{BootIndex, Image, OvirtStorage, SourceBus, SourceCdrom, SourceDisk, SourceVm};
 
 /// Windows, Ubuntu and Red Hat systems have this fallback boot loader; an installed Debian does not.
-const NEW_VARIABLES: &str = "its UEFI boot entries: it gets new UEFI variables, so its disk must have \\EFI\\BOOT\\BOOTX64.EFI; \
-     create that with `grub-install --removable` in the source VM";
+const NEW_VARIABLES: &str = "its UEFI boot entries: it gets new UEFI variables, so its disk must have \
+     \\EFI\\BOOT\\BOOTX64.EFI; create that with `grub-install --removable` in the \
+     source VM";
 /// Keys cannot be exported from a TPM.
-const NEW_TPM: &str = "the keys in its TPM: the VM gets a new TPM, so a disk encrypted with the old one needs its recovery key; have \
-     that ready, or suspend BitLocker in the source VM before you copy the disk (`manage-bde -protectors -disable C: \
-     -rebootcount 0`)";
+const NEW_TPM: &str = "the keys in its TPM: the VM gets a new TPM, so a disk encrypted with the old \
+     one needs its recovery key; have that ready, or suspend BitLocker in the source \
+     VM before you copy the disk (`manage-bde -protectors -disable C: -rebootcount \
+     0`)";
 /// The longest ID of a disk.
 const MAX_ID_BYTES: usize = 20;
 
@@ -238,8 +240,8 @@ fn fit_vcpus(wanted: u32, topology: &mut Option<Topology>, notices: &mut Vec<Str
         *topology = vcpus.is_multiple_of(per_socket).then(|| Topology { sockets: vcpus / per_socket, cores, threads });
         if topology.is_none() {
             notices.push(format!(
-                "its CPU topology of {sockets} sockets, {cores} cores and {threads} threads, which does not fit {vcpus} \
-                 vCPUs: they are cores of one socket"
+                "its CPU topology of {sockets} sockets, {cores} cores and {threads} threads, which does not fit \
+                 {vcpus} vCPUs: they are cores of one socket"
             ));
         }
     }
@@ -263,8 +265,8 @@ fn fit_clock(offset_minutes: i32, local_time: bool, options: &Options, notices: 
     if local_time {
         let (sign, hours, rest) = (if minutes < 0 { '-' } else { '+' }, minutes.abs() / 60, minutes.abs() % 60);
         notices.push(format!(
-            "the time zone of its host: its clock ran in local time and starts at UTC{sign}{hours:02}:{rest:02}; change \
-             that with `quorate vm set {} --clock-offset OFFSET`",
+            "the time zone of its host: its clock ran in local time and starts at UTC{sign}{hours:02}:{rest:02}; \
+             change that with `quorate vm set {} --clock-offset OFFSET`",
             options.name
         ));
     }

@@ -62,8 +62,8 @@ pub(super) fn convert(
         let old_name = old_name.or_else(|| slot.filter(|_| nic.slot.is_none()).map(|slot| format!("ens{slot}")));
         if let Some(name) = old_name {
             notice(format!(
-                "the interface name {name} of {title}: it changes in the guest; settings that match the MAC address still \
-                 apply"
+                "the interface name {name} of {title}: it changes in the guest; settings that match the MAC address \
+                 still apply"
             ));
         }
 

@@ -62,7 +62,8 @@ fn firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     values::check_architecture(os.text("type/@arch"))?;
     if let Some(kind) = os.text("type").filter(|kind| *kind != "hvm") {
         return Err(Error::Unsupported(format!(
-            "its OS type is {kind:?}: it is a container or a paravirtualized guest, and Quorate runs only full VMs (hvm)"
+            "its OS type is {kind:?}: it is a container or a paravirtualized guest, and Quorate runs only full VMs \
+             (hvm)"
         )));
     }
     let is_pc =

@@ -63,12 +63,17 @@ pub(super) const VIRTUALBOX: &[Irrelevant] = &[
             **/Hardware/IO/IoCache **/Hardware/USB/Controllers **/Hardware/USBController **/Hardware/BIOS/ACPI
             **/Hardware/BIOS/IOAPIC **/Hardware/BIOS/Logo **/Hardware/BIOS/BootMenu **/Hardware/BIOS/PXEDebug",
     },
-    Irrelevant { reason: "a sound card also has a hardware item, which is reported", patterns: "**/Hardware/AudioAdapter" },
+    Irrelevant {
+        reason: "a sound card also has a hardware item, which is reported",
+        patterns: "**/Hardware/AudioAdapter",
+    },
     Irrelevant {
         reason: "a feature that is off",
-        patterns: "**/Hardware/UART/Port[@enabled=false] **/Hardware/LPT/Port[@enabled=false] **/Hardware/SharedFolders=
-            **/Hardware/EmulatedUSB/CardReader[@enabled=false] **/Hardware/HostPci/Devices= **/Hardware/IO/BandwidthGroups=
-            **/Hardware/USB/DeviceFilters= **/Hardware/BIOS/TimeOffset/@value=0 **/TrustedPlatformModule/@location=",
+        patterns:
+            "**/Hardware/UART/Port[@enabled=false] **/Hardware/LPT/Port[@enabled=false] **/Hardware/SharedFolders=
+            **/Hardware/EmulatedUSB/CardReader[@enabled=false] **/Hardware/HostPci/Devices=
+            **/Hardware/IO/BandwidthGroups= **/Hardware/USB/DeviceFilters= **/Hardware/BIOS/TimeOffset/@value=0
+            **/TrustedPlatformModule/@location=",
     },
 ];
 
@@ -78,17 +83,18 @@ pub(super) const OVIRT: &[Irrelevant] = &[
         patterns: "VirtualSystem/Comment VirtualSystem/*Date VirtualSystem/StopTime VirtualSystem/BootTime
             VirtualSystem/Downtime VirtualSystem/Generation VirtualSystem/Origin VirtualSystem/VmType
             VirtualSystem/*TemplateId VirtualSystem/*TemplateName VirtualSystem/TemplateVersionName
-            VirtualSystem/TemplateSealed VirtualSystem/InstanceTypeId VirtualSystem/ImageTypeId VirtualSystem/IsInitilized
-            VirtualSystem/CreatedByUserId VirtualSystem/Cluster* VirtualSystem/CustomCompatibilityVersion
-            VirtualSystem/quota_id VirtualSystem/app_list VirtualSystem/UseLatestVersion VirtualSystem/EngineXml
-            VirtualSystem/BiosType/@custom **/Item[Type=disk]/Address **/Item/MACAddress=
-            **/ApplicationList **/Item/Template **/Item/Storage*Id **/Item/CreationDate **/Item/LastModified
-            **/Item/last_modified_date **/Item/Alias **/Item/Type=disk,interface **/Item/Device=disk,bridge
-            **/Item/speed **/Item/max_num_of_vcpus References/File/@description References/File/@disk_storage_type
-            References/File/@cinder_volume_type DiskSection/Disk/@size DiskSection/Disk/@actual_size
-            DiskSection/Disk/@volume-type DiskSection/Disk/@disk-type DiskSection/Disk/@*description
-            DiskSection/Disk/@disk_storage_type DiskSection/Disk/@cinder_volume_type DiskSection/Disk/@pass-discard
-            DiskSection/Disk/@incremental-backup DiskSection/Disk[@volume-format=*]/@parentRef",
+            VirtualSystem/TemplateSealed VirtualSystem/InstanceTypeId VirtualSystem/ImageTypeId
+            VirtualSystem/IsInitilized VirtualSystem/CreatedByUserId VirtualSystem/Cluster*
+            VirtualSystem/CustomCompatibilityVersion VirtualSystem/quota_id VirtualSystem/app_list
+            VirtualSystem/UseLatestVersion VirtualSystem/EngineXml VirtualSystem/BiosType/@custom
+            **/Item[Type=disk]/Address **/Item/MACAddress= **/ApplicationList **/Item/Template **/Item/Storage*Id
+            **/Item/CreationDate **/Item/LastModified **/Item/last_modified_date **/Item/Alias
+            **/Item/Type=disk,interface **/Item/Device=disk,bridge **/Item/speed **/Item/max_num_of_vcpus
+            References/File/@description References/File/@disk_storage_type References/File/@cinder_volume_type
+            DiskSection/Disk/@size DiskSection/Disk/@actual_size DiskSection/Disk/@volume-type
+            DiskSection/Disk/@disk-type DiskSection/Disk/@*description DiskSection/Disk/@disk_storage_type
+            DiskSection/Disk/@cinder_volume_type DiskSection/Disk/@pass-discard DiskSection/Disk/@incremental-backup
+            DiskSection/Disk[@volume-format=*]/@parentRef",
     },
     Irrelevant {
         reason: "every VM has a VGA display with a VNC console",
@@ -109,11 +115,11 @@ pub(super) const OVIRT: &[Irrelevant] = &[
     },
     Irrelevant {
         reason: "a feature that is off, or at its default",
-        patterns: "VirtualSystem/Is*=false VirtualSystem/TrustedService=false VirtualSystem/Domain= VirtualSystem/Custom*=
-            VirtualSystem/*Properties= VirtualSystem/kernel_*= VirtualSystem/initrd_url= VirtualSystem/CpuPinning=
-            VirtualSystem/CpuPinningPolicy=0 VirtualSystem/MigrationSupport=0 VirtualSystem/Priority=0,1
-            VirtualSystem/ResumeBehavior=AUTO_RESUME,null VirtualSystem/NumaNodeSection=
-            VirtualSystem/Affinity*Section= VirtualSystem/UserDomainsSection= **/Item/SpecParams= **/Item/CustomProperties=
-            **/Item/Linked= **/Item[ResourceType=10]/IsReadOnly",
+        patterns: "VirtualSystem/Is*=false VirtualSystem/TrustedService=false VirtualSystem/Domain=
+            VirtualSystem/Custom*= VirtualSystem/*Properties= VirtualSystem/kernel_*= VirtualSystem/initrd_url=
+            VirtualSystem/CpuPinning= VirtualSystem/CpuPinningPolicy=0 VirtualSystem/MigrationSupport=0
+            VirtualSystem/Priority=0,1 VirtualSystem/ResumeBehavior=AUTO_RESUME,null VirtualSystem/NumaNodeSection=
+            VirtualSystem/Affinity*Section= VirtualSystem/UserDomainsSection= **/Item/SpecParams=
+            **/Item/CustomProperties= **/Item/Linked= **/Item[ResourceType=10]/IsReadOnly",
     },
 ];

@@ -92,7 +92,8 @@ fn snapshots(system: &Node, vm: &mut SourceVm) {
 pub(super) fn read_nic(item: &Node, nic: &mut SourceNic, vm: &mut SourceVm) {
     if let Some(profile) = item.text("OtherResourceType") {
         vm.notice(format!(
-            "the vNIC profile {profile:?} of NIC {:?}: its network filter and QoS are not in the file, so the NIC has none",
+            "the vNIC profile {profile:?} of NIC {:?}: its network filter and QoS are not in the file, so the NIC has \
+             none",
             nic.alias
         ));
     }

@@ -54,7 +54,8 @@ fn identity(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<()> {
     Ok(())
 }
 
-/// The enabled adapters correspond to the Ethernet items, in order. An adapter without an item remains, and is reported.
+/// The enabled adapters correspond to the Ethernet items, in order. An adapter without an item remains, and is
+/// reported.
 fn adapters(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<()> {
     let Some(network) = hardware.child("Network") else { return Ok(()) };
     // The cable is connected by default from version 1.16 of the settings on.
