@@ -247,8 +247,9 @@ type PrepareError = Box<dyn std::error::Error>;
 fn prepare(kvm: &Kvm, mode: Mode) -> Result<(Arc<KvmVm>, GuestMemory, VcpuFd), PrepareError> {
     let memory = memory::allocate(&Layout::new(MEMORY_BYTES, MEMORY_BYTES), None)?;
     let vm = KvmVm::new(kvm, &memory)?;
-    let vcpu = vm.create_vcpu(0)?;
+    // This requests the AMX permission, which the kernel grants only before the first vCPU exists.
     let supported = cpuid::supported(kvm)?;
+    let vcpu = vm.create_vcpu(0)?;
     let guest_cpuid = cpuid::for_vcpu(&supported, CpuConfig::of(CpuModel::Host, 1), 0);
     vcpu.set_cpuid2(&guest_cpuid.to_kvm().ok_or("too many CPUID leaves for KVM")?)?;
     msr::set_capabilities(&vcpu, &guest_cpuid)?;
