@@ -202,7 +202,6 @@ fn geometry() -> (BlockConfig, Geometry) {
         path: "/disk".into(),
         read_only: false,
         serial: "disk-0001".into(),
-        qemu_identity: false,
         block_size: BlockSize::B512,
         discard: Discard::Unmap,
         format: DiskFormat::Raw,

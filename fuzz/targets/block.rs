@@ -102,7 +102,6 @@ impl Disk {
             path: "/disk".into(),
             read_only: shape & 2 != 0,
             serial: "disk-0001".into(),
-            qemu_identity: false,
             block_size: if shape & 4 != 0 { BlockSize::B4096 } else { BlockSize::B512 },
             discard: Discard::Unmap,
             format: if is_image { DiskFormat::Qcow2 } else { DiskFormat::Raw },

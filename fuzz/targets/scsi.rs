@@ -70,7 +70,6 @@ impl Disk {
             path: "/disk".into(),
             read_only: shape & 1 != 0,
             serial: "disk-0001".into(),
-            qemu_identity: false,
             block_size: if shape & 2 != 0 { BlockSize::B4096 } else { BlockSize::B512 },
             discard: if shape & 4 != 0 { Discard::Ignore } else { Discard::Unmap },
             format: DiskFormat::Raw,

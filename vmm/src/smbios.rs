@@ -29,8 +29,6 @@ pub struct Board<'a> {
     pub version: &'a str,
     pub serial: &'a str,
     pub uuid: Uuid,
-    /// Overrides in the system information (type 1). The BIOS and chassis structures keep the defaults, as in QEMU.
-    pub system: &'a SystemStrings,
 }
 
 /// One structure: a formatted area that references strings by number, followed by the strings.
@@ -80,8 +78,9 @@ fn or_default<'a>(text: &'a str, default: &'a str) -> &'a str {
     if text.is_empty() { default } else { text }
 }
 
-fn structures(board: &Board) -> Vec<u8> {
-    let SystemStrings { manufacturer, product, version, sku, family } = board.system;
+/// `system` overrides strings only in the system information (type 1), as in QEMU.
+fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
+    let SystemStrings { manufacturer, product, version, sku, family } = system;
     let bios = Structure::new(0, 0)
         .string(MANUFACTURER)
         .string(board.version)
@@ -133,13 +132,25 @@ fn entry_point(table_bytes: u32) -> Vec<u8> {
 
 /// The entry point and the tables, for firmware that places both.
 pub fn files(board: &Board) -> (Vec<u8>, Vec<u8>) {
-    let tables = structures(board);
+    files_with_system(board, &SystemStrings::default())
+}
+
+pub(crate) fn files_with_system(board: &Board, system: &SystemStrings) -> (Vec<u8>, Vec<u8>) {
+    let tables = structures(board, system);
     (entry_point(tables.len() as u32), tables)
 }
 
 /// Writes the entry point and the tables to the area that a non-UEFI kernel scans.
 pub fn write(memory: &GuestMemory, board: &Board) -> Result<(), SmbiosError> {
-    let tables = structures(board);
+    write_with_system(memory, board, &SystemStrings::default())
+}
+
+pub(crate) fn write_with_system(
+    memory: &GuestMemory,
+    board: &Board,
+    system: &SystemStrings,
+) -> Result<(), SmbiosError> {
+    let tables = structures(board, system);
     let start = SMBIOS_START + TABLE_OFFSET;
     if start + tables.len() as u64 > HIGH_MEMORY_START {
         return Err(SmbiosError::TooLarge);
@@ -161,8 +172,7 @@ mod tests {
         let layout = Layout::new(16 << 20, 16 << 20);
         let memory = crate::memory::allocate(&layout, None).unwrap();
         let uuid = Uuid::from_u128(0x00112233_4455_6677_8899_aabbccddeeff);
-        let board =
-            Board { product: "q-direct-1", version: "1", serial: "S-42", uuid, system: &SystemStrings::default() };
+        let board = Board { product: "q-direct-1", version: "1", serial: "S-42", uuid };
         write(&memory, &board).unwrap();
 
         let mut entry = [0; ENTRY_BYTES as usize];
@@ -197,7 +207,8 @@ mod tests {
     /// The output of `dmidecode --string` for each keyword, one per line.
     fn dmidecode(system: &SystemStrings, keywords: &[&str]) -> String {
         let uuid = Uuid::from_u128(0x00112233_4455_6677_8899_aabbccddeeff);
-        let (mut dump, tables) = files(&Board { product: "q-bios-1", version: "1", serial: "S-42", uuid, system });
+        let board = Board { product: "q-bios-1", version: "1", serial: "S-42", uuid };
+        let (mut dump, tables) = files_with_system(&board, system);
         // In a dump, the table address is an offset in the file.
         dump[16..24].copy_from_slice(&TABLE_OFFSET.to_le_bytes());
         dump[5] = 0;

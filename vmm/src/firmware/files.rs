@@ -76,7 +76,7 @@ pub fn fw_cfg(
         (key::IRQ0_OVERRIDE, vec![1]),
     ];
     let fixed = |bytes: Vec<u8>| -> Content { Box::new(move || bytes.clone()) };
-    let (anchor, smbios) = smbios::files(board);
+    let (anchor, smbios) = smbios::files_with_system(board, &config.identity.system);
     let tables = {
         let (bus, layout, vcpus, cpu) = (Arc::clone(bus), *layout, config.vcpus, config.cpu());
         let (has_tpm, has_lines) = (config.tpm().is_some(), config.virtio_transitional);

@@ -439,7 +439,6 @@ fn board(config: &VmmConfig) -> Board<'_> {
         version: "1",
         serial: &config.identity.serial,
         uuid: config.identity.uuid,
-        system: &config.identity.system,
     }
 }
 
@@ -451,7 +450,7 @@ fn load_guest(
 ) -> Result<boot::Entry, MachineError> {
     let config = &context.config;
     let rsdp = acpi::write(memory, &acpi::Machine::direct(layout, config.vcpus, config.cpu(), LAST_BUS))?;
-    smbios::write(memory, &board(config))?;
+    smbios::write_with_system(memory, &board(config), &config.identity.system)?;
     Ok(boot::load(memory, layout, files, rsdp)?)
 }
 

@@ -13,6 +13,7 @@ use vmm_control::{DeviceConfig, DiskConfig, NicConfig, Notice};
 
 use super::build::Beginning;
 use crate::cpu::gate::RunGate;
+use crate::devices::block::config::ScsiIdentity;
 use crate::devices::block::files::{FilesRefusal, OnWant};
 use crate::devices::block::{Block, BlockConfig, BlockError, BlockHandle, DiskFaults, DiskFiles};
 use crate::devices::net::{KernelTap, Net, NetConfig, NetError, NetHandle, TapError};
@@ -97,9 +98,10 @@ impl Host {
     pub fn disk_opener(gate: Arc<DiskGate>, faults: Arc<dyn DiskFaults>) -> DiskOpener {
         Box::new(move |disk, files, beginning| {
             let (gate, faults) = (Arc::clone(&gate), Arc::clone(&faults));
+            let (config, identity) = (BlockConfig::from(disk), ScsiIdentity::from(disk));
             let (device, handle) = match beginning {
-                Beginning::Boot => Block::open(BlockConfig::from(disk), files, gate, faults)?,
-                Beginning::Incoming => Block::closed(BlockConfig::from(disk), files, gate, faults)?,
+                Beginning::Boot => Block::open_with_identity(config, identity, files, gate, faults)?,
+                Beginning::Incoming => Block::closed_with_identity(config, identity, files, gate, faults)?,
             };
             Ok((device, handle))
         })

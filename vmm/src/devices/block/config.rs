@@ -47,9 +47,6 @@ pub struct BlockConfig {
     /// Visible to the guest (`/dev/disk/by-id`), truncated to 20 bytes.
     #[serde(default)]
     pub serial: String,
-    /// See [`DiskConfig::qemu_identity`].
-    #[serde(default)]
-    pub qemu_identity: bool,
     /// The logical block size, which determines the storage that can be used with O_DIRECT.
     #[serde(default)]
     pub block_size: BlockSize,
@@ -75,7 +72,6 @@ impl From<&DiskConfig> for BlockConfig {
             path: disk.path.clone(),
             read_only: disk.read_only,
             serial: disk.serial.clone(),
-            qemu_identity: disk.qemu_identity,
             block_size: disk.block_size,
             discard: disk.discard,
             format: disk.format,
@@ -87,6 +83,22 @@ impl From<&DiskConfig> for BlockConfig {
     }
 }
 
+/// How a SCSI disk identifies itself in INQUIRY.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum ScsiIdentity {
+    /// Quorate's vendor and product, with [`Geometry::serial`].
+    #[default]
+    Quorate,
+    /// QEMU's vendor and product, with the whole serial number. See [`DiskConfig::qemu_identity`].
+    Qemu { serial: String },
+}
+
+impl From<&DiskConfig> for ScsiIdentity {
+    fn from(disk: &DiskConfig) -> Self {
+        if disk.qemu_identity { Self::Qemu { serial: disk.serial.clone() } } else { Self::Quorate }
+    }
+}
+
 /// The disk properties that the driver sees. Requests are validated against them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Geometry {
@@ -95,8 +107,6 @@ pub struct Geometry {
     pub block_bytes: u32,
     pub read_only: bool,
     pub serial: [u8; SERIAL_BYTES],
-    /// The whole serial number of a SCSI disk that identifies itself as QEMU does.
-    pub qemu_serial: Option<String>,
     /// The storage's discard granularity, to which discards are trimmed. `None` if discard is not offered.
     pub discard_bytes: Option<u32>,
 }
@@ -120,7 +130,6 @@ impl Geometry {
             block_bytes,
             read_only: config.read_only,
             serial,
-            qemu_serial: config.qemu_identity.then(|| config.serial.clone()),
             discard_bytes: can_discard.then_some(block_bytes.max(storage.block_bytes)),
         }
     }

@@ -8,7 +8,7 @@ use virtio_bindings::virtio_blk::VIRTIO_BLK_F_FLUSH;
 use vmm_control::DiskBus;
 
 use super::BlockError;
-use super::config::{BlockConfig, Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE, RETIRED_FEATURES};
+use super::config::{BlockConfig, Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE, RETIRED_FEATURES, ScsiIdentity};
 use super::disk::{self, FileFacts, OpenDisk};
 use super::engine::Standing;
 use super::fault::DiskFaults;
@@ -42,10 +42,20 @@ impl Block {
         gate: Arc<DiskGate>,
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
+        Self::open_with_identity(config, ScsiIdentity::default(), files, gate, faults)
+    }
+
+    pub(crate) fn open_with_identity(
+        config: BlockConfig,
+        identity: ScsiIdentity,
+        files: Arc<DiskFiles>,
+        gate: Arc<DiskGate>,
+        faults: Arc<dyn DiskFaults>,
+    ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
         let disk = match (OpenDisk::open(&config, &files), files.facts()) {
             // The files were closed when the guest's lease expired, and are passed again when it is renewed.
             (Err(BlockError::NotHandedOver { .. }), Some(facts)) => {
-                return Self::new_closed(config, files, facts, gate, faults);
+                return Self::new_closed(config, identity, files, facts, gate, faults);
             }
             (opened, _) => opened?,
         };
@@ -62,7 +72,7 @@ impl Block {
             direct = direct.is_some(),
             "disk opened"
         );
-        let link = thread::start(&config, geometry, gate, Some((backend, direct)), faults)?;
+        let link = thread::start(&config, geometry, identity, gate, Some((backend, direct)), faults)?;
         Ok(Self::from_parts(config, files, facts, link))
     }
 
@@ -74,19 +84,30 @@ impl Block {
         gate: Arc<DiskGate>,
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
+        Self::closed_with_identity(config, ScsiIdentity::default(), files, gate, faults)
+    }
+
+    pub(crate) fn closed_with_identity(
+        config: BlockConfig,
+        identity: ScsiIdentity,
+        files: Arc<DiskFiles>,
+        gate: Arc<DiskGate>,
+        faults: Arc<dyn DiskFaults>,
+    ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
         let facts = disk::look(&config, &files)?;
-        Self::new_closed(config, files, facts, gate, faults)
+        Self::new_closed(config, identity, files, facts, gate, faults)
     }
 
     fn new_closed(
         config: BlockConfig,
+        identity: ScsiIdentity,
         files: Arc<DiskFiles>,
         facts: FileFacts,
         gate: Arc<DiskGate>,
         faults: Arc<dyn DiskFaults>,
     ) -> Result<(Arc<Self>, Arc<BlockHandle>), BlockError> {
         let geometry = Geometry::on(&config, &facts);
-        let link = thread::start(&config, geometry, gate, None, faults)?;
+        let link = thread::start(&config, geometry, identity, gate, None, faults)?;
         Ok(Self::from_parts(config, files, facts, link))
     }
 
@@ -111,7 +132,8 @@ impl Block {
         faults: Arc<dyn DiskFaults>,
     ) -> (Arc<Self>, Arc<BlockHandle>) {
         let geometry = Geometry::on(&config, &facts);
-        let link = thread::start(&config, geometry, gate, Some((backend, None)), faults).unwrap();
+        let link =
+            thread::start(&config, geometry, ScsiIdentity::default(), gate, Some((backend, None)), faults).unwrap();
         Self::from_parts(config, DiskFiles::by_path(), facts, link)
     }
 }

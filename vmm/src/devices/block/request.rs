@@ -290,8 +290,7 @@ mod tests {
     fn disk(read_only: bool, block_bytes: u32) -> Geometry {
         let discard_bytes = (!read_only).then_some(block_bytes);
         let serial = *b"serial-of-20-bytes!!";
-        let (bus, qemu_serial) = (DiskBus::Virtio, None);
-        Geometry { bus, capacity_sectors: 2048, block_bytes, read_only, serial, qemu_serial, discard_bytes }
+        Geometry { bus: DiskBus::Virtio, capacity_sectors: 2048, block_bytes, read_only, serial, discard_bytes }
     }
 
     fn segments(parts: &[(u64, u32)]) -> Segments {

@@ -16,7 +16,9 @@ use super::backend::Backend;
 use super::disk::FileFacts;
 use super::worker::Workers;
 use super::*;
-use crate::lease::quiesce::DiskGate;
+use crate::lease::quiesce::{DiskGate, Quiesce};
+use crate::machine::build::Beginning;
+use crate::machine::open_device::Host;
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, NEXT, TEST_TIMEOUT, WRITE, attach};
 
 pub(super) const DISK_BYTES: u64 = 1 << 20;
@@ -50,7 +52,6 @@ pub(super) fn config(path: &std::path::Path) -> BlockConfig {
         path: path.to_owned(),
         read_only: false,
         serial: "disk-0001".into(),
-        qemu_identity: false,
         block_size: BlockSize::B512,
         discard: Discard::Unmap,
         format: DiskFormat::Raw,
@@ -80,6 +81,19 @@ pub(super) fn guest_in(dir: tempfile::TempDir, config: BlockConfig) -> Guest {
     let (gate, faults) = (DiskGate::new(), Arc::new(Faults::default()));
     let path = config.path.clone();
     let (block, handle) = Block::open(config, DiskFiles::by_path(), gate.clone(), faults.clone()).unwrap();
+    Guest { driver: attach(block), handle, gate, path, faults, _dir: dir }
+}
+
+/// A guest whose disk is opened as the machine opens it. `disk` is a `DiskConfig` without its path.
+pub(super) fn guest_from_json(mut disk: serde_json::Value, beginning: Beginning) -> Guest {
+    let (dir, path) = disk_file();
+    disk["path"] = serde_json::json!(path);
+    let (gate, faults) = (DiskGate::new(), Arc::new(Faults::default()));
+    let open = Host::disk_opener(gate.clone(), faults.clone());
+    let (block, handle) = open(&serde_json::from_value(disk).unwrap(), DiskFiles::by_path(), beginning).unwrap();
+    if beginning == Beginning::Incoming {
+        handle.reopen().unwrap();
+    }
     Guest { driver: attach(block), handle, gate, path, faults, _dir: dir }
 }
 

@@ -13,7 +13,7 @@ use vmm_control::DiskConfig;
 
 use super::BlockError;
 use super::backend::Backend;
-use super::config::{BlockConfig, Geometry, SECTOR_BYTES};
+use super::config::{BlockConfig, Geometry, SECTOR_BYTES, ScsiIdentity};
 use super::disk::{self, FileFacts, OpenDisk, ReopenError};
 use super::engine::{Engine, Served, Standing};
 use super::fault::DiskFaults;
@@ -156,6 +156,7 @@ impl Drop for Link {
 pub(super) fn start(
     config: &BlockConfig,
     geometry: Geometry,
+    identity: ScsiIdentity,
     gate: Arc<DiskGate>,
     backend: Option<(Box<dyn Backend>, Option<usize>)>,
     faults: Arc<dyn DiskFaults>,
@@ -163,7 +164,7 @@ pub(super) fn start(
     let name = config.name.as_str();
     let failed = |source| BlockError::Thread { disk: name.to_owned(), source };
     let metrics = Arc::new(BlockMetrics::default());
-    let mut engine = Engine::new(config, geometry.clone(), gate, Arc::clone(&metrics));
+    let mut engine = Engine::new(config, geometry.clone(), gate, Arc::clone(&metrics)).with_scsi_identity(identity);
     if let Some((backend, direct)) = backend {
         engine.open(backend, direct);
     }

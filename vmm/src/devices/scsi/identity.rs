@@ -15,7 +15,7 @@ const DEVICE_IDENTIFICATION: u8 = 0x83;
 
 /// The vendor that a device reports, which also determines the format of its identifiers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Vendor {
+pub(crate) enum Vendor {
     Quorate,
     /// udev builds `/dev/disk/by-id` names from the vendor, the product and the designator, so an imported guest needs
     /// those of QEMU to find its disks.

@@ -24,7 +24,7 @@ pub use self::drain::Drain;
 use self::drain::{DRAIN_FLUSH, Expiry};
 pub use self::saved::Standing;
 use super::backend::{Backend, Completion, Io, Token};
-use super::config::{BlockConfig, Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE};
+use super::config::{BlockConfig, Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE, ScsiIdentity};
 use super::limit::Limiter;
 use super::metrics::BlockMetrics;
 use super::pending::{Charge, Pending, Prepared, Step};
@@ -51,6 +51,7 @@ struct Open {
 pub struct Engine {
     name: String,
     disk: Geometry,
+    scsi_identity: ScsiIdentity,
     on_error: OnError,
     limiter: Option<Limiter>,
     gate: Arc<DiskGate>,
@@ -103,6 +104,7 @@ impl Engine {
         Self {
             name: config.name.clone(),
             disk,
+            scsi_identity: ScsiIdentity::default(),
             on_error: config.on_error,
             limiter: config.rate_limit.as_ref().and_then(Limiter::new),
             gate,
@@ -127,6 +129,11 @@ impl Engine {
             now: Duration::ZERO,
             has_large_requests: Arc::default(),
         }
+    }
+
+    pub(super) fn with_scsi_identity(mut self, identity: ScsiIdentity) -> Self {
+        self.scsi_identity = identity;
+        self
     }
 
     /// Sends all further I/O to `backend`.
@@ -252,12 +259,12 @@ impl Engine {
             if chain.readable.count() + chain.writable.count() > VERSION_2_CHAIN_BUFFERS {
                 self.has_large_requests.store(true, Ordering::SeqCst);
             }
-            let parse = match self.disk.bus {
-                DiskBus::Virtio => request::parse,
-                DiskBus::Scsi => virtio_scsi::request::parse,
-            };
             let (index, memory) = (queue.index(), queue.memory());
-            match parse(chain, memory, &self.disk).map_err(|source| QueueError::Chain { index, source })? {
+            let parsed = match self.disk.bus {
+                DiskBus::Virtio => request::parse(chain, memory, &self.disk),
+                DiskBus::Scsi => virtio_scsi::request::parse_as(chain, memory, &self.disk, &self.scsi_identity),
+            };
+            match parsed.map_err(|source| QueueError::Chain { index, source })? {
                 Parsed::Now(response) => {
                     debug_assert_eq!(response.head, head);
                     self.response(&response)?;

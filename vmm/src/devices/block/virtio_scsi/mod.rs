@@ -67,11 +67,7 @@ fn addresses_disk(lun: &[u8]) -> bool {
 fn scsi_disk(disk: &Geometry) -> Disk<'_> {
     let per_block = disk.block_bytes / SECTOR_BYTES as u32;
     Disk {
-        serial: match &disk.qemu_serial {
-            Some(serial) => serial.as_bytes(),
-            None => disk.serial.split(|byte| *byte == 0).next().unwrap_or_default(),
-        },
-        qemu_identity: disk.qemu_serial.is_some(),
+        serial: disk.serial.split(|byte| *byte == 0).next().unwrap_or_default(),
         blocks: disk.capacity_sectors / u64::from(per_block),
         block_bytes: disk.block_bytes,
         read_only: disk.read_only,

@@ -10,9 +10,10 @@ use virtio_bindings::virtio_scsi::VIRTIO_SCSI_CDB_DEFAULT_SIZE;
 
 use super::response::{Outcome, RESPONSE_BYTES, Response};
 use super::{addresses_disk, scsi_disk};
-use crate::devices::block::config::Geometry;
+use crate::devices::block::config::{Geometry, ScsiIdentity};
 use crate::devices::block::request::{Answer, Operation, Parsed, Reply, Request, Status, discard};
-use crate::devices::scsi::disk::Task;
+use crate::devices::scsi::disk::{Disk, Task};
+use crate::devices::scsi::identity::Vendor;
 use crate::devices::scsi::{self, Blocks, Command, Sense};
 use crate::memory::GuestMemory;
 use crate::virtio::chain::ChainError;
@@ -22,7 +23,17 @@ const COMMAND: usize = 19;
 const HEADER_BYTES: usize = COMMAND + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
 
 /// Parses one virtio-scsi chain.
-pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<Parsed, ChainError> {
+pub fn parse(chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<Parsed, ChainError> {
+    parse_as(chain, memory, disk, &ScsiIdentity::default())
+}
+
+/// Like [`parse`], for a disk that reports `identity`.
+pub(crate) fn parse_as(
+    mut chain: Chain,
+    memory: &GuestMemory,
+    disk: &Geometry,
+    identity: &ScsiIdentity,
+) -> Result<Parsed, ChainError> {
     let head = chain.head;
     let too_short = |what| ChainError::TooShort { head, what };
     let header_at = chain.readable.take_front(HEADER_BYTES as u64).ok_or(too_short("no request header"))?;
@@ -35,7 +46,7 @@ pub fn parse(mut chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<
     let data_in_bytes = buffers.to_driver.len();
     let (unit, command) = (&header[..8], Command(&header[COMMAND..]));
     let outcome = match addresses_disk(unit) {
-        true => execute(command, &mut buffers, memory, disk),
+        true => execute(command, &mut buffers, memory, disk, identity),
         false => Err(Outcome::BadTarget),
     };
     let residual = buffers.unused_bytes();
@@ -86,6 +97,7 @@ fn execute(
     buffers: &mut Buffers,
     memory: &GuestMemory,
     disk: &Geometry,
+    identity: &ScsiIdentity,
 ) -> Result<(Operation, Segments), Outcome> {
     if !buffers.to_device.is_empty() && !buffers.to_driver.is_empty() {
         // Bidirectional requests are not offered.
@@ -95,9 +107,12 @@ fn execute(
         let block_bytes = u64::from(disk.block_bytes);
         (blocks.first * block_bytes, u64::from(blocks.count) * block_bytes)
     };
-    let target = scsi_disk(disk);
+    let (vendor, target) = match identity {
+        ScsiIdentity::Quorate => (Vendor::Quorate, scsi_disk(disk)),
+        ScsiIdentity::Qemu { serial } => (Vendor::Qemu, Disk { serial: serial.as_bytes(), ..scsi_disk(disk) }),
+    };
     let parameters = buffers.take_parameters(target.parameter_bytes(command), memory).ok_or(Outcome::Failure)?;
-    match target.execute(command, &parameters) {
+    match target.execute_as(vendor, command, &parameters) {
         Task::Answer(scsi::Answer::Data(data)) => {
             let place = buffers.to_driver.take_front(data.len() as u64).ok_or(Outcome::Overrun)?;
             Err(if place.write(memory, &data) { Outcome::Good } else { Outcome::Failure })

@@ -9,10 +9,11 @@ use super::super::config::BlockConfig;
 use super::super::fault_tests::guest_with_injector;
 use super::super::hung_disk_tests::hanging;
 use super::super::migration_tests::Destination;
-use super::super::tests::{Guest, guest_on_with, pattern};
+use super::super::tests::{Guest, guest_from_json, guest_on_with, pattern};
 use super::response::RESPONSE_BYTES;
 use super::{CONTROL_QUEUE, REQUEST_QUEUE};
 use crate::lease::quiesce::Quiesce;
+use crate::machine::build::Beginning;
 use crate::pci::PciFunction;
 use crate::virtio::testing::Buffer;
 
@@ -125,15 +126,19 @@ fn a_driver_finds_a_controller_with_one_disk() {
 #[test]
 fn a_disk_with_qemu_identity_reports_its_whole_serial_as_qemu_does() {
     const SERIAL: &str = "0c1f6d52-8f0e-4b7a-9d55-3a6e1b2c4d5e";
-    let mut guest = Guest::started(on_scsi(|config| (config.serial, config.qemu_identity) = (SERIAL.into(), true)));
-    let mut inquire = |is_vpd: u8, page: u8, len: u8| {
-        let at = guest.driver.buffer(&[0; 64]);
-        assert_eq!(guest.scsi(&[0x12, is_vpd, page, 0, len, 0], &[Buffer::In(at, len.into())]), GOOD);
-        guest.driver.bytes(at, len.into())
-    };
-    assert_eq!(&inquire(0, 0, 32)[8..], b"QEMU    QEMU HARDDISK   ");
-    assert_eq!(inquire(1, 0x80, 40), [&[0, 0x80, 0, 36], SERIAL.as_bytes()].concat());
-    assert_eq!(inquire(1, 0x83, 44), [&[0, 0x83, 0, 40, 2, 0, 0, 36], SERIAL.as_bytes()].concat());
+    for beginning in [Beginning::Boot, Beginning::Incoming] {
+        let disk = serde_json::json!({"id": "sda", "bus": "scsi", "serial": SERIAL, "qemu_identity": true});
+        let mut guest = guest_from_json(disk, beginning);
+        guest.driver.start();
+        let mut inquire = |is_vpd: u8, page: u8, len: u8| {
+            let at = guest.driver.buffer(&[0; 64]);
+            assert_eq!(guest.scsi(&[0x12, is_vpd, page, 0, len, 0], &[Buffer::In(at, len.into())]), GOOD);
+            guest.driver.bytes(at, len.into())
+        };
+        assert_eq!(&inquire(0, 0, 32)[8..], b"QEMU    QEMU HARDDISK   ");
+        assert_eq!(inquire(1, 0x80, 40), [&[0, 0x80, 0, 36], SERIAL.as_bytes()].concat());
+        assert_eq!(inquire(1, 0x83, 44), [&[0, 0x83, 0, 40, 2, 0, 0, 36], SERIAL.as_bytes()].concat());
+    }
 }
 
 #[test]

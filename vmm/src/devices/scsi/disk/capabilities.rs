@@ -14,10 +14,12 @@ const PROVISIONING: u8 = 0xb2;
 const CACHING: u8 = 0x08;
 
 impl Disk<'_> {
-    pub(super) fn inquiry(&self, command: Command) -> Answer {
+    pub(super) fn inquiry(&self, vendor: Vendor, command: Command) -> Answer {
         let serial = String::from_utf8_lossy(self.serial).into_owned();
-        let (vendor, product) =
-            if self.qemu_identity { (Vendor::Qemu, "QEMU HARDDISK") } else { (Vendor::Quorate, "DISK") };
+        let product = match vendor {
+            Vendor::Quorate => "DISK",
+            Vendor::Qemu => "QEMU HARDDISK",
+        };
         let identity = Identity { device_type: DEVICE_TYPE, is_removable: false, takes_many: true, product, serial };
         let pages = [
             (BLOCK_LIMITS, self.block_limits()),

@@ -16,16 +16,14 @@ pub mod abilities {}
 mod tests;
 
 use super::command::{Range, opcode};
-use super::identity::report_one_lun;
+use super::identity::{Vendor, report_one_lun};
 use super::{Answer, Blocks, Command, Sense};
 
 /// The disk's guest-visible properties.
 #[derive(Debug, Clone, Copy)]
 pub struct Disk<'a> {
-    /// ASCII. The guest sees 20 bytes, or 36 with `qemu_identity`.
+    /// ASCII. [`Disk::execute`] reports the first 20 bytes.
     pub serial: &'a [u8],
-    /// Identify the disk as QEMU does.
-    pub qemu_identity: bool,
     pub blocks: u64,
     pub block_bytes: u32,
     pub read_only: bool,
@@ -98,15 +96,20 @@ impl Disk<'_> {
     }
 
     pub fn execute(&self, command: Command, parameters: &[u8]) -> Task {
-        self.dispatch(command, parameters).unwrap_or_else(|sense| Task::Answer(Answer::Sense(sense)))
+        self.execute_as(Vendor::Quorate, command, parameters)
     }
 
-    fn dispatch(&self, command: Command, parameters: &[u8]) -> Result<Task, Sense> {
+    /// Like [`Disk::execute`], with the INQUIRY data of `vendor`.
+    pub(crate) fn execute_as(&self, vendor: Vendor, command: Command, parameters: &[u8]) -> Task {
+        self.dispatch(vendor, command, parameters).unwrap_or_else(|sense| Task::Answer(Answer::Sense(sense)))
+    }
+
+    fn dispatch(&self, vendor: Vendor, command: Command, parameters: &[u8]) -> Result<Task, Sense> {
         let response = match command.opcode() {
             // There is no spindle or power management.
             opcode::TEST_UNIT_READY | opcode::START_STOP_UNIT => Answer::DONE,
             opcode::REQUEST_SENSE => Answer::data(Sense::NONE.bytes().to_vec(), command.u8(4).into()),
-            opcode::INQUIRY => self.inquiry(command),
+            opcode::INQUIRY => self.inquiry(vendor, command),
             opcode::REPORT_LUNS => report_one_lun(command),
             opcode::MODE_SENSE_6 | opcode::MODE_SENSE_10 => self.mode_sense(command),
             opcode::READ_CAPACITY => self.capacity_10(),

@@ -10,7 +10,6 @@ fn disk() -> Disk<'static> {
     let limits = Most { transfer: 1000, unmap: 4000, zero: 2000 };
     Disk {
         serial: b"root",
-        qemu_identity: false,
         blocks: BLOCKS,
         block_bytes: 512,
         read_only: false,
