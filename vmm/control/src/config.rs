@@ -41,9 +41,12 @@ pub const MIN_MTU: u16 = 1280;
 pub const MAX_MTU: u16 = 65521;
 pub const DEFAULT_MTU: u16 = 1500;
 pub const MAX_NAME_BYTES: usize = 255;
-/// The guest sees the first 20 bytes, except with [`DiskConfig::qemu_identity`].
-pub const MAX_DISK_SERIAL_BYTES: usize = guest::Disk::MAX_SERIAL_BYTES;
-pub const MAX_SMBIOS_STRING_BYTES: usize = guest::Smbios::MAX_STRING_BYTES;
+/// The longest serial number that every disk reports whole: virtio-blk's holds 20 bytes. A configuration may have up to
+/// [`guest::Disk::MAX_SERIAL_BYTES`].
+pub const MAX_DISK_SERIAL_BYTES: usize = 20;
+/// The longest SMBIOS string that the VMM of every release accepts. This one accepts
+/// [`guest::Smbios::MAX_STRING_BYTES`].
+pub const MAX_SMBIOS_STRING_BYTES: usize = 64;
 /// Paths are passed to the kernel, so PATH_MAX applies.
 pub const MAX_PATH_BYTES: usize = 4095;
 
@@ -133,7 +136,7 @@ impl Identity {
         ];
         strings
             .iter()
-            .try_for_each(|(name, text)| check_text(&format!("identity.{name}"), text, MAX_SMBIOS_STRING_BYTES))
+            .try_for_each(|(name, text)| check_text(&format!("identity.{name}"), text, guest::Smbios::MAX_STRING_BYTES))
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 pub use guest::{BlockSize, Discard, DiskBus, DiskFormat, OnError, RateLimit};
 
-use crate::config::{ConfigError, MAX_DISK_SERIAL_BYTES, MAX_NAME_BYTES, check_path, check_text, invalid};
+use crate::config::{ConfigError, MAX_NAME_BYTES, check_path, check_text, invalid};
 
 /// Maximum length of a backing chain. Each image keeps its tables in memory, so a chain costs memory as well as time.
 pub const MAX_BACKING_IMAGES: usize = 32;
@@ -70,7 +70,7 @@ impl DiskConfig {
     /// Validates one disk. `field` builds a field's path for error messages.
     pub(crate) fn check(&self, field: impl Fn(&str) -> String) -> Result<(), ConfigError> {
         check_text(&field("id"), &self.id, MAX_NAME_BYTES)?;
-        check_text(&field("serial"), &self.serial, MAX_DISK_SERIAL_BYTES)?;
+        check_text(&field("serial"), &self.serial, guest::Disk::MAX_SERIAL_BYTES)?;
         check_path(&field("path"), &self.path)?;
         self.check_backing(&field)?;
         match &self.rate_limit {
