@@ -37,18 +37,28 @@ pub(super) fn encode(lines: impl Iterator<Item = String>) -> Vec<u8> {
     text
 }
 
-/// Adds the file if the configuration has an explicit order. `present` has the disks and NICs with their slots; a listed
-/// device that was hot-unplugged is skipped.
+/// `present` has the disks and NICs with their slots.
+fn find(id: &str, config: &VmmConfig, present: &[(u8, DeviceConfig)]) -> Option<BootDevice> {
+    match present.iter().find(|(_, device)| device.id() == id) {
+        Some((slot, DeviceConfig::Disk(disk))) => Some(BootDevice::Disk { slot: *slot, bus: disk.bus }),
+        Some((slot, DeviceConfig::Nic(_))) => Some(BootDevice::Nic { slot: *slot }),
+        None => config.cdroms.iter().position(|cdrom| cdrom.id == id).map(|port| BootDevice::Cdrom { port }),
+    }
+}
+
+/// Returns `config` without the hot-unplugged devices in its boot order. If none remains, the default order applies, as
+/// in the VM's definition.
+pub(crate) fn prune(config: &VmmConfig, present: &[(u8, DeviceConfig)]) -> VmmConfig {
+    let boot_order = config.boot_order.iter().filter(|id| find(id, config, present).is_some()).cloned().collect();
+    VmmConfig { boot_order, ..config.clone() }
+}
+
+/// Adds the file if the configuration has an explicit order.
 pub(crate) fn add_explicit(fw_cfg: &mut FwCfg, config: &VmmConfig, present: &[(u8, DeviceConfig)]) {
     if config.boot_order.is_empty() {
         return;
     }
-    let find = |id: &String| match present.iter().find(|(_, device)| device.id() == id.as_str()) {
-        Some((slot, DeviceConfig::Disk(disk))) => Some(BootDevice::Disk { slot: *slot, bus: disk.bus }),
-        Some((slot, DeviceConfig::Nic(_))) => Some(BootDevice::Nic { slot: *slot }),
-        None => config.cdroms.iter().position(|cdrom| cdrom.id == *id).map(|port| BootDevice::Cdrom { port }),
-    };
-    let paths = config.boot_order.iter().filter_map(find).map(BootDevice::path);
+    let paths = config.boot_order.iter().filter_map(|id| find(id, config, present)).map(BootDevice::path);
     let content = encode(paths.chain(["HALT".to_owned()]));
     fw_cfg.add_file(FILE, Box::new(move || content.clone()));
 }

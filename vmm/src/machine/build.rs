@@ -218,9 +218,11 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
                 }
                 mmio.insert(tpm::BASE, tpm::BYTES, Arc::new(Mutex::new(TpmWindow(Arc::clone(tpm)))))?;
             }
+            let present = context.devices.present_devices();
+            let config = &firmware::boot_order::prune(config, &present);
             let (devices, roms) = (context.devices.boot_devices(config), firmware.roms());
             let mut device = fw_cfg(config, &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
-            firmware::boot_order::add_explicit(&mut device, config, &context.devices.present_devices());
+            firmware::boot_order::add_explicit(&mut device, config, &present);
             if let Some(smm) = &smm {
                 smi::add_fw_cfg_files(&mut device, &smm.smi);
             }

@@ -20,7 +20,8 @@ fn guest(boot_order: &[&str]) -> TestVm {
     let mut vm = machine(&[]);
     let disks = [("root", "virtio"), ("data", "virtio"), ("sda", "scsi")].map(|(id, bus)| {
         std::fs::write(vm.path(id), disk(&boot_code(id))).unwrap();
-        json!({"id": id, "path": vm.path(id), "bus": bus})
+        // SeaBIOS asks a SCSI disk of the vendor QEMU for its geometry, and must cope with the error.
+        json!({"id": id, "path": vm.path(id), "bus": bus, "qemu_identity": bus == "scsi"})
     });
     std::fs::write(vm.path("iso"), iso(&boot_code("CD2"))).unwrap();
     let cdroms = json!([{"id": "CD1"}, {"id": "CD2", "medium": {"name": "rescue.iso", "path": vm.path("iso")}}]);
@@ -34,7 +35,7 @@ fn guest(boot_order: &[&str]) -> TestVm {
 fn booted(vm: &TestVm) -> &'static str {
     wait_for("the firmware to finish", || {
         let console = vm.console();
-        let device = ["root", "data", "sda", "CD2"].into_iter().find(|id| console.contains(&format!("<{id}>")));
+        let device = ["root", "data", "sda", "CD2", "lan"].into_iter().find(|id| console.contains(&format!("<{id}>")));
         device.or(vm.log().contains("No bootable device").then_some("nothing"))
     })
 }
@@ -47,6 +48,11 @@ fn a_rescue_iso_boots_before_a_bootable_disk_with_seabios() {
 #[test]
 fn a_scsi_disk_boots_before_the_first_disk_with_seabios() {
     assert_eq!(booted(guest(&["unplugged", "sda", "root"]).start()), "sda");
+}
+
+#[test]
+fn the_default_order_applies_once_all_listed_devices_are_unplugged_with_seabios() {
+    assert_eq!(booted(guest(&["unplugged"]).start()), "root");
 }
 
 #[test]
