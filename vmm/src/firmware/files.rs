@@ -37,6 +37,7 @@ const ID: u32 = 0b11;
 /// framebuffer or NIC. ROMs in QEMU's `vgaroms/` and `genroms/` do not get that.
 const VGA_ROM: &str = "pci1234,1111.rom";
 const NETWORK_ROM: &str = "pci1af4,1041.rom";
+const TRANSITIONAL_NETWORK_ROM: &str = "pci1af4,1000.rom";
 const RSDP: &str = "etc/acpi/rsdp";
 const TABLES: &str = "etc/acpi/tables";
 const FILE_NAME_BYTES: usize = 56;
@@ -110,7 +111,8 @@ pub fn fw_cfg(
         files.push(("etc/sercon-port", fixed(PORT_COM1.to_le_bytes().to_vec())));
     }
     let network = roms.network.filter(|_| !devices.nics.is_empty());
-    for (name, image) in [(VGA_ROM, roms.screen), (NETWORK_ROM, network)] {
+    let network_rom = if config.virtio_transitional { TRANSITIONAL_NETWORK_ROM } else { NETWORK_ROM };
+    for (name, image) in [(VGA_ROM, roms.screen), (network_rom, network)] {
         files.extend(image.map(|image| -> (&str, Content) { (name, Box::new(move || image.to_vec())) }));
     }
     FwCfg::new(memory.clone(), numbered, files)

@@ -1,8 +1,11 @@
 //! The explicit boot order, judged by what stock SeaBIOS boots.
 
+use std::os::fd::AsRawFd;
+
 use serde_json::json;
 
 use super::firmware::{BIOS, disk, iso, machine};
+use crate::support::tap::tap;
 use crate::support::{TestVm, wait_for};
 
 /// Real-mode code that prints `<NAME>` to COM1 and halts.
@@ -13,6 +16,21 @@ fn boot_code(name: &str) -> Vec<u8> {
     // mov al, BYTE; out dx, al
     let print = format!("<{name}>").into_bytes().into_iter().flat_map(|byte| [0xb0, byte, 0xee]);
     START.into_iter().chain(print).chain(HALT_FOREVER).collect()
+}
+
+/// An option ROM whose boot entry vector runs `code` (BIOS Boot Specification 1.01, appendix A).
+fn option_rom(code: &[u8]) -> Vec<u8> {
+    const PNP_HEADER: usize = 0x20;
+    const CODE: usize = 0x40;
+    let mut rom = vec![0; 512];
+    // The signature, the size in sectors, and `retf` as the initialization.
+    rom[..4].copy_from_slice(&[0x55, 0xaa, 1, 0xcb]);
+    rom[0x1a] = PNP_HEADER as u8;
+    rom[PNP_HEADER..][..6].copy_from_slice(b"$PnP\x01\x02");
+    rom[PNP_HEADER + 0x1a] = CODE as u8;
+    rom[CODE..][..code.len()].copy_from_slice(code);
+    rom[511] = rom.iter().fold(0u8, |sum, byte| sum.wrapping_sub(*byte));
+    rom
 }
 
 /// Every device except the drive `CD1` is bootable.
@@ -53,6 +71,15 @@ fn a_scsi_disk_boots_before_the_first_disk_with_seabios() {
 #[test]
 fn the_default_order_applies_once_all_listed_devices_are_unplugged_with_seabios() {
     assert_eq!(booted(guest(&["unplugged"]).start()), "root");
+}
+
+#[test]
+fn a_transitional_nic_boots_before_a_bootable_disk_with_seabios_with_tun() {
+    let (mut vm, tap) = (guest(&["lan", "root"]), tap());
+    std::fs::write(vm.path("rom"), option_rom(&boot_code("lan"))).unwrap();
+    vm.set("firmware", json!({"code": BIOS, "network_boot": vm.path("rom")}));
+    vm.set("nics", json!([{"id": "lan", "mac": "52:54:00:00:00:01"}])).set("virtio_transitional", json!(true));
+    assert_eq!(booted(vm.add_args(&["--tap-fd", &format!("lan={}", tap.as_raw_fd())]).start()), "lan");
 }
 
 #[test]
