@@ -26,17 +26,18 @@ pub(super) fn complete(found: &mut DomainFound, before: &State, after: &State, d
                     }));
                     continue;
                 }
-                found.notes.extend(spec.smbios.uuid.filter(|uuid| vm.spec.smbios.uuid != Some(*uuid)).map(|uuid| {
-                    format!("VM {name}: the SMBIOS UUID {uuid} is in use, so it gets {}", vm.spec.smbios.uuid_of(*id))
-                }));
+                let (old, new) = (spec.smbios.uuid_of(*id), vm.spec.smbios.uuid_of(*id));
+                if old != new {
+                    found.notes.push(format!("VM {name}: the SMBIOS UUID {old} is in use, so it gets {new}"));
+                }
                 for (nic, original) in vm.spec.nics.iter().zip(&spec.nics) {
-                    found.notes.extend(original.mac.filter(|mac| nic.mac != Some(*mac)).map(|mac| {
-                        format!(
-                            "VM {name}: the MAC address {mac} is in use, so NIC {} gets {}",
-                            nic.id,
-                            nic.mac_of(*id)
-                        )
-                    }));
+                    let (old, new) = (original.mac_of(*id), nic.mac_of(*id));
+                    if old != new {
+                        let nic = &nic.id;
+                        found
+                            .notes
+                            .push(format!("VM {name}: the MAC address {old} is in use, so NIC {nic} gets {new}"));
+                    }
                 }
             }
             Described::Snapshot(vm, id, snapshot) if !after.snapshots.contains(&(*vm, *id)) => {

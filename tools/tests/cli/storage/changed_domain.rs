@@ -1,5 +1,7 @@
 //! A site imports or activates a domain that has changed without its knowledge.
 
+use statemachine::state::Nic;
+
 use super::guests::GUEST;
 use crate::site::{Host, TestDir, until};
 
@@ -80,6 +82,28 @@ fn two_snapshots_of_one_name_both_stay_and_the_new_name_is_reported() {
     let report = first.ok("storage import one --shared ~/one");
     assert_eq!(first.snapshots("db"), ["nightly", "nightly-2"]);
     assert!(report.contains("\"nightly\" of VM db is named \"nightly-2\""), "{report}");
+}
+
+/// `copy` has the identifiers that an OVA file of `db` would give it.
+#[test]
+fn a_default_uuid_and_mac_address_that_are_in_use_are_replaced_and_reported() {
+    let dir = TestDir::new();
+    let (first, second) = (site_with_vm(&dir), dir.site("second"));
+    first.ok("vm set db --nic id=lan,bridge=br0");
+    let id = first.json("vm show db")["item"]["id"].as_str().unwrap().to_owned();
+    let mac = Nic::new("lan", "br0").mac_of(id.parse().unwrap());
+    second.ok(&format!("vm create copy {GUEST} --cdrom none --smbios uuid={id} --nic id=lan,bridge=br0,mac={mac}"));
+    first.release_domain("one");
+
+    let report = second.ok("storage import one --shared ~/one");
+    let spec = second.json("vm show db")["item"]["spec"].take();
+    let [new_uuid, new_mac] = [&spec["smbios"]["uuid"], &spec["nics"][0]["mac"]].map(|new| new.as_str().unwrap());
+    let words = report.split_whitespace().collect::<Vec<_>>().join(" ");
+    for note in
+        [format!("{id} is in use, so it gets {new_uuid}"), format!("{mac} is in use, so NIC lan gets {new_mac}")]
+    {
+        assert!(words.contains(&note), "{note}: {report}");
+    }
 }
 
 #[test]
