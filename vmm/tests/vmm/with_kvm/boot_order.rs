@@ -38,7 +38,7 @@ fn guest(boot_order: &[&str]) -> TestVm {
     let mut vm = machine(&[]);
     let disks = [("root", "virtio"), ("data", "virtio"), ("sda", "scsi")].map(|(id, bus)| {
         std::fs::write(vm.path(id), disk(&boot_code(id))).unwrap();
-        // SeaBIOS asks a SCSI disk of the vendor QEMU for its geometry, and must cope with the error.
+        // SeaBIOS requests the geometry page from a SCSI disk of the vendor QEMU, and must handle the error.
         json!({"id": id, "path": vm.path(id), "bus": bus, "qemu_identity": bus == "scsi"})
     });
     std::fs::write(vm.path("iso"), iso(&boot_code("CD2"))).unwrap();
