@@ -220,6 +220,13 @@ fn devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
     }
     for (number, node) in of_kind("net") {
         let slot = (number <= 5).then(|| FIRST_NIC_SLOT + number);
+        // On Q35, these slots are on a PCI bridge too.
+        if slot.is_none() || !vm.virtio_transitional {
+            vm.notice(format!(
+                "the PCI bus of NIC net{number}: an interface name such as enp6s18 changes in the guest; settings that \
+                 match the MAC address still apply"
+            ));
+        }
         vm.nics.push(SourceNic { slot, boot: position(node.name()), ..nic(node)? });
     }
     let boot_disk = config.text("bootdisk");
@@ -286,7 +293,7 @@ fn drive(node: &Node, bus: SourceBus, boot: BootIndex, vm: &mut SourceVm) -> Res
         on_error: node.take("werror", values::error_policy).unwrap_or_default(),
         ..SourceDisk::default()
     };
-    if node.take_if("discard", "ignore") {
+    if node.peek("discard").is_none() || node.take_if("discard", "ignore") {
         disk.discard = Discard::Ignore;
     }
     let mebibytes = |text: &str| values::bytes_per_second((values::number::<f64>(text)? * 1048576.0) as u64);

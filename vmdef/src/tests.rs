@@ -89,3 +89,75 @@ fn deep_nesting_is_rejected() {
     let text = format!("<domain>{}{}</domain>", "<a>".repeat(200), "</a>".repeat(200));
     assert!(matches!(read(&text, "a", &Selection::default()), Err(Error::Syntax { .. })));
 }
+
+fn source(text: &str) -> SourceVm {
+    read(text, "a", &Selection::default()).unwrap_or_else(|why| panic!("{why}: {text}"))
+}
+
+#[test]
+fn huge_lists_and_alias_expansions_are_rejected() {
+    let list = |item: &str| vec![item; 500].join(",");
+    for text in [
+        LIBVIRT.replace("<devices>", &format!("<devices>{}", "<rng/>".repeat(5001))),
+        OVF.replace(
+            "<DiskSection>",
+            &format!("{}<DiskSection>", format!("<DiskSection>{}</DiskSection>", "<Disk/>".repeat(2501)).repeat(2)),
+        ),
+        format!("apiVersion: v1\na: &a [{}]\nb: [{}]\n", list("x"), list("*a")),
+    ] {
+        assert!(matches!(read(&text, "a", &Selection::default()), Err(Error::Syntax { .. })), "{}", &text[..20]);
+    }
+}
+
+#[test]
+fn a_disk_ignores_discard_requests_unless_the_source_passed_them_on() {
+    use guest::Discard::{Ignore, Unmap};
+    let enabled = [LIBVIRT.replace("<driver", "<driver discard='unmap'"), PROXMOX.replace("a:b", "a:b,discard=on")];
+    let found = [LIBVIRT, PROXMOX, &enabled[0], &enabled[1]].map(|text| source(text).disks[0].discard);
+    assert_eq!(found, [Ignore, Ignore, Unmap, Unmap]);
+}
+
+#[test]
+fn the_default_machine_of_libvirt_is_i440fx() {
+    assert!(source(LIBVIRT).virtio_transitional);
+}
+
+#[test]
+fn a_proxmox_nic_behind_a_pci_bridge_is_reported() {
+    for text in [format!("{PROXMOX}machine: q35\n"), PROXMOX.replace("net0", "net6")] {
+        assert!(notices(&text).iter().any(|notice| notice.contains("interface name")), "{text}");
+    }
+}
+
+#[test]
+fn a_usb_device_of_the_vmware_host_is_reported() {
+    for key in ["usb.autoConnect.device0", "usb_xhci.autoConnect.device0"] {
+        assert!(notices(&format!("{VMX}{key} = \"path:1/2\"\n")).iter().any(|it| it.contains("path:1/2")), "{key}");
+    }
+}
+
+#[test]
+fn a_vmx_drive_with_an_iso_image_and_no_type_is_a_cdrom() {
+    let vm = source(&VMX.replace("a.vmdk", "a.ISO"));
+    assert_eq!((vm.disks.len(), vm.cdroms), (0, vec![SourceCdrom { medium: Some("a.ISO".to_owned()), boot: None }]));
+}
+
+#[test]
+fn an_unattached_or_unlinked_nic_is_disconnected() {
+    for text in [OVF.replace(">br0<", ">Null<"), OVF.replace("<Connection>", "<Linked/><Connection>")] {
+        assert_eq!(source(&text).nics[0].restrictions, [Restriction::Disconnected], "{text}");
+    }
+}
+
+#[test]
+fn an_invalid_vm_name_does_not_reach_the_commands_in_notices() {
+    let vm = source(&PROXMOX.replace("bridge=br0", "bridge=br0,tag=5").replace("cpu: host", "cpu: kvm64"));
+    let notices = vm.convert(&Options { name: "a;reboot".to_owned(), ..Options::default() }).unwrap().notices;
+    assert!(notices.len() == 2 && notices.iter().all(|it| it.contains(" NAME --")), "{notices:?}");
+}
+
+#[test]
+fn a_libvirt_network_whose_definition_is_not_in_the_file_is_reported() {
+    let found = notices(&LIBVIRT.replace("'bridge'><source bridge='br0'", "'network'><source network='lab'"));
+    assert!(found.len() == 1 && found[0].contains("\"lab\" of NIC net0") && found[0].contains("VLAN"), "{found:?}");
+}

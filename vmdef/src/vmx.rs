@@ -89,6 +89,12 @@ pub(crate) fn read(text: &str, file_stem: &str) -> Result<SourceVm> {
         }
     }
     boot_order(&config, &mut vm);
+    // The other `usb` keys describe controllers and hubs, which need no notice.
+    for device in config.peek_children().filter(|node| node.name().contains(".autoconnect.device")) {
+        if device.peek("").is_some() {
+            vm.notice(format!("its USB device of the host ({}): {}", device.name(), device.report()));
+        }
+    }
     vm.notices.extend(config.unconsumed(&[IRRELEVANT]));
     Ok(vm)
 }
@@ -163,8 +169,9 @@ fn drives(config: &Node, vm: &mut SourceVm) -> Result<()> {
 }
 
 fn drive(node: &Node, bus: String, vm: &mut SourceVm) {
-    let kind = node.text("devicetype").unwrap_or("disk").to_ascii_lowercase();
     let file = node.text("filename");
+    let is_iso = file.is_some_and(|file| file.to_ascii_lowercase().ends_with(".iso"));
+    let kind = node.text("devicetype").unwrap_or(if is_iso { "cdrom-image" } else { "disk" }).to_ascii_lowercase();
     if kind.contains("cdrom") {
         let medium = file.filter(|_| kind == "cdrom-image").map(str::to_owned);
         vm.cdroms.push(SourceCdrom { medium, boot: None });

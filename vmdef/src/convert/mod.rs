@@ -90,6 +90,10 @@ impl SourceVm {
             ovirt,
             notices: unread,
         } = self;
+        // The name may come from the file, and notices have it in commands that users paste into a shell.
+        let is_special = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && !"._+-".contains(c);
+        let name = if options.name.contains(is_special) { "NAME" } else { &options.name };
+        let options = &Options { name: name.to_owned(), ..options.clone() };
         let mut devices = Devices::default();
         let nics = nics::convert(nics, disks.len().min(VmSpec::MAX_DISKS), options, &mut devices)?;
         let (disks, images): (Vec<Disk>, _) = devices.disks(disks).into_iter().unzip();

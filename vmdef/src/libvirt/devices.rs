@@ -11,7 +11,7 @@ pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
     // libvirt orders drives by target name within a bus, and buses by their first drive.
     let all = devices.children("disk");
     let mut drives = all.clone();
-    drives.sort_by_key(|drive| {
+    drives.sort_by_cached_key(|drive| {
         let name = drive.peek("target/@dev").unwrap_or_default();
         (all.iter().position(|other| other.peek("target/@bus") == drive.peek("target/@bus")), name.len(), name)
     });
@@ -28,7 +28,16 @@ pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
         }
     }
     for (number, interface) in devices.children("interface").into_iter().enumerate() {
-        vm.nics.push(nic(interface, format!("net{number}"))?);
+        let nic = nic(interface, format!("net{number}"))?;
+        // Only the XML of a running domain has the bridge and the VLAN that the network resolves to.
+        if interface.peek("@type") == Some("network") && interface.peek("source/@bridge").is_none() {
+            vm.notice(format!(
+                "the libvirt network {:?} of NIC {}: its NAT, VLAN and isolation are not in the file; compare `virsh \
+                 net-dumpxml` with the NIC's bridge",
+                nic.network, nic.id
+            ));
+        }
+        vm.nics.push(nic);
     }
     if let Some(tpm) = devices.peek_node("tpm")
         && tpm.peek("backend/@version") != Some("1.2")
@@ -74,7 +83,8 @@ fn disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<(
         on_error: drive.take("driver/@error_policy", values::error_policy).unwrap_or_default(),
         ..SourceDisk::default()
     };
-    if drive.take_if("driver/@discard", "ignore") {
+    // QEMU ignores discard requests by default, which keeps a preallocated image allocated.
+    if drive.peek("driver/@discard").is_none() || drive.take_if("driver/@discard", "ignore") {
         disk.discard = Discard::Ignore;
     }
     if drive.take_if("blockio/@logical_block_size", "4096") {

@@ -68,7 +68,8 @@ fn firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     }
     let is_pc =
         |machine: &str| (values::is_i440fx(machine) || machine.contains("q35")).then(|| values::is_i440fx(machine));
-    vm.virtio_transitional = os.take("type/@machine", is_pc).unwrap_or(false);
+    // The default machine is i440fx.
+    vm.virtio_transitional = os.take("type/@machine", is_pc).unwrap_or(os.peek("type/@machine").is_none());
     let is_efi = |name: &str| ["bios", "efi"].contains(&name).then_some(name == "efi");
     let is_ovmf = |path: &str| ["ovmf", "edk2"].iter().any(|it| path.to_lowercase().contains(it)).then_some(());
     let (declared, by_path) = (os.strict("@firmware", "bios or efi", is_efi)?, os.take("loader", is_ovmf));

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::model::{Image, Location};
-use crate::tree::Node;
+use crate::tree::{MAX_CHILDREN, Node};
 use crate::values;
 
 /// The `<Disk>` and `<File>` elements of an envelope. Those that no item refers to remain, and are reported.
@@ -30,12 +30,20 @@ pub(super) fn unit(text: &str) -> Option<u64> {
 }
 
 impl<'a> Catalog<'a> {
-    pub(super) fn new(envelope: &'a Node, system: &'a Node) -> Catalog<'a> {
+    pub(super) fn new(envelope: &'a Node, system: &'a Node) -> Result<Catalog<'a>> {
         let all = |section: &'static str, name: &'static str| {
             let sections = envelope.children(section).into_iter().chain(system.children(section));
             sections.flat_map(|section| section.peek_all(name)).collect()
         };
-        Catalog { disks: all("DiskSection", "Disk"), files: all("References", "File"), scopes: [system, envelope] }
+        let (disks, files): (Vec<_>, Vec<_>) = (all("DiskSection", "Disk"), all("References", "File"));
+        // The parser limits the length of each section, but not their sum.
+        if disks.len().max(files.len()) > MAX_CHILDREN {
+            return Err(Error::Syntax {
+                format: "XML",
+                cause: format!("it has more than {MAX_CHILDREN} disks or files"),
+            });
+        }
+        Ok(Catalog { disks, files, scopes: [system, envelope] })
     }
 
     /// Prepares one notice for each disk or file that no item refers to, unless another VM may use it.
@@ -105,7 +113,7 @@ impl<'a> Catalog<'a> {
         let property = |key: &str| self.scopes.iter().find_map(|scope| property(scope, key));
         let bytes = |text: &str| {
             let amount = text.strip_prefix("${").and_then(|key| property(key.strip_suffix('}')?)).unwrap_or(text);
-            values::number::<u64>(amount)?.checked_mul(unit).filter(|bytes| *bytes > 0)
+            values::number::<u64>(amount)?.checked_mul(unit).filter(|bytes| (1..1 << 63).contains(bytes))
         };
         disk.strict("@capacity", "a size", bytes)?.ok_or_else(|| Error::missing("the file or the capacity of a disk"))
     }

@@ -204,7 +204,9 @@ fn nic(item: &Node, id: String, is_ovirt: bool) -> Result<SourceNic> {
         network: item.text("Connection").unwrap_or_default().to_owned(),
         ..SourceNic::default()
     };
-    let mut is_connected = !["", "none"].contains(&nic.network.as_str());
+    // VirtualBox writes `Null` for a NIC that is not attached, and oVirt reads an empty `Linked` as false.
+    let mut is_connected = !["", "none", "Null"].contains(&nic.network.as_str())
+        && (item.peek_node("Linked").is_none() || item.peek("Linked").is_some());
     for path in ["AutomaticAllocation", "Linked", "IsPlugged"].into_iter().filter(|path| item.peek(path).is_some()) {
         is_connected &= item.flag(path)? != Some(false);
     }

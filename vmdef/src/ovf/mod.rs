@@ -33,7 +33,7 @@ pub(crate) fn read(mut envelope: Node, selection: &Selection) -> Result<SourceVm
     if is_ovirt {
         ovirt::read_settings(system, &mut vm);
     }
-    let catalog = disks::Catalog::new(&envelope, system);
+    let catalog = disks::Catalog::new(&envelope, system)?;
     hardware::read(system, section, &catalog, is_ovirt, &mut vm)?;
     vmware_settings(section, &mut vm)?;
     if is_ovirt {

@@ -128,6 +128,8 @@ pub(super) fn read_disks(items: &[&Node], catalog: &Catalog<'_>, vm: &mut Source
     for item in items.iter().filter(|item| item.peek("HostResource").and_then(|it| catalog.disk(it)).is_none()) {
         vm.notice(format!("a disk that its disk section lacks: {}", item.report()));
     }
+    let owners: Vec<_> =
+        items.iter().map(|item| item.peek("HostResource").and_then(|it| catalog.disk(it)).map(disk_id)).collect();
     for layers in groups {
         let id = disk_id(layers[0]);
         vm.ovirt.layers.extend(layers.iter().map(|layer| OvirtLayer {
@@ -136,8 +138,8 @@ pub(super) fn read_disks(items: &[&Node], catalog: &Catalog<'_>, vm: &mut Source
             wipe_after_delete: is_set(layer, "@wipe-after-delete"),
         }));
         let top = top_layer(&layers, &vm.ovirt.snapshots);
-        let is_its = |item: &&&Node| item.peek("HostResource").and_then(|it| catalog.disk(it)).map(disk_id) == Some(id);
-        let own: Vec<&Node> = items.iter().filter(is_its).copied().collect();
+        let own: Vec<&Node> =
+            items.iter().zip(&owners).filter(|(_, owner)| **owner == Some(id)).map(|(item, _)| *item).collect();
         let alias = top.text("@disk-alias").unwrap_or(id);
         let is_unset = |node: &Node, path: &str| node.take(path, values::boolean) == Some(false);
         let is_unplugged = is_unset(top, "@plugged") || own.iter().any(|item| is_unset(item, "IsPlugged"));

@@ -15,7 +15,7 @@ mod report;
 
 use std::cell::{Cell, OnceCell};
 
-pub(crate) use parse::{xml, yaml};
+pub(crate) use parse::{MAX_CHILDREN, xml, yaml};
 pub(crate) use pattern::Irrelevant;
 
 use crate::error::{Error, Result};
