@@ -52,7 +52,43 @@ fn a_compressed_or_truncated_ova_is_called_so() {
 
 #[test]
 fn yaml_quotes_what_older_parsers_take_for_numbers_and_booleans() {
-    let output = run("101.conf", "name: no\nvirtio0: a:b\nnet0: virtio=52:54:00:00:00:01,bridge=br0\n", &[]);
-    let yaml = String::from_utf8(output.stdout).unwrap();
-    assert!(yaml.starts_with("name: \"no\"\n") && yaml.contains("mac: \"52:54:00:00:00:01\"\n"), "{yaml}");
+    let quoted = ["no", "On", "y", "1e3", "1_000", "0b1_0", "0x_1f", "010", "-1:30", "1_0.5", "2027-01-31", "<<"];
+    let plain = ["none", "1st", "6a6f0000-0000-4000-8000-000000000001"];
+    let disks =
+        (0..).zip(quoted.iter().chain(&plain)).map(|(number, text)| format!("scsi{number}: a:b,serial={text}\n"));
+    let config = disks.collect::<String>() + "net0: virtio=52:54:00:00:00:01,bridge=br0\n";
+    let yaml = String::from_utf8(run("101.conf", config, &[]).stdout).unwrap();
+    let expected = quoted.map(|text| format!("'{text}'")).into_iter().chain(plain.map(str::to_owned));
+    let found = yaml.lines().filter_map(|line| line.trim().strip_prefix("serial: "));
+    assert_eq!(found.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
+    assert!(yaml.contains("mac: '52:54:00:00:00:01'\n"), "{yaml}");
+}
+
+/// A terminal would show another command than the one that the shell runs.
+#[test]
+fn control_characters_do_not_reach_the_terminal() {
+    rejects("101.conf", "virtio0: a:b\u{9b}2K\n", &[], "control character");
+    let text = envelope(&system("a", &disk("sys"), "")).replace("sys.vmdk", "https://example.com/a&#13;b");
+    show("a.ovf", text, &[]).reports(&["https://example.com/a b"]);
+}
+
+#[test]
+fn a_file_outside_the_package_is_reported_or_rejected() {
+    let export = |spec: serde_json::Value| {
+        let section = format!("<Definition xmlns='urn:quorate:ovf:1'>{{\"name\":\"a\",\"spec\":{spec}}}</Definition>");
+        envelope(&system("a", &disk("sys"), &section))
+    };
+    for text in [
+        envelope(&system("a", &disk("sys"), "")).replace("sys.vmdk", "a/../../secret"),
+        export(serde_json::json!({ "disks": [{ "id": "root", "path": "../secret" }] })),
+        export(serde_json::json!({ "uefi_variables": "../secret" })),
+    ] {
+        show("a.ovf", &text, &[]).reports(&["../secret", "outside its directory"]);
+        let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_ustar());
+        header.set_size(text.len() as u64);
+        archive.append_data(&mut header, "a.ovf", text.as_bytes()).unwrap();
+        rejects("a.ova", archive.into_inner().unwrap(), &[], "outside the archive");
+    }
+    let long_id = export(serde_json::json!({ "disks": [{ "id": "a".repeat(70), "path": "disk1.vmdk" }] }));
+    rejects("a.ovf", long_id, &[], "not a valid disk ID");
 }

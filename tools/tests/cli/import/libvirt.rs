@@ -113,12 +113,12 @@ fn identity_boot_order_and_backing_chain_are_kept() {
 fn copy_commands_name_the_format_and_the_whole_source() {
     let others = "<disk><source protocol='iscsi' name='iqn.2001-01.com.example:db/1'><host name='192.0.2.7'/></source>
             <target dev='vdb' bus='virtio'/><shareable/></disk>
-        <disk><source file='/srv/c'><encryption format='luks'/></source><target dev='vdc' bus='virtio'/></disk>";
+        <disk><source file='/srv/c,d'><encryption format='luks'/></source><target dev='vdc' bus='virtio'/></disk>";
     import(Q35, &format!("{DISK}{others}"), &["--images", "/vm/"]).reports(&["LUKS", "vdc"]).copies(&[
         "qemu-img convert -p -f raw -O qcow2 /srv/a.raw /vm/a-vda.qcow2",
         "qemu-img convert -p -f raw -O raw iscsi://192.0.2.7/iqn.2001-01.com.example:db/1 /vm/a-vdb.raw",
         "qemu-img convert -p --object secret,id=key,file=PASSPHRASE_FILE -O qcow2 --image-opts \
-         driver=luks,key-secret=key,file.filename=/srv/c /vm/a-vdc.qcow2",
+         driver=luks,key-secret=key,file.filename=/srv/c,,d /vm/a-vdc.qcow2",
     ]);
 }
 

@@ -102,6 +102,8 @@ fn compressed_chunked_and_empty_disks_get_their_commands() {
          qemu-img convert -p -f vmdk -O qcow2 /vm/a-disk1.qcow2.source /vm/a-disk1.qcow2 && rm /vm/a-disk1.qcow2.source",
         "qemu-img create -f qcow2 /vm/a-disk2.qcow2 3145728",
     ]);
+    let largest = text.replace("'3' ovf:capacityAllocationUnits='byte * 2^20'", &format!("'{}'", u64::MAX));
+    rejects("a.ovf", largest, &[], "not a size");
 }
 
 #[test]

@@ -37,7 +37,9 @@ fn omitted_devices_and_next_steps_are_printed_in_every_output_mode() {
 
     fs::write(dir.path("102.conf"), "name: pxe\nboot: order=net0\nnet0: virtio=02:00:00:00:00:01,bridge=br0\n")
         .unwrap();
-    host.ok("import 102.conf");
+    assert!(host.warnings("import 102.conf").contains("it has no disk, so it gets an empty CD-ROM drive"));
+    let yaml = host.ok("vm show pxe -o yaml");
+    assert!(yaml.contains("mac: '02:00:00:00:00:01'\n"), "{yaml}");
     assert_eq!(host.json("vm show pxe")["item"]["spec"]["boot_order"], json!(["net0"]));
 }
 

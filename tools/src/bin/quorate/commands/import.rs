@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hostd_api::storage::DiskCreate;
+use hostd_api::words::printable;
 use hostd_api::write::WriteAnswer;
 use serde::Serialize;
 use tools::client::ClientError;
@@ -36,7 +37,7 @@ impl<'a, T> Report<'a, T> {
 }
 
 fn failure(file: &Path, why: impl std::fmt::Display) -> Failure {
-    Failure::Local(format!("cannot import {}: {why}", file.display()))
+    Failure::Local(printable(&format!("cannot import {}: {why}", file.display())))
 }
 
 pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
@@ -55,9 +56,14 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         },
     };
     let mut imported = read(context, &args, &options).map_err(|why| failure(&args.file, why))?;
+    check_outside_files(&args, &mut imported)?;
     if ovf_package::is_ova(&args.file) && !imported.copy_commands.is_empty() {
         let (archive, directory) = (quoted(&args.file.display().to_string()), quoted(&options.source_directory));
         imported.copy_commands.insert(0, format!("tar -xf {archive} -C {directory}"));
+    }
+    // A terminal would show another command than the one that the shell runs.
+    if let Some(command) = imported.copy_commands.iter().find(|command| command.contains(char::is_control)) {
+        return Err(failure(&args.file, format!("a name in {command:?} has a control character; rename that file")));
     }
     let mapping = |network: &String| format!("--bridge {}", quoted(&format!("{network}=BRIDGE")));
     let mappings: Vec<_> = imported.invalid_bridges.iter().map(mapping).collect();
@@ -68,6 +74,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             false => return Err(failure(&args.file, why)),
         }
     }
+    imported.not_imported.iter_mut().for_each(|notice| *notice = printable(notice));
     let result = match args.show {
         true => show(context, &imported),
         false => create(context, &args, &mut imported).await,
@@ -82,6 +89,24 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         output::warn(&imported.next_steps);
     }
     result
+}
+
+/// A definition may come from anywhere, and must not give its guest a file of this machine unnoticed. An archive has all
+/// its files, but a loose definition may share a disk with its neighbors. An upload rejects both when it opens the file.
+fn check_outside_files(args: &ImportArgs, imported: &mut Imported) -> Result<(), Failure> {
+    for image in imported.images.iter().chain(&imported.uefi_variables) {
+        let Location::File { name, .. } = &image.location else { continue };
+        if args.upload || name.split('/').all(|part| part != "..") {
+            continue;
+        }
+        if ovf_package::is_ova(&args.file) {
+            return Err(failure(&args.file, format!("its file {name:?} is outside the archive; export the VM again")));
+        }
+        imported.not_imported.push(format!(
+            "its file {name:?} is outside its directory: make sure that it belongs to this VM before you copy it"
+        ));
+    }
+    Ok(())
 }
 
 fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<Imported, String> {
@@ -116,8 +141,7 @@ fn show(context: &Context, imported: &Imported) -> Result<(), Failure> {
     if context.format == Format::Json {
         return output::done(context.format, &Report::new(&imported.definition, imported), "");
     }
-    let yaml = text::portable_yaml(&imported.definition);
-    output::print(&yaml.map_err(|why| Failure::Local(format!("cannot serialize the definition: {why}")))?)
+    output::done(Format::Yaml, &imported.definition, "")
 }
 
 async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -> Result<(), Failure> {

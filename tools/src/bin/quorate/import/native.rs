@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use hostd_api::vm::{VmCreate, VmView};
+use statemachine::names;
 use statemachine::state::RunStrategy;
 use vmdef::{Image, Location};
 
@@ -65,9 +66,10 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
         nic.bridge = attached.get(&nic.id).or(bridges.get(&nic.bridge)).unwrap_or(&nic.bridge).clone();
     }
     // The name and the disk IDs become parts of paths.
-    let parts: Vec<_> = spec.disks.iter().flatten().map(|disk| &disk.id).chain([&name]).collect();
-    if let Some(part) = parts.into_iter().find(|part| part.contains('/')) {
-        return Err(format!("{part:?} is not a valid name for a VM or a disk"));
+    names::vm(&name).map_err(|_| format!("{name:?} is not a valid VM name; choose another with --name"))?;
+    let disks = spec.disks.as_deref().unwrap_or_default();
+    if let Some(disk) = disks.iter().find(|disk| names::device(&disk.id).is_err()) {
+        return Err(format!("{:?} is not a valid disk ID; export the VM again", disk.id));
     }
     let member = |name: &str, format| {
         Image::new(Location::File { name: name.to_owned(), gzip: false, chunked: false }, Some(format))

@@ -117,6 +117,8 @@ impl<'a> Placement<'a> {
             (true, format) => {
                 let key = if format == "qcow2" { "driver=qcow2,encrypt.key-secret" } else { "driver=luks,key-secret" };
                 let secret = "--object secret,id=key,file=PASSPHRASE_FILE";
+                // A single comma would start another option.
+                let source = source.replace(',', ",,");
                 format!("{secret} -O {target_format} --image-opts {key}=key,file.filename={source}")
             }
         };

@@ -125,7 +125,7 @@ fn line(seq: &str, at: &str, kind: &str, entities: &str, actor: &str, what: &str
 /// One document per record: JSON Lines, or a YAML stream.
 fn record(format: Format, value: &impl Serialize) -> Result<String, Failure> {
     let text = match format {
-        Format::Yaml => serde_norway::to_string(value).map(|text| format!("---\n{text}")).map_err(|e| e.to_string()),
+        Format::Yaml => super::yaml::to_string(value).map(|text| format!("---\n{text}")).map_err(|e| e.to_string()),
         _ => serde_json::to_string(value).map(|text| text + "\n").map_err(|e| e.to_string()),
     };
     text.map_err(|why| Failure::Local(format!("cannot serialize the event: {why}")))

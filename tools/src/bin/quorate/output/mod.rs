@@ -16,6 +16,7 @@ mod storage;
 mod table;
 mod vms;
 mod why;
+mod yaml;
 
 pub use affinity::AffinityStatus;
 pub use events::{EventLines, Names};
@@ -95,7 +96,7 @@ pub fn done(format: Format, value: &impl Serialize, sentence: &str) -> Result<()
 
 fn document(format: Format, value: &impl Serialize) -> Result<String, Failure> {
     let text = match format {
-        Format::Yaml => serde_norway::to_string(value).map_err(|error| error.to_string()),
+        Format::Yaml => yaml::to_string(value).map_err(|error| error.to_string()),
         _ => serde_json::to_string_pretty(value).map(|text| text + "\n").map_err(|error| error.to_string()),
     };
     text.map_err(|why| Failure::Local(format!("cannot serialize the response: {why}")))
