@@ -32,10 +32,7 @@ pub enum GuestFilesError {
         #[source]
         source: io::Error,
     },
-    #[error(
-        "{what} {path} resolves to {target}, which is not under an allowed path of this host ({allowed}); move it, \
-         or add its directory to allowed_paths in hostd.toml"
-    )]
+    #[error("{}", not_allowed(.what, .path, .target, .allowed))]
     NotAllowed { what: String, path: PathBuf, target: PathBuf, allowed: String },
     #[error("{what} {path} is neither a regular file nor a block device")]
     WrongKind { what: String, path: PathBuf },
@@ -50,6 +47,36 @@ pub enum GuestFilesError {
     Stored { disk: String, why: String },
     #[error("invalid VM definition: {0}")]
     Definition(#[from] vmm_control::ConfigError),
+}
+
+impl GuestFilesError {
+    /// Lists only the configured `allowed_paths`, without the volumes that were allowed for one VM's managed disks.
+    pub(crate) fn with_configured_paths(mut self, configured: &[PathBuf]) -> GuestFilesError {
+        if let GuestFilesError::NotAllowed { allowed, .. } = &mut self {
+            *allowed = path_list(configured);
+        }
+        self
+    }
+}
+
+/// The list comes last, because the log truncates long details.
+fn not_allowed(what: &str, path: &Path, target: &Path, allowed: &str) -> String {
+    let resolved = if path == target { String::new() } else { format!(" resolves to {}, which", target.display()) };
+    // A kernel, an initrd and a backing image cannot be managed disks.
+    let remedy = match ["kernel", "initrd", "backing"].iter().any(|kind| what.starts_with(kind)) {
+        true => "move it",
+        false => "upload it with `quorate disk upload` and specify it as disk:NAME",
+    };
+    format!(
+        "{what} {}{resolved} is not under an allowed path of this host; {remedy}, or add its directory to \
+         allowed_paths in hostd.toml (now: {allowed})",
+        path.display()
+    )
+}
+
+fn path_list(paths: &[PathBuf]) -> String {
+    let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
+    if paths.is_empty() { "none".to_owned() } else { paths.join(", ") }
 }
 
 /// The parameters of one launch.
@@ -355,8 +382,7 @@ fn inside(what: &str, path: &Path, allowed: &[PathBuf]) -> Result<PathBuf, Guest
     let target = path.canonicalize().map_err(missing)?;
     let inside = allowed.iter().filter_map(|root| root.canonicalize().ok()).any(|root| target.starts_with(root));
     if !inside {
-        let allowed: Vec<String> = allowed.iter().map(|root| root.display().to_string()).collect();
-        let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
+        let allowed = path_list(allowed);
         return Err(GuestFilesError::NotAllowed { what: what.to_owned(), path: path.to_owned(), target, allowed });
     }
     Ok(target)
@@ -474,8 +500,19 @@ mod tests {
         for kernel in [images.outside.join("vmlinuz"), link, beside.join("vmlinuz")] {
             let error = config(&images, &kernel, ReleaseClass::Operator).unwrap_err();
             assert!(matches!(error, GuestFilesError::NotAllowed { .. }), "{error}");
-            assert!(error.to_string().contains("allowed_paths"), "{error}");
+            let text = error.to_string();
+            assert!(text.contains("allowed_paths") && !text.contains("disk:NAME"), "{text}");
+            assert_eq!(text.contains("resolves to"), kernel != kernel.canonicalize().unwrap(), "{text}");
         }
+        let iso = images.outside.join("vmlinuz").canonicalize().unwrap().display().to_string();
+        let with_volume = ["/srv/iso".into(), "/srv/domain/vol/1".into()];
+        assert_eq!(
+            medium(&iso, &with_volume).unwrap_err().with_configured_paths(&with_volume[..1]).to_string(),
+            format!(
+                "the ISO image {iso} is not under an allowed path of this host; upload it with `quorate disk upload` \
+                 and specify it as disk:NAME, or add its directory to allowed_paths in hostd.toml (now: /srv/iso)"
+            )
+        );
     }
 
     #[test]

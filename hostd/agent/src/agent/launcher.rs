@@ -142,7 +142,8 @@ impl Launcher {
         let mark = self.marks.path(identity.vm, identity.epoch);
         let places = GuestPlaces { run_dir: run_dir.of_process(), mark };
         let here = self.stored.resolve(spec, &self.allowed_paths)?;
-        let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)?;
+        let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)
+            .map_err(|error| error.with_configured_paths(&self.allowed_paths))?;
         config.generation = self.stored.generation(identity.vm);
         // A medium is identified by its name in the definition, not by the resolved path.
         for (drive, image) in config.cdroms.iter_mut().zip(&spec.cdroms) {

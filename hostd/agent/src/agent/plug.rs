@@ -103,7 +103,8 @@ pub fn hand_files(launcher: &Launcher, vm: VmId, epoch: Epoch, disk: &str, spec:
         None if disk == guest_files::VARIABLES && spec.uefi_variables.is_some() => {
             spec.uefi_variables.iter().for_each(|path| launcher.stored.wait_for_local_record(path));
             let here = launcher.stored.resolve(spec, &launcher.allowed_paths)?;
-            guest_files::variables_of(&here.spec, &here.allowed)?
+            guest_files::variables_of(&here.spec, &here.allowed)
+                .map_err(|error| error.with_configured_paths(&launcher.allowed_paths))?
         }
         None => return Err(PlugError::NotItsDisk(disk.to_owned())),
     };

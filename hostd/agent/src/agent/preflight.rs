@@ -95,7 +95,9 @@ impl Preflight {
             here.spec.uefi_variables = Some(self.vmm.display().to_string());
             here.allowed.push(self.vmm.clone());
         }
-        guest_files::vmm_config(&identity, &here.spec, &here.allowed, places).map(drop)
+        guest_files::vmm_config(&identity, &here.spec, &here.allowed, places)
+            .map(drop)
+            .map_err(|error| error.with_configured_paths(&self.allowed_paths))
     }
 }
 
