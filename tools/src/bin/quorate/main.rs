@@ -13,6 +13,7 @@ mod import;
 mod output;
 mod password;
 mod terminal;
+mod tips;
 mod typed;
 mod wait;
 
@@ -22,13 +23,12 @@ mod manual_tests;
 use std::process::ExitCode;
 
 use clap::Parser;
-use clap::error::{ContextKind, ContextValue};
 
 use args::{Cli, Format};
 use exit::Failure;
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse().map_err(suggest_top_level_command) {
+    let cli = match Cli::try_parse().map_err(|error| tips::add(error, &command_line())) {
         Ok(cli) => cli,
         Err(error) => match requested_format() {
             // Help and version are plain text in every output format.
@@ -50,19 +50,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// Adds a tip to the error for `quorate vm snapshot list` or `quorate vm why`, which are top-level commands.
-fn suggest_top_level_command(mut error: clap::Error) -> clap::Error {
-    if let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand)
-        && error.kind() == clap::error::ErrorKind::InvalidSubcommand
-        && ["disk", "events", "snapshot", "why"].contains(&typed.as_str())
-    {
-        let tip = format!("'{typed}' is a top-level command; see 'quorate {typed} --help'");
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-    }
-    error
+fn command_line() -> Vec<String> {
+    std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect()
 }
 
 fn requested_format() -> Format {
-    let line: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
-    output::format_from_args(&line, std::env::var("QUORATE_OUTPUT").ok())
+    output::format_from_args(&command_line(), std::env::var("QUORATE_OUTPUT").ok())
 }
