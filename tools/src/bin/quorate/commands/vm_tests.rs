@@ -137,3 +137,75 @@ fn patch_contains_only_the_specified_fields() {
     let json = serde_json::to_value(patch(&args, "web1", VmSpecBody::default()).unwrap()).unwrap();
     assert_eq!(json, serde_json::json!({"spec": {"memory_mib": 2048, "disks": []}}));
 }
+
+#[test]
+fn show_has_every_setting_that_is_not_the_default() {
+    use serde_json::{from_value, json};
+    use statemachine::state::{Disk, MachineType, VmSpec};
+
+    use crate::output::{Show, VmDetails};
+
+    // No `..` here: a new field is a compile error until it has an expected line below.
+    let spec = VmSpec {
+        machine: MachineType::QUefi1,
+        vcpus: 4,
+        memory_mib: 2048,
+        kernel: "/k".into(),
+        initrd: Some("/i".into()),
+        cmdline: "quiet".into(),
+        disks: vec![Disk { slot: Some(3), ..Disk::raw("root", "/root.raw") }],
+        uefi_variables: Some("/vars".into()),
+        cdroms: vec!["/cd.iso".into()],
+        os: from_value(json!("windows")).unwrap(),
+        clock_offset_minutes: 540,
+        tpm: true,
+        secure_boot: true,
+        virtio_transitional: true,
+        nics: from_value(json!([{"id": "lan", "bridge": "br0", "mac": "52:54:00:00:00:01", "slot": 4}])).unwrap(),
+        highly_available: true,
+        release: Some(ReleaseClass::Power),
+        cpu: from_value(json!({
+            "model": "host", "topology": {"sockets": 1, "cores": 2, "threads": 2}, "weight": 7, "cap_percent": 50,
+        }))
+        .unwrap(),
+        pages: from_value(json!("2MiB")).unwrap(),
+        first_boot: from_value(json!({
+            "host_name": "web", "user": {"name": "ann", "ssh_keys": ["key"]}, "dns": ["192.0.2.53"],
+            "interfaces": [{"nic": "lan", "addresses": ["192.0.2.2/24"], "gateway": "192.0.2.1"}],
+            "user_data": "secret",
+        }))
+        .unwrap(),
+        // Not a user setting.
+        names_cards: false,
+        on_watchdog: from_value(json!("pause")).unwrap(),
+        on_panic: from_value(json!("power_off")).unwrap(),
+        migration: from_value(json!({"automatic": false, "downtime_ms": 1, "mib_per_second": 2, "seconds_per_gib": 3}))
+            .unwrap(),
+        smbios: from_value(json!({"serial": "S-42"})).unwrap(),
+        boot_order: vec!["CD1".into(), "root".into()],
+    };
+    let assert_shows = |spec: VmSpec, expected: &str| {
+        let down = vm(VmStatus::Down, DesiredView::Shutdown);
+        let item = VmView { release: spec.release_class(), spec: spec.into(), ..down };
+        let vm = from_value(json!({"item": item, "applied_seq": 1})).unwrap();
+        let shown = VmDetails { vm, exit_host: None, exit_time: None }.table();
+        for expected in expected.split('|') {
+            let is_shown = shown.lines().any(|line| line.split_whitespace().eq(expected.split_whitespace()));
+            assert!(is_shown, "no line {expected:?} in\n{shown}");
+        }
+        assert!(!shown.contains("secret"), "{shown}");
+    };
+    assert_shows(VmSpec { machine: MachineType::QDirect1, ..spec.clone() }, "kernel: /k | initrd: /i | cmdline: quiet");
+    assert_shows(VmSpec { machine: MachineType::QBios1, ..spec.clone() }, "firmware: BIOS");
+    assert_shows(
+        spec,
+        "firmware: UEFI | vcpus: 4 | memory: 2 GiB | disk root: /root.raw (raw), on error stop, slot 3
+        | uefi variables: /vars | cd-rom 1: /cd.iso | os: windows | clock offset: UTC+09:00 | tpm: yes
+        | secure boot: yes | virtio: transitional | nic lan: 52:54:00:00:00:01 on br0, slot 4 | highly available: yes
+        | release class: power | cpu model: host | cpu topology: 1x2x2 (sockets x cores x threads) | cpu weight: 7
+        | cpu cap: 50 % of one thread | huge pages: 2MiB | cloud-init hostname: web | cloud-init user: ann, 1 SSH key
+        | cloud-init dns: 192.0.2.53 | cloud-init nic lan: 192.0.2.2/24, gateway 192.0.2.1 | cloud-init user data: yes
+        | on watchdog: pause | on panic: power-off | migrate automatically: no | migrate downtime: 1 ms
+        | migrate bandwidth: 2 MiB/s | migrate timeout: 3 s per GiB | smbios serial: S-42 | boot order: CD1, root",
+    );
+}

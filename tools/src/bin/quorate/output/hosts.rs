@@ -83,8 +83,8 @@ fn host(host: &HostView, now: Timestamp) -> String {
     if let Some(machine) = &host.machine {
         let HostMachine { manufacturer, product, serial, os, kernel, sockets, cores, .. } = machine;
         let make = [manufacturer, product, serial].map(String::as_str).join(" ");
-        table.field("machine", format!("{} {sockets} sockets, {cores} cores", make.trim()).trim());
-        table.field("system", format!("{os}, Linux {kernel}"));
+        table.field("hardware", format!("{} {sockets} sockets, {cores} cores", make.trim()).trim());
+        table.field("os", format!("{os}, Linux {kernel}"));
         for nic in &machine.nics {
             let speed = nic.speed_mbps.map(|speed| format!(" {speed} Mbit/s")).unwrap_or_default();
             let addresses: Vec<String> = nic.addresses.iter().map(ToString::to_string).collect();
@@ -96,7 +96,7 @@ fn host(host: &HostView, now: Timestamp) -> String {
             );
         }
     }
-    table.field("boot", host.boot);
+    table.field("boot id", host.boot);
     table.field(
         "watchdog",
         match host.watchdog_timeout_ms {

@@ -81,7 +81,7 @@ impl Show for DirectoryUserReport {
     fn table(&self) -> String {
         let mut table = Table::bare();
         table.field("user", &self.user);
-        table.field("entry", &self.dn);
+        table.field("dn", &self.dn);
         table.field("full name", &self.full_name);
         for group in &self.groups {
             table.field("group", format!("{}{}", group.name, if group.has_role { " (has a role)" } else { "" }));

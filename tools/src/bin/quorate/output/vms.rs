@@ -7,7 +7,7 @@ use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use statemachine::state::{BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, OsKind, VmFields};
-use statemachine::state::{Permit, ReleaseClass};
+use statemachine::state::{Cpu, FirstBoot, MemoryPages, MigrationPolicy, OnPanic, OnWatchdog, Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
 
 use super::fields::{clock_offset, moment, relative_time};
@@ -88,25 +88,28 @@ impl Show for VmDetails {
         let pending = if vm.spec_pending { " (changes pending until the next start)" } else { "" };
         table.field("machine", format!("{}{pending}", name(&spec.machine)));
         if spec.os != OsKind::Other {
-            table.field("for", name(&spec.os));
+            table.field("os", name(&spec.os));
         }
         if spec.clock_offset_minutes != 0 {
             table.field("clock offset", format!("UTC{}", clock_offset(spec.clock_offset_minutes)));
         }
         table.field("vcpus", spec.vcpus);
+        show_cpu(&mut table, &spec.cpu);
         table.field("memory", memory(spec.memory_mib));
+        if spec.pages != MemoryPages::default() {
+            table.field("huge pages", name(&spec.pages));
+        }
         match spec.machine {
-            MachineType::QUefi1 | MachineType::QBios1 if !spec.boot_order.is_empty() => {
-                table.field("boots", if spec.machine.has_variables() { "by UEFI" } else { "by SeaBIOS" });
-                table.field("boot order", spec.boot_order.join(", "));
-            }
-            MachineType::QUefi1 => table.field("boots", "from disk, UEFI"),
-            MachineType::QBios1 => table.field("boots", "from the first disk, SeaBIOS"),
+            MachineType::QUefi1 => table.field("firmware", "UEFI"),
+            MachineType::QBios1 => table.field("firmware", "BIOS"),
             MachineType::QDirect1 => {
                 table.field("kernel", &spec.kernel);
                 table.field("initrd", or_dash(spec.initrd.as_ref()));
                 table.field("cmdline", &spec.cmdline);
             }
+        }
+        if !spec.boot_order.is_empty() {
+            table.field("boot order", spec.boot_order.join(", "));
         }
         if let Some(variables) = spec.uefi_variables.as_ref().filter(|_| !spec.machine.has_variables()) {
             table.field(
@@ -115,11 +118,23 @@ impl Show for VmDetails {
             );
         } else if let Some(variables) = &spec.uefi_variables {
             table.field("uefi variables", variables);
+        }
+        if spec.machine.has_variables() || spec.tpm || spec.secure_boot {
             table.field("tpm", yes_no(spec.tpm));
             table.field("secure boot", yes_no(spec.secure_boot));
         }
         if spec.virtio_transitional {
             table.field("virtio", "transitional");
+        }
+        if spec.on_watchdog != OnWatchdog::default() {
+            table.field("on watchdog", name(&spec.on_watchdog).replace('_', "-"));
+        }
+        if spec.on_panic != OnPanic::default() {
+            table.field("on panic", name(&spec.on_panic).replace('_', "-"));
+        }
+        show_migration_policy(&mut table, &spec.migration);
+        if let Some(cloud_init) = &spec.first_boot {
+            show_cloud_init(&mut table, cloud_init);
         }
         if let Some(uuid) = spec.smbios.uuid {
             table.field("smbios uuid", uuid);
@@ -145,7 +160,8 @@ impl Show for VmDetails {
             table.field(&format!("cd-rom {number}"), drive_line(image, reported));
         }
         for nic in &spec.nics {
-            table.field(&format!("nic {}", nic.id), format!("{} on {}", nic.mac_of(vm.id), nic.bridge));
+            let slot = nic.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
+            table.field(&format!("nic {}", nic.id), format!("{} on {}{slot}", nic.mac_of(vm.id), nic.bridge));
         }
         for device in vm.devices.iter().filter(|device| spec.drives().all(|(id, _)| id != device.id)) {
             let why = device.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
@@ -156,7 +172,7 @@ impl Show for VmDetails {
         }
         if let Some(migration) = &vm.migration {
             let far = migration.progress.map(|it| format!(", round {}, {} MiB sent", it.round, it.sent_bytes >> 20));
-            table.field("migrates", format!("from {} to {}{}", migration.from, migration.to, far.unwrap_or_default()));
+            table.field("migration", format!("from {} to {}{}", migration.from, migration.to, far.unwrap_or_default()));
         }
         if let Some(suspension) = &vm.suspension {
             let file = suspension.bytes.map(|bytes| format!(", a file of {} MiB", bytes >> 20)).unwrap_or_default();
@@ -179,6 +195,56 @@ impl Show for VmDetails {
             table.field("next start", next_start(backoff, Timestamp::now()));
         }
         table.render()
+    }
+}
+
+/// Adds the fields that have a value.
+fn optional_fields<const N: usize>(table: &mut Table, fields: [(&str, Option<String>); N]) {
+    for (label, value) in fields {
+        if let Some(value) = value {
+            table.field(label, value);
+        }
+    }
+}
+
+fn show_cpu(table: &mut Table, cpu: &Cpu) {
+    let Cpu { model, topology, weight, cap_percent } = cpu;
+    let topology = topology.map(|it| format!("{}x{}x{} (sockets x cores x threads)", it.sockets, it.cores, it.threads));
+    let fields = [
+        ("cpu model", (*model != Cpu::default().model).then(|| model.name().to_owned())),
+        ("cpu topology", topology),
+        ("cpu weight", weight.map(|weight| weight.to_string())),
+        ("cpu cap", cap_percent.map(|percent| format!("{percent} % of one thread"))),
+    ];
+    optional_fields(table, fields);
+}
+
+fn show_migration_policy(table: &mut Table, policy: &MigrationPolicy) {
+    let MigrationPolicy { automatic, downtime_ms, mib_per_second, seconds_per_gib } = policy;
+    let fields = [
+        ("migrate automatically", automatic.map(|automatic| yes_no(automatic).to_owned())),
+        ("migrate downtime", downtime_ms.map(|ms| format!("{ms} ms"))),
+        ("migrate bandwidth", mib_per_second.map(|mib| format!("{mib} MiB/s"))),
+        ("migrate timeout", seconds_per_gib.map(|seconds| format!("{seconds} s per GiB"))),
+    ];
+    optional_fields(table, fields);
+}
+
+/// User data may contain secrets, so only its presence is shown.
+fn show_cloud_init(table: &mut Table, settings: &FirstBoot) {
+    let FirstBoot { host_name, user, interfaces, dns, user_data } = settings;
+    let user = user.as_ref().map(|it| format!("{}, {}", it.name, pluralize(it.ssh_keys.len() as u64, "SSH key")));
+    let fields = [
+        ("cloud-init hostname", Some(host_name.clone())),
+        ("cloud-init user", user),
+        ("cloud-init dns", (!dns.is_empty()).then(|| dns.join(", "))),
+        ("cloud-init user data", user_data.as_ref().map(|_| "yes".to_owned())),
+    ];
+    optional_fields(table, fields);
+    for interface in interfaces {
+        let addresses = if interface.addresses.is_empty() { "DHCP".to_owned() } else { interface.addresses.join(", ") };
+        let gateway = interface.gateway.as_ref().map(|gateway| format!(", gateway {gateway}")).unwrap_or_default();
+        table.field(&format!("cloud-init nic {}", interface.nic), format!("{addresses}{gateway}"));
     }
 }
 
@@ -249,6 +315,9 @@ fn disk_line(disk: &Disk) -> String {
         };
         most(&mut line, limit.iops, "requests");
         most(&mut line, limit.bytes_per_second, "bytes");
+    }
+    if let Some(slot) = disk.slot {
+        line.push_str(&format!(", slot {slot}"));
     }
     line
 }
