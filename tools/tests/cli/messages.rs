@@ -19,6 +19,10 @@ fn errors_name_their_object_and_a_command_that_works() {
         ("storage import one", "storage import [OPTIONS] <NAME> --iscsi <ADDRESS> --target <IQN>"),
         ("snapshot restore web old", "snapshot old does not exist; see `quorate snapshot list web`"),
         ("vm snapshot list web", "see 'quorate snapshot --help'"),
+        ("vm reboot web", "'quorate guest reboot VM'"),
+        ("vm create db --disk id=root,path=a", "write disk:a"),
+        ("vm set web --cdrom cd.iso", "write disk:cd.iso"),
+        ("vm hotplug web --disk id=data,path=a", "write disk:a"),
         ("host log-level n1 inof", "\"inof\" is not a log level"),
     ] {
         host.rejects(line, expected);
@@ -36,6 +40,37 @@ fn errors_name_their_object_and_a_command_that_works() {
     let log = fs::read_to_string(dir.path("n1/log")).unwrap();
     let (_, after) = log.split_once("log.level is invalid: \"inof\" is not a log level").expect(&log);
     assert!(after.contains(" INFO "), "{after}");
+}
+
+#[test]
+fn device_changes_report_what_they_detach_and_truncate() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("storage create one --path ~/one");
+    host.ok("disk create kept --size 1MiB");
+    host.ok("disk create logs --size 1MiB");
+    host.ok("vm create web --firmware bios --disk id=root,path=disk:kept --disk id=data,path=disk:logs \
+         --nic id=lan,bridge=br0 --nic id=wan,bridge=br1 --cdrom /cd.iso");
+    let set = "vm set web --disk id=root,path=disk:kept --nic id=lan,bridge=br0 --cdrom none";
+    for (line, verb) in [(format!("--dry-run {set}"), "would detach"), (set.to_owned(), "detached")] {
+        let warnings = host.warnings(&line);
+        let detached: Vec<&str> = warnings.lines().filter_map(|line| line.strip_prefix(verb)).collect();
+        let expected = [" disk data (disk:logs)", " NIC wan (bridge br1)", " ISO image /cd.iso"];
+        assert_eq!(detached, expected.map(|device| format!("{device} from VM web")), "{warnings}");
+    }
+    assert!(!host.warnings(set).contains("detached"));
+
+    host.rejects("vm hotplug web --disk id=root,path=disk:logs", "VM web already has a disk with the ID root");
+    host.rejects("vm hotplug web --nic id=lan,bridge=br1", "`quorate vm hotunplug web lan`");
+    until("the host reports its interfaces", || host.json("host show n1")["item"]["machine"].is_object());
+    let warnings = host.warnings("vm hotplug web --nic id=wan,bridge=no-such-br");
+    assert!(warnings.contains("no host has reported a bridge no-such-br"), "{warnings}");
+    if let Some(known) = host.json("host show n1")["item"]["machine"]["nics"][0]["name"].as_str() {
+        assert_eq!(host.warnings(&format!("vm hotplug web --nic id=known,bridge={known}")), "");
+    }
+    let warnings = host.warnings("vm hotplug web --disk id=data,path=disk:logs,serial=0123456789abcdefghijK");
+    assert!(warnings.contains("the guest sees \"0123456789abcdefghij\""), "{warnings}");
+    assert_eq!(host.warnings("vm hotplug web --disk id=scsi,path=/a,bus=scsi,serial=0123456789abcdefghijK"), "");
 }
 
 #[test]

@@ -55,6 +55,33 @@ fn a_file_that_is_adopted_twice_gives_two_independent_disks() {
 }
 
 #[test]
+fn adopt_lists_the_unused_files_and_those_to_keep() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    dir.sh("cd images; truncate -s 1M base own ro shared cd.iso
+        for image in base own; do qemu-img create -f qcow2 -F raw -b $PWD/$image $image.top; done");
+    let overlay = |id: &str| format!("--disk id={id},path=~/images/{id}.top,format=qcow2,backing=~/images/{id}:raw");
+    host.ok(&format!(
+        "vm create a --firmware bios {} {} --disk id=ro,path=~/images/ro,ro \
+         --disk id=shared,path=~/images/shared,shareable --cdrom ~/images/cd.iso",
+        overlay("base"),
+        overlay("own")
+    ));
+    host.ok("vm create b --firmware bios --disk id=root,path=~/images/base,ro");
+    let images = format!("{}/", dir.path("images").display());
+    let files = |text: &str| -> Vec<String> {
+        text.split_whitespace().filter_map(|word| word.strip_prefix(&images)).map(str::to_owned).collect()
+    };
+    let printed = host.ok("disk adopt a");
+    let (unused, kept) = printed.split_once("Keep these files").expect(&printed);
+    assert_eq!(files(unused), ["base.top", "own.top", "own"], "{printed}");
+    assert_eq!(files(kept), ["base", "ro", "shared", "cd.iso"], "{printed}");
+    assert!(kept.contains("read-only disk root of VM b"), "{printed}");
+    let again = host.ok("disk adopt a");
+    assert!(again.contains("has no files to adopt") && !again.contains("delete"), "{again}");
+}
+
+#[test]
 fn a_preallocated_disk_stays_preallocated_when_it_grows() {
     let dir = TestDir::new();
     let host = dir.site("n1");

@@ -193,6 +193,9 @@ pub enum DiskCommand {
     Detach { disk: String, vm: String },
     /// Convert a stopped VM's writable image files to managed disks: hard-linked if on the domain's file system, else
     /// copied
+    ///
+    /// Read-only disks, shareable disks and ISO images are skipped. The command lists the files that are no longer used
+    /// and those to keep.
     #[command(after_help = "Example:\n  quorate disk adopt old1")]
     Adopt {
         vm: String,

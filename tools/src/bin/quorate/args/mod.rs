@@ -376,7 +376,7 @@ pub struct FenceDeviceArgs {
     pub host: String,
     /// Name of the device
     pub name: String,
-    /// Fence agent: fence_ipmilan, fence_redfish, fence_apc, ...
+    /// Fence agent, such as fence_ipmilan, fence_redfish or fence_apc
     #[arg(long, value_name = "PROGRAM")]
     pub agent: String,
     /// Fence agent option, repeatable: ip=ADDRESS, username=NAME, plug=N (`man fence_ipmilan`)

@@ -32,6 +32,11 @@ fn every_command_has_an_example() {
         }
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         assert!(has_children || help.contains("quorate "), "`{path}` has no example");
+        // clap strips the last period of a doc comment, even if it is part of a list.
+        for text in command.get_arguments().filter_map(clap::Arg::get_help).chain(command.get_about()) {
+            let text = text.to_string();
+            assert!(![" and", " or", ",", ".."].iter().any(|end| text.trim_end().ends_with(end)), "`{path}`: {text}");
+        }
     }
     visit("", &Cli::command());
 }

@@ -26,7 +26,15 @@ pub enum VmCommand {
   quorate vm create db1 --file db1.json        the body of POST /v1/vms, JSON or YAML")]
     Create(Box<CreateArgs>),
     /// Change a VM; hardware changes apply at the next start, but disks and NICs are hot-plugged immediately
-    #[command(after_help = "Example:\n  quorate vm set web1 --memory 2GiB --run-strategy always")]
+    #[command(
+        after_help = "--disk, --nic and --cdrom replace the whole list: devices that are not repeated are detached.
+To add or remove one disk or NIC, use `quorate vm hotplug` and `quorate vm hotunplug`.
+To change one option of one disk, remove the disk and add it again, or repeat every disk with all of its options.
+
+Examples:
+  quorate vm set web1 --memory 2GiB --run-strategy always
+  quorate vm set web1 --disk id=root,path=disk:web1-root --disk id=data,path=disk:data1,iops=500 --dry-run"
+    )]
     #[command(name = "set", alias = "change")]
     Change(Box<ChangeArgs>),
     /// List VMs
@@ -170,7 +178,7 @@ impl VmAction {
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Name, unique in the site: letters, digits, -, _, + and .
+    /// Name, unique in the site: letters, digits, periods, -, _ and +
     #[arg(required_unless_present = "file")]
     pub name: Option<String>,
     /// Read the definition from a JSON or YAML file, or - for standard input; options override it

@@ -3,7 +3,7 @@
 use hostd_api::read::{Item, List};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{
-    ContentQuery, DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
+    ContentQuery, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, DomainView,
 };
 use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
 use hostd_api::write::WriteAnswer;
@@ -13,7 +13,7 @@ use tools::client::ClientError;
 
 use super::job::{confirm, finish};
 use super::upload::ImageFile;
-use super::{Context, devices, download};
+use super::{Context, adopt, devices, download};
 use crate::args::{DiskCommand, NewSize, Wait};
 use crate::exit::Failure;
 use crate::output;
@@ -68,19 +68,7 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             attach(context, show(context, &disk).await?.item, &vm, read_only).await
         }
         DiskCommand::Detach { disk, vm } => detach(context, show(context, &disk).await?.item, &vm).await,
-        DiskCommand::Adopt { vm, storage, follow } => {
-            let response = client.post(&["v1", "vms", &vm, "adopt"], &DiskAdopt { storage }).await?;
-            finish(
-                context,
-                &response,
-                follow,
-                &format!(
-                    "VM {vm} now uses managed disks; delete its old files, which may be hard links to them and are \
-                     not a backup"
-                ),
-            )
-            .await
-        }
+        DiskCommand::Adopt { vm, storage, follow } => adopt::run(context, &vm, storage, follow).await,
         DiskCommand::Change { disk, rename, wipe } => confirm(
             context,
             &client.patch(&["v1", "disks", &disk], &DiskPatch { name: rename, wipe }).await?,

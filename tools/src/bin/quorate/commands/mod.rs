@@ -1,11 +1,13 @@
 //! Dispatches each CLI command to the module that sends its requests to hostd.
 
+mod adopt;
 mod affinity;
 mod backup_file;
 mod checksum;
 mod cluster;
 mod console;
 mod definition;
+mod device_notes;
 mod devices;
 mod disk;
 mod download;

@@ -10,9 +10,10 @@ use statemachine::Seq;
 use statemachine::state::{FirstBoot, ReleaseClass, RunStrategy, StopMode};
 use statemachine::storage::{DISK_PREFIX, places_of, size_in_words};
 use statemachine::view::VmStatus;
+use tools::client::ClientError;
 
 use super::definition::{self, first_boot_files};
-use super::{Context, cluster, console, devices, disk, export, lookup, provision, screen, template};
+use super::{Context, cluster, console, device_notes, devices, disk, export, lookup, provision, screen, template};
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
@@ -58,7 +59,8 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     if let Some(typed) = cluster {
         body.cluster = Some(cluster::resolve(context, &typed).await?);
     }
-    let response = provision::create(context, body.clone(), origin).await?;
+    let created = provision::create(context, body.clone(), origin).await;
+    let response = device_notes::annotate(context, &body.spec, created).await?;
     if start_it {
         // Use the ID, so that a concurrent rename cannot make this start another VM.
         let id = response.id.clone().unwrap_or_else(|| body.name.clone());
@@ -127,7 +129,7 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     }
     let names_firmware = machine.firmware.is_some() || machine.tpm.is_some() || machine.uefi_variables.is_some();
     let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
-    let response = context.client.vm_change(&args.vm, &patch).await?;
+    let response = send_change(context, &args.vm, &patch).await?;
     if let Some(before) = before.filter(|_| response.events.is_none()) {
         super::firmware_change::warn(context, &before).await?;
     }
@@ -136,6 +138,22 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     }
     warn_of_pending_changes(context, patch.name.as_deref().unwrap_or(&args.vm), &patch, response.seq).await;
     output::done(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
+}
+
+/// Sends the patch and reports the devices that it detaches, because its lists replace those of the VM.
+async fn send_change(context: &Context, vm: &str, patch: &VmPatch) -> Result<WriteAnswer, Failure> {
+    let spec = patch.spec.clone().unwrap_or_default();
+    let mut detached = Vec::new();
+    if spec.disks.is_some() || spec.nics.is_some() || spec.cdroms.is_some() {
+        detached = device_notes::detached(context, &context.client.vm(vm, None).await?.item.spec, &spec).await;
+    }
+    let result = context.client.vm_change(vm, patch).await;
+    // A dry run ends with `Tried`.
+    if matches!(result, Ok(_) | Err(ClientError::Tried(_))) {
+        let verb = if result.is_ok() { "detached" } else { "would detach" };
+        detached.iter().for_each(|device| output::warn(&format!("{verb} {device} from VM {vm}")));
+    }
+    device_notes::annotate(context, &spec, result.map_err(Failure::from)).await
 }
 
 /// The change is committed, so a failed read does not fail the command.

@@ -1,0 +1,100 @@
+//! `quorate disk adopt`, and its report of which files may be deleted afterwards.
+
+use hostd_api::storage::DiskAdopt;
+use hostd_api::vm::VmView;
+use hostd_api::write::WriteAnswer;
+use statemachine::state::VmSpec;
+use statemachine::storage::DISK_PREFIX;
+
+use super::{Context, job};
+use crate::args::Follow;
+use crate::exit::Failure;
+use crate::output;
+
+pub async fn run(context: &Context, vm: &str, storage: Option<String>, follow: Follow) -> Result<(), Failure> {
+    let before = context.client.vm(vm, None).await?.item;
+    let response: WriteAnswer = context.client.post(&["v1", "vms", vm, "adopt"], &DiskAdopt { storage }).await?;
+    let keep_listed = format!("keep every file that `quorate vm show {vm}` still lists, and those of other VMs");
+    if follow.no_wait {
+        output::advise(context.format, &format!("when the job is done, {keep_listed}"));
+        return job::finish(context, &response, follow, "").await;
+    }
+    job::wait(context, response.seq).await?;
+    // The job is done, so a failed read does not fail the command.
+    let vms = context.client.vms().await.map(|list| list.items).unwrap_or_default();
+    let Some(after) = vms.iter().find(|other| other.id == before.id) else {
+        return job::confirm(context, &response, &format!("VM {vm} adopted, but cannot list its files; {keep_listed}"));
+    };
+    let summary = match after.spec == before.spec {
+        true => format!("VM {vm} has no files to adopt"),
+        false => format!("files of VM {vm} adopted as managed disks (seq {})", response.seq),
+    };
+    output::done(context.format, &response, &(summary + &report(&before.spec, &vms)))
+}
+
+/// A file or device that a VM definition specifies by path.
+struct FileUse<'a> {
+    path: &'a str,
+    role: String,
+    /// Printed with the path once no VM uses it.
+    caution: &'static str,
+}
+
+fn files(spec: &VmSpec) -> Vec<FileUse<'_>> {
+    let mut uses = Vec::new();
+    let mut add = |path, role, caution| uses.push(FileUse { path, role, caution });
+    for disk in &spec.disks {
+        let kind = match (disk.read_only, disk.shareable) {
+            (true, _) => "read-only disk",
+            (false, true) => "shareable disk",
+            (false, false) => "disk",
+        };
+        add(disk.path.as_str(), format!("{kind} {}", disk.id), "");
+        for image in &disk.backing {
+            let caution = " (backing file: keep it if a template, a snapshot, or a VM or image that `quorate vm \
+                           list` does not show needs it)";
+            add(image.path.as_str(), format!("backing file of disk {}", disk.id), caution);
+        }
+    }
+    if let Some(path) = &spec.uefi_variables {
+        add(path.as_str(), "UEFI variables".to_owned(), " (exists only if the VM has run)");
+    }
+    for image in &spec.cdroms {
+        add(image.as_str(), "ISO image".to_owned(), "");
+    }
+    add(spec.kernel.as_str(), "kernel".to_owned(), "");
+    if let Some(path) = &spec.initrd {
+        add(path.as_str(), "initrd".to_owned(), "");
+    }
+    uses.retain(|file| !file.path.is_empty() && !file.path.starts_with(DISK_PREFIX));
+    uses
+}
+
+/// Divides the files of `before` into those that none of `vms` uses and those to keep.
+fn report(before: &VmSpec, vms: &[VmView]) -> String {
+    let in_use: Vec<_> = vms.iter().flat_map(|vm| files(&vm.spec).into_iter().map(|file| (&vm.name, file))).collect();
+    let (mut unused, mut kept, mut seen) = (String::new(), String::new(), Vec::new());
+    for FileUse { path, caution, .. } in files(before) {
+        if seen.contains(&path) {
+            continue;
+        }
+        seen.push(path);
+        let users = in_use.iter().filter(|(_, file)| file.path == path);
+        let users: Vec<String> = users.map(|(vm, file)| format!("{} of VM {vm}", file.role)).collect();
+        match users.is_empty() {
+            true => unused.push_str(&format!("\n  {path}{caution}")),
+            false => kept.push_str(&format!("\n  {path} ({})", users.join(", "))),
+        }
+    }
+    if !unused.is_empty() {
+        unused.insert_str(
+            0,
+            "\nNo VM uses these paths any more. Delete the files, which may be hard links to the disks and are not a \
+             backup:",
+        );
+    }
+    if !kept.is_empty() {
+        kept.insert_str(0, "\nKeep these files, which are still in use:");
+    }
+    unused + &kept
+}
