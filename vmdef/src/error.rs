@@ -32,8 +32,16 @@ pub enum Error {
     NoSuchVm { wanted: String, found: Vec<String> },
     #[error("--configuration {wanted:?} is not one of its deployment options {found:?}")]
     NoSuchConfiguration { wanted: String, found: Vec<String> },
-    #[error("{option} {wanted:?} matches nothing in the file, which has {found:?}; correct or remove the option")]
+    #[error("{option} {wanted:?} matches nothing in the file, which has {}; correct or remove the option", choices(.option, .found))]
     UnusedMapping { option: &'static str, wanted: String, found: Vec<String> },
+}
+
+fn choices(option: &str, found: &[String]) -> String {
+    match (found, option) {
+        ([], "--attach") => "no NICs".to_owned(),
+        ([], _) => "no networks".to_owned(),
+        _ => format!("{found:?}"),
+    }
 }
 
 impl Error {

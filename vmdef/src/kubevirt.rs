@@ -23,8 +23,7 @@ const IRRELEVANT: &[Irrelevant] = &[
     },
     Irrelevant {
         reason: "how the source cluster runs the pod",
-        patterns:
-            "**/terminationGracePeriodSeconds **/domain/resources/requests/cpu **/domain/resources/requests/memory
+        patterns: "**/domain/resources/requests/cpu **/domain/resources/requests/memory
             **/domain/resources/limits/memory **/domain/ioThreadsPolicy **/devices/*Multiqueue
             **/devices/blockMultiQueue **/disks/cache **/disks/io **/disks/dedicatedIOThread **/hotpluggable
             **/cpu/maxSockets **/memory/maxGuest",
@@ -95,6 +94,9 @@ fn object(object: &Node) -> Result<SourceVm> {
     vm.clock_offset_minutes = domain.take("clock/utc/offsetSeconds", values::number::<i32>).unwrap_or(0) / 60;
     vm.on_watchdog = domain.take("devices/watchdog/i6300esb/action", values::watchdog_action).unwrap_or_default();
     domain.text("devices/watchdog/name");
+    if let Some(seconds) = spec.text("terminationGracePeriodSeconds") {
+        vm.notice(format!("its terminationGracePeriodSeconds of {seconds}: a VM has no shutdown timeout of its own"));
+    }
     drives(spec, domain, object.text("metadata/namespace"), &mut vm)?;
     nics(spec, domain, &mut vm)?;
     vm.notices.extend(object.unconsumed(&[IRRELEVANT]));
@@ -214,6 +216,10 @@ fn disk(drive: &Node) -> Result<SourceDisk> {
         on_error: drive.take("errorPolicy", values::error_policy).unwrap_or_default(),
         ..SourceDisk::default()
     };
+    // A LUN has the identity of the host's device.
+    if let Some(name) = drive.peek("name").filter(|_| drive.peek_node("lun").is_none()) {
+        disk.keep_drive_id(&format!("ua-{name}"));
+    }
     if drive.take_if("blockSize/custom/logical", "4096") {
         disk.block_size = BlockSize::B4096;
     }

@@ -64,6 +64,16 @@ pub struct SourceDisk {
     pub rate_limit: RateLimit,
 }
 
+impl SourceDisk {
+    /// QEMU identifies a SCSI disk without a serial number by its drive ID, from which the guest makes the name in
+    /// `/dev/disk/by-id`. The same text as the serial number keeps that name.
+    pub(crate) fn keep_drive_id(&mut self, device: &str) {
+        if self.bus == SourceBus::VirtioScsi {
+            self.serial.get_or_insert_with(|| format!("drive-{device}"));
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum SourceBus {
     #[default]
@@ -257,6 +267,17 @@ impl SourceVm {
             };
             devices.into_iter().filter(|boot| boot.is_none()).for_each(|boot| *boot = indexes.next());
         }
+    }
+
+    /// Undoes a sort that chose the boot disk, unless only its position makes that disk boot.
+    pub(crate) fn restore_disk_order(&mut self, ids: &[String]) {
+        if self.has_boot_order() {
+            self.disks.sort_by_key(|disk| ids.iter().position(|id| *id == disk.id));
+        }
+    }
+
+    pub(crate) fn disk_ids(&self) -> Vec<String> {
+        self.disks.iter().map(|disk| disk.id.clone()).collect()
     }
 
     pub(crate) fn notice(&mut self, text: impl Into<String>) {

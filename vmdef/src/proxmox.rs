@@ -24,7 +24,7 @@ const IRRELEVANT: &[Irrelevant] = &[
     Irrelevant { reason: "every VM has a VGA display with a VNC console", patterns: "vga keyboard" },
     Irrelevant {
         reason: "I/O tuning and jobs of the source host, which the guest does not see",
-        patterns: "**/cache **/aio **/iothread **/queues **/detect_zeroes **/backup **/replicate",
+        patterns: "**/cache **/aio **/iothread **/queues **/detect_zeroes **/replicate",
     },
     Irrelevant { reason: "the image has the size", patterns: "**/size" },
     Irrelevant { reason: "Quorate's default", patterns: "**/discard=on **/media=disk **/ssd=0 **/snapshot=0" },
@@ -138,6 +138,7 @@ fn cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
     match config.text("cpu/cputype") {
         None => {}
         Some("host" | "max") => vm.cpu.model = CpuModel::Host,
+        // A guest gets the newest version of the level that its cluster supports, which has AES if all hosts do.
         Some("x86-64-v2" | "x86-64-v2-AES") => vm.cpu.model = CpuModel::V2,
         Some("x86-64-v3") => vm.cpu.model = CpuModel::V3,
         Some(other) => vm.notice_cpu_model(other),
@@ -250,8 +251,10 @@ fn legacy_boot_order(config: &Node, boot_disk: Option<&str>, vm: &mut SourceVm) 
         // Proxmox VE has no floppy drives.
         _ => None,
     };
+    let ids = vm.disk_ids();
     vm.disks.sort_by_key(|disk| Some(disk.id.as_str()) != boot_disk);
     vm.boot_by_class(&letters.unwrap_or("cdn").chars().filter_map(class).collect::<Vec<_>>(), usize::MAX);
+    vm.restore_disk_order(&ids);
 }
 
 /// `STORAGE:VOLUME` or a path. Volumes without a suffix are block devices, which are raw.
@@ -293,6 +296,12 @@ fn drive(node: &Node, bus: SourceBus, boot: BootIndex, vm: &mut SourceVm) -> Res
         on_error: node.take("werror", values::error_policy).unwrap_or_default(),
         ..SourceDisk::default()
     };
+    if node.peek("serial").is_none() {
+        disk.keep_drive_id(key);
+    }
+    if node.take("backup", values::boolean) == Some(false) {
+        vm.notice(format!("{key} backup=0: snapshots and exports of the VM include this disk"));
+    }
     if node.peek("discard").is_none() || node.take_if("discard", "ignore") {
         disk.discard = Discard::Ignore;
     }

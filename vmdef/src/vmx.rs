@@ -4,7 +4,7 @@
 use guest::{OsKind, Topology};
 
 use crate::error::{Error, Result};
-use crate::model::{Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm};
+use crate::model::{BootClass, Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm};
 use crate::tree::{Irrelevant, Node};
 use crate::{values, vmware};
 
@@ -217,9 +217,13 @@ fn nic(node: &Node, number: u32) -> Result<SourceNic> {
 fn boot_order(config: &Node, vm: &mut SourceVm) {
     let list = |text: &str| text.split(',').map(|it| it.trim().to_ascii_lowercase()).collect::<Vec<_>>();
     let disks = config.text("bios.hddorder").map(|order| list(&order.replace(':', "-"))).unwrap_or_default();
+    let ids = vm.disk_ids();
     vm.disks.sort_by_key(|disk| disks.iter().position(|id| *id == disk.id).unwrap_or(usize::MAX));
-    let Some(order) = config.text("bios.bootorder") else { return };
-    for (index, entry) in (1..).zip(list(order)) {
+    let order = config.text("bios.bootorder").map(list);
+    if order.is_none() && vm.disk_ids() != ids {
+        vm.boot_by_class(&[BootClass::Disk, BootClass::Cdrom, BootClass::Network], usize::MAX);
+    }
+    for (index, entry) in (1..).zip(order.unwrap_or_default()) {
         let nic = entry.strip_prefix("ethernet").map(|number| format!("net{number}"));
         let boot = match entry.as_str() {
             "hdd" => vm.disks.first_mut().map(|disk| &mut disk.boot),
@@ -231,4 +235,5 @@ fn boot_order(config: &Node, vm: &mut SourceVm) {
             None => vm.notice(format!("{entry} in its boot order")),
         }
     }
+    vm.restore_disk_order(&ids);
 }

@@ -33,6 +33,9 @@ pub struct Options {
     pub nics: BTreeMap<String, String>,
     /// Keep a NIC whose network is not a valid bridge name, instead of leaving it out.
     pub keep_invalid_bridges: bool,
+    /// Keep the disks in the source's order, which names them in the guest. Otherwise the boot disk comes first, so
+    /// that it also boots on a site that cannot store a boot order.
+    pub keep_disk_order: bool,
     /// Boot with BIOS regardless of the source firmware.
     pub force_bios: bool,
     /// The UTC offset for a clock that ran in the local time of its host.
@@ -96,7 +99,7 @@ impl SourceVm {
         let options = &Options { name: name.to_owned(), ..options.clone() };
         let mut devices = Devices::default();
         let nics = nics::convert(nics, disks.len().min(VmSpec::MAX_DISKS), options, &mut devices)?;
-        let (disks, images): (Vec<Disk>, _) = devices.disks(disks).into_iter().unzip();
+        let (disks, images): (Vec<Disk>, _) = devices.disks(disks, options.keep_disk_order).into_iter().unzip();
         let cdroms = devices.cdroms(cdroms, &options.name);
         let Devices { mut boot_order, mut notices, ids: _ } = devices;
         boot_order.sort_by_key(|(index, _)| *index);
@@ -164,14 +167,26 @@ impl Devices {
         self.boot_order.extend(index.map(|index| (index, id.to_owned())));
     }
 
-    /// The boot disk comes first, so that it also boots if the boot order is removed later.
-    fn disks(&mut self, mut disks: Vec<SourceDisk>) -> Vec<(Disk, Vec<Image>)> {
-        disks.sort_by_key(|disk| disk.boot.unwrap_or(u32::MAX));
-        for SourceDisk { id, image, .. } in disks.split_off(disks.len().min(VmSpec::MAX_DISKS)) {
+    fn disks(&mut self, disks: Vec<SourceDisk>, keep_order: bool) -> Vec<(Disk, Vec<Image>)> {
+        let mut disks: Vec<_> = disks.into_iter().enumerate().collect();
+        // The limit must not remove a boot disk.
+        disks.sort_by_key(|(_, disk)| disk.boot.unwrap_or(u32::MAX));
+        for (_, SourceDisk { id, image, .. }) in disks.split_off(disks.len().min(VmSpec::MAX_DISKS)) {
             let (location, max) = (image.location, VmSpec::MAX_DISKS);
             self.notices.push(format!("disk {id} ({location}) is left out: a VM has at most {max} disks"));
         }
-        disks.into_iter().map(|disk| self.disk(disk)).collect()
+        if keep_order {
+            disks.sort_by_key(|(position, _)| *position);
+            let later = disks.iter().skip_while(|(_, disk)| !matches!(disk.bus, SourceBus::Emulated(_)));
+            self.notices.extend(later.filter(|(_, disk)| disk.bus == SourceBus::Virtio).map(|(_, disk)| {
+                format!(
+                    "the device name of disk {}, such as /dev/vda: it changes, because a disk before it becomes \
+                     virtio too; mount file systems by UUID",
+                    disk.id
+                )
+            }));
+        }
+        disks.into_iter().map(|(_, disk)| self.disk(disk)).collect()
     }
 
     fn disk(&mut self, disk: SourceDisk) -> (Disk, Vec<Image>) {

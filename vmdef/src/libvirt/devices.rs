@@ -83,6 +83,13 @@ fn disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<(
         on_error: drive.take("driver/@error_policy", values::error_policy).unwrap_or_default(),
         ..SourceDisk::default()
     };
+    if disk.bus == SourceBus::VirtioScsi && disk.serial.is_none() {
+        // A LUN has the identity of the host's device.
+        match scsi_alias(drive).filter(|_| drive.peek("@device") != Some("lun")) {
+            Some(alias) => disk.keep_drive_id(&alias),
+            None => vm.notice(format!("the /dev/disk/by-id name of disk {name}, which is not in the file: it changes")),
+        }
+    }
     // QEMU ignores discard requests by default, which keeps a preallocated image allocated.
     if drive.peek("driver/@discard").is_none() || drive.take_if("driver/@discard", "ignore") {
         disk.discard = Discard::Ignore;
@@ -96,6 +103,15 @@ fn disk(drive: &Node, name: &str, devices: &Node, vm: &mut SourceVm) -> Result<(
         drive.take("iotune/total_bytes_sec", |bytes| values::bytes_per_second(values::number(bytes)?));
     vm.disks.push(disk);
     Ok(())
+}
+
+/// Only the XML of a running domain has the aliases that libvirt makes from the addresses.
+fn scsi_alias(drive: &Node) -> Option<String> {
+    drive.peek("alias/@name").map(str::to_owned).or_else(|| {
+        let address = drive.peek_node("address")?;
+        let parts = ["@controller", "@bus", "@target", "@unit"].map(|part| address.peek(part).unwrap_or("0"));
+        Some(format!("scsi{}", parts.join("-")))
+    })
 }
 
 fn is_encrypted(drive: &Node) -> bool {

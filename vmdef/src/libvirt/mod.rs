@@ -107,6 +107,12 @@ fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         let cores = of("@cores")?.saturating_mul(of("@dies")?).saturating_mul(of("@clusters")?);
         vm.cpu.topology = Some(Topology { sockets: of("@sockets")?, cores, threads: of("@threads")? });
     }
+    if domain.peek_node("vcpu").is_none()
+        && let Some(vcpus) = vm.cpu.topology.and_then(|topology| topology.vcpus()).filter(|vcpus| *vcpus > 1)
+    {
+        vm.vcpus = vcpus;
+        vm.notice(format!("its <vcpu> is not specified: it is taken as the {vcpus} vCPUs of its topology"));
+    }
     let model = |mode: &str| match mode {
         "host-passthrough" | "maximum" => Some(CpuModel::Host),
         "host-model" | "custom" => Some(CpuModel::Cluster),

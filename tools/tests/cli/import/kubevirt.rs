@@ -11,6 +11,7 @@ spec:
   runStrategy: Always
   template:
     spec:
+      terminationGracePeriodSeconds: 180
       domain:
         cpu: {sockets: 2, cores: 2}
         memory: {guest: 2Gi}
@@ -36,14 +37,15 @@ fn a_virtual_machine_is_imported() {
         .has(json!({
             "machine": "q-uefi-1", "secure_boot": true, "vcpus": 4, "memory_mib": 2048, "boot_order": ["root"],
             "smbios": { "uuid": "11111111-2222-4333-8444-555555555555" },
-            "disks": [{ "id": "root", "serial": "S1" }, { "id": "scratch", "bus": "scsi" }],
+            "disks": [{ "id": "scratch", "bus": "scsi", "serial": "drive-ua-scratch" }, { "id": "root", "serial": "S1" }],
             "nics": [{ "bridge": "br30", "mac": "02:00:00:00:00:01" }],
         }))
         .reports(&["net0", "pod network"])
+        .reports(&["terminationGracePeriodSeconds", "180"])
         .copies(&[
+            "qemu-img create -f qcow2 /vm/a-scratch.qcow2 1048576",
             "virtctl vmexport download a-root --pvc=a-root --namespace=shop --format=raw --output=/vm/a-root.qcow2.source && \
              qemu-img convert -p -f raw -O qcow2 /vm/a-root.qcow2.source /vm/a-root.qcow2 && rm /vm/a-root.qcow2.source",
-            "qemu-img create -f qcow2 /vm/a-scratch.qcow2 1048576",
         ]);
 }
 

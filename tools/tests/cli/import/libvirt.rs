@@ -97,8 +97,8 @@ fn identity_boot_order_and_backing_chain_are_kept() {
         "smbios": { "uuid": "3f1c2b7a-5d44-4e0b-9a61-0c7e5d2a9b10", "manufacturer": "oVirt", "serial": "S 1" },
         "boot_order": ["net0", "CD1", "vdb"], "cdroms": [""],
         "disks": [
-            { "id": "vdb", "serial": "7d0e4c1a-92b3-4f5e-8a17-6b3c9d0e1f22", "backing": [{ "path": "/srv/base", "format": "raw" }] },
             { "id": "vda", "serial": null },
+            { "id": "vdb", "serial": "7d0e4c1a-92b3-4f5e-8a17-6b3c9d0e1f22", "backing": [{ "path": "/srv/base", "format": "raw" }] },
         ],
     }));
     import(
@@ -173,4 +173,21 @@ fn windows_keeps_its_clock() {
         .has(json!({ "clock_offset_minutes": 120 }))
         .reports(&["UTC+02:00"]);
     import("<clock offset='timezone' timezone='Asia/Tokyo'/>", DISK, &[]).reports(&["Asia/Tokyo", "vm set a "]);
+}
+
+#[test]
+fn a_topology_without_a_vcpu_count_gives_the_count() {
+    import("<cpu><topology sockets='2' cores='2' threads='1'/></cpu>", DISK, &[])
+        .has(json!({ "vcpus": 4 }))
+        .reports(&["<vcpu>"]);
+}
+
+#[test]
+fn a_scsi_disk_without_a_serial_number_keeps_its_id_or_is_reported() {
+    let disks: String = [("a", "<address unit='2'/>"), ("b", "<alias name='ua-data'/>"), ("c", "")]
+        .map(|(id, more)| format!("<disk><source dev='/dev/{id}'/><target dev='sd{id}' bus='scsi'/>{more}</disk>"))
+        .concat();
+    import(Q35, &format!("<controller type='scsi' model='virtio-scsi'/>{disks}"), &[])
+        .has(json!({ "disks": [{ "serial": "drive-scsi0-0-0-2" }, { "serial": "drive-ua-data" }, { "serial": null }] }))
+        .reports(&["by-id", "sdc"]);
 }

@@ -73,7 +73,7 @@ fn the_default_deployment_option_is_taken_unless_another_is_chosen() {
 }
 
 #[test]
-fn the_disk_that_booted_is_first() {
+fn disks_are_in_the_order_of_their_controllers() {
     let hardware = [
         item(6, &["Address=1", "InstanceID=11", "ResourceSubType=VirtualSCSI"]),
         item(6, &["Address=0", "InstanceID=10", "ResourceSubType=VirtioSCSI"]),
@@ -91,7 +91,7 @@ fn the_disk_that_booted_is_first() {
         &envelope(&system("a", &hardware.concat(), "<vmw:BootOrderSection vmw:type='disk' vmw:instanceId='12'/>")),
         &[],
     )
-    .has(json!({ "boot_order": ["disk2"], "disks": [{ "id": "disk2" }, { "id": "disk1" }] }));
+    .has(json!({ "boot_order": ["disk2"], "disks": [{ "id": "disk1" }, { "id": "disk2" }] }));
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn a_typical_vm_is_imported_and_not_started() {
     shown.reports(&["snapshot before-update"]).has(json!({
         "vcpus": 4, "memory_mib": 512, "virtio_transitional": true, "boot_order": ["scsi1", "CD1", "net0"],
         "smbios": { "uuid": "6a6f0000-0000-4000-8000-000000000001", "serial": "A-1" },
-        "disks": [{ "id": "scsi1", "bus": "scsi", "serial": "S1" }, { "id": "virtio0" }],
+        "disks": [{ "id": "scsi1", "bus": "scsi", "serial": "S1" }, { "id": "virtio0", "serial": null }],
         "nics": [{ "bridge": "vmbr0", "mac": "bc:24:11:2a:3b:4c", "slot": 18 }],
     }));
     shown.copies(&[
@@ -93,4 +93,25 @@ fn unknown_values_of_essential_settings_are_rejected() {
     ] {
         rejects("101.conf", format!("{BASE}{setting}\n"), &[], expected);
     }
+}
+
+#[test]
+fn disks_keep_their_order_and_their_names_in_the_guest() {
+    for boot in ["boot: order=scsi1", "boot: c\nbootdisk: scsi1"] {
+        import(&format!("{boot}\nscsihw: virtio-scsi-pci\nscsi0: a:b,backup=0\nscsi1: a:c\n"))
+            .has(json!({ "boot_order": ["scsi1"], "disks": [
+                { "id": "scsi0", "serial": "drive-scsi0" }, { "id": "scsi1", "serial": "drive-scsi1" }, { "id": "virtio0" },
+            ] }))
+            .reports(&["scsi0", "backup=0"]);
+    }
+    import("ide0: a:b\n").reports(&["device name of disk virtio0"]);
+}
+
+#[test]
+fn the_advice_applies_after_the_vm_is_created() {
+    let shown = import("net0: virtio=BC:24:11:00:00:05\n");
+    shown.reports(&["--attach net0=BRIDGE", "quorate vm delete a"]);
+    let steps = shown.0["next_steps"].as_str().unwrap();
+    assert!(steps.contains("quorate disk adopt a") && !steps.contains("--upload"), "{steps}");
+    rejects("101.conf", BASE, &["--bridge", "typo=br0"], "which has no networks");
 }

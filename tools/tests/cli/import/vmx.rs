@@ -56,3 +56,13 @@ fn the_uuid_has_the_byte_order_that_the_guest_saw() {
         show("app.vmx", text, &[]).has(json!({ "smbios": { "uuid": uuid, "serial": serial } }));
     }
 }
+
+#[test]
+fn a_second_disk_that_boots_stays_second() {
+    for text in [VM.to_owned(), VM.replace("bios.bootOrder", "#")] {
+        let shown = show("app.vmx", format!("{text}bios.hddOrder = \"scsi0:10\"\n"), &[]);
+        shown.has(json!({ "disks": [{ "id": "scsi0-2" }, { "id": "scsi0-10" }] }));
+        let order = shown.0["spec"]["boot_order"].to_string();
+        assert!(order.contains("scsi0-10") && !order.contains("scsi0-2"), "{order}");
+    }
+}

@@ -83,3 +83,23 @@ fn an_export_keeps_the_identity_and_the_firmware_state_without_upload_too() {
         "qemu-img convert -p -f raw -O raw ./efivars.raw /vm/win.efivars",
     ]);
 }
+
+#[test]
+fn a_backup_is_restored_next_to_its_original_with_unique() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let mac = "02:00:00:00:00:07";
+    fs::write(dir.path("init.yaml"), "#cloud-config\ntimezone: UTC\n").unwrap();
+    host.ok(&format!(
+        "vm create two --size 1MiB --firmware bios --user-data init.yaml --nic id=lan,bridge=br0,mac={mac}"
+    ));
+    let id = host.json("vm show two")["item"]["id"].as_str().unwrap().to_owned();
+    host.ok("vm export two two.ova");
+    assert!(host.json("import two.ova --show")["next_steps"].as_str().unwrap().contains("--upload"));
+    host.rejects("import two.ova --upload --name two2", "add --unique");
+    let stderr = host.warnings("import two.ova --upload --name two2 --unique");
+    assert!(stderr.contains(mac) && stderr.contains(&id) && !stderr.contains("disk adopt"), "{stderr}");
+    assert!(stderr.contains("cloud-init instance ID"), "{stderr}");
+    let spec = host.json("vm show two2")["item"]["spec"].to_string();
+    assert!(spec.contains("br0") && !spec.contains(mac) && !spec.contains(&id), "{spec}");
+}

@@ -16,6 +16,7 @@ use crate::exit::Failure;
 use crate::import::{self, ImportOptions, Imported, native, quoted, site, text};
 use crate::output;
 
+const NOT_IMPORTED: &str = "not imported:";
 const COPY_DISKS: &str = "shut down the source VM and run these commands on the machine that has its disks; if that is not a host of this \
      site, copy the results to the same paths on the hosts:";
 
@@ -57,6 +58,16 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     };
     let mut imported = read(context, &args, &options).map_err(|why| failure(&args.file, why))?;
     check_outside_files(&args, &mut imported)?;
+    if args.unique {
+        site::make_unique(&mut imported);
+    }
+    if !args.upload && can_upload(&args.file, &imported) {
+        imported.next_steps += &format!(
+            "\nan import with --upload needs no copy commands, and creates managed disks. To repeat an import, first \
+             run:\n  quorate vm delete {}",
+            quoted(&imported.definition.name)
+        );
+    }
     if ovf_package::is_ova(&args.file) && !imported.copy_commands.is_empty() {
         let (archive, directory) = (quoted(&args.file.display().to_string()), quoted(&options.source_directory));
         imported.copy_commands.insert(0, format!("tar -xf {archive} -C {directory}"));
@@ -81,14 +92,29 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     };
     // A dry run ends with `Tried`.
     if matches!(result, Ok(()) | Err(Failure::Client(ClientError::Tried(_)))) {
-        for (title, lines) in [("not imported:", &imported.not_imported), (COPY_DISKS, &imported.copy_commands)] {
-            if !lines.is_empty() {
-                output::warn(&format!("{title}\n  {}", lines.join("\n  ")));
-            }
+        if !args.upload {
+            warn_list(NOT_IMPORTED, &imported.not_imported);
         }
+        warn_list(COPY_DISKS, &imported.copy_commands);
         output::warn(&imported.next_steps);
     }
+    // The user may not be allowed to list the VM that has the address.
+    if matches!(&result, Err(Failure::Client(ClientError::Problem(it))) if it.detail.contains("MAC address")) {
+        output::warn(site::UNIQUE_ADVICE);
+    }
     result
+}
+
+fn warn_list(title: &str, lines: &[String]) {
+    if !lines.is_empty() {
+        output::warn(&format!("{title}\n  {}", lines.join("\n  ")));
+    }
+}
+
+fn can_upload(file: &Path, imported: &Imported) -> bool {
+    let is_package = ovf_package::is_ova(file) || file.extension().is_some_and(|it| it.eq_ignore_ascii_case("ovf"));
+    let is_member = |image: &Image| matches!(image.location, Location::File { .. } | Location::Empty { .. });
+    is_package && !imported.images.is_empty() && imported.images.iter().all(is_member)
 }
 
 /// A definition may come from anywhere, and must not give its guest a file of this machine unnoticed. An archive has all
@@ -147,10 +173,13 @@ fn show(context: &Context, imported: &Imported) -> Result<(), Failure> {
 async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -> Result<(), Failure> {
     // If the user may not read these, hostd still rejects what the site cannot accept.
     let member = context.client.status().await.ok().and_then(|status| status.member);
+    let vms = context.client.vms().await.ok();
+    let vms = vms.as_ref().map_or(&[][..], |vms| &vms.items[..]);
+    site::check_macs(imported, vms).map_err(|why| failure(&args.file, why))?;
     if member.is_some_and(|member| member.feature_level < site::IDENTITY_LEVEL) {
         site::remove_identity(imported);
-    } else if let Ok(vms) = context.client.vms().await {
-        site::remove_used_uuid(imported, &vms.items);
+    } else {
+        site::remove_used_uuid(imported, vms);
     }
     let response = match args.upload {
         true => upload(context, args, imported).await?,
@@ -181,6 +210,8 @@ async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Re
     if imported.images.is_empty() {
         return Err(no_package());
     }
+    // Some notices ask for a change in the source VM, which is too late after a long upload.
+    warn_list(NOT_IMPORTED, &imported.not_imported);
     let disks = imported.images.iter().map(open).collect::<Result<_, _>>()?;
     let variables = imported.uefi_variables.as_ref().map(open).transpose()?;
     provision::with_disks(context, imported.definition.clone(), disks, variables).await

@@ -56,12 +56,21 @@ pub fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported
         Some(name) => name.clone(),
         None => valid_name(&source.name, &mut not_imported)?,
     };
-    let conversion = vmdef::Options { name: name.clone(), keep_invalid_bridges: true, ..options.conversion.clone() };
+    let conversion = vmdef::Options {
+        name: name.clone(),
+        keep_invalid_bridges: true,
+        keep_disk_order: true,
+        ..options.conversion.clone()
+    };
     let Converted { mut spec, images, uefi_variables, autostart, omitted_nics, invalid_bridges, notices } =
         source.convert(&conversion).map_err(|error| error.to_string())?;
     not_imported.extend(notices);
     if let Some(id) = omitted_nics.first() {
-        not_imported.push(format!("to import a NIC that is left out, choose a bridge for it: `--attach {id}=BRIDGE`"));
+        not_imported.push(format!(
+            "add a NIC that is left out with its command above, or import with `--attach {id}=BRIDGE`; to repeat an \
+             import, first run `quorate vm delete {}`",
+            quoted(&name)
+        ));
     }
     // High availability would restart the guest while the old machine may still run.
     if std::mem::take(&mut spec.highly_available) {
@@ -79,7 +88,8 @@ pub fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported
     not_imported.extend(placement.notices);
     // `Always` would start the guest at once: beside the old machine, or on a disk that is still being copied.
     let (run_strategy, copy_commands) = (RunStrategy::Manual, placement.commands);
-    let (spec, next_steps) = (request_body(&spec)?, start_steps(&name, autostart));
+    let (spec, next_steps) =
+        (request_body(&spec)?, start_steps(&name, autostart, !options.upload && !images.is_empty()));
     Ok(Imported {
         definition: VmCreate { name, cluster: None, run_strategy, spec, scheduling: None },
         images: images.into_iter().filter_map(|chain| chain.into_iter().next()).collect(),
@@ -100,13 +110,19 @@ fn request_body(spec: &VmSpec) -> Result<VmSpecBody, String> {
     serde_json::from_value(body).map_err(|error| format!("converting its definition failed: {error}"))
 }
 
-/// The commands for the first start, and for autostart if the old machine had it.
-fn start_steps(name: &str, had_autostart: bool) -> String {
+/// The commands for the first start, for disks that are paths on the hosts, and for autostart if the old machine had it.
+fn start_steps(name: &str, had_autostart: bool, has_paths: bool) -> String {
     let name = quoted(name);
-    let start = format!(
+    let mut start = format!(
         "import does not start the VM. Shut the old machine down first, and when its disks are complete, run:\n  \
          quorate vm start {name}"
     );
+    if has_paths {
+        start += &format!(
+            "\nsnapshots need managed disks. To get them, run this when the disks are complete, before the start:\n  \
+             quorate disk adopt {name}"
+        );
+    }
     match had_autostart {
         true => format!(
             "{start}\n\

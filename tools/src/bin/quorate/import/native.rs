@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use hostd_api::vm::{VmCreate, VmView};
 use statemachine::names;
-use statemachine::state::RunStrategy;
+use statemachine::state::{FirstBoot, RunStrategy};
 use vmdef::{Image, Location};
 
 use super::placement::Placement;
@@ -89,9 +89,16 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
         placement.copy("its UEFI variables", image, "raw", &path);
         spec.uefi_variables = Some(path);
     }
-    let (copy_commands, not_imported) = (placement.commands, placement.notices);
+    let (copy_commands, mut not_imported) = (placement.commands, placement.notices);
+    if spec.first_boot.as_ref().is_some_and(|settings| *settings != FirstBoot::default()) {
+        not_imported.push(
+            "its cloud-init instance ID, which is the VM's ID: cloud-init applies its settings and user data again, \
+             and creates new SSH host keys"
+                .to_owned(),
+        );
+    }
     Ok(Imported {
-        next_steps: start_steps(&name, run_strategy == RunStrategy::Always),
+        next_steps: start_steps(&name, run_strategy == RunStrategy::Always, !options.upload && !images.is_empty()),
         definition: VmCreate { name, cluster: None, run_strategy: RunStrategy::Manual, spec, scheduling },
         images,
         uefi_variables,

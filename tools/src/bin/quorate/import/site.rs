@@ -17,6 +17,15 @@ pub fn remove_identity(imported: &mut Imported) {
         let strings = smbios.strings().into_iter().filter(|(_, value)| !value.is_empty());
         removed.extend(strings.map(|(name, value)| format!("its SMBIOS {name} {value:?}")));
     }
+    // Without a boot order, the first disk boots.
+    if let Some(disks) = &mut spec.disks
+        && let Some(index @ 1..) =
+            spec.boot_order.iter().flatten().find_map(|id| disks.iter().position(|disk| disk.id == *id))
+    {
+        removed.push(format!("the order of its disks, because the boot disk {} must be first", disks[index].id));
+        disks[..=index].rotate_right(1);
+        imported.images[..=index].rotate_right(1);
+    }
     removed.extend(spec.boot_order.take().map(|order| format!("its boot order {}", order.join(","))));
     for disk in spec.disks.iter_mut().flatten() {
         removed.extend(disk.serial.take().map(|serial| format!("the serial number {serial:?} of disk {}", disk.id)));
@@ -24,6 +33,39 @@ pub fn remove_identity(imported: &mut Imported) {
     imported.not_imported.extend(removed.into_iter().map(|what| {
         format!("{what}: it needs feature level {IDENTITY_LEVEL}; run `quorate site upgrade` before the import")
     }));
+}
+
+/// For `--unique`: removes and reports the MAC addresses and the UUID, so that the site generates new ones.
+pub fn make_unique(imported: &mut Imported) {
+    let spec = &mut imported.definition.spec;
+    let mut removed = Vec::new();
+    for nic in spec.nics.iter_mut().flatten() {
+        removed.extend(nic.mac.take().map(|mac| format!("the MAC address {mac} of NIC {}", nic.id)));
+    }
+    if let Some(smbios) = &mut spec.smbios
+        && let Some(uuid) = smbios.uuid.take()
+    {
+        removed.push(format!("its SMBIOS UUID {uuid}"));
+        if smbios.serial == uuid.to_string() {
+            removed.push(format!("its SMBIOS serial number {}", std::mem::take(&mut smbios.serial)));
+        }
+    }
+    imported.not_imported.extend(removed.into_iter().map(|what| format!("{what}: it gets a new one (--unique)")));
+}
+
+/// The next step after a MAC address conflict.
+pub const UNIQUE_ADVICE: &str = "add --unique to give the imported VM new MAC addresses and a new UUID";
+
+/// hostd rejects the conflict too, but only after the package is verified, which reads all of it.
+pub fn check_macs(imported: &Imported, vms: &[VmView]) -> Result<(), String> {
+    // A VM with the same name is the one whose interrupted upload this import resumes.
+    let others = || vms.iter().filter(|vm| vm.name != imported.definition.name);
+    for mac in imported.definition.spec.nics.iter().flatten().filter_map(|nic| nic.mac) {
+        if let Some(owner) = others().find(|vm| vm.spec.nics.iter().any(|nic| nic.mac_of(vm.id) == mac)) {
+            return Err(format!("MAC address {mac} is in use by VM {}; {UNIQUE_ADVICE}", owner.name));
+        }
+    }
+    Ok(())
 }
 
 /// A second import of one source, or a restore next to the original, is another machine and needs its own UUID.
@@ -50,14 +92,15 @@ mod tests {
 
     #[test]
     fn an_older_site_gets_a_definition_of_its_level_and_notices_for_the_rest() {
-        let config =
-            "boot: order=virtio0\nvirtio0: a:b,serial=D1\nsmbios1: uuid=6a6f0000-0000-4000-8000-000000000001,sku=K1\n";
+        let config = "boot: order=virtio0\nide0: a:c\nvirtio0: a:b,serial=D1\nsmbios1: uuid=6a6f0000-0000-4000-8000-000000000001,sku=K1\n";
         let source = vmdef::read(config, "101", &vmdef::Selection::default()).unwrap();
         let mut imported = from_source(source, &ImportOptions::default()).unwrap();
         let level = |imported: &Imported| imported.definition.spec.clone().into_spec().feature_level();
         assert_eq!(level(&imported), IDENTITY_LEVEL);
         remove_identity(&mut imported);
         assert!(level(&imported) < IDENTITY_LEVEL);
+        assert_eq!(imported.definition.spec.disks.as_ref().unwrap()[0].id, "virtio0");
+        assert_eq!(imported.images[0].location.to_string(), "a:b");
         for part in ["UUID 6a6f0000", "sku \"K1\"", "boot order virtio0", "\"D1\" of disk virtio0"] {
             assert!(imported.not_imported.iter().any(|notice| notice.contains(part)), "{:?}", imported.not_imported);
         }
