@@ -1,4 +1,4 @@
-//! Unknown time in Quorate's and oVirt's views.
+//! Tests that the reporting views, Quorate's and oVirt's, count a period without samples as unknown, not as uptime.
 
 use dwh::aggregate::Keep;
 use dwh::database::Database;
@@ -17,7 +17,7 @@ async fn lines(database: &Database, sql: &str) -> Vec<String> {
     database.query(sql).await.expect(sql).iter().skip(1).map(|row| row.join(" ")).collect()
 }
 
-/// The host of `db` takes no samples from 01:50 to 02:05 on the first day, and the log has both as `Up` throughout.
+/// Host `n2`, which runs the VM `db`, takes no samples from 01:50 to 02:05. In the log, both are `Up` throughout.
 #[test]
 fn unobserved_time_is_not_uptime_in_any_view() {
     let mut log = Log::new();

@@ -45,6 +45,8 @@ pub mod virtio_scsi;
 pub mod worker;
 
 #[cfg(test)]
+mod driver_profile_tests;
+#[cfg(test)]
 mod engine_fixture;
 #[cfg(test)]
 mod fault_tests;
@@ -53,17 +55,15 @@ pub(crate) mod hung_disk_tests;
 #[cfg(test)]
 mod image_tests;
 #[cfg(test)]
-mod migration_tests;
-#[cfg(test)]
-mod driver_profile_tests;
-#[cfg(test)]
 mod large_request_tests;
+#[cfg(test)]
+mod migration_tests;
 #[cfg(test)]
 mod model;
 #[cfg(test)]
-mod with_xfs;
-#[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod with_xfs;
 
 pub use config::{BlockConfig, BlockSize};
 pub use device::Block;

@@ -1,4 +1,4 @@
-//! The controller's registers and the effects of writing them. All work is synchronous and bounded.
+//! The xHCI controller's registers and the effects of writing them. All work is synchronous and bounded.
 
 use std::collections::BTreeMap;
 
@@ -298,7 +298,7 @@ impl Controller {
         slot.is_some_and(|slot| slot.reports.is_at_work())
     }
 
-    /// Queues a viewer's pointer event, which [`process`](Self::process) delivers.
+    /// Queues a viewer's pointer event, which [`Self::go_on`] delivers.
     pub fn pointer(&mut self, event: PointerEvent) {
         self.tablet.pointer(event);
     }
