@@ -9,7 +9,7 @@ test("the page of `quorate web` is marked stale, then fails over to another host
   const [site, browser] = [await Site.create(), await launch()];
   t.after(() => Promise.all([browser.close(), site.close()]));
   (await site.add("n3")).quorate("join", "--wait", site.first.quorate("token", "create").trim());
-  await until("all three vote", () => assert.match(site.second.quorate("status"), /voters: +\d+, \d+, \d+/));
+  await until("all three vote", () => assert.match(site.second.quorate("status"), /voters: +n1, n2, n3/));
   site.first.quorate("vm", "create", "web1", "--kernel", site.image("kernel"));
   const { page } = await visit(browser);
   await page.goto(`${await site.web()}vms/web1`);

@@ -23,12 +23,12 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/ resolves to (.+?), which(?= is not under an allowed path)/g, " (실제 경로 $1)"],
   [/ is not under an allowed path of this host\b/g, ": 이 호스트에서 허용된 경로가 아님"],
   [
-    /\bupload it with `quorate disk upload` and specify it as disk:NAME, or add its directory to allowed_paths in hostd\.toml \(now: /g,
-    "`quorate disk upload`로 업로드한 뒤 disk:NAME으로 지정하거나, hostd.toml의 allowed_paths에 디렉터리를 추가하십시오 (현재: ",
+    /\bupload it with `quorate disk upload` and specify it as disk:NAME, or add its directory to allowed_paths in hostd\.toml and restart hostd \(keep the current entries: /g,
+    "`quorate disk upload`로 업로드한 뒤 disk:NAME으로 지정하거나, hostd.toml의 allowed_paths에 디렉터리를 추가한 뒤 hostd를 다시 시작하십시오 (유지할 현재 항목: ",
   ],
   [
-    /\bmove it, or add its directory to allowed_paths in hostd\.toml \(now: /g,
-    "파일을 옮기거나, hostd.toml의 allowed_paths에 디렉터리를 추가하십시오 (현재: ",
+    /\bmove it, or add its directory to allowed_paths in hostd\.toml and restart hostd \(keep the current entries: /g,
+    "파일을 옮기거나, hostd.toml의 allowed_paths에 디렉터리를 추가한 뒤 hostd를 다시 시작하십시오 (유지할 현재 항목: ",
   ],
   [/("[^"]*") must be an absolute path without \. or \.\. components/g, "$1: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오"],
   // Storage.

@@ -69,7 +69,7 @@ fn not_allowed(what: &str, path: &Path, target: &Path, allowed: &str) -> String 
     };
     format!(
         "{what} {}{resolved} is not under an allowed path of this host; {remedy}, or add its directory to \
-         allowed_paths in hostd.toml (now: {allowed})",
+         allowed_paths in hostd.toml and restart hostd (keep the current entries: {allowed})",
         path.display()
     )
 }
@@ -510,7 +510,8 @@ mod tests {
             medium(&iso, &with_volume).unwrap_err().with_configured_paths(&with_volume[..1]).to_string(),
             format!(
                 "the ISO image {iso} is not under an allowed path of this host; upload it with `quorate disk upload` \
-                 and specify it as disk:NAME, or add its directory to allowed_paths in hostd.toml (now: /srv/iso)"
+                 and specify it as disk:NAME, or add its directory to allowed_paths in hostd.toml and restart hostd \
+                 (keep the current entries: /srv/iso)"
             )
         );
     }
