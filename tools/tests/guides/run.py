@@ -25,6 +25,7 @@ import tarfile
 import tempfile
 import threading
 import time
+import zlib
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -150,6 +151,15 @@ def until(what: str, condition: Callable[[], object]) -> None:
         if time.monotonic() > deadline:
             raise Failure(f"timed out after {TIMEOUT_S} s waiting until {what}")
         time.sleep(0.05)
+
+
+def domain_metadata(share: Path) -> bytes:
+    """The bodies of a share's metadata records, each a DEFLATE stream after a 4 KiB label (storage/src/records.rs)."""
+    try:
+        return b"".join(zlib.decompress(path.read_bytes()[4096:], wbits=-15) for path in share.glob("*/*/rec/*/*"))
+    except (OSError, zlib.error):
+        # hostd is replacing a record.
+        return b""
 
 
 class MockHandler(SimpleHTTPRequestHandler):
@@ -538,6 +548,8 @@ def portal(g: Guide) -> None:
 
 def recovery(g: Guide) -> None:
     g.site("web1")
+    # The metadata is written in the background, and the import at the end reads nothing else.
+    until("the domain metadata lists the disk", lambda: b"web1-root" in domain_metadata(g.dir / "shared"))
     g.stop_hostd()
     # A child of hostd holds the lock between its fork and its exec.
     g.sh("flock state/hostd.lock true")
