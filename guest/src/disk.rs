@@ -61,7 +61,7 @@ tagged_fields! {
     #[cfg(test)] 200 => test_flag: bool, level 105;
 }
 
-/// The disk interface, which determines the guest's driver. An initramfs may contain only one of the two drivers.
+/// The disk interface, which determines the guest's driver. An initramfs may contain only one of the drivers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskBus {
@@ -70,12 +70,30 @@ pub enum DiskBus {
     Virtio,
     /// virtio-scsi: `/dev/sda`.
     Scsi,
+    /// SATA on an emulated AHCI controller: `/dev/sda`. Slower, but needs no virtio driver.
+    Sata,
 }
 
 impl DiskBus {
     /// Whether this is the bus that older data implies, and the only one that older readers support.
     pub fn is_default(&self) -> bool {
         *self == DiskBus::default()
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            DiskBus::Virtio => "virtio",
+            DiskBus::Scsi => "scsi",
+            DiskBus::Sata => "sata",
+        }
+    }
+
+    /// The feature level that hosts need to decode this value, wherever it is stored.
+    pub(crate) fn feature_level(self) -> u32 {
+        match self {
+            DiskBus::Virtio | DiskBus::Scsi => 1,
+            DiskBus::Sata => 12,
+        }
     }
 }
 
@@ -153,7 +171,7 @@ impl Disk {
             OnError::Stop | OnError::Report | OnError::Ignore | OnError::Enospc => 1,
             OnError::LeavePaused | OnError::Kill => 6,
         };
-        format.max(on_error)
+        format.max(on_error).max(self.bus.feature_level())
     }
 
     /// The files that the disk opens.

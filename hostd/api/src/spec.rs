@@ -149,7 +149,7 @@ pub struct DiskBody {
     #[serde(default)]
     #[schema(value_type = String, example = "512")]
     pub block_size: BlockSize,
-    /// `virtio` (default, virtio-blk) or `scsi` (virtio-scsi). The guest needs the matching driver.
+    /// `virtio` (default, virtio-blk), `scsi` (virtio-scsi) or `sata` (AHCI). The guest needs the matching driver.
     #[serde(default)]
     #[schema(value_type = String, example = "virtio")]
     pub bus: DiskBus,

@@ -8,7 +8,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use guest::VmSpec;
-pub use guest::{MachineType, OnPanic, OnWatchdog as WatchdogAction, OsKind, ReleaseClass};
+pub use guest::{MachineType, NicModel, OnPanic, OnWatchdog as WatchdogAction, OsKind, ReleaseClass};
 use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -87,6 +87,8 @@ pub struct NicConfig {
     /// PCI slot of the NIC ([`slots`](crate::slots)). Defaults to the last free slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u8>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub model: NicModel,
 }
 
 fn default_mtu() -> u16 {

@@ -26,7 +26,7 @@ pub mod variables;
 
 pub use config::{
     CdromConfig, ConfigError, FirmwareConfig, Identity, LeaseConfig, LogLevel, MachineType, MediumConfig, NicConfig,
-    OnPanic, OsKind, ReleaseClass, SystemStrings, VmmConfig, WatchdogAction, WatchdogConfig,
+    NicModel, OnPanic, OsKind, ReleaseClass, SystemStrings, VmmConfig, WatchdogAction, WatchdogConfig,
 };
 pub use cpu::{CpuConfig, CpuModel};
 pub use device::{DeviceConfig, DeviceKind, DeviceState, DeviceStatus};

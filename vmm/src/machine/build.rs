@@ -369,8 +369,8 @@ fn add_pci(
     }
     let console = Console::open(keyboard, Arc::clone(&context.agent), Arc::clone(&context.gate))?;
     topology.add_root_port_device(CONSOLE_SLOT, connections.connect(CONSOLE_SLOT, console)?)?;
-    for (slot, device) in context.devices.open_all(beginning)? {
-        topology.add_root_port_device(slot, connections.connect(slot, device)?)?;
+    for (slot, device) in context.devices.open_frontends(beginning)? {
+        topology.add_root_port_device(slot, device.connect(&connections, slot)?)?;
     }
     topology.add_empty_root_ports()?;
     let fixed = fixed::add(&mut topology, context, layout, &connections)?;

@@ -57,7 +57,11 @@ impl fmt::Display for DeviceShape {
         match self {
             Self::Disk(DiskShape { bytes, serial, read_only, bus }) => {
                 let kind = if *read_only { "a read-only disk" } else { "a disk" };
-                let bus = if *bus == DiskBus::Scsi { " on virtio-scsi" } else { "" };
+                let bus = match bus {
+                    DiskBus::Virtio => "",
+                    DiskBus::Scsi => " on virtio-scsi",
+                    DiskBus::Sata => " on SATA",
+                };
                 write!(f, "{kind}{bus} of {bytes} bytes with the serial {serial:?}")
             }
             Self::Nic(NicShape { mac, mtu }) => write!(f, "a NIC {mac} with an MTU of {mtu}"),

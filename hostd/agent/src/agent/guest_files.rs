@@ -283,7 +283,7 @@ fn cpu_config(spec: &VmSpec) -> CpuConfig {
 
 /// The MTU is a default until the tap is created, which reads the bridge's MTU.
 pub fn nic_config(nic: &Nic, vm: VmId) -> NicConfig {
-    NicConfig { id: nic.id.clone(), mac: nic.mac_of(vm), mtu: DEFAULT_MTU, slot: nic.slot }
+    NicConfig { id: nic.id.clone(), mac: nic.mac_of(vm), mtu: DEFAULT_MTU, slot: nic.slot, model: nic.model }
 }
 
 pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
@@ -304,7 +304,7 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
         path: place(&what, &disk.path)?,
         read_only: disk.read_only,
         serial: disk.serial.clone().unwrap_or_else(|| disk.id.clone()),
-        qemu_identity: disk.serial.is_some() && disk.bus == DiskBus::Scsi,
+        qemu_identity: disk.serial.is_some() && disk.bus != DiskBus::Virtio,
         slot: disk.slot,
         // Assume shared storage, because this host cannot know that no other host reaches it.
         shared: true,

@@ -6,7 +6,9 @@ use hostd_api::read::{Item, List};
 use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
-use statemachine::state::{BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, OsKind, VmFields};
+use statemachine::state::{
+    BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, NicModel, OsKind, VmFields,
+};
 use statemachine::state::{Cpu, FirstBoot, MemoryPages, MigrationPolicy, OnPanic, OnWatchdog, Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
 
@@ -161,7 +163,8 @@ impl Show for VmDetails {
         }
         for nic in &spec.nics {
             let slot = nic.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
-            table.field(&format!("nic {}", nic.id), format!("{} on {}{slot}", nic.mac_of(vm.id), nic.bridge));
+            let model = if nic.model == NicModel::Virtio { String::new() } else { format!(", {}", nic.model.as_str()) };
+            table.field(&format!("nic {}", nic.id), format!("{} on {}{model}{slot}", nic.mac_of(vm.id), nic.bridge));
         }
         for device in vm.devices.iter().filter(|device| spec.drives().all(|(id, _)| id != device.id)) {
             let why = device.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
@@ -298,9 +301,11 @@ fn disk_line(disk: &Disk) -> String {
     if disk.block_size != BlockSize::default() {
         line.push_str(&format!(", block size {}", name(&disk.block_size)));
     }
-    if disk.bus == DiskBus::Scsi {
-        line.push_str(", on virtio-scsi");
-    }
+    line.push_str(match disk.bus {
+        DiskBus::Virtio => "",
+        DiskBus::Scsi => ", on virtio-scsi",
+        DiskBus::Sata => ", on SATA",
+    });
     if let Some(serial) = &disk.serial {
         line.push_str(&format!(", serial {serial}"));
     }

@@ -262,7 +262,9 @@ impl Engine {
             let (index, memory) = (queue.index(), queue.memory());
             let parsed = match self.disk.bus {
                 DiskBus::Virtio => request::parse(chain, memory, &self.disk),
-                DiskBus::Scsi => virtio_scsi::request::parse_as(chain, memory, &self.disk, &self.scsi_identity),
+                DiskBus::Scsi | DiskBus::Sata => {
+                    virtio_scsi::request::parse_as(chain, memory, &self.disk, &self.scsi_identity)
+                }
             };
             match parsed.map_err(|source| QueueError::Chain { index, source })? {
                 Parsed::Now(response) => {
