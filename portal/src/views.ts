@@ -16,6 +16,7 @@ export interface Nic {
   id: string;
   bridge: string;
   mac: string | null;
+  model?: string;
 }
 
 export interface VmView {
