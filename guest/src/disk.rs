@@ -44,7 +44,7 @@ pub struct Disk {
     /// Needs feature level 8. Omitted from JSON at its default.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bus: DiskBus,
-    /// The serial number that the guest sees, of which virtio-blk shows the first 20 bytes. Default: the ID. Needs
+    /// The serial number that the guest sees, of which only SCSI shows more than 20 bytes. Default: the ID. Needs
     /// feature level 12. Omitted from JSON if unset.
     #[serde(default, skip_serializing_if = "is_default")]
     pub serial: Option<String>,
@@ -420,6 +420,7 @@ mod tests {
                 (4, Disk { block_size: BlockSize::B4096, ..disk() }),
                 (4, Disk { block_size: BlockSize::Device, ..disk() }),
                 (8, Disk { bus: DiskBus::Scsi, ..disk() }),
+                (12, Disk { bus: DiskBus::Sata, ..disk() }),
                 (8, Disk { bus: DiskBus::Scsi, discard: Discard::Ignore, on_error: OnError::Kill, ..disk() }),
             ];
             for (level, disk) in new {

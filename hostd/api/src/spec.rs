@@ -153,7 +153,8 @@ pub struct DiskBody {
     #[serde(default)]
     #[schema(value_type = String, example = "virtio")]
     pub bus: DiskBus,
-    /// The serial number that the guest sees: up to 36 ASCII characters, of which virtio-blk shows 20. Default: the ID.
+    /// The serial number that the guest sees: up to 36 ASCII characters, of which virtio-blk and SATA show 20.
+    /// Default: the ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<String>,
     /// Whether the format was specified explicitly. An explicit `raw` is used regardless of the file's content.

@@ -458,6 +458,10 @@ def managing_vms(g: Guide) -> None:
     g.expect_spec("db1", boot_order=["CD1", "root"])
     g.run("vm set db1 --cdrom none")
     g.run("vm set db1 --smbios")
+    for example, hardware in (("vm create erp1", ("sata", "e1000e")), ("vm set erp1", (None, None))):
+        g.run(example, swap={"--size": "--firmware bios --size"})
+        spec = g.json("vm show erp1")["item"]["spec"]
+        g.expect((spec["disks"][0].get("bus"), spec["nics"][0].get("model")), hardware)
     g.run("template create")
     g.run("vm create web2")
     g.expect_spec("web2", vcpus=2, memory_mib=2048)

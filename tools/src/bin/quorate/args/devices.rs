@@ -80,7 +80,7 @@ fn parse_block_size(text: &str) -> Result<BlockSize, String> {
     }
 }
 
-fn parse_bus(text: &str) -> Result<DiskBus, String> {
+pub fn parse_bus(text: &str) -> Result<DiskBus, String> {
     match text {
         "virtio" => Ok(DiskBus::Virtio),
         "scsi" => Ok(DiskBus::Scsi),

@@ -320,8 +320,7 @@ pub struct MachineArgs {
     /// on-error=stop|report|ignore|enospc [stop]; iops=N and mib-per-second=N, rate limits; discard=unmap|ignore
     /// [unmap], for space that the guest frees; block-size=512|4096|device [512]; bus=virtio|scsi|sata [virtio], scsi
     /// for a guest that has virtio_scsi but not virtio_blk, sata for one without virtio drivers; slot=N, the device's
-    /// slot in the guest; serial=TEXT [the id], the
-    /// serial number that the guest sees.
+    /// slot in the guest; serial=TEXT [the id], the serial number that the guest sees.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
     /// NIC: id=NAME,bridge=BRIDGE[,mac=ADDRESS][,model=virtio|e1000e][,slot=N]; repeatable, replaces all NICs
