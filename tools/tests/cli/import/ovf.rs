@@ -81,7 +81,7 @@ fn disks_are_in_the_order_of_their_controllers() {
         item(17, &["HostResource=ovf:/disk/sys", "Parent=10"]),
     ];
     import(&envelope(&system("a", &hardware.concat(), "")), &[])
-        .has(json!({ "disks": [{ "bus": "scsi" }, { "bus": null }] }))
+        .has(json!({ "disks": [{ "bus": "scsi" }, { "bus": "sata" }] }))
         .reports(&["disk2", "VirtualSCSI", "becomes SATA", "storahci"])
         .copies(&[
             "qemu-img convert -p -f vmdk -O qcow2 ./sys.vmdk /vm/a-disk1.qcow2",
