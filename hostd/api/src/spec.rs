@@ -106,6 +106,10 @@ pub struct VmSpecBody {
     /// Other devices are not booted. An empty list restores the default order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub boot_order: Option<Vec<String>>,
+    /// The XML text of a Windows unattend file (answer file), at most 64 KiB, which the guest gets on an additional
+    /// CD-ROM. Every viewer of the VM can read it. An empty string removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unattend: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -287,7 +291,7 @@ impl From<VmSpecBody> for VmSpecChange {
             on_panic: body.on_panic,
             migration: body.migration,
             // No `..` here: a tagged field that the API does not pass on is a compile error.
-            fields: VmFields { smbios: body.smbios, boot_order: body.boot_order },
+            fields: VmFields { smbios: body.smbios, boot_order: body.boot_order, unattend: body.unattend },
             ..VmSpecChange::default()
         }
     }
@@ -295,7 +299,7 @@ impl From<VmSpecBody> for VmSpecChange {
 
 /// Normalizes `/srv//vm/./root.raw` to `/srv/vm/root.raw`. The target of `..` depends on symlinks, so it is kept and
 /// rejected later.
-fn normalize_path(path: &str) -> String {
+pub(crate) fn normalize_path(path: &str) -> String {
     let inner = path.strip_prefix('/').map(|path| path.split('/').filter(|part| !matches!(*part, "" | ".")));
     inner.map_or_else(|| path.to_owned(), |parts| format!("/{}", parts.collect::<Vec<_>>().join("/")))
 }

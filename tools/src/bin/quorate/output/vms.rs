@@ -69,6 +69,9 @@ impl Show for VmDetails {
         table.field("name", &vm.name);
         table.field("id", vm.id);
         table.field("status", vm.status);
+        if let Some(settings) = &vm.run_once {
+            table.field("run once", run_once_line(settings));
+        }
         table.field("desired", format!("{} (run strategy {})", desired(vm), name(&vm.run_strategy)));
         table.field("host", or_dash(vm.host_name.as_ref()));
         table.field("epoch", or_dash(vm.epoch));
@@ -147,6 +150,10 @@ impl Show for VmDetails {
         // Other tagged fields are listed under their API names when they are set.
         let mut tagged = VmFields::of(spec);
         (tagged.smbios, tagged.boot_order) = (None, None);
+        // The file usually contains passwords, so only its presence is shown.
+        if tagged.unattend.take().is_some() {
+            table.field("unattend file", "yes");
+        }
         if let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(tagged) {
             for (name, value) in &fields {
                 let text =
@@ -325,6 +332,14 @@ fn disk_line(disk: &Disk) -> String {
         line.push_str(&format!(", slot {slot}"));
     }
     line
+}
+
+/// `boot order CD1, root; CD1 /srv/rescue.iso; until the VM stops`.
+fn run_once_line(settings: &statemachine::state::RunOnce) -> String {
+    let order = settings.boot_order.iter().map(|order| format!("boot order {}", order.join(", ")));
+    let images = settings.cdroms.iter().flatten().zip(1..);
+    let drives = images.map(|(image, number): (_, u32)| format!("CD{number} {}", drive_line(image, None)));
+    order.chain(drives).chain(["until the VM stops".to_owned()]).collect::<Vec<_>>().join("; ")
 }
 
 /// The configured image of a CD-ROM drive, and the reason if it is not inserted.
