@@ -26,6 +26,8 @@ use crate::virtio::{Activation, DeviceKind, VirtioDevice};
 const NAME: &str = "block";
 
 /// A disk as a virtio device: virtio-blk, or a virtio-scsi controller with one disk. The disk thread does the I/O.
+///
+/// For a SATA disk, the machine drops this device and attaches an AHCI controller to the [`BlockHandle`].
 pub struct Block {
     bus: DiskBus,
     link: Arc<Link>,

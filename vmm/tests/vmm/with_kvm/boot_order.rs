@@ -53,7 +53,8 @@ fn guest(boot_order: &[&str]) -> TestVm {
 fn booted(vm: &TestVm) -> &'static str {
     wait_for("the firmware to finish", || {
         let console = vm.console();
-        let device = ["root", "data", "sda", "CD2", "lan"].into_iter().find(|id| console.contains(&format!("<{id}>")));
+        let device =
+            ["root", "data", "sda", "sata", "CD2", "lan"].into_iter().find(|id| console.contains(&format!("<{id}>")));
         device.or(vm.log().contains("No bootable device").then_some("nothing"))
     })
 }
@@ -66,6 +67,15 @@ fn a_rescue_iso_boots_before_a_bootable_disk_with_seabios() {
 #[test]
 fn a_scsi_disk_boots_before_the_first_disk_with_seabios() {
     assert_eq!(booted(guest(&["unplugged", "sda", "root"]).start()), "sda");
+}
+
+#[test]
+fn a_sata_disk_boots_before_the_first_disk_with_seabios() {
+    let mut vm = guest(&["sata", "root"]);
+    std::fs::write(vm.path("sata"), disk(&boot_code("sata"))).unwrap();
+    // The first disk is on SATA too, so only the boot order path tells them apart.
+    let disks = ["root", "sata"].map(|id| json!({"id": id, "path": vm.path(id), "bus": "sata"}));
+    assert_eq!(booted(vm.set("disks", json!(disks)).start()), "sata");
 }
 
 #[test]
