@@ -71,6 +71,8 @@ pub use device::Block;
 pub use fault::DiskFaults;
 pub use files::DiskFiles;
 pub use metrics::BlockMetrics;
+#[cfg(any(test, feature = "fuzzing"))]
+pub use sata::exercise::exercise_sata;
 pub use thread::BlockHandle;
 
 /// Why a disk cannot be opened.

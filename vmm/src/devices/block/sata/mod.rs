@@ -23,6 +23,13 @@ mod execution;
 mod port;
 mod table;
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) mod exercise;
+#[cfg(any(test, feature = "fuzzing"))]
+mod fixture;
+#[cfg(test)]
+mod tests;
+
 pub(super) use controller::Controller;
 pub(crate) use device::Sata;
 
