@@ -27,4 +27,11 @@ mod ring;
 mod statistics;
 mod transmit;
 
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) mod exercise;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) mod testing;
+#[cfg(test)]
+mod tests;
+
 pub(crate) use device::Unconnected;
