@@ -151,7 +151,8 @@ pub struct FirmwareConfig {
     /// BIOS only: the VGA option ROM. Without it, the graphical console shows no text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vga_bios: Option<PathBuf>,
-    /// BIOS only: the NIC option ROM. Without it, the guest cannot boot from the network.
+    /// BIOS only: the NIC option ROM. Without it, the guest cannot boot from the network. An e1000e NIC uses
+    /// `pxe-e1000e.rom` in the same directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network_boot: Option<PathBuf>,
     /// UEFI only: the variable store ([`variables`](crate::variables)), which is opened and closed like a disk.

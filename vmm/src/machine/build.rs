@@ -223,6 +223,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
             let (devices, roms) = (context.devices.boot_devices(config), firmware.roms());
             let mut device = fw_cfg(config, &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
             firmware::boot_order::add_explicit(&mut device, config, &present);
+            firmware::network_rom::add_e1000e(&mut device, firmware, &present);
             if let Some(smm) = &smm {
                 smi::add_fw_cfg_files(&mut device, &smm.smi);
             }

@@ -93,6 +93,16 @@ fn a_transitional_nic_boots_before_a_bootable_disk_with_seabios_with_tun() {
 }
 
 #[test]
+fn an_e1000e_nic_boots_from_its_own_rom_with_seabios_with_tun() {
+    let (mut vm, tap) = (guest(&["lan", "root"]), tap());
+    std::fs::write(vm.path("rom"), option_rom(&boot_code("data"))).unwrap();
+    std::fs::write(vm.path("pxe-e1000e.rom"), option_rom(&boot_code("lan"))).unwrap();
+    vm.set("firmware", json!({"code": BIOS, "network_boot": vm.path("rom")}));
+    vm.set("nics", json!([{"id": "lan", "mac": "52:54:00:00:00:01", "model": "e1000e"}]));
+    assert_eq!(booted(vm.add_args(&["--tap-fd", &format!("lan={}", tap.as_raw_fd())]).start()), "lan");
+}
+
+#[test]
 fn unlisted_devices_are_not_booted_with_seabios() {
     assert_eq!(booted(guest(&["CD1"]).start()), "nothing");
 }
