@@ -81,7 +81,7 @@ fn step(bench: &mut Bench, tag: u8, body: &[u8]) {
     }
 }
 
-/// Valid steps that reach every descriptor format and offload, as a starting point for mutation.
+/// Steps that reach every descriptor format, offload and bound, as a starting point for mutation.
 pub fn sample() -> Vec<(u8, Vec<u8>)> {
     let with = |tag: u8, number: u64, rest: &[u8]| (tag, [&(number as u16).to_le_bytes(), rest].concat());
     let write = |register: u64, value: u32| with(WRITE, register, &value.to_le_bytes());
@@ -98,6 +98,8 @@ pub fn sample() -> Vec<(u8, Vec<u8>)> {
         (DESCRIPTOR, context(54, 16, 5, 1000).to_vec()),
         send(5000, data(4, 2, 0), &ipv6),
         send(20, 0x0e00_0410_0000, &[]),
+        send(14, data(0x40, 0, 5), &[]),
+        send(11, data(0x40, 0, 5), &[]),
         with(ARRIVE, 40, &[]),
         write(0x0100, RCTL | 0x0004_0420),
         write(0x2170, 0x0004_0401),
@@ -114,6 +116,7 @@ pub fn sample() -> Vec<(u8, Vec<u8>)> {
         write(0x3900, TX_RING as u32),
         write(0x3908, 128),
         write(0x3918, 5),
+        write(0x3910, 0x7fff),
         write(0x3804, 0),
         write(0x0020, 0x0420_8000),
         write(0x0014, 0x00fd),

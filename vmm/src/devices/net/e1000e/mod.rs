@@ -30,6 +30,7 @@ mod transmit;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) mod exercise;
 #[cfg(any(test, feature = "fuzzing"))]
+#[cfg_attr(not(test), allow(dead_code))]
 pub(super) mod testing;
 #[cfg(test)]
 mod tests;
