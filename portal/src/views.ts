@@ -16,7 +16,6 @@ export interface Nic {
   id: string;
   bridge: string;
   mac: string | null;
-  model?: string;
 }
 
 export interface VmView {
@@ -49,7 +48,6 @@ export interface VmView {
   /** Absent while it is being written. */
   suspension: { host_name: string; bytes: number | null } | null;
   spec_pending: boolean;
-  run_once?: { boot_order: string[] | null; cdroms: string[] | null };
   devices: { id: string; state: string; why: string | null }[];
   scheduling: { priority: number; labels: string[]; eviction: string };
 }

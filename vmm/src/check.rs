@@ -150,10 +150,14 @@ impl Report {
     }
 
     fn hardware(&self) -> Option<&'static str> {
-        hardware_extension(&self.modules)
+        self.modules.iter().find_map(|module| match *module {
+            "kvm_intel" => Some("Intel VT-x"),
+            "kvm_amd" => Some("AMD-V"),
+            _ => None,
+        })
     }
 
-    pub(crate) fn guests(&self) -> [(&'static str, &GuestResult); 3] {
+    fn guests(&self) -> [(&'static str, &GuestResult); 3] {
         [("16-bit", &self.real_mode), ("32-bit flat", &self.protected_mode), ("64-bit paged", &self.long_mode)]
     }
 }
@@ -189,26 +193,12 @@ impl fmt::Display for Report {
     }
 }
 
-/// The KVM kernel modules that are loaded.
-pub(crate) fn loaded_modules() -> Vec<&'static str> {
-    ["kvm_intel", "kvm_amd", "kvm_pvm"]
-        .into_iter()
-        .filter(|name| std::path::Path::new("/sys/module").join(name).exists())
-        .collect()
-}
-
-/// The CPU's virtualization extension, if one of these modules uses it.
-pub(crate) fn hardware_extension(modules: &[&str]) -> Option<&'static str> {
-    modules.iter().find_map(|module| match *module {
-        "kvm_intel" => Some("Intel VT-x"),
-        "kvm_amd" => Some("AMD-V"),
-        _ => None,
-    })
-}
-
 /// Runs the test guests.
 pub fn run() -> Report {
-    let modules = loaded_modules();
+    let modules = ["kvm_intel", "kvm_amd", "kvm_pvm"]
+        .into_iter()
+        .filter(|name| std::path::Path::new("/sys/module").join(name).exists())
+        .collect();
     let not_run = || GuestResult::Failed("not run".to_owned());
     let kvm = match kvm::open() {
         Ok(kvm) => kvm,

@@ -38,7 +38,6 @@ pub mod machine;
 pub mod memory;
 pub mod metrics;
 pub mod pci;
-pub mod probe;
 pub mod process;
 pub mod program_pages;
 pub mod sandbox;

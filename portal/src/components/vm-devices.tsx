@@ -12,9 +12,6 @@ import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { Section } from "./page.tsx";
 
-/** The buses other than the default, virtio-blk. */
-const BUS_NAMES: Record<string, string> = { scsi: "virtio-scsi", sata: "SATA" };
-
 export function Devices({ view, may }: { view: VmView; may: Availability | undefined }) {
   const catalog = useCatalog();
   const { disks, nics, cdroms = [] } = view.spec;
@@ -31,7 +28,6 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       what: disk.path,
       more: [
         !isStored(disk.path) && disk.format,
-        disk.bus && BUS_NAMES[disk.bus],
         disk.read_only && catalog.readOnly,
         disk.shareable && catalog.shared,
         disk.serial && catalog.diskSerial(disk.serial),
@@ -51,7 +47,7 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       id: nic.id,
       kind: catalog.nic,
       what: nic.bridge,
-      more: [nic.model, nic.mac].filter(Boolean).join(", "),
+      more: nic.mac ?? "",
       writeRequest: { kind: "remove", id: nic.id } as const,
     })),
   ];

@@ -85,7 +85,6 @@ export type EventKind =
   | "VmSpecChanged"
   | "VmRunStrategyChanged"
   | "VmGenerationChanged"
-  | "VmRunOnceChanged"
   | "VmDeleted"
   | "VmDesiredChanged"
   | "VmDesiredReset"

@@ -5,5 +5,4 @@ mod golden;
 mod guests;
 mod injection;
 mod rules;
-mod unattend;
 mod world;

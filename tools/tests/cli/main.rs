@@ -8,7 +8,6 @@ mod fencing;
 mod guides;
 mod ha_warnings;
 mod history;
-mod host_check;
 mod import;
 mod messages;
 mod openapi;

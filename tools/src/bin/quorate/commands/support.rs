@@ -119,27 +119,24 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
     )
 }
 
-/// Removes cloud-init settings and unattend files, which often contain passwords. They are at any depth, because
-/// snapshots and templates contain definitions too.
-fn strip(value: &mut serde_json::Value) {
-    match value {
-        serde_json::Value::Object(fields) => {
-            fields.remove("first_boot");
-            fields.remove("unattend");
-            fields.values_mut().for_each(strip);
-        }
-        serde_json::Value::Array(items) => items.iter_mut().for_each(strip),
-        _ => {}
-    }
-}
-
+/// Removes the cloud-init settings, which often contain passwords.
 fn without_user_data(vm: VmView) -> serde_json::Value {
+    fn strip(value: &mut serde_json::Value) {
+        match value {
+            serde_json::Value::Object(fields) => {
+                fields.remove("first_boot");
+                fields.values_mut().for_each(strip);
+            }
+            serde_json::Value::Array(items) => items.iter_mut().for_each(strip),
+            _ => {}
+        }
+    }
     let mut value = serde_json::to_value(vm).unwrap_or_default();
     strip(&mut value);
     value
 }
 
-/// Recent events as JSON Lines, like `quorate events -o json`, without cloud-init settings and unattend files.
+/// Recent events as JSON Lines, like `quorate events -o json`, without cloud-init settings.
 async fn events(context: &Context, now: Timestamp, since: Duration) -> Result<Vec<u8>, Failure> {
     let query = EventsQuery { from: Some(StartFrom::Oldest), follow: Some(false), ..EventsQuery::default() };
     let begin = now.checked_sub(since).unwrap_or(Timestamp::MIN);
@@ -149,22 +146,11 @@ async fn events(context: &Context, now: Timestamp, since: Duration) -> Result<Ve
         if event.at < begin {
             continue;
         }
-        strip(&mut event.data);
+        if let Some(spec) = event.data.get_mut("spec").and_then(serde_json::Value::as_object_mut) {
+            spec.remove("first_boot");
+        }
         lines.extend(serde_json::to_vec(&event).unwrap_or_default());
         lines.push(b'\n');
     }
     Ok(lines)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    #[test]
-    fn passwords_are_removed_from_the_definition_in_a_snapshot_event() {
-        let spec = json!({"vcpus": 1, "first_boot": {"user_data": "secret"}, "unattend": "secret"});
-        let mut data = json!({"definition": {"spec": spec}});
-        super::strip(&mut data);
-        assert_eq!(data, json!({"definition": {"spec": {"vcpus": 1}}}));
-    }
 }
