@@ -119,18 +119,20 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
     )
 }
 
-/// Removes the cloud-init settings, which often contain passwords.
-fn without_user_data(vm: VmView) -> serde_json::Value {
-    fn strip(value: &mut serde_json::Value) {
-        match value {
-            serde_json::Value::Object(fields) => {
-                fields.remove("first_boot");
-                fields.values_mut().for_each(strip);
-            }
-            serde_json::Value::Array(items) => items.iter_mut().for_each(strip),
-            _ => {}
+/// Removes cloud-init settings, which often contain passwords. They are at any depth, because snapshots and templates
+/// contain definitions too.
+fn strip(value: &mut serde_json::Value) {
+    match value {
+        serde_json::Value::Object(fields) => {
+            fields.remove("first_boot");
+            fields.values_mut().for_each(strip);
         }
+        serde_json::Value::Array(items) => items.iter_mut().for_each(strip),
+        _ => {}
     }
+}
+
+fn without_user_data(vm: VmView) -> serde_json::Value {
     let mut value = serde_json::to_value(vm).unwrap_or_default();
     strip(&mut value);
     value
@@ -146,11 +148,22 @@ async fn events(context: &Context, now: Timestamp, since: Duration) -> Result<Ve
         if event.at < begin {
             continue;
         }
-        if let Some(spec) = event.data.get_mut("spec").and_then(serde_json::Value::as_object_mut) {
-            spec.remove("first_boot");
-        }
+        strip(&mut event.data);
         lines.extend(serde_json::to_vec(&event).unwrap_or_default());
         lines.push(b'\n');
     }
     Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    #[test]
+    fn passwords_are_removed_from_the_definition_in_a_snapshot_event() {
+        let spec = json!({"vcpus": 1, "first_boot": {"user_data": "secret"}});
+        let mut data = json!({"definition": {"spec": spec}});
+        super::strip(&mut data);
+        assert_eq!(data, json!({"definition": {"spec": {"vcpus": 1}}}));
+    }
 }
