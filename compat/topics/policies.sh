@@ -52,8 +52,14 @@ webhooks_deliver() { # NEW_VM_NAME
     q vm delete "$1"
 }
 
+# A host's preflight check follows the placement rules, so without KVM its rejection shows that the rules allow the host.
 would_start_on() { # VM HOST
-    q --dry-run vm start "$1" --host "$2" -o json | grep -q VmPermitGranted
+    local response
+    if response=$(q --dry-run vm start "$1" --host "$2" -o json 2>&1); then
+        grep -q VmPermitGranted <<<"$response"
+    else
+        [ "${kvm:?}" = no ] && grep -q "$2: cannot open /dev/kvm" <<<"$response"
+    fi
 }
 is_restricted_to() { # VM HOST OTHER_HOST
     would_start_on "$1" "$2" && ! would_start_on "$1" "$3"

@@ -67,7 +67,10 @@ fn a_rejected_start_is_an_event_of_its_vm_and_a_wrong_password_is_logged_with_it
     host.ok("vm create huge --kernel ~/images/missing --memory 4TiB");
     host.ok("vm create broken --kernel ~/images/missing --memory 64MiB");
     let ann = user_options(&dir, &host, "ann", "operator");
-    for (vm, reason) in [("huge", "4194304 MiB of memory requested"), ("broken", "cannot be opened")] {
+    // A host checks KVM before the VM's files.
+    let has_kvm = fs::OpenOptions::new().read(true).write(true).open("/dev/kvm").is_ok();
+    let preflight_error = if has_kvm { "cannot be opened" } else { "cannot open /dev/kvm" };
+    for (vm, reason) in [("huge", "4194304 MiB of memory requested"), ("broken", preflight_error)] {
         host.rejects(&format!("{ann} vm start {vm}"), reason);
         let events = || host.ok(&format!("-o json events --kind RequestFailed --entity vm/{vm}"));
         until("the failure is in the log", || !events().is_empty());
