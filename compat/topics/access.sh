@@ -41,7 +41,6 @@ oidc_user_signs_in() {
 as_alice() {
     q --server https://192.0.2.12:7443 --ca "$site/h1/data/identity/ca.pem" --token-file "$site/tokens/alice" "$@"
 }
-# She has a role on `least` by name, on `new-name` by a group, and on nothing else.
 # Without KVM, a start that her role permits is rejected by the host's preflight check.
 alice_may_start() { # VM
     local response
@@ -49,6 +48,7 @@ alice_may_start() { # VM
     echo "$response"
     [ "${kvm:?}" = no ] && grep -q "cannot open /dev/kvm" <<<"$response"
 }
+# She has a role on `least` by name, on `new-name` by a group, and on nothing else.
 token_has_her_roles() {
     as_alice vm list -o json | json 'sorted(vm["name"] for vm in a["items"])' | grep -Fx "['least', 'new-name']" &&
         alice_may_start least && ! alice_may_start new-name
