@@ -28,12 +28,13 @@ use crate::table::{Known, Row, put};
 use crate::tally::{DAY_MS, HOUR_MS};
 
 /// The schema migrations. Never change a released one: databases store its checksum.
-const MIGRATIONS: [(i64, &str, &str); 5] = [
+const MIGRATIONS: [(i64, &str, &str); 6] = [
     (1, "history", include_str!("../migrations/0001_history.sql")),
     (2, "statistics", include_str!("../migrations/0002_statistics.sql")),
     (3, "requests", include_str!("../migrations/0003_requests.sql")),
     (4, "inventory", include_str!("../migrations/0004_inventory.sql")),
     (5, "unknown time", include_str!("../migrations/0005_unknown_time.sql")),
+    (6, "NIC models", include_str!("../migrations/0006_nic_models.sql")),
 ];
 /// The number of events read per query.
 const PAGE_SIZE: i64 = 5_000;
@@ -388,11 +389,12 @@ impl Database {
         while let Some(rows) = replay.next().await? {
             expected.add_all(&rows);
         }
-        let Inventory { domains, space, disks, users, .. } = &replay.history.inventory;
+        let Inventory { domains, space, disks, users, nic_models, .. } = &replay.history.inventory;
         domains.iter().for_each(|row| expected.add(row));
         space.iter().for_each(|row| expected.add(row));
         disks.iter().for_each(|row| expected.add(row));
         users.iter().for_each(|row| expected.add(row));
+        nic_models.iter().for_each(|row| expected.add(row));
         let upto = replay.history.head().0 as i64;
         let mut actual = Sums { events: expected.events, ..Sums::default() };
         self.digest_table::<DataCenterRow>(&mut actual, upto).await?;
@@ -408,6 +410,7 @@ impl Database {
         self.digest_table::<inventory::SpaceRow>(&mut actual, upto).await?;
         self.digest_table::<inventory::DiskRow>(&mut actual, upto).await?;
         self.digest_table::<inventory::UserRow>(&mut actual, upto).await?;
+        self.digest_table::<inventory::NicModelRow>(&mut actual, upto).await?;
         Ok((expected, actual))
     }
 

@@ -6,13 +6,13 @@ use hostd_api::event::EventView;
 use hostd_api::snapshot::Entries;
 use serde::{Deserialize, Serialize};
 use statemachine::evolve::{At, evolve};
-use statemachine::state::{Host, RunStrategy, Vm, common_model};
+use statemachine::state::{Host, NicModel, RunStrategy, Vm, common_model};
 use statemachine::view::{host_status, vm_status};
 use statemachine::{ClusterId, HostId, Seq, SiteId, State, VmId};
 use thiserror::Error;
 
 use crate::entity;
-use crate::inventory::Inventory;
+use crate::inventory::{Inventory, NicModelRow};
 use crate::rows::{
     ClusterRow, DataCenterRow, EventRow, HostNicRow, HostRow, LeaderRow, Passed, Rows, StatusRow, VmDiskRow, VmNicRow,
     VmRow,
@@ -113,6 +113,7 @@ impl History {
             before,
             after: &self.state,
             tally: &mut self.tally,
+            nic_models: &mut self.inventory.nic_models,
             rows: Rows::default(),
         };
         changes.clusters();
@@ -173,6 +174,7 @@ struct Changes<'a> {
     before: &'a State,
     after: &'a State,
     tally: &'a mut Tally,
+    nic_models: &'a mut Vec<NicModelRow>,
     rows: Rows,
 }
 
@@ -306,7 +308,15 @@ impl Changes<'_> {
                 let nic_names = new_nics.iter().map(|(name, _)| entity::part_row(&owner, "nic", name));
                 self.rows.entities.extend(disk_names.chain(nic_names));
                 differ_all(&mut self.rows.vm_disks, disks, new_disks, |row| row.removed = 1);
-                differ_all(&mut self.rows.vm_nics, nics, new_nics, |row| row.removed = 1);
+                let mut changed_nics = Vec::new();
+                differ_all(&mut changed_nics, nics, new_nics, |(row, _)| row.removed = 1);
+                for (row, model) in changed_nics {
+                    if model != NicModel::Virtio {
+                        let (vm, nic, model) = (row.vm.clone(), row.nic.clone(), api_name(model));
+                        self.nic_models.push(NicModelRow { vm, nic, seq: row.seq, model });
+                    }
+                    self.rows.vm_nics.push(row);
+                }
             }
         }
     }
@@ -406,7 +416,7 @@ impl Changes<'_> {
         disks.collect()
     }
 
-    fn nics(&self, vm: VmId, spec: Option<&statemachine::state::VmSpec>) -> Vec<(String, VmNicRow)> {
+    fn nics(&self, vm: VmId, spec: Option<&statemachine::state::VmSpec>) -> Vec<(String, (VmNicRow, NicModel))> {
         let nics = spec.into_iter().flat_map(|spec| &spec.nics).map(|nic| {
             let row = VmNicRow {
                 vm: vm.to_string(),
@@ -417,7 +427,7 @@ impl Changes<'_> {
                 bridge: nic.bridge.clone(),
                 removed: 0,
             };
-            (nic.id.clone(), row)
+            (nic.id.clone(), (row, nic.model))
         });
         nics.collect()
     }

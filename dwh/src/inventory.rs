@@ -1,4 +1,4 @@
-//! The changes of storage domains, their disks and users in each batch.
+//! The changes of storage domains, their disks, users and NIC models in each batch.
 //!
 //! They are separate from [`crate::rows::Rows`], because a new field of that released struct would break its users.
 
@@ -16,7 +16,8 @@ use crate::rows::EntityRow;
 use crate::table::{Known, put, rows};
 use crate::tally::MINUTE_MS;
 
-pub(crate) const TABLES: [&str; 4] = ["storage_domain", "storage_domain_space", "stored_disk", "site_user"];
+pub(crate) const TABLES: [&str; 5] =
+    ["storage_domain", "storage_domain_space", "stored_disk", "site_user", "vm_nic_model"];
 
 rows! {
     DomainRow in "storage_domain" by { domain: String, seq: i64, } with {
@@ -56,6 +57,11 @@ rows! {
         disabled: i64,
         removed: i64,
     }
+
+    /// Extends the row of `vm_nic` with the same key. A virtio NIC has none.
+    NicModelRow in "vm_nic_model" by { vm: String, nic: String, seq: i64, } with {
+        model: String,
+    }
 }
 
 /// Rows that are not written yet.
@@ -66,11 +72,16 @@ pub(crate) struct Inventory {
     pub(crate) space: Vec<SpaceRow>,
     pub(crate) disks: Vec<DiskRow>,
     pub(crate) users: Vec<UserRow>,
+    pub(crate) nic_models: Vec<NicModelRow>,
 }
 
 impl Inventory {
     pub(crate) fn is_empty(&self) -> bool {
-        self.domains.is_empty() && self.space.is_empty() && self.disks.is_empty() && self.users.is_empty()
+        self.domains.is_empty()
+            && self.space.is_empty()
+            && self.disks.is_empty()
+            && self.users.is_empty()
+            && self.nic_models.is_empty()
     }
 
     /// Adds a row for everything that differs between the states before and after the batch `seq`.
@@ -110,6 +121,7 @@ impl Inventory {
         put(transaction, &self.domains, Known::Stays).await?;
         put(transaction, &self.space, Known::Stays).await?;
         put(transaction, &self.disks, Known::Stays).await?;
+        put(transaction, &self.nic_models, Known::Stays).await?;
         put(transaction, &self.users, Known::Stays).await
     }
 }

@@ -98,12 +98,14 @@ WINDOW same AS (PARTITION BY v.vm);
 
 CREATE OR REPLACE VIEW vm_interface_configuration AS
 SELECT ovirt.version(n.seq, e.entity) AS history_id, e.uuid::UUID AS vm_interface_id, n.nic::VARCHAR AS vm_interface_name,
-       3::SMALLINT AS vm_interface_type, 10000 AS vm_interface_speed_bps, n.mac::VARCHAR AS mac_address, n.bridge::VARCHAR AS logical_network_name,
+       CASE m.model WHEN 'e1000e' THEN 6 ELSE 3 END::SMALLINT AS vm_interface_type,
+       CASE m.model WHEN 'e1000e' THEN 1000 ELSE 10000 END AS vm_interface_speed_bps, n.mac::VARCHAR AS mac_address, n.bridge::VARCHAR AS logical_network_name,
        ovirt.version((SELECT MAX(v.seq) FROM vm AS v WHERE v.vm = n.vm AND v.seq <= n.seq), of_vm.entity) AS vm_configuration_version,
        ovirt.moment(MIN(n.at_ms) OVER same) AS create_date,
        CASE WHEN n.seq > MIN(n.seq) OVER same THEN ovirt.moment(n.at_ms) END AS update_date,
        CASE WHEN n.removed = 1 THEN ovirt.moment(n.at_ms) END AS delete_date
 FROM vm_nic AS n
+LEFT JOIN vm_nic_model AS m ON m.vm = n.vm AND m.nic = n.nic AND m.seq = n.seq
 JOIN entity AS of_vm ON of_vm.name = 'vm/' || n.vm
 JOIN entity AS e ON e.name = 'vm/' || n.vm || '/nic/' || n.nic
 WINDOW same AS (PARTITION BY n.vm, n.nic);
@@ -362,7 +364,8 @@ SELECT type::VARCHAR AS enum_type, key::SMALLINT AS enum_key, 'en_US'::VARCHAR A
     ('OS_TYPE', 0, 'Other OS'), ('OS_TYPE', 1, 'Windows'), ('OS_TYPE', 5, 'Other Linux'),
     ('VM_DISK_STATUS', 1, 'OK'), ('VM_DISK_STATUS', 2, 'Locked'), ('VM_DISK_STATUS', 4, 'Illegal'),
     ('VM_DISK_FORMAT', 4, 'COW'), ('VM_DISK_FORMAT', 5, 'RAW'), ('VM_DISK_TYPE', 0, 'Unassigned'),
-    ('VM_INTERFACE_TYPE', 3, 'Red Hat VirtIO'), ('HOST_INTERFACE_TYPE', 0, 'Unassigned'), ('USB_POLICY', 0, 'Enabled'), ('USB_POLICY', 1, 'Disabled'),
+    ('VM_INTERFACE_TYPE', 3, 'Red Hat VirtIO'), ('VM_INTERFACE_TYPE', 6, 'e1000e'),
+    ('HOST_INTERFACE_TYPE', 0, 'Unassigned'), ('USB_POLICY', 0, 'Enabled'), ('USB_POLICY', 1, 'Disabled'),
     ('STORAGE_DOMAIN_TYPE', 0, 'Master'), ('STORAGE_DOMAIN_TYPE', 1, 'Data'), ('STORAGE_DOMAIN_TYPE', 2, 'ISO'), ('STORAGE_DOMAIN_TYPE', 3, 'Export'),
     ('STORAGE_DOMAIN_STATUS', 0, 'Unattached'), ('STORAGE_DOMAIN_STATUS', 1, 'Active'), ('STORAGE_DOMAIN_STATUS', 2, 'Inactive'),
     ('STORAGE_DOMAIN_STATUS', 4, 'Locked'), ('STORAGE_TYPE', 1, 'NFS'), ('STORAGE_TYPE', 2, 'FCP'), ('STORAGE_TYPE', 3, 'iSCSI'), ('STORAGE_TYPE', 4, 'Local'),

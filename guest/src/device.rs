@@ -46,9 +46,9 @@ impl Devices {
         self.disks.is_empty() && self.nics.is_empty()
     }
 
-    /// The highest feature level of the tagged fields that these devices use; 1 if they use none.
+    /// The highest feature level of the tagged fields and the later buses that these devices use; 1 if they use none.
     pub fn tagged_fields_level(&self) -> u32 {
-        let disks = self.disks.iter().map(|disk| DiskFields::of(disk).feature_level());
+        let disks = self.disks.iter().map(|disk| DiskFields::of(disk).feature_level().max(disk.bus.feature_level()));
         disks.chain(self.nics.iter().map(Nic::feature_level)).fold(1, u32::max)
     }
 

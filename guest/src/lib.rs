@@ -28,7 +28,7 @@ pub use first_boot::{FirstBoot, FirstUser, Interface};
 pub use ids::VmId;
 pub use machine::{MachineType, MemoryPages, OsKind, ReleaseClass};
 pub use migration_policy::MigrationPolicy;
-pub use nic::Nic;
+pub use nic::{Nic, NicModel};
 pub use smbios::Smbios;
 pub use spec::*;
 pub use tagged::TAGGED_FIELDS_LEVEL;

@@ -7,6 +7,27 @@ use utoipa::ToSchema;
 use crate::VmId;
 use crate::tagged::tagged_fields;
 
+/// The NIC hardware, which determines the guest's driver.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum NicModel {
+    /// virtio-net.
+    #[default]
+    Virtio,
+    /// An emulated Intel 82574L. Slower, but needs no virtio driver.
+    E1000e,
+}
+
+impl NicModel {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            NicModel::Virtio => "virtio",
+            NicModel::E1000e => "e1000e",
+        }
+    }
+}
+
 /// A NIC, attached to a bridge on the host that runs the guest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
@@ -22,6 +43,9 @@ pub struct Nic {
     /// The slot, 1 to [`VmSpec::SLOTS`](crate::VmSpec::SLOTS). `None`: the last free slot.
     #[serde(default)]
     pub slot: Option<u8>,
+    /// The NIC hardware. Omitted from JSON if `virtio`.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub model: NicModel,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub(crate) test_flag: bool,
@@ -31,7 +55,7 @@ tagged_fields! {
     /// The tagged fields of a NIC that differ from their defaults.
     pub(crate) struct NicFields of Nic;
     positional: id, bridge, mac, slot;
-    // New fields go here, with the next tag from 0: `0 => vlan: Option<u16>, level 12;`
+    0 => model: NicModel, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 106;
 }
 

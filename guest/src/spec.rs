@@ -79,6 +79,9 @@ pub struct VmSpec {
     /// Other devices are not booted. Empty, and omitted from JSON: the firmware's default order.
     #[serde(default, skip_serializing_if = "is_default")]
     pub boot_order: Vec<String>,
+    /// A Windows unattend file (answer file), which the guest gets on an additional CD-ROM. Omitted from JSON if empty.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unattend: String,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -95,6 +98,7 @@ tagged_fields! {
         migration;
     0 => smbios: Smbios, level 12;
     1 => boot_order: Vec<String>, level 12;
+    2 => unattend: String, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 104;
     #[cfg(test)] 201 => test_text: String, level 103;
 }

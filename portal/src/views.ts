@@ -16,6 +16,7 @@ export interface Nic {
   id: string;
   bridge: string;
   mac: string | null;
+  model?: string;
 }
 
 export interface VmView {
@@ -48,6 +49,7 @@ export interface VmView {
   /** Absent while it is being written. */
   suspension: { host_name: string; bytes: number | null } | null;
   spec_pending: boolean;
+  run_once?: { boot_order: string[] | null; cdroms: string[] | null };
   devices: { id: string; state: string; why: string | null }[];
   scheduling: { priority: number; labels: string[]; eviction: string };
 }

@@ -6,12 +6,16 @@
 //! A seed must always give the same bytes, because the target of a migration rebuilds the disk under the running guest.
 //! So nothing here depends on the time, random numbers or hash map order, and `tests/golden.rs` pins the digests. The
 //! guest remembers [`Seed::instance_id`], and runs cloud-init again if it changes.
+//!
+//! [`unattend`] builds the equivalent for Windows: a CD-ROM with an answer file.
 
 mod check;
 mod disk;
 mod documents;
 mod error;
+mod iso;
 mod network;
+pub mod unattend;
 mod user_data;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

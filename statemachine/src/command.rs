@@ -541,6 +541,14 @@ pub enum Command {
         name: String,
         filters: crate::state::LdapFilters,
     },
+    /// Starts a stopped VM with settings for this run only. `objections` are the failed preflight checks, as in
+    /// [`Command::Considered`].
+    VmRunOnce {
+        vm: VmId,
+        host: Option<HostId>,
+        settings: crate::state::RunOnce,
+        objections: Vec<Objection>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -641,6 +649,7 @@ impl Command {
             Command::UserAdd { .. } => 12,
             Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
             Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,
+            Command::VmRunOnce { .. } => crate::state::RunOnce::FEATURE_LEVEL,
             // Every release can decode these.
             Command::SiteInit { .. }
             | Command::TokenRevoke { .. }

@@ -374,6 +374,10 @@ events! {
     176 DirectoryFiltersChanged level 12 { name: String, filters: crate::state::LdapFilters }
     /// This OpenID Connect group matches only its exact spelling. Its first role follows in this batch.
     177 GroupMadeCaseSensitive level 12 { group: Account }
+
+    /// These settings replace those of the definition until the guest stops. Follows the permit of a run-once start, or
+    /// a change that returns the CD-ROM drives to the definition.
+    178 VmRunOnceChanged level 12 { vm: VmId, settings: crate::state::RunOnce }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -470,6 +474,7 @@ impl Event {
             Event::VmDefined(e) => vec![vm(&e.vm)],
             Event::VmRenamed(e) => vec![vm(&e.vm)],
             Event::VmSpecChanged(e) => vec![vm(&e.vm)],
+            Event::VmRunOnceChanged(e) => vec![vm(&e.vm)],
             Event::VmRunStrategyChanged(e) => vec![vm(&e.vm)],
             Event::VmDeleted(e) => vec![vm(&e.vm)],
             Event::VmDesiredChanged(e) => vec![vm(&e.vm)],

@@ -161,3 +161,34 @@ fn a_libvirt_network_whose_definition_is_not_in_the_file_is_reported() {
     let found = notices(&LIBVIRT.replace("'bridge'><source bridge='br0'", "'network'><source network='lab'"));
     assert!(found.len() == 1 && found[0].contains("\"lab\" of NIC net0") && found[0].contains("VLAN"), "{found:?}");
 }
+
+#[test]
+fn devices_keep_their_hardware_or_become_sata_and_e1000e() {
+    use guest::{DiskBus::*, NicModel};
+
+    let config = "memory: 64\ncpu: host\nscsihw: virtio-scsi-pci\nide0: a:a\nsata0: a:b\nscsi0: a:c\nvirtio0: a:d\n\
+        net0: e1000e=02:00:00:00:00:01,bridge=br0\nnet1: vmxnet3=02:00:00:00:00:02,bridge=br0\n\
+        net2: virtio=02:00:00:00:00:03,bridge=br0\n";
+    let convert = |force_virtio| {
+        let options = Options { force_virtio, keep_disk_order: true, ..Options::default() };
+        let Converted { spec, notices, .. } =
+            read(config, "a", &Selection::default()).unwrap().convert(&options).unwrap();
+        let bus = |id| spec.disks.iter().find(|disk| disk.id == id).unwrap().bus;
+        let models: Vec<_> = spec.nics.iter().map(|nic| nic.model).collect();
+        let changes = notices.iter().filter(|it| it.starts_with("the controller") || it.starts_with("the model"));
+        let mut changes: Vec<_> = changes.map(|it| it.split([':', ',']).nth(1).unwrap().trim().to_owned()).collect();
+        changes.sort();
+        (["ide0", "sata0", "scsi0", "virtio0"].map(bus), models, changes.join("; "))
+    };
+    let (buses, models, changes) = convert(false);
+    assert_eq!(buses, [Sata, Sata, Scsi, Virtio]);
+    assert_eq!(models, [NicModel::E1000e, NicModel::E1000e, NicModel::Virtio]);
+    assert_eq!(changes, "ide becomes SATA; vmxnet3 becomes e1000e");
+
+    let (buses, models, changes) = convert(true);
+    assert_eq!((buses, models), ([Virtio, Virtio, Scsi, Virtio], vec![NicModel::Virtio; 3]));
+    assert_eq!(
+        changes,
+        "e1000e becomes virtio; ide becomes virtio-blk; sata becomes virtio-blk; vmxnet3 becomes virtio"
+    );
+}

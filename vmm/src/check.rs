@@ -150,14 +150,10 @@ impl Report {
     }
 
     fn hardware(&self) -> Option<&'static str> {
-        self.modules.iter().find_map(|module| match *module {
-            "kvm_intel" => Some("Intel VT-x"),
-            "kvm_amd" => Some("AMD-V"),
-            _ => None,
-        })
+        hardware_extension(&self.modules)
     }
 
-    fn guests(&self) -> [(&'static str, &GuestResult); 3] {
+    pub(crate) fn guests(&self) -> [(&'static str, &GuestResult); 3] {
         [("16-bit", &self.real_mode), ("32-bit flat", &self.protected_mode), ("64-bit paged", &self.long_mode)]
     }
 }
@@ -193,12 +189,26 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs the test guests.
-pub fn run() -> Report {
-    let modules = ["kvm_intel", "kvm_amd", "kvm_pvm"]
+/// The KVM kernel modules that are loaded.
+pub(crate) fn loaded_modules() -> Vec<&'static str> {
+    ["kvm_intel", "kvm_amd", "kvm_pvm"]
         .into_iter()
         .filter(|name| std::path::Path::new("/sys/module").join(name).exists())
-        .collect();
+        .collect()
+}
+
+/// The CPU's virtualization extension, if one of these modules uses it.
+pub(crate) fn hardware_extension(modules: &[&str]) -> Option<&'static str> {
+    modules.iter().find_map(|module| match *module {
+        "kvm_intel" => Some("Intel VT-x"),
+        "kvm_amd" => Some("AMD-V"),
+        _ => None,
+    })
+}
+
+/// Runs the test guests.
+pub fn run() -> Report {
+    let modules = loaded_modules();
     let not_run = || GuestResult::Failed("not run".to_owned());
     let kvm = match kvm::open() {
         Ok(kvm) => kvm,

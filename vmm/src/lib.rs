@@ -38,6 +38,7 @@ pub mod machine;
 pub mod memory;
 pub mod metrics;
 pub mod pci;
+pub mod probe;
 pub mod process;
 pub mod program_pages;
 pub mod sandbox;

@@ -11,7 +11,7 @@ use vmm::cpu::report;
 use vmm::devices::net::TapFd;
 use vmm::process::{self, RunOptions};
 use vmm::sandbox::UserId;
-use vmm::{check, error};
+use vmm::{check, error, probe};
 
 /// Run one Quorate guest on KVM
 #[derive(Parser)]
@@ -52,6 +52,12 @@ enum Command {
     Check,
     /// Print this host's CPU models, TSC properties and huge pages as JSON
     Processor,
+    /// Print the state of KVM and io_uring as JSON, for `quorate host check`
+    #[command(hide = true)]
+    ProbeHost,
+    /// Print the O_DIRECT alignment and discard support of a raw disk as JSON, for `quorate host check`
+    #[command(hide = true)]
+    ProbeDisk { path: PathBuf },
     /// Print the manual page
     #[command(hide = true)]
     Manual,
@@ -79,15 +85,18 @@ fn main() -> ExitCode {
             let written = clap_mangen::Man::new(Arguments::command()).section("8").render(&mut std::io::stdout());
             written.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
         }
-        Command::Processor => match report::run() {
-            Ok(found) => {
-                println!("{}", serde_json::json!(found));
-                ExitCode::SUCCESS
-            }
-            Err(error) => {
-                eprintln!("vmm: {}", error::chain(&error));
-                ExitCode::FAILURE
-            }
-        },
+        Command::Processor => report::run().map_or_else(print_error, print_json),
+        Command::ProbeHost => print_json(probe::host()),
+        Command::ProbeDisk { path } => probe::disk(path).map_or_else(print_error, print_json),
     }
+}
+
+fn print_json(value: impl serde::Serialize) -> ExitCode {
+    println!("{}", serde_json::json!(value));
+    ExitCode::SUCCESS
+}
+
+fn print_error(error: impl std::error::Error + 'static) -> ExitCode {
+    eprintln!("vmm: {}", error::chain(&error));
+    ExitCode::FAILURE
 }

@@ -2,7 +2,7 @@
 
 use dwh::database::Database;
 use statemachine::command::{Command, VmChange, VmSpecChange};
-use statemachine::state::{RunStrategy, VmSpec};
+use statemachine::state::{Nic, NicModel, RunStrategy, VmSpec};
 
 use super::log::{Log, site};
 use super::postgres::Postgres;
@@ -54,6 +54,25 @@ fn the_latest_configuration_is_the_last_one_and_each_version_has_its_own_id() {
         );
         let ids: Vec<i64> = lines(&database, &ids).await.iter().map(|id| id.parse().unwrap()).collect();
         assert!(ids.len() == 32 && ids[0] >= 0 && ids.is_sorted_by(|one, next| one < next), "{ids:?}");
+    });
+}
+
+#[test]
+fn each_version_of_a_nic_has_the_type_of_its_model() {
+    let (mut log, server) = (Log::new(), Postgres::start());
+    let (virtio, e1000e) = (Some(NicModel::Virtio), Some(NicModel::E1000e));
+    for model in [virtio, e1000e, None, virtio] {
+        let nics = model.map(|model| Nic { model, ..Nic::new("lan", "br0") }).into_iter().collect();
+        let spec = VmSpecChange { nics: Some(nics), ..VmSpecChange::default() };
+        log.root(Command::VmChange { vm: log.vm(), change: VmChange { spec, ..VmChange::default() } });
+    }
+    block_on(async {
+        let database = super::inventory::upgraded(&server.url(), &log).await;
+        let history = "SELECT vm_interface_type, vm_interface_speed_bps, delete_date IS NOT NULL AS deleted \
+                       FROM v4_5_configuration_history_vms_interfaces ORDER BY history_id";
+        assert_eq!(lines(&database, history).await, ["3 10000 false", "6 1000 false", "6 1000 true", "3 10000 false"]);
+        let (expected, actual) = database.verify().await.unwrap();
+        assert_eq!(expected, actual);
     });
 }
 

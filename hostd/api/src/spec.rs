@@ -106,6 +106,10 @@ pub struct VmSpecBody {
     /// Other devices are not booted. An empty list restores the default order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub boot_order: Option<Vec<String>>,
+    /// The XML text of a Windows unattend file (answer file), at most 64 KiB, which the guest gets on an additional
+    /// CD-ROM. Every viewer of the VM can read it. An empty string removes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unattend: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -149,11 +153,12 @@ pub struct DiskBody {
     #[serde(default)]
     #[schema(value_type = String, example = "512")]
     pub block_size: BlockSize,
-    /// `virtio` (default, virtio-blk) or `scsi` (virtio-scsi). The guest needs the matching driver.
+    /// `virtio` (default, virtio-blk), `scsi` (virtio-scsi) or `sata` (AHCI). The guest needs the matching driver.
     #[serde(default)]
     #[schema(value_type = String, example = "virtio")]
     pub bus: DiskBus,
-    /// The serial number that the guest sees: up to 36 ASCII characters, of which virtio-blk shows 20. Default: the ID.
+    /// The serial number that the guest sees: up to 36 ASCII characters, of which virtio-blk and SATA show 20.
+    /// Default: the ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<String>,
     /// Whether the format was specified explicitly. An explicit `raw` is used regardless of the file's content.
@@ -286,7 +291,7 @@ impl From<VmSpecBody> for VmSpecChange {
             on_panic: body.on_panic,
             migration: body.migration,
             // No `..` here: a tagged field that the API does not pass on is a compile error.
-            fields: VmFields { smbios: body.smbios, boot_order: body.boot_order },
+            fields: VmFields { smbios: body.smbios, boot_order: body.boot_order, unattend: body.unattend },
             ..VmSpecChange::default()
         }
     }
@@ -294,7 +299,7 @@ impl From<VmSpecBody> for VmSpecChange {
 
 /// Normalizes `/srv//vm/./root.raw` to `/srv/vm/root.raw`. The target of `..` depends on symlinks, so it is kept and
 /// rejected later.
-fn normalize_path(path: &str) -> String {
+pub(crate) fn normalize_path(path: &str) -> String {
     let inner = path.strip_prefix('/').map(|path| path.split('/').filter(|part| !matches!(*part, "" | ".")));
     inner.map_or_else(|| path.to_owned(), |parts| format!("/{}", parts.collect::<Vec<_>>().join("/")))
 }

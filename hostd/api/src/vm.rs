@@ -9,14 +9,14 @@ use statemachine::ids::{JobId, MigrationId};
 use statemachine::scheduler::Explanation;
 use statemachine::state::{
     Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, GuestFacts, GuestStatus, Migration,
-    MigrationProgress, Nic, Plugs, Probe, ReleaseClass, RunStrategy, StopMode, Suspension, SuspensionPhase, Vm,
-    VmScheduling, VmSpec,
+    MigrationProgress, Nic, Plugs, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode, Suspension, SuspensionPhase,
+    Vm, VmScheduling, VmSpec,
 };
 use statemachine::view::{VmStatus, vm_status};
 use statemachine::{ClusterId, Epoch, HostId, Seq, State, VmId};
 use utoipa::ToSchema;
 
-use crate::spec::{DiskBody, VmSpecBody};
+use crate::spec::{DiskBody, VmSpecBody, normalize_path};
 
 /// `POST /v1/vms`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -115,6 +115,29 @@ pub struct VmStart {
     /// Name or id of the host to run on. By default, the scheduler chooses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+}
+
+/// `POST /v1/vms/{id}/run-once`. At least one of `boot_order` and `cdroms` is required.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct VmRunOnce {
+    /// Name or id of the host to run on. By default, the scheduler chooses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The only devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot_order: Option<Vec<String>>,
+    /// The ISO images for the drives from `CD1` on, each a path on the hosts, `disk:NAME`, or an empty string for no
+    /// medium. Missing drives are added, and further drives keep their media.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cdroms: Option<Vec<String>>,
+}
+
+impl VmRunOnce {
+    pub fn into_settings(self) -> RunOnce {
+        let cdroms = self.cdroms.map(|images| images.iter().map(|path| normalize_path(path)).collect());
+        RunOnce { boot_order: self.boot_order, cdroms }
+    }
 }
 
 /// `POST /v1/vms/{id}/stop`.
@@ -225,6 +248,9 @@ pub struct VmView {
     pub spec: Arc<VmSpec>,
     /// The guest runs with an older spec until its next start.
     pub spec_pending: bool,
+    /// The settings that replace those of `spec` until the guest stops. Present after a run-once start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_once: Option<RunOnce>,
     /// Disks and NICs that were hot-plugged, or are being plugged or unplugged.
     pub devices: Vec<DeviceView>,
     /// The balloon target for guest memory.
@@ -360,7 +386,8 @@ impl VmView {
             disk_fault: state.disk_faults.get(&id).cloned(),
             guest: state.guests.get(&id).cloned(),
             spec: vm.spec.clone(),
-            spec_pending: vm.runs_with_another_spec(),
+            spec_pending: state.has_pending_changes(id, vm),
+            run_once: state.run_once.get(&id).cloned(),
             devices: state.plugs.get(&id).map(DeviceView::of_all).unwrap_or_default(),
             memory_target_mib: state.memory_targets.get(&id).copied(),
             scheduling: state.vm_scheduling.get(&id).cloned().unwrap_or_default(),

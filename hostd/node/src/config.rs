@@ -419,10 +419,20 @@ fn default_reserved_memory_mib() -> u64 {
 
 impl Config {
     pub fn load(path: &Path) -> Result<Config, ConfigError> {
+        Config::load_with(path, Config::parse)
+    }
+
+    /// Loads the settings of a host that is not set up yet: `name` and `address` may be missing, and no value is
+    /// validated.
+    pub fn load_unchecked(path: &Path) -> Result<Config, ConfigError> {
+        Config::load_with(path, Config::parse_unchecked)
+    }
+
+    fn load_with(path: &Path, parse: fn(&Path, &str) -> Result<Config, ConfigError>) -> Result<Config, ConfigError> {
         let bytes = std::fs::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
         let failed = |source| ConfigError::Text { path: path.to_owned(), source };
         let text = textfile::decode(&bytes).map_err(failed)?;
-        let config = Config::parse(path, text.as_str())?;
+        let config = parse(path, text.as_str())?;
         // Undecodable bytes are allowed in comments but not in values.
         let values = toml::from_str::<toml::Table>(text.as_str()).map(|table| table.to_string()).unwrap_or_default();
         match text.unreadable(&values) {
@@ -431,12 +441,17 @@ impl Config {
         }
     }
 
-    /// Parses a configuration. `path` is used only in errors.
-    pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
-        let config: Config = toml::from_str(text).map_err(|source| match textfile::cause(text) {
+    /// Parses a configuration as [`Config::load_unchecked`] does. `path` is used only in errors.
+    pub fn parse_unchecked(path: &Path, text: &str) -> Result<Config, ConfigError> {
+        toml::from_str(text).map_err(|source| match textfile::cause(text) {
             Some(cause) => ConfigError::Written { path: path.to_owned(), cause },
             None => ConfigError::Parse { path: path.to_owned(), source: Box::new(source) },
-        })?;
+        })
+    }
+
+    /// Parses a configuration. `path` is used only in errors.
+    pub fn parse(path: &Path, text: &str) -> Result<Config, ConfigError> {
+        let config = Config::parse_unchecked(path, text)?;
         let unset = [
             (config.name.is_empty(), "  name = \"h1\"                    # this host's name in the site\n"),
             (config.address == nowhere(), "  address = \"192.0.2.10:7443\"   # where the other hosts reach it\n"),

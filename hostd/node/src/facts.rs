@@ -40,7 +40,7 @@ pub fn collect(config: &Config, watchdog_timeout_ms: Option<u32>) -> Result<Host
         capacity,
         feature_level: FEATURE_LEVEL,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        clock_runs_while_stopped: config.trust_clock || clock_runs_while_stopped(),
+        clock_runs_while_stopped: config.trust_clock || ClockFacts::read().runs_while_stopped(),
         watchdog_timeout_ms,
     })
 }
@@ -66,16 +66,38 @@ fn total_memory_mib(meminfo: &str) -> Result<u64, FactsError> {
     kib.map(|kib| kib / 1024).ok_or(FactsError::Unreadable { path: MEMINFO, what: "MemTotal in kB" })
 }
 
-/// True on bare metal with the TSC clock source. On a host that is itself a VM, or that uses hpet or acpi_pm, the clock
-/// may stop while the host is not executing (docs/design/hazards.md, *stopped clock*). `trust_clock` overrides this.
-fn clock_runs_while_stopped() -> bool {
-    let tsc = std::fs::read_to_string(CLOCKSOURCE).is_ok_and(|source| source.trim() == "tsc");
-    tsc && std::fs::read_to_string(CPUINFO).is_ok_and(|cpuinfo| !is_virtual(&cpuinfo))
+/// The properties of this host's clock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClockFacts {
+    /// The kernel's current clock source, such as `tsc`.
+    pub source: Option<String>,
+    /// False on a host that is itself a VM, and if the CPU flags cannot be read.
+    pub is_bare_metal: bool,
+    /// Whether the TSC has the same rate at all CPU frequencies and in all idle states.
+    pub has_invariant_tsc: bool,
 }
 
-fn is_virtual(cpuinfo: &str) -> bool {
-    let flags = cpuinfo.lines().find_map(|line| line.strip_prefix("flags"));
-    flags.is_some_and(|flags| flags.split_whitespace().any(|flag| flag == "hypervisor"))
+impl ClockFacts {
+    pub fn read() -> ClockFacts {
+        ClockFacts::parse(read(CLOCKSOURCE).ok().as_deref(), read(CPUINFO).ok().as_deref())
+    }
+
+    fn parse(source: Option<&str>, cpuinfo: Option<&str>) -> ClockFacts {
+        let flags = cpuinfo.and_then(|cpuinfo| cpuinfo.lines().find_map(|line| line.strip_prefix("flags")));
+        let has_flag = |name: &str| flags.is_some_and(|flags| flags.split_whitespace().any(|flag| flag == name));
+        ClockFacts {
+            source: source.map(|source| source.trim().to_owned()),
+            is_bare_metal: cpuinfo.is_some() && !has_flag("hypervisor"),
+            has_invariant_tsc: has_flag("constant_tsc") && has_flag("nonstop_tsc"),
+        }
+    }
+
+    /// True on bare metal with the TSC clock source. On a host that is itself a VM, or that uses hpet or acpi_pm, the
+    /// clock may stop while the host is not executing (docs/design/hazards.md, *stopped clock*). `trust_clock`
+    /// overrides this.
+    pub fn runs_while_stopped(&self) -> bool {
+        self.is_bare_metal && self.source.as_deref() == Some("tsc")
+    }
 }
 
 impl From<FactsError> for Problem {
@@ -96,8 +118,18 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_is_a_vm_is_recognized() {
-        assert!(is_virtual("processor : 0\nflags\t\t: fpu hypervisor lahf_lm\n"));
-        assert!(!is_virtual("processor : 0\nflags\t\t: fpu vmx\n"));
+    fn only_the_tsc_of_a_physical_machine_runs_while_stopped() {
+        // The clock source, the CPU flags, whether the clock runs while stopped, and whether the TSC is invariant.
+        for (source, flags, runs, is_invariant) in [
+            (Some("tsc\n"), Some("fpu constant_tsc nonstop_tsc vmx"), true, true),
+            (Some("tsc\n"), Some("fpu constant_tsc hypervisor"), false, false),
+            (Some("hpet\n"), Some("fpu nonstop_tsc"), false, false),
+            (Some("tsc\n"), None, false, false),
+            (None, Some("fpu"), false, false),
+        ] {
+            let cpuinfo = flags.map(|flags| format!("processor : 0\nflags\t\t: {flags}\n"));
+            let clock = ClockFacts::parse(source, cpuinfo.as_deref());
+            assert_eq!((clock.runs_while_stopped(), clock.has_invariant_tsc), (runs, is_invariant), "{clock:?}");
+        }
     }
 }

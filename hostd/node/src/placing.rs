@@ -49,6 +49,15 @@ pub async fn considered(cluster: &dyn Cluster, command: Command, silent: &mut Si
 
 /// Like [`considered`], on the given state.
 pub async fn considered_on(cluster: &dyn Cluster, fold: &Fold, command: Command, silent: &mut Silent) -> Command {
+    if let Command::VmRunOnce { vm, host, settings, .. } = command {
+        let objections = match fold.state.vms.get(&vm) {
+            Some(known) if is_due(fold, Placing::Start { vm, host }, known) => {
+                objections(cluster, fold, (vm, &fold.state.vm_for_run_once(known, &settings)), host, silent).await
+            }
+            _ => Vec::new(),
+        };
+        return Command::VmRunOnce { vm, host, settings, objections };
+    }
     let Some(placing) = Placing::of(&command) else { return command };
     let objections = match fold.state.vms.get(&placing.vm()) {
         Some(vm) if is_due(fold, placing, vm) => {
@@ -175,7 +184,7 @@ mod tests {
     use super::*;
     use crate::test_site::{Site, TestCluster, spec};
     use statemachine::command::VmChange;
-    use statemachine::state::{ExitReason, GuestStatus, ReleaseClass, RunStrategy};
+    use statemachine::state::{ExitReason, GuestStatus, ReleaseClass, RunOnce, RunStrategy};
 
     async fn preflight(hosts: usize, cannot: &[usize], command: impl Fn(VmId) -> Command) -> (Arc<Site>, Command) {
         let site = Arc::new(Site::with_hosts(hosts));
@@ -247,6 +256,21 @@ mod tests {
         let mut known = site.now().state.vms.get(&vm).unwrap().clone();
         known.last_exit.as_mut().unwrap().reason = ExitReason::StartFailed;
         assert!(known.starts_again(), "one failed start does not stop the restarts");
+    }
+
+    #[tokio::test]
+    async fn run_once_goes_to_the_host_that_has_its_image() {
+        for with_image in 0..3 {
+            let site = Arc::new(Site::with_hosts(3));
+            let cluster = TestCluster::of(&site, site.hosts[0]);
+            let wanted = site.hosts[with_image];
+            *cluster.without_images.lock().unwrap() = site.hosts.iter().copied().filter(|it| *it != wanted).collect();
+            let vm = site.define("web", spec(ReleaseClass::Operator));
+            let settings = RunOnce { boot_order: None, cdroms: Some(vec!["/rescue.iso".to_owned()]) };
+            let command = Command::VmRunOnce { vm, host: None, settings, objections: Vec::new() };
+            site.root(considered(cluster.as_ref(), command, &mut Silent::new()).await);
+            assert_eq!(site.now().state.vms.get(&vm).unwrap().permit.unwrap().host, wanted);
+        }
     }
 
     #[tokio::test]

@@ -12,6 +12,9 @@ use crate::paths::LabDir;
 /// The packages of a guest's root disk: a shell and tools, an SSH client and server, the guest agent, and jq.
 const ROOT_PACKAGES: &[&str] = &["base-files", "busybox-static", "bash", "dropbear-bin", "qemu-guest-agent", "jq"];
 
+/// Additional packages of the root disk that runs a disk and network workload.
+const WORKLOAD_PACKAGES: &[&str] = &["fio", "iperf3"];
+
 /// Name prefixes of packages that apt adds only for installing and configuring, which is skipped here. Perl is omitted
 /// too.
 const LEFT_OUT: &[&str] =
@@ -109,6 +112,20 @@ fn root_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf
 
 pub fn root_files_of(dir: &LabDir) -> PathBuf {
     dir.cache().join("root-files")
+}
+
+/// Like [`Packages::root_files`], plus fio and iperf3. Not part of [`fetch`], because only one scenario needs this large
+/// download.
+pub fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = workload_files_of(dir);
+    if !root.exists() {
+        unpack(dir, &with_dependencies(&[ROOT_PACKAGES, WORKLOAD_PACKAGES].concat())?, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+pub fn workload_files_of(dir: &LabDir) -> PathBuf {
+    dir.cache().join("workload-files")
 }
 
 /// The packages that apt would install on an empty system, without those that only maintainer scripts need.

@@ -16,12 +16,13 @@ use crate::paths::LabDir;
 
 /// Debian's files take 25 MiB, its kernel 10.
 pub const ROOT_DISK_BYTES: u64 = 128 << 20;
+/// The libraries of fio take another 100 MiB.
+const WORKLOAD_DISK_BYTES: u64 = 256 << 20;
 const SECTOR: u64 = 512;
 /// Start of the Linux partition. GRUB for BIOS precedes it.
 const PARTITION: u64 = 1 << 20;
 /// The EFI system partition comes last, so that it does not move the Linux partition.
 const EFI_BYTES: u64 = 4 << 20;
-const EFI_PARTITION: u64 = ROOT_DISK_BYTES - EFI_BYTES;
 /// Offset of the partition table in the first sector.
 const PARTITION_TABLE: usize = 446;
 const BOOTABLE: u8 = 0x80;
@@ -43,38 +44,43 @@ pub enum Kind {
     Scsi,
     /// An installed system, whose kernel also has keyboard and display drivers.
     Desktop,
+    /// A system from another hypervisor, with drivers only for AHCI and e1000e. It runs `lab/guest-disk/load` at boot.
+    WithoutVirtio,
 }
 
 impl Kind {
-    fn modules(self) -> &'static [&'static str] {
+    fn modules(self) -> Vec<&'static str> {
         match self {
-            Kind::Cloud => &["virtio_blk"],
-            Kind::Desktop => &["virtio_blk", "bochs"],
-            Kind::Scsi => &["virtio_scsi", "sd_mod"],
+            Kind::Cloud => [&["virtio_blk"], VIRTIO_MODULES, MODULES].concat(),
+            Kind::Desktop => [&["virtio_blk", "bochs"], VIRTIO_MODULES, MODULES].concat(),
+            Kind::Scsi => [&["virtio_scsi", "sd_mod"], VIRTIO_MODULES, MODULES].concat(),
+            Kind::WithoutVirtio => [&["sd_mod", "ahci", "e1000e"], MODULES].concat(),
         }
+    }
+
+    fn disk_bytes(self) -> u64 {
+        if self == Kind::WithoutVirtio { WORKLOAD_DISK_BYTES } else { ROOT_DISK_BYTES }
+    }
+
+    /// The offset of the EFI system partition.
+    fn efi_partition(self) -> u64 {
+        self.disk_bytes() - EFI_BYTES
+    }
+
+    fn files(self) -> Vec<(&'static str, u32, &'static str)> {
+        FILES.iter().copied().chain((self == Kind::WithoutVirtio).then_some(WORKLOAD)).collect()
     }
 
     fn kernel(self, packages: &Packages) -> &Kernel {
         match self {
             Kind::Cloud | Kind::Scsi => &packages.guest_kernel,
-            Kind::Desktop => &packages.host_kernel,
+            Kind::Desktop | Kind::WithoutVirtio => &packages.host_kernel,
         }
     }
 }
 
-const MODULES: &[&str] = &[
-    "virtio_pci",
-    "virtio_console",
-    "virtio_net",
-    "virtio_rng",
-    "button",
-    "evdev",
-    "vfat",
-    "efivarfs",
-    "nls_cp437",
-    "nls_ascii",
-    "ext4",
-];
+const VIRTIO_MODULES: &[&str] = &["virtio_pci", "virtio_console", "virtio_net", "virtio_rng"];
+const MODULES: &[&str] = &["button", "evdev", "vfat", "efivarfs", "nls_cp437", "nls_ascii", "ext4"];
 
 /// Debian files that are not needed.
 const NOT_KEPT: &[&str] = &["usr/share/doc", "usr/share/man", "usr/share/locale", "usr/lib/x86_64-linux-gnu/gconv"];
@@ -102,6 +108,8 @@ const FILES: &[(&str, u32, &str)] = &[
     ("etc/hostname", 0o644, "unnamed\n"),
 ];
 
+const WORKLOAD: (&str, u32, &str) = ("lib/guest/load", 0o755, script!("load"));
+
 /// Mount points and state directories.
 const DIRECTORIES: &[&str] = &["proc", "sys", "dev", "run", "tmp", "mnt", "home", "root", "var/lib", "etc/dropbear"];
 
@@ -109,17 +117,24 @@ const DIRECTORIES: &[&str] = &["proc", "sys", "dev", "run", "tmp", "mnt", "home"
 pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     let initrd = packed(dir, "guest-root-initrd.gz", &initrd(packages, kind)?, GZIP)?;
     let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
-    let disk = dir.images().join(format!("root-disk-{}", &inputs(&packages.root_files, &boot)?[..16]));
+    let root_files = match kind {
+        Kind::WithoutVirtio => packages::workload_files(dir, on_progress)?,
+        Kind::Cloud | Kind::Scsi | Kind::Desktop => packages.root_files.clone(),
+    };
+    let disk = dir.images().join(format!("root-disk-{}", &inputs(kind, &root_files, &boot)?[..16]));
     if !disk.exists() {
         on_progress("building the guest root disk");
-        make(dir, &packages.root_files, &boot, &disk)?;
+        make(dir, kind, &root_files, &boot, &disk)?;
     }
     Ok(disk)
 }
 
 /// The command line that runs one of the disk's binaries on this machine, with the disk's libraries.
-pub fn tool(dir: &LabDir, path: &str) -> Result<Vec<String>> {
-    let root = packages::root_files_of(dir);
+pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
+    let root = match kind {
+        Kind::WithoutVirtio => packages::workload_files_of(dir),
+        Kind::Cloud | Kind::Scsi | Kind::Desktop => packages::root_files_of(dir),
+    };
     let libraries = ["lib", "usr/lib"].map(|place| root.join(place).join("x86_64-linux-gnu"));
     let loader = libraries.iter().map(|place| place.join("ld-linux-x86-64.so.2")).find(|path| path.exists());
     let loader = loader.with_context(|| format!("{} contains no dynamic loader: run `lab image`", root.display()))?;
@@ -135,16 +150,17 @@ fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
     }
     archive.character_device("dev/console", 5, 1);
     tree::add_busybox(&mut archive)?;
-    tree::add_modules(&mut archive, &kind.kernel(packages).modules.closure(&[kind.modules(), MODULES].concat())?, &[]);
+    tree::add_modules(&mut archive, &kind.kernel(packages).modules.closure(&kind.modules())?, &[]);
     archive.file("init", 0o755, script!("initramfs").as_bytes());
     Ok(archive.finish())
 }
 
 /// A digest of the disk's inputs: the lab's files, the kernel and the package list.
-fn inputs(root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
+fn inputs(kind: Kind, root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
     let mut hasher = blake3::Hasher::new();
+    let (disk_bytes, efi_partition, files) = (kind.disk_bytes(), kind.efi_partition(), kind.files());
     hasher.update(
-        format!("{ROOT_DISK_BYTES} {PARTITION} {EFI_PARTITION} {GRUB_MODULES:?} {GRUB_COMMANDS} {NOT_KEPT:?} {DIRECTORIES:?} {FILES:?}").as_bytes(),
+        format!("{disk_bytes} {PARTITION} {efi_partition} {GRUB_MODULES:?} {GRUB_COMMANDS} {NOT_KEPT:?} {DIRECTORIES:?} {files:?}").as_bytes(),
     );
     for path in boot.iter().map(|(_, path)| *path).chain([&*root_files.join(packages::LIST)]) {
         hasher.update(&tree::read(path)?);
@@ -163,7 +179,7 @@ fn grub(work: &Path, format: &str, more: &[&str]) -> Result<PathBuf> {
 }
 
 /// The sectors before the first partition: the partition table and GRUB.
-fn boot_sectors(work: &Path) -> Result<Vec<u8>> {
+fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
     let core = grub(work, "i386-pc", &["biosdisk"])?;
     let mut sectors = tree::read(&Path::new(GRUB_FILES).join("boot.img"))?;
     // The CHS fields are unused. The table overwrites GRUB's floppy-only code.
@@ -171,8 +187,8 @@ fn boot_sectors(work: &Path) -> Result<Vec<u8>> {
         let [first, count] = [first, end - first].map(|bytes| ((bytes / SECTOR) as u32).to_le_bytes());
         [&[state, 0, 0, 0, kind, 0, 0, 0][..], &first, &count].concat()
     };
-    let linux = entry(BOOTABLE, LINUX, PARTITION, EFI_PARTITION);
-    let table = [linux, entry(0, EFI_SYSTEM, EFI_PARTITION, ROOT_DISK_BYTES), vec![0; 32]].concat();
+    let linux = entry(BOOTABLE, LINUX, PARTITION, kind.efi_partition());
+    let table = [linux, entry(0, EFI_SYSTEM, kind.efi_partition(), kind.disk_bytes()), vec![0; 32]].concat();
     sectors[PARTITION_TABLE..][..table.len()].copy_from_slice(&table);
     sectors.extend(tree::read(&core)?);
     ensure!(sectors.len() as u64 <= PARTITION, "GRUB does not fit before the partition");
@@ -180,17 +196,17 @@ fn boot_sectors(work: &Path) -> Result<Vec<u8>> {
 }
 
 /// Creates the EFI system partition, with GRUB at UEFI's fallback boot path.
-fn make_efi_partition(work: &Path, disk: &Path) -> Result<()> {
+fn make_efi_partition(work: &Path, disk: &Path, offset: u64) -> Result<()> {
     let grub = grub(work, "x86_64-efi", &["efi_gop"])?;
-    let place = format!("{}@@{EFI_PARTITION}", disk.display());
-    let (first, sectors) = ((EFI_PARTITION / SECTOR).to_string(), (EFI_BYTES / SECTOR).to_string());
+    let place = format!("{}@@{offset}", disk.display());
+    let (first, sectors) = ((offset / SECTOR).to_string(), (EFI_BYTES / SECTOR).to_string());
     run(Command::new("mformat").args(["-i", &place, "-T", &sectors, "-h", "16", "-s", "32", "-H", &first, "::"]))?;
     run(Command::new("mmd").args(["-i", &place, "::/EFI", "::/EFI/BOOT"]))?;
     run(Command::new("mcopy").args(["-i", &place]).arg(&grub).arg("::/EFI/BOOT/BOOTX64.EFI")).map(drop)
 }
 
 /// Assembles the tree in a directory and lets mke2fs copy it, which needs no mount or loop device.
-fn make(dir: &LabDir, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) -> Result<()> {
+fn make(dir: &LabDir, kind: Kind, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) -> Result<()> {
     let work = tempfile::tempdir_in(dir.images()).context("create a directory for the root disk")?;
     let root = work.path().join("root");
     run(Command::new("cp").args(["-a", "--"]).arg(root_files).arg(&root))?;
@@ -204,8 +220,8 @@ fn make(dir: &LabDir, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) ->
         create_directory(&root.join(path))?;
     }
     link_merged_directories(&root)?;
-    for (path, mode, content) in FILES {
-        write_file(&root.join(path), *mode, content)?;
+    for (path, mode, content) in kind.files() {
+        write_file(&root.join(path), mode, content)?;
     }
     link_applets(&root)?;
 
@@ -215,16 +231,16 @@ fn make(dir: &LabDir, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) ->
     }
 
     let image = work.path().join("disk");
-    std::fs::write(&image, boot_sectors(work.path())?).context("create the root disk")?;
+    std::fs::write(&image, boot_sectors(work.path(), kind)?).context("create the root disk")?;
     let file = std::fs::File::options().write(true).open(&image);
-    file.and_then(|file| file.set_len(ROOT_DISK_BYTES)).context("resize the root disk")?;
+    file.and_then(|file| file.set_len(kind.disk_bytes())).context("resize the root disk")?;
     let mut mke2fs = Command::new(packages::program("mke2fs")?);
     let options = format!("lazy_itable_init=0,lazy_journal_init=0,offset={PARTITION}");
     mke2fs.args(["-q", "-F", "-t", "ext4", "-m", "0", "-L", "root", "-E", &options, "-d"]);
     // Debian 12's GRUB does not support the newest ext4 features.
     mke2fs.arg(&root).args(["-O", "^metadata_csum_seed,^orphan_file"]).arg(&image);
-    run(mke2fs.arg(format!("{}k", (EFI_PARTITION - PARTITION) >> 10)))?;
-    make_efi_partition(work.path(), &image)?;
+    run(mke2fs.arg(format!("{}k", (kind.efi_partition() - PARTITION) >> 10)))?;
+    make_efi_partition(work.path(), &image, kind.efi_partition())?;
     std::fs::rename(&image, disk).with_context(|| format!("move the root disk to {}", disk.display()))
 }
 

@@ -147,7 +147,7 @@ async fn ssh(stage: &Stage, key: &Key, command: &str) -> Result<Option<String>> 
 /// Runs a program from the root disk in the lab's network. Returns its stdout on success.
 async fn outside(stage: &Stage, program: &str, arguments: &[&str]) -> Result<Option<String>> {
     let Some(state) = LabState::load(&stage.dir)? else { bail!("the lab is gone") };
-    let tool = root_disk::tool(&stage.dir, program)?;
+    let tool = root_disk::tool(&stage.dir, root_disk::Kind::Cloud, program)?;
     let (loader, before) = tool.split_first().context("no program to run")?;
     let mut command = Command::from(net::inside(&state.config.netns, loader));
     command.args(before).args(arguments).stdin(Stdio::null()).kill_on_drop(true);

@@ -117,13 +117,10 @@ async fn back_and_forth(stage: &mut Stage, guest: &Guest, runs: usize, legs: &mu
         let to = if from == HOMES[0] { HOMES[1] } else { HOMES[0] };
         stage.log_step(&format!("migration {} of {runs}, to {to}", legs.len() + 1));
         let begun = Instant::now();
-        let line =
-            ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=3m"];
-        let output = stage.run_within(CLIENT_HOST, &line, 200).await?;
-        ensure!(output.code == 0, "the migration to {to} failed: {}", output.stderr.trim());
+        let output = migrate_to(stage, guest, to).await?;
         let took_s = begun.elapsed().as_secs_f64();
-        writes_from(stage, to).await?;
-        let leg = Leg::of(stage, guest, from, to, seq_of(&output.stdout)?).await?;
+        writes_from(stage, DISK, to).await?;
+        let leg = Leg::of(stage, guest, from, to, seq_of(&output)?).await?;
         println!("  {leg}");
         if !leg.was_throttled() {
             stage.quorate(CLIENT_HOST, &["vm", "change", &guest.name, "--migrate-bandwidth", CAPS[1]]).await?;
@@ -131,6 +128,14 @@ async fn back_and_forth(stage: &mut Stage, guest: &Guest, runs: usize, legs: &mu
         legs.push(Leg { took_s, ..leg });
     }
     Ok(())
+}
+
+/// Migrates the guest, waits for the result, and returns the command's output.
+pub async fn migrate_to(stage: &Stage, guest: &Guest, to: HostId) -> Result<String> {
+    let line = ["/usr/bin/quorate", "vm", "migrate", &guest.name, "--to", &to.to_string(), "--wait", "--timeout=3m"];
+    let output = stage.run_within(CLIENT_HOST, &line, 200).await?;
+    ensure!(output.code == 0, "the migration to {to} failed: {}", output.stderr.trim());
+    Ok(output.stdout)
 }
 
 /// Waits until the guest is up again on one of its two hosts.
@@ -221,7 +226,7 @@ fn time_of(line: &str) -> Result<Timestamp> {
 }
 
 /// `name=value` in a line of a log.
-fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+pub fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line.split_whitespace().find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
 }
 
@@ -240,12 +245,12 @@ async fn until_pings(stage: &Stage) -> Result<()> {
 }
 
 /// Waits until a write of `host` has reached the disk.
-async fn writes_from(stage: &Stage, host: HostId) -> Result<()> {
+pub async fn writes_from(stage: &Stage, disk: &str, host: HostId) -> Result<()> {
     let since_ns = stage.now_ns();
     let what = format!("{host} writes for the guest");
     stage
         .until(&what, TIMEOUT, async || {
-            let writes = stage.writes(DISK)?;
+            let writes = stage.writes(disk)?;
             Ok(writes.iter().any(|write| write.host == host.0 && write.t_ns >= since_ns).then_some(()))
         })
         .await

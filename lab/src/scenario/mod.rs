@@ -11,6 +11,7 @@ pub mod benchmark;
 mod clocks;
 mod demo;
 mod domains;
+mod emulated_devices;
 mod failover;
 mod fence_device;
 mod firmware;
@@ -91,6 +92,8 @@ pub enum Scenario {
     Migrate,
     /// The source, the target or the leader loses power during a migration.
     MigrateFailures,
+    /// A guest without virtio drivers boots from SATA with an e1000e NIC, and migrates under fio and iperf3.
+    EmulatedDevices,
     /// Hot-plug a disk and a NIC, migrate, and unplug them.
     Plug,
     /// HA guests restart elsewhere after a host loss, and no disk has two writers.
@@ -160,6 +163,7 @@ impl Scenario {
             | Scenario::Storage => 1,
             Scenario::Migrate
             | Scenario::MigrateFailures
+            | Scenario::EmulatedDevices
             | Scenario::Plug
             | Scenario::Suspend
             | Scenario::HostLoss
@@ -251,6 +255,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Agent => agent::run(stage).await,
         Scenario::Migrate => migrate::run(stage, runs(10)).await,
         Scenario::MigrateFailures => migrate_failures::run(stage, runs(12)).await,
+        Scenario::EmulatedDevices => emulated_devices::run(stage, runs(20)).await,
         Scenario::HostLoss => host_loss::run(stage, runs(20), options.fence_devices, options.blow).await,
         Scenario::Storm => storm::run(stage).await,
         Scenario::Plug => plug::run(stage).await,

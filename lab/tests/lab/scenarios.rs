@@ -87,3 +87,10 @@ fn an_imported_vm_and_an_installer_boot_unchanged() {
 fn a_guest_moves_while_it_writes_takes_devices_and_sleeps_through_a_loss_of_power() {
     run_scenario(&["show", "migrate", "plug", "suspend", "--runs", "2"], "suspend: ok");
 }
+
+/// One migration for each firmware type; `lab show emulated-devices` runs 20.
+#[test]
+#[ignore = "downloads fio and iperf3, and takes minutes: `make test-lab`"]
+fn a_guest_without_virtio_drivers_boots_and_migrates_under_load() {
+    run_scenario(&["show", "emulated-devices", "--runs", "2"], "emulated-devices: ok");
+}

@@ -5,7 +5,7 @@ import { type WriteRequest, write } from "../api.ts";
 import { shellQuote } from "../sanitize.ts";
 import { useSpareDisks } from "../disks.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Field } from "../components/field.tsx";
+import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
@@ -26,6 +26,9 @@ export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogF
   const catalog = useCatalog();
   const texts = catalog.actions.devices;
   const [value, setValue] = useState(dialogFor.kind === "medium" ? (view.spec.cdroms?.[dialogFor.drive] ?? "") : "");
+  /** The disk's bus or the NIC's model. */
+  const [hardware, setHardware] = useState("virtio");
+  const chosen = hardware === "virtio" ? undefined : hardware;
   const spare = useSpareDisks(dialogFor.kind === "disk");
   const what = value.trim();
   const vm = shellQuote(view.name);
@@ -36,15 +39,15 @@ export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogF
       title: texts.addDisk,
       does: texts.add,
       label: texts.diskPath,
-      body: { plug: { disks: [{ id, path: what, ...(format && { format }) }] } },
-      command: `quorate vm hotplug ${vm} --disk id=${id},path=${shellQuote(what || "PATH")}${format ? ",format=qcow2" : ""}`,
+      body: { plug: { disks: [{ id, path: what, ...(format && { format }), ...(chosen && { bus: chosen }) }] } },
+      command: `quorate vm hotplug ${vm} --disk id=${id},path=${shellQuote(what || "PATH")}${format ? ",format=qcow2" : ""}${chosen ? `,bus=${chosen}` : ""}`,
     },
     nic: {
       title: texts.addNic,
       does: texts.add,
       label: catalog.actions.form.bridge,
-      body: { plug: { nics: [{ id, bridge: what }] } },
-      command: `quorate vm hotplug ${vm} --nic id=${id},bridge=${shellQuote(what || "BRIDGE")}`,
+      body: { plug: { nics: [{ id, bridge: what, ...(chosen && { model: chosen }) }] } },
+      command: `quorate vm hotplug ${vm} --nic id=${id},bridge=${shellQuote(what || "BRIDGE")}${chosen ? `,model=${chosen}` : ""}`,
     },
     remove: {
       title: texts.removeOf(id),
@@ -88,6 +91,29 @@ export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogF
           autoFocus
           {...(dialogFor.kind === "disk" && { known: spare, means: texts.diskMeans })}
           {...(dialogFor.kind === "medium" && { means: texts.mediumMeans })}
+        />
+      )}
+      {dialogFor.kind === "disk" && (
+        <Choice
+          label={texts.bus}
+          value={hardware}
+          change={setHardware}
+          of={[
+            ["virtio", "virtio-blk"],
+            ["scsi", "virtio-scsi"],
+            ["sata", texts.withoutVirtio("SATA")],
+          ]}
+        />
+      )}
+      {dialogFor.kind === "nic" && (
+        <Choice
+          label={texts.model}
+          value={hardware}
+          change={setHardware}
+          of={[
+            ["virtio", "virtio"],
+            ["e1000e", texts.withoutVirtio("e1000e")],
+          ]}
         />
       )}
       {error && <RequestError error={error} />}

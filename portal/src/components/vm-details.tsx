@@ -56,6 +56,7 @@ export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
           ...SMBIOS_FIELDS.map((field) => (spec?.smbios?.[field] ? ([catalog.smbios[field], spec.smbios[field]] as const) : null)),
         ]}
       />
+      {view?.run_once && <p className="aside">{catalog.runOnce}</p>}
       {view?.spec_pending && <p className="aside">{catalog.pending}</p>}
     </Section>
   );

@@ -12,6 +12,9 @@ import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { Section } from "./page.tsx";
 
+/** The buses other than the default, virtio-blk. */
+const BUS_NAMES: Record<string, string> = { scsi: "virtio-scsi", sata: "SATA" };
+
 export function Devices({ view, may }: { view: VmView; may: Availability | undefined }) {
   const catalog = useCatalog();
   const { disks, nics, cdroms = [] } = view.spec;
@@ -28,6 +31,7 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       what: disk.path,
       more: [
         !isStored(disk.path) && disk.format,
+        disk.bus && BUS_NAMES[disk.bus],
         disk.read_only && catalog.readOnly,
         disk.shareable && catalog.shared,
         disk.serial && catalog.diskSerial(disk.serial),
@@ -47,7 +51,7 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       id: nic.id,
       kind: catalog.nic,
       what: nic.bridge,
-      more: nic.mac ?? "",
+      more: [nic.model, nic.mac].filter(Boolean).join(", "),
       writeRequest: { kind: "remove", id: nic.id } as const,
     })),
   ];

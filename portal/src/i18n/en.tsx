@@ -230,6 +230,7 @@ export const en = {
   exits: byCode(EXITS),
   id: "ID",
   atNextStart: (value: string) => `${value} at next start`,
+  runOnce: "Run once: the boot order or the CD-ROM media differ from the definition until the VM stops.",
   pending: "Pending changes take effect at the next start.",
   devices: "Devices",
   noDevices: "No disks or NICs.",

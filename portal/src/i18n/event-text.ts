@@ -85,6 +85,7 @@ export type EventKind =
   | "VmSpecChanged"
   | "VmRunStrategyChanged"
   | "VmGenerationChanged"
+  | "VmRunOnceChanged"
   | "VmDeleted"
   | "VmDesiredChanged"
   | "VmDesiredReset"

@@ -160,6 +160,7 @@ export const eventsInEnglish = sentences({
   ),
   VmDesiredReset: ({ vm }) => <>Reset of VM {vm} requested</>,
   VmPlaced: ({ vm }) => <>Host selected for VM {vm}</>,
+  VmRunOnceChanged: ({ vm }) => <>Run-once settings of VM {vm} updated</>,
   VmPermitChanged: ({ vm }) => <>Release class of running VM {vm} updated</>,
   VmPermitGranted: ({ vm, host }) => (
     <>

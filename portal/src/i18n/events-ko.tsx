@@ -175,6 +175,7 @@ export const eventsInKorean = sentences({
   ),
   VmDesiredReset: ({ vm }) => <>{vm} 가상 머신 재설정 요청</>,
   VmPlaced: ({ vm }) => <>{vm} 가상 머신의 호스트 선정</>,
+  VmRunOnceChanged: ({ vm }) => <>{vm} 가상 머신의 한 번 실행 설정 변경</>,
   VmPermitChanged: ({ vm }) => <>실행 중인 {vm} 가상 머신의 해제 방식 변경</>,
   VmPermitGranted: ({ vm, host }) => (
     <>

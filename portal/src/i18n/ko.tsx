@@ -204,6 +204,7 @@ export const ko: Catalog = {
   exits: EXITS,
   id: "ID",
   atNextStart: (value) => `다음 시작 시 ${value}`,
+  runOnce: "한 번 실행: 가상 머신이 중지될 때까지 부팅 순서 또는 CD-ROM 미디어가 정의와 다릅니다.",
   pending: "보류 중인 변경 사항은 다음 시작 시 적용됩니다.",
   devices: "장치",
   noDevices: "디스크와 NIC가 없습니다.",

@@ -5,4 +5,5 @@ mod golden;
 mod guests;
 mod injection;
 mod rules;
+mod unattend;
 mod world;

@@ -76,7 +76,8 @@ fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> 
 pub(super) fn lacks_medium(context: &Context<'_>, vm: VmId, known: &Vm) -> bool {
     let Some(plugs) = context.state.plugs.get(&vm) else { return false };
     let is_out = |drive: &str| matches!(plugs.reported.get(drive), Some(DeviceReport::NotPlugged(_)));
-    known.spec.drives().any(|(drive, image)| !image.is_empty() && is_out(&drive))
+    let spec = known.granted_spec.as_ref().filter(|_| context.state.has_run_once_media(vm)).unwrap_or(&known.spec);
+    spec.drives().any(|(drive, image)| !image.is_empty() && is_out(&drive))
 }
 
 pub(super) fn report(

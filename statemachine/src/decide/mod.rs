@@ -19,6 +19,7 @@ mod permission;
 mod power;
 mod recover;
 mod release;
+mod run_once;
 mod session;
 mod site;
 mod size_limit;
@@ -174,6 +175,10 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::VmChange { vm, change } => vm::change(context, *vm, change),
         Command::VmDelete { vm } => vm::delete(context, *vm),
         Command::VmStart { vm, host } => vm::start(context, *vm, *host),
+        Command::VmRunOnce { vm, host, settings, objections } => {
+            check_objections(objections)?;
+            run_once::start(&Context { objections, ..*context }, *vm, *host, settings)
+        }
         Command::VmStop { vm, mode } => vm::stop(context, *vm, *mode),
         Command::VmReset { vm } => vm::reset(context, *vm),
         Command::VmPause { vm, paused } => vm::pause(context, *vm, *paused),
@@ -243,16 +248,20 @@ fn place_with_objections(
     if level < 4 {
         return Err(Rejection::FeatureLevel { needed: 4, level });
     }
-    if objections.len() > Objection::MAX {
-        return Err(form::invalid("objections", format!("at most {} are allowed", Objection::MAX)));
-    }
-    objections.iter().try_for_each(|it| form::text("objection", &it.why, Objection::MAX_WORDS))?;
+    check_objections(objections)?;
     let context = Context { objections, ..*context };
     match *placing {
         Placing::Start { vm, host } => vm::start(&context, vm, host),
         Placing::Place { vm } => vm::place(&context, vm),
         Placing::Migrate { vm, host } => migration::start(&context, vm, host),
     }
+}
+
+fn check_objections(objections: &[Objection]) -> Result<(), Rejection> {
+    if objections.len() > Objection::MAX {
+        return Err(form::invalid("objections", format!("at most {} are allowed", Objection::MAX)));
+    }
+    objections.iter().try_for_each(|it| form::text("objection", &it.why, Objection::MAX_WORDS))
 }
 
 fn check_idempotency_key(request: &Request) -> Result<(), Rejection> {

@@ -177,6 +177,7 @@ impl Role {
             | Command::VmSchedule { .. }
             | Command::VmDefine { .. }
             | Command::VmChange { .. }
+            | Command::VmRunOnce { .. }
             | Command::VmDelete { .. }
             | Command::VmMemory { .. }
             | Command::ClusterMigrationPolicy { .. } => self == Role::Administrator,

@@ -6,14 +6,14 @@ use uuid::Uuid;
 
 use super::context::{migration_in_progress, running, wrong_state};
 use super::storage::attach;
-use super::{Context, Decided, affinity, devices, form, migration, suspension};
+use super::{Context, Decided, affinity, devices, form, migration, run_once, suspension};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
     Event, ReleaseEvidence, VmDefined, VmDeleted, VmDesiredChanged, VmDesiredPause, VmDesiredReset,
     VmObservedDiskFault, VmObservedExit, VmObservedGuest, VmObservedStatus, VmObservedUnwell, VmPermitChanged,
     VmPermitGranted, VmPlaced, VmRenamed, VmRunStrategyChanged, VmSpecChanged,
 };
-use crate::ids::{self, ClusterId, Epoch, HostId, VmId};
+use crate::ids::{self, ClusterId, DiskId, Epoch, HostId, VmId};
 use crate::rejection::{Noun, Rejection};
 use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Liveness, Nic, ReleaseClass,
@@ -80,6 +80,13 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     events.extend(attach::resolve_disks(context, vm, &known.name, &mut spec)?);
     // Setting the same media again makes the host retry the insertion, or reinsert a medium that the guest ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);
+    // Run-once media stay in the drives until a change specifies media, even those that the definition already has.
+    let media_ended = run_once::end_media(context, vm).filter(|_| change.spec.names_media());
+    if media_ended.is_some() {
+        let images: Vec<_> = spec.media().filter_map(|medium| DiskId::of_path(medium.path)).collect();
+        attach::check_usable(context.state, known, &images)?;
+        check_media(context, vm, known, &spec)?;
+    }
     if spec != *known.spec {
         // A restore replaces the definition when it ends, and was authorized against the definition at its start.
         // The refresh of a pool VM has the same job kind, but keeps the definition.
@@ -91,7 +98,9 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         check_macs(context, vm, &spec)?;
         check_smbios_uuid(context, vm, &spec)?;
         let desired = devices::hotplug_event(context, vm, known, &mut spec)?;
-        check_media(context, vm, known, &spec)?;
+        if !context.state.has_run_once_media(vm) {
+            check_media(context, vm, known, &spec)?;
+        }
         let spec = Arc::new(spec);
         events.push(VmSpecChanged { vm, spec: Arc::clone(&spec) }.into());
         events.extend(desired);
@@ -99,6 +108,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     } else if wants_media_again {
         events.push(VmSpecChanged { vm, spec: known.spec.clone() }.into());
     }
+    events.extend(media_ended.map(Event::from));
     if let Some(run_strategy) = change.run_strategy.filter(|strategy| *strategy != known.run_strategy) {
         events.push(VmRunStrategyChanged { vm, run_strategy }.into());
         let desired = match run_strategy {
@@ -248,7 +258,12 @@ pub(super) fn place(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejectio
 }
 
 /// Chooses a host and grants the permit.
-fn permit(context: &Context<'_>, vm: VmId, known: &Vm, pinned: Option<HostId>) -> Result<Vec<Event>, Rejection> {
+pub(super) fn permit(
+    context: &Context<'_>,
+    vm: VmId,
+    known: &Vm,
+    pinned: Option<HostId>,
+) -> Result<Vec<Event>, Rejection> {
     if context.state.waits_for_storage(vm, known) {
         // The VM is placed when its storage job ends. A requested host would not be remembered until then.
         return pinned.map_or(Ok(()), |_| attach::check_idle(context.state, vm, known)).map(|()| Vec::new());

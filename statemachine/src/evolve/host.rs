@@ -211,4 +211,7 @@ pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     state.removed_hosts.insert(e.host, at.seq);
     // The suspend files are lost with the host.
     state.suspensions.retain(|_, suspension| suspension.host != e.host);
+    for vm in state.run_once.iter().map(|(vm, _)| *vm).collect::<Vec<_>>() {
+        super::vm::end_run_once(state, vm);
+    }
 }

@@ -122,6 +122,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmDefined(e) => vm::defined(state, e, at),
         Event::VmRenamed(e) => vm::renamed(state, e),
         Event::VmSpecChanged(e) => vm::spec_changed(state, e),
+        Event::VmRunOnceChanged(e) => vm::run_once_changed(state, e),
         Event::VmRunStrategyChanged(e) => state.vms.update(&e.vm, |vm| vm.run_strategy = e.run_strategy),
         Event::VmGenerationChanged(e) => state.vm_generations.insert(e.vm, e.generation),
         Event::VmDeleted(e) => vm::deleted(state, e),
@@ -156,7 +157,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SuspensionStarted(e) => suspension::started(state, e, at),
         Event::SuspensionCompleted(e) => suspension::completed(state, e),
         Event::SuspensionAborted(e) => drop(state.suspensions.remove(&e.vm)),
-        Event::SuspensionDiscarded(e) => drop(state.suspensions.remove(&e.vm)),
+        Event::SuspensionDiscarded(e) => {
+            state.suspensions.remove(&e.vm);
+            vm::end_run_once(state, e.vm);
+        }
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

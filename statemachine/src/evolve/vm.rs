@@ -54,7 +54,7 @@ pub(super) fn spec_changed(state: &mut State, e: &event::VmSpecChanged) {
 fn change_media(state: &mut State, vm: VmId) {
     let Some(known) = state.vms.get(&vm) else { return };
     let (Some(held), cdroms) = (state.held_spec(&vm, known), &known.spec.cdroms) else { return };
-    if held.cdroms == *cdroms || held.cdroms.len() != cdroms.len() {
+    if held.cdroms == *cdroms || held.cdroms.len() != cdroms.len() || state.has_run_once_media(vm) {
         return;
     }
     let changed = Arc::new(VmSpec { cdroms: cdroms.clone(), ..VmSpec::clone(held) });
@@ -63,6 +63,30 @@ fn change_media(state: &mut State, vm: VmId) {
         state.vms.update(&vm, |vm| vm.granted_spec = Some(changed));
     } else {
         suspension::change_spec(state, vm, changed);
+    }
+}
+
+/// The first event of a run applies the settings to the new permit. A later one only ends the run-once media.
+pub(super) fn run_once_changed(state: &mut State, e: &event::VmRunOnceChanged) {
+    let is_start = state.run_once.remove(&e.vm).is_none();
+    if state.vms.get(&e.vm).is_none_or(|vm| state.held_spec(&e.vm, vm).is_none()) {
+        return;
+    }
+    if !e.settings.is_empty() {
+        state.run_once.insert(e.vm, e.settings.clone());
+    }
+    if let Some(granted) = running_spec(state, e.vm).filter(|_| is_start) {
+        let spec = Arc::new(e.settings.over(&granted));
+        state.reopen(e.vm, Some(&spec));
+        state.vms.update(&e.vm, |vm| vm.granted_spec = Some(spec));
+    }
+    change_media(state, e.vm);
+}
+
+/// Ends the run-once settings of a guest that is neither running nor suspended any more.
+pub(super) fn end_run_once(state: &mut State, vm: VmId) {
+    if state.vms.get(&vm).is_none_or(|known| state.held_spec(&vm, known).is_none()) {
+        state.run_once.remove(&vm);
     }
 }
 
@@ -76,6 +100,7 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.evacuees.remove(&e.vm);
         state.begun.remove(&e.vm);
         state.vm_generations.remove(&e.vm);
+        state.run_once.remove(&e.vm);
         state.snapshot_schedules.remove(&e.vm);
         state.pool_members.remove(&e.vm);
         state.roles.retain(|(_, scope), _| *scope != Scope::Vm(e.vm));
@@ -156,6 +181,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
     if state.suspensions.get(&e.vm).is_some_and(|it| it.epoch() == Some(e.epoch)) {
         state.suspensions.remove(&e.vm);
     }
+    end_run_once(state, e.vm);
 }
 
 pub(super) fn observed_status(state: &mut State, e: &event::VmObservedStatus, at: At) {

@@ -210,4 +210,6 @@ maps! {
     DirectoryFilters: directory_filters as "directory_filters", String => super::LdapFilters;
     /// The OpenID Connect groups that got their first role at level 12 or later, and so are case-sensitive.
     ExactGroup: exact_groups as "exact_group", Account => ();
+    /// The run-once settings of running and suspended guests. Level 12.
+    RunOnce: run_once as "run_once", VmId => super::RunOnce;
 }

@@ -235,6 +235,8 @@ fn samples() -> Vec<Event> {
         VmObservedExit { vm, epoch: Epoch(42), host, counter: 9, reason: ExitReason::Lost, detail: text() }.into(),
         VmObservedGuest { vm, epoch: Epoch(42), host, counter: 10, facts: Arc::new(guest_facts()) }.into(),
         VmDesiredPause { vm, paused: true }.into(),
+        VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
+            .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),
         VmObservedDiskFault { vm, epoch: Epoch(42), host, counter: 13, fault: Some(disk_fault()) }.into(),
         MigrationStarted {

@@ -199,7 +199,7 @@ fn imported_site() -> (Site, VmId, Smbios) {
         kernel: Some(String::new()),
         cmdline: Some(String::new()),
         disks: Some(vec![root, Disk { shareable: true, ..Disk::raw("shared", "/dev/lun") }]),
-        fields: VmFields { smbios: Some(smbios.clone()), boot_order: Some(ids(&["shared", "root"])) },
+        fields: VmFields { smbios: Some(smbios.clone()), boot_order: Some(ids(&["shared", "root"])), unattend: None },
         ..VmSpecChange::default()
     };
     site.set_up(change(web, imported));
@@ -247,4 +247,20 @@ fn a_vm_admin_changes_the_boot_order_but_not_the_smbios_data() {
     assert_rejected(site.submit(&ann, change(web, set_smbios(Smbios::default()))), "admin on the cluster");
     site.set_up(change(web, set_smbios(Smbios::default())));
     assert_rejected(site.submit(&ann, restore), "admin on the cluster");
+}
+
+#[test]
+fn a_vm_admin_sets_a_valid_unattend_file_on_a_vm_with_firmware() {
+    let (mut site, web, _) = imported_site();
+    let set = |text: &str| VmSpecChange {
+        fields: VmFields { unattend: Some(text.to_owned()), ..VmFields::default() },
+        ..VmSpecChange::default()
+    };
+    let (ann, db) = (site.user("ann", UserRole::Admin, Scope::Vm(web)), site.cluster.vm("db"));
+    assert_rejected(site.root(change(db, set("<unattend/>"))), "Windows requires");
+    assert_rejected(site.submit(&ann, change(web, set("<unattend>"))), "not well-formed");
+    for (text, stored) in [("\u{feff}<unattend/>", "<unattend/>"), ("", "")] {
+        site.submit(&ann, change(web, set(text))).unwrap();
+        assert_eq!(spec_of(&site.cluster, "web").unattend, stored);
+    }
 }

@@ -25,6 +25,7 @@ mod random_commands;
 mod rehearsal;
 mod rights;
 mod rules;
+mod run_once_rules;
 mod session_rules;
 mod storage_simulation;
 mod suspension_rules;

@@ -124,6 +124,12 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::VmDelete { vm },
         Command::VmStart { vm, host: None },
         considered(Placing::Start { vm, host: None }),
+        Command::VmRunOnce {
+            vm,
+            host: None,
+            settings: RunOnce { boot_order: None, cdroms: Some(vec![text()]) },
+            objections: Vec::new(),
+        },
         Command::VmPlace { vm },
         considered(Placing::Place { vm }),
         Command::VmMigrate { vm, host: None },

@@ -101,7 +101,9 @@ fn spec(id: Uuid, mut source: SourceVm, feature_level: u32) -> Result<(VmSpec, V
     }
     // The VM keeps its ID, which is the default UUID.
     source.smbios.uuid.take_if(|uuid| *uuid == id);
-    let options = Options { name: source.name.clone(), ..Options::default() };
+    // SATA and e1000e have the same feature level as the identity settings.
+    let force_virtio = feature_level < IDENTITY_LEVEL;
+    let options = Options { name: source.name.clone(), force_virtio, ..Options::default() };
     let Converted { mut spec, images, mut notices, .. } =
         source.convert(&options).map_err(|error| error.to_string())?;
     for (disk, chain) in spec.disks.iter_mut().zip(images) {

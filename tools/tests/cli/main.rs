@@ -8,6 +8,7 @@ mod fencing;
 mod guides;
 mod ha_warnings;
 mod history;
+mod host_check;
 mod import;
 mod messages;
 mod openapi;

@@ -38,6 +38,8 @@ pub struct Options {
     pub keep_disk_order: bool,
     /// Boot with BIOS regardless of the source firmware.
     pub force_bios: bool,
+    /// Replace emulated disk controllers and NICs with virtio devices, instead of SATA and e1000e.
+    pub force_virtio: bool,
     /// The UTC offset for a clock that ran in the local time of its host.
     pub local_time_minutes: i32,
 }
@@ -99,7 +101,7 @@ impl SourceVm {
         let options = &Options { name: name.to_owned(), ..options.clone() };
         let mut devices = Devices::default();
         let nics = nics::convert(nics, disks.len().min(VmSpec::MAX_DISKS), options, &mut devices)?;
-        let (disks, images): (Vec<Disk>, _) = devices.disks(disks, options.keep_disk_order).into_iter().unzip();
+        let (disks, images): (Vec<Disk>, _) = devices.disks(disks, options).into_iter().unzip();
         let cdroms = devices.cdroms(cdroms, &options.name);
         let Devices { mut boot_order, mut notices, ids: _ } = devices;
         boot_order.sort_by_key(|(index, _)| *index);
@@ -167,7 +169,7 @@ impl Devices {
         self.boot_order.extend(index.map(|index| (index, id.to_owned())));
     }
 
-    fn disks(&mut self, disks: Vec<SourceDisk>, keep_order: bool) -> Vec<(Disk, Vec<Image>)> {
+    fn disks(&mut self, disks: Vec<SourceDisk>, options: &Options) -> Vec<(Disk, Vec<Image>)> {
         let mut disks: Vec<_> = disks.into_iter().enumerate().collect();
         // The limit must not remove a boot disk.
         disks.sort_by_key(|(_, disk)| disk.boot.unwrap_or(u32::MAX));
@@ -175,8 +177,10 @@ impl Devices {
             let (location, max) = (image.location, VmSpec::MAX_DISKS);
             self.notices.push(format!("disk {id} ({location}) is left out: a VM has at most {max} disks"));
         }
-        if keep_order {
+        if options.keep_disk_order {
             disks.sort_by_key(|(position, _)| *position);
+        }
+        if options.keep_disk_order && options.force_virtio {
             let later = disks.iter().skip_while(|(_, disk)| !matches!(disk.bus, SourceBus::Emulated(_)));
             self.notices.extend(later.filter(|(_, disk)| disk.bus == SourceBus::Virtio).map(|(_, disk)| {
                 format!(
@@ -186,10 +190,10 @@ impl Devices {
                 )
             }));
         }
-        disks.into_iter().map(|(_, disk)| self.disk(disk)).collect()
+        disks.into_iter().map(|(_, disk)| self.disk(disk, options)).collect()
     }
 
-    fn disk(&mut self, disk: SourceDisk) -> (Disk, Vec<Image>) {
+    fn disk(&mut self, disk: SourceDisk, options: &Options) -> (Disk, Vec<Image>) {
         let SourceDisk {
             id,
             alias,
@@ -208,18 +212,14 @@ impl Devices {
         let id = self.unique_id(&id);
         let title = if alias.is_empty() { format!("disk {id}") } else { format!("disk {id} ({alias:?})") };
         self.boot(boot, &id);
-        if let SourceBus::Emulated(controller) = &bus {
-            self.notices.push(format!(
-                "the controller of {title}: {controller} becomes virtio-blk, so before you copy the disk, install the \
-                 driver in the source VM (`virtio_blk` in the Linux initramfs, `viostor` on Windows)"
-            ));
-        }
+        let (bus, change) = convert_bus(&bus, options);
+        self.notices.extend(change.map(|change| format!("the controller of {title}: {change}")));
         let images: Vec<Image> = std::iter::once(image).chain(backing).collect();
         if images.iter().any(|image| image.encrypted) {
             self.notices.push(format!("the LUKS encryption of {title}: its copy is not encrypted"));
         }
         let disk = Disk {
-            bus: if bus == SourceBus::VirtioScsi { DiskBus::Scsi } else { DiskBus::Virtio },
+            bus,
             serial,
             read_only,
             shareable,
@@ -245,6 +245,25 @@ impl Devices {
             }
         }
         vec![String::new(); count]
+    }
+}
+
+/// Returns a disk's new bus, and what the user must do if the guest needs another driver for it.
+fn convert_bus(bus: &SourceBus, options: &Options) -> (DiskBus, Option<String>) {
+    let change = |controller: &str, new: &str, linux: &str, windows: &str| {
+        Some(format!(
+            "{controller} becomes {new}, so before you copy the disk, make sure that the source VM can boot with that \
+             driver (`{linux}` in the Linux initramfs, `{windows}` on Windows)"
+        ))
+    };
+    match bus {
+        SourceBus::Virtio => (DiskBus::Virtio, None),
+        SourceBus::VirtioScsi => (DiskBus::Scsi, None),
+        SourceBus::Emulated(old) if options.force_virtio => {
+            (DiskBus::Virtio, change(old, "virtio-blk", "virtio_blk", "viostor"))
+        }
+        SourceBus::Emulated(old) if old.to_lowercase().starts_with("sata") => (DiskBus::Sata, None),
+        SourceBus::Emulated(old) => (DiskBus::Sata, change(old, "SATA", "ahci", "storahci")),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guest::{Nic, VmSpec};
+use guest::{Nic, NicModel, VmSpec};
 
 use super::{Devices, Options};
 use crate::error::{Error, Result};
@@ -52,11 +52,16 @@ pub(super) fn convert(
         }
         let is_free =
             |slot: &u8| (1..=VmSpec::SLOTS).contains(slot) && nics.attached.iter().all(|it| it.slot != Some(*slot));
-        let nic = Nic { mac: usable, slot: slot.filter(is_free), ..Nic::new(&id, &bridge) };
-        if let Some(model) = &emulated_model {
+        let (model, driver) = match emulated_model.is_none() || options.force_virtio {
+            true => (NicModel::Virtio, "the driver (`virtio_net` on Linux, `NetKVM` on Windows)"),
+            false => (NicModel::E1000e, "the driver for the Intel 82574L, which Linux and Windows include"),
+        };
+        let nic = Nic { mac: usable, slot: slot.filter(is_free), model, ..Nic::new(&id, &bridge) };
+        if let Some(old) = emulated_model.filter(|old| !old.eq_ignore_ascii_case(model.as_str())) {
             notice(format!(
-                "the model of {title}: {model} becomes virtio, so the guest needs the driver (`virtio_net` on Linux, \
-                 `NetKVM` on Windows), and the interface may get a new name"
+                "the model of {title}: {old} becomes {}, so the guest needs {driver}, and the interface may get a new \
+                 name",
+                model.as_str()
             ));
         }
         let old_name = old_name.or_else(|| slot.filter(|_| nic.slot.is_none()).map(|slot| format!("ens{slot}")));
@@ -126,7 +131,8 @@ fn describe(restriction: &Restriction) -> String {
 fn hotplug_command(vm: &str, nic: &Nic) -> String {
     let mac = nic.mac.map(|mac| format!(",mac={mac}")).unwrap_or_default();
     let slot = nic.slot.map(|slot| format!(",slot={slot}")).unwrap_or_default();
-    format!("quorate vm hotplug {vm} --nic id={},bridge=BRIDGE{mac}{slot}", nic.id)
+    let model = if nic.model == NicModel::Virtio { String::new() } else { format!(",model={}", nic.model.as_str()) };
+    format!("quorate vm hotplug {vm} --nic id={},bridge=BRIDGE{mac}{model}{slot}", nic.id)
 }
 
 /// A mapping that matches nothing is probably mistyped, and would leave its NIC on another network.

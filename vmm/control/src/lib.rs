@@ -16,17 +16,19 @@ pub mod descriptor;
 pub mod device;
 pub mod disk;
 pub mod exit;
+pub mod firmware;
 pub mod host;
 pub mod image;
 pub mod lock;
 pub mod open;
+pub mod probe;
 pub mod protocol;
 pub mod slots;
 pub mod variables;
 
 pub use config::{
     CdromConfig, ConfigError, FirmwareConfig, Identity, LeaseConfig, LogLevel, MachineType, MediumConfig, NicConfig,
-    OnPanic, OsKind, ReleaseClass, SystemStrings, VmmConfig, WatchdogAction, WatchdogConfig,
+    NicModel, OnPanic, OsKind, ReleaseClass, SystemStrings, VmmConfig, WatchdogAction, WatchdogConfig,
 };
 pub use cpu::{CpuConfig, CpuModel};
 pub use device::{DeviceConfig, DeviceKind, DeviceState, DeviceStatus};

@@ -49,7 +49,13 @@ mod tests {
     }
 
     fn nic(slot: Option<u8>) -> NicConfig {
-        NicConfig { id: "lan".into(), mac: pnet_base::MacAddr::new(2, 0, 0, 0, 0, 1), mtu: 1500, slot }
+        NicConfig {
+            id: "lan".into(),
+            mac: pnet_base::MacAddr::new(2, 0, 0, 0, 0, 1),
+            mtu: 1500,
+            slot,
+            model: Default::default(),
+        }
     }
 
     #[test]

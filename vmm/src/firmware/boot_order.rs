@@ -24,6 +24,7 @@ impl BootDevice {
         let root_port = |slot: u8| format!("/pci@i0cf8/pci-bridge@{:x}", FIRST_SLOT_DEVICE + slot);
         match self {
             Self::Disk { slot, bus: DiskBus::Virtio } => format!("{}/scsi@0/disk@0,0", root_port(slot)),
+            Self::Disk { slot, bus: DiskBus::Sata } => format!("{}/pci8086,2922@0/drive@0/disk@0", root_port(slot)),
             Self::Disk { slot, bus: DiskBus::Scsi } => format!("{}/scsi@0/channel@0/disk@0,0", root_port(slot)),
             Self::Cdrom { port } => format!("/pci@i0cf8/pci8086,2922@{CDROM_DEVICE:x}/drive@{port}/disk@0"),
             Self::Nic { slot } => format!("{}/ethernet@0/ethernet-phy@0", root_port(slot)),

@@ -9,6 +9,7 @@ pub(crate) mod boot_order;
 pub mod files;
 pub mod flash;
 pub mod fw_cfg;
+pub(crate) mod network_rom;
 pub mod smi;
 pub mod variables;
 
@@ -69,6 +70,8 @@ pub struct Firmware {
     /// The end of a BIOS is also copied below 1 MiB.
     is_bios: bool,
     roms: DeviceRoms,
+    /// The network boot ROM for e1000e NICs.
+    e1000e_rom: Option<Arc<[u8]>>,
     /// Template for a guest that has no UEFI variables yet.
     first_variables: Option<(PathBuf, File)>,
 }
@@ -105,7 +108,8 @@ impl Firmware {
         let is_bios = config.variables.is_none();
         let rom = |path: &Option<PathBuf>| path.as_deref().map(device_rom).transpose();
         let roms = DeviceRoms { screen: rom(&config.vga_bios)?, network: rom(&config.network_boot)? };
-        Ok(Self { file: Arc::new(file), path, bytes: bytes as usize, is_bios, roms, first_variables })
+        let e1000e_rom = rom(&network_rom::e1000e_path(config))?;
+        Ok(Self { file: Arc::new(file), path, bytes: bytes as usize, is_bios, roms, e1000e_rom, first_variables })
     }
 
     pub fn roms(&self) -> DeviceRoms {

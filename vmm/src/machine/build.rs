@@ -223,6 +223,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
             let (devices, roms) = (context.devices.boot_devices(config), firmware.roms());
             let mut device = fw_cfg(config, &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
             firmware::boot_order::add_explicit(&mut device, config, &present);
+            firmware::network_rom::add_e1000e(&mut device, firmware, &present);
             if let Some(smm) = &smm {
                 smi::add_fw_cfg_files(&mut device, &smm.smi);
             }
@@ -369,8 +370,8 @@ fn add_pci(
     }
     let console = Console::open(keyboard, Arc::clone(&context.agent), Arc::clone(&context.gate))?;
     topology.add_root_port_device(CONSOLE_SLOT, connections.connect(CONSOLE_SLOT, console)?)?;
-    for (slot, device) in context.devices.open_all(beginning)? {
-        topology.add_root_port_device(slot, connections.connect(slot, device)?)?;
+    for (slot, device) in context.devices.open_frontends(beginning)? {
+        topology.add_root_port_device(slot, device.connect(&connections, slot)?)?;
     }
     topology.add_empty_root_ports()?;
     let fixed = fixed::add(&mut topology, context, layout, &connections)?;

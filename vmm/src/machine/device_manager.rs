@@ -27,7 +27,9 @@ use vmm_control::{DeviceConfig, DeviceStatus, DiskConfig, NicConfig, Notice, Vmm
 use super::build::Beginning;
 use super::inventory::{Inventory, Place, Plug, Refusal, Unplug};
 pub use super::open_device::OpenFiles;
-use super::open_device::{Backend, Connections, Handle, Host, OpenDevice, PlugError, Storage, close_with_retry};
+use super::open_device::{
+    Backend, Connections, Frontend, Handle, Host, OpenDevice, PlugError, Storage, close_with_retry,
+};
 use crate::devices::block::BlockHandle;
 use crate::devices::net::{KernelTap, NetHandle};
 use crate::firmware::files::BootDevices;
@@ -261,7 +263,7 @@ impl DeviceManager {
 
     /// Opens the devices for a new machine. An incoming guest's disks stay closed until
     /// [`open_disks`](Self::open_disks).
-    pub fn open_all(&self, beginning: Beginning) -> Result<Vec<SlotDevice>, PlugError> {
+    pub(super) fn open_frontends(&self, beginning: Beginning) -> Result<Vec<(u8, Frontend)>, PlugError> {
         let present = locked(&self.inventory).present();
         let mut devices = Vec::with_capacity(present.len());
         for (place, device) in present {
@@ -271,6 +273,16 @@ impl DeviceManager {
             devices.push((place.slot, opened.device));
         }
         Ok(devices)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "returns only the virtio devices; `machine::build::build` connects all devices")]
+    pub fn open_all(&self, beginning: Beginning) -> Result<Vec<SlotDevice>, PlugError> {
+        let virtio = |(slot, frontend)| match frontend {
+            Frontend::Virtio(device) => Some((slot, device)),
+            Frontend::Emulated(_) => None,
+        };
+        Ok(self.open_frontends(beginning)?.into_iter().filter_map(virtio).collect())
     }
 
     /// The event sink for the slots of the machine being built.
@@ -400,7 +412,7 @@ impl DeviceManager {
                 // Put the disk under the lease before the guest can write to it.
                 self.publish_handle(place, handle.clone());
                 self.update_guarded_disks();
-                let function = live.connections.connect(place.slot, device).map_err(PlugError::from);
+                let function = device.connect(&live.connections, place.slot);
                 function.and_then(|function| Ok(live.bus.insert(place.slot, function)?)).map(|()| true)
             } else {
                 Ok(false)

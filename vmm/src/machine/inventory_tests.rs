@@ -36,7 +36,7 @@ pub(super) fn disk(id: &str, slot: Option<u8>) -> DiskConfig {
 }
 
 fn nic(id: &str, last: u8, slot: Option<u8>) -> NicConfig {
-    NicConfig { id: id.into(), mac: MacAddr::new(2, 0, 0, 0, 0, last), mtu: 1500, slot }
+    NicConfig { id: id.into(), mac: MacAddr::new(2, 0, 0, 0, 0, last), mtu: 1500, slot, model: Default::default() }
 }
 
 fn a_disk(id: &str) -> DeviceConfig {

@@ -3,13 +3,16 @@
 //! All code that the [`device_manager`](super::device_manager) needs per device kind is here. A new kind adds a variant
 //! of [`Handle`], a variant of [`Backend`] if it needs a new host resource, and an arm in each function.
 
+mod e1000e;
+mod sata;
+
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pnet_base::MacAddr;
-use vmm_control::{DeviceConfig, DiskConfig, NicConfig, Notice};
+use vmm_control::{DeviceConfig, DiskBus, DiskConfig, NicConfig, NicModel, Notice};
 
 use super::build::Beginning;
 use crate::cpu::gate::RunGate;
@@ -22,9 +25,9 @@ use crate::interrupt::{IoEvents, MsiSink};
 use crate::lease::Lease;
 use crate::lease::quiesce::{DiskGate, Quiesce};
 use crate::memory::GuestMemory;
-use crate::pci::PciError;
 use crate::pci::intx::Lines;
 use crate::pci::topology::FIRST_SLOT_DEVICE;
+use crate::pci::{PciError, SharedFunction};
 use crate::saved::header::{DeviceShape, DiskShape, NicShape};
 use crate::virtio::pci::TransportError;
 use crate::virtio::{Place, VirtioDevice, VirtioPci};
@@ -166,14 +169,25 @@ impl Host {
         files: Arc<DiskFiles>,
         beginning: Beginning,
     ) -> Result<OpenDevice, PlugError> {
-        let (device, handle) = (self.disks)(disk, files, beginning)?;
+        let (device, handle) = match disk.bus {
+            DiskBus::Virtio | DiskBus::Scsi => {
+                let (device, handle) = (self.disks)(disk, files, beginning)?;
+                (Frontend::Virtio(device), handle)
+            }
+            DiskBus::Sata => sata::open(self, disk, files, beginning)?,
+        };
         Ok(OpenDevice { device, handle: Handle::Disk { disk: handle, shared: disk.shared } })
     }
 
     fn open_nic(&self, nic: &NicConfig, tap: Arc<KernelTap>) -> Result<OpenDevice, PlugError> {
         let config = NetConfig { name: nic.id.clone(), mac: nic.mac, mtu: nic.mtu };
         tracing::info!(nic = %nic.id, mac = %nic.mac, mtu = nic.mtu, tap = tap.interface(), "NIC connected");
-        let (device, handle) = Net::open(config, Box::new(tap.try_clone()?), Arc::clone(&self.gate))?;
+        let (device, handle) = if nic.model == NicModel::E1000e {
+            e1000e::open(self, config, &tap)?
+        } else {
+            let (device, handle) = Net::open(config, Box::new(tap.try_clone()?), Arc::clone(&self.gate))?;
+            (Frontend::Virtio(device), handle)
+        };
         Ok(OpenDevice { device, handle: Handle::Nic { nic: handle, mac: nic.mac, tap } })
     }
 }
@@ -210,9 +224,29 @@ impl Connections {
     }
 }
 
+/// Creates the PCI function of an emulated device for a slot.
+type FunctionBuilder = Box<dyn FnOnce(&Connections, u8) -> Result<SharedFunction, PlugError> + Send>;
+
+/// The guest-facing half of an open device.
+pub(super) enum Frontend {
+    Virtio(Arc<dyn VirtioDevice>),
+    /// A model of real hardware, for guests without virtio drivers.
+    Emulated(FunctionBuilder),
+}
+
+impl Frontend {
+    /// Connects the device to a machine, as the PCI function of `slot`.
+    pub(super) fn connect(self, connections: &Connections, slot: u8) -> Result<SharedFunction, PlugError> {
+        match self {
+            Self::Virtio(device) => Ok(connections.connect(slot, device)?),
+            Self::Emulated(build) => build(connections, slot),
+        }
+    }
+}
+
 /// A device that was opened, before it is connected.
 pub(super) struct OpenDevice {
-    pub(super) device: Arc<dyn VirtioDevice>,
+    pub(super) device: Frontend,
     pub(super) handle: Handle,
 }
 

@@ -116,8 +116,8 @@ fn build(
     let mut topology = Topology::new(map, msi.clone()).unwrap();
     topology.set_slot_events(manager.slot_events());
     topology.add_root_port(0).unwrap();
-    for (slot, device) in manager.open_all(Beginning::Boot).unwrap() {
-        topology.add_root_port_device(slot, connections.connect(slot, device).unwrap()).unwrap();
+    for (slot, device) in manager.open_frontends(Beginning::Boot).unwrap() {
+        topology.add_root_port_device(slot, device.connect(&connections, slot).unwrap()).unwrap();
     }
     topology.add_empty_root_ports().unwrap();
     let bus = topology.build();
@@ -499,8 +499,8 @@ fn pending_unplug_survives_migration() {
     let map = target.bus.map().clone();
     let mut topology = Topology::new(map, msi.clone()).unwrap();
     topology.set_slot_events(target.manager.slot_events());
-    for (slot, device) in target.manager.open_all(Beginning::Boot).unwrap() {
-        topology.add_root_port_device(slot, connections.connect(slot, device).unwrap()).unwrap();
+    for (slot, device) in target.manager.open_frontends(Beginning::Boot).unwrap() {
+        topology.add_root_port_device(slot, device.connect(&connections, slot).unwrap()).unwrap();
     }
     topology.add_empty_root_ports().unwrap();
     target.bus = topology.build();

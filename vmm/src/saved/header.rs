@@ -57,7 +57,11 @@ impl fmt::Display for DeviceShape {
         match self {
             Self::Disk(DiskShape { bytes, serial, read_only, bus }) => {
                 let kind = if *read_only { "a read-only disk" } else { "a disk" };
-                let bus = if *bus == DiskBus::Scsi { " on virtio-scsi" } else { "" };
+                let bus = match bus {
+                    DiskBus::Virtio => "",
+                    DiskBus::Scsi => " on virtio-scsi",
+                    DiskBus::Sata => " on SATA",
+                };
                 write!(f, "{kind}{bus} of {bytes} bytes with the serial {serial:?}")
             }
             Self::Nic(NicShape { mac, mtu }) => write!(f, "a NIC {mac} with an MTU of {mtu}"),
@@ -229,9 +233,9 @@ pub(super) mod tests {
         DeviceShape::Disk(DiskShape { bytes, serial: serial.into(), read_only, bus: DiskBus::Virtio })
     }
 
-    fn on_scsi(device: DeviceShape) -> DeviceShape {
+    fn on_bus(bus: DiskBus, device: DeviceShape) -> DeviceShape {
         match device {
-            DeviceShape::Disk(disk) => DeviceShape::Disk(DiskShape { bus: DiskBus::Scsi, ..disk }),
+            DeviceShape::Disk(disk) => DeviceShape::Disk(DiskShape { bus, ..disk }),
             other => other,
         }
     }
@@ -318,7 +322,7 @@ pub(super) mod tests {
     #[test]
     fn each_guest_visible_difference_is_rejected_by_name() {
         type Change = fn(&mut Header);
-        let changes: [(Change, &str); 22] = [
+        let changes: [(Change, &str); 23] = [
             (|h| h.shape.vcpus = 3, "number of vCPUs is 3, here it is 2"),
             (|h| h.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2)), "\"x86-64-v3\", here it is \"host\""),
             (|h| h.shape.cpu = Some(cpu(2, 1, 1)), "number of sockets is 2, here it is 1"),
@@ -334,7 +338,8 @@ pub(super) mod tests {
             (|h| drop(h.shape.slots.insert(1, disk((1 << 20) + 512, "d1", false))), "a disk of 1049088 bytes"),
             (|h| drop(h.shape.slots.insert(1, disk(1 << 20, "d1x", false))), "d1x"),
             (|h| drop(h.shape.slots.insert(1, disk(1 << 20, "d1", true))), "a read-only disk"),
-            (|h| drop(h.shape.slots.insert(1, on_scsi(disk(1 << 20, "d1", false)))), "a disk on virtio-scsi"),
+            (|h| drop(h.shape.slots.insert(1, on_bus(DiskBus::Scsi, disk(1 << 20, "d1", false)))), "on virtio-scsi"),
+            (|h| drop(h.shape.slots.insert(1, on_bus(DiskBus::Sata, disk(1 << 20, "d1", false)))), "a disk on SATA"),
             (|h| drop(h.shape.slots.insert(5, disk(1 << 20, "d2", false))), "slot 5 is a disk of 1048576 bytes"),
             (|h| drop(h.shape.slots.insert(1, nic(1, 1500))), "slot 1 is a NIC"),
             (

@@ -6,7 +6,7 @@ use statemachine::first_boot;
 use statemachine::ids::VmId;
 use statemachine::state::{FirstBoot, VmSpec};
 use thiserror::Error;
-use vmm_control::DiskConfig;
+use vmm_control::{CdromConfig, DiskConfig, MediumConfig};
 
 use super::run_dir::RunDir;
 
@@ -39,6 +39,14 @@ pub fn disk(run_dir: &RunDir) -> DiskConfig {
         slot: Some(FirstBoot::SLOT),
         ..DiskConfig::default()
     }
+}
+
+/// The VMM configuration of the drive with the Windows unattend file. It follows the drives of the definition, and its
+/// ID differs from theirs, so media changes never affect it.
+pub(crate) fn unattend_drive(run_dir: &RunDir) -> CdromConfig {
+    const _: () = assert!(VmSpec::MAX_CDROMS < vmm_control::config::MAX_CDROMS);
+    let id = "UNATTEND".to_owned();
+    CdromConfig { medium: Some(MediumConfig { name: id.clone(), path: run_dir.unattend_file() }), id }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use statemachine::ids::{Epoch, MigrationId, VmId};
 use statemachine::state::{Disk, DiskBus, MachineType, MemoryPages, Nic, ReleaseClass, Smbios, Topology, VmSpec};
 use thiserror::Error;
 use vmm_control::config::DEFAULT_MTU;
+use vmm_control::firmware::{OVMF, OVMF_SECURE_BOOT, SEABIOS, SWTPM, VGA_BIOS};
 use vmm_control::image::{self, ImageError};
 use vmm_control::{
     BackingImage, CdromConfig, CpuConfig, Discard, DiskConfig, FirmwareConfig, HugePages, Identity, LeaseConfig,
@@ -213,8 +214,8 @@ fn firmware(
     Ok(match spec.machine {
         MachineType::QDirect1 => None,
         MachineType::QBios1 => {
-            let code = installed("/usr/share/seabios/bios-256k.bin", "seabios")?;
-            let vga_bios = Some(PathBuf::from("/usr/share/seabios/vgabios-stdvga.bin")).filter(|path| path.exists());
+            let code = installed(SEABIOS, "seabios")?;
+            let vga_bios = Some(PathBuf::from(VGA_BIOS)).filter(|path| path.exists());
             if vga_bios.is_none() {
                 // Better to run without VGA output than not at all.
                 tracing::warn!(
@@ -226,11 +227,7 @@ fn firmware(
             Some(FirmwareConfig { code, vga_bios, network_boot, variables, first_variables, tpm, secure_boot })
         }
         MachineType::QUefi1 => {
-            // The second variable template contains the Secure Boot keys.
-            let [code, first_variables] = match spec.secure_boot {
-                false => ["/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"],
-                true => ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"],
-            };
+            let [code, first_variables] = if spec.secure_boot { OVMF_SECURE_BOOT } else { OVMF };
             let (code, first_variables) = (installed(code, "ovmf")?, Some(installed(first_variables, "ovmf")?));
             let path = Path::new(spec.uefi_variables.as_deref().unwrap_or_default());
             let path = if identity.incoming.is_some() {
@@ -238,7 +235,7 @@ fn firmware(
             } else {
                 resolve_new(spec, identity.has_run, path, allowed)?
             };
-            let tpm = spec.tpm.then(|| installed("/usr/bin/swtpm", "swtpm")).transpose()?;
+            let tpm = spec.tpm.then(|| installed(SWTPM, "swtpm")).transpose()?;
             let (vga_bios, network_boot, variables, secure_boot) =
                 (None, None, Some(variables(path)), spec.secure_boot);
             Some(FirmwareConfig { code, vga_bios, network_boot, variables, first_variables, tpm, secure_boot })
@@ -283,7 +280,7 @@ fn cpu_config(spec: &VmSpec) -> CpuConfig {
 
 /// The MTU is a default until the tap is created, which reads the bridge's MTU.
 pub fn nic_config(nic: &Nic, vm: VmId) -> NicConfig {
-    NicConfig { id: nic.id.clone(), mac: nic.mac_of(vm), mtu: DEFAULT_MTU, slot: nic.slot }
+    NicConfig { id: nic.id.clone(), mac: nic.mac_of(vm), mtu: DEFAULT_MTU, slot: nic.slot, model: nic.model }
 }
 
 pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {
@@ -304,7 +301,7 @@ pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, Guest
         path: place(&what, &disk.path)?,
         read_only: disk.read_only,
         serial: disk.serial.clone().unwrap_or_else(|| disk.id.clone()),
-        qemu_identity: disk.serial.is_some() && disk.bus == DiskBus::Scsi,
+        qemu_identity: disk.serial.is_some() && disk.bus != DiskBus::Virtio,
         slot: disk.slot,
         // Assume shared storage, because this host cannot know that no other host reaches it.
         shared: true,

@@ -153,6 +153,10 @@ impl Launcher {
             run_dir.write_seed(&lock, &first_boot::image(identity.vm, spec, first_boot)?)?;
             config.disks.push(first_boot::disk(&run_dir));
         }
+        if !spec.unattend.is_empty() {
+            run_dir.write_unattend(&lock, &seed::unattend::image(&spec.unattend))?;
+            config.cdroms.push(first_boot::unattend_drive(&run_dir));
+        }
         if let Some(variables) = config.variables().filter(|_| identity.incoming.is_none()) {
             vmm_control::variables::provide(&variables.path)
                 .map_err(|source| LaunchError::Variables { path: variables.path.clone(), source })?;

@@ -83,6 +83,11 @@ impl RunDir {
         self.path.join("seed.img")
     }
 
+    /// The CD-ROM image with the Windows unattend file.
+    pub(crate) fn unattend_file(&self) -> PathBuf {
+        self.path.join("unattend.iso")
+    }
+
     pub fn vmm_log(&self) -> PathBuf {
         self.path.join("vmm.log")
     }
@@ -166,6 +171,12 @@ impl RunDir {
         write(&path, image).map_err(failed("write", &path))
     }
 
+    /// Writes the unattend CD-ROM, before the configuration that refers to it. Requires the lock.
+    pub(crate) fn write_unattend(&self, _lock: &Lock, image: &[u8]) -> Result<(), RunDirError> {
+        let path = self.unattend_file();
+        write(&path, image).map_err(failed("write", &path))
+    }
+
     /// Records that the incoming guest now runs under the permit in `config`.
     pub fn settle(&self, config: &VmmConfig) -> Result<(), RunDirError> {
         self.write_config(config)?;
@@ -188,6 +199,7 @@ impl RunDir {
         {
             remove(&left)?;
         }
+        remove(&self.unattend_file())?;
         match vm_exists {
             true => Ok(()),
             false => fs::remove_dir_all(&self.path).map_err(failed("remove", &self.path)),

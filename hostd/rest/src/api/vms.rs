@@ -6,7 +6,7 @@ use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::action::VmActions;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmStart, VmStop, VmView, WhyView};
+use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView, WhyView};
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -23,6 +23,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(show, change, delete))
         .routes(routes!(actions))
         .routes(routes!(start))
+        .routes(routes!(run_once))
         .routes(routes!(stop))
         .routes(routes!(reset))
         .routes(routes!(pause))
@@ -97,6 +98,18 @@ pub async fn start(
     Operate(Write { writer, body }): Operate<VmStart>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(vms::start(&writer, &name, body.host.as_deref()).await?))
+}
+
+/// Starts a stopped VM with a boot order or CD-ROM images for this run only.
+///
+/// The definition does not change. The caller needs the same role as for setting these values in the definition.
+#[utoipa::path(post, path = "/v1/vms/{vm}/run-once", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
+    request_body = VmRunOnce, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn run_once(
+    Path(name): Path<String>,
+    Write { writer, body }: Write<VmRunOnce>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(vms::run_once(&writer, &name, body).await?))
 }
 
 /// Stops a VM, by ACPI shutdown or by immediate power-off.

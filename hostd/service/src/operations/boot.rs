@@ -23,7 +23,9 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let Reader { host, caller } = reader;
     let fold = host.member.read(query).await?;
     let ((id, vm), applied_seq) = (caller.vm(&fold.state, name)?, fold.head.seq);
-    let (name, spec, able) = (vm.name.clone(), vm.spec.clone(), host.able.clone());
+    // The warnings about a run-once guest describe what it boots now.
+    let spec = vm.granted_spec.as_ref().filter(|_| fold.state.run_once.contains(&id)).unwrap_or(&vm.spec);
+    let (name, spec, able) = (vm.name.clone(), spec.clone(), host.able.clone());
     let own = host.member.own();
     let mut ha_warnings = protection::warnings(&fold.state, &host.member.raft().voters, vm);
     ha_warnings.extend(waits_for_operator(vm));

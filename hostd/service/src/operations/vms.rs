@@ -3,7 +3,7 @@
 use hostd_api::Problem;
 use hostd_api::action::VmActions;
 use hostd_api::read::{Item, ReadQuery};
-use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmStop, VmView, WhyView};
+use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmStop, VmView, WhyView};
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{Command, VmSubject};
 use statemachine::{HostId, Seq, VmId};
@@ -38,6 +38,12 @@ pub async fn change(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<W
 pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
     let (vm, host) = (writer.vm(name).await?, chosen(writer, host).await?);
     writer.write(Command::VmStart { vm, host }).await
+}
+
+/// Starts a stopped VM with a boot order or CD-ROM images for this run only.
+pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnce) -> Result<WriteAnswer, Problem> {
+    let (vm, host) = (writer.vm(name).await?, chosen(writer, body.host.as_deref()).await?);
+    writer.write(Command::VmRunOnce { vm, host, settings: body.into_settings(), objections: Vec::new() }).await
 }
 
 /// Live-migrates a VM, to `host` if it is given.

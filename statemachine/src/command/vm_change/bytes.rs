@@ -12,7 +12,7 @@ use crate::state::{
 enum MachineBytes {
     Keep,
     Set(MachineChange),
-    Tagged(Option<MachineChange>, VmFields),
+    Tagged(Option<MachineChange>, Box<VmFields>),
 }
 
 /// Declares the positional fields after `machine`, and copies them in both directions.
@@ -30,7 +30,7 @@ macro_rules! positional {
                 let VmSpecChange { machine, fields, $($field,)* } = change;
                 let machine = match fields.is_empty() {
                     true => machine.map_or(MachineBytes::Keep, MachineBytes::Set),
-                    false => MachineBytes::Tagged(machine, fields),
+                    false => MachineBytes::Tagged(machine, Box::new(fields)),
                 };
                 ChangeBytes { machine, $($field,)* }
             }
@@ -41,7 +41,7 @@ macro_rules! positional {
                 let (machine, fields) = match bytes.machine {
                     MachineBytes::Keep => (None, VmFields::default()),
                     MachineBytes::Set(machine) => (Some(machine), VmFields::default()),
-                    MachineBytes::Tagged(machine, fields) => (machine, fields),
+                    MachineBytes::Tagged(machine, fields) => (machine, *fields),
                 };
                 VmSpecChange { machine, fields, $($field: bytes.$field,)* }
             }

@@ -37,6 +37,7 @@ pub(in crate::decide) fn vm_spec(
     disks(&spec.disks)?;
     variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
     first_boot(context, name, &mut spec, known)?;
+    unattend(&mut spec, known)?;
     check(&spec)?;
     Ok(spec)
 }
@@ -312,6 +313,23 @@ fn first_boot(context: &Context<'_>, name: &str, spec: &mut VmSpec, known: Optio
     first_boot::seed(&first_boot, VmId::default(), &spec.nics).map_err(reject)?;
     spec.first_boot = Some(first_boot);
     spec.names_cards = !spec.nics.is_empty() && context.level() >= 4;
+    Ok(())
+}
+
+/// Normalizes the unattend file. As with cloud-init settings, an unchanged file is not validated again.
+fn unattend(spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Rejection> {
+    if spec.unattend.is_empty() {
+        return Ok(());
+    }
+    if !spec.machine.has_firmware() {
+        let why =
+            "Windows requires `--firmware uefi` or `--firmware bios`; for direct kernel boot, use `--no-unattend`";
+        return Err(invalid("unattend file", why));
+    }
+    if known.is_none_or(|known| known.unattend != spec.unattend) {
+        spec.unattend =
+            seed::unattend::normalized(&spec.unattend).map_err(|error| invalid("unattend file", error.to_string()))?;
+    }
     Ok(())
 }
 

@@ -34,6 +34,12 @@ impl ScopeRules<'_> {
             Command::Considered { placing, .. } => Some(Scope::Vm(placing.vm())),
             Command::VmChange { vm, change } if change.is_of_the_guest_alone() => self.lasting_change(*vm),
             Command::VmChange { vm, change } => self.change(*vm, &change.spec),
+            // Run once needs the same role as setting its values in the definition.
+            Command::VmRunOnce { vm, settings, .. } if settings.cdroms.is_none() => self.lasting_change(*vm),
+            Command::VmRunOnce { vm, settings, .. } => {
+                let vm = self.state.vms.get(vm)?;
+                self.attach(vm.cluster, &vm.spec, &settings.over(&vm.spec))
+            }
             Command::VmSchedule { subject: VmSubject::Change { vm, change }, .. } => self.change(*vm, &change.spec),
             Command::VmDefine { cluster, spec, .. } => self.define(*cluster, spec),
             Command::VmSchedule { subject: VmSubject::Define { cluster, spec, .. }, .. } => self.define(*cluster, spec),
@@ -150,6 +156,7 @@ fn restricted_fields(state: &State, cluster: ClusterId, spec: &VmSpec) -> VmSpec
         on_watchdog: unset.on_watchdog,
         on_panic: unset.on_panic,
         boot_order: unset.boot_order,
+        unattend: unset.unattend,
         ..spec.clone()
     };
     // A snapshot with memory stores the CPU model that the definition resolved to.

@@ -71,6 +71,16 @@ pub(in crate::decide) fn resolve_disks(
     decided.map(|decided| [freed, decided.events].concat())
 }
 
+/// Checks that the stored disks among these CD-ROM media exist and are ISO images.
+pub(in crate::decide) fn check_media<'a>(state: &State, paths: impl Iterator<Item = &'a String>) -> RuleResult {
+    for typed in paths.filter_map(|path| path.strip_prefix(DISK_PREFIX)) {
+        form::text("disk", typed, form::NOTE_MAX)?;
+        let disk = state.find_disk(typed).and_then(|id| state.disks.get(&id));
+        check_content(found(disk, Noun::Disk, typed)?, DiskContent::Iso)?;
+    }
+    Ok(())
+}
+
 /// An upload of saved UEFI variables gives a hard disk, which changes its type when a definition names it as variables.
 fn uploaded_variables(state: &State, spec: &VmSpec) -> RuleResult<Option<DiskDefined>> {
     let named = spec.uefi_variables.as_deref().and_then(|path| state.find_disk(path.strip_prefix(DISK_PREFIX)?));

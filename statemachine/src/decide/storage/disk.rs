@@ -203,10 +203,12 @@ pub(super) fn remove(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let StoredDisk { name, owner, content, .. } = draft.disk(disk)?;
     let state = draft.base.state;
     job::check_free(state, disk)?;
-    let attached = state
-        .vms_with(disk)
-        .next()
-        .map(|(_, vm)| format!("it is attached to VM {0}; run `quorate disk detach {name} {0}`", vm.name));
+    let attached = state.vms_with(disk).next().map(|(id, vm)| {
+        match state.has_run_once_media(id) && disks_of(&vm.spec).all(|it| it != disk) {
+            true => format!("VM {0} runs once with it; run `quorate vm stop {0}`", vm.name),
+            false => format!("it is attached to VM {0}; run `quorate disk detach {name} {0}`", vm.name),
+        }
+    });
     let in_snapshot = || {
         let mut all = state.snapshots.iter().filter(|_| content != DiskContent::Iso);
         let ((vm, _), snapshot) =

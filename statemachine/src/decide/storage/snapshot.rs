@@ -44,6 +44,12 @@ pub(super) fn create(draft: &mut Draft<'_>, id: VmId, name: Option<&str>, note: 
     let mut volumes =
         disks.iter().map(|disk| from(draft, *disk, draft.top(*disk)?.0)).collect::<RuleResult<Vec<_>>>()?;
     if memory {
+        // A restore makes the running configuration the definition.
+        if draft.state.run_once.contains(&id) {
+            let why = "restoring a memory snapshot would make its run-once settings permanent; take the snapshot \
+                       without memory";
+            return Err(wrong_state(&vm, why));
+        }
         let spec = vm.granted_spec.as_ref().filter(|spec| own_disks_of(spec).eq(disks.iter().copied()));
         let why = format!(
             "a memory snapshot requires a guest that is running with the disks of its definition; run `quorate vm \

@@ -269,6 +269,11 @@ impl World {
                 (root, leader, Command::VmChange { vm, change })
             }
             25 => (root, leader, Command::VmDelete { vm }),
+            28 if b % 4 == 1 => {
+                let settings =
+                    statemachine::state::RunOnce { boot_order: None, cdroms: Some(vec!["/srv/rescue.iso".to_owned()]) };
+                (root, leader, Command::VmRunOnce { vm, host: None, settings, objections: Vec::new() })
+            }
             26..=28 => {
                 let host = b.is_multiple_of(4).then_some(any_host);
                 (root, leader, Command::VmStart { vm, host })

@@ -134,11 +134,10 @@ fn tuning_is_imported_or_reported() {
     import(settings, &(DISK.replace("</disk>", tuning) + others), &[])
         .has(json!({
             "pages": "2MiB", "cpu": { "model": "host" },
-            "disks": [{ "block_size": "4096", "rate_limit": { "iops": 500 } }, { "bus": "scsi" }, { "bus": null }],
+            "disks": [{ "block_size": "4096", "rate_limit": { "iops": 500 } }, { "bus": "scsi" }, { "bus": "sata" }],
         }))
         .reports(&["vcpupin"])
         .reports(&["disk vda", "read_bytes_sec"])
-        .reports(&["disk sdb", "sata", "virtio_blk"])
         .reports(&["hostdev", "usb"]);
     rejects("a.xml", domain(&Q35.replace("x86_64", "aarch64"), DISK), &[], "aarch64");
 }

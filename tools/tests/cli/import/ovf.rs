@@ -81,8 +81,8 @@ fn disks_are_in_the_order_of_their_controllers() {
         item(17, &["HostResource=ovf:/disk/sys", "Parent=10"]),
     ];
     import(&envelope(&system("a", &hardware.concat(), "")), &[])
-        .has(json!({ "disks": [{ "bus": "scsi" }, { "bus": null }] }))
-        .reports(&["disk2", "VirtualSCSI", "viostor"])
+        .has(json!({ "disks": [{ "bus": "scsi" }, { "bus": "sata" }] }))
+        .reports(&["disk2", "VirtualSCSI", "becomes SATA", "storahci"])
         .copies(&[
             "qemu-img convert -p -f vmdk -O qcow2 ./sys.vmdk /vm/a-disk1.qcow2",
             "qemu-img convert -p -f vmdk -O qcow2 ./data.vmdk /vm/a-disk2.qcow2",
@@ -126,7 +126,7 @@ fn vsphere_settings_are_kept() {
             "cpu": { "topology": { "sockets": 2, "cores": 4 } }, "nics": [{ "mac": "00:50:56:00:00:01" }],
         }))
         .reports(&["--bridge 'VM Network=BRIDGE'"])
-        .reports(&["net0", "VmxNet3", "NetKVM", "new name"])
+        .reports(&["net0", "VmxNet3", "becomes e1000e", "new name"])
         .reports(&["net1", "disconnected"])
         .reports(&["NVDIMM 0"])
         .reports(&["Floppy drive 1"]);

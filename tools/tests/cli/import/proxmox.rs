@@ -40,12 +40,12 @@ fn a_nic_that_would_reach_more_is_left_out() {
         .map(|(number, option)| format!("net{number}: e1000-82545em=BC:24:11:00:00:0{number},bridge=br0,{option}\n"))
         .collect();
     import(&format!("{nics}net5: virtio=BC:24:11:00:00:05\n"))
-        .has(json!({ "nics": [{ "id": "net4", "mac": "bc:24:11:00:00:04", "slot": 22 }] }))
+        .has(json!({ "nics": [{ "id": "net4", "mac": "bc:24:11:00:00:04", "slot": 22, "model": "e1000e" }] }))
         .reports(&["net0", "firewall"])
         .reports(&["net1", "disconnected"])
         .reports(&["net2", "10;20"])
         .reports(&["net3", "VLAN tag 100"])
-        .reports(&["net4", "e1000-82545em", "virtio_net"])
+        .reports(&["net4", "e1000-82545em", "becomes e1000e"])
         .reports(&["net5", "NAT"]);
 }
 
@@ -104,7 +104,8 @@ fn disks_keep_their_order_and_their_names_in_the_guest() {
             ] }))
             .reports(&["scsi0", "backup=0"]);
     }
-    import("ide0: a:b\n").reports(&["device name of disk virtio0"]);
+    show("101.conf", format!("{BASE}ide0: a:b\n"), &["--images", "/vm", "--virtio"])
+        .reports(&["device name of disk virtio0"]);
 }
 
 #[test]

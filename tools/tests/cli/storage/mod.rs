@@ -2,6 +2,7 @@
 //! and iSCSI need separate kernels: see `lab show domains`.
 
 mod backups;
+mod boot_media;
 mod changed_domain;
 mod disks;
 mod firmware;

@@ -26,6 +26,8 @@ use crate::virtio::{Activation, DeviceKind, VirtioDevice};
 const NAME: &str = "block";
 
 /// A disk as a virtio device: virtio-blk, or a virtio-scsi controller with one disk. The disk thread does the I/O.
+///
+/// For a SATA disk, the machine drops this device and attaches an AHCI controller to the [`BlockHandle`].
 pub struct Block {
     bus: DiskBus,
     link: Arc<Link>,
@@ -148,7 +150,7 @@ impl VirtioDevice for Block {
     fn kind(&self) -> DeviceKind {
         let (id, name) = match self.bus {
             DiskBus::Virtio => (2, NAME),
-            DiskBus::Scsi => (8, "scsi"),
+            DiskBus::Scsi | DiskBus::Sata => (8, "scsi"),
         };
         DeviceKind { id, class: [0x01, 0x00, 0x00], name }
     }
@@ -156,28 +158,28 @@ impl VirtioDevice for Block {
     fn features(&self) -> u64 {
         match self.bus {
             DiskBus::Virtio => self.link.geometry().features(),
-            DiskBus::Scsi => virtio_scsi::FEATURES,
+            DiskBus::Scsi | DiskBus::Sata => virtio_scsi::FEATURES,
         }
     }
 
     fn retired_features(&self) -> u64 {
         match self.bus {
             DiskBus::Virtio => RETIRED_FEATURES,
-            DiskBus::Scsi => 0,
+            DiskBus::Scsi | DiskBus::Sata => 0,
         }
     }
 
     fn queue_sizes(&self) -> &'static [u16] {
         match self.bus {
             DiskBus::Virtio => &[QUEUE_SIZE],
-            DiskBus::Scsi => virtio_scsi::QUEUE_SIZES,
+            DiskBus::Scsi | DiskBus::Sata => virtio_scsi::QUEUE_SIZES,
         }
     }
 
     fn read_config(&self, offset: u64, data: &mut [u8]) {
         match self.bus {
             DiskBus::Virtio => read_registers(&self.link.geometry().config_bytes(), offset, data),
-            DiskBus::Scsi => read_registers(&virtio_scsi::config_bytes(), offset, data),
+            DiskBus::Scsi | DiskBus::Sata => read_registers(&virtio_scsi::config_bytes(), offset, data),
         }
     }
 
@@ -185,7 +187,7 @@ impl VirtioDevice for Block {
         let pending = std::mem::take(&mut *locked(&self.pending));
         let (index, control) = match self.bus {
             DiskBus::Virtio => (0, None),
-            DiskBus::Scsi => (
+            DiskBus::Scsi | DiskBus::Sata => (
                 virtio_scsi::REQUEST_QUEUE,
                 activation.take(virtio_scsi::CONTROL_QUEUE, virtio_scsi::CONTROL_QUEUE_SIZE.into()),
             ),
@@ -231,7 +233,9 @@ impl VirtioDevice for Block {
         Ok(match self.bus {
             DiskBus::Virtio => position.into_iter().collect(),
             // The event queue, in the middle, is never consumed.
-            DiskBus::Scsi => vec![control.unwrap_or_default(), QueuePosition::default(), position.unwrap_or_default()],
+            DiskBus::Scsi | DiskBus::Sata => {
+                vec![control.unwrap_or_default(), QueuePosition::default(), position.unwrap_or_default()]
+            }
         })
     }
 

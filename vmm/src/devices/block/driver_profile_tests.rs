@@ -68,7 +68,7 @@ impl Disk {
                 let kind = if is_write { VIRTIO_BLK_T_OUT } else { VIRTIO_BLK_T_IN };
                 ([u64::from(kind).to_le_bytes(), u64::from(SECTOR).to_le_bytes()].concat(), 1, 0..1)
             }
-            DiskBus::Scsi => {
+            DiskBus::Scsi | DiskBus::Sata => {
                 let [high, low] = ((segments.iter().map(|(_, len)| len).sum::<u32>() / 512) as u16).to_be_bytes();
                 let mut header = vec![0; 51];
                 header[0] = 1;

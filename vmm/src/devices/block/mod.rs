@@ -1,4 +1,4 @@
-//! Guest disks: a raw or qcow2 file or block device, attached through virtio-blk or [virtio-scsi](virtio_scsi).
+//! Guest disks: a raw or qcow2 file or block device, attached through virtio-blk, [virtio-scsi](virtio_scsi) or SATA.
 //!
 //! Request path: [`thread`] wakes on the doorbell and runs the [`engine`]. The engine pops a chain, parses it with
 //! [`request`] (pure), checks the rate [`limit`], submits it to the [`backend`] directly from guest memory
@@ -38,6 +38,7 @@ pub mod metrics;
 mod pending;
 pub mod qcow2;
 pub mod request;
+pub(crate) mod sata;
 pub mod state;
 pub mod thread;
 pub mod uring;
@@ -70,6 +71,8 @@ pub use device::Block;
 pub use fault::DiskFaults;
 pub use files::DiskFiles;
 pub use metrics::BlockMetrics;
+#[cfg(any(test, feature = "fuzzing"))]
+pub use sata::exercise::exercise_sata;
 pub use thread::BlockHandle;
 
 /// Why a disk cannot be opened.

@@ -171,7 +171,7 @@ fn span(disk: &Geometry, sector: u64, len: u64) -> Result<u64, Status> {
     let limit = match disk.bus {
         // virtio-blk cannot advertise a maximum transfer length, so only the 32-bit length in the used ring limits it.
         DiskBus::Virtio => u64::from(u32::MAX),
-        DiskBus::Scsi => MAX_REQUEST_BYTES,
+        DiskBus::Scsi | DiskBus::Sata => MAX_REQUEST_BYTES,
     };
     if len == 0 || len > limit || !len.is_multiple_of(block) {
         return Err(Status::IoError);

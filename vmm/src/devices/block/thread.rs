@@ -20,6 +20,7 @@ use super::fault::DiskFaults;
 use super::files::DiskFiles;
 use super::metrics::BlockMetrics;
 use super::request::Request;
+use super::sata;
 use crate::event_notifier::{EventNotifier, poll_timeout, readable};
 use crate::lease::quiesce::{DiskGate, Drained, Quiesce, QuiesceError};
 use crate::sandbox::Role;
@@ -67,6 +68,7 @@ pub(super) enum Closed {
 
 pub(super) enum Command {
     Activate(Box<Setup>),
+    AttachSata(Arc<sata::Controller>),
     /// A device reset, with its sequence number.
     Reset(u64),
     /// The caller waits until `until`.
@@ -116,6 +118,11 @@ impl Link {
         let sent = locked(&self.commands).send(command);
         self.wake.notify();
         sent.map_err(|_| DeviceError::ThreadGone { device: "block" })
+    }
+
+    /// Wakes the thread without a command, so that a guest cannot fill the channel.
+    pub(super) fn wake(&self) {
+        self.wake.notify();
     }
 
     pub(super) fn begin_reset(&self) {
@@ -299,6 +306,7 @@ impl DiskThread {
                 self.active = Some(Active { kicks, interrupt });
                 self.engine.adopt(pending);
             }
+            Command::AttachSata(controller) => self.engine.attach_sata(controller),
             Command::Reset(number) => {
                 self.active = None;
                 self.engine.reset();

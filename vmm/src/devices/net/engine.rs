@@ -29,11 +29,18 @@ pub struct Waits {
     pub tap_error: Option<io::Error>,
 }
 
+/// A NIC model that has its own rings instead of virtqueues.
+pub(super) trait EmulatedNic: Send {
+    /// Transfers a bounded number of frames in both directions. `tap` is `None` while the link is down.
+    fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Waits;
+}
+
 /// The device side of a NIC.
 pub struct Engine {
     tap: Box<dyn Tap>,
     metrics: Arc<NetMetrics>,
     queues: Option<Queues>,
+    emulated: Option<Box<dyn EmulatedNic>>,
     link_up: bool,
     /// The host deleted the interface.
     tap_gone: bool,
@@ -46,9 +53,30 @@ struct Queues {
     transmit: Transmitter,
 }
 
+impl Queues {
+    fn serve(&mut self, live_tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<Waits, QueueError> {
+        let mut waits = Waits::default();
+        match self.transmit.serve(live_tap, metrics)? {
+            Sent::More => waits.more = true,
+            Sent::AwaitsFrames => {}
+            Sent::AwaitsRoom => waits.tap_writable = true,
+            Sent::TapGone(error) => waits.tap_error = Some(error),
+        }
+        if let Some(tap) = live_tap.filter(|_| waits.tap_error.is_none()) {
+            match self.receive.serve(tap, metrics)? {
+                Received::More => waits.more = true,
+                Received::AwaitsFrame => waits.tap_readable = true,
+                Received::AwaitsBuffers => {}
+                Received::TapGone(error) => waits.tap_error = Some(error),
+            }
+        }
+        Ok(waits)
+    }
+}
+
 impl Engine {
     pub fn new(tap: Box<dyn Tap>, metrics: Arc<NetMetrics>) -> Self {
-        Self { tap, metrics, queues: None, link_up: true, tap_gone: false, restored: false }
+        Self { tap, metrics, queues: None, emulated: None, link_up: true, tap_gone: false, restored: false }
     }
 
     pub fn tap(&self) -> &dyn Tap {
@@ -77,6 +105,11 @@ impl Engine {
         }
         self.queues =
             Some(Queues { receive: Receiver::new(receive, agreed), transmit: Transmitter::new(transmit, agreed) });
+    }
+
+    /// Starts serving an emulated NIC.
+    pub(super) fn attach(&mut self, nic: Box<dyn EmulatedNic>) {
+        self.emulated = Some(nic);
     }
 
     /// Drops the driver's queues. No write to guest memory happens after this returns.
@@ -116,25 +149,12 @@ impl Engine {
 
     /// Transfers frames in both directions. An error is a protocol violation by the driver.
     pub fn serve(&mut self) -> Result<Waits, QueueError> {
-        let Some(queues) = self.queues.as_mut() else {
-            return Ok(Waits::default());
-        };
-        let mut waits = Waits::default();
         let live_tap = (self.link_up && !self.tap_gone).then_some(&*self.tap);
-        match queues.transmit.serve(live_tap, &self.metrics)? {
-            Sent::More => waits.more = true,
-            Sent::AwaitsFrames => {}
-            Sent::AwaitsRoom => waits.tap_writable = true,
-            Sent::TapGone(error) => waits.tap_error = Some(error),
-        }
-        if let Some(tap) = live_tap.filter(|_| waits.tap_error.is_none()) {
-            match queues.receive.serve(tap, &self.metrics)? {
-                Received::More => waits.more = true,
-                Received::AwaitsFrame => waits.tap_readable = true,
-                Received::AwaitsBuffers => {}
-                Received::TapGone(error) => waits.tap_error = Some(error),
-            }
-        }
+        let mut waits = match (&mut self.emulated, &mut self.queues) {
+            (Some(nic), _) => nic.serve(live_tap, &self.metrics),
+            (None, Some(queues)) => queues.serve(live_tap, &self.metrics)?,
+            (None, None) => Waits::default(),
+        };
         if waits.tap_error.is_some() {
             self.tap_gone = true;
             // Frames in the transmit ring are dropped from now on.

@@ -17,6 +17,8 @@
 //! After a ring protocol violation the device needs a reset, like every device. A frame is dropped and counted if it is
 //! too long, if its header requests an offload that was not negotiated, or if the host kernel rejects it.
 //!
+//! The `e1000e` module is a second NIC model on the same tap and thread.
+//!
 //! ```ignore
 //! let taps = tap::adopt_all(&config.nics, &options.tap_fds, options.lock_fd)?;  // before anything starts
 //! let (nic, handle) = Net::open(config, Box::new(tap), gate.clone())?;          // Arc<Net>, Arc<NetHandle>
@@ -27,6 +29,7 @@
 pub mod announce;
 pub mod config;
 pub mod device;
+pub(crate) mod e1000e;
 pub mod engine;
 pub mod header;
 pub mod metrics;
@@ -45,6 +48,8 @@ mod with_tun;
 
 pub use config::NetConfig;
 pub use device::Net;
+#[cfg(feature = "fuzzing")]
+pub use e1000e::exercise::{exercise as exercise_e1000e, sample as e1000e_sample};
 pub use metrics::NetMetrics;
 pub use tap::{KernelTap, Tap, TapError, TapFd};
 pub use thread::NetHandle;

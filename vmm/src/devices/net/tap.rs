@@ -271,7 +271,9 @@ mod tests {
 
     fn nics(ids: &[&str]) -> Vec<NicConfig> {
         let mac = MacAddr::new(2, 0, 0, 0, 0, 1);
-        ids.iter().map(|id| NicConfig { id: (*id).to_owned(), mac, mtu: 1500, slot: None }).collect()
+        ids.iter()
+            .map(|id| NicConfig { id: (*id).to_owned(), mac, mtu: 1500, slot: None, model: Default::default() })
+            .collect()
     }
 
     fn tap_fd(nic: &str, fd: RawFd) -> TapFd {

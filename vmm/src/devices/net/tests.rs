@@ -95,12 +95,22 @@ fn config() -> NetConfig {
     NetConfig { name: "lan".into(), mac: MacAddr::new(0x52, 0x54, 0, 1, 2, 3), mtu: 1500 }
 }
 
-/// Creates a NIC on a new socket pair.
-fn open_nic(config: NetConfig, gate: &Arc<RunGate>) -> (Arc<Net>, Arc<NetHandle>, OwnedFd, Arc<TapState>) {
+/// Creates a fake tap and the host's end of it.
+pub(super) fn socket_tap() -> (Box<dyn Tap>, OwnedFd) {
+    let (tap, wire, _) = inspectable_tap();
+    (tap, wire)
+}
+
+fn inspectable_tap() -> (Box<dyn Tap>, OwnedFd, Arc<TapState>) {
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let (socket, wire) = rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None).unwrap();
     let tap_state = Arc::new(TapState::default());
-    let tap = Box::new(SocketTap { socket, tap_state: Arc::clone(&tap_state) });
+    (Box::new(SocketTap { socket, tap_state: Arc::clone(&tap_state) }), wire, tap_state)
+}
+
+/// Creates a NIC on a new socket pair.
+fn open_nic(config: NetConfig, gate: &Arc<RunGate>) -> (Arc<Net>, Arc<NetHandle>, OwnedFd, Arc<TapState>) {
+    let (tap, wire, tap_state) = inspectable_tap();
     let (net, handle) = Net::open(config, tap, Arc::clone(gate)).unwrap();
     (net, handle, wire, tap_state)
 }

@@ -12,7 +12,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::NetError;
 use super::config::{Agreed, NetConfig};
-use super::engine::{Engine, Waits};
+use super::engine::{EmulatedNic, Engine, Waits};
 use super::metrics::NetMetrics;
 use super::tap::Tap;
 use crate::cpu::gate::RunGate;
@@ -30,6 +30,8 @@ const POLL_ERROR_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) enum Command {
     Activate(Box<Start>),
+    /// Serve an emulated NIC instead of virtqueues.
+    Attach(Box<dyn EmulatedNic>),
     /// A device reset, with its sequence number.
     Reset(u64),
     Positions(Sender<Option<[QueuePosition; 2]>>),
@@ -72,6 +74,11 @@ impl Link {
         let sent = locked(&self.commands).send(command);
         self.wake.notify();
         sent.map_err(|_| DeviceError::ThreadGone { device: DEVICE })
+    }
+
+    /// Makes the thread run a pass.
+    pub(super) fn wake(&self) {
+        self.wake.notify();
     }
 
     pub(super) fn begin_reset(&self) {
@@ -233,6 +240,7 @@ impl NicThread {
                 self.engine.activate(receive, transmit, agreed);
                 self.driver = Some(driver);
             }
+            Command::Attach(nic) => self.engine.attach(nic),
             Command::Reset(number) => {
                 self.driver = None;
                 self.engine.stop_serving();

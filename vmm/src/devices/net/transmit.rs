@@ -141,6 +141,6 @@ impl Transmitter {
 }
 
 /// Whether the interface was deleted, which makes its descriptor permanently unusable.
-fn is_gone(error: &io::Error) -> bool {
+pub(super) fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EBADFD | libc::EBADF))
 }

@@ -1,6 +1,8 @@
 //! Tests the NIC on a real kernel tap in a private network namespace, for the offloads that a socket pair cannot
 //! exercise. They need root and /dev/net/tun; without either, `make test` skips them and reports that.
 
+mod e1000e;
+
 use std::ffi::{c_int, c_ulong};
 use std::io;
 use std::mem::zeroed;

@@ -53,7 +53,8 @@ fn guest(boot_order: &[&str]) -> TestVm {
 fn booted(vm: &TestVm) -> &'static str {
     wait_for("the firmware to finish", || {
         let console = vm.console();
-        let device = ["root", "data", "sda", "CD2", "lan"].into_iter().find(|id| console.contains(&format!("<{id}>")));
+        let device =
+            ["root", "data", "sda", "sata", "CD2", "lan"].into_iter().find(|id| console.contains(&format!("<{id}>")));
         device.or(vm.log().contains("No bootable device").then_some("nothing"))
     })
 }
@@ -69,6 +70,15 @@ fn a_scsi_disk_boots_before_the_first_disk_with_seabios() {
 }
 
 #[test]
+fn a_sata_disk_boots_before_the_first_disk_with_seabios() {
+    let mut vm = guest(&["sata", "root"]);
+    std::fs::write(vm.path("sata"), disk(&boot_code("sata"))).unwrap();
+    // The first disk is on SATA too, so only the boot order path tells them apart.
+    let disks = ["root", "sata"].map(|id| json!({"id": id, "path": vm.path(id), "bus": "sata"}));
+    assert_eq!(booted(vm.set("disks", json!(disks)).start()), "sata");
+}
+
+#[test]
 fn the_default_order_applies_once_all_listed_devices_are_unplugged_with_seabios() {
     assert_eq!(booted(guest(&["unplugged"]).start()), "root");
 }
@@ -79,6 +89,16 @@ fn a_transitional_nic_boots_before_a_bootable_disk_with_seabios_with_tun() {
     std::fs::write(vm.path("rom"), option_rom(&boot_code("lan"))).unwrap();
     vm.set("firmware", json!({"code": BIOS, "network_boot": vm.path("rom")}));
     vm.set("nics", json!([{"id": "lan", "mac": "52:54:00:00:00:01"}])).set("virtio_transitional", json!(true));
+    assert_eq!(booted(vm.add_args(&["--tap-fd", &format!("lan={}", tap.as_raw_fd())]).start()), "lan");
+}
+
+#[test]
+fn an_e1000e_nic_boots_from_its_own_rom_with_seabios_with_tun() {
+    let (mut vm, tap) = (guest(&["lan", "root"]), tap());
+    std::fs::write(vm.path("rom"), option_rom(&boot_code("data"))).unwrap();
+    std::fs::write(vm.path("pxe-e1000e.rom"), option_rom(&boot_code("lan"))).unwrap();
+    vm.set("firmware", json!({"code": BIOS, "network_boot": vm.path("rom")}));
+    vm.set("nics", json!([{"id": "lan", "mac": "52:54:00:00:00:01", "model": "e1000e"}]));
     assert_eq!(booted(vm.add_args(&["--tap-fd", &format!("lan={}", tap.as_raw_fd())]).start()), "lan");
 }
 

@@ -1,7 +1,7 @@
 //! Parsers for `--disk` and `--nic`: comma-separated `name=value` options.
 
 use hostd_api::spec::DiskBody;
-use statemachine::state::{BackingImage, BlockSize, Discard, DiskBus, DiskFormat, Nic, OnError, RateLimit};
+use statemachine::state::{BackingImage, BlockSize, Discard, DiskBus, DiskFormat, Nic, NicModel, OnError, RateLimit};
 
 /// `id=root,path=/srv/vm/root.qcow2,format=qcow2,backing=/srv/base.raw:raw,on-error=enospc,iops=500,ro,shareable`.
 pub fn parse_disk(text: &str) -> Result<DiskBody, String> {
@@ -80,11 +80,20 @@ fn parse_block_size(text: &str) -> Result<BlockSize, String> {
     }
 }
 
-fn parse_bus(text: &str) -> Result<DiskBus, String> {
+pub fn parse_bus(text: &str) -> Result<DiskBus, String> {
     match text {
         "virtio" => Ok(DiskBus::Virtio),
         "scsi" => Ok(DiskBus::Scsi),
-        _ => Err(format!("invalid disk bus {text:?}; use virtio or scsi")),
+        "sata" => Ok(DiskBus::Sata),
+        _ => Err(format!("invalid disk bus {text:?}; use virtio, scsi or sata")),
+    }
+}
+
+fn parse_nic_model(text: &str) -> Result<NicModel, String> {
+    match text {
+        "virtio" => Ok(NicModel::Virtio),
+        "e1000e" => Ok(NicModel::E1000e),
+        _ => Err(format!("invalid NIC model {text:?}; use virtio or e1000e")),
     }
 }
 
@@ -105,12 +114,14 @@ fn parse_number(text: &str) -> Result<u64, String> {
 
 /// `id=lan,bridge=br0,mac=52:54:00:12:34:56`.
 pub fn parse_nic(text: &str) -> Result<Nic, String> {
-    let invalid = |why: String| format!("{why}; expected id=NAME,bridge=BRIDGE[,mac=ADDRESS][,slot=N]");
+    let invalid = |why: String| format!("{why}; expected id=NAME,bridge=BRIDGE[,mac=ADDRESS][,model=MODEL][,slot=N]");
     reject_duplicates(text, &[]).map_err(invalid)?;
     let (mut id, mut bridge, mut mac, mut slot) = (None, None, None, None);
+    let mut model = NicModel::default();
     for part in text.split(',') {
         match part.split_once('=') {
             Some(("id", value)) => id = Some(value.to_owned()),
+            Some(("model", value)) => model = parse_nic_model(value).map_err(invalid)?,
             Some(("bridge", value)) => bridge = Some(value.to_owned()),
             Some(("slot", value)) => slot = Some(parse_slot(value).map_err(invalid)?),
             Some(("mac", value)) => {
@@ -123,7 +134,7 @@ pub fn parse_nic(text: &str) -> Result<Nic, String> {
     }
     let id = id.ok_or_else(|| invalid("the NIC has no id".to_owned()))?;
     let bridge = bridge.ok_or_else(|| invalid("the NIC has no bridge".to_owned()))?;
-    Ok(Nic { id, bridge, mac, slot })
+    Ok(Nic { id, bridge, mac, slot, model })
 }
 
 /// Rejects duplicate options, so that no value is silently dropped.

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use hostd_api::storage::DiskCreate;
 use ring::digest;
+use statemachine::state::DiskBus;
 use statemachine::storage::{Allocation, ImageFormat};
 
-use super::{Follow, parse_size};
+use super::{Follow, parse_bus, parse_size};
 
 /// An absolute or relative size, as in `qemu-img resize` and Proxmox VE.
 #[derive(Debug, Clone, Copy)]
@@ -187,6 +188,9 @@ pub enum DiskCommand {
         /// Attach the disk read-only
         #[arg(long)]
         read_only: bool,
+        /// virtio, scsi, or sata for a guest without virtio drivers [default: virtio]
+        #[arg(long, value_parser = parse_bus)]
+        bus: Option<DiskBus>,
     },
     /// Detach a disk or eject an ISO image
     #[command(after_help = "Example:\n  quorate disk detach data1 web1")]

@@ -34,6 +34,9 @@ pub struct ImportArgs {
     /// Boot with BIOS even if the source used UEFI; cloud images support both
     #[arg(long)]
     pub bios: bool,
+    /// Replace emulated disk controllers and NICs with virtio, not SATA and e1000e; the guest needs the drivers
+    #[arg(long)]
+    pub virtio: bool,
     /// Upload the disks of an .ova or .ovf to a storage domain
     #[arg(long, conflicts_with_all = ["images", "show"])]
     pub upload: bool,

@@ -426,6 +426,16 @@ pub enum ClusterCommand {
     },
 }
 
+#[derive(Debug, Args)]
+pub struct HostCheckArgs {
+    /// Storage directory to probe; repeatable [default: the first directory in allowed_paths of hostd.toml]
+    #[arg(long, value_name = "DIR")]
+    pub path: Vec<PathBuf>,
+    /// Configuration file of hostd
+    #[arg(long, value_name = "FILE", default_value = hostd_node::config::DEFAULT_PATH, env = "QUORATE_HOSTD_CONFIG")]
+    pub config: PathBuf,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum HostCommand {
     /// List hosts
@@ -434,6 +444,13 @@ pub enum HostCommand {
     /// Show the details of a host
     #[command(after_help = "Example:\n  quorate host show n2")]
     Show { host: String },
+    /// Test whether this machine can run guests; needs no site
+    #[command(after_help = "Checks KVM, the CPU, the clock, the watchdog, firmware and storage, and boots a small \
+         probe guest. It is safe on a host that runs guests.\n\
+         \nExamples:\n  \
+         quorate host check\n  \
+         quorate host check --path /srv/vm --path /mnt/nfs -o json")]
+    Check(HostCheckArgs),
     /// Show the last lines of a host's log
     #[command(after_help = "Example:\n  quorate host log n2")]
     Log { host: String },

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use hostd_api::storage::OriginalBody;
+use statemachine::state::DiskBus;
 
-use super::{Checksum, Follow, parse_duration, parse_size};
+use super::{Checksum, Follow, parse_bus, parse_duration, parse_size};
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
@@ -177,8 +178,12 @@ pub struct OriginArgs {
     /// Size of the first disk, which is empty without --image
     #[arg(long, value_parser = parse_size)]
     pub size: Option<u64>,
+    /// Bus of the disk that --image or --size creates: virtio, scsi, or sata for a guest without virtio drivers [default:
+    /// virtio]
+    #[arg(long, value_parser = parse_bus)]
+    pub bus: Option<DiskBus>,
     /// Create the VM as a thin clone of a template, NAME or NAME@VERSION
-    #[arg(long, conflicts_with_all = ["image", "size", "disk", "cluster"])]
+    #[arg(long, conflicts_with_all = ["image", "size", "bus", "disk", "cluster"])]
     pub template: Option<String>,
     /// Make a full clone by copying the template's disks
     #[arg(long, requires = "template")]

@@ -44,12 +44,20 @@ Examples:
     #[command(after_help = "Example:\n  quorate vm show web1 -o yaml")]
     Show { vm: String },
     /// Start a VM, or resume it; the scheduler chooses the host
-    #[command(after_help = "Example:\n  quorate vm start web1 --wait")]
+    #[command(after_help = "Examples:
+  quorate vm start web1 --wait
+  quorate vm start web1 --cdrom disk:rescue.iso --boot-order CD1,root    run once: the definition does not change")]
     Start {
         vm: String,
         /// Start the VM on this host
         #[arg(long)]
         host: Option<String>,
+        /// For this run only, the devices to boot, in order: disk IDs, NIC IDs, and CD1 to CD4, such as CD1,root
+        #[arg(long, value_name = "DEVICES", value_delimiter = ',')]
+        boot_order: Vec<String>,
+        /// For this run only, the ISO image in drive CD1: a host path, disk:NAME, or `none`; repeat for CD2 to CD4
+        #[arg(long, value_name = "PATH")]
+        cdrom: Vec<String>,
         #[command(flatten)]
         wait: Wait,
     },
@@ -229,6 +237,9 @@ pub struct ChangeArgs {
     /// Restore the default boot order
     #[arg(long, conflicts_with = "boot_order")]
     pub no_boot_order: bool,
+    /// Remove the Windows unattend file
+    #[arg(long, conflicts_with = "unattend")]
+    pub no_unattend: bool,
     /// Remove all NICs
     #[arg(long, conflicts_with = "nic")]
     pub no_nics: bool,
@@ -272,6 +283,9 @@ pub struct MachineArgs {
     /// The only devices to boot, in order: disk IDs, NIC IDs, and CD1 to CD4, such as CD1,root
     #[arg(long, value_name = "DEVICES", value_delimiter = ',')]
     pub boot_order: Vec<String>,
+    /// Windows unattend file (answer file), given to the guest on an additional CD-ROM; viewers of the VM can read it
+    #[arg(long, value_name = "FILE")]
+    pub unattend: Option<PathBuf>,
     /// SMBIOS system information: NAME=VALUE[,NAME=VALUE...]
     ///
     /// Names: uuid, manufacturer, product, version, serial, sku, family. Omitted fields are kept, and an empty value
@@ -318,12 +332,12 @@ pub struct MachineArgs {
     /// For a disk on a storage domain, the path is disk:NAME. Options: ro; shareable; format=raw|qcow2 [raw];
     /// backing=PATH:FORMAT, once for each image in the qcow2 backing chain, nearest first;
     /// on-error=stop|report|ignore|enospc [stop]; iops=N and mib-per-second=N, rate limits; discard=unmap|ignore
-    /// [unmap], for space that the guest frees; block-size=512|4096|device [512]; bus=virtio|scsi [virtio], scsi for a
-    /// guest that has virtio_scsi but not virtio_blk; slot=N, the device's slot in the guest; serial=TEXT [the id], the
-    /// serial number that the guest sees.
+    /// [unmap], for space that the guest frees; block-size=512|4096|device [512]; bus=virtio|scsi|sata [virtio], scsi
+    /// for a guest that has virtio_scsi but not virtio_blk, sata for one without virtio drivers; slot=N, the device's
+    /// slot in the guest; serial=TEXT [the id], the serial number that the guest sees.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
-    /// NIC: id=NAME,bridge=BRIDGE[,mac=ADDRESS][,slot=N]; repeatable, replaces all NICs
+    /// NIC: id=NAME,bridge=BRIDGE[,mac=ADDRESS][,model=virtio|e1000e][,slot=N]; repeatable, replaces all NICs
     #[arg(long, value_name = "NIC", value_parser = parse_nic)]
     pub nic: Vec<Nic>,
     /// Highly available: restart the VM on another host when its host fails

@@ -102,6 +102,25 @@ fn user_data(path: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
+/// Reads a Windows unattend file. hostd validates the XML and its size.
+pub fn unattend(path: &Path) -> Result<String, Failure> {
+    let failed = |why: String| Failure::Local(format!("cannot read the unattend file {}: {why}", path.display()));
+    let bytes = read(path, MAX_BODY_BYTES).map_err(|error| failed(error.to_string()))?;
+    let text = textfile::decode(&bytes).and_then(Text::whole).map_err(|error| failed(error.to_string()))?;
+    // An empty text would remove the file from the definition.
+    if text.trim().is_empty() {
+        return Err(failed("it is empty; to remove a VM's file, use `quorate vm set VM --no-unattend`".to_owned()));
+    }
+    if text.contains("Password>") {
+        crate::output::warn(&format!(
+            "{} contains a password, which viewers of the VM can read, also in its history; change the password after \
+             the installation",
+            path.display()
+        ));
+    }
+    Ok(text)
+}
+
 fn read(path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
     textfile::read(File::open(path)?, max_bytes)
 }

@@ -8,6 +8,7 @@ use hostd_api::storage::{
 use hostd_api::vm::{EmptyBody, PlugBody, VmPatch};
 use hostd_api::write::WriteAnswer;
 use statemachine::names;
+use statemachine::state::DiskBus;
 use statemachine::storage::{Allocation, DiskContent, ImageFormat, StoredDisk, size_in_words};
 use tools::client::ClientError;
 
@@ -64,8 +65,8 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
             let response = client.post(&["v1", "disks", &disk, "resize"], &DiskResize { bytes: size }).await?;
             finish(context, &response, follow, &format!("disk {disk} resized to {}", size_in_words(size))).await
         }
-        DiskCommand::Attach { disk, vm, read_only } => {
-            attach(context, show(context, &disk).await?.item, &vm, read_only).await
+        DiskCommand::Attach { disk, vm, read_only, bus } => {
+            attach(context, show(context, &disk).await?.item, &vm, read_only, bus).await
         }
         DiskCommand::Detach { disk, vm } => detach(context, show(context, &disk).await?.item, &vm).await,
         DiskCommand::Adopt { vm, storage, follow } => adopt::run(context, &vm, storage, follow).await,
@@ -128,9 +129,19 @@ pub async fn create(context: &Context, body: &DiskCreate) -> Result<WriteAnswer,
     Ok(created?)
 }
 
-async fn attach(context: &Context, disk: DiskView, vm: &str, read_only: bool) -> Result<(), Failure> {
+async fn attach(
+    context: &Context,
+    disk: DiskView,
+    vm: &str,
+    read_only: bool,
+    bus: Option<DiskBus>,
+) -> Result<(), Failure> {
     let (spec, path) = (context.client.vm(vm, None).await?.item.spec, disk.id.path());
     if disk.content == DiskContent::Iso {
+        if bus.is_some() {
+            let why = format!("cannot attach {}: an ISO image goes into a CD-ROM drive; omit --bus", disk.name);
+            return Err(Failure::Usage(why));
+        }
         let cdroms = [path].into_iter().chain(spec.cdroms.iter().skip(1).cloned()).collect();
         return set_media(context, vm, cdroms, &format!("first CD-ROM drive of VM {vm} now contains {}", disk.name))
             .await;
@@ -138,7 +149,7 @@ async fn attach(context: &Context, disk: DiskView, vm: &str, read_only: bool) ->
     // The ID becomes the disk's serial number in the guest, which is limited to 20 bytes.
     let is_fit = names::device(&disk.name).is_ok() && disk.name.len() <= 20 && !spec.has_device(&disk.name);
     let id = if is_fit { disk.name } else { disk.id.to_string()[..20].to_owned() };
-    let disks = vec![DiskBody { id, path, read_only, ..DiskBody::default() }];
+    let disks = vec![DiskBody { id, path, read_only, bus: bus.unwrap_or_default(), ..DiskBody::default() }];
     devices::plug(context, vm, PlugBody { disks, nics: Vec::new() }, Wait::BRIEFLY).await
 }
 

@@ -11,7 +11,7 @@ use std::process::Command;
 use hostd_api::storage::{ContentQuery, SnapshotCreate};
 use hostd_api::vm::VmView;
 use ring::digest;
-use statemachine::state::{Disk, DiskBus, OsKind};
+use statemachine::state::{Disk, DiskBus, NicModel, OsKind};
 use statemachine::storage::{DiskId, StoredDisk};
 
 use super::{Context, checksum, download, job, snapshot};
@@ -183,11 +183,12 @@ fn envelope(vm: &VmView, disks: &[Packed], variables: Option<&str>, definition: 
         files += &format!(r#"<File ovf:id="{file}" ovf:href="{file}" ovf:size="{file_bytes}"/>"#);
         described +=
             &format!(r#"<Disk ovf:diskId="{file}" ovf:fileRef="{file}" ovf:capacity="{bytes}" ovf:format="{VMDK}"/>"#);
-        let controller = item(
-            "20",
-            "controller",
-            &[("ResourceSubType", if *bus == DiskBus::Scsi { "VirtioSCSI" } else { "virtio" })],
-        );
+        let model = match bus {
+            DiskBus::Virtio => "virtio",
+            DiskBus::Scsi => "VirtioSCSI",
+            DiskBus::Sata => "AHCI",
+        };
+        let controller = item("20", "controller", &[("ResourceSubType", model)]);
         item(
             "17",
             file,
@@ -198,10 +199,12 @@ fn envelope(vm: &VmView, disks: &[Packed], variables: Option<&str>, definition: 
         files += &format!(r#"<File ovf:id="{file}" ovf:href="{file}" ovf:size="{}"/>"#, StoredDisk::VARIABLES_BYTES);
     }
     for nic in &spec.nics {
+        // VMware's spelling.
+        let model = if nic.model == NicModel::E1000e { "E1000e" } else { "virtio" };
         item(
             "10",
             &nic.id,
-            &[("Address", &nic.mac_of(vm.id).to_string()), ("Connection", &nic.bridge), ("ResourceSubType", "virtio")],
+            &[("Address", &nic.mac_of(vm.id).to_string()), ("Connection", &nic.bridge), ("ResourceSubType", model)],
         );
     }
     let bridges: std::collections::BTreeSet<_> =

@@ -9,7 +9,7 @@ use statemachine::Seq;
 use statemachine::state::{Capacity, Host};
 use statemachine::view::HostStatus;
 
-use super::{Context, power};
+use super::{Context, host_check, power};
 use crate::args::{HostCommand, Wait, labels};
 use crate::exit::Failure;
 use crate::output;
@@ -20,6 +20,7 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
     match command {
         HostCommand::List => output::show(context.format, &client.hosts().await?),
         HostCommand::Show { host } => output::show(context.format, &client.host(&host, None).await?),
+        HostCommand::Check(args) => host_check::run(context.format, args).await,
         HostCommand::Set { host, failure_domain, spm_priority, name, address, label } => {
             let labels = (!label.is_empty()).then(|| labels(label));
             let patch = HostPatch { spm_priority, failure_domain, name, address, labels };

@@ -52,6 +52,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             bridges: unique_pairs("--bridge", args.bridge.clone()).map_err(Failure::Usage)?,
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
+            force_virtio: args.virtio,
             local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
             ..vmdef::Options::default()
         },

@@ -18,6 +18,7 @@ mod firmware_change;
 mod frame_io;
 mod guest;
 mod host;
+mod host_check;
 mod image_format;
 mod import;
 mod job;
@@ -75,6 +76,11 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
     if cli.at.is_some() && !supports_at(&cli.command) {
         let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \
              groups, users and roles";
+        return Err(Failure::Usage(why.to_owned()));
+    }
+    if matches!(cli.command, Command::Host(HostCommand::Check(_))) && !cli.connection.server.is_empty() {
+        let why = "`host check` tests the machine that it runs on; run it on the host, without --server or \
+             QUORATE_SERVER";
         return Err(Failure::Usage(why.to_owned()));
     }
     let options = cli.connection.options().map_err(Failure::Usage)?;

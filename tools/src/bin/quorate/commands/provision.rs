@@ -22,7 +22,7 @@ pub struct NewDisk {
 }
 
 pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -> Result<WriteAnswer, Failure> {
-    let OriginArgs { image, checksum, size, template, full, storage } = origin;
+    let OriginArgs { image, checksum, size, bus, template, full, storage } = origin;
     if let Some(template) = template {
         if let Some(id) = body.cluster {
             let clusters = context.client.clusters().await?.items;
@@ -65,9 +65,17 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
         }
     }
     if root.file.is_none() && root.body.copy_of.is_none() && size.is_none() {
+        if bus.is_some() {
+            return Err(Failure::Usage(format!(
+                "cannot create VM {}: --bus applies to a new disk, and none is created; add --size, or set bus= in \
+                 --disk",
+                body.name
+            )));
+        }
         return Ok(context.client.vm_create(&body).await?);
     }
-    body.spec.disks.get_or_insert_default().insert(0, DiskBody { id: "root".to_owned(), ..DiskBody::default() });
+    let device = DiskBody { id: "root".to_owned(), bus: bus.unwrap_or_default(), ..DiskBody::default() };
+    body.spec.disks.get_or_insert_default().insert(0, device);
     with_disks(context, body, vec![root], None).await
 }
 

@@ -119,12 +119,13 @@ async fn collect(context: &Context, file: Option<PathBuf>, events_since: Duratio
     )
 }
 
-/// Removes cloud-init settings, which often contain passwords. They are at any depth, because snapshots and templates
-/// contain definitions too.
+/// Removes cloud-init settings and unattend files, which often contain passwords. They are at any depth, because
+/// snapshots and templates contain definitions too.
 fn strip(value: &mut serde_json::Value) {
     match value {
         serde_json::Value::Object(fields) => {
             fields.remove("first_boot");
+            fields.remove("unattend");
             fields.values_mut().for_each(strip);
         }
         serde_json::Value::Array(items) => items.iter_mut().for_each(strip),
@@ -138,7 +139,7 @@ fn without_user_data(vm: VmView) -> serde_json::Value {
     value
 }
 
-/// Recent events as JSON Lines, like `quorate events -o json`, without cloud-init settings.
+/// Recent events as JSON Lines, like `quorate events -o json`, without cloud-init settings and unattend files.
 async fn events(context: &Context, now: Timestamp, since: Duration) -> Result<Vec<u8>, Failure> {
     let query = EventsQuery { from: Some(StartFrom::Oldest), follow: Some(false), ..EventsQuery::default() };
     let begin = now.checked_sub(since).unwrap_or(Timestamp::MIN);
@@ -161,7 +162,7 @@ mod tests {
 
     #[test]
     fn passwords_are_removed_from_the_definition_in_a_snapshot_event() {
-        let spec = json!({"vcpus": 1, "first_boot": {"user_data": "secret"}});
+        let spec = json!({"vcpus": 1, "first_boot": {"user_data": "secret"}, "unattend": "secret"});
         let mut data = json!({"definition": {"spec": spec}});
         super::strip(&mut data);
         assert_eq!(data, json!({"definition": {"spec": {"vcpus": 1}}}));

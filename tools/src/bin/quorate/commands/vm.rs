@@ -2,7 +2,9 @@
 
 use hostd_api::read::Item;
 use hostd_api::spec::VmSpecBody;
-use hostd_api::vm::{DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmStart, VmStop, VmView};
+use hostd_api::vm::{
+    DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView,
+};
 use hostd_api::write::WriteAnswer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,7 +28,14 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Change(change_args) => change(context, *change_args).await,
         VmCommand::List => output::show(context.format, &client.vms().await?),
         VmCommand::Show { vm } => show(context, &vm).await,
-        VmCommand::Start { vm, host, wait } => start(context, &vm, host, wait, None).await,
+        VmCommand::Start { vm, host, boot_order, cdrom, wait } if boot_order.is_empty() && cdrom.is_empty() => {
+            start(context, &vm, host, wait, None).await
+        }
+        VmCommand::Start { vm, host, boot_order, cdrom, wait } => {
+            let given = |list: Vec<String>| (!list.is_empty()).then_some(list);
+            let images = cdrom.into_iter().map(|path| if path == "none" { String::new() } else { path }).collect();
+            run_once(context, &vm, VmRunOnce { host, boot_order: given(boot_order), cdroms: given(images) }, wait).await
+        }
         VmCommand::Stop { vm, power_off, wait } => stop(context, &vm, power_off, wait).await,
         VmCommand::Action(action) => {
             let (vm, verb, outcome) = action.parts();
@@ -93,6 +102,9 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
         body.run_strategy = strategy.into();
     }
     let files = first_boot_files(&args.machine.first_boot)?;
+    if let Some(path) = &args.machine.unattend {
+        body.spec.unattend = Some(definition::unattend(path)?);
+    }
     args.machine.apply(&body.name, files, &mut body.spec);
     args.scheduling.apply(&mut body.scheduling);
     let has_disk = body.spec.disks.as_ref().is_some_and(|disks| !disks.is_empty());
@@ -177,6 +189,12 @@ async fn warn_of_pending_changes(context: &Context, vm: &str, patch: &VmPatch, s
 fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch, Failure> {
     let machine = &args.machine;
     machine.clone().apply(name, first_boot_files(&machine.first_boot)?, &mut spec);
+    if let Some(path) = &machine.unattend {
+        spec.unattend = Some(definition::unattend(path)?);
+    }
+    if args.no_unattend {
+        spec.unattend = Some(String::new());
+    }
     if args.no_first_boot {
         spec.first_boot = Some(FirstBoot::default());
     }
@@ -202,7 +220,7 @@ fn patch(args: &ChangeArgs, name: &str, mut spec: VmSpecBody) -> Result<VmPatch,
     Ok(VmPatch {
         name: args.rename.clone(),
         run_strategy: args.run_strategy.map(Into::into),
-        spec: (removes || *machine != MachineArgs::default()).then_some(spec),
+        spec: (removes || args.no_unattend || *machine != MachineArgs::default()).then_some(spec),
         scheduling,
         ..VmPatch::default()
     })
@@ -240,11 +258,29 @@ async fn start(
     created: Option<String>,
 ) -> Result<(), Failure> {
     let response = WriteAnswer { id: created, ..context.client.vm_start(vm, &VmStart { host }).await? };
+    report_start(context, vm, response, wait, runs).await
+}
+
+async fn run_once(context: &Context, vm: &str, body: VmRunOnce, wait: Wait) -> Result<(), Failure> {
+    let response = context.client.vm_action(vm, "run-once", &body).await?;
+    if body.boot_order.is_none() {
+        output::advise(context.format, "the boot order is unchanged; to boot from the image, also use --boot-order");
+    }
+    report_start(context, vm, response, wait, runs_once).await
+}
+
+async fn report_start(
+    context: &Context,
+    vm: &str,
+    response: WriteAnswer,
+    wait: Wait,
+    check: fn(&VmView, Seq) -> PollResult<()>,
+) -> Result<(), Failure> {
     warn_of_boot(context, vm, response.seq).await;
     if !wait.wait {
         return output::done(context.format, &response, &format!("VM {vm} is being started (seq {})", response.seq));
     }
-    let running = wait_for(context, vm, &response, wait, runs).await?;
+    let running = wait_for(context, vm, &response, wait, check).await?;
     let host = running.host_name.as_deref().unwrap_or("-");
     output::done(context.format, &response, &format!("VM {} is Up on host {host} (seq {})", running.name, response.seq))
 }
@@ -290,9 +326,9 @@ async fn warn_of_boot(context: &Context, vm: &str, seq: statemachine::Seq) {
 async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     let mut shown = context.client.vm(vm, None).await?;
     // Show managed disks by name if the user may read them.
-    for (path, _) in
-        places_of(std::sync::Arc::make_mut(&mut shown.item.spec)).filter(|_| context.format == Format::Table)
-    {
+    let run_once_media = shown.item.run_once.iter_mut().flat_map(|settings| settings.cdroms.iter_mut().flatten());
+    let paths = places_of(std::sync::Arc::make_mut(&mut shown.item.spec)).map(|(path, _)| path).chain(run_once_media);
+    for path in paths.filter(|_| context.format == Format::Table) {
         if let Some(id) = path.strip_prefix(DISK_PREFIX)
             && let Ok(Item { item, .. }) = disk::show(context, id).await
         {
@@ -376,6 +412,18 @@ fn runs(vm: &VmView, since: Seq) -> PollResult<()> {
             PollResult::Pending(format!("status is {status} again, after it exited: {}", output::exit_line(exit)))
         }
         (status, None) => PollResult::Pending(format!("status is {status}")),
+    }
+}
+
+/// Like [`runs`], but an automatic restart is a failure, because it uses the definition.
+fn runs_once(vm: &VmView, since: Seq) -> PollResult<()> {
+    match vm.last_exit.as_ref().filter(|exit| exit.at > since && vm.desired == DesiredView::Running) {
+        Some(exit) => PollResult::Failed(format!(
+            "VM {} exited, and restarts without the run-once settings: {}",
+            vm.name,
+            output::exit_line(exit)
+        )),
+        None => runs(vm, since),
     }
 }
 

@@ -33,6 +33,7 @@ fn vm(status: VmStatus, desired: DesiredView) -> VmView {
         guest: None,
         spec: std::sync::Arc::new(VmSpecBody::default().into_spec()),
         spec_pending: false,
+        run_once: None,
         devices: Vec::new(),
         memory_target_mib: None,
         scheduling: VmScheduling::default(),
@@ -183,6 +184,7 @@ fn show_has_every_setting_that_is_not_the_default() {
             .unwrap(),
         smbios: from_value(json!({"serial": "S-42"})).unwrap(),
         boot_order: vec!["CD1".into(), "root".into()],
+        unattend: "<unattend>secret</unattend>".into(),
     };
     let assert_shows = |spec: VmSpec, expected: &str| {
         let down = vm(VmStatus::Down, DesiredView::Shutdown);
@@ -196,7 +198,7 @@ fn show_has_every_setting_that_is_not_the_default() {
         assert!(!shown.contains("secret"), "{shown}");
     };
     assert_shows(VmSpec { machine: MachineType::QDirect1, ..spec.clone() }, "kernel: /k | initrd: /i | cmdline: quiet");
-    assert_shows(VmSpec { machine: MachineType::QBios1, ..spec.clone() }, "firmware: BIOS");
+    assert_shows(VmSpec { machine: MachineType::QBios1, ..spec.clone() }, "firmware: BIOS | unattend file: yes");
     assert_shows(
         spec,
         "firmware: UEFI | vcpus: 4 | memory: 2 GiB | disk root: /root.raw (raw), on error stop, slot 3
@@ -208,4 +210,12 @@ fn show_has_every_setting_that_is_not_the_default() {
         | on watchdog: pause | on panic: power-off | migrate automatically: no | migrate downtime: 1 ms
         | migrate bandwidth: 2 MiB/s | migrate timeout: 3 s per GiB | smbios serial: S-42 | boot order: CD1, root",
     );
+}
+
+#[test]
+fn waiting_for_run_once_fails_if_the_vm_restarts_with_its_definition() {
+    let up_after_exit_at = |at| VmView { last_exit: exit_at(at), ..vm(VmStatus::Up, DesiredView::Running) };
+    assert!(matches!(runs_once(&up_after_exit_at(5), Seq(10)), PollResult::Done(())));
+    let restarted = runs_once(&up_after_exit_at(12), Seq(10));
+    assert!(matches!(restarted, PollResult::Failed(why) if why.contains("without the run-once settings")));
 }

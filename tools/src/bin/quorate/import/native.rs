@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use hostd_api::vm::{VmCreate, VmView};
 use statemachine::names;
-use statemachine::state::{FirstBoot, RunStrategy};
+use statemachine::state::{DiskBus, FirstBoot, NicModel, RunStrategy};
 use vmdef::{Image, Location};
 
 use super::placement::Placement;
@@ -64,6 +64,11 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
     }
     for nic in spec.nics.iter_mut().flatten() {
         nic.bridge = attached.get(&nic.id).or(bridges.get(&nic.bridge)).unwrap_or(&nic.bridge).clone();
+    }
+    if options.conversion.force_virtio {
+        spec.nics.iter_mut().flatten().for_each(|nic| nic.model = NicModel::Virtio);
+        let sata = spec.disks.iter_mut().flatten().filter(|disk| disk.bus == DiskBus::Sata);
+        sata.for_each(|disk| disk.bus = DiskBus::Virtio);
     }
     // The name and the disk IDs become parts of paths.
     names::vm(&name).map_err(|_| format!("{name:?} is not a valid VM name; choose another with --name"))?;

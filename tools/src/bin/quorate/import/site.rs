@@ -1,11 +1,11 @@
 //! Adapts an imported definition to the site that receives it.
 
 use hostd_api::vm::VmView;
-use statemachine::state::Smbios;
+use statemachine::state::{DiskBus, NicModel, Smbios};
 
 use super::Imported;
 
-/// The feature level of SMBIOS settings, disk serials and the boot order.
+/// The feature level of SMBIOS settings, disk serials, the boot order, SATA disks and e1000e NICs.
 pub const IDENTITY_LEVEL: u32 = 12;
 
 /// Removes and reports the settings that a site below [`IDENTITY_LEVEL`] would reject.
@@ -29,6 +29,15 @@ pub fn remove_identity(imported: &mut Imported) {
     removed.extend(spec.boot_order.take().map(|order| format!("its boot order {}", order.join(","))));
     for disk in spec.disks.iter_mut().flatten() {
         removed.extend(disk.serial.take().map(|serial| format!("the serial number {serial:?} of disk {}", disk.id)));
+        if disk.bus == DiskBus::Sata {
+            disk.bus = DiskBus::Virtio;
+            removed.push(format!("SATA for disk {}, which becomes virtio-blk and needs that driver", disk.id));
+        }
+    }
+    for nic in spec.nics.iter_mut().flatten() {
+        if std::mem::take(&mut nic.model) == NicModel::E1000e {
+            removed.push(format!("e1000e for NIC {}, which becomes virtio and needs that driver", nic.id));
+        }
     }
     imported.not_imported.extend(removed.into_iter().map(|what| {
         format!("{what}: it needs feature level {IDENTITY_LEVEL}; run `quorate site upgrade` before the import")
@@ -92,7 +101,7 @@ mod tests {
 
     #[test]
     fn an_older_site_gets_a_definition_of_its_level_and_notices_for_the_rest() {
-        let config = "boot: order=virtio0\nide0: a:c\nvirtio0: a:b,serial=D1\nsmbios1: uuid=6a6f0000-0000-4000-8000-000000000001,sku=K1\n";
+        let config = "boot: order=virtio0\nide0: a:c\nnet0: e1000=02:00:00:00:00:01,bridge=br0\nvirtio0: a:b,serial=D1\nsmbios1: uuid=6a6f0000-0000-4000-8000-000000000001,sku=K1\n";
         let source = vmdef::read(config, "101", &vmdef::Selection::default()).unwrap();
         let mut imported = from_source(source, &ImportOptions::default()).unwrap();
         let level = |imported: &Imported| imported.definition.spec.clone().into_spec().feature_level();
@@ -101,7 +110,14 @@ mod tests {
         assert!(level(&imported) < IDENTITY_LEVEL);
         assert_eq!(imported.definition.spec.disks.as_ref().unwrap()[0].id, "virtio0");
         assert_eq!(imported.images[0].location.to_string(), "a:b");
-        for part in ["UUID 6a6f0000", "sku \"K1\"", "boot order virtio0", "\"D1\" of disk virtio0"] {
+        for part in [
+            "UUID 6a6f0000",
+            "sku \"K1\"",
+            "boot order virtio0",
+            "\"D1\" of disk virtio0",
+            "SATA for disk ide0",
+            "e1000e for NIC net0",
+        ] {
             assert!(imported.not_imported.iter().any(|notice| notice.contains(part)), "{:?}", imported.not_imported);
         }
     }

@@ -6,7 +6,9 @@ use hostd_api::read::{Item, List};
 use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
-use statemachine::state::{BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, OsKind, VmFields};
+use statemachine::state::{
+    BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, NicModel, OsKind, VmFields,
+};
 use statemachine::state::{Cpu, FirstBoot, MemoryPages, MigrationPolicy, OnPanic, OnWatchdog, Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
 
@@ -67,6 +69,9 @@ impl Show for VmDetails {
         table.field("name", &vm.name);
         table.field("id", vm.id);
         table.field("status", vm.status);
+        if let Some(settings) = &vm.run_once {
+            table.field("run once", run_once_line(settings));
+        }
         table.field("desired", format!("{} (run strategy {})", desired(vm), name(&vm.run_strategy)));
         table.field("host", or_dash(vm.host_name.as_ref()));
         table.field("epoch", or_dash(vm.epoch));
@@ -145,6 +150,10 @@ impl Show for VmDetails {
         // Other tagged fields are listed under their API names when they are set.
         let mut tagged = VmFields::of(spec);
         (tagged.smbios, tagged.boot_order) = (None, None);
+        // The file usually contains passwords, so only its presence is shown.
+        if tagged.unattend.take().is_some() {
+            table.field("unattend file", "yes");
+        }
         if let Ok(serde_json::Value::Object(fields)) = serde_json::to_value(tagged) {
             for (name, value) in &fields {
                 let text =
@@ -161,7 +170,8 @@ impl Show for VmDetails {
         }
         for nic in &spec.nics {
             let slot = nic.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
-            table.field(&format!("nic {}", nic.id), format!("{} on {}{slot}", nic.mac_of(vm.id), nic.bridge));
+            let model = if nic.model == NicModel::Virtio { String::new() } else { format!(", {}", nic.model.as_str()) };
+            table.field(&format!("nic {}", nic.id), format!("{} on {}{model}{slot}", nic.mac_of(vm.id), nic.bridge));
         }
         for device in vm.devices.iter().filter(|device| spec.drives().all(|(id, _)| id != device.id)) {
             let why = device.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
@@ -298,9 +308,11 @@ fn disk_line(disk: &Disk) -> String {
     if disk.block_size != BlockSize::default() {
         line.push_str(&format!(", block size {}", name(&disk.block_size)));
     }
-    if disk.bus == DiskBus::Scsi {
-        line.push_str(", on virtio-scsi");
-    }
+    line.push_str(match disk.bus {
+        DiskBus::Virtio => "",
+        DiskBus::Scsi => ", on virtio-scsi",
+        DiskBus::Sata => ", on SATA",
+    });
     if let Some(serial) = &disk.serial {
         line.push_str(&format!(", serial {serial}"));
     }
@@ -320,6 +332,14 @@ fn disk_line(disk: &Disk) -> String {
         line.push_str(&format!(", slot {slot}"));
     }
     line
+}
+
+/// `boot order CD1, root; CD1 /srv/rescue.iso; until the VM stops`.
+fn run_once_line(settings: &statemachine::state::RunOnce) -> String {
+    let order = settings.boot_order.iter().map(|order| format!("boot order {}", order.join(", ")));
+    let images = settings.cdroms.iter().flatten().zip(1..);
+    let drives = images.map(|(image, number): (_, u32)| format!("CD{number} {}", drive_line(image, None)));
+    order.chain(drives).chain(["until the VM stops".to_owned()]).collect::<Vec<_>>().join("; ")
 }
 
 /// The configured image of a CD-ROM drive, and the reason if it is not inserted.

@@ -70,6 +70,10 @@ impl Engine {
     }
 
     pub(super) fn response(&mut self, response: &Answer) -> Result<(), QueueError> {
+        if let Some(controller) = &self.sata {
+            self.metrics.errors.add(u64::from(response.status == Status::IoError));
+            controller.complete(response.head, response.status);
+        }
         let Some(queue) = self.queue.as_mut() else {
             return Ok(());
         };

@@ -5,12 +5,13 @@
 //! ends with exactly one response to the driver, or with none after a reset. The engine has no thread and no clock:
 //! [`thread`](super::thread) drives it.
 //!
-//! [`answer`] completes requests, [`drain`] quiesces the disk, [`saved`] migrates pending requests, and [`control`]
-//! handles virtio-scsi task management.
+//! [`answer`] completes requests, [`drain`] quiesces the disk, [`saved`] migrates pending requests, [`control`]
+//! handles virtio-scsi task management, and [`sata`] serves a SATA controller in place of the virtqueues.
 
 mod answer;
 mod control;
 mod drain;
+mod sata;
 mod saved;
 
 use std::collections::VecDeque;
@@ -29,9 +30,11 @@ use super::limit::Limiter;
 use super::metrics::BlockMetrics;
 use super::pending::{Charge, Pending, Prepared, Step};
 use super::request::{self, Operation, Parsed, Request, Status};
+use super::sata::Controller;
 use super::state::{VERSION_2_CHAIN_BUFFERS, VERSION_2_TRANSFER_BYTES};
 use super::virtio_scsi;
 use crate::lease::quiesce::DiskGate;
+use crate::memory::GuestMemory;
 use crate::virtio::{DeviceQueue, QueueError};
 
 /// The limit on the total size of the bounce buffers for unaligned requests.
@@ -60,6 +63,8 @@ pub struct Engine {
     queue: Option<DeviceQueue>,
     /// The virtio-scsi control queue.
     control: Option<DeviceQueue>,
+    /// The source of requests of a SATA disk, which has no queues.
+    sata: Option<Arc<Controller>>,
     /// The driver does not flush, so each write must be durable at completion.
     write_through: bool,
     slots: Vec<Option<Box<Pending>>>,
@@ -112,6 +117,7 @@ impl Engine {
             open: None,
             queue: None,
             control: None,
+            sata: None,
             write_through: false,
             slots: (0..size).map(|_| None).collect(),
             free: (0..size).rev().collect(),
@@ -205,7 +211,8 @@ impl Engine {
     /// measured from any fixed origin.
     pub fn serve(&mut self, now: Duration) -> Result<Served, QueueError> {
         self.now = now;
-        let has_work = self.queue.is_some() || !self.parked.is_empty();
+        self.cancel_for_sata();
+        let has_work = self.queue.is_some() || self.sata.is_some() || !self.parked.is_empty();
         // After a storage error, submit nothing until a retry is requested.
         if !has_work || !self.held.is_empty() {
             return Ok(Served::Idle);
@@ -225,7 +232,9 @@ impl Engine {
                 break;
             }
         }
-        if self.parked.is_empty() {
+        if let Some(controller) = self.sata.clone().filter(|_| self.parked.is_empty()) {
+            outcome = Ok(self.take_from_sata(&controller, now));
+        } else if self.parked.is_empty() {
             outcome = match self.manage_tasks() {
                 Ok(true) => self.take_from_ring(now),
                 Ok(false) => Ok(None),
@@ -262,29 +271,32 @@ impl Engine {
             let (index, memory) = (queue.index(), queue.memory());
             let parsed = match self.disk.bus {
                 DiskBus::Virtio => request::parse(chain, memory, &self.disk),
-                DiskBus::Scsi => virtio_scsi::request::parse_as(chain, memory, &self.disk, &self.scsi_identity),
+                DiskBus::Scsi | DiskBus::Sata => {
+                    virtio_scsi::request::parse_as(chain, memory, &self.disk, &self.scsi_identity)
+                }
             };
             match parsed.map_err(|source| QueueError::Chain { index, source })? {
                 Parsed::Now(response) => {
                     debug_assert_eq!(response.head, head);
                     self.response(&response)?;
                 }
-                Parsed::Disk(request) => stopped = self.accept(request, now),
+                Parsed::Disk(request) => {
+                    let memory = memory.clone();
+                    stopped = self.accept(request, memory, now);
+                }
             }
         }
         Ok(stopped)
     }
 
     /// Assigns a slot to a request, and starts or parks it.
-    fn accept(&mut self, request: Request, now: Duration) -> Option<Served> {
-        let (Some(slot), Some(queue)) = (self.free.pop(), self.queue.as_ref()) else {
-            return None;
-        };
+    fn accept(&mut self, request: Request, memory: GuestMemory, now: Duration) -> Option<Served> {
+        let slot = self.free.pop()?;
         if request.data.len() > VERSION_2_TRANSFER_BYTES {
             self.has_large_requests.store(true, Ordering::SeqCst);
         }
         self.pending_buffers += request.data.count();
-        let pending = Pending::new(request, queue.memory().clone(), self.write_through);
+        let pending = Pending::new(request, memory, self.write_through);
         self.slots[slot] = Some(Box::new(Pending { received_at: Some(now), ..pending }));
         let waits = self.start(slot, now);
         if waits.is_some() {

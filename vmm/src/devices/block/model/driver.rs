@@ -98,7 +98,7 @@ impl Driver {
     pub(super) fn submit(&mut self, request: Request) {
         let (header, payload, status_bytes) = match self.bus {
             DiskBus::Virtio => encode_blk(&request),
-            DiskBus::Scsi => encode_scsi(&request, self.block_bytes),
+            DiskBus::Scsi | DiskBus::Sata => encode_scsi(&request, self.block_bytes),
         };
         let read_buffer = vec![POISON; if request.kind == Kind::Read { request.range.len() } else { 0 }];
         let readable = [self.scatter(&header), self.scatter(&payload)].concat();

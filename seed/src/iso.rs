@@ -1,0 +1,131 @@
+//! Writes an ISO 9660 image (ECMA-119) with Joliet names, whose root directory lists one file under several names.
+
+const SECTOR: usize = 2048;
+/// The volume descriptors follow a system area of 16 sectors.
+const DESCRIPTORS: usize = 16;
+/// The sector of the file, after three descriptors and the three sectors of each of the two directory trees.
+const CONTENT: usize = DESCRIPTORS + 3 + 2 * 3;
+/// Drivers read ahead of the last file, so mkisofs appends this many sectors.
+const PADDING: usize = 150;
+/// 2000-01-01 00:00 UTC. Real timestamps would make two images of one file differ.
+const DATE: [u8; 7] = [100, 1, 1, 0, 0, 0, 0];
+const FILE: u8 = 0;
+const DIRECTORY: u8 = 2;
+
+/// The two directory trees. The value is the type of the tree's volume descriptor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tree {
+    Primary = 1,
+    Joliet = 2,
+}
+
+impl Tree {
+    /// The sector of the little-endian path table. The big-endian table and the root directory follow it.
+    fn start(self) -> usize {
+        DESCRIPTORS + 3 * self as usize
+    }
+
+    fn root(self) -> usize {
+        self.start() + 2
+    }
+
+    fn encode(self, text: &str) -> Vec<u8> {
+        match self {
+            Tree::Primary => text.to_ascii_uppercase().into_bytes(),
+            Tree::Joliet => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        }
+    }
+
+    /// A text field of `bytes` bytes, padded with spaces.
+    fn field(self, text: &str, bytes: usize) -> Vec<u8> {
+        let mut field = self.encode(&format!("{text:bytes$}"));
+        field.truncate(bytes);
+        field
+    }
+}
+
+/// `names` must be sorted, and each have one dot and at most 30 ASCII characters.
+pub(crate) fn image(label: &str, names: &[&str], content: &[u8]) -> Vec<u8> {
+    let sectors = CONTENT + content.len().div_ceil(SECTOR) + PADDING;
+    let mut image = vec![0; sectors * SECTOR];
+    let mut put = |sector: usize, bytes: &[u8]| image[sector * SECTOR..][..bytes.len()].copy_from_slice(bytes);
+    for (index, tree) in [Tree::Primary, Tree::Joliet].into_iter().enumerate() {
+        put(DESCRIPTORS + index, &descriptor(tree, label, sectors));
+        let root = tree.root() as u32;
+        // Each path table has only the root, which is its own parent.
+        put(tree.start(), &[&[1, 0][..], &root.to_le_bytes(), &1u16.to_le_bytes()].concat());
+        put(tree.start() + 1, &[&[1, 0][..], &root.to_be_bytes(), &1u16.to_be_bytes()].concat());
+        let mut directory = [[0], [1]].map(|dots| record(&dots, tree.root(), SECTOR, DIRECTORY)).concat();
+        let version = if tree == Tree::Primary { ";1" } else { "" };
+        for name in names {
+            directory.extend(record(&tree.encode(&format!("{name}{version}")), CONTENT, content.len(), FILE));
+        }
+        put(tree.root(), &directory);
+    }
+    put(DESCRIPTORS + 2, b"\xffCD001\x01");
+    put(CONTENT, content);
+    image
+}
+
+/// A primary or supplementary volume descriptor (ECMA-119, 8.4 and 8.5), without its trailing zeros.
+fn descriptor(tree: Tree, label: &str, sectors: usize) -> Vec<u8> {
+    const PATH_TABLE_BYTES: usize = 10;
+    let mut escapes = [0; 32];
+    if tree == Tree::Joliet {
+        // UCS-2 level 3.
+        escapes[..3].copy_from_slice(b"%/E");
+    }
+    let tables = tree.start() as u32;
+    [
+        &[tree as u8][..],
+        b"CD001\x01\0",
+        &tree.field("", 32),
+        &tree.field(label, 32),
+        &[0; 8],
+        &both_endian_32(sectors),
+        &escapes,
+        // The size of the volume set, and the number of this volume in it.
+        &both_endian_16(1).repeat(2),
+        &both_endian_16(SECTOR as u16),
+        &both_endian_32(PATH_TABLE_BYTES),
+        &tables.to_le_bytes(),
+        &[0; 4],
+        &(tables + 1).to_be_bytes(),
+        &[0; 4],
+        &record(&[0], tree.root(), SECTOR, DIRECTORY),
+        // Four identifiers, three file names and four dates, all unspecified.
+        &tree.field("", 128).repeat(4),
+        &tree.field("", 37).repeat(3),
+        &b"0000000000000000\0".repeat(4),
+        // The version of the directory format.
+        &[1],
+    ]
+    .concat()
+}
+
+/// A directory record (ECMA-119, 9.1). Its length is even.
+fn record(name: &[u8], sector: usize, bytes: usize, flags: u8) -> Vec<u8> {
+    let mut record = [
+        &[0, 0][..],
+        &both_endian_32(sector),
+        &both_endian_32(bytes),
+        &DATE,
+        &[flags, 0, 0],
+        &both_endian_16(1),
+        &[name.len() as u8],
+        name,
+    ]
+    .concat();
+    record.resize(record.len().next_multiple_of(2), 0);
+    record[0] = record.len() as u8;
+    record
+}
+
+fn both_endian_16(number: u16) -> Vec<u8> {
+    [number.to_le_bytes(), number.to_be_bytes()].concat()
+}
+
+fn both_endian_32(number: usize) -> Vec<u8> {
+    let number = number as u32;
+    [number.to_le_bytes(), number.to_be_bytes()].concat()
+}

@@ -1,0 +1,47 @@
+//! The Windows counterpart of the seed: an unattend file (answer file) on a CD-ROM, which needs no virtio driver.
+
+use thiserror::Error;
+
+/// Typical files have 5 to 20 KiB.
+pub const MAX_BYTES: usize = 64 << 10;
+
+/// Windows Setup searches the root of each CD-ROM for the first name. oVirt gives sysprepped images the second.
+const NAMES: [&str; 2] = ["Autounattend.xml", "Unattend.xml"];
+const DECLARATION: &str = r#"<?xml version="1.0" encoding="utf-8"?>"#;
+
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum UnattendError {
+    #[error("it has {0} bytes in UTF-8, and at most {MAX_BYTES} are allowed; move long scripts to an ISO image")]
+    TooLarge(usize),
+    #[error("it is not well-formed XML: {0}")]
+    Syntax(String),
+    #[error("its root element is <{0}>; a Windows answer file has the root element <unattend>")]
+    Root(String),
+}
+
+/// Validates an unattend file, and returns the text to store. The CD-ROM holds UTF-8, so an XML declaration, which may
+/// name the encoding that the file was saved in, is replaced.
+pub fn normalized(text: &str) -> Result<String, UnattendError> {
+    let text = text.trim_start_matches(['\u{feff}', ' ', '\t', '\r', '\n']);
+    let within_limit = |bytes: usize| if bytes > MAX_BYTES { Err(UnattendError::TooLarge(bytes)) } else { Ok(()) };
+    within_limit(text.len())?;
+    let shortened = |text: &str| text.chars().take(200).collect::<String>();
+    let document =
+        roxmltree::Document::parse(text).map_err(|error| UnattendError::Syntax(shortened(&error.to_string())))?;
+    let root = document.root_element().tag_name().name();
+    if root != "unattend" {
+        return Err(UnattendError::Root(shortened(root)));
+    }
+    let declared = text.strip_prefix("<?xml").filter(|rest| rest.starts_with(char::is_whitespace));
+    let text = match declared.and_then(|rest| rest.split_once("?>")) {
+        Some((_, body)) => format!("{DECLARATION}{body}"),
+        None => text.to_owned(),
+    };
+    within_limit(text.len()).map(|()| text)
+}
+
+/// Builds the CD-ROM image for a [`normalized`] file. The bytes must never change, as for a seed.
+pub fn image(text: &str) -> Vec<u8> {
+    crate::iso::image("UNATTEND", &NAMES, text.as_bytes())
+}

@@ -1,0 +1,89 @@
+//! Run once: starts a stopped VM with a boot order or CD-ROM media that do not enter its definition.
+
+use super::context::wrong_state;
+use super::storage::attach;
+use super::{Context, Decided, form, vm};
+use crate::event::VmRunOnceChanged;
+use crate::ids::{HostId, VmId};
+use crate::rejection::Rejection;
+use crate::state::{Desired, RunOnce, Vm, VmSpec};
+
+pub(super) fn start(
+    context: &Context<'_>,
+    id: VmId,
+    pinned: Option<HostId>,
+    settings: &RunOnce,
+) -> Result<Decided, Rejection> {
+    let (state, known) = (context.state, context.vm(id)?);
+    if let Some(host) = pinned {
+        context.host(host)?;
+    }
+    if settings.is_empty() || [&settings.boot_order, &settings.cdroms].into_iter().flatten().any(Vec::is_empty) {
+        return Err(form::invalid("run once", "specify a boot order, a CD-ROM image or both; neither may be empty"));
+    }
+    if state.held_spec(&id, known).is_some() || known.desired == Desired::Running {
+        let why =
+            format!("run once requires a VM that is stopped, and not suspended; run `quorate vm stop {}`", known.name);
+        return Err(wrong_state(known, why));
+    }
+    attach::check_media(state, settings.cdroms.iter().flatten())?;
+    let once = state.vm_for_run_once(known, settings);
+    form::vm_spec(context, &known.name, &once.spec, Some(&known.spec))?;
+    if let Some(order) = settings.boot_order.as_deref().filter(|_| known.spec.machine.has_variables()) {
+        check_uefi_order(known, order)?;
+    }
+    // An ordinary start would wait, but the settings are not stored before the permit is granted.
+    if state.waits_for_storage(id, &once) {
+        attach::check_idle(state, id, &once)?;
+        return Err(wrong_state(known, "its disks are not ready yet; see `quorate job list --all`, and try again"));
+    }
+    let mut decided = vm::want_running(context, id)?;
+    decided.events.extend(vm::permit(context, id, &once, pinned)?);
+    let cdroms = settings.cdroms.as_ref().map(|_| once.spec.cdroms.clone());
+    decided.events.push(VmRunOnceChanged { vm: id, settings: RunOnce { cdroms, ..settings.clone() } }.into());
+    Ok(decided)
+}
+
+/// OVMF stores an explicit order in its variables, and deletes the boot entries of unlisted devices. This rejects the
+/// orders that would therefore change how the VM boots after this run.
+fn check_uefi_order(known: &Vm, order: &[String]) -> Result<(), Rejection> {
+    let VmSpec { disks, boot_order: defined, .. } = &*known.spec;
+    let disks: Vec<&str> = disks
+        .iter()
+        .map(|disk| &disk.id)
+        .filter(|id| defined.is_empty() || defined.contains(id))
+        .map(|id| &**id)
+        .collect();
+    let order: Vec<&str> = order.iter().map(String::as_str).collect();
+    let missing: Vec<&str> = disks.iter().copied().filter(|disk| !order.contains(disk)).collect();
+    if !missing.is_empty() {
+        let why = format!(
+            "UEFI permanently deletes the boot entries of unlisted disks; use `--boot-order {},{}`",
+            order.join(","),
+            missing.join(",")
+        );
+        return Err(form::invalid("boot order", why));
+    }
+    // The next start applies the order of the definition, if there is one. Otherwise the stored order remains, which is
+    // harmless only if everything before the disks is a drive that will be empty.
+    let stays_bootable = |id: &&str| {
+        known.spec.has_device(id) || known.spec.drives().any(|(drive, image)| drive == *id && !image.is_empty())
+    };
+    let remaining: Vec<&str> = order.into_iter().filter(stays_bootable).collect();
+    if defined.is_empty() && !remaining.starts_with(&disks) {
+        let why = format!(
+            "UEFI would keep this order after the run, because the VM has no boot order that replaces it; set one \
+             first, such as `quorate vm set {} --boot-order {}`",
+            known.name,
+            disks.join(",")
+        );
+        return Err(form::invalid("boot order", why));
+    }
+    Ok(())
+}
+
+/// The event that makes the drives follow the definition again. `None` if they already do.
+pub(super) fn end_media(context: &Context<'_>, vm: VmId) -> Option<VmRunOnceChanged> {
+    let settings = context.state.run_once.get(&vm).filter(|settings| settings.cdroms.is_some())?;
+    Some(VmRunOnceChanged { vm, settings: RunOnce { cdroms: None, ..settings.clone() } })
+}

@@ -1,0 +1,71 @@
+//! Run once: a boot order and CD-ROM media that replace those of the definition until the guest stops.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{State, Vm, VmSpec};
+use crate::ids::VmId;
+use crate::storage::DISK_PREFIX;
+
+/// The settings of one run. They last through guest reboots, migration and suspend. `None`: as in the definition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RunOnce {
+    /// The devices that the firmware boots, in order.
+    pub boot_order: Option<Vec<String>>,
+    /// The images in the CD-ROM drives, from `CD1` on; an empty string for no medium.
+    pub cdroms: Option<Vec<String>>,
+}
+
+impl RunOnce {
+    pub(crate) const FEATURE_LEVEL: u32 = 12;
+
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == RunOnce::default()
+    }
+
+    /// Returns `spec` with these settings. Missing drives are added, and drives beyond the list keep their media.
+    pub fn over(&self, spec: &VmSpec) -> VmSpec {
+        let mut spec = spec.clone();
+        if let Some(boot_order) = &self.boot_order {
+            spec.boot_order.clone_from(boot_order);
+        }
+        if let Some(images) = &self.cdroms {
+            spec.cdroms = images.iter().chain(spec.cdroms.iter().skip(images.len())).cloned().collect();
+        }
+        spec
+    }
+}
+
+impl State {
+    /// The VM as the scheduler and the preflight checks must see it for a run with `settings`. The names of existing
+    /// ISO disks are resolved to IDs.
+    pub fn vm_for_run_once(&self, vm: &Vm, settings: &RunOnce) -> Vm {
+        let mut spec = settings.over(&vm.spec);
+        for path in &mut spec.cdroms {
+            if let Some(disk) = path.strip_prefix(DISK_PREFIX).and_then(|name| self.find_disk(name)) {
+                *path = disk.path();
+            }
+        }
+        Vm { spec: Arc::new(spec), ..vm.clone() }
+    }
+
+    /// Whether the definition has changed since the guest started. Run-once settings do not count as a change.
+    pub fn has_pending_changes(&self, id: VmId, vm: &Vm) -> bool {
+        let Some((settings, granted)) = self.run_once.get(&id).zip(vm.granted_spec.as_ref()) else {
+            return vm.runs_with_another_spec();
+        };
+        let mut spec = settings.over(&vm.spec);
+        // A hot-unplugged device has left the guest's boot order.
+        if settings.boot_order.is_some() {
+            spec.boot_order.clone_from(&granted.boot_order);
+        }
+        Vm { spec: Arc::new(spec), ..vm.clone() }.runs_with_another_spec()
+    }
+
+    /// Whether the guest's CD-ROM drives hold run-once media, and so do not follow the definition.
+    pub(crate) fn has_run_once_media(&self, vm: VmId) -> bool {
+        self.run_once.get(&vm).is_some_and(|settings| settings.cdroms.is_some())
+    }
+}

@@ -1,0 +1,88 @@
+//! Runs the probes, one at a time.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use hostd_node::config::Config;
+use hostd_node::facts::ClockFacts;
+use indicatif::ProgressBar;
+use tokio::process::Command;
+use vmm_control::firmware::{OVMF, OVMF_SECURE_BOOT, SEABIOS, SWTPM, VGA_BIOS};
+
+use super::assess::{NEEDS_KVM, with_usable_kvm};
+use super::facts::{Facts, GuestResult, StorageResult};
+use super::probe_guest::{self, TEMPORARY_DIRECTORY};
+use super::subprocess::{self, DISK_PATH};
+use super::watchdog_facts;
+
+const TUN: &str = "/dev/net/tun";
+
+/// `directories` are those of `--path`.
+pub async fn gather(config: &Config, directories: &[PathBuf], progress: &ProgressBar) -> Facts {
+    progress.set_message("probing KVM");
+    let configured_watchdog = config.watchdog.as_ref().map(|watchdog| watchdog.device.as_path());
+    let firmware = [SEABIOS, VGA_BIOS, SWTPM].into_iter().chain(OVMF).chain(OVMF_SECURE_BOOT);
+    // Opening the device creates no interface.
+    let tun = File::options().read(true).write(true).open(TUN).map(drop);
+    let mut facts = Facts {
+        vmm: subprocess::query(&config.vmm, &["probe-host"], None).await,
+        cpu: subprocess::query(&config.vmm, &["processor"], None).await,
+        clock: ClockFacts::read(),
+        trust_clock: config.trust_clock,
+        watchdog: watchdog_facts::read(Path::new("/"), configured_watchdog, can_load_softdog().await),
+        missing_firmware: firmware.filter(|path| !Path::new(path).exists()).collect(),
+        tun_error: tun.err().map(|error| format!("cannot open {TUN}: {error}")),
+        storage: Vec::new(),
+        guests: Vec::new(),
+    };
+
+    // `allowed_paths` may also list devices.
+    let default = config.allowed_paths.iter().find(|path| !path.starts_with("/dev"));
+    let is_default = directories.is_empty();
+    for directory in directories.iter().chain(default.filter(|_| is_default)) {
+        progress.set_message(format!("probing {}", directory.display()));
+        let disk = probe_guest::create_disk(directory).await;
+        let result = match &disk {
+            Err(error) if is_default && error.kind() == ErrorKind::NotFound => StorageResult::NoDefaultDirectory,
+            Err(error) => StorageResult::Failed(format!("cannot create a temporary file: {error}")),
+            Ok(_) if facts.vmm.is_err() => StorageResult::NoVmm,
+            Ok(disk) => subprocess::query(&config.vmm, &["probe-disk", DISK_PATH], Some(disk))
+                .await
+                .map_or_else(StorageResult::Failed, StorageResult::Probed),
+        };
+        facts.storage.push((directory.clone(), result));
+        if let Ok(disk) = disk {
+            progress.set_message(format!("booting the probe guest from {}", directory.display()));
+            let result = run_guest(config, &facts, disk).await;
+            facts.guests.push((directory.clone(), result));
+        }
+    }
+
+    // Without usable storage, the guest still tests KVM, the sandbox and the firmware.
+    if facts.guests.is_empty() {
+        progress.set_message("booting the probe guest");
+        let result = match probe_guest::create_disk(Path::new(TEMPORARY_DIRECTORY)).await {
+            Ok(disk) => run_guest(config, &facts, disk).await,
+            Err(_) => GuestResult::NotRun("needs a writable directory"),
+        };
+        facts.guests.push((TEMPORARY_DIRECTORY.into(), result));
+    }
+    facts
+}
+
+async fn run_guest(config: &Config, facts: &Facts, disk: File) -> GuestResult {
+    if with_usable_kvm(&facts.vmm).is_none() {
+        return GuestResult::NotRun(NEEDS_KVM);
+    }
+    if facts.missing_firmware.contains(&SEABIOS) {
+        return GuestResult::NotRun("needs SeaBIOS");
+    }
+    probe_guest::boot(&config.vmm, disk).await.map_or_else(GuestResult::Failed, |()| GuestResult::Passed)
+}
+
+async fn can_load_softdog() -> bool {
+    // The path is absolute, because /sbin is only in root's PATH.
+    let output = subprocess::run(Command::new("/sbin/modprobe").args(["--dry-run", "softdog"]), None).await;
+    output.is_ok_and(|output| output.status.success())
+}

@@ -1,0 +1,42 @@
+//! Takes requests from a SATA controller, and cancels them when the driver stops its port.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Engine, PENDING_BUFFERS, Served};
+use crate::devices::block::sata::{Controller, SLOTS};
+
+impl Engine {
+    pub(in crate::devices::block) fn attach_sata(&mut self, controller: Arc<Controller>) {
+        self.sata = Some(controller);
+    }
+
+    /// Cancels all requests if the controller asks for it. This needs no pass of the gate, because it submits nothing.
+    pub(super) fn cancel_for_sata(&mut self) {
+        let Some(controller) = self.sata.clone().filter(|controller| controller.is_canceling()) else {
+            return;
+        };
+        if self.slots.iter().flatten().any(|pending| !pending.orphan) {
+            self.reset();
+        }
+        if self.free.len() == self.slots.len() {
+            controller.finish_cancellation();
+        }
+    }
+
+    /// Returns the reason for stopping, if any. A waiting request blocks later ones, as in a virtqueue.
+    pub(super) fn take_from_sata(&mut self, controller: &Controller, now: Duration) -> Option<Served> {
+        for _ in 0..=SLOTS {
+            if self.pending_buffers >= PENDING_BUFFERS || !self.held.is_empty() {
+                return None;
+            }
+            let request = controller.next_request(&self.disk)?;
+            let waits = self.accept(request, controller.memory(), now);
+            if waits.is_some() {
+                return waits;
+            }
+        }
+        // Requests ended without reaching the backend, and the driver reused their slots. Release the gate in between.
+        Some(Served::Throttled(Duration::ZERO))
+    }
+}

@@ -1,0 +1,206 @@
+//! Decodes ATA commands (ATA8-ACS, 7). Decoding is pure, and validates every number against the drive.
+
+use super::drive::Drive;
+use crate::devices::ahci::fis::{FIS_BYTES, HOST_TO_DEVICE};
+
+/// The unit of IDENTIFY data, log pages and TRIM range lists, whatever the sector size.
+pub const PAGE_BYTES: usize = 512;
+/// The longest TRIM range list. Linux sends one logical sector, which can have 4096 bytes.
+pub const MAX_TRIM_PAGES: u16 = 8;
+/// The most sectors per data block of READ MULTIPLE and WRITE MULTIPLE.
+pub const MAX_MULTIPLE: u8 = 16;
+
+/// Bits of the error register.
+pub mod error {
+    pub const ABORTED: u8 = 1 << 2;
+    pub const ID_NOT_FOUND: u8 = 1 << 4;
+    pub const UNCORRECTABLE: u8 = 1 << 6;
+}
+
+mod opcode {
+    pub const DATA_SET_MANAGEMENT: u8 = 0x06;
+    pub const READ_SECTORS: u8 = 0x20;
+    pub const READ_SECTORS_EXT: u8 = 0x24;
+    pub const READ_DMA_EXT: u8 = 0x25;
+    pub const READ_MULTIPLE_EXT: u8 = 0x29;
+    pub const READ_LOG_EXT: u8 = 0x2f;
+    pub const WRITE_SECTORS: u8 = 0x30;
+    pub const WRITE_SECTORS_EXT: u8 = 0x34;
+    pub const WRITE_DMA_EXT: u8 = 0x35;
+    pub const WRITE_MULTIPLE_EXT: u8 = 0x39;
+    pub const WRITE_DMA_FUA_EXT: u8 = 0x3d;
+    pub const READ_VERIFY: u8 = 0x40;
+    pub const READ_VERIFY_EXT: u8 = 0x42;
+    pub const READ_FPDMA_QUEUED: u8 = 0x60;
+    pub const WRITE_FPDMA_QUEUED: u8 = 0x61;
+    pub const EXECUTE_DIAGNOSTIC: u8 = 0x90;
+    pub const READ_MULTIPLE: u8 = 0xc4;
+    pub const WRITE_MULTIPLE: u8 = 0xc5;
+    pub const SET_MULTIPLE_MODE: u8 = 0xc6;
+    pub const READ_DMA: u8 = 0xc8;
+    pub const WRITE_DMA: u8 = 0xca;
+    pub const WRITE_MULTIPLE_FUA_EXT: u8 = 0xce;
+    pub const STANDBY_IMMEDIATE: u8 = 0xe0;
+    pub const IDLE_IMMEDIATE: u8 = 0xe1;
+    pub const STANDBY: u8 = 0xe2;
+    pub const IDLE: u8 = 0xe3;
+    pub const CHECK_POWER_MODE: u8 = 0xe5;
+    pub const SLEEP: u8 = 0xe6;
+    pub const FLUSH_CACHE: u8 = 0xe7;
+    pub const FLUSH_CACHE_EXT: u8 = 0xea;
+    pub const IDENTIFY_DEVICE: u8 = 0xec;
+    pub const SET_FEATURES: u8 = 0xef;
+}
+
+/// Subcommands of SET FEATURES.
+mod feature {
+    pub const ENABLE_WRITE_CACHE: u8 = 0x02;
+    pub const SET_TRANSFER_MODE: u8 = 0x03;
+    pub const DISABLE_LOOK_AHEAD: u8 = 0x55;
+    pub const KEEP_SETTINGS: u8 = 0x66;
+    pub const DISABLE_WRITE_CACHE: u8 = 0x82;
+    pub const ENABLE_LOOK_AHEAD: u8 = 0xaa;
+}
+
+/// A host-to-device register FIS (SATA 3.2, 10.5.5).
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CommandFis(pub [u8; FIS_BYTES]);
+
+/// A range of the disk, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Extent {
+    pub offset: u64,
+    pub len: u64,
+}
+
+/// What a valid command does.
+#[derive(Debug, Clone, Copy)]
+pub enum Action {
+    Read { extent: Extent, is_pio: bool },
+    Write { extent: Extent, is_fua: bool },
+    Flush,
+    Trim { list_bytes: usize },
+    Identify,
+    ReadLog { address: u8 },
+    SetWriteCache { is_enabled: bool },
+    SetMultiple { sectors: u8 },
+    CheckPowerMode,
+    Diagnose,
+    SoftReset { is_asserted: bool },
+    Nothing,
+}
+
+impl CommandFis {
+    fn is_command(&self) -> bool {
+        self.0[0] == HOST_TO_DEVICE && self.0[1] & 0x80 != 0
+    }
+
+    /// Whether this is an NCQ command.
+    pub fn is_queued(&self) -> bool {
+        self.is_command() && matches!(self.0[2], opcode::READ_FPDMA_QUEUED | opcode::WRITE_FPDMA_QUEUED)
+    }
+
+    fn features(&self) -> u16 {
+        u16::from_le_bytes([self.0[3], self.0[11]])
+    }
+
+    fn count(&self) -> u16 {
+        u16::from_le_bytes([self.0[12], self.0[13]])
+    }
+
+    fn lba(&self) -> u64 {
+        let fis = &self.0;
+        u64::from_le_bytes([fis[4], fis[5], fis[6], fis[8], fis[9], fis[10], 0, 0])
+    }
+
+    /// A count of zero means 256 sectors. CHS addressing is not supported.
+    fn extent_28(&self, drive: &Drive) -> Result<Extent, u8> {
+        const IS_LBA: u8 = 1 << 6;
+        let device = self.0[7];
+        if device & IS_LBA == 0 {
+            return Err(error::ABORTED);
+        }
+        let lba = self.lba() & 0xff_ffff | u64::from(device & 0xf) << 24;
+        drive.extent(lba, u64::from(self.0[12].wrapping_sub(1)) + 1)
+    }
+
+    /// A count of zero means 65,536 sectors. NCQ commands have the count in the features field.
+    fn extent_48(&self, drive: &Drive) -> Result<Extent, u8> {
+        let count = if self.is_queued() { self.features() } else { self.count() };
+        drive.extent(self.lba(), u64::from(count.wrapping_sub(1)) + 1)
+    }
+
+    /// Decodes the command in `slot`. The error is the value of the error register.
+    pub fn decode(&self, slot: u8, drive: &Drive) -> Result<Action, u8> {
+        use opcode::*;
+        const SOFT_RESET: u8 = 1 << 2;
+        const QUEUED_FUA: u8 = 1 << 7;
+        const TRIM: u16 = 1;
+
+        if self.0[0] != HOST_TO_DEVICE {
+            return Err(error::ABORTED);
+        }
+        if !self.is_command() {
+            return Ok(Action::SoftReset { is_asserted: self.0[15] & SOFT_RESET != 0 });
+        }
+        // AHCI requires the tag to equal the slot.
+        if self.is_queued() && self.0[12] >> 3 != slot {
+            return Err(error::ABORTED);
+        }
+        let action = match self.0[2] {
+            READ_SECTORS | READ_MULTIPLE => Action::Read { extent: self.extent_28(drive)?, is_pio: true },
+            READ_SECTORS_EXT | READ_MULTIPLE_EXT => Action::Read { extent: self.extent_48(drive)?, is_pio: true },
+            READ_DMA => Action::Read { extent: self.extent_28(drive)?, is_pio: false },
+            READ_DMA_EXT | READ_FPDMA_QUEUED => Action::Read { extent: self.extent_48(drive)?, is_pio: false },
+            WRITE_SECTORS | WRITE_MULTIPLE | WRITE_DMA => {
+                Action::Write { extent: self.extent_28(drive)?, is_fua: false }
+            }
+            WRITE_SECTORS_EXT | WRITE_MULTIPLE_EXT | WRITE_DMA_EXT => {
+                Action::Write { extent: self.extent_48(drive)?, is_fua: false }
+            }
+            WRITE_DMA_FUA_EXT | WRITE_MULTIPLE_FUA_EXT => {
+                Action::Write { extent: self.extent_48(drive)?, is_fua: true }
+            }
+            WRITE_FPDMA_QUEUED => Action::Write { extent: self.extent_48(drive)?, is_fua: self.0[7] & QUEUED_FUA != 0 },
+            // Only the range is verified, because an image has no medium defects to find.
+            READ_VERIFY => self.extent_28(drive).map(|_| Action::Nothing)?,
+            READ_VERIFY_EXT => self.extent_48(drive).map(|_| Action::Nothing)?,
+            // A drive writes its cache back before it spins down.
+            FLUSH_CACHE | FLUSH_CACHE_EXT | STANDBY | STANDBY_IMMEDIATE | SLEEP => Action::Flush,
+            IDLE | IDLE_IMMEDIATE => Action::Nothing,
+            CHECK_POWER_MODE => Action::CheckPowerMode,
+            DATA_SET_MANAGEMENT if self.features() == TRIM && (1..=MAX_TRIM_PAGES).contains(&self.count()) => {
+                Action::Trim { list_bytes: usize::from(self.count()) * PAGE_BYTES }
+            }
+            IDENTIFY_DEVICE => Action::Identify,
+            // Every log has a single page.
+            READ_LOG_EXT if self.count() == 1 && [self.0[5], self.0[9]] == [0, 0] => {
+                Action::ReadLog { address: self.0[4] }
+            }
+            SET_MULTIPLE_MODE if self.0[12].count_ones() <= 1 && self.0[12] <= MAX_MULTIPLE => {
+                Action::SetMultiple { sectors: self.0[12] }
+            }
+            SET_FEATURES => set_features(self.0[3])?,
+            EXECUTE_DIAGNOSTIC => Action::Diagnose,
+            _ => return Err(error::ABORTED),
+        };
+        let is_write = matches!(action, Action::Write { .. } | Action::Trim { .. });
+        if is_write && drive.is_read_only() { Err(error::ABORTED) } else { Ok(action) }
+    }
+}
+
+fn set_features(subcommand: u8) -> Result<Action, u8> {
+    use feature::*;
+    match subcommand {
+        ENABLE_WRITE_CACHE => Ok(Action::SetWriteCache { is_enabled: true }),
+        DISABLE_WRITE_CACHE => Ok(Action::SetWriteCache { is_enabled: false }),
+        SET_TRANSFER_MODE | DISABLE_LOOK_AHEAD | ENABLE_LOOK_AHEAD | KEEP_SETTINGS => Ok(Action::Nothing),
+        _ => Err(error::ABORTED),
+    }
+}
+
+/// Decodes the range list of a TRIM command. Each entry has a 48-bit LBA and a 16-bit count; empty ones are padding.
+pub fn trim_extents(list: &[u8], drive: &Drive) -> Result<Vec<Extent>, u8> {
+    let entries = list.as_chunks::<8>().0.iter().map(|entry| u64::from_le_bytes(*entry));
+    entries.filter(|entry| entry >> 48 != 0).map(|entry| drive.extent(entry & ((1 << 48) - 1), entry >> 48)).collect()
+}

@@ -1,0 +1,173 @@
+//! The drive's identity and settings, and the pages that report them: IDENTIFY DEVICE data and the logs.
+
+use serde::{Deserialize, Serialize};
+
+use super::SLOTS;
+use super::ata::{Extent, MAX_MULTIPLE, MAX_TRIM_PAGES, PAGE_BYTES, error};
+use crate::devices::ahci::fis::FIS_BYTES;
+use crate::devices::block::config::{Geometry, SECTOR_BYTES};
+use crate::devices::scsi::identity::text;
+
+const LOG_DIRECTORY: u8 = 0x00;
+const LOG_NCQ_ERROR: u8 = 0x10;
+/// Marks a word of the IDENTIFY data as valid.
+const VALID: u16 = 1 << 14;
+const HEADS: u16 = 16;
+const SECTORS_PER_TRACK: u16 = 63;
+
+/// The constant words of the IDENTIFY DEVICE data (ATA8-ACS, 7.16), by index.
+const WORDS: [(usize, u16); 23] = [
+    // A fixed disk.
+    (0, 0x0040),
+    (3, HEADS),
+    (6, SECTORS_PER_TRACK),
+    (47, 0x8000 | MAX_MULTIPLE as u16),
+    // DMA, LBA, flow control.
+    (49, 0x0b00),
+    (50, VALID),
+    // Words 64 to 70 and 88 are valid.
+    (53, 0x0006),
+    // Multiword DMA 0 to 2, PIO 3 and 4, and their cycle times in nanoseconds. The mode does not affect the speed.
+    (63, 0x0007),
+    (64, 0x0003),
+    (65, 120),
+    (66, 120),
+    (67, 120),
+    (68, 120),
+    (75, SLOTS as u16 - 1),
+    // NCQ, and first-generation Serial ATA.
+    (76, 0x0102),
+    // ATA/ATAPI-4 to ATA8-ACS.
+    (80, 0x01f0),
+    // Supported: the write cache and power management.
+    (82, 0x0028),
+    // Supported, and in word 86 enabled: FLUSH CACHE, FLUSH CACHE EXT and LBA48.
+    (83, VALID | 0x3400),
+    (86, 0x3400),
+    // Supported, and in word 87 enabled: FUA and READ LOG EXT.
+    (84, VALID | 0x0060),
+    (87, VALID | 0x0060),
+    // Ultra DMA 0 to 5, of which 5 is in use.
+    (88, 0x203f),
+    (105, MAX_TRIM_PAGES),
+];
+
+/// The properties that must be the same wherever the guest resumes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Identity {
+    serial: String,
+    is_qemu: bool,
+    sector_bytes: u32,
+    read_only: bool,
+}
+
+/// The drive's state, which is saved with the guest. Only a PCI reset reverts it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Drive {
+    identity: Identity,
+    /// The capacity at power-on. It does not follow a resize, because ATA cannot announce one, and Linux detaches a
+    /// drive whose capacity differs after error recovery.
+    sectors: u64,
+    pub has_write_cache: bool,
+    /// The setting of SET MULTIPLE MODE. It is only reported, because AHCI hides the data blocks from the driver.
+    pub multiple: u8,
+    /// The start of the NCQ error log, until the driver reads it.
+    pub ncq_error: Option<[u8; FIS_BYTES]>,
+}
+
+impl Drive {
+    pub fn new(disk: &Geometry, is_qemu: bool) -> Self {
+        let serial = String::from_utf8_lossy(&disk.serial).trim_end_matches('\0').to_owned();
+        Self {
+            identity: Identity { serial, is_qemu, sector_bytes: disk.block_bytes, read_only: disk.read_only },
+            sectors: disk.capacity_sectors * SECTOR_BYTES / u64::from(disk.block_bytes),
+            has_write_cache: true,
+            multiple: MAX_MULTIPLE,
+            ncq_error: None,
+        }
+    }
+
+    /// Whether a guest that was saved with `saved` can continue on this drive.
+    pub fn can_replace(&self, saved: &Self) -> bool {
+        self.identity == saved.identity && self.sectors >= saved.sectors
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.identity.read_only
+    }
+
+    /// Converts a range of sectors to bytes. `lba` and `count` have at most 48 bits.
+    pub fn extent(&self, lba: u64, count: u64) -> Result<Extent, u8> {
+        if lba + count > self.sectors {
+            return Err(error::ID_NOT_FOUND);
+        }
+        let sector_bytes = u64::from(self.identity.sector_bytes);
+        Ok(Extent { offset: lba * sector_bytes, len: count * sector_bytes })
+    }
+
+    pub fn identify(&self, has_trim: bool) -> [u8; PAGE_BYTES] {
+        const POWER_MANAGEMENT: u16 = 1 << 3;
+        const WRITE_CACHE: u16 = 1 << 5;
+        const LONG_SECTORS: u16 = 1 << 12;
+        const HAS_CHECKSUM: u8 = 0xa5;
+
+        let Identity { serial, is_qemu, sector_bytes, .. } = &self.identity;
+        let mut page = [0; PAGE_BYTES];
+        let mut put = |word: usize, bytes: &[u8]| page[word * 2..][..bytes.len()].copy_from_slice(bytes);
+        let has_long_sectors = u64::from(*sector_bytes) > SECTOR_BYTES;
+        let variable = [
+            (1, (self.sectors / u64::from(HEADS * SECTORS_PER_TRACK)).clamp(2, 16383) as u16),
+            (59, 0x0100 | u16::from(self.multiple)),
+            (85, POWER_MANAGEMENT | if self.has_write_cache { WRITE_CACHE } else { 0 }),
+            (106, VALID | if has_long_sectors { LONG_SECTORS } else { 0 }),
+            (169, u16::from(has_trim)),
+        ];
+        for (word, value) in WORDS.into_iter().chain(variable) {
+            put(word, &value.to_le_bytes());
+        }
+        put(60, &(self.sectors.min(0x0fff_ffff) as u32).to_le_bytes());
+        put(100, &self.sectors.to_le_bytes());
+        if has_long_sectors {
+            put(117, &(sector_bytes / 2).to_le_bytes());
+        }
+        let (revision, model) = if *is_qemu { ("2.5+", "QEMU HARDDISK") } else { ("1.0", "Quorate Disk") };
+        for (word, value, len) in [(10, serial.as_str(), 20), (23, revision, 8), (27, model, 40)] {
+            // The first character is in the upper half of its word.
+            let mut field = text(value, len);
+            field.chunks_exact_mut(2).for_each(<[u8]>::reverse);
+            put(word, &field);
+        }
+        put(255, &[HAS_CHECKSUM]);
+        with_checksum(page)
+    }
+
+    /// Returns the page of a log, or `None` if the log does not exist.
+    pub fn read_log(&mut self, address: u8) -> Option<[u8; PAGE_BYTES]> {
+        const NOT_QUEUED: u8 = 1 << 7;
+        let mut page = [0; PAGE_BYTES];
+        match address {
+            LOG_DIRECTORY => {
+                // The version, and the number of pages of each log.
+                page[0] = 1;
+                page[usize::from(LOG_NCQ_ERROR) * 2] = 1;
+                Some(page)
+            }
+            LOG_NCQ_ERROR => {
+                match self.ncq_error.take() {
+                    Some(entry) => page[..FIS_BYTES].copy_from_slice(&entry),
+                    None => page[0] = NOT_QUEUED,
+                }
+                Some(with_checksum(page))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Sets the last byte so that all bytes sum to zero.
+fn with_checksum(mut page: [u8; PAGE_BYTES]) -> [u8; PAGE_BYTES] {
+    page[PAGE_BYTES - 1] = page.iter().fold(0, |sum: u8, byte| sum.wrapping_sub(*byte));
+    page
+}

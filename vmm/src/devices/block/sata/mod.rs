@@ -1,0 +1,37 @@
+//! A SATA disk: an ATA8-ACS drive on the only port of its own AHCI 1.3.1 controller, for guests without virtio drivers.
+//!
+//! This is a third front end of the [`engine`](super::engine), so the lease gate, the error policy, the rate limit and
+//! the drain work as for virtio. The path of a command, by module:
+//!
+//! - [`device`]: the PCI function. A register write only wakes the disk thread.
+//! - [`controller`]: the state that vCPU threads and the disk thread share, and the interrupt.
+//! - [`port`]: the registers, and the resets.
+//! - [`execution`]: starts and completes commands on the disk thread. [`table`] reads a command from guest memory,
+//!   [`ata`] decodes it, and [`drive`] holds the drive's identity and settings.
+//!
+//! The saved state lists no requests. An incomplete command keeps its bit in `PxCI` or `PxSACT`, and its command table
+//! stays valid until that bit clears, so the destination executes it again from the start.
+//!
+//! The kernel transfers data directly to guest memory, and a vCPU never waits for it. A port that is stopped with
+//! requests in flight therefore keeps `PxCMD.CR` set until the last one has ended.
+
+mod ata;
+mod controller;
+mod device;
+mod drive;
+mod execution;
+mod port;
+mod table;
+
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) mod exercise;
+#[cfg(any(test, feature = "fuzzing"))]
+mod fixture;
+#[cfg(test)]
+mod tests;
+
+pub(super) use controller::Controller;
+pub(crate) use device::Sata;
+
+/// The number of command slots, and of NCQ tags.
+pub(super) const SLOTS: u8 = 32;

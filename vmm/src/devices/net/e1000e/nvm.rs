@@ -1,0 +1,33 @@
+//! The read-only NVM (EEPROM): the MAC address, identification words and a checksum.
+
+use pnet_base::MacAddr;
+
+pub const VENDOR_ID: u16 = 0x8086;
+pub const DEVICE_ID: u16 = 0x10d3;
+
+const WORDS: usize = 64;
+/// The sum of all words, which the last word adjusts.
+const CHECKSUM: u16 = 0xbaba;
+const ERASED: u16 = 0xffff;
+
+/// Returns the word at `address`.
+pub fn word(mac: MacAddr, address: usize) -> u16 {
+    let mut words = [0; WORDS];
+    for (word, bytes) in words.iter_mut().zip(mac.octets().as_chunks::<2>().0) {
+        *word = u16::from_le_bytes(*bytes);
+    }
+    // Compatibility: a network adapter with a single port.
+    words[0x03] = 0x0420;
+    // No LED configuration, so drivers use their default.
+    words[0x04] = ERASED;
+    // Image version 2.1.0.
+    words[0x05] = 0x2010;
+    // Initialization control 1: full duplex, and the IDs that follow are valid.
+    words[0x0a] = 0x026b;
+    words[0x0c] = VENDOR_ID;
+    words[0x0d] = DEVICE_ID;
+    // Word 0x0f stays zero: no manageability firmware shares the port. No alternate MAC address either.
+    words[0x37] = ERASED;
+    words[WORDS - 1] = words.iter().fold(CHECKSUM, |rest, word| rest.wrapping_sub(*word));
+    words.get(address).copied().unwrap_or(ERASED)
+}

@@ -1,0 +1,12 @@
+//! Tests the NIC through its PCI function, as a driver sees it.
+
+mod frames;
+mod lifecycle;
+mod linux;
+
+use super::testing::*;
+
+/// The messages that the receive, transmit and other vectors have delivered.
+fn msix_messages(bench: &Bench) -> [u64; 3] {
+    [0, 1, 2].map(|vector| bench.msi.function(1).unwrap().vector(vector).unwrap().delivered)
+}
