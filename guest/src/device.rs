@@ -117,10 +117,10 @@ impl VmSpec {
         let seed = self.first_boot.as_ref().map(|_| FirstBoot::SLOT);
         let mut taken: BTreeSet<u8> = self.named_slots().chain(seed).collect();
         for disk in self.disks.iter_mut().filter(|disk| disk.slot.is_none()) {
-            disk.slot = Some((1..=VmSpec::SLOTS).find(|slot| taken.insert(*slot))?);
+            disk.slot = Some(self.machine.disk_slots().find(|slot| taken.insert(*slot))?);
         }
         for nic in self.nics.iter_mut().filter(|nic| nic.slot.is_none()) {
-            nic.slot = Some((1..=VmSpec::SLOTS).rev().find(|slot| taken.insert(*slot))?);
+            nic.slot = Some(self.machine.nic_slots().find(|slot| taken.insert(*slot))?);
         }
         Some(self)
     }

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::VmSpec;
+
 /// The version of the virtual hardware. A machine type never changes, and a VM keeps the one that it was defined with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub enum MachineType {
@@ -15,17 +17,27 @@ pub enum MachineType {
     /// Boots from disk with OVMF (UEFI).
     #[serde(rename = "q-uefi-1")]
     QUefi1,
+    /// Like `q-bios-1`, with hardware that is closer to QEMU's `q35`, one queue per vCPU and higher limits.
+    #[serde(rename = "q-bios-2")]
+    QBios2,
+    /// The UEFI counterpart of `q-bios-2`.
+    #[serde(rename = "q-uefi-2")]
+    QUefi2,
 }
 
 impl MachineType {
     /// The feature level that a site needs for machines with firmware.
     pub const FIRMWARE_LEVEL: u32 = 8;
+    /// The feature level that a site needs for `q-bios-2` and `q-uefi-2`.
+    pub const VERSION_2_LEVEL: u32 = 12;
 
     pub fn as_str(self) -> &'static str {
         match self {
             MachineType::QDirect1 => "q-direct-1",
             MachineType::QBios1 => "q-bios-1",
             MachineType::QUefi1 => "q-uefi-1",
+            MachineType::QBios2 => "q-bios-2",
+            MachineType::QUefi2 => "q-uefi-2",
         }
     }
 
@@ -36,13 +48,47 @@ impl MachineType {
 
     /// Whether the firmware stores UEFI variables, such as the boot order.
     pub fn has_variables(self) -> bool {
-        self == MachineType::QUefi1
+        matches!(self, MachineType::QUefi1 | MachineType::QUefi2)
+    }
+
+    pub fn is_bios(self) -> bool {
+        matches!(self, MachineType::QBios1 | MachineType::QBios2)
+    }
+
+    pub fn is_version_2(self) -> bool {
+        matches!(self, MachineType::QBios2 | MachineType::QUefi2)
+    }
+
+    pub fn max_vcpus(self) -> u32 {
+        // APIC IDs have 8 bits, and 255 is the broadcast ID.
+        if self.is_version_2() { 254 } else { VmSpec::MAX_VCPUS }
+    }
+
+    pub fn max_disks(self) -> usize {
+        if self.is_version_2() { 64 } else { VmSpec::MAX_DISKS }
+    }
+
+    /// The number of slots that disks, NICs and the cloud-init seed share. They are numbered from 1.
+    pub fn slots(self) -> u8 {
+        if self.is_version_2() { 71 } else { VmSpec::SLOTS }
+    }
+
+    /// The order in which disks without an explicit slot get one.
+    pub fn disk_slots(self) -> impl Iterator<Item = u8> {
+        1..=self.slots()
+    }
+
+    /// The order in which NICs without an explicit slot get one. It starts with the slots of version 1, so that a
+    /// guest's interface names survive a change of the machine type.
+    pub fn nic_slots(self) -> impl Iterator<Item = u8> {
+        (1..=VmSpec::SLOTS).rev().chain(VmSpec::SLOTS + 1..=self.slots())
     }
 
     pub fn feature_level(self) -> u32 {
         match self {
             MachineType::QDirect1 => 1,
             MachineType::QBios1 | MachineType::QUefi1 => Self::FIRMWARE_LEVEL,
+            MachineType::QBios2 | MachineType::QUefi2 => Self::VERSION_2_LEVEL,
         }
     }
 }

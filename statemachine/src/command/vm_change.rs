@@ -113,7 +113,10 @@ impl MachineChange {
         match self {
             MachineChange::QDirect1 => MachineType::QDirect1.feature_level(),
             MachineChange::QBios1 => MachineType::QBios1.feature_level(),
-            MachineChange::QUefi1 | MachineChange::Later(_) => MachineType::QUefi1.feature_level(),
+            MachineChange::QUefi1 => MachineType::QUefi1.feature_level(),
+            MachineChange::Later(later) => {
+                later.machine.map_or(1, MachineType::feature_level).max(MachineType::FIRMWARE_LEVEL)
+            }
         }
     }
 
@@ -144,8 +147,7 @@ impl MachineChange {
         let has_variables = spec.machine.has_variables();
         spec.tpm = tpm.unwrap_or(spec.tpm && has_variables);
         spec.secure_boot = secure_boot.unwrap_or(spec.secure_boot && has_variables);
-        spec.virtio_transitional =
-            virtio_transitional.unwrap_or(spec.virtio_transitional && spec.machine == MachineType::QBios1);
+        spec.virtio_transitional = virtio_transitional.unwrap_or(spec.virtio_transitional && spec.machine.is_bios());
         if let Some(cdroms) = cdroms {
             spec.cdroms = cdroms;
         }
@@ -160,6 +162,9 @@ impl From<MachineType> for MachineChange {
             MachineType::QDirect1 => MachineChange::QDirect1,
             MachineType::QBios1 => MachineChange::QBios1,
             MachineType::QUefi1 => MachineChange::QUefi1,
+            MachineType::QBios2 | MachineType::QUefi2 => {
+                MachineChange::Later(Box::new(LaterChange { machine: Some(machine), ..LaterChange::default() }))
+            }
         }
     }
 }

@@ -424,7 +424,7 @@ impl VmmConfig {
         if self.tablet && !self.machine.has_firmware() {
             return Err(invalid("tablet", "requires firmware"));
         }
-        if self.virtio_transitional && self.machine != MachineType::QBios1 {
+        if self.virtio_transitional && !self.machine.is_bios() {
             return Err(invalid("virtio_transitional", "requires a BIOS"));
         }
         if self.clock_offset_minutes.unsigned_abs() > VmSpec::MAX_CLOCK_OFFSET_MINUTES.unsigned_abs() {

@@ -213,7 +213,7 @@ fn firmware(
     };
     Ok(match spec.machine {
         MachineType::QDirect1 => None,
-        MachineType::QBios1 => {
+        MachineType::QBios1 | MachineType::QBios2 => {
             let code = installed(SEABIOS, "seabios")?;
             let vga_bios = Some(PathBuf::from(VGA_BIOS)).filter(|path| path.exists());
             if vga_bios.is_none() {
@@ -226,7 +226,7 @@ fn firmware(
             let (variables, first_variables, tpm, secure_boot) = (None, None, None, false);
             Some(FirmwareConfig { code, vga_bios, network_boot, variables, first_variables, tpm, secure_boot })
         }
-        MachineType::QUefi1 => {
+        MachineType::QUefi1 | MachineType::QUefi2 => {
             let [code, first_variables] = if spec.secure_boot { OVMF_SECURE_BOOT } else { OVMF };
             let (code, first_variables) = (installed(code, "ovmf")?, Some(installed(first_variables, "ovmf")?));
             let path = Path::new(spec.uefi_variables.as_deref().unwrap_or_default());

@@ -9,8 +9,8 @@ use crate::first_boot::{self, FirstBootError};
 use crate::ids::VmId;
 use crate::rejection::Rejection;
 use crate::state::{
-    Cpu, Disk, DiskFormat, FirstBoot, Interface, MachineType, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass,
-    Topology, VmSpec, Volume,
+    Cpu, Disk, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass, Topology,
+    VmSpec, Volume,
 };
 
 /// The suffix that turns a disk's path into the path of the UEFI variables file.
@@ -156,7 +156,7 @@ fn transitional(spec: &VmSpec) -> Result<(), Rejection> {
     let devices = spec.disks.len() + spec.nics.len() + usize::from(spec.first_boot.is_some());
     let max = VmSpec::MAX_TRANSITIONAL;
     match spec.virtio_transitional {
-        true if spec.machine != MachineType::QBios1 => {
+        true if !spec.machine.is_bios() => {
             reject("guests with drivers older than virtio 1.0 require BIOS firmware; add `--firmware bios`".to_owned())
         }
         true if devices > max => reject(format!(
