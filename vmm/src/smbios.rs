@@ -1,5 +1,7 @@
-//! SMBIOS 3 tables that describe the machine to the guest. cloud-init and inventory agents read the UUID and the serial
-//! number.
+//! SMBIOS tables that describe the machine to the guest. cloud-init and inventory agents read the UUID and the serial
+//! number. Version 1 machine types have a minimal set with an SMBIOS 3 entry point.
+
+pub(crate) mod version_2;
 
 use uuid::Uuid;
 use vm_memory::{Bytes, GuestAddress};
@@ -78,9 +80,7 @@ fn or_default<'a>(text: &'a str, default: &'a str) -> &'a str {
     if text.is_empty() { default } else { text }
 }
 
-/// `system` overrides strings only in the system information (type 1), as in QEMU.
 fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
-    let SystemStrings { manufacturer, product, version, sku, family } = system;
     let bios = Structure::new(0, 0)
         .string(MANUFACTURER)
         .string(board.version)
@@ -92,7 +92,13 @@ fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
         .data(&[0, 1 << 4])
         .data(&[0xff; 4])
         .finish();
-    let system = Structure::new(1, 0x100)
+    [bios, system_information(board, system), chassis(board).finish(), end_of_table()].concat()
+}
+
+/// `system` overrides strings only in this structure (type 1), as in QEMU.
+fn system_information(board: &Board, system: &SystemStrings) -> Vec<u8> {
+    let SystemStrings { manufacturer, product, version, sku, family } = system;
+    Structure::new(1, 0x100)
         .string(or_default(manufacturer, MANUFACTURER))
         .string(or_default(product, board.product))
         .string(or_default(version, board.version))
@@ -103,8 +109,11 @@ fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
         .data(&[6])
         .string(sku)
         .string(family)
-        .finish();
-    let chassis = Structure::new(3, 0x300)
+        .finish()
+}
+
+fn chassis(board: &Board) -> Structure {
+    Structure::new(3, 0x300)
         .string(MANUFACTURER)
         // "Other".
         .data(&[1])
@@ -115,9 +124,10 @@ fn structures(board: &Board, system: &SystemStrings) -> Vec<u8> {
         .data(&[3, 3, 3, 2])
         .data(&[0; 4])
         .data(&[0, 0, 0, 0])
-        .finish();
-    let end = Structure::new(127, 0x7f00).finish();
-    [bios, system, chassis, end].concat()
+}
+
+fn end_of_table() -> Vec<u8> {
+    Structure::new(127, 0x7f00).finish()
 }
 
 fn entry_point(table_bytes: u32) -> Vec<u8> {

@@ -28,12 +28,12 @@ pub const MIN_SECURE_BOOT_BYTES: u64 = 64 << 20;
 pub const MEMORY_GRANULE_BYTES: u64 = 2 << 20;
 /// Linux on x86 accepts 2047 bytes; the VMM appends nothing.
 pub const MAX_CMDLINE_BYTES: usize = 2047;
-/// Each disk needs one root port. This is the limit for a guest without NICs.
+/// Each disk needs one root port. This is the limit of version 1 machine types for a guest without NICs.
 pub const MAX_DISKS: usize = MAX_DISKS_AND_NICS;
 pub const MAX_NICS: usize = 8;
 /// Number of ports on the CD-ROM controller.
 pub const MAX_CDROMS: usize = 6;
-/// Root ports shared by disks and NICs; the console has an additional one.
+/// Root ports that disks and NICs share on version 1 machine types; the console has an additional one.
 pub const MAX_DISKS_AND_NICS: usize = 23;
 /// The minimum MTU of IPv6, which virtio also requires of devices (virtio 1.2, 5.1.4.1).
 pub const MIN_MTU: u16 = 1280;
@@ -411,7 +411,7 @@ impl VmmConfig {
         self.check_disks()?;
         self.check_nics()?;
         self.check_cdroms()?;
-        crate::slots::check(self.devices())?;
+        crate::slots::check(self.devices(), self.machine.slots())?;
         if self.firmware.is_some() != self.machine.has_firmware() {
             return Err(invalid("firmware", format!("does not match machine type {}", self.machine.as_str())));
         }
@@ -492,8 +492,8 @@ impl VmmConfig {
     }
 
     fn check_disks(&self) -> Result<(), ConfigError> {
-        if self.disks.len() > MAX_DISKS {
-            return Err(invalid("disks", format!("more than {MAX_DISKS}")));
+        if self.disks.len() > self.machine.slots().into() {
+            return Err(invalid("disks", format!("more than {}", self.machine.slots())));
         }
         let mut ids = BTreeSet::new();
         for (at, disk) in self.storage().enumerate() {
@@ -527,9 +527,9 @@ impl VmmConfig {
         if self.nics.len() > MAX_NICS {
             return Err(invalid("nics", format!("more than {MAX_NICS}")));
         }
-        let total = self.disks.len() + self.nics.len();
-        if total > MAX_DISKS_AND_NICS {
-            let why = format!("{total} disks and NICs exceed the {MAX_DISKS_AND_NICS} slots that they share");
+        let (total, slots) = (self.disks.len() + self.nics.len(), self.machine.slots());
+        if total > slots.into() {
+            let why = format!("{total} disks and NICs exceed the {slots} slots that they share");
             return Err(invalid("nics", why));
         }
         let (mut ids, mut macs) = (BTreeSet::new(), BTreeSet::new());

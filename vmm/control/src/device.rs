@@ -5,9 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{NicConfig, VmmConfig};
+use crate::config::{MachineType, NicConfig, VmmConfig};
 use crate::disk::DiskConfig;
-use crate::slots::{FIRST_SLOT, LAST_SLOT};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -27,11 +26,16 @@ impl DeviceKind {
 
     /// Slot allocation order for devices without an explicit slot. They are assigned in configuration order, which
     /// hostd takes from the VM's definition.
-    pub fn slots(self) -> Box<dyn Iterator<Item = u8>> {
+    pub fn slots_of(self, machine: MachineType) -> Box<dyn Iterator<Item = u8>> {
         match self {
-            Self::Disk => Box::new(FIRST_SLOT..=LAST_SLOT),
-            Self::Nic => Box::new((FIRST_SLOT..=LAST_SLOT).rev()),
+            Self::Disk => Box::new(machine.disk_slots()),
+            Self::Nic => Box::new(machine.nic_slots()),
         }
+    }
+
+    /// The allocation order of version 1 machine types.
+    pub fn slots(self) -> Box<dyn Iterator<Item = u8>> {
+        self.slots_of(MachineType::QDirect1)
     }
 }
 

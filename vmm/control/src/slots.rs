@@ -10,10 +10,11 @@ use crate::device::DeviceConfig;
 
 /// Slot 0 is reserved for the console.
 pub const FIRST_SLOT: u8 = 1;
+/// The last slot of version 1 machine types.
 pub const LAST_SLOT: u8 = MAX_DISKS_AND_NICS as u8;
 
 /// Checks that explicit slots are in range and unique.
-pub(crate) fn check(devices: impl Iterator<Item = DeviceConfig>) -> Result<(), ConfigError> {
+pub(crate) fn check(devices: impl Iterator<Item = DeviceConfig>, last_slot: u8) -> Result<(), ConfigError> {
     let (mut taken, mut counts) = (BTreeMap::new(), BTreeMap::new());
     for device in devices {
         let at: &mut usize = counts.entry(device.kind()).or_default();
@@ -22,8 +23,8 @@ pub(crate) fn check(devices: impl Iterator<Item = DeviceConfig>) -> Result<(), C
         let Some(slot) = device.slot() else {
             continue;
         };
-        if !(FIRST_SLOT..=LAST_SLOT).contains(&slot) {
-            return Err(invalid(field, format!("must be {FIRST_SLOT} to {LAST_SLOT}")));
+        if !(FIRST_SLOT..=last_slot).contains(&slot) {
+            return Err(invalid(field, format!("must be {FIRST_SLOT} to {last_slot}")));
         }
         if let Some(other) = taken.get(&slot) {
             return Err(invalid(field, format!("slot {slot} is already used by {other}")));
@@ -41,7 +42,7 @@ mod tests {
 
     fn check(disks: &[DiskConfig], nics: &[NicConfig]) -> Result<(), ConfigError> {
         let nics = nics.iter().cloned().map(DeviceConfig::Nic);
-        super::check(disks.iter().cloned().map(DeviceConfig::Disk).chain(nics))
+        super::check(disks.iter().cloned().map(DeviceConfig::Disk).chain(nics), LAST_SLOT)
     }
 
     fn disk(slot: Option<u8>) -> DiskConfig {

@@ -7,7 +7,7 @@ use acpi_tables::aml::{
 };
 use acpi_tables::sdt::Sdt;
 
-use super::{Machine, OEM_ID, OEM_REVISION, OEM_TABLE_ID, bytes_of};
+use super::{Machine, OEM_ID, OEM_REVISION, OEM_TABLE_ID, Version, bytes_of, version_2};
 use crate::devices::legacy::pm::{GPE_VM_GENERATION, S5_SLEEP_TYPE};
 use crate::devices::ps2::{COMMAND_PORT, DATA_PORT};
 use crate::devices::tpm;
@@ -21,15 +21,15 @@ const OSC_PCI_UUID: &str = "33db4d5b-1ff7-401c-9657-7441c03dd766";
 /// The "Unrecognized UUID" bit in the first DWORD of the result.
 const OSC_UNRECOGNIZED: u8 = 4;
 
-pub(super) fn build(machine: &Machine) -> Vec<u8> {
+pub(super) fn build(machine: &Machine, version: Version) -> Vec<u8> {
     let mut table = Sdt::new(*b"DSDT", 36, 6, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
-    table.append_slice(&system_bus(machine));
-    table.append_slice(&generation(machine.generation));
+    table.append_slice(&system_bus(machine, version));
+    table.append_slice(&generation(machine.generation, version));
     table.append_slice(&soft_off());
     table.as_slice().to_vec()
 }
 
-fn system_bus(machine: &Machine) -> Vec<u8> {
+fn system_bus(machine: &Machine, version: Version) -> Vec<u8> {
     let hid = |id: &str| EISAName::new(id);
     let kind = AddressSpaceCacheable::NotCacheable;
 
@@ -43,7 +43,12 @@ fn system_bus(machine: &Machine) -> Vec<u8> {
             false => Box::new(AddressSpace::<u64>::new_memory(kind, true, first, last, None)),
         }
     });
-    let memory: Vec<Box<dyn Aml>> = memory.collect();
+    let mut memory: Vec<Box<dyn Aml>> = memory.collect();
+    let (mut fw_cfg, mut processors) = (Vec::new(), Vec::new());
+    if version == Version::Two {
+        memory.insert(0, Box::new(version_2::vga_window()));
+        (fw_cfg, processors) = (version_2::fw_cfg_device(), version_2::processors(machine.vcpus));
+    }
     let ports: [&dyn Aml; 4] = [&buses, &config, &below, &above];
     let windows = ports.into_iter().chain(memory.iter().map(|window| &**window)).collect();
     let windows = bytes_of(&ResourceTemplate::new(windows));
@@ -133,11 +138,12 @@ fn system_bus(machine: &Machine) -> Vec<u8> {
             &routes,
             &Raw(osc),
             &Raw(bridge),
+            &Raw(fw_cfg),
         ],
     ));
 
-    let tpm = Raw(if machine.has_tpm { tpm() } else { Vec::new() });
-    bytes_of(&Scope::new("_SB_".into(), vec![&Raw(host_bridge), &Raw(board), &tpm]))
+    let tpm = Raw(if machine.has_tpm { tpm(version) } else { Vec::new() });
+    bytes_of(&Scope::new("_SB_".into(), vec![&Raw(host_bridge), &Raw(board), &tpm, &Raw(processors)]))
 }
 
 /// Routes pin A of every function on bus 0. A device behind a root port uses the port's pin.
@@ -151,13 +157,18 @@ fn interrupt_lines() -> Vec<u8> {
     bytes_of(&Name::new("_PRT".into(), &Package::new(routes.iter().map(|route| route as &dyn Aml).collect())))
 }
 
-fn tpm() -> Vec<u8> {
+fn tpm(version: Version) -> Vec<u8> {
+    // `_STR` is optional, and must be a buffer. Version 1 has a string.
+    let description = Raw(match version {
+        Version::One => bytes_of(&Name::new("_STR".into(), &"TPM 2.0 Device")),
+        Version::Two => Vec::new(),
+    });
     let memory = Memory32Fixed::new(true, tpm::BASE as u32, tpm::BYTES as u32);
     bytes_of(&Device::new(
         "TPM_".into(),
         vec![
             &Name::new("_HID".into(), &"MSFT0101"),
-            &Name::new("_STR".into(), &"TPM 2.0 Device"),
+            &description,
             &Name::new("_STA".into(), &0x0fu8),
             &Name::new("_CRS".into(), &ResourceTemplate::new(vec![&memory])),
         ],
@@ -181,11 +192,13 @@ fn keyboard_and_mouse() -> Vec<u8> {
 
 /// The VM generation ID device and its change event (Microsoft, "Virtual Machine Generation ID"). Guests match the
 /// device by its compatible ID.
-fn generation(page: u64) -> Vec<u8> {
+fn generation(page: u64, version: Version) -> Vec<u8> {
+    // QEMU's ID is not a valid ACPI ID, which ends in four hexadecimal digits.
+    let hid = if version == Version::One { "QEMUVGID" } else { "QUOR0001" };
     let device = bytes_of(&Device::new(
         "VGEN".into(),
         vec![
-            &Name::new("_HID".into(), &"QEMUVGID"),
+            &Name::new("_HID".into(), &hid),
             &Name::new("_CID".into(), &"VM_Gen_Counter"),
             &Name::new("_DDN".into(), &"VM_Gen_Counter"),
             &Name::new("ADDR".into(), &Package::new(vec![&(page as u32), &((page >> 32) as u32)])),

@@ -6,6 +6,7 @@
 
 mod dsdt;
 mod tables;
+mod version_2;
 
 use std::ops::Range;
 
@@ -37,6 +38,13 @@ fn bytes_of(table: &dyn Aml) -> Vec<u8> {
     let mut bytes = Vec::new();
     table.to_aml_bytes(&mut bytes);
     bytes
+}
+
+/// The version of the machine type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Version {
+    One,
+    Two,
 }
 
 /// The machine properties that the tables describe.
@@ -96,10 +104,15 @@ pub const RSDP_XSDT: Pointer = Pointer { at: 24, bytes: 8 };
 pub const RSDP_SUMS: [(usize, usize); 2] = [(8, 20), (32, 36)];
 
 impl Tables {
+    /// The tables of a version 1 machine type.
     pub fn new(machine: &Machine) -> Self {
+        Self::of_version(machine, Version::One)
+    }
+
+    pub(crate) fn of_version(machine: &Machine, version: Version) -> Self {
         let mut tables = Self::default();
         let facs = tables.place(&tables::facs());
-        let dsdt = tables.add(&dsdt::build(machine), &[]);
+        let dsdt = tables.add(&dsdt::build(machine, version), &[]);
         let mut xsdt = XSDT::new(OEM_ID, OEM_TABLE_ID, OEM_REVISION);
         let always = [
             (tables::fadt(facs, dsdt, machine.has_screen), tables::FADT_POINTERS.as_slice()),
@@ -107,7 +120,8 @@ impl Tables {
             (tables::mcfg(machine.ecam, machine.last_bus), &[]),
         ];
         let tpm = machine.has_tpm.then(|| (tables::tpm2(), [].as_slice()));
-        for (table, pointers) in always.into_iter().chain(tpm) {
+        let waet = (version == Version::Two).then(|| (version_2::waet(), [].as_slice()));
+        for (table, pointers) in always.into_iter().chain(tpm).chain(waet) {
             let at = tables.add(&table, pointers);
             xsdt.add_entry(at);
             tables.xsdt_entries.push(at);

@@ -8,7 +8,8 @@
 use vmm_control::{DeviceConfig, DiskBus, VmmConfig};
 
 use super::fw_cfg::FwCfg;
-use crate::pci::topology::{CDROM_DEVICE, FIRST_SLOT_DEVICE};
+use crate::pci::profile::Profile;
+use crate::pci::topology::CDROM_DEVICE;
 
 pub(super) const FILE: &str = "bootorder";
 
@@ -20,8 +21,14 @@ pub(super) enum BootDevice {
 }
 
 impl BootDevice {
-    pub(super) fn path(self) -> String {
-        let root_port = |slot: u8| format!("/pci@i0cf8/pci-bridge@{:x}", FIRST_SLOT_DEVICE + slot);
+    pub(super) fn path(self, profile: Profile) -> String {
+        let root_port = |slot: u8| {
+            let address = profile.port_address(slot);
+            match (address.device(), address.function()) {
+                (device, 0) => format!("/pci@i0cf8/pci-bridge@{device:x}"),
+                (device, function) => format!("/pci@i0cf8/pci-bridge@{device:x},{function:x}"),
+            }
+        };
         match self {
             Self::Disk { slot, bus: DiskBus::Virtio } => format!("{}/scsi@0/disk@0,0", root_port(slot)),
             Self::Disk { slot, bus: DiskBus::Sata } => format!("{}/pci8086,2922@0/drive@0/disk@0", root_port(slot)),
@@ -59,7 +66,8 @@ pub(crate) fn add_explicit(fw_cfg: &mut FwCfg, config: &VmmConfig, present: &[(u
     if config.boot_order.is_empty() {
         return;
     }
-    let paths = config.boot_order.iter().filter_map(|id| find(id, config, present)).map(BootDevice::path);
+    let devices = config.boot_order.iter().filter_map(|id| find(id, config, present));
+    let paths = devices.map(|device| device.path(Profile::of(config)));
     let content = encode(paths.chain(["HALT".to_owned()]));
     fw_cfg.add_file(FILE, Box::new(move || content.clone()));
 }

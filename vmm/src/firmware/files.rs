@@ -11,12 +11,13 @@ use vmm_control::{DiskBus, VmmConfig};
 use super::DeviceRoms;
 use super::boot_order::{self, BootDevice};
 use super::fw_cfg::{Content, FwCfg};
-use crate::acpi::{self, CHECKSUM, Machine, RSDP_RSDT, RSDP_SUMS, RSDP_XSDT, Tables};
+use crate::acpi::{self, CHECKSUM, Machine, RSDP_RSDT, RSDP_SUMS, RSDP_XSDT, Tables, Version};
 use crate::machine::layout::{
     ECAM_BASE, ECAM_SIZE, IOAPIC_BASE, Layout, PORT_COM1, RAM_BELOW_4G_MAX, RangeKind, Window,
 };
 use crate::memory::GuestMemory;
 use crate::pci::PciBus;
+use crate::pci::profile::Profile;
 use crate::saved::frame::PAGE_BYTES;
 use crate::smbios::{self, Board};
 
@@ -77,16 +78,21 @@ pub fn fw_cfg(
         (key::IRQ0_OVERRIDE, vec![1]),
     ];
     let fixed = |bytes: Vec<u8>| -> Content { Box::new(move || bytes.clone()) };
-    let (anchor, smbios) = smbios::files_with_system(board, &config.identity.system);
+    let (profile, system) = (Profile::of(config), &config.identity.system);
+    let (version, (anchor, smbios)) = match profile.is_version_2 {
+        true => (Version::Two, smbios::version_2::files(board, system, config.cpu(), &layout.ram())),
+        false => (Version::One, smbios::files_with_system(board, system)),
+    };
     let tables = {
         let (bus, layout, vcpus, cpu) = (Arc::clone(bus), *layout, config.vcpus, config.cpu());
-        let (has_tpm, has_lines) = (config.tpm().is_some(), config.virtio_transitional);
+        let (has_tpm, has_lines) = (config.tpm().is_some(), profile.has_intx());
         move || {
+            let last_bus = last_bus.max(bus.last_bus());
             let ecam = bus.ecam().unwrap_or(ECAM_BASE);
             let (windows, generation) = (windows(&bus, &layout, ecam), layout.generation());
             let machine =
                 Machine { vcpus, cpu, last_bus, ecam, windows, generation, has_screen: true, has_tpm, has_lines };
-            let mut tables = Tables::new(&machine);
+            let mut tables = Tables::of_version(&machine, version);
             let rsdt = tables.add_rsdt();
             (tables, rsdt)
         }
@@ -106,7 +112,7 @@ pub fn fw_cfg(
     // By default, UEFI stores its own boot order, which the guest can change.
     if !config.machine.has_variables() {
         if config.boot_order.is_empty() {
-            files.push((boot_order::FILE, fixed(default_boot_order(devices))));
+            files.push((boot_order::FILE, fixed(default_boot_order(devices, profile))));
         }
         files.push(("etc/sercon-port", fixed(PORT_COM1.to_le_bytes().to_vec())));
     }
@@ -119,11 +125,11 @@ pub fn fw_cfg(
 }
 
 /// Disks, then CD-ROM drives, then NICs. Disks come first so that a finished installation boots from disk.
-fn default_boot_order(BootDevices { disks, cdroms, nics }: &BootDevices) -> Vec<u8> {
+fn default_boot_order(BootDevices { disks, cdroms, nics }: &BootDevices, profile: Profile) -> Vec<u8> {
     let disks = disks.iter().map(|&(slot, bus)| BootDevice::Disk { slot, bus });
     let cdroms = (0..*cdroms).map(|port| BootDevice::Cdrom { port });
     let nics = nics.iter().map(|&slot| BootDevice::Nic { slot });
-    boot_order::encode(disks.chain(cdroms).chain(nics).map(BootDevice::path))
+    boot_order::encode(disks.chain(cdroms).chain(nics).map(|device| device.path(profile)))
 }
 
 fn memory_map(layout: &Layout) -> Vec<u8> {
@@ -263,9 +269,18 @@ mod tests {
     #[test]
     fn disks_are_tried_in_their_order_then_media_and_then_the_network() {
         let devices = BootDevices { disks: vec![(1, DiskBus::Virtio), (5, DiskBus::Scsi)], cdroms: 1, nics: vec![23] };
-        let order = String::from_utf8(default_boot_order(&devices)).unwrap();
+        let order = String::from_utf8(default_boot_order(&devices, Profile::default())).unwrap();
         let disks = "/pci@i0cf8/pci-bridge@4/scsi@0/disk@0,0\n/pci@i0cf8/pci-bridge@8/scsi@0/channel@0/disk@0,0";
         let rest = "/pci@i0cf8/pci8086,2922@1e/drive@0/disk@0\n/pci@i0cf8/pci-bridge@1a/ethernet@0/ethernet-phy@0\0";
         assert_eq!(order, format!("{disks}\n{rest}"));
+    }
+
+    #[test]
+    fn version_2_paths_name_the_function_of_the_root_port() {
+        let disks = vec![(8, DiskBus::Virtio), (71, DiskBus::Virtio)];
+        let profile = Profile { is_version_2: true, ..Profile::default() };
+        let order = default_boot_order(&BootDevices { disks, cdroms: 0, nics: Vec::new() }, profile);
+        let expected = "/pci@i0cf8/pci-bridge@4/scsi@0/disk@0,0\n/pci@i0cf8/pci-bridge@b,7/scsi@0/disk@0,0\0";
+        assert_eq!(String::from_utf8(order).unwrap(), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! Firmware boot: machine types `q-bios-1` and `q-uefi-1` run unmodified stock firmware from the reset vector.
+//! Firmware boot: the BIOS and UEFI machine types run unmodified stock firmware from the reset vector.
 //!
 //! [`Firmware`] is the image. It is opened once, so that a reset runs the same image. The firmware reads the machine
 //! description through [`fw_cfg`]; [`files`] provides the contents, including ACPI tables with the PCI windows as the

@@ -25,7 +25,7 @@ use super::layout::{
     PORT_PM_BASE, PORT_PVPANIC, PORT_RESET,
 };
 use super::msi::KvmMsi;
-use super::open_device::{Connections, PlugError};
+use super::open_device::{Connections, Frontend, PlugError};
 use super::smm::Smm;
 use super::{Endings, Machine};
 use crate::acpi::{self, AcpiError};
@@ -68,6 +68,7 @@ use crate::memory::huge_pages::Reserved;
 use crate::memory::{self, GuestMemory, MemoryError};
 use crate::metrics::ExitCounters;
 use crate::pci::intx::Lines;
+use crate::pci::profile::Profile;
 use crate::pci::topology::MAX_SLOTS;
 use crate::pci::{PciBus, PciError, PciMap, Topology};
 use crate::saved::header::{Shape, chosen_cpu};
@@ -329,7 +330,7 @@ struct Hierarchy {
 const CONSOLE_SLOT: u8 = 0;
 const _: () = assert!(FIRST_SLOT == CONSOLE_SLOT + 1 && LAST_SLOT == MAX_SLOTS - 1);
 
-/// The bus behind the last root port: slot n leads to bus n + 1.
+/// The bus behind the last root port that every machine has: slot n leads to bus n + 1.
 const LAST_BUS: u8 = MAX_SLOTS;
 
 /// Builds the PCI hierarchy: the fixed functions, and a root port for every slot, occupied or not.
@@ -354,10 +355,20 @@ fn add_pci(
         mmio64: high.base..high.end(),
     };
     let msi = KvmMsi::new(Arc::clone(vm))?;
-    let lines = context.config.virtio_transitional.then(|| Arc::new(Lines::new(|gsi| vm.level_line(gsi))));
+    let profile = Profile::of(&context.config);
+    let lines = profile.has_intx().then(|| Arc::new(Lines::new(|gsi| vm.level_line(gsi))));
     let connections = Connections { memory: memory.clone(), msi: msi.clone(), io_events: vm.clone(), lines };
     let mut topology = Topology::new(map, msi)?;
-    if context.config.virtio_transitional {
+    let devices = context.devices.open_frontends(beginning)?;
+    if let Some(lines) = connections.lines.as_ref().filter(|_| profile.is_version_2) {
+        let ports = match beginning {
+            Beginning::Boot => profile.ports_for(&devices.iter().map(|(slot, _)| *slot).collect::<Vec<_>>()),
+            // The restore hides the ports that the guest does not have.
+            Beginning::Incoming => profile.max_ports(),
+        };
+        topology.use_version_2(ports, Arc::clone(lines));
+    }
+    if profile.is_transitional {
         topology.hand_ports_on();
     }
     if let Some(smm) = smm {
@@ -369,9 +380,8 @@ fn add_pci(
         context.console.focus(&keyboard);
     }
     let console = Console::open(keyboard, Arc::clone(&context.agent), Arc::clone(&context.gate))?;
-    topology.add_root_port_device(CONSOLE_SLOT, connections.connect(CONSOLE_SLOT, console)?)?;
-    for (slot, device) in context.devices.open_frontends(beginning)? {
-        topology.add_root_port_device(slot, device.connect(&connections, slot)?)?;
+    for (slot, device) in [(CONSOLE_SLOT, Frontend::Virtio(console))].into_iter().chain(devices) {
+        topology.add_root_port_device(slot, device.connect(&connections, profile, slot)?)?;
     }
     topology.add_empty_root_ports()?;
     let fixed = fixed::add(&mut topology, context, layout, &connections)?;
@@ -439,7 +449,7 @@ fn board(config: &VmmConfig) -> Board<'_> {
         product: config.machine.as_str(),
         // The version of the machine type, not of the VMM, so that it is the same on every host and after every
         // upgrade.
-        version: "1",
+        version: if config.machine.is_version_2() { "2" } else { "1" },
         serial: &config.identity.serial,
         uuid: config.identity.uuid,
     }

@@ -412,7 +412,7 @@ impl DeviceManager {
                 // Put the disk under the lease before the guest can write to it.
                 self.publish_handle(place, handle.clone());
                 self.update_guarded_disks();
-                let function = device.connect(&live.connections, place.slot);
+                let function = device.connect(&live.connections, live.bus.profile(), place.slot);
                 function.and_then(|function| Ok(live.bus.insert(place.slot, function)?)).map(|()| true)
             } else {
                 Ok(false)

@@ -12,7 +12,9 @@ use crate::devices::rng::{Rng, RngMetrics};
 use crate::devices::watchdog::{Watchdog, WatchdogHandle};
 use crate::devices::xhci::Xhci;
 use crate::pci::Topology;
+use crate::pci::profile::Profile;
 use crate::pci::topology::{BALLOON_DEVICE, CDROM_DEVICE, RNG_DEVICE, USB_DEVICE, WATCHDOG_DEVICE};
+use crate::virtio::{Place, VirtioDevice};
 
 /// Control and metrics handles of the fixed devices. None of them keeps guest memory alive.
 #[derive(Clone)]
@@ -47,6 +49,10 @@ pub(super) fn add(
     layout: &Layout,
     connections: &Connections,
 ) -> Result<FixedHandles, MachineError> {
+    let integrate = |number: u8, device: Arc<dyn VirtioDevice>| {
+        let place = Place { is_integrated: true, pin: connections.pin(number) };
+        connections.create_function(Profile::of(&context.config), place, device)
+    };
     let mut watchdog = None;
     if context.config.watchdog.is_some() {
         let sink = Arc::clone(&context.incidents) as _;
@@ -58,13 +64,13 @@ pub(super) fn add(
 
     let rng = Rng::open(Arc::clone(&context.gate))?;
     let rng_metrics = rng.metrics();
-    topology.add_fixed(RNG_DEVICE, connections.integrate(RNG_DEVICE, rng)?)?;
+    topology.add_fixed(RNG_DEVICE, integrate(RNG_DEVICE, rng)?)?;
     let (device, balloon) = Balloon::open(Ram::of(layout), context.config.memory_bytes, Arc::clone(&context.gate))?;
-    topology.add_fixed(BALLOON_DEVICE, connections.integrate(BALLOON_DEVICE, device)?)?;
+    topology.add_fixed(BALLOON_DEVICE, integrate(BALLOON_DEVICE, device)?)?;
     let mut cdroms = None;
     if let Some(drives) = context.cdroms.by_port() {
         let Connections { memory, msi, .. } = connections;
-        let pin = connections.lines.as_ref().map(|lines| lines.pin(CDROM_DEVICE));
+        let pin = connections.pin(CDROM_DEVICE);
         let controller = Ahci::open(drives, memory.clone(), &**msi, Arc::clone(&context.disk_gate), pin)?;
         cdroms = Some(controller.handle());
         topology.add_fixed(CDROM_DEVICE, controller)?;
@@ -73,6 +79,9 @@ pub(super) fn add(
     if context.config.tablet {
         let Connections { memory, msi, .. } = connections;
         let controller = Xhci::open(memory.clone(), &**msi, Arc::clone(&context.gate))?;
+        if let Some(pin) = connections.pin(USB_DEVICE).filter(|_| context.config.machine.is_version_2()) {
+            controller.add_pin(pin);
+        }
         tablet = Arc::downgrade(&controller);
         topology.add_fixed(USB_DEVICE, controller)?;
     }

@@ -167,7 +167,7 @@ impl Inventory {
 
     fn find_slot(&self, device: &DeviceConfig) -> Result<u8, Refusal> {
         let Some(slot) = device.slot() else {
-            let free = device.kind().slots().find(|slot| !self.entries.contains_key(slot));
+            let free = device.kind().slots_of(self.bare.machine).find(|slot| !self.entries.contains_key(slot));
             return free.ok_or_else(|| Refusal::NoSlot { id: device.id().to_owned() });
         };
         match self.entries.get(&slot) {

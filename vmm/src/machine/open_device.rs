@@ -25,8 +25,8 @@ use crate::interrupt::{IoEvents, MsiSink};
 use crate::lease::Lease;
 use crate::lease::quiesce::{DiskGate, Quiesce};
 use crate::memory::GuestMemory;
-use crate::pci::intx::Lines;
-use crate::pci::topology::FIRST_SLOT_DEVICE;
+use crate::pci::intx::{Lines, Pin};
+use crate::pci::profile::Profile;
 use crate::pci::{PciError, SharedFunction};
 use crate::saved::header::{DeviceShape, DiskShape, NicShape};
 use crate::virtio::pci::TransportError;
@@ -198,34 +198,47 @@ pub struct Connections {
     pub memory: GuestMemory,
     pub msi: Arc<dyn MsiSink>,
     pub io_events: Arc<dyn IoEvents>,
-    /// INTx lines, if the guest's drivers may predate virtio 1.0.
+    /// INTx lines, if the machine has any.
     pub lines: Option<Arc<Lines>>,
 }
 
 impl Connections {
     /// Wraps a device as a PCI function for a slot.
     pub fn connect(&self, slot: u8, device: Arc<dyn VirtioDevice>) -> Result<Arc<VirtioPci>, TransportError> {
-        self.create_function(false, FIRST_SLOT_DEVICE.saturating_add(slot), device)
+        let profile = self.version_1_profile();
+        self.create_function(profile, Place { is_integrated: false, pin: self.slot_pin(profile, slot) }, device)
     }
 
     /// Wraps a device as an integrated PCI function with this device number on bus 0.
     pub fn integrate(&self, number: u8, device: Arc<dyn VirtioDevice>) -> Result<Arc<VirtioPci>, TransportError> {
-        self.create_function(true, number, device)
+        self.create_function(self.version_1_profile(), Place { is_integrated: true, pin: self.pin(number) }, device)
     }
 
-    fn create_function(
+    fn version_1_profile(&self) -> Profile {
+        Profile { is_version_2: false, is_transitional: self.lines.is_some() }
+    }
+
+    /// The INTx pin of the function with this device number on bus 0.
+    pub(super) fn pin(&self, number: u8) -> Option<Pin> {
+        self.lines.as_ref().map(|lines| lines.pin(number))
+    }
+
+    fn slot_pin(&self, profile: Profile, slot: u8) -> Option<Pin> {
+        self.pin(profile.port_address(slot).device())
+    }
+
+    pub(super) fn create_function(
         &self,
-        is_integrated: bool,
-        number: u8,
+        profile: Profile,
+        place: Place,
         device: Arc<dyn VirtioDevice>,
     ) -> Result<Arc<VirtioPci>, TransportError> {
-        let place = Place { is_integrated, pin: self.lines.as_ref().map(|lines| lines.pin(number)) };
-        VirtioPci::at(place, device, self.memory.clone(), &*self.msi, Arc::clone(&self.io_events))
+        VirtioPci::with_profile(profile, place, device, self.memory.clone(), &*self.msi, Arc::clone(&self.io_events))
     }
 }
 
-/// Creates the PCI function of an emulated device for a slot.
-type FunctionBuilder = Box<dyn FnOnce(&Connections, u8) -> Result<SharedFunction, PlugError> + Send>;
+/// Creates the PCI function of an emulated device, with the pin of its slot.
+type FunctionBuilder = Box<dyn FnOnce(&Connections, Option<Pin>) -> Result<SharedFunction, PlugError> + Send>;
 
 /// The guest-facing half of an open device.
 pub(super) enum Frontend {
@@ -236,10 +249,18 @@ pub(super) enum Frontend {
 
 impl Frontend {
     /// Connects the device to a machine, as the PCI function of `slot`.
-    pub(super) fn connect(self, connections: &Connections, slot: u8) -> Result<SharedFunction, PlugError> {
+    pub(super) fn connect(
+        self,
+        connections: &Connections,
+        profile: Profile,
+        slot: u8,
+    ) -> Result<SharedFunction, PlugError> {
+        let pin = connections.slot_pin(profile, slot);
         match self {
-            Self::Virtio(device) => Ok(connections.connect(slot, device)?),
-            Self::Emulated(build) => build(connections, slot),
+            Self::Virtio(device) => {
+                Ok(connections.create_function(profile, Place { is_integrated: false, pin }, device)?)
+            }
+            Self::Emulated(build) => build(connections, pin),
         }
     }
 }

@@ -117,7 +117,7 @@ fn build(
     topology.set_slot_events(manager.slot_events());
     topology.add_root_port(0).unwrap();
     for (slot, device) in manager.open_frontends(Beginning::Boot).unwrap() {
-        topology.add_root_port_device(slot, device.connect(&connections, slot).unwrap()).unwrap();
+        topology.add_root_port_device(slot, device.connect(&connections, Default::default(), slot).unwrap()).unwrap();
     }
     topology.add_empty_root_ports().unwrap();
     let bus = topology.build();
@@ -500,7 +500,7 @@ fn pending_unplug_survives_migration() {
     let mut topology = Topology::new(map, msi.clone()).unwrap();
     topology.set_slot_events(target.manager.slot_events());
     for (slot, device) in target.manager.open_frontends(Beginning::Boot).unwrap() {
-        topology.add_root_port_device(slot, device.connect(&connections, slot).unwrap()).unwrap();
+        topology.add_root_port_device(slot, device.connect(&connections, Default::default(), slot).unwrap()).unwrap();
     }
     topology.add_empty_root_ports().unwrap();
     target.bus = topology.build();

@@ -23,6 +23,11 @@ impl PciAddress {
         Self { bus: 0, device: device & 31, function: 0 }
     }
 
+    /// Another function of the same device. `function` is taken modulo 8.
+    pub(crate) const fn with_function(self, function: u8) -> Self {
+        Self { function: function & 7, ..self }
+    }
+
     pub const fn bus(self) -> u8 {
         self.bus
     }

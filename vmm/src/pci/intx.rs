@@ -4,6 +4,7 @@
 //! its device's pin as its own. The line therefore depends only on the device number on bus 0, and ACPI declares the
 //! same mapping ([`gsi_of`]).
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::interrupt::LevelLine;
@@ -25,7 +26,7 @@ pub struct Lines(Vec<Arc<Line>>);
 
 struct Line {
     level: Arc<dyn LevelLine>,
-    /// Bitmap of the bus 0 devices that assert the line.
+    /// The number of pins that assert the line.
     holders: Mutex<u32>,
 }
 
@@ -37,22 +38,26 @@ impl Lines {
 
     /// The pin of a function on bus 0, or of the device behind it.
     pub fn pin(&self, device: u8) -> Pin {
-        Pin { line: Arc::clone(&self.0[usize::from(device % LINES)]), holder: 1 << (device % 32) }
+        Pin { line: Arc::clone(&self.0[usize::from(device % LINES)]), is_held: AtomicBool::new(false) }
     }
 }
 
 /// A function's connection to its line. Dropping it deasserts the pin.
 pub struct Pin {
     line: Arc<Line>,
-    holder: u32,
+    is_held: AtomicBool,
 }
 
 impl Pin {
     /// Asserts or deasserts the pin.
     pub fn hold(&self, is_held: bool) {
+        // Functions that use MSI call this for every interrupt, and must not contend for the shared line.
+        if self.is_held.load(Ordering::Acquire) == is_held {
+            return;
+        }
         let mut holders = locked(&self.line.holders);
         let before = *holders;
-        *holders = if is_held { before | self.holder } else { before & !self.holder };
+        *holders = before + u32::from(is_held) - u32::from(self.is_held.swap(is_held, Ordering::AcqRel));
         if (before == 0) != (*holders == 0) {
             self.line.set_level(*holders);
         }
@@ -95,7 +100,7 @@ mod tests {
         let lines = Lines::new(|gsi| wires[(gsi - FIRST_GSI) as usize].clone());
         let held = || wires.iter().map(|wire| wire.asserted()).collect::<Vec<_>>();
         let only = |n: usize| (0..wires.len()).map(|at| at == n).collect::<Vec<_>>();
-        let (first, other, second) = (lines.pin(3), lines.pin(4), lines.pin(11));
+        let (first, other, second) = (lines.pin(3), lines.pin(4), lines.pin(3));
         first.hold(true);
         second.hold(true);
         first.hold(false);

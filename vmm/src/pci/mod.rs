@@ -9,6 +9,9 @@
 //! 00:1e.0  8086:2922  AHCI, if the guest has CD-ROM drives
 //! ```
 //!
+//! On version 2 machine types, slot n (0 to 23, or to 71) is function n % 8 of device 3 + n / 8, and its bus is still
+//! n + 1.
+//!
 //! Hot-pluggable devices are behind root ports. Fixed devices are functions of the root complex, so they need neither a
 //! slot nor an extra bus for Linux to probe. They are root complex integrated endpoints or conventional PCI functions
 //! (the bridges, the watchdog).
@@ -47,6 +50,8 @@ pub mod host_bridge;
 pub mod intx;
 pub mod msi;
 pub mod msix;
+pub(crate) mod power;
+pub(crate) mod profile;
 pub mod root_port;
 pub mod slot;
 pub mod smram;
@@ -56,6 +61,8 @@ pub mod topology;
 mod plug_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod version_2_tests;
 
 pub use address::PciAddress;
 pub use bar::{Bar, BarKind, BarRange};

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::bar::BarRange;
 use super::config_space::{ConfigError, ConfigSpace, Identity, SavedConfigSpace, command, register};
 use super::express::{self, offset as express_offset};
+use super::intx::{PIN_A, Pin};
 use super::slot::{Effect, Registers, Removal, Slot, bits};
+use super::topology::MAX_SLOTS;
 use super::{PciFunction, SharedFunction, SlotEvents};
 use crate::interrupt::MsiVectors;
 use crate::state::Version;
@@ -43,6 +45,8 @@ const PREFETCH_64_BIT: u16 = 0x1;
 /// Parity, SERR, secondary bus reset.
 const BRIDGE_CONTROL_WRITABLE: u16 = 0x0043;
 const SECONDARY_BUS_RESET: u16 = 1 << 6;
+/// The header type of a bridge that is part of a multi-function device.
+const MULTI_FUNCTION_BRIDGE: u8 = 0x81;
 const LINK_ACTIVE: u16 = 1 << 13;
 
 mod msi {
@@ -77,6 +81,10 @@ struct Inner {
     child: Option<SharedFunction>,
     /// The last level of the hot plug interrupt. An MSI is sent on the rising edge.
     asserted: bool,
+    /// Asserted with the hot plug interrupt while MSI is disabled.
+    pin: Option<Pin>,
+    /// The incoming guest was started without this port.
+    is_hidden: bool,
 }
 
 /// Saved state of [`RootPort`].
@@ -107,7 +115,7 @@ impl Window {
 }
 
 impl RootPort {
-    /// `slot` is the machine's slot number, 0..=30. `events` is notified when the guest releases a device. With
+    /// `slot` is the machine's slot number. `events` is notified when the guest releases a device. With
     /// `has_ports`, the device may use I/O ports.
     pub fn new(
         slot: u8,
@@ -154,9 +162,21 @@ impl RootPort {
         space.allow_u16(msi + msi::DATA, u16::MAX);
         space.allow_u32(msi + msi::MASK, 1);
         let (state, registers) = Slot::power_on(child.is_some());
-        let mut inner = Inner { space, express, msi, vectors, slot: state, child, asserted: false };
+        let mut inner =
+            Inner { space, express, msi, vectors, slot: state, child, asserted: false, pin: None, is_hidden: false };
         inner.set_registers(registers);
         Ok(Self { slot, events, inner: Mutex::new(inner) })
+    }
+
+    /// Turns a new port into that of a version 2 machine.
+    pub(super) fn into_version_2(self, pin: Pin) -> Self {
+        {
+            let mut inner = locked(&self.inner);
+            inner.space.init_u8(register::HEADER_TYPE, MULTI_FUNCTION_BRIDGE);
+            inner.space.init_u8(register::INTERRUPT_PIN, PIN_A);
+            inner.pin = Some(pin);
+        }
+        self
     }
 
     /// The machine's number of the slot.
@@ -295,7 +315,16 @@ impl Inner {
             self.interrupt();
         }
         self.asserted = due;
+        self.update_pin();
         result
+    }
+
+    fn update_pin(&self) {
+        if let Some(pin) = &self.pin {
+            let uses_msi = self.space.u16(self.msi + msi::CONTROL) & msi::ENABLE != 0;
+            let is_disabled = self.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
+            pin.hold(self.asserted && !uses_msi && !is_disabled);
+        }
     }
 
     fn interrupt(&mut self) {
@@ -359,6 +388,7 @@ impl PciFunction for RootPort {
         if command || status {
             effect = inner.change(|slot, registers| slot.written(before, registers, command));
         }
+        inner.update_pin();
         if effect == Effect::Nothing && inner.space.u16(BRIDGE_CONTROL) & SECONDARY_BUS_RESET != 0 {
             // A secondary bus reset affects the device like a power-off.
             effect = Effect::PoweredOff;
@@ -374,11 +404,25 @@ impl PciFunction for RootPort {
         inner.set_registers(registers);
         inner.asserted = false;
         inner.apply_msi();
+        inner.update_pin();
         self.apply_effect(Effect::PoweredOff, inner);
     }
 
     fn bridge(&self) -> Option<&RootPort> {
         Some(self)
+    }
+
+    fn hide(&self) -> Result<(), super::PciError> {
+        let mut inner = locked(&self.inner);
+        if self.slot < MAX_SLOTS || inner.child.is_some() {
+            return Err(super::PciError::SlotDiffers);
+        }
+        inner.is_hidden = true;
+        Ok(())
+    }
+
+    fn is_there(&self) -> bool {
+        !locked(&self.inner).is_hidden
     }
 
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
@@ -404,6 +448,7 @@ impl PciFunction for RootPort {
         // An interrupt that was in flight during the save is lost, so send it again.
         inner.asserted = false;
         inner.change(|_, _| ());
+        inner.pin.iter().for_each(Pin::resync);
         let child = inner.child.clone();
         drop(inner);
         match (child, saved.child) {

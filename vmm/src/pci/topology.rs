@@ -7,6 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::bar::BarRange;
 use super::host_bridge::{self, FixedFunction, SmmSwitches};
+use super::intx::Lines;
+use super::profile::{MAX_SLOTS_VERSION_2, Profile};
 use super::root_port::{self, PORTS, RootPort};
 use super::slot::Removal;
 use super::{NoSlotEvents, PciAddress, PciError, PciFunction, SharedFunction, SlotEvents};
@@ -14,7 +16,7 @@ use crate::interrupt::MsiSink;
 use crate::machine::layout::{FOUR_GIB, Window};
 use crate::sync::locked;
 
-/// Root ports that fit between the reserved devices and the fixed functions.
+/// The root ports that every machine has: one per device number between the reserved devices and the fixed functions.
 pub const MAX_SLOTS: u8 = 24;
 /// Only on machines with firmware.
 pub const GRAPHICS_DEVICE: u8 = 1;
@@ -29,7 +31,8 @@ pub const RNG_DEVICE: u8 = 0x1c;
 pub const BALLOON_DEVICE: u8 = 0x1d;
 pub const CDROM_DEVICE: u8 = 0x1e;
 pub const LAST_FIXED_DEVICE: u8 = CDROM_DEVICE;
-const LPC_DEVICE: u8 = 0x1f;
+const HOST_BRIDGE: PciAddress = PciAddress::on_root_bus(0);
+const LPC_BRIDGE: PciAddress = PciAddress::on_root_bus(0x1f);
 const _: () = assert!(FIRST_FIXED_DEVICE == WATCHDOG_DEVICE);
 /// Each slot and each fixed device has an equal share of both memory windows, by its device number.
 pub(super) const SHARES: u8 = LAST_FIXED_DEVICE + 1 - FIRST_SLOT_DEVICE;
@@ -95,8 +98,11 @@ impl PciMap {
 pub struct Topology {
     map: PciMap,
     msi: Arc<dyn MsiSink>,
-    /// By device number on bus 0.
-    root: BTreeMap<u8, Arc<dyn PciFunction>>,
+    root: BTreeMap<PciAddress, Arc<dyn PciFunction>>,
+    /// The number of root ports.
+    slots: u8,
+    /// The INTx lines of a version 2 machine's root ports.
+    port_lines: Option<Arc<Lines>>,
     events: Arc<dyn SlotEvents>,
     forwards_io_ports: bool,
 }
@@ -105,10 +111,20 @@ impl Topology {
     /// Host bridge and LPC bridge, with every slot and every fixed device free.
     pub fn new(map: PciMap, msi: Arc<dyn MsiSink>) -> Result<Self, PciError> {
         map.check()?;
-        let mut root: BTreeMap<u8, Arc<dyn PciFunction>> = BTreeMap::new();
-        root.insert(0, Arc::new(host_bridge(&map)));
-        root.insert(LPC_DEVICE, Arc::new(FixedFunction::lpc_bridge(map.serves_firmware())));
-        Ok(Self { map, msi, root, events: Arc::new(NoSlotEvents), forwards_io_ports: false })
+        let mut root: BTreeMap<PciAddress, Arc<dyn PciFunction>> = BTreeMap::new();
+        root.insert(HOST_BRIDGE, Arc::new(host_bridge(&map)));
+        root.insert(LPC_BRIDGE, Arc::new(FixedFunction::lpc_bridge(map.serves_firmware())));
+        let events = Arc::new(NoSlotEvents);
+        Ok(Self { map, msi, root, slots: MAX_SLOTS, port_lines: None, events, forwards_io_ports: false })
+    }
+
+    /// Selects the root ports of a version 2 machine, which only firmware can program. Call it before adding slots.
+    pub(crate) fn use_version_2(&mut self, slots: u8, lines: Arc<Lines>) {
+        (self.slots, self.port_lines) = (slots.min(MAX_SLOTS_VERSION_2), Some(lines));
+    }
+
+    fn profile(&self) -> Profile {
+        Profile { is_version_2: self.port_lines.is_some(), is_transitional: self.forwards_io_ports }
     }
 
     /// Enables I/O port forwarding for the slots that are added after this call.
@@ -120,8 +136,8 @@ impl Topology {
     pub fn offer_smm(&mut self, switches: &Arc<dyn SmmSwitches>) {
         let host = host_bridge(&self.map).with_smram(Arc::clone(switches));
         let lpc = FixedFunction::lpc_bridge(self.map.serves_firmware()).with_smi_lock(Arc::clone(switches));
-        self.root.insert(0, Arc::new(host));
-        self.root.insert(LPC_DEVICE, Arc::new(lpc));
+        self.root.insert(HOST_BRIDGE, Arc::new(host));
+        self.root.insert(LPC_BRIDGE, Arc::new(lpc));
     }
 
     /// Sets the event receiver for the slots that are added after this call.
@@ -150,18 +166,19 @@ impl Topology {
         if !matches!(device, GRAPHICS_DEVICE | USB_DEVICE | FIRST_FIXED_DEVICE..=LAST_FIXED_DEVICE) {
             return Err(PciError::NotAFixedDevice { device });
         }
-        if self.root.contains_key(&device) {
+        let address = PciAddress::on_root_bus(device);
+        if self.root.contains_key(&address) {
             return Err(PciError::FixedDeviceTaken { device });
         }
-        self.root.insert(device, function);
-        Ok(PciAddress::on_root_bus(device))
+        self.root.insert(address, function);
+        Ok(address)
     }
 
     /// Adds the remaining root ports, so that any slot supports hot plug and addresses do not depend on the number of
     /// devices.
     pub fn add_empty_root_ports(&mut self) -> Result<(), PciError> {
-        for slot in 0..MAX_SLOTS {
-            if !self.root.contains_key(&(FIRST_SLOT_DEVICE + slot)) {
+        for slot in 0..self.slots {
+            if !self.root.contains_key(&self.profile().port_address(slot)) {
                 self.add_root_port(slot)?;
             }
         }
@@ -169,24 +186,29 @@ impl Topology {
     }
 
     fn add_port(&mut self, slot: u8, child: Option<Arc<dyn PciFunction>>) -> Result<PciAddress, PciError> {
-        let bus = secondary_bus(slot)?;
-        let device = FIRST_SLOT_DEVICE + slot;
-        if self.root.contains_key(&device) {
+        if slot >= self.slots {
+            return Err(PciError::NoSuchSlot { slot });
+        }
+        let address = self.profile().port_address(slot);
+        if self.root.contains_key(&address) {
             return Err(PciError::SlotTaken { slot });
         }
         let port = RootPort::new(slot, self.forwards_io_ports, child, self.msi.allocate(1)?, Arc::clone(&self.events))?;
-        self.root.insert(device, Arc::new(port));
-        debug_assert_eq!(slot_address(slot).map(PciAddress::bus), Some(bus));
+        let port = match &self.port_lines {
+            Some(lines) => port.into_version_2(lines.pin(address.device())),
+            None => port,
+        };
+        self.root.insert(address, Arc::new(port));
         slot_address(slot).ok_or(PciError::NoSuchSlot { slot })
     }
 
     pub fn build(self) -> Arc<PciBus> {
         Arc::new(PciBus {
             ecam: AtomicU64::new(self.map.ecam_base),
+            profile: self.profile(),
             map: self.map,
             root: self.root,
             config: Mutex::new(()),
-            forwards_io_ports: self.forwards_io_ports,
             routes: RwLock::new(Vec::new()),
             ports: RwLock::new(Vec::new()),
         })
@@ -199,7 +221,7 @@ fn host_bridge(map: &PciMap) -> FixedFunction {
 
 /// The bus number that a slot's port is given.
 pub(super) fn secondary_bus(slot: u8) -> Result<u8, PciError> {
-    if slot < MAX_SLOTS { Ok(slot + 1) } else { Err(PciError::NoSuchSlot { slot }) }
+    if slot < MAX_SLOTS_VERSION_2 { Ok(slot + 1) } else { Err(PciError::NoSuchSlot { slot }) }
 }
 
 /// The address of the device in a slot, as numbered by [`PciBus::program`]. The guest may renumber buses.
@@ -212,13 +234,13 @@ pub struct PciBus {
     map: PciMap,
     /// The ECAM base address; 0 while ECAM is disabled.
     ecam: AtomicU64,
-    root: BTreeMap<u8, Arc<dyn PciFunction>>,
+    root: BTreeMap<PciAddress, Arc<dyn PciFunction>>,
     /// One configuration access at a time, as on hardware; routes are recomputed under it.
     config: Mutex<()>,
     routes: RwLock<Vec<Route>>,
     /// Routes for I/O ports.
     ports: RwLock<Vec<Route>>,
-    forwards_io_ports: bool,
+    profile: Profile,
 }
 
 #[derive(Clone)]
@@ -259,20 +281,38 @@ impl PciBus {
         Some(Window { base, size: last - base + 1 })
     }
 
-    /// Functions on bus 0, by device number.
+    /// Functions on bus 0, in address order.
     pub fn root_functions(&self) -> impl Iterator<Item = (PciAddress, &Arc<dyn PciFunction>)> {
-        self.root.iter().map(|(device, function)| (PciAddress::on_root_bus(*device), function))
+        self.root.iter().map(|(address, function)| (*address, function))
     }
 
     /// Whether a function with this device number on bus 0 is visible to the guest.
     pub fn has_device(&self, device: u8) -> bool {
-        self.root.get(&device).is_some_and(|function| function.is_there())
+        self.root.get(&PciAddress::on_root_bus(device)).is_some_and(|function| function.is_there())
+    }
+
+    pub(crate) fn profile(&self) -> Profile {
+        self.profile
+    }
+
+    /// The bus behind the last root port.
+    pub(crate) fn last_bus(&self) -> u8 {
+        let ports = self.root.values().filter_map(|function| function.bridge());
+        ports.filter(|port| port.is_there()).map(|port| port.slot() + 1).max().unwrap_or_default()
     }
 
     fn port(&self, slot: u8) -> Result<&RootPort, PciError> {
-        let device = FIRST_SLOT_DEVICE.saturating_add(slot);
-        let port = self.root.get(&device).and_then(|function| function.bridge());
-        port.filter(|port| port.slot() == slot).ok_or(PciError::NoSuchSlot { slot })
+        let port = self.root.get(&self.profile.port_address(slot)).and_then(|function| function.bridge());
+        port.filter(|port| port.slot() == slot && port.is_there()).ok_or_else(|| {
+            if !(MAX_SLOTS..self.profile.max_ports()).contains(&slot) {
+                return PciError::NoSuchSlot { slot };
+            }
+            let last = MAX_SLOTS - 1;
+            PciError::Refused(format!(
+                "cannot use slot {slot}: the guest started with slots 1 to {last} only; restart the VM with the \
+                 device to get more slots"
+            ))
+        })
     }
 
     /// Hot-plugs a device into an empty slot and notifies the guest.
@@ -361,7 +401,7 @@ impl PciBus {
 
     /// Whether functions can have I/O ports.
     pub(super) fn forwards_io_ports(&self) -> bool {
-        self.forwards_io_ports
+        self.profile.is_transitional
     }
 
     pub fn port_read(&self, port: u16, data: &mut [u8]) {
@@ -412,13 +452,10 @@ impl PciBus {
     }
 
     fn function(&self, address: PciAddress) -> Option<SharedFunction> {
-        if address.function() != 0 {
-            return None;
-        }
         if address.bus() == 0 {
-            return self.root.get(&address.device()).cloned();
+            return self.root.get(&address).filter(|function| function.is_there()).cloned();
         }
-        if address.device() != 0 {
+        if (address.device(), address.function()) != (0, 0) {
             return None;
         }
         let port = self.root.values().filter_map(|f| f.bridge()).find(|port| port.secondary_bus() == address.bus())?;
@@ -427,7 +464,7 @@ impl PciBus {
 
     /// Recomputes the routes from the guest's settings and notifies the functions whose routes changed.
     fn reroute(&self) {
-        let ecam = self.root.get(&0).and_then(|host| host_bridge::ecam(&**host));
+        let ecam = self.root.get(&HOST_BRIDGE).and_then(|host| host_bridge::ecam(&**host));
         let fits = |base: &u64| {
             let range = BarRange { bar: 0, base: *base, size: self.map.ecam_bytes() };
             *base == self.map.ecam_base || self.map.serves_firmware() && self.map.holds(&range)
@@ -435,7 +472,7 @@ impl PciBus {
         self.ecam.store(ecam.filter(fits).unwrap_or_default(), Ordering::SeqCst);
         let in_memory = self.routes_of(PciFunction::decoded, RootPort::windows, |range| self.map.holds(range));
         replace_routes(&self.routes, in_memory);
-        if self.forwards_io_ports {
+        if self.forwards_io_ports() {
             let behind = |port: &RootPort| port.ports().into_iter().collect();
             let in_ports = self.routes_of(PciFunction::decoded_ports, behind, |range| {
                 PORTS.contains(&range.base) && PORTS.contains(&range.last())

@@ -11,7 +11,8 @@
 //! by the machine type.
 //!
 //! A transitional function also supports legacy (pre-1.0) drivers and drivers without MSI-X. It has an INTx line, its
-//! structures are in BAR 4, and BAR 0 has the [legacy registers](super::registers) as I/O ports.
+//! structures are in BAR 4, and BAR 0 has the [legacy registers](super::registers) as I/O ports. On version 2 machine
+//! types, every function has an INTx line and the power management capability.
 
 mod ports;
 
@@ -33,7 +34,8 @@ use crate::memory::GuestMemory;
 use crate::pci::config_space::{ConfigError, ConfigSpace, Identity, SavedConfigSpace, command, register};
 use crate::pci::intx::{PIN_A, Pin};
 use crate::pci::msix::{self, Msix, SavedMsix};
-use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction, express};
+use crate::pci::profile::Profile;
+use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction, express, power};
 use crate::state::Version;
 use crate::sync::locked;
 
@@ -114,6 +116,7 @@ pub struct VirtioPci {
     doorbells: Doorbells,
     /// The BAR that holds the virtio structures.
     bar: u8,
+    profile: Profile,
     irq: Arc<Irq>,
     inner: Mutex<Inner>,
 }
@@ -167,6 +170,19 @@ impl VirtioPci {
         msi: &dyn MsiSink,
         io_events: Arc<dyn IoEvents>,
     ) -> Result<Arc<Self>, TransportError> {
+        let profile = Profile { is_transitional: place.pin.is_some(), ..Profile::default() };
+        Self::with_profile(profile, place, device, memory, msi, io_events)
+    }
+
+    /// `place` has a pin exactly if the profile has INTx.
+    pub(crate) fn with_profile(
+        profile: Profile,
+        place: Place,
+        device: Arc<dyn VirtioDevice>,
+        memory: GuestMemory,
+        msi: &dyn MsiSink,
+        io_events: Arc<dyn IoEvents>,
+    ) -> Result<Arc<Self>, TransportError> {
         let Place { is_integrated, pin } = place;
         let add_express = if is_integrated { express::add_integrated_endpoint } else { express::add_endpoint };
         let kind = device.kind();
@@ -181,8 +197,8 @@ impl VirtioPci {
         let doorbells = Doorbells::new(sizes.len(), io_events)
             .map_err(|source| TransportError::Doorbell { device: kind.name, source })?;
         let registers = Registers::new(device.features(), sizes, vector_count);
-        let bar = if pin.is_some() { BAR_BESIDE_PORTS } else { BAR };
-        let inner = Self::config_space(kind, bar, vector_count, sizes.len(), add_express)
+        let bar = if profile.is_transitional { BAR_BESIDE_PORTS } else { BAR };
+        let inner = Self::config_space(kind, profile, bar, vector_count, sizes.len(), add_express)
             .map(|(space, [msix_at, express_at, window_at])| Inner {
                 space,
                 registers,
@@ -204,20 +220,24 @@ impl VirtioPci {
             memory,
             doorbells,
             bar,
+            profile,
             inner: Mutex::new(inner),
         }))
     }
 
     fn config_space(
         kind: DeviceKind,
+        profile: Profile,
         bar: u8,
         vector_count: u16,
         queues: usize,
         add_express: AddExpress,
     ) -> Result<(ConfigSpace, [u16; 3]), ConfigError> {
         let mut space = ConfigSpace::endpoint(if bar == BAR { identity(kind) } else { ports::identity(kind) });
-        if bar != BAR {
+        if profile.has_intx() {
             space.init_u8(register::INTERRUPT_PIN, PIN_A);
+        }
+        if profile.is_transitional {
             space.add_bar(Bar { index: PORTS_BAR, kind: BarKind::Ports, size: PORTS });
         }
         space.add_bar(Bar { index: bar, kind: BarKind::Prefetchable64, size: BAR_BYTES });
@@ -237,6 +257,9 @@ impl VirtioPci {
         space.allow_u16(window_at + window::BAR, 0x00ff);
         space.allow_u32(window_at + window::OFFSET, u32::MAX);
         space.allow_u32(window_at + window::LENGTH, u32::MAX);
+        if profile.is_version_2 {
+            power::add_capability(&mut space)?;
+        }
         Ok((space, [msix_at, express_at, window_at]))
     }
 
@@ -578,6 +601,11 @@ impl PciFunction for VirtioPci {
             self.activate(&mut inner, Some(&saved.positions)).map_err(|error| PciError::Device(chain(&error)))?;
             let queues = inner.registers.queues().len();
             drop(inner);
+            // The saved ISR has any pending INTx. A spurious one would block the shared line if the firmware has
+            // activated the device and the operating system has no driver for it.
+            if self.profile.is_version_2 && !self.irq.vectors().msix.enabled() {
+                return Ok(());
+            }
             // An interrupt that was in flight during the save is lost, so raise each one once.
             for index in 0..queues {
                 self.irq.queue_used(index as u16);

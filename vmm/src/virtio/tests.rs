@@ -1,6 +1,7 @@
 //! The transport under a well-behaved driver and under hostile ones, with a device that echoes.
 
 mod legacy;
+mod version_2;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};

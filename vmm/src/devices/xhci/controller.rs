@@ -284,6 +284,13 @@ impl Controller {
         is_due
     }
 
+    /// The level of INTx, for a driver that does not use MSI.
+    pub(super) fn update_intx(&mut self) -> bool {
+        let is_asserted = self.command & command::INTERRUPTS != 0 && self.interrupter.is_interrupting();
+        self.events |= if is_asserted { status::EVENT } else { 0 };
+        is_asserted
+    }
+
     /// The number of slots that the driver has configured.
     pub(super) fn slots_in_use(&self) -> u8 {
         (self.configure as u8).min(SLOTS)

@@ -14,7 +14,8 @@ use crate::cpu::gate::RunGate;
 use crate::event_notifier::EventNotifier;
 use crate::interrupt::MsiSink;
 use crate::memory::GuestMemory;
-use crate::pci::config_space::{ConfigSpace, Identity, SavedConfigSpace};
+use crate::pci::config_space::{ConfigSpace, Identity, SavedConfigSpace, command, register};
+use crate::pci::intx::{PIN_A, Pin};
 use crate::pci::msi::{Msi, MsiError};
 use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction};
 use crate::screen::input::PointerEvent;
@@ -63,6 +64,7 @@ struct Engine {
 struct Guest {
     memory: GuestMemory,
     msi: Msi,
+    pin: Option<Pin>,
 }
 
 impl Xhci {
@@ -77,6 +79,16 @@ impl Xhci {
     pub fn without_thread(memory: GuestMemory, sink: &dyn MsiSink, gate: Arc<RunGate>) -> Result<Arc<Self>, XhciError> {
         let engine = Engine::new(memory, sink)?;
         Ok(Arc::new(Self { worker: Worker::without_thread(NAME, gate, engine).map_err(XhciError::Thread)? }))
+    }
+
+    /// Gives a new controller an INTx pin, for drivers without MSI support.
+    pub(crate) fn add_pin(&self, pin: Pin) {
+        self.worker.change(|engine| {
+            engine.space.init_u8(register::INTERRUPT_PIN, PIN_A);
+            if let Some(guest) = &mut engine.guest {
+                guest.pin = Some(pin);
+            }
+        });
     }
 
     /// Runs one pass on the test's thread.
@@ -113,7 +125,7 @@ impl Engine {
             MsiError::Config(error) => XhciError::Config(error),
             MsiError::Interrupt(error) => XhciError::Interrupt(error),
         })?;
-        let guest = Some(Guest { memory, msi });
+        let guest = Some(Guest { memory, msi, pin: None });
         Ok(Self { space, controller: Controller::default(), guest, is_hidden: false })
     }
 
@@ -128,8 +140,13 @@ impl Engine {
     fn change(&mut self, change: impl FnOnce(&mut Controller, &GuestMemory)) {
         if let Some(guest) = &self.guest {
             change(&mut self.controller, &guest.memory);
-            if self.controller.take_interrupt() {
+            let uses_intx = guest.pin.is_some() && !guest.msi.is_enabled();
+            if !uses_intx && self.controller.take_interrupt() {
                 guest.msi.trigger();
+            }
+            if let Some(pin) = &guest.pin {
+                let is_disabled = self.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
+                pin.hold(uses_intx && self.controller.update_intx() && !is_disabled);
             }
         }
     }
@@ -164,6 +181,7 @@ impl PciFunction for Xhci {
             if !engine.is_hidden {
                 engine.space.write(register, data);
                 engine.sync_msi();
+                engine.change(|_, _| ());
             }
         });
     }
@@ -203,6 +221,7 @@ impl PciFunction for Xhci {
             engine.space.reset();
             engine.sync_msi();
             engine.controller = Controller::default();
+            engine.change(|_, _| ());
         });
     }
 
@@ -232,6 +251,7 @@ impl PciFunction for Xhci {
             engine.sync_msi();
             engine.controller = controller;
             engine.change(|controller, _| controller.arrive());
+            engine.guest.iter().flat_map(|guest| &guest.pin).for_each(Pin::resync);
             Ok(())
         })
     }

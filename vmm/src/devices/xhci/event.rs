@@ -136,6 +136,11 @@ impl Interrupter {
         self.is_enabled && std::mem::take(&mut self.is_pending)
     }
 
+    /// The level of INTx, which stays asserted until the driver clears the pending flag (4.17.3).
+    pub(super) fn is_interrupting(&self) -> bool {
+        self.is_enabled && self.is_pending
+    }
+
     /// Whether the ring has space for this many events.
     pub fn has_room(&mut self, events: u32, memory: &GuestMemory) -> Result<bool, Fault> {
         let place = match self.place {

@@ -7,8 +7,9 @@ use super::testing::*;
 use super::trb::{Trb, kind};
 use super::*;
 use crate::cpu::gate::{RunGate, Stop};
-use crate::interrupt::fake::FakeMsi;
+use crate::interrupt::fake::{FakeLine, FakeMsi};
 use crate::machine::input::GuestInput;
+use crate::pci::intx::Lines;
 use crate::pci::topology::USB_DEVICE;
 use crate::pci::{PciAddress, PciFunction, PciMap, Topology};
 use crate::screen::input::{Input, Key, Leds, PointerEvent};
@@ -361,4 +362,24 @@ fn firmware_places_the_controller_like_any_function() {
     let mut first = [0; 4];
     bus.mmio_read(0xc010_0000, &mut first);
     assert_eq!(u32::from_le_bytes(first), 0x0100_0040);
+}
+
+#[test]
+fn without_msi_intx_is_asserted_until_the_driver_clears_the_pending_flag() {
+    let (mut guest, line) = (Guest::new(), Arc::<FakeLine>::default());
+    guest.xhci.add_pin(Lines::new(|_| line.clone()).pin(USB_DEVICE));
+    guest.start();
+    guest.command(kind::ENABLE_SLOT, 0, 0);
+    assert_eq!((guest.interrupts(), line.asserted()), (1, false));
+
+    const MSI_CONTROL: u16 = 0x42;
+    guest.xhci.config_write(MSI_CONTROL, &[0, 0]);
+    guest.write(PORTSC, 0x2_0210);
+    assert_eq!((guest.interrupts(), line.asserted()), (1, true));
+    // The order of Linux's `xhci_irq`.
+    assert_eq!((guest.read(USBSTS) & EINT, guest.read(IMAN)), (EINT, 3));
+    guest.write(USBSTS, EINT);
+    guest.write(IMAN, 3);
+    assert!(!line.asserted());
+    assert_eq!((guest.events().len(), line.asserted()), (1, false));
 }
