@@ -72,6 +72,8 @@ struct State {
 
 pub struct DeviceManager {
     host: Host,
+    /// The queue pairs wanted for each virtio NIC, if the machine type has multiqueue NICs.
+    nic_queue_pairs: Option<u16>,
     inventory: Mutex<Inventory>,
     state: Mutex<State>,
     machine_attached: Condvar,
@@ -104,6 +106,7 @@ impl DeviceManager {
         let (events, received) = channel();
         let manager = Arc::new(Self {
             host,
+            nic_queue_pairs: config.machine.is_version_2().then_some(config.vcpus),
             inventory: Mutex::new(inventory),
             state: Mutex::new(state),
             machine_attached: Condvar::new(),
@@ -268,7 +271,7 @@ impl DeviceManager {
         let mut devices = Vec::with_capacity(present.len());
         for (place, device) in present {
             let backend = locked(&self.state).backends.remove(&place);
-            let opened = self.host.open(&device, backend, beginning)?;
+            let opened = self.host.open(&device, backend, beginning, self.nic_queue_pairs)?;
             self.publish_handle(place, opened.handle);
             devices.push((place.slot, opened.device));
         }
@@ -380,7 +383,7 @@ impl DeviceManager {
     /// Body of the thread that hot-plugs one device.
     fn open_and_connect(&self, place: Place, device: &DeviceConfig, backend: Backend) {
         let id = device.id().to_owned();
-        let opened = self.host.open(device, Some(backend), Beginning::Boot);
+        let opened = self.host.open(device, Some(backend), Beginning::Boot, self.nic_queue_pairs);
         let connected = opened.and_then(|opened| self.connect(place, opened));
         let wanted = locked(&self.inventory).is_wanted(place);
         match connected {

@@ -151,13 +151,14 @@ impl Host {
         device: &DeviceConfig,
         backend: Option<Backend>,
         beginning: Beginning,
+        nic_queue_pairs: Option<u16>,
     ) -> Result<OpenDevice, PlugError> {
         match (device, backend) {
             (DeviceConfig::Disk(disk), Some(Backend::Files(files))) => self.open_disk(disk, files, beginning),
             (DeviceConfig::Disk(disk), _) => self.open_disk(disk, DiskFiles::by_path(), beginning),
-            (DeviceConfig::Nic(nic), Some(Backend::Tap(tap))) => self.open_nic(nic, tap),
+            (DeviceConfig::Nic(nic), Some(Backend::Tap(tap))) => self.open_nic(nic, tap, nic_queue_pairs),
             (DeviceConfig::Nic(nic), Some(Backend::NewTap(tap))) => {
-                self.open_nic(nic, Arc::new(KernelTap::adopt(&nic.id, tap)?))
+                self.open_nic(nic, Arc::new(KernelTap::adopt(&nic.id, tap)?), nic_queue_pairs)
             }
             (DeviceConfig::Nic(nic), _) => Err(TapError::NotHandedOver { nic: nic.id.clone() }.into()),
         }
@@ -179,13 +180,14 @@ impl Host {
         Ok(OpenDevice { device, handle: Handle::Disk { disk: handle, shared: disk.shared } })
     }
 
-    fn open_nic(&self, nic: &NicConfig, tap: Arc<KernelTap>) -> Result<OpenDevice, PlugError> {
+    fn open_nic(&self, nic: &NicConfig, tap: Arc<KernelTap>, pairs: Option<u16>) -> Result<OpenDevice, PlugError> {
         let config = NetConfig { name: nic.id.clone(), mac: nic.mac, mtu: nic.mtu };
         tracing::info!(nic = %nic.id, mac = %nic.mac, mtu = nic.mtu, tap = tap.interface(), "NIC connected");
         let (device, handle) = if nic.model == NicModel::E1000e {
             e1000e::open(self, config, &tap)?
         } else {
-            let (device, handle) = Net::open(config, Box::new(tap.try_clone()?), Arc::clone(&self.gate))?;
+            let (device, handle) =
+                Net::open_with_pairs(config, pairs, Box::new(tap.try_clone()?), Arc::clone(&self.gate))?;
             (Frontend::Virtio(device), handle)
         };
         Ok(OpenDevice { device, handle: Handle::Nic { nic: handle, mac: nic.mac, tap } })

@@ -2,22 +2,32 @@
 
 use std::sync::Arc;
 
+use virtio_bindings::virtio_net::VIRTIO_NET_S_ANNOUNCE;
+
 use super::NetError;
 use super::config::{Agreed, FEATURES, MAX_BUFFERS, NetConfig, QUEUE_SIZES, RECEIVE, TRANSMIT};
-use super::state::SavedNet;
+use super::control::{self, ControlState, MAX_PAIRS};
+use super::multiqueue::{ANNOUNCE_ROUNDS, Multiqueue};
+use super::state::{SavedMultiqueueNet, SavedNet};
 use super::tap::Tap;
 use super::thread::{self, Command, Driver, Link, NetHandle, Start};
 use crate::bus::read_registers;
 use crate::cpu::gate::RunGate;
+use crate::state::Version;
+use crate::sync::locked;
 use crate::virtio::device::{DeviceError, QueuePosition, decode_state, encode_state};
 use crate::virtio::{Activation, DeviceKind, VirtioDevice};
 
 const NAME: &str = "net";
+/// The queue sizes with the most pairs and the control queue. Part of the machine type.
+const MULTIQUEUE_SIZES: &[u16] = &[256; 2 * MAX_PAIRS as usize + 1];
 
 /// A virtio network device. The NIC thread does the I/O.
 pub struct Net {
     config: NetConfig,
     link: Arc<Link>,
+    /// The number of queue pairs, if the NIC has a control queue.
+    max_pairs: Option<u16>,
 }
 
 impl Net {
@@ -27,9 +37,20 @@ impl Net {
         tap: Box<dyn Tap>,
         gate: Arc<RunGate>,
     ) -> Result<(Arc<Self>, Arc<NetHandle>), NetError> {
+        Self::open_with_pairs(config, None, tap, gate)
+    }
+
+    /// Like [`open`](Self::open). With `pairs`, the NIC has a control queue and that many queue pairs, at most 8.
+    pub(crate) fn open_with_pairs(
+        config: NetConfig,
+        pairs: Option<u16>,
+        tap: Box<dyn Tap>,
+        gate: Arc<RunGate>,
+    ) -> Result<(Arc<Self>, Arc<NetHandle>), NetError> {
+        let max_pairs = pairs.map(|pairs| pairs.clamp(1, MAX_PAIRS));
         let link = thread::start(&config.name, tap, gate)?;
         let handle = Arc::new(NetHandle { config: config.clone(), link: Arc::clone(&link) });
-        Ok((Arc::new(Self { config, link }), handle))
+        Ok((Arc::new(Self { config, link, max_pairs }), handle))
     }
 }
 
@@ -39,18 +60,33 @@ impl VirtioDevice for Net {
     }
 
     fn features(&self) -> u64 {
-        FEATURES
+        FEATURES | self.max_pairs.map_or(0, control::features)
     }
 
     fn queue_sizes(&self) -> &'static [u16] {
-        QUEUE_SIZES
+        self.max_pairs.map_or(QUEUE_SIZES, |pairs| &MULTIQUEUE_SIZES[..=2 * usize::from(pairs)])
     }
 
     fn read_config(&self, offset: u64, data: &mut [u8]) {
-        read_registers(&self.config.config_bytes(self.link.is_link_up()), offset, data);
+        let mut bytes = self.config.config_bytes(self.link.is_link_up());
+        if let Some(pairs) = self.max_pairs {
+            let control = locked(&self.link.control);
+            if let Some(mac) = control.mac {
+                bytes[..6].copy_from_slice(&mac);
+            }
+            if control.announce {
+                bytes[6] |= VIRTIO_NET_S_ANNOUNCE as u8;
+            }
+            bytes[8..10].copy_from_slice(&pairs.to_le_bytes());
+        }
+        read_registers(&bytes, offset, data);
     }
 
     fn activate(&self, mut activation: Activation) -> Result<(), DeviceError> {
+        if let Some(pairs) = self.max_pairs {
+            let start = Multiqueue::new(activation, pairs, self.config.mtu, Arc::clone(&self.link.control));
+            return start.map_or(Ok(()), |start| self.link.send(Command::ActivateMultiqueue(Box::new(start))));
+        }
         let queues = [RECEIVE, TRANSMIT].map(|index| activation.take(index, MAX_BUFFERS));
         let [Some((receive, receive_kick)), Some((transmit, transmit_kick))] = queues else {
             // A NIC transfers nothing unless both queues are enabled.
@@ -60,7 +96,7 @@ impl VirtioDevice for Net {
             receive,
             transmit,
             agreed: Agreed::new(activation.features, self.config.mtu),
-            driver: Driver { kicks: [receive_kick, transmit_kick], interrupt: activation.interrupt },
+            driver: Driver { kicks: vec![receive_kick, transmit_kick], interrupt: activation.interrupt },
         })))
     }
 
@@ -73,18 +109,33 @@ impl VirtioDevice for Net {
     }
 
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError> {
-        Ok(self.link.positions()?.map(Vec::from).unwrap_or_default())
+        Ok(self.link.positions()?.unwrap_or_default())
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
         // The thread handles commands in order, so any earlier link change has taken effect when this returns.
         self.link.positions()?;
-        encode_state(NAME, &SavedNet::of(&self.config, self.link.is_link_up()))
+        let nic = SavedNet::of(&self.config, self.link.is_link_up());
+        if self.max_pairs.is_none() {
+            return encode_state(NAME, &nic);
+        }
+        let control = locked(&self.link.control).clone();
+        encode_state(NAME, &SavedMultiqueueNet { version: Version, nic, control })
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
-        let saved: SavedNet = decode_state(NAME, saved)?;
+        let (saved, control): (SavedNet, _) = if self.max_pairs.is_some() {
+            let saved: SavedMultiqueueNet = decode_state(NAME, saved)?;
+            (saved.nic, Some(saved.control))
+        } else {
+            (decode_state(NAME, saved)?, None)
+        };
         saved.check(&self.config)?;
+        if let Some(control) = control {
+            // Wait for the thread, so that an earlier reset does not clear the restored state.
+            self.link.positions()?;
+            *locked(&self.link.control) = ControlState { announce_rounds: ANNOUNCE_ROUNDS, ..control };
+        }
         self.link.set_link_status(saved.link_up);
         self.link.send(Command::Restored { link_up: saved.link_up })
     }

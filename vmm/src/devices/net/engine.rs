@@ -1,12 +1,14 @@
-//! A NIC's state machine, which passes frames between the two rings and the tap. No thread and no clock: each pass does
+//! A NIC's state machine, which passes frames between the two rings and the tap. It has no thread: each pass does
 //! a bounded amount of work and returns what to wait for.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::config::{Agreed, Offloads};
 use super::header::HEADER_BYTES;
 use super::metrics::NetMetrics;
+use super::multiqueue::Multiqueue;
 use super::receive::{Received, Receiver};
 use super::tap::Tap;
 use super::transmit::{Sent, Transmitter};
@@ -40,6 +42,8 @@ pub struct Engine {
     tap: Box<dyn Tap>,
     metrics: Arc<NetMetrics>,
     queues: Option<Queues>,
+    /// The queues of a NIC with a control queue, and the offloads last set on the tap for them.
+    multiqueue: Option<(Multiqueue, Offloads)>,
     emulated: Option<Box<dyn EmulatedNic>>,
     link_up: bool,
     /// The host deleted the interface.
@@ -76,7 +80,16 @@ impl Queues {
 
 impl Engine {
     pub fn new(tap: Box<dyn Tap>, metrics: Arc<NetMetrics>) -> Self {
-        Self { tap, metrics, queues: None, emulated: None, link_up: true, tap_gone: false, restored: false }
+        Self {
+            tap,
+            metrics,
+            queues: None,
+            multiqueue: None,
+            emulated: None,
+            link_up: true,
+            tap_gone: false,
+            restored: false,
+        }
     }
 
     pub fn tap(&self) -> &dyn Tap {
@@ -98,13 +111,43 @@ impl Engine {
 
     /// Starts serving the queues with the negotiated features.
     pub fn activate(&mut self, receive: DeviceQueue, transmit: DeviceQueue, agreed: Agreed) {
-        self.set_offloads(agreed.to_guest);
+        self.prepare_tap(agreed.to_guest);
+        self.queues =
+            Some(Queues { receive: Receiver::new(receive, agreed), transmit: Transmitter::new(transmit, agreed) });
+    }
+
+    /// Starts serving a NIC with a control queue.
+    pub(super) fn activate_multiqueue(&mut self, queues: Multiqueue) {
+        let offloads = queues.offloads();
+        self.prepare_tap(offloads);
+        self.multiqueue = Some((queues, offloads));
+    }
+
+    /// Sets the tap's offloads if the driver has changed them. May block, so it is not part of a pass.
+    pub(super) fn update_offloads(&mut self) {
+        let Some((queues, applied)) = &mut self.multiqueue else { return };
+        let wanted = queues.offloads();
+        if std::mem::replace(applied, wanted) != wanted {
+            self.set_offloads(wanted);
+        }
+    }
+
+    /// When the next pass is due even without an event.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.multiqueue.as_ref()?.0.deadline()
+    }
+
+    /// The positions by queue index, or `None` without a driver.
+    pub(super) fn all_positions(&self) -> Option<Vec<QueuePosition>> {
+        self.multiqueue.as_ref().map(|(queues, _)| queues.positions()).or_else(|| self.positions().map(Vec::from))
+    }
+
+    fn prepare_tap(&mut self, to_guest: Offloads) {
+        self.set_offloads(to_guest);
         if !std::mem::take(&mut self.restored) {
             // These frames predate the driver and may use offloads that it does not support.
             self.discard_waiting();
         }
-        self.queues =
-            Some(Queues { receive: Receiver::new(receive, agreed), transmit: Transmitter::new(transmit, agreed) });
     }
 
     /// Starts serving an emulated NIC.
@@ -115,6 +158,7 @@ impl Engine {
     /// Drops the driver's queues. No write to guest memory happens after this returns.
     pub fn stop_serving(&mut self) {
         self.queues = None;
+        self.multiqueue = None;
     }
 
     /// Disables the offloads while there is no driver.
@@ -153,7 +197,10 @@ impl Engine {
         let mut waits = match (&mut self.emulated, &mut self.queues) {
             (Some(nic), _) => nic.serve(live_tap, &self.metrics),
             (None, Some(queues)) => queues.serve(live_tap, &self.metrics)?,
-            (None, None) => Waits::default(),
+            (None, None) => match &mut self.multiqueue {
+                Some((queues, _)) => queues.serve(live_tap, &self.metrics, Instant::now())?,
+                None => Waits::default(),
+            },
         };
         if waits.tap_error.is_some() {
             self.tap_gone = true;

@@ -6,8 +6,10 @@
 //! (MRG_RXBUF) and completes them together. Without buffers the frame stays in the tap's queue, and the host kernel
 //! drops frames when that overflows, like a physical NIC.
 //!
-//! There is one queue pair and no control queue: receive filters are unnecessary, because the bridge behind the tap
-//! selects the frames. USO is not offered, because a machine type must offer the same features on every host and older
+//! Version 1 machine types have one queue pair and no control queue. Version 2 adds a control queue (`control`) and one
+//! pair per vCPU (`multiqueue`, `steering`), still on one tap descriptor and one thread.
+//!
+//! USO is not offered, because a machine type must offer the same features on every host and older
 //! kernels lack it.
 //!
 //! A paused guest (on request, after lease expiry or during shutdown) neither sends nor receives: each pass enters the
@@ -28,19 +30,25 @@
 
 pub mod announce;
 pub mod config;
+mod control;
 pub mod device;
 pub(crate) mod e1000e;
 pub mod engine;
+mod flows;
 pub mod header;
 pub mod metrics;
+mod multiqueue;
 mod receive;
 pub mod state;
+mod steering;
 pub mod tap;
 pub mod thread;
 mod transmit;
 
 #[cfg(test)]
 mod hostile_driver_tests;
+#[cfg(test)]
+mod multiqueue_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::io;
 
 use vm_memory::Permissions;
 
-use super::config::{Agreed, MAX_BUFFERS, MAX_FRAME_BYTES, MIN_FRAME_BYTES};
+use super::config::{Agreed, MAX_BUFFERS, MAX_FRAME_BYTES, MIN_FRAME_BYTES, Offloads};
 use super::header::{FrameHeader, HEADER_BYTES};
 use super::metrics::NetMetrics;
 use super::tap::{HostBuffers, Tap};
@@ -22,6 +22,9 @@ const FRAMES_PER_PASS: usize = 64;
 /// The header and overflow buffers, in addition to the guest's.
 const OWN_BUFFERS: usize = 2;
 const MAX_LIST: usize = libc::UIO_MAXIOV as usize;
+
+/// Reads one frame like [`Tap::read_frame`]. It is only given mapped and writable buffers.
+type ReadFrame<'a> = dyn FnMut(&[libc::iovec]) -> io::Result<usize> + 'a;
 
 /// The result of a pass.
 #[derive(Debug)]
@@ -69,6 +72,8 @@ pub struct Receiver {
     /// Reused for each read, to avoid an allocation per frame.
     list: HostBuffers,
     used: Vec<(u16, u32)>,
+    /// Chains were completed since the last notification.
+    needs_notification: bool,
 }
 
 impl Receiver {
@@ -83,6 +88,7 @@ impl Receiver {
             overflow: vec![0; MAX_FRAME_BYTES].into_boxed_slice(),
             list: HostBuffers::default(),
             used: Vec::new(),
+            needs_notification: false,
         }
     }
 
@@ -94,23 +100,47 @@ impl Receiver {
 
     /// Receives a bounded number of frames.
     pub fn serve(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<Received, QueueError> {
+        // SAFETY: `fill` passes mapped and writable buffers.
+        let result = self.fill(&mut |list| unsafe { tap.read_frame(list) }, metrics)?;
+        self.notify()?;
+        Ok(result)
+    }
+
+    /// Whether a frame is waiting for more buffers.
+    pub(super) fn has_partial_frame(&self) -> bool {
+        self.split.is_some()
+    }
+
+    /// Applies the driver's current settings, and drops a waiting frame that they no longer allow.
+    pub(super) fn reconfigure(&mut self, offloads: Offloads, is_active: bool, metrics: &NetMetrics) {
+        let changed = std::mem::replace(&mut self.agreed.to_guest, offloads) != offloads;
+        if (changed || !is_active) && self.split.take().is_some() {
+            metrics.rx_dropped.add(1);
+        }
+    }
+
+    /// Notifies the driver of the chains that [`fill`](Self::fill) completed.
+    pub(super) fn notify(&mut self) -> Result<(), QueueError> {
+        if std::mem::take(&mut self.needs_notification) { self.queue.notify() } else { Ok(()) }
+    }
+
+    /// Receives a bounded number of frames from `read`, without notifying the driver.
+    pub(super) fn fill(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<Received, QueueError> {
         self.queue.disable_doorbell()?;
         let used_before = self.queue.position().next_used;
         let mut result = Received::More;
         for _ in 0..FRAMES_PER_PASS {
-            if let Some(wait) = self.step(tap, metrics)? {
+            if let Some(wait) = self.step(read, metrics)? {
                 result = wait;
                 break;
             }
         }
-        if self.queue.position().next_used != used_before {
-            self.queue.notify()?;
-        }
+        self.needs_notification |= self.queue.position().next_used != used_before;
         Ok(result)
     }
 
     /// Receives one frame, or returns the reason to wait.
-    fn step(&mut self, tap: &dyn Tap, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
+    fn step(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
         let longest = (self.agreed.header_bytes + self.agreed.longest_frame()) as u64;
         // Without mergeable buffers a frame has one chain, however short.
         let wanted = match &self.split {
@@ -129,9 +159,9 @@ impl Receiver {
         }
         let mut header = [0; HEADER_BYTES];
         let listed = self.lay_out(&mut header);
-        // SAFETY: the list was just built: header and overflow are live local buffers, and the queue keeps guest memory
+        // The list was just built: header and overflow are live local buffers, and the queue keeps guest memory
         // mapped.
-        match unsafe { tap.read_frame(&self.list.0) } {
+        match read(&self.list.0) {
             Ok(bytes) => {
                 let bytes = (bytes + self.agreed.header_bytes).saturating_sub(HEADER_BYTES);
                 self.process_frame(FrameHeader::decode(&header), bytes as u64, listed, metrics)?;
@@ -157,7 +187,7 @@ impl Receiver {
             let mut host = HostBuffers::default();
             let memory = self.queue.memory();
             if !chain.writable.host_buffers(memory, Permissions::Write, 0, &mut host.0) {
-                return Err(copy_failed(chain.head));
+                return Err(copy_failed(&self.queue, chain.head));
             }
             let bytes = chain.writable.len();
             self.pool_bytes += bytes;
@@ -246,7 +276,7 @@ impl Receiver {
         for ready in self.pool.iter().take(listed.chains) {
             let now = left.min(ready.bytes);
             if !ready.chain.writable.mark_written(self.queue.memory(), now) {
-                return Err(copy_failed(ready.chain.head));
+                return Err(copy_failed(&self.queue, ready.chain.head));
             }
             left -= now;
         }
@@ -268,7 +298,7 @@ impl Receiver {
         for ready in self.pool.iter().skip(split.filled.chains) {
             let (now, later) = rest.split_at(rest.len().min(ready.bytes as usize));
             if !ready.chain.writable.write(self.queue.memory(), now) {
-                return Err(copy_failed(ready.chain.head));
+                return Err(copy_failed(&self.queue, ready.chain.head));
             }
             rest = later;
             if rest.is_empty() {
@@ -295,7 +325,7 @@ impl Receiver {
         if let Some(first) = self.pool.front()
             && !first.chain.writable.write(self.queue.memory(), &header.encode()[..self.agreed.header_bytes])
         {
-            return Err(copy_failed(first.chain.head));
+            return Err(copy_failed(&self.queue, first.chain.head));
         }
         for _ in 0..self.used.len() {
             self.take_first();
@@ -307,6 +337,6 @@ impl Receiver {
     }
 }
 
-fn copy_failed(head: u16) -> QueueError {
-    QueueError::Chain { index: super::config::RECEIVE, source: ChainError::Copy { head } }
+fn copy_failed(queue: &DeviceQueue, head: u16) -> QueueError {
+    QueueError::Chain { index: queue.index(), source: ChainError::Copy { head } }
 }

@@ -5,6 +5,7 @@ use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 
 use super::config::NetConfig;
+use super::control::ControlState;
 use crate::state::Version;
 use crate::virtio::device::DeviceError;
 
@@ -16,6 +17,14 @@ pub struct SavedNet {
     pub mac: MacAddr,
     pub mtu: u16,
     pub link_up: bool,
+}
+
+/// The saved state of a NIC with a control queue.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SavedMultiqueueNet {
+    pub version: Version<1>,
+    pub nic: SavedNet,
+    pub control: ControlState,
 }
 
 impl SavedNet {

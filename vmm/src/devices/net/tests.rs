@@ -58,7 +58,7 @@ struct SocketTap {
 /// The fake tap's state, which the test inspects and controls.
 #[derive(Default)]
 pub(super) struct TapState {
-    offloads: Mutex<Vec<Offloads>>,
+    pub(super) offloads: Mutex<Vec<Offloads>>,
     /// Writes fail with this error number, unless it is zero.
     write_errno: AtomicI32,
 }
@@ -88,7 +88,7 @@ pub(super) struct Guest {
     pub(super) handle: Arc<NetHandle>,
     gate: Arc<RunGate>,
     wire: OwnedFd,
-    tap_state: Arc<TapState>,
+    pub(super) tap_state: Arc<TapState>,
 }
 
 fn config() -> NetConfig {
@@ -121,6 +121,14 @@ pub(super) fn guest() -> Guest {
     Guest { driver: attach(net), handle, gate, wire, tap_state }
 }
 
+/// A guest whose NIC has a control queue, and that NIC.
+pub(super) fn multiqueue_guest(pairs: u16) -> (Guest, Arc<Net>) {
+    let gate = RunGate::new();
+    let (tap, wire, tap_state) = inspectable_tap();
+    let (net, handle) = Net::open_with_pairs(config(), Some(pairs), tap, Arc::clone(&gate)).unwrap();
+    (Guest { driver: attach(net.clone()), handle, gate, wire, tap_state }, net)
+}
+
 pub(super) fn frame(len: usize, seed: u8) -> Vec<u8> {
     (0..len).map(|i| (i as u8).wrapping_mul(29).wrapping_add(seed)).collect()
 }
@@ -140,7 +148,7 @@ impl Guest {
     /// Waits until the thread has handled the activation, which discards the frames queued in the tap.
     pub(super) fn wait_served(&self) {
         self.driver.wait("the NIC to be activated", |driver| {
-            driver.function.save().is_ok_and(|saved| saved["positions"].as_array().is_some_and(|p| p.len() == 2))
+            driver.function.save().is_ok_and(|saved| saved["positions"].as_array().is_some_and(|p| p.len() >= 2))
         });
     }
 

@@ -6,14 +6,16 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::NetError;
 use super::config::{Agreed, NetConfig};
+use super::control::ControlState;
 use super::engine::{EmulatedNic, Engine, Waits};
 use super::metrics::NetMetrics;
+use super::multiqueue::Multiqueue;
 use super::tap::Tap;
 use crate::cpu::gate::RunGate;
 use crate::event_notifier::{EventNotifier, readable};
@@ -30,11 +32,12 @@ const POLL_ERROR_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) enum Command {
     Activate(Box<Start>),
+    ActivateMultiqueue(Box<(Multiqueue, Driver)>),
     /// Serve an emulated NIC instead of virtqueues.
     Attach(Box<dyn EmulatedNic>),
     /// A device reset, with its sequence number.
     Reset(u64),
-    Positions(Sender<Option<[QueuePosition; 2]>>),
+    Positions(Sender<Option<Vec<QueuePosition>>>),
     Link(bool),
     /// A saved state was restored.
     Restored {
@@ -53,7 +56,7 @@ pub(super) struct Start {
 
 /// The driver's doorbells and interrupt.
 pub(super) struct Driver {
-    pub kicks: [Arc<EventNotifier>; 2],
+    pub kicks: Vec<Arc<EventNotifier>>,
     pub interrupt: Arc<dyn VirtioInterrupt>,
 }
 
@@ -63,6 +66,8 @@ pub(super) struct Link {
     wake: Arc<EventNotifier>,
     metrics: Arc<NetMetrics>,
     link_up: AtomicBool,
+    /// Keeps its default on a NIC without a control queue.
+    pub(super) control: Arc<Mutex<ControlState>>,
     resets_requested: AtomicU64,
     resets_done: AtomicU64,
 }
@@ -82,6 +87,8 @@ impl Link {
     }
 
     pub(super) fn begin_reset(&self) {
+        // A legacy driver reads the MAC address without waiting for the reset to complete.
+        *locked(&self.control) = ControlState::default();
         let number = self.resets_requested.fetch_add(1, Ordering::SeqCst) + 1;
         if self.send(Command::Reset(number)).is_err() {
             // A thread that has exited holds no guest memory.
@@ -93,7 +100,7 @@ impl Link {
         self.resets_done.load(Ordering::SeqCst) >= self.resets_requested.load(Ordering::SeqCst)
     }
 
-    pub(super) fn positions(&self) -> Result<Option<[QueuePosition; 2]>, DeviceError> {
+    pub(super) fn positions(&self) -> Result<Option<Vec<QueuePosition>>, DeviceError> {
         let (reply, positions) = channel();
         self.send(Command::Positions(reply))?;
         positions.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoAnswer { device: DEVICE })
@@ -128,6 +135,7 @@ pub(super) fn start(name: &str, tap: Box<dyn Tap>, gate: Arc<RunGate>) -> Result
         wake: Arc::clone(&wake),
         metrics: Arc::clone(&metrics),
         link_up: AtomicBool::new(true),
+        control: Arc::default(),
         resets_requested: AtomicU64::new(0),
         resets_done: AtomicU64::new(0),
     });
@@ -174,6 +182,7 @@ impl NicThread {
         let inside = gate.try_enter()?;
         let served = self.engine.serve();
         drop(inside);
+        self.engine.update_offloads();
         match served {
             Ok(mut waits) => {
                 if let Some(error) = waits.tap_error.take() {
@@ -191,7 +200,15 @@ impl NicThread {
 
     /// Sleeps until there is something to do.
     fn wait(&self, waits: Option<&Waits>) {
-        let timeout = if waits.is_some_and(|w| w.more) { PollTimeout::ZERO } else { PollTimeout::NONE };
+        let timeout = match (waits, self.engine.deadline()) {
+            (Some(waits), _) if waits.more => PollTimeout::ZERO,
+            (Some(_), Some(deadline)) => {
+                // Round up, so that the thread does not wake before the deadline.
+                let millis = deadline.saturating_duration_since(Instant::now()).as_millis() + 1;
+                PollTimeout::from(u16::try_from(millis).unwrap_or(u16::MAX))
+            }
+            _ => PollTimeout::NONE,
+        };
         let mut fds = vec![readable(&self.wake)];
         let driver = self.driver.as_ref().filter(|_| waits.is_some());
         if let Some(driver) = driver {
@@ -240,19 +257,26 @@ impl NicThread {
                 self.engine.activate(receive, transmit, agreed);
                 self.driver = Some(driver);
             }
+            Command::ActivateMultiqueue(start) => {
+                let (queues, driver) = *start;
+                self.engine.activate_multiqueue(queues);
+                self.driver = Some(driver);
+            }
             Command::Attach(nic) => self.engine.attach(nic),
             Command::Reset(number) => {
                 self.driver = None;
                 self.engine.stop_serving();
                 // Complete the reset before reconfiguring the tap, which may block. Guest memory is already released.
                 if let Some(link) = self.link.upgrade() {
+                    // A pass may have executed a control request since the reset began.
+                    *locked(&link.control) = ControlState::default();
                     link.resets_done.fetch_max(number, Ordering::SeqCst);
                 }
                 self.engine.forget_offloads();
             }
             Command::Positions(reply) => {
                 // Sending fails if the caller has timed out.
-                let _ = reply.send(self.engine.positions());
+                let _ = reply.send(self.engine.all_positions());
             }
             Command::Link(up) => {
                 self.engine.set_link(up);

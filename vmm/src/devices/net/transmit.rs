@@ -4,7 +4,8 @@ use std::io;
 
 use vm_memory::Permissions;
 
-use super::config::{Agreed, MAX_FRAME_BYTES, MIN_FRAME_BYTES, TRANSMIT};
+use super::config::{Agreed, MAX_FRAME_BYTES, MIN_FRAME_BYTES};
+use super::flows::FLOW_BYTES;
 use super::header::{FrameHeader, HEADER_BYTES};
 use super::metrics::NetMetrics;
 use super::tap::{HostBuffers, Tap};
@@ -14,6 +15,9 @@ use crate::virtio::{Chain, DeviceQueue, QueueError};
 
 /// Maximum frames per pass.
 const FRAMES_PER_PASS: usize = 64;
+
+/// Is shown the first bytes of each frame.
+type Observer<'a> = &'a mut dyn FnMut(&[u8]);
 
 /// The result of a pass.
 #[derive(Debug)]
@@ -58,6 +62,16 @@ impl Transmitter {
 
     /// Sends a bounded number of frames. Without a tap they are dropped.
     pub fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<Sent, QueueError> {
+        self.serve_observed(tap, metrics, None)
+    }
+
+    /// Like [`serve`](Self::serve), and calls `observer` before each frame is sent.
+    pub(super) fn serve_observed(
+        &mut self,
+        tap: Option<&dyn Tap>,
+        metrics: &NetMetrics,
+        mut observer: Option<Observer<'_>>,
+    ) -> Result<Sent, QueueError> {
         self.queue.disable_doorbell()?;
         let used_before = self.queue.position().next_used;
         let mut result = Sent::More;
@@ -73,6 +87,13 @@ impl Transmitter {
                 result = Sent::AwaitsFrames;
                 break;
             };
+            if let Some(observer) = &mut observer {
+                let mut start = [0; HEADER_BYTES + FLOW_BYTES];
+                let len = chain.readable.len().min(start.len() as u64) as usize;
+                if chain.readable.read(self.queue.memory(), &mut start[..len]) {
+                    observer(start.get(self.agreed.header_bytes..len).unwrap_or_default());
+                }
+            }
             match self.send(&chain, tap, metrics)? {
                 SendResult::Done => self.queue.complete(chain.head, 0)?,
                 SendResult::Full => {
@@ -108,7 +129,8 @@ impl Transmitter {
         let (Some(tap), Some(frame_bytes)) = (tap, self.frame_bytes(chain)) else {
             return dropped();
         };
-        let copy_failed = || QueueError::Chain { index: TRANSMIT, source: ChainError::Copy { head: chain.head } };
+        let index = self.queue.index();
+        let copy_failed = || QueueError::Chain { index, source: ChainError::Copy { head: chain.head } };
         // Copy the header, because the guest can modify it at any time and the kernel must get what was validated.
         let mut header = [0; HEADER_BYTES];
         let header_bytes = self.agreed.header_bytes;

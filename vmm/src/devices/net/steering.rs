@@ -1,0 +1,120 @@
+//! The receive path with several active queue pairs. The queue depends on the frame's content, so each frame is read
+//! into a staging buffer and then copied to the guest.
+//!
+//! A frame whose queue is full waits briefly, so that a burst stays in the tap's queue. After that, frames for this
+//! queue are dropped until it has buffers again, so that it does not block the other queues.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use super::config::MAX_FRAME_BYTES;
+use super::control::MAX_PAIRS;
+use super::flows::FlowTable;
+use super::header::HEADER_BYTES;
+use super::metrics::NetMetrics;
+use super::receive::{Received, Receiver};
+use super::tap::Tap;
+use crate::virtio::QueueError;
+
+const FRAMES_PER_PASS: usize = 64;
+const FULL_QUEUE_TIMEOUT: Duration = Duration::from_millis(20);
+/// One byte more than the longest frame, so that a truncated frame is recognized as too long.
+const STAGING_BYTES: usize = HEADER_BYTES + MAX_FRAME_BYTES + 1;
+
+#[derive(Default)]
+pub(super) struct Steering {
+    pub flows: FlowTable,
+    staging: Vec<u8>,
+    /// The length of the staged frame, with its header.
+    staged: Option<usize>,
+    /// When each full queue starts to lose frames.
+    full_until: [Option<Instant>; MAX_PAIRS as usize],
+    /// When the staged frame is dropped, if it is waiting for buffers.
+    pub deadline: Option<Instant>,
+}
+
+impl Steering {
+    pub fn has_staged_frame(&self) -> bool {
+        self.staged.is_some()
+    }
+
+    /// Receives a bounded number of frames. `receivers` has an entry for each active pair.
+    pub fn serve(
+        &mut self,
+        receivers: &mut [Option<Receiver>],
+        tap: &dyn Tap,
+        metrics: &NetMetrics,
+        now: Instant,
+    ) -> Result<Received, QueueError> {
+        let mut unfinished = false;
+        for receiver in receivers.iter_mut().flatten().filter(|receiver| receiver.has_partial_frame()) {
+            let result = receiver.fill(&mut |_| Err(io::ErrorKind::WouldBlock.into()), metrics)?;
+            unfinished |= matches!(result, Received::More);
+        }
+        let result = self.distribute(receivers, tap, metrics, now)?;
+        for receiver in receivers.iter_mut().flatten() {
+            receiver.notify()?;
+        }
+        Ok(if unfinished && !matches!(result, Received::TapGone(_)) { Received::More } else { result })
+    }
+
+    fn distribute(
+        &mut self,
+        receivers: &mut [Option<Receiver>],
+        tap: &dyn Tap,
+        metrics: &NetMetrics,
+        now: Instant,
+    ) -> Result<Received, QueueError> {
+        self.staging.resize(STAGING_BYTES, 0);
+        for _ in 0..FRAMES_PER_PASS {
+            let len = match self.staged.take().map_or_else(|| self.read(tap), Ok) {
+                Ok(len) => len,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Received::AwaitsFrame),
+                Err(error) => return Ok(Received::TapGone(error)),
+            };
+            let bytes = &self.staging[..len];
+            let frame = bytes.get(HEADER_BYTES..).unwrap_or_default();
+            let selected = usize::from(self.flows.select(frame, receivers.len() as u16));
+            // The first queue is always enabled, and replaces one that is not.
+            let pair = if receivers[selected].is_some() { selected } else { 0 };
+            let Some(receiver) = &mut receivers[pair] else { continue };
+            let mut pending = Some(bytes);
+            let mut copy = |list: &[libc::iovec]| -> io::Result<usize> {
+                let bytes = pending.take().ok_or(io::ErrorKind::WouldBlock)?;
+                // SAFETY: `Receiver::fill` passes mapped and writable buffers.
+                Ok(unsafe { scatter(bytes, list) })
+            };
+            let result = receiver.fill(&mut copy, metrics)?;
+            if pending.is_none() {
+                self.full_until[pair] = None;
+                continue;
+            }
+            let deadline = *self.full_until[pair].get_or_insert(now + FULL_QUEUE_TIMEOUT);
+            if now < deadline {
+                (self.staged, self.deadline) = (Some(len), Some(deadline));
+                return Ok(result);
+            }
+            metrics.rx_dropped.add(1);
+        }
+        Ok(Received::More)
+    }
+
+    fn read(&mut self, tap: &dyn Tap) -> io::Result<usize> {
+        let list = [libc::iovec { iov_base: self.staging.as_mut_ptr().cast(), iov_len: self.staging.len() }];
+        // SAFETY: the staging buffer outlives the call.
+        unsafe { tap.read_frame(&list) }.map(|len| len.min(STAGING_BYTES))
+    }
+}
+
+/// Copies `bytes` like `readv`. The buffers must be mapped and writable, and must not overlap `bytes`.
+unsafe fn scatter(bytes: &[u8], list: &[libc::iovec]) -> usize {
+    let mut rest = bytes;
+    for buffer in list {
+        let (now, later) = rest.split_at(rest.len().min(buffer.iov_len));
+        // SAFETY: guaranteed by the caller, and `now` fits the buffer.
+        unsafe { std::ptr::copy_nonoverlapping(now.as_ptr(), buffer.iov_base.cast(), now.len()) };
+        rest = later;
+    }
+    bytes.len() - rest.len()
+}
