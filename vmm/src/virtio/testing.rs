@@ -19,7 +19,8 @@ use crate::virtio::VirtioDevice;
 pub const MEMORY_BYTES: usize = 8 << 20;
 /// Each queue's descriptors, avail ring and used ring.
 const RINGS: u64 = 0x10_0000;
-const RING_STRIDE: u64 = 0x1_0000;
+/// Leaves room below the buffers for the 17 queues of the largest NIC.
+const RING_STRIDE: u64 = 0xf000;
 const AVAIL: u64 = 0x4000;
 const USED: u64 = 0x8000;
 /// Where buffers are taken from.
