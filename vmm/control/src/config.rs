@@ -18,7 +18,7 @@ use crate::disk::{DiskConfig, is_default};
 use crate::host::HugePages;
 
 /// Configuration limits. They are far above normal use and guard against a corrupt file.
-pub const MAX_CONFIG_BYTES: u64 = 256 << 10;
+pub const MAX_CONFIG_BYTES: u64 = 4 << 20;
 pub const MAX_VCPUS: u16 = 254;
 pub const MIN_MEMORY_BYTES: u64 = 16 << 20;
 pub const MAX_MEMORY_BYTES: u64 = 16 << 40;

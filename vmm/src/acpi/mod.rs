@@ -119,7 +119,7 @@ impl Tables {
             (tables::madt(machine.vcpus, machine.cpu), &[]),
             (tables::mcfg(machine.ecam, machine.last_bus), &[]),
         ];
-        let tpm = machine.has_tpm.then(|| (tables::tpm2(), [].as_slice()));
+        let tpm = machine.has_tpm.then(|| (tables::tpm2(version), [].as_slice()));
         let waet = (version == Version::Two).then(|| (version_2::waet(), [].as_slice()));
         for (table, pointers) in always.into_iter().chain(tpm).chain(waet) {
             let at = tables.add(&table, pointers);

@@ -7,7 +7,7 @@ use acpi_tables::mcfg::MCFG;
 use acpi_tables::sdt::Sdt;
 use vmm_control::CpuConfig;
 
-use super::{OEM_ID, OEM_REVISION, OEM_TABLE_ID, Pointer, bytes_of};
+use super::{OEM_ID, OEM_REVISION, OEM_TABLE_ID, Pointer, Version, bytes_of};
 use crate::devices::legacy::pm;
 use crate::devices::legacy::reset::RESET_VALUE;
 use crate::devices::tpm;
@@ -120,13 +120,17 @@ pub(super) fn mcfg(ecam: u64, last_bus: u8) -> Vec<u8> {
 const TPM_START_BY_CRB: u32 = 7;
 
 /// The TPM2 table (TCG ACPI Specification, 8.3).
-pub(super) fn tpm2() -> Vec<u8> {
+pub(super) fn tpm2(version: Version) -> Vec<u8> {
     let mut table = Sdt::new(*b"TPM2", 36, 4, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     // Platform class (client) and a reserved field.
     table.append_slice(&[0; 4]);
     table.append_slice(&tpm::CONTROL_AREA.to_le_bytes());
     table.append_slice(&TPM_START_BY_CRB.to_le_bytes());
     table.append_slice(&[0; 12]);
+    if version == Version::Two {
+        // The length and address of an event log, which iasl requires. UEFI passes its log by another way.
+        table.append_slice(&[0; 12]);
+    }
     table.as_slice().to_vec()
 }
 

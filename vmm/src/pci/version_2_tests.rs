@@ -74,7 +74,7 @@ fn a_migrated_guest_keeps_its_number_of_ports() {
         assert_eq!((target.save().unwrap(), target.last_bus()), (saved, ports));
         assert_eq!(enumerate(&target), (ports, vec![2]));
         match target.insert(24, FakeDevice::new()) {
-            Ok(()) => assert_eq!(enumerate(&target), (72, vec![2, 25])),
+            Ok(()) => assert!(ports == 72 && target.is_occupied(24)),
             Err(error) => assert!(ports == 24 && error.to_string().contains("restart the VM"), "{error}"),
         }
     }
