@@ -50,6 +50,7 @@ mod opcode {
     pub const FLUSH_CACHE_EXT: u8 = 0xea;
     pub const IDENTIFY_DEVICE: u8 = 0xec;
     pub const SET_FEATURES: u8 = 0xef;
+    pub const SECURITY_FREEZE_LOCK: u8 = 0xf5;
 }
 
 /// Subcommands of SET FEATURES.
@@ -168,6 +169,8 @@ impl CommandFis {
             // A drive writes its cache back before it spins down.
             FLUSH_CACHE | FLUSH_CACHE_EXT | STANDBY | STANDBY_IMMEDIATE | SLEEP => Action::Flush,
             IDLE | IDLE_IMMEDIATE => Action::Nothing,
+            // Windows sends this although the drive reports no security feature set, so there is nothing to freeze.
+            SECURITY_FREEZE_LOCK => Action::Nothing,
             CHECK_POWER_MODE => Action::CheckPowerMode,
             DATA_SET_MANAGEMENT if self.features() == TRIM && (1..=MAX_TRIM_PAGES).contains(&self.count()) => {
                 Action::Trim { list_bytes: usize::from(self.count()) * PAGE_BYTES }

@@ -67,6 +67,30 @@ fn firmware_probes_for_atapi_and_then_identifies_the_disk() {
 }
 
 #[test]
+fn the_initialization_commands_of_windows_succeed() {
+    let mut guest = guest();
+    // SET FEATURES to keep the settings across a reset, SECURITY FREEZE LOCK, and SET FEATURES for the write cache.
+    for fis in [command(0xef, 0x66, 0, 0), command(0xf5, 0, 0, 0), command(0xef, 0x02, 0, 0)] {
+        assert_eq!((guest.run(fis, &[]), guest.driver.read(PX_IS)), (OK, 1), "{fis:x?}");
+    }
+}
+
+#[test]
+fn a_transfer_can_have_more_buffers_than_one_system_call_accepts() {
+    let mut guest = guest();
+    // 2048 buffers in descending order, so that none can be merged.
+    let buffers =
+        |start: u64| -> Vec<(u64, u32)> { (0..DISK_BYTES / 128).rev().map(|n| (start + n * 128, 128)).collect() };
+    let data = guest.image(0, DISK_BYTES as usize);
+    let reversed = data.rchunks(128).collect::<Vec<_>>().concat();
+    assert_eq!(guest.run(queued(0x60, 0, 0, 512), &buffers(BUFFER)), OK);
+    assert!(guest.driver.get(BUFFER, data.len()) == reversed);
+    guest.driver.put(BUFFER + DISK_BYTES, &data);
+    assert_eq!(guest.run(queued(0x61, 0, 0, 512), &buffers(BUFFER + DISK_BYTES)), OK);
+    assert!(guest.image(0, data.len()) == reversed);
+}
+
+#[test]
 fn every_transfer_command_matches_the_image_with_word_aligned_buffers() {
     let mut guest = guest();
     let pairs = [(0x30, 0x20), (0x34, 0x24), (0xc5, 0xc4), (0x39, 0x29), (0xca, 0xc8), (0x35, 0x25), (0x61, 0x60)];
