@@ -44,6 +44,12 @@ const IS_HV1: u32 = u32::from_le_bytes(*b"Hv#1");
 const SPINLOCK_RETRIES: u32 = 0xfff;
 
 const SYNIC: Feature = ("hv_synic", FEATURES, Eax, 2);
+const SYNTHETIC_TIMERS: Feature = ("hv_synthetic_timers", FEATURES, Eax, 3);
+/// Synthetic timers that raise an APIC vector instead of sending a SynIC message. Hyper-V in a guest uses only these.
+const DIRECT_TIMERS: Feature = ("hv_direct_synthetic_timers", FEATURES, Edx, 19);
+/// Advises against AutoEOI, for which KVM must disable APIC virtualization. Every KVM can run a guest that follows this
+/// advice, so a migration target need not report it.
+const DEPRECATE_AUTO_EOI: Feature = ("hv_deprecate_auto_eoi", RECOMMENDATIONS, Eax, 9);
 const CRASH: Feature = ("hv_crash", FEATURES, Edx, 10);
 
 /// The enlightenments exposed to a guest, where the host supports them. Windows uses the reference TSC page, which
@@ -52,7 +58,7 @@ const ENLIGHTENMENTS: &[Feature] = &[
     ("hv_runtime", FEATURES, Eax, 0),
     ("hv_reference_counter", FEATURES, Eax, 1),
     SYNIC,
-    ("hv_synthetic_timers", FEATURES, Eax, 3),
+    SYNTHETIC_TIMERS,
     ("hv_apic", FEATURES, Eax, 4),
     ("hv_hypercalls", FEATURES, Eax, 5),
     ("hv_vp_index", FEATURES, Eax, 6),
@@ -132,6 +138,16 @@ pub fn expose(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
     leaves
 }
 
+/// Adds the enlightenments for a guest that runs Hyper-V itself, where KVM supports them, to the result of [`expose`].
+pub(crate) fn expose_for_nesting(guest_cpuid: &mut Leaves, supported: &Leaves) {
+    for (feature, prerequisite) in [(DIRECT_TIMERS, SYNTHETIC_TIMERS), (DEPRECATE_AUTO_EOI, SYNIC)] {
+        if has(supported, &feature) && advertises(guest_cpuid, &prerequisite) {
+            let (_, function, register, bit) = feature;
+            *register.of_mut(guest_cpuid.entry(function, 0)) |= 1 << bit;
+        }
+    }
+}
+
 #[doc(hidden)]
 #[deprecated(note = "use `expose`")]
 pub fn tell(guest_cpuid: Leaves, supported: &Leaves) -> Leaves {
@@ -156,6 +172,7 @@ pub fn without(guest_cpuid: &Leaves) -> Leaves {
 pub fn missing(guest_cpuid: &Leaves, here: &Leaves) -> Vec<&'static str> {
     ENLIGHTENMENTS
         .iter()
+        .chain([&DIRECT_TIMERS])
         .filter(|feature| advertises(guest_cpuid, feature) && !has(here, feature))
         .map(|(name, ..)| *name)
         .collect()

@@ -4,7 +4,9 @@ use vmm_control::{CpuConfig, CpuModel};
 
 use kvm_bindings::{KVM_EXIT_HYPERV_HCALL, KVM_EXIT_HYPERV_SYNIC, kvm_hyperv_exit};
 
-use super::hyperv::{expose, follows_clock, is_exposed, is_state, missing, order, state, without, writes_to};
+use super::hyperv::{
+    expose, expose_for_nesting, follows_clock, is_exposed, is_state, missing, order, state, without, writes_to,
+};
 use super::leaves::{HYPERV, Leaf, Leaves, Register};
 use super::model_tests::host;
 use super::{cpuid, model, msr};
@@ -169,4 +171,24 @@ fn synic_pages_in_firmware_memory_are_detected() {
     assert!(!targets_firmware(synic, 0x7ee0_0000, 0), "the page is disabled");
     assert!(!targets_firmware(synic, 0x7edf_f001, 0x7fe0_0001), "the pages are outside the window");
     assert!(!targets_firmware(KVM_EXIT_HYPERV_HCALL, 0x7ee0_0001, 0), "not a SynIC exit");
+}
+
+#[test]
+fn nesting_adds_direct_timers_which_a_migration_target_must_support() {
+    let (linux_5_10, mut newer, mut older) = (supported(), supported(), supported());
+    newer.entry(HYPERV | 4, 0).eax |= 1 << 9;
+    older.entry(HYPERV | 3, 0).edx &= !(1 << 19);
+    let nested = |mut guest_cpuid: Leaves, host: &Leaves| {
+        expose_for_nesting(&mut guest_cpuid, host);
+        guest_cpuid
+    };
+    let added = |host: &Leaves| {
+        [(0x4000_0003, Register::Edx), (0x4000_0004, Register::Eax)].map(|(function, register)| {
+            nested(windows(), host).value(function, 0, register) ^ windows().value(function, 0, register)
+        })
+    };
+    assert_eq!([added(&newer), added(&linux_5_10), added(&older)], [[1 << 19, 1 << 9], [1 << 19, 0], [0, 0]]);
+    assert_eq!(nested(plain(), &newer), plain());
+    assert_eq!(missing(&nested(windows(), &newer), &linux_5_10), [""; 0]);
+    assert_eq!(missing(&nested(windows(), &newer), &older), ["hv_direct_synthetic_timers"]);
 }

@@ -6,6 +6,7 @@
 //! writable only in system management mode, which is entered through [`smi`].
 
 pub(crate) mod boot_order;
+pub(crate) mod feature_control;
 pub mod files;
 pub mod flash;
 pub mod fw_cfg;

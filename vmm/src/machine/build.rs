@@ -224,6 +224,7 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
             let mut device = fw_cfg(config, &layout, &memory, &board(config), (&bus, LAST_BUS), &devices, roms);
             firmware::boot_order::add_explicit(&mut device, config, &present);
             firmware::network_rom::add_e1000e(&mut device, firmware, &present);
+            firmware::feature_control::add(&mut device, config, &context.kvm)?;
             if let Some(smm) = &smm {
                 smi::add_fw_cfg_files(&mut device, &smm.smi);
             }
@@ -255,6 +256,9 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
     }
     if config.os == OsKind::Windows {
         guest_cpuid = hyperv::expose(guest_cpuid, &supported);
+        if config.machine.is_version_2() && config.cpu().model == vmm_control::CpuModel::HostNested {
+            hyperv::expose_for_nesting(&mut guest_cpuid, &supported);
+        }
         if !hyperv::is_exposed(&guest_cpuid) {
             tracing::warn!(
                 "this host's KVM has no Hyper-V enlightenments (they need Linux 5.11 and CONFIG_KVM_HYPERV); Windows \
