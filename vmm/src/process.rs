@@ -24,6 +24,7 @@ use crate::control::{Control, ControlServer, Running};
 use crate::cpu::gate::{RunGate, Stop};
 use crate::cpu::{cpuid, model};
 use crate::devices::block::DiskFiles;
+use crate::devices::block::profile::DiskProfile;
 use crate::devices::legacy::boot_timer::BootTime;
 use crate::devices::legacy::rtc::{self, RealTimeClock};
 use crate::devices::net::{KernelTap, TapFd, tap};
@@ -222,6 +223,7 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Opened, 
     let boot = Boot::open(config)?;
     let media = open_media(&config.cdroms)?;
     let tpm = config.tpm().map(|program| Emulator::start(program, options.user)).transpose()?;
+    crate::sys::raise_open_file_limit();
     let mut disks = OpenFiles::new();
     if options.sandbox {
         metrics::open()?;
@@ -302,7 +304,7 @@ fn prepare(
         let host = Host {
             gate: Arc::clone(&gate),
             lease: Arc::clone(&lease),
-            disks: Host::disk_opener(Arc::clone(&disk_gate), Arc::clone(&io_stop) as _),
+            disks: Host::disk_opener_for(DiskProfile::of(config), Arc::clone(&disk_gate), Arc::clone(&io_stop) as _),
             opens_paths: !options.sandbox,
             variables: variables.clone(),
             notify,

@@ -173,6 +173,16 @@ impl Drop for KickTimer {
     }
 }
 
+/// Raises the soft limit on open files to the hard limit. Each virtqueue takes three descriptors, so a guest with many
+/// disks exceeds the usual soft limit of 1024.
+pub(crate) fn raise_open_file_limit() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
+        tracing::warn!(%error, "cannot raise RLIMIT_NOFILE; a guest with many disks may fail to start");
+    }
+}
+
 /// Adopts a descriptor inherited from the parent.
 pub fn inherit_fd(number: RawFd) -> io::Result<OwnedFd> {
     // SAFETY: F_GETFD only reads the descriptor's flags.

@@ -18,6 +18,7 @@ use super::build::Beginning;
 use crate::cpu::gate::RunGate;
 use crate::devices::block::config::ScsiIdentity;
 use crate::devices::block::files::{FilesRefusal, OnWant};
+use crate::devices::block::profile::DiskProfile;
 use crate::devices::block::{Block, BlockConfig, BlockError, BlockHandle, DiskFaults, DiskFiles};
 use crate::devices::net::{KernelTap, Net, NetConfig, NetError, NetHandle, TapError};
 use crate::firmware::variables::Variables;
@@ -99,14 +100,23 @@ pub struct Host {
 impl Host {
     /// Returns an opener for disks whose requests pass `gate` and whose errors are reported to `faults`.
     pub fn disk_opener(gate: Arc<DiskGate>, faults: Arc<dyn DiskFaults>) -> DiskOpener {
+        Self::disk_opener_for(DiskProfile::VERSION_1, gate, faults)
+    }
+
+    /// Like [`Host::disk_opener`], for the disks of any machine type.
+    pub(crate) fn disk_opener_for(
+        profile: DiskProfile,
+        gate: Arc<DiskGate>,
+        faults: Arc<dyn DiskFaults>,
+    ) -> DiskOpener {
         Box::new(move |disk, files, beginning| {
             let (gate, faults) = (Arc::clone(&gate), Arc::clone(&faults));
             let (config, identity) = (BlockConfig::from(disk), ScsiIdentity::from(disk));
-            let (device, handle) = match beginning {
+            let (_, handle) = match beginning {
                 Beginning::Boot => Block::open_with_identity(config, identity, files, gate, faults)?,
                 Beginning::Incoming => Block::closed_with_identity(config, identity, files, gate, faults)?,
             };
-            Ok((device, handle))
+            Ok((Block::with_profile(&handle, profile), handle))
         })
     }
 

@@ -14,7 +14,8 @@ use super::disk::FileFacts;
 
 /// Virtio counts disk space in sectors of 512 bytes, whatever the block size.
 pub const SECTOR_BYTES: u64 = 512;
-/// Size of the single queue. Part of the machine type.
+/// The size of each request queue, which is part of the machine type, and the most requests that a disk has in
+/// progress from all its queues together.
 pub const QUEUE_SIZE: u16 = 256;
 /// The data segments per request advertised to drivers; header and status use the other two descriptors of the ring.
 pub const MAX_SEGMENTS: u32 = QUEUE_SIZE as u32 - 2;
@@ -143,13 +144,17 @@ impl Geometry {
 
     /// The device configuration structure of virtio-blk (virtio 1.2, 5.2.4).
     pub fn config_bytes(&self) -> [u8; CONFIG_BYTES] {
+        self.config_bytes_with_queues(1)
+    }
+
+    pub(super) fn config_bytes_with_queues(&self, request_queues: u16) -> [u8; CONFIG_BYTES] {
         let mut bytes = [0; CONFIG_BYTES];
         let mut put = |at: usize, value: &[u8]| bytes[at..at + value.len()].copy_from_slice(value);
         put(0, &self.capacity_sectors.to_le_bytes());
         put(8, &MAX_SEGMENT_BYTES.to_le_bytes());
         put(12, &MAX_SEGMENTS.to_le_bytes());
         put(20, &self.block_bytes.to_le_bytes());
-        put(34, &1u16.to_le_bytes());
+        put(34, &request_queues.to_le_bytes());
         if let Some(discard_bytes) = self.discard_bytes {
             put(36, &MAX_DISCARD_SECTORS.to_le_bytes());
             put(40, &1u32.to_le_bytes());

@@ -4,24 +4,27 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use virtio_bindings::virtio_blk::VIRTIO_BLK_F_FLUSH;
+use virtio_bindings::virtio_blk::{VIRTIO_BLK_F_FLUSH, VIRTIO_BLK_F_MQ};
+use virtio_bindings::virtio_scsi::VIRTIO_SCSI_F_CHANGE;
 use vmm_control::DiskBus;
 
 use super::BlockError;
 use super::config::{BlockConfig, Geometry, MAX_CHAIN_BUFFERS, QUEUE_SIZE, RETIRED_FEATURES, ScsiIdentity};
 use super::disk::{self, FileFacts, OpenDisk};
-use super::engine::Standing;
+use super::engine::{QueueState, Virtqueues};
 use super::fault::DiskFaults;
 use super::files::DiskFiles;
+use super::profile::{DiskProfile, first_request_queue};
 use super::request::Request;
-use super::state::SavedBlock;
+use super::state::{SavedBlock, Unfinished};
 use super::thread::{self, BlockHandle, Command, Link, Setup};
 use super::virtio_scsi;
 use crate::bus::read_registers;
 use crate::lease::quiesce::DiskGate;
+use crate::memory::GuestMemory;
 use crate::sync::locked;
 use crate::virtio::device::{DeviceError, QueuePosition};
-use crate::virtio::{Activation, DeviceKind, VirtioDevice};
+use crate::virtio::{Activation, DeviceKind, DeviceQueue, VirtioDevice};
 
 const NAME: &str = "block";
 
@@ -31,8 +34,9 @@ const NAME: &str = "block";
 pub struct Block {
     bus: DiskBus,
     link: Arc<Link>,
-    /// Requests from a saved state, held until the queue is activated.
-    pending: Mutex<Vec<Request>>,
+    profile: DiskProfile,
+    /// From a saved state, held until the queues are activated.
+    restored: Mutex<Unfinished>,
 }
 
 impl Block {
@@ -121,7 +125,16 @@ impl Block {
     ) -> (Arc<Self>, Arc<BlockHandle>) {
         let (name, bus) = (config.name.clone(), config.bus);
         let handle = Arc::new(BlockHandle { name, files, known: Mutex::new((config, facts)), link: Arc::clone(&link) });
-        (Arc::new(Self { bus, link, pending: Mutex::default() }), handle)
+        (Arc::new(Self { bus, link, profile: DiskProfile::VERSION_1, restored: Mutex::default() }), handle)
+    }
+
+    /// Creates the device of an open disk for a machine type. It replaces the version 1 device that was returned with
+    /// `handle`, which must not be active.
+    pub(crate) fn with_profile(handle: &BlockHandle, profile: DiskProfile) -> Arc<Self> {
+        let link = Arc::clone(&handle.link);
+        // If the thread has exited, activation reports that.
+        let _ = link.send(Command::SetProfile(profile));
+        Arc::new(Self { bus: link.geometry().bus, link, profile, restored: Mutex::default() })
     }
 
     /// Creates a disk on a test backend.
@@ -141,8 +154,28 @@ impl Block {
 }
 
 impl Block {
-    fn queue_state(&self) -> Result<Standing, DeviceError> {
+    fn queue_state(&self) -> Result<QueueState, DeviceError> {
         self.link.queue_state()?.ok_or(DeviceError::Busy { device: NAME })
+    }
+
+    /// Whether the disk can have had these pending requests, given the positions of its request queues.
+    fn are_valid(&self, pending: &[(u16, Request)], queues: &[Option<DeviceQueue>], memory: &GuestMemory) -> bool {
+        let disk = self.link.geometry();
+        let mut seen = HashSet::new();
+        let is_valid = |(number, request): &(u16, Request)| {
+            let Some(Some(queue)) = queues.get(usize::from(*number)) else {
+                return false;
+            };
+            // Each pending request was popped from its ring but not completed. If the queue is broken, the list may
+            // lack some.
+            let QueuePosition { next_avail, next_used } = queue.position();
+            let on_this_queue = pending.iter().filter(|(other, _)| other == number).count();
+            on_this_queue <= usize::from(next_avail.wrapping_sub(next_used))
+                && request.head < queue.size()
+                && seen.insert((*number, request.head))
+                && request.fits(&disk, memory)
+        };
+        pending.len() <= usize::from(QUEUE_SIZE) && pending.iter().all(is_valid)
     }
 }
 
@@ -157,7 +190,10 @@ impl VirtioDevice for Block {
 
     fn features(&self) -> u64 {
         match self.bus {
-            DiskBus::Virtio => self.link.geometry().features(),
+            DiskBus::Virtio => {
+                self.link.geometry().features() | u64::from(self.profile.request_queues > 1) << VIRTIO_BLK_F_MQ
+            }
+            DiskBus::Scsi if self.profile.reports_capacity_change => virtio_scsi::EVENT_FEATURES,
             DiskBus::Scsi | DiskBus::Sata => virtio_scsi::FEATURES,
         }
     }
@@ -170,53 +206,52 @@ impl VirtioDevice for Block {
     }
 
     fn queue_sizes(&self) -> &'static [u16] {
-        match self.bus {
-            DiskBus::Virtio => &[QUEUE_SIZE],
-            DiskBus::Scsi | DiskBus::Sata => virtio_scsi::QUEUE_SIZES,
-        }
+        self.profile.queue_sizes(self.bus)
     }
 
     fn read_config(&self, offset: u64, data: &mut [u8]) {
+        let queues = self.profile.request_queues;
         match self.bus {
-            DiskBus::Virtio => read_registers(&self.link.geometry().config_bytes(), offset, data),
-            DiskBus::Scsi | DiskBus::Sata => read_registers(&virtio_scsi::config_bytes(), offset, data),
+            DiskBus::Virtio => read_registers(&self.link.geometry().config_bytes_with_queues(queues), offset, data),
+            DiskBus::Scsi | DiskBus::Sata => {
+                read_registers(&virtio_scsi::config_bytes_with_queues(queues), offset, data)
+            }
         }
     }
 
     fn activate(&self, mut activation: Activation) -> Result<(), DeviceError> {
-        let pending = std::mem::take(&mut *locked(&self.pending));
-        let (index, control) = match self.bus {
-            DiskBus::Virtio => (0, None),
-            DiskBus::Scsi | DiskBus::Sata => (
-                virtio_scsi::REQUEST_QUEUE,
-                activation.take(virtio_scsi::CONTROL_QUEUE, virtio_scsi::CONTROL_QUEUE_SIZE.into()),
-            ),
+        let unfinished = std::mem::take(&mut *locked(&self.restored));
+        let (is_scsi, features) = (self.bus != DiskBus::Virtio, activation.features);
+        let mut kicks = Vec::new();
+        let mut take = |index: u16, max_buffers: usize| {
+            let (queue, kick) = activation.take(index, max_buffers)?;
+            kicks.push(kick);
+            Some(queue)
         };
-        let Some((queue, kick)) = activation.take(index, MAX_CHAIN_BUFFERS) else {
-            // A driver that enables no queue submits no requests.
+        let first = first_request_queue(self.bus);
+        let requests: Vec<_> =
+            (0..self.profile.request_queues).map(|number| take(first + number, MAX_CHAIN_BUFFERS)).collect();
+        let (mut control, mut events) = (None, None);
+        if is_scsi {
+            control = take(virtio_scsi::CONTROL_QUEUE, virtio_scsi::CONTROL_QUEUE_SIZE.into());
+            if features & 1 << VIRTIO_SCSI_F_CHANGE != 0 {
+                events = take(virtio_scsi::EVENT_QUEUE, virtio_scsi::EVENT_QUEUE_SIZE.into());
+            }
+        }
+        if requests.iter().all(Option::is_none) {
+            // A driver that enables no request queue submits no requests.
             return Ok(());
-        };
-        let fits =
-            |request: &Request| request.head < queue.size() && request.fits(&self.link.geometry(), &activation.memory);
-        // Each pending request was popped from the ring but not completed. If the queue is broken, the list may lack
-        // some.
-        let QueuePosition { next_avail, next_used } = queue.position();
-        let heads: HashSet<u16> = pending.iter().map(|request| request.head).collect();
-        if pending.len() > usize::from(next_avail.wrapping_sub(next_used))
-            || heads.len() < pending.len()
-            || !pending.iter().all(fits)
-        {
+        }
+        if !self.are_valid(&unfinished.requests, &requests, &activation.memory) {
             let what = "the saved state has pending requests that are invalid for this disk".to_owned();
             return Err(DeviceError::Unfit { device: NAME, what });
         }
-        let (control, control_kick) = control.unzip();
         self.link.send(Command::Activate(Box::new(Setup {
-            queue,
-            control,
-            kicks: control_kick.into_iter().chain([kick]).collect(),
+            queues: Virtqueues { requests, control, events },
+            kicks,
             interrupt: activation.interrupt,
-            write_through: self.bus == DiskBus::Virtio && activation.features & 1 << VIRTIO_BLK_F_FLUSH == 0,
-            pending,
+            write_through: !is_scsi && features & 1 << VIRTIO_BLK_F_FLUSH == 0,
+            unfinished,
         })))
     }
 
@@ -229,26 +264,27 @@ impl VirtioDevice for Block {
     }
 
     fn positions(&self) -> Result<Vec<QueuePosition>, DeviceError> {
-        let Standing { position, control, .. } = self.queue_state()?;
-        Ok(match self.bus {
-            DiskBus::Virtio => position.into_iter().collect(),
-            // The event queue, in the middle, is never consumed.
-            DiskBus::Scsi | DiskBus::Sata => {
-                vec![control.unwrap_or_default(), QueuePosition::default(), position.unwrap_or_default()]
-            }
-        })
+        let in_use = self.queue_state()?.positions;
+        if self.bus == DiskBus::Virtio && in_use.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A queue that the disk does not use is never consumed.
+        let mut positions = vec![QueuePosition::default(); self.queue_sizes().len()];
+        for (index, position) in in_use {
+            positions[usize::from(index)] = position;
+        }
+        Ok(positions)
     }
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
-        let saved = SavedBlock::of(&self.link.geometry(), &self.queue_state()?.pending);
-        saved.encode(self.link.has_large_requests.load(Ordering::SeqCst))
+        let unfinished = self.queue_state()?.unfinished;
+        SavedBlock::encode(&self.link.geometry(), &unfinished, self.link.has_large_requests.load(Ordering::SeqCst))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
-        let (saved, has_large_requests) = SavedBlock::decode(saved)?;
-        saved.check(&self.link.geometry())?;
+        let (unfinished, has_large_requests) = SavedBlock::decode(&self.link.geometry(), saved)?;
         self.link.has_large_requests.store(has_large_requests, Ordering::SeqCst);
-        *locked(&self.pending) = saved.requests();
+        *locked(&self.restored) = unfinished;
         Ok(())
     }
 }

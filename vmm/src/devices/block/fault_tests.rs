@@ -102,7 +102,11 @@ impl FaultInjector {
         self.wakeup.write(1).unwrap();
     }
 
-    fn requests(&self) -> usize {
+    pub(super) fn hang(&self) {
+        locked(&self.state).hangs = true;
+    }
+
+    pub(super) fn requests(&self) -> usize {
         locked(&self.state).requests
     }
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use virtio_bindings::virtio_blk::VIRTIO_BLK_T_OUT;
 
 use super::fault_tests::guest_with_policy;
+use super::profile::DiskProfile;
 use super::tests::{DISK_BYTES, Faults, Guest, NO_STATUS, OK, pattern};
 use super::*;
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
@@ -24,14 +25,28 @@ pub(super) struct Destination {
 
 impl Destination {
     pub(super) fn new(guest: &Guest) -> Self {
+        Self::with_profile(guest, DiskProfile::VERSION_1)
+    }
+
+    pub(super) fn with_profile(guest: &Guest, profile: DiskProfile) -> Self {
         let gate = DiskGate::new();
         gate.hold();
         let faults = Arc::new(Faults::default());
         let config = crate::sync::locked(&guest.handle.known).0.clone();
-        let (block, handle) = Block::closed(config, DiskFiles::by_path(), gate.clone(), faults).unwrap();
+        let (_, handle) = Block::closed(config, DiskFiles::by_path(), gate.clone(), faults).unwrap();
+        let block = Block::with_profile(&handle, profile);
         let function =
             VirtioPci::new(block, guest.driver.memory.clone(), &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
         Self { function, handle, gate }
+    }
+
+    /// Restores the state, and lets the guest continue on this disk.
+    pub(super) fn resume(self, guest: &mut Guest, saved: Value) {
+        self.function.restore(saved).unwrap();
+        self.handle.reopen().unwrap();
+        self.gate.release();
+        self.handle.kick();
+        (guest.driver.function, guest.handle, guest.gate) = (self.function, self.handle, self.gate);
     }
 }
 

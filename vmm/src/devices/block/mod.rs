@@ -4,7 +4,7 @@
 //! [`request`] (pure), checks the rate [`limit`], submits it to the [`backend`] directly from guest memory
 //! ([`pending`]), and returns the chain on completion. The backend is io_uring ([`uring`]), or [`worker`] threads for
 //! [`qcow2`] and where io_uring is unavailable. Each disk has one thread, which never blocks on storage, so it can
-//! always handle a cancellation.
+//! always handle a cancellation. That thread serves all request queues, whose number the [`profile`] determines.
 //!
 //! The disk's error policy ([`fault`]) handles a failed request: either the error is reported to the guest, or the
 //! guest is paused and the request is held and retried on resume.
@@ -36,6 +36,7 @@ pub mod files;
 pub mod limit;
 pub mod metrics;
 mod pending;
+pub(crate) mod profile;
 pub mod qcow2;
 pub mod request;
 pub(crate) mod sata;
@@ -61,6 +62,8 @@ mod large_request_tests;
 mod migration_tests;
 #[cfg(test)]
 mod model;
+#[cfg(test)]
+mod multiqueue_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -24,6 +24,8 @@ pub(super) const ERESTARTSYS: i32 = 512;
 
 pub(super) struct Pending {
     pub(super) request: Request,
+    /// The number of the request queue that gets the response.
+    pub(super) queue: u16,
     /// Keeps the buffers mapped.
     pub(super) memory: GuestMemory,
     pub(super) buffers: Buffers,
@@ -78,9 +80,10 @@ pub(super) enum Step {
 }
 
 impl Pending {
-    pub(super) fn new(request: Request, memory: GuestMemory, write_through: bool) -> Self {
+    pub(super) fn new(queue: u16, request: Request, memory: GuestMemory, write_through: bool) -> Self {
         Self {
             request,
+            queue,
             memory,
             buffers: Buffers::default(),
             done: 0,

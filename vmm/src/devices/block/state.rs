@@ -4,6 +4,9 @@
 //! Versions 2 and 3 have the same fields. Version 3 marks a guest that has sent a large request, on which a VMM that
 //! reads only version 2 would hang the disk or report an I/O error. That VMM rejects the state, and the guest stays on
 //! the source. Every other guest is saved as version 2, so that it can migrate to such a VMM during a rolling upgrade.
+//!
+//! A request's queue number and the capacity change are omitted at their defaults. Only version 2 machine types have
+//! other values, and a VMM that lacks these fields does not run those types.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -40,6 +43,9 @@ pub struct SavedBlock {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedRequest {
+    /// The number of the request queue.
+    #[serde(default, skip_serializing_if = "is_first_queue")]
+    queue: u16,
     head: u16,
     operation: Operation,
     /// Guest addresses and lengths.
@@ -49,6 +55,29 @@ pub struct SavedRequest {
     /// Only for virtio-scsi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     residual: Option<u32>,
+}
+
+fn is_first_queue(number: &u16) -> bool {
+    *number == 0
+}
+
+/// The notifications of a new capacity that a virtio-scsi driver has not received yet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CapacityChange {
+    pub(super) unit_attention: bool,
+    pub(super) event: bool,
+}
+
+/// The key of [`CapacityChange`], next to the fields of [`SavedBlock`].
+const CAPACITY_CHANGE: &str = "capacity_change";
+
+/// The work that a restored disk must complete.
+#[derive(Debug, Default)]
+pub(super) struct Unfinished {
+    /// In submission order, each with the number of its request queue.
+    pub(super) requests: Vec<(u16, Request)>,
+    pub(super) capacity_change: CapacityChange,
 }
 
 fn pieces(segments: &Segments) -> Vec<(u64, u32)> {
@@ -66,13 +95,13 @@ impl From<&Request> for SavedRequest {
             Reply::Status(at) => (at, None),
             Reply::Response { at, residual } => (at, Some(*residual)),
         };
-        Self { head: *head, operation: *operation, data: pieces(data), status: pieces(at), residual }
+        Self { queue: 0, head: *head, operation: *operation, data: pieces(data), status: pieces(at), residual }
     }
 }
 
 impl From<SavedRequest> for Request {
     fn from(saved: SavedRequest) -> Self {
-        let SavedRequest { head, operation, data, status, residual } = saved;
+        let SavedRequest { queue: _, head, operation, data, status, residual } = saved;
         let at = segments(status);
         let reply = match residual {
             None => Reply::Status(at),
@@ -95,21 +124,35 @@ impl SavedBlock {
         }
     }
 
-    pub(super) fn encode(&self, has_large_requests: bool) -> Result<Value, DeviceError> {
-        let mut state = encode_state(DEVICE, self)?;
+    pub(super) fn encode(
+        disk: &Geometry,
+        unfinished: &Unfinished,
+        has_large_requests: bool,
+    ) -> Result<Value, DeviceError> {
+        let pending =
+            unfinished.requests.iter().map(|(queue, request)| SavedRequest { queue: *queue, ..request.into() });
+        let mut state = encode_state(DEVICE, &Self { pending: pending.collect(), ..Self::of(disk, &[]) })?;
         if has_large_requests {
             state["version"] = 3.into();
+        }
+        if unfinished.capacity_change != CapacityChange::default() {
+            state[CAPACITY_CHANGE] = encode_state(DEVICE, &unfinished.capacity_change)?;
         }
         Ok(state)
     }
 
-    /// Also returns whether the guest has sent a large request.
-    pub(super) fn decode(mut state: Value) -> Result<(Self, bool), DeviceError> {
+    /// Decodes a state and checks that it matches `disk`. Also returns whether the guest has sent a large request.
+    pub(super) fn decode(disk: &Geometry, mut state: Value) -> Result<(Unfinished, bool), DeviceError> {
         let has_large_requests = state["version"] == 3;
         if has_large_requests {
             state["version"] = 2.into();
         }
-        Ok((decode_state(DEVICE, state)?, has_large_requests))
+        let change = state.as_object_mut().and_then(|fields| fields.remove(CAPACITY_CHANGE));
+        let capacity_change = change.map(|change| decode_state(DEVICE, change)).transpose()?.unwrap_or_default();
+        let saved: Self = decode_state(DEVICE, state)?;
+        saved.check(disk)?;
+        let requests = saved.pending.into_iter().map(|request| (request.queue, request.into())).collect();
+        Ok((Unfinished { requests, capacity_change }, has_large_requests))
     }
 
     /// Checks that `disk` matches the saved disk.

@@ -127,7 +127,19 @@ impl Guest {
         guest
     }
 
+    /// Replaces the device by that of a version 2 machine type, and starts a driver on it.
+    pub(super) fn on_version_2(mut self, vcpus: u16) -> Self {
+        self.driver.reset();
+        self.driver = attach(Block::with_profile(&self.handle, profile::DiskProfile::version_2(vcpus)));
+        self.driver.start();
+        self
+    }
+
     pub(super) fn submit_request(&mut self, kind: u32, sector: u64, data: &[Buffer]) -> Submitted {
+        self.submit_on(0, kind, sector, data)
+    }
+
+    pub(super) fn submit_on(&mut self, queue: usize, kind: u32, sector: u64, data: &[Buffer]) -> Submitted {
         let mut header = [0; 16];
         header[..4].copy_from_slice(&kind.to_le_bytes());
         header[8..].copy_from_slice(&sector.to_le_bytes());
@@ -136,7 +148,7 @@ impl Guest {
         let mut chain = vec![Buffer::Out(header_at, 16)];
         chain.extend_from_slice(data);
         chain.push(Buffer::In(status_at, 1));
-        let head = self.driver.submit(0, &chain);
+        let head = self.driver.submit(queue, &chain);
         Submitted { head, status_at }
     }
 

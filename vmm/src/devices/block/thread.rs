@@ -15,18 +15,19 @@ use super::BlockError;
 use super::backend::Backend;
 use super::config::{BlockConfig, Geometry, SECTOR_BYTES, ScsiIdentity};
 use super::disk::{self, FileFacts, OpenDisk, ReopenError};
-use super::engine::{Engine, Served, Standing};
+use super::engine::{Engine, QueueState, Served, Virtqueues};
 use super::fault::DiskFaults;
 use super::files::DiskFiles;
 use super::metrics::BlockMetrics;
-use super::request::Request;
+use super::profile::DiskProfile;
 use super::sata;
+use super::state::Unfinished;
 use crate::event_notifier::{EventNotifier, poll_timeout, readable};
 use crate::lease::quiesce::{DiskGate, Drained, Quiesce, QuiesceError};
 use crate::sandbox::Role;
 use crate::sync::locked;
 use crate::virtio::device::DeviceError;
-use crate::virtio::{DeviceQueue, QueueError, VirtioInterrupt};
+use crate::virtio::{QueueError, VirtioInterrupt};
 
 /// How often stalled requests poll the gate. vCPU threads close and open the gate, which sends no notification.
 const GATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -39,15 +40,13 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The queues and features that the driver has configured.
 pub(super) struct Setup {
-    pub queue: DeviceQueue,
-    /// The virtio-scsi control queue.
-    pub control: Option<DeviceQueue>,
+    pub queues: Virtqueues,
     /// Doorbells of these queues.
     pub kicks: Vec<Arc<EventNotifier>>,
     pub interrupt: Arc<dyn VirtioInterrupt>,
     pub write_through: bool,
-    /// Requests restored from a saved state.
-    pub pending: Vec<Request>,
+    /// Restored from a saved state.
+    pub unfinished: Unfinished,
 }
 
 /// Why a disk is drained.
@@ -67,6 +66,7 @@ pub(super) enum Closed {
 }
 
 pub(super) enum Command {
+    SetProfile(DiskProfile),
     Activate(Box<Setup>),
     AttachSata(Arc<sata::Controller>),
     /// A device reset, with its sequence number.
@@ -85,7 +85,7 @@ pub(super) enum Command {
         direct: Option<usize>,
         done: Sender<()>,
     },
-    QueueState(Sender<Option<Standing>>),
+    QueueState(Sender<Option<QueueState>>),
     /// The new capacity in sectors.
     Resize(u64),
     /// Retries the failed requests.
@@ -138,7 +138,7 @@ impl Link {
     }
 
     /// `None` while requests are in flight.
-    pub(super) fn queue_state(&self) -> Result<Option<Standing>, DeviceError> {
+    pub(super) fn queue_state(&self) -> Result<Option<QueueState>, DeviceError> {
         let (reply, queue_state) = channel();
         self.send(Command::QueueState(reply))?;
         queue_state.recv_timeout(RESPONSE_TIMEOUT).map_err(|_| DeviceError::NoAnswer { device: "block" })
@@ -277,9 +277,10 @@ impl DiskThread {
         }
         self.wake.clear();
         if let Some(active) = &self.active {
-            active.kicks.iter().for_each(|kick| {
+            // Each read is a system call, so skip the doorbells that were not rung.
+            for (kick, _) in active.kicks.iter().zip(&fds[1..]).filter(|(_, fd)| fd.any() != Some(false)) {
                 kick.clear();
-            });
+            }
         }
     }
 
@@ -300,11 +301,12 @@ impl DiskThread {
 
     fn handle_command(&mut self, command: Command) {
         match command {
+            Command::SetProfile(profile) => self.engine.set_profile(profile),
             Command::Activate(setup) => {
-                let Setup { queue, control, kicks, interrupt, write_through, pending } = *setup;
-                self.engine.activate(queue, control, write_through);
+                let Setup { queues, kicks, interrupt, write_through, unfinished } = *setup;
+                self.engine.activate_queues(queues, write_through);
                 self.active = Some(Active { kicks, interrupt });
-                self.engine.adopt(pending);
+                self.engine.restore(unfinished);
             }
             Command::AttachSata(controller) => self.engine.attach_sata(controller),
             Command::Reset(number) => {
@@ -337,7 +339,7 @@ impl DiskThread {
                 let _ = done.send(());
             }
             Command::QueueState(reply) => {
-                let _ = reply.send(self.engine.standing());
+                let _ = reply.send(self.engine.queue_state());
             }
             Command::Resize(sectors) => {
                 if let (true, Some(active)) = (self.engine.resize(sectors), &self.active) {
@@ -539,8 +541,8 @@ impl Quiesce for BlockHandle {
 }
 
 impl BlockHandle {
-    /// Opens a closed disk from different files. If the disk has grown, a virtio-blk driver is notified; a virtio-scsi
-    /// driver must rescan.
+    /// Opens a closed disk from different files. If the disk has grown, the driver is notified, except that a
+    /// virtio-scsi driver on a version 1 machine type must rescan.
     pub fn open_as(&self, new: &DiskConfig) -> Result<(), QuiesceError> {
         let (before, facts) = locked(&self.known).clone();
         let config = BlockConfig { path: new.path.clone(), format: new.format, backing: new.backing.clone(), ..before };

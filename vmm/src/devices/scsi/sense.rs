@@ -26,6 +26,7 @@ impl Sense {
     pub const NONE: Self = Self::new(0, 0, 0);
     pub const NO_MEDIUM: Self = Self::new(NOT_READY, 0x3a, 0);
     pub const MEDIUM_MAY_HAVE_CHANGED: Self = Self::new(UNIT_ATTENTION, 0x28, 0);
+    pub(crate) const CAPACITY_CHANGED: Self = Self::new(UNIT_ATTENTION, 0x2a, 9);
     pub const UNWRITABLE: Self = Self::new(MEDIUM_ERROR, 0x0c, 0);
     pub const UNREADABLE: Self = Self::new(MEDIUM_ERROR, 0x11, 0);
     pub const UNKNOWN_COMMAND: Self = Self::new(ILLEGAL_REQUEST, 0x20, 0);

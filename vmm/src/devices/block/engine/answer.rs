@@ -3,6 +3,7 @@
 use vmm_control::DiskFault;
 
 use super::Engine;
+use super::queues::RequestQueue;
 use crate::devices::block::fault::{Verdict, describe, verdict};
 use crate::devices::block::request::{Answer, Operation, Status};
 use crate::virtio::QueueError;
@@ -66,15 +67,16 @@ impl Engine {
         let Some(pending) = self.release(slot) else {
             return Ok(());
         };
-        self.response(&pending.request.answer(status, written))
+        self.response(pending.queue, &pending.request.answer(status, written))
     }
 
-    pub(super) fn response(&mut self, response: &Answer) -> Result<(), QueueError> {
+    /// Completes a request of the request queue `number`.
+    pub(super) fn response(&mut self, number: u16, response: &Answer) -> Result<(), QueueError> {
         if let Some(controller) = &self.sata {
             self.metrics.errors.add(u64::from(response.status == Status::IoError));
             controller.complete(response.head, response.status);
         }
-        let Some(queue) = self.queue.as_mut() else {
+        let Some(RequestQueue { ring: queue, needs_notification, .. }) = self.queues.get_mut(number) else {
             return Ok(());
         };
         if !response.at.write(queue.memory(), &response.words) {
@@ -83,16 +85,8 @@ impl Engine {
         if response.status == Status::IoError {
             self.metrics.errors.add(1);
         }
-        self.needs_notification = true;
+        *needs_notification = true;
         queue.complete(response.head, response.written.saturating_add(response.words.len() as u32))
-    }
-
-    /// Interrupts the driver if there are new completions.
-    pub(super) fn notify_driver(&mut self) -> Result<(), QueueError> {
-        match self.queue.as_mut() {
-            Some(queue) if std::mem::take(&mut self.needs_notification) => queue.notify(),
-            _ => Ok(()),
-        }
     }
 
     fn count(&self, slot: usize, status: Status, len: u64) {

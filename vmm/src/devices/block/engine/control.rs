@@ -1,6 +1,7 @@
 //! Handles virtio-scsi task management requests, once no I/O request is in progress.
 
 use super::Engine;
+use crate::devices::block::config::QUEUE_SIZE;
 use crate::devices::block::virtio_scsi::{control, request};
 use crate::virtio::QueueError;
 
@@ -33,10 +34,15 @@ impl Engine {
     /// Returns unstarted requests to the driver, which resubmits them. The task management request could refer to any
     /// of them, so they must not be executed.
     fn return_unstarted_requests(&mut self) -> Result<(), QueueError> {
-        while let Some(chain) = self.queue.as_mut().map_or(Ok(None), |queue| queue.pop_or_wait())? {
-            let index = self.queue.as_ref().map_or(0, |queue| queue.index());
-            let response = request::send_back(chain).map_err(|source| QueueError::Chain { index, source })?;
-            self.response(&response)?;
+        for number in 0..self.queues.count() {
+            // A ring holds no more than this, so any further request was submitted after the task management request.
+            for _ in 0..QUEUE_SIZE {
+                let Some(queue) = self.queues.get_mut(number) else { break };
+                let Some(chain) = queue.ring.pop_or_wait()? else { break };
+                let index = queue.ring.index();
+                let response = request::send_back(chain).map_err(|source| QueueError::Chain { index, source })?;
+                self.response(number, &response)?;
+            }
         }
         Ok(())
     }

@@ -5,12 +5,15 @@
 //! ends with exactly one response to the driver, or with none after a reset. The engine has no thread and no clock:
 //! [`thread`](super::thread) drives it.
 //!
-//! [`answer`] completes requests, [`drain`] quiesces the disk, [`saved`] migrates pending requests, [`control`]
-//! handles virtio-scsi task management, and [`sata`] serves a SATA controller in place of the virtqueues.
+//! [`queues`] takes requests from the driver, [`answer`] completes them, [`drain`] quiesces the disk, [`saved`] migrates
+//! pending requests, [`control`] handles virtio-scsi task management, [`resize`] reports a new capacity, and [`sata`]
+//! serves a SATA controller in place of the virtqueues.
 
 mod answer;
 mod control;
 mod drain;
+mod queues;
+mod resize;
 mod sata;
 mod saved;
 
@@ -19,30 +22,39 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use vmm_control::{DiskBus, DiskFault, OnError};
+use vmm_control::{DiskFault, OnError};
 
 pub use self::drain::Drain;
 use self::drain::{DRAIN_FLUSH, Expiry};
+use self::queues::RequestQueues;
+pub(super) use self::saved::QueueState;
 pub use self::saved::Standing;
 use super::backend::{Backend, Completion, Io, Token};
 use super::config::{BlockConfig, Geometry, MAX_REQUEST_BYTES, QUEUE_SIZE, ScsiIdentity};
 use super::limit::Limiter;
 use super::metrics::BlockMetrics;
 use super::pending::{Charge, Pending, Prepared, Step};
-use super::request::{self, Operation, Parsed, Request, Status};
+use super::profile::DiskProfile;
+use super::request::{Operation, Request, Status};
 use super::sata::Controller;
-use super::state::{VERSION_2_CHAIN_BUFFERS, VERSION_2_TRANSFER_BYTES};
-use super::virtio_scsi;
+use super::state::{CapacityChange, VERSION_2_TRANSFER_BYTES};
 use crate::lease::quiesce::DiskGate;
 use crate::memory::GuestMemory;
 use crate::virtio::{DeviceQueue, QueueError};
 
 /// The limit on the total size of the bounce buffers for unaligned requests.
 const BOUNCE_BYTES: u64 = MAX_REQUEST_BYTES;
-/// Requests stay in the ring while the pending ones have this many data buffers. The saved state lists them all, and
-/// the disks of a guest must fit in [`MAX_STATE_BYTES`](crate::saved::frame::MAX_STATE_BYTES) together. A driver that
-/// respects `seg_max` never reaches this limit.
-const PENDING_BUFFERS: usize = QUEUE_SIZE as usize * QUEUE_SIZE as usize;
+
+/// The virtqueues that a driver has enabled.
+pub(super) struct Virtqueues {
+    /// By request queue number.
+    pub(super) requests: Vec<Option<DeviceQueue>>,
+    /// The virtio-scsi control queue.
+    pub(super) control: Option<DeviceQueue>,
+    /// The virtio-scsi event queue, if the driver accepts capacity change events.
+    pub(super) events: Option<DeviceQueue>,
+}
+
 /// The currently open backend.
 struct Open {
     backend: Box<dyn Backend>,
@@ -60,9 +72,13 @@ pub struct Engine {
     gate: Arc<DiskGate>,
     metrics: Arc<BlockMetrics>,
     open: Option<Open>,
-    queue: Option<DeviceQueue>,
+    profile: DiskProfile,
+    queues: RequestQueues,
     /// The virtio-scsi control queue.
     control: Option<DeviceQueue>,
+    /// The virtio-scsi event queue.
+    events: Option<DeviceQueue>,
+    capacity_change: CapacityChange,
     /// The source of requests of a SATA disk, which has no queues.
     sata: Option<Arc<Controller>>,
     /// The driver does not flush, so each write must be durable at completion.
@@ -74,8 +90,6 @@ pub struct Engine {
     /// The fault that must pause the guest, until the thread collects it.
     fault: Option<DiskFault>,
     in_flight: usize,
-    /// There are completions of which the driver has not been notified.
-    needs_notification: bool,
     bounce_bytes: u64,
     /// The data buffers of all requests that have a slot.
     pending_buffers: usize,
@@ -115,8 +129,11 @@ impl Engine {
             gate,
             metrics,
             open: None,
-            queue: None,
+            profile: DiskProfile::VERSION_1,
+            queues: RequestQueues::default(),
             control: None,
+            events: None,
+            capacity_change: CapacityChange::default(),
             sata: None,
             write_through: false,
             slots: (0..size).map(|_| None).collect(),
@@ -125,7 +142,6 @@ impl Engine {
             held: VecDeque::new(),
             fault: None,
             in_flight: 0,
-            needs_notification: false,
             bounce_bytes: 0,
             pending_buffers: 0,
             dirty: false,
@@ -135,6 +151,10 @@ impl Engine {
             now: Duration::ZERO,
             has_large_requests: Arc::default(),
         }
+    }
+
+    pub(super) fn set_profile(&mut self, profile: DiskProfile) {
+        self.profile = profile;
     }
 
     pub(super) fn with_scsi_identity(mut self, identity: ScsiIdentity) -> Self {
@@ -153,11 +173,6 @@ impl Engine {
         }
     }
 
-    /// Returns whether the size changed.
-    pub fn resize(&mut self, sectors: u64) -> bool {
-        std::mem::replace(&mut self.disk.capacity_sectors, sectors) != sectors
-    }
-
     /// Closes the file, unless the kernel has requests or the disk is frozen.
     pub fn close(&mut self) -> bool {
         if self.in_flight == 0 && !self.is_frozen() {
@@ -171,12 +186,17 @@ impl Engine {
     }
 
     pub fn activate(&mut self, queue: DeviceQueue, control: Option<DeviceQueue>, write_through: bool) {
-        self.queue = Some(queue);
-        self.control = control;
+        self.activate_queues(Virtqueues { requests: vec![Some(queue)], control, events: None }, write_through);
+    }
+
+    pub(super) fn activate_queues(&mut self, queues: Virtqueues, write_through: bool) {
+        self.queues = RequestQueues::new(queues.requests);
+        self.control = queues.control;
+        self.events = queues.events;
         self.write_through = write_through;
     }
 
-    /// Drops the driver's queue. Submitted requests continue until [`in_flight`](Self::in_flight) is zero.
+    /// Drops the driver's queues. Submitted requests continue until [`in_flight`](Self::in_flight) is zero.
     pub fn reset(&mut self) {
         self.stop_serving();
         for pending in self.slots.iter_mut().flatten() {
@@ -188,8 +208,10 @@ impl Engine {
 
     /// Stops serving after a protocol violation. Requests in flight continue, but get no response.
     pub fn stop_serving(&mut self) {
-        self.queue = None;
+        self.queues = RequestQueues::default();
         self.control = None;
+        self.events = None;
+        self.capacity_change = CapacityChange::default();
         for slot in self.waiting() {
             self.release(slot);
         }
@@ -207,12 +229,12 @@ impl Engine {
         self.parked.iter().chain(&self.held).copied().collect()
     }
 
-    /// Submits parked requests and those in the ring, as far as the gate, the rate limit and memory allow. `now` is
+    /// Submits parked requests and those in the rings, as far as the gate, the rate limit and memory allow. `now` is
     /// measured from any fixed origin.
     pub fn serve(&mut self, now: Duration) -> Result<Served, QueueError> {
         self.now = now;
         self.cancel_for_sata();
-        let has_work = self.queue.is_some() || self.sata.is_some() || !self.parked.is_empty();
+        let has_work = self.queues.count() > 0 || self.sata.is_some() || !self.parked.is_empty();
         // After a storage error, submit nothing until a retry is requested.
         if !has_work || !self.held.is_empty() {
             return Ok(Served::Idle);
@@ -235,68 +257,27 @@ impl Engine {
         if let Some(controller) = self.sata.clone().filter(|_| self.parked.is_empty()) {
             outcome = Ok(self.take_from_sata(&controller, now));
         } else if self.parked.is_empty() {
-            outcome = match self.manage_tasks() {
-                Ok(true) => self.take_from_ring(now),
+            outcome = match self.send_event().and_then(|()| self.manage_tasks()) {
+                Ok(true) => self.take_from_rings(now),
                 Ok(false) => Ok(None),
                 Err(error) => Err(error),
             };
         }
         self.submit_queued();
         self.publish();
-        let notified = self.notify_driver();
+        let notified = self.queues.notify();
         let outcome = outcome.and_then(|why| notified.map(|()| why));
         outcome.map(|why| why.unwrap_or(Served::Idle))
     }
 
-    /// Returns the reason for stopping, if any. Requests start in ring order, so a waiting request blocks later ones.
-    fn take_from_ring(&mut self, now: Duration) -> Result<Option<Served>, QueueError> {
-        let mut stopped = None;
-        loop {
-            let Some(queue) = self.queue.as_mut() else {
-                return Ok(None);
-            };
-            let is_full = self.free.is_empty() || self.pending_buffers >= PENDING_BUFFERS;
-            // A policy may have stopped the disk within this loop.
-            if is_full || stopped.is_some() || !self.held.is_empty() {
-                break;
-            }
-            queue.disable_doorbell()?;
-            let Some(chain) = queue.pop_or_wait()? else {
-                break;
-            };
-            let head = chain.head;
-            if chain.readable.count() + chain.writable.count() > VERSION_2_CHAIN_BUFFERS {
-                self.has_large_requests.store(true, Ordering::SeqCst);
-            }
-            let (index, memory) = (queue.index(), queue.memory());
-            let parsed = match self.disk.bus {
-                DiskBus::Virtio => request::parse(chain, memory, &self.disk),
-                DiskBus::Scsi | DiskBus::Sata => {
-                    virtio_scsi::request::parse_as(chain, memory, &self.disk, &self.scsi_identity)
-                }
-            };
-            match parsed.map_err(|source| QueueError::Chain { index, source })? {
-                Parsed::Now(response) => {
-                    debug_assert_eq!(response.head, head);
-                    self.response(&response)?;
-                }
-                Parsed::Disk(request) => {
-                    let memory = memory.clone();
-                    stopped = self.accept(request, memory, now);
-                }
-            }
-        }
-        Ok(stopped)
-    }
-
     /// Assigns a slot to a request, and starts or parks it.
-    fn accept(&mut self, request: Request, memory: GuestMemory, now: Duration) -> Option<Served> {
+    fn accept(&mut self, queue: u16, request: Request, memory: GuestMemory, now: Duration) -> Option<Served> {
         let slot = self.free.pop()?;
         if request.data.len() > VERSION_2_TRANSFER_BYTES {
             self.has_large_requests.store(true, Ordering::SeqCst);
         }
         self.pending_buffers += request.data.count();
-        let pending = Pending::new(request, memory, self.write_through);
+        let pending = Pending::new(queue, request, memory, self.write_through);
         self.slots[slot] = Some(Box::new(Pending { received_at: Some(now), ..pending }));
         let waits = self.start(slot, now);
         if waits.is_some() {
@@ -413,7 +394,7 @@ impl Engine {
                 first_error = result;
             }
         }
-        let notified = self.notify_driver();
+        let notified = self.queues.notify();
         first_error = first_error.and(notified);
         self.advance_drain();
         self.publish();

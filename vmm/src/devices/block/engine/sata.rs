@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Engine, PENDING_BUFFERS, Served};
+use super::{Engine, Served};
 use crate::devices::block::sata::{Controller, SLOTS};
 
 impl Engine {
@@ -27,11 +27,11 @@ impl Engine {
     /// Returns the reason for stopping, if any. A waiting request blocks later ones, as in a virtqueue.
     pub(super) fn take_from_sata(&mut self, controller: &Controller, now: Duration) -> Option<Served> {
         for _ in 0..=SLOTS {
-            if self.pending_buffers >= PENDING_BUFFERS || !self.held.is_empty() {
+            if self.pending_buffers >= self.profile.max_pending_buffers || !self.held.is_empty() {
                 return None;
             }
             let request = controller.next_request(&self.disk)?;
-            let waits = self.accept(request, controller.memory(), now);
+            let waits = self.accept(0, request, controller.memory(), now);
             if waits.is_some() {
                 return waits;
             }

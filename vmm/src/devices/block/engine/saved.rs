@@ -2,11 +2,11 @@
 
 use super::{Engine, Pending};
 use crate::devices::block::request::Request;
-use crate::memory::GuestMemory;
+use crate::devices::block::state::{CapacityChange, Unfinished};
 use crate::virtio::DeviceQueue;
 use crate::virtio::device::QueuePosition;
 
-/// A disk's queue positions and pending requests.
+/// The queue positions and pending requests of a disk with one request queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
     /// `None` without a driver.
@@ -17,34 +17,58 @@ pub struct Standing {
     pub pending: Vec<Request>,
 }
 
+/// The state of all queues of a disk.
+pub(in crate::devices::block) struct QueueState {
+    /// The virtqueues in use, each with its index.
+    pub(in crate::devices::block) positions: Vec<(u16, QueuePosition)>,
+    pub(in crate::devices::block) unfinished: Unfinished,
+}
+
 impl Engine {
     /// Returns the queue state, or `None` while requests are in flight. Held requests are retried wherever the guest
     /// resumes. Any part that was already executed is repeated, because the driver has not seen its result.
-    pub fn standing(&self) -> Option<Standing> {
+    pub(in crate::devices::block) fn queue_state(&self) -> Option<QueueState> {
         if self.in_flight > 0 {
             return None;
         }
-        let waiting = self.held.iter().chain(&self.parked);
-        let pending = waiting.filter_map(|slot| Some(self.slots[*slot].as_ref()?.request.clone())).collect();
-        let position = |queue: &Option<DeviceQueue>| queue.as_ref().map(DeviceQueue::position);
-        Some(Standing { position: position(&self.queue), control: position(&self.control), pending })
+        let waiting = self.held.iter().chain(&self.parked).filter_map(|slot| self.slots[*slot].as_ref());
+        let requests = waiting.map(|pending| (pending.queue, pending.request.clone())).collect();
+        let rings = self.queues.rings().chain(&self.control).chain(&self.events);
+        Some(QueueState {
+            positions: rings.map(|ring| (ring.index(), ring.position())).collect(),
+            unfinished: Unfinished { requests, capacity_change: self.capacity_change },
+        })
     }
 
-    /// Restores the requests of a saved guest after activation. The caller has validated them.
-    pub fn adopt(&mut self, requests: Vec<Request>) {
-        let Some(queue) = self.queue.as_mut() else {
-            return;
-        };
-        let memory: GuestMemory = queue.memory().clone();
-        for request in requests {
+    /// Returns the state of a disk with one request queue, or `None` while requests are in flight.
+    pub fn standing(&self) -> Option<Standing> {
+        let pending = self.queue_state()?.unfinished.requests.into_iter().map(|(_, request)| request).collect();
+        let position = self.queues.rings().next().map(DeviceQueue::position);
+        Some(Standing { position, control: self.control.as_ref().map(DeviceQueue::position), pending })
+    }
+
+    /// Restores the unfinished work of a saved guest after activation. The caller has validated it.
+    pub(in crate::devices::block) fn restore(&mut self, unfinished: Unfinished) {
+        self.capacity_change = unfinished.capacity_change;
+        for (number, request) in unfinished.requests {
+            let Some(queue) = self.queues.get_mut(number) else {
+                continue;
+            };
             let Some(slot) = self.free.pop() else {
                 break;
             };
-            queue.adopt(1);
+            queue.ring.adopt(1);
             self.pending_buffers += request.data.count();
-            self.slots[slot] = Some(Box::new(Pending::new(request, memory.clone(), self.write_through)));
+            let memory = queue.ring.memory().clone();
+            self.slots[slot] = Some(Box::new(Pending::new(number, request, memory, self.write_through)));
             self.parked.push_back(slot);
         }
         self.publish();
+    }
+
+    /// Restores the requests of a disk with one request queue after activation. The caller has validated them.
+    pub fn adopt(&mut self, requests: Vec<Request>) {
+        let requests = requests.into_iter().map(|request| (0, request)).collect();
+        self.restore(Unfinished { requests, capacity_change: CapacityChange::default() });
     }
 }

@@ -80,19 +80,20 @@ pub(super) struct Driver {
     block_bytes: usize,
     rng: StdRng,
     next_address: usize,
-    next_descriptor: u16,
-    /// By head descriptor, with the buffers that the device writes.
-    in_flight: BTreeMap<u16, (Request, Segments)>,
+    /// By queue, so that the same head is in flight on several queues.
+    next_descriptor: BTreeMap<usize, u16>,
+    /// The indexes of the request queues.
+    queues: Range<usize>,
+    /// By queue and head descriptor, with the buffers that the device writes.
+    in_flight: BTreeMap<(usize, u16), (Request, Segments)>,
 }
 
 impl Driver {
-    pub(super) fn new(transport: FakeDriver, bus: DiskBus, block_bytes: usize, seed: u64) -> Self {
+    pub(super) fn new(transport: FakeDriver, bus: DiskBus, block_bytes: usize, queues: u16, seed: u64) -> Self {
         let (rng, in_flight) = (StdRng::seed_from_u64(seed), BTreeMap::new());
-        Self { transport, bus, block_bytes, rng, next_address: BUFFERS.start, next_descriptor: 0, in_flight }
-    }
-
-    fn queue(&self) -> usize {
-        if self.bus == DiskBus::Scsi { REQUEST_QUEUE.into() } else { 0 }
+        let first = if bus == DiskBus::Scsi { REQUEST_QUEUE.into() } else { 0 };
+        let (queues, next_descriptor) = (first..first + usize::from(queues), BTreeMap::new());
+        Self { transport, bus, block_bytes, rng, next_address: BUFFERS.start, next_descriptor, queues, in_flight }
     }
 
     pub(super) fn submit(&mut self, request: Request) {
@@ -104,9 +105,9 @@ impl Driver {
         let readable = [self.scatter(&header), self.scatter(&payload)].concat();
         let (status, data) = (self.scatter(&vec![POISON; status_bytes]), self.scatter(&read_buffer));
         let writable = if self.bus == DiskBus::Scsi { [status, data] } else { [data, status] }.concat();
-        let head = self.write_chain(&readable, &writable);
-        self.in_flight.insert(head, (request, writable));
-        let queue = self.queue();
+        let queue = self.rng.random_range(self.queues.clone());
+        let head = self.write_chain(queue, &readable, &writable);
+        self.in_flight.insert((queue, head), (request, writable));
         self.transport.offer(queue, head);
     }
 
@@ -140,8 +141,9 @@ impl Driver {
     }
 
     /// Writes a chain into the queue's descriptor table or into an indirect table. Returns its head.
-    fn write_chain(&mut self, readable: &Segments, writable: &Segments) -> u16 {
-        let (queue, head, count) = (self.queue(), self.next_descriptor, (readable.len() + writable.len()) as u16);
+    fn write_chain(&mut self, queue: usize, readable: &Segments, writable: &Segments) -> u16 {
+        let head = self.next_descriptor.get(&queue).copied().unwrap_or(0);
+        let count = (readable.len() + writable.len()) as u16;
         let fits = head + count + MAX_REQUESTS_IN_FLIGHT as u16 <= QUEUE_SIZE;
         let table = (!fits || self.rng.random()).then(|| self.allocate(usize::from(count) * 16, 16) as u64);
         let segments = readable.iter().map(|segment| (segment, 0)).chain(writable.iter().map(|it| (it, WRITE)));
@@ -157,26 +159,26 @@ impl Driver {
             let len = u32::from(count) * 16;
             self.transport.descriptor(queue, head, Descriptor { address, len, flags: INDIRECT, next: 0 });
         }
-        self.next_descriptor += if table.is_some() { 1 } else { count };
+        self.next_descriptor.insert(queue, head + if table.is_some() { 1 } else { count });
         head
     }
 
     /// Waits for the next completion. `None` if no request is in flight.
     pub(super) fn complete(&mut self) -> Option<(Request, Response)> {
         if self.in_flight.is_empty() {
-            (self.next_address, self.next_descriptor) = (BUFFERS.start, 0);
+            (self.next_address, self.next_descriptor) = (BUFFERS.start, BTreeMap::new());
             return None;
         }
-        let (queue, deadline) = (self.queue(), Instant::now() + TIMEOUT);
-        let head = loop {
-            if let Some((head, _)) = self.transport.try_used(queue) {
-                break head;
+        let deadline = Instant::now() + TIMEOUT;
+        let key = loop {
+            if let Some(key) = self.queues.clone().find_map(|queue| Some((queue, self.transport.try_used(queue)?.0))) {
+                break key;
             }
             let waiting = || self.in_flight.values().map(|(request, _)| request.to_string()).collect::<Vec<_>>();
             assert!(Instant::now() < deadline && !self.transport.needs_reset(), "no response to {:?}", waiting());
             std::thread::sleep(Duration::from_micros(500));
         };
-        let (request, segments) = self.in_flight.remove(&head).expect("a completion of no request in flight");
+        let (request, segments) = self.in_flight.remove(&key).expect("a completion of no request in flight");
         let pieces = segments.iter().map(|(address, len)| self.transport.bytes(*address as u64, *len));
         let written = pieces.collect::<Vec<_>>().concat();
         Some((request, if self.bus == DiskBus::Scsi { decode_scsi(written) } else { decode_blk(written) }))

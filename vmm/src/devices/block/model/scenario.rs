@@ -11,6 +11,7 @@ use super::content::{Content, pattern};
 use super::driver::{Kind, MAX_BYTES_IN_FLIGHT, MAX_REQUESTS_IN_FLIGHT};
 use super::images::Chain;
 use super::vm::{Hardware, Host, Log, Vm};
+use crate::devices::block::profile::DiskProfile;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -239,7 +240,15 @@ fn random_hardware(rng: &mut StdRng, seed: u64) -> Hardware {
         1 => Host::Imitated { direct: None, io_uring: rng.random() },
         _ => Host::Imitated { direct: Some(*[512, 4096, 4096].choose(rng).unwrap()), io_uring: rng.random() },
     };
+    // Each bus has one queue in a quarter of the seeds. The fake driver has memory for 16 virtqueues.
+    let profile = match seed / 2 % 4 {
+        0 => DiskProfile::version_2(4),
+        1 => DiskProfile::VERSION_1,
+        2 => DiskProfile::version_2(14),
+        _ => DiskProfile::version_2(2),
+    };
     Hardware {
+        profile,
         bus,
         block_bytes: if rng.random_bool(0.3) { 4096 } else { 512 },
         discard: if rng.random_bool(0.15) { Discard::Ignore } else { Discard::Unmap },

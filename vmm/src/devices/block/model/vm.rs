@@ -15,6 +15,7 @@ use super::content::Content;
 use super::driver::{Driver, Kind, MAX_BYTES_IN_FLIGHT, Request, Response};
 use super::images::Chain;
 use crate::devices::block::backend::Backend;
+use crate::devices::block::profile::DiskProfile;
 use crate::devices::block::qcow2::chain::{self, Layer};
 use crate::devices::block::tests::Faults;
 use crate::devices::block::thread::Command;
@@ -46,6 +47,7 @@ pub(super) struct Hardware {
     /// The driver does not negotiate VIRTIO_BLK_F_FLUSH.
     pub(super) write_through: bool,
     pub(super) host: Host,
+    pub(super) profile: DiskProfile,
 }
 
 impl Hardware {
@@ -90,10 +92,10 @@ impl Vm {
         let (config, gate) = (hardware.config(&chain), DiskGate::new());
         let files = DiskFiles::handed(&config, open_files(&chain), Arc::new(|_| {})).unwrap();
         let faults = Arc::new(Faults::default());
-        let (block, handle) = Block::open(BlockConfig::from(&config), files, gate.clone(), faults).unwrap();
-        let mut transport = attach(block);
+        let (_, handle) = Block::open(BlockConfig::from(&config), files, gate.clone(), faults).unwrap();
+        let mut transport = attach(Block::with_profile(&handle, hardware.profile));
         transport.start_with(!(u64::from(hardware.write_through) << VIRTIO_BLK_F_FLUSH));
-        let driver = Driver::new(transport, hardware.bus, hardware.block_bytes, seed);
+        let driver = Driver::new(transport, hardware.bus, hardware.block_bytes, hardware.profile.request_queues, seed);
         let vm = Self { hardware, chain, content, log, has_version_2: false, driver, handle, gate };
         vm.imitate_host();
         vm
@@ -216,7 +218,8 @@ impl Vm {
         gate.hold();
         let files = DiskFiles::handed(&config, open_files(&self.chain), Arc::new(|_| {})).unwrap();
         let faults = Arc::new(Faults::default());
-        let (block, handle) = Block::closed(BlockConfig::from(&config), files, gate.clone(), faults).unwrap();
+        let (_, handle) = Block::closed(BlockConfig::from(&config), files, gate.clone(), faults).unwrap();
+        let block = Block::with_profile(&handle, self.hardware.profile);
         let memory = self.driver.transport.memory.clone();
         let function = VirtioPci::new(block, memory, &*FakeMsi::new(), FakeIoEvents::new()).unwrap();
         self.gate.hold();

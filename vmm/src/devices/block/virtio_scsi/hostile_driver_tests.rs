@@ -100,8 +100,14 @@ proptest! {
 
     /// For any input on any queue, the disk serves it or waits for a reset, and works after the reset.
     #[test]
-    fn a_disk_works_again_after_any_driver(offers in prop::collection::vec(hostile::offer(3), 1..20)) {
+    fn a_disk_works_again_after_any_driver(
+        (queues, offers) in (3..6usize)
+            .prop_flat_map(|queues| (Just(queues), prop::collection::vec(hostile::offer(queues), 1..20))),
+    ) {
         let mut guest = Guest::started(|config| config.bus = DiskBus::Scsi);
+        if queues > 3 {
+            guest = guest.on_version_2(queues as u16 - 2);
+        }
         for offer in &offers {
             offer.make(&mut guest.driver);
         }
@@ -109,8 +115,8 @@ proptest! {
         guest.driver.start();
         let header = [&[1u8, 0, 0x40][..], &[0; 48]].concat();
         let (out, back) = (guest.driver.buffer(&header), guest.driver.buffer(&[0xee; RESPONSE_BYTES]));
-        guest.driver.submit(2, &[Buffer::Out(out, HEADER_BYTES), Buffer::In(back, RESPONSE_BYTES as u32)]);
-        guest.driver.used(2);
+        guest.driver.submit(queues - 1, &[Buffer::Out(out, HEADER_BYTES), Buffer::In(back, RESPONSE_BYTES as u32)]);
+        guest.driver.used(queues - 1);
         prop_assert_eq!(guest.driver.bytes(back, RESPONSE_BYTES), [0; RESPONSE_BYTES]);
     }
 }

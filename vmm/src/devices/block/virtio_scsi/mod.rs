@@ -5,10 +5,12 @@
 //! virtio-blk request, so files, limits, errors and migration work as for any disk.
 //!
 //! - [`request`] parses a chain as a SCSI command; [`response`] encodes its result.
-//! - [`control`] handles task management.
+//! - [`control`] handles task management, and [`event`] reports a new capacity.
 //! - [`scsi::disk`](crate::devices::scsi::disk) emulates the disk, independently of virtio.
 
-use virtio_bindings::virtio_scsi::{VIRTIO_SCSI_CDB_DEFAULT_SIZE, VIRTIO_SCSI_SENSE_DEFAULT_SIZE};
+use virtio_bindings::virtio_scsi::{
+    VIRTIO_SCSI_CDB_DEFAULT_SIZE, VIRTIO_SCSI_F_CHANGE, VIRTIO_SCSI_F_HOTPLUG, VIRTIO_SCSI_SENSE_DEFAULT_SIZE,
+};
 
 use super::config::{
     Geometry, MAX_DISCARD_SECTORS, MAX_REQUEST_BYTES, MAX_SEGMENTS, MAX_ZERO_SECTORS, QUEUE_SIZE, SECTOR_BYTES,
@@ -16,6 +18,7 @@ use super::config::{
 use crate::devices::scsi::disk::{Disk, Most};
 
 pub mod control;
+pub(super) mod event;
 pub mod request;
 pub mod response;
 
@@ -25,28 +28,34 @@ mod hostile_driver_tests;
 mod tests;
 
 pub const CONTROL_QUEUE: u16 = 0;
+pub(super) const EVENT_QUEUE: u16 = 1;
+/// The first request queue.
 pub const REQUEST_QUEUE: u16 = 2;
 pub const CONTROL_QUEUE_SIZE: u16 = 64;
-/// The disk generates no events, so the buffers in the event queue are never used.
-const EVENT_QUEUE_SIZE: u16 = 64;
-/// Part of the machine type.
+pub(super) const EVENT_QUEUE_SIZE: u16 = 64;
+/// The queues on version 1 machine types.
 pub const QUEUE_SIZES: &[u16] = &[CONTROL_QUEUE_SIZE, EVENT_QUEUE_SIZE, QUEUE_SIZE];
 
-/// No features: no capacity change events, no hot plug behind the controller, no bidirectional requests.
+/// Version 1 machine types have no features: no capacity change events, no hot plug behind the controller, no bidirectional requests.
 pub const FEATURES: u64 = 0;
+/// The features of a disk that reports capacity changes. No hot plug event is ever sent, but Linux and Windows supply
+/// event buffers only if HOTPLUG is negotiated.
+pub(super) const EVENT_FEATURES: u64 = 1 << VIRTIO_SCSI_F_HOTPLUG | 1 << VIRTIO_SCSI_F_CHANGE;
 
 /// The device configuration structure (virtio 1.2, 5.6.4). Drivers could set larger CDB or sense sizes, but none does,
 /// and writes are ignored.
 pub fn config_bytes() -> Vec<u8> {
-    const EVENT_BYTES: u32 = 16;
+    config_bytes_with_queues(1)
+}
+
+pub(super) fn config_bytes_with_queues(request_queues: u16) -> Vec<u8> {
     let words = [
-        // The number of request queues.
-        1,
+        request_queues.into(),
         MAX_SEGMENTS,
         (MAX_REQUEST_BYTES / SECTOR_BYTES) as u32,
-        // The maximum number of concurrent requests.
+        // The maximum number of concurrent requests, on all queues together.
         QUEUE_SIZE.into(),
-        EVENT_BYTES,
+        event::EVENT_BYTES,
         VIRTIO_SCSI_SENSE_DEFAULT_SIZE,
         VIRTIO_SCSI_CDB_DEFAULT_SIZE,
         // max_channel (0), then max_target. Windows treats max_target and max_lun as counts.

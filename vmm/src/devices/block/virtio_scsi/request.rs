@@ -12,7 +12,7 @@ use super::response::{Outcome, RESPONSE_BYTES, Response};
 use super::{addresses_disk, scsi_disk};
 use crate::devices::block::config::{Geometry, ScsiIdentity};
 use crate::devices::block::request::{Answer, Operation, Parsed, Reply, Request, Status, discard};
-use crate::devices::scsi::disk::{Disk, Task};
+use crate::devices::scsi::disk::{Disk, Task, report_unit_attention};
 use crate::devices::scsi::identity::Vendor;
 use crate::devices::scsi::{self, Blocks, Command, Sense};
 use crate::memory::GuestMemory;
@@ -24,15 +24,17 @@ const HEADER_BYTES: usize = COMMAND + VIRTIO_SCSI_CDB_DEFAULT_SIZE as usize;
 
 /// Parses one virtio-scsi chain.
 pub fn parse(chain: Chain, memory: &GuestMemory, disk: &Geometry) -> Result<Parsed, ChainError> {
-    parse_as(chain, memory, disk, &ScsiIdentity::default())
+    parse_as(chain, memory, disk, &ScsiIdentity::default(), &mut false)
 }
 
-/// Like [`parse`], for a disk that reports `identity`.
+/// Like [`parse`], for a disk that reports `identity`. `capacity_changed` is a pending unit attention, which is cleared
+/// by the command that reports it.
 pub(crate) fn parse_as(
     mut chain: Chain,
     memory: &GuestMemory,
     disk: &Geometry,
     identity: &ScsiIdentity,
+    capacity_changed: &mut bool,
 ) -> Result<Parsed, ChainError> {
     let head = chain.head;
     let too_short = |what| ChainError::TooShort { head, what };
@@ -46,7 +48,7 @@ pub(crate) fn parse_as(
     let data_in_bytes = buffers.to_driver.len();
     let (unit, command) = (&header[..8], Command(&header[COMMAND..]));
     let outcome = match addresses_disk(unit) {
-        true => execute(command, &mut buffers, memory, disk, identity),
+        true => execute(command, &mut buffers, memory, disk, identity, capacity_changed),
         false => Err(Outcome::BadTarget),
     };
     let residual = buffers.unused_bytes();
@@ -98,6 +100,7 @@ fn execute(
     memory: &GuestMemory,
     disk: &Geometry,
     identity: &ScsiIdentity,
+    capacity_changed: &mut bool,
 ) -> Result<(Operation, Segments), Outcome> {
     if !buffers.to_device.is_empty() && !buffers.to_driver.is_empty() {
         // Bidirectional requests are not offered.
@@ -112,7 +115,9 @@ fn execute(
         ScsiIdentity::Qemu { serial } => (Vendor::Qemu, Disk { serial: serial.as_bytes(), ..scsi_disk(disk) }),
     };
     let parameters = buffers.take_parameters(target.parameter_bytes(command), memory).ok_or(Outcome::Failure)?;
-    match target.execute_as(vendor, command, &parameters) {
+    let attention = capacity_changed.then(|| report_unit_attention(Sense::CAPACITY_CHANGED, command)).flatten();
+    *capacity_changed &= attention.is_none();
+    match attention.map_or_else(|| target.execute_as(vendor, command, &parameters), Task::Answer) {
         Task::Answer(scsi::Answer::Data(data)) => {
             let place = buffers.to_driver.take_front(data.len() as u64).ok_or(Outcome::Overrun)?;
             Err(if place.write(memory, &data) { Outcome::Good } else { Outcome::Failure })

@@ -1,5 +1,5 @@
-//! SCSI disk emulation (SBC-3). It is stateless, because sense data accompanies each response and a disk has no events
-//! to report.
+//! SCSI disk emulation (SBC-3). It is stateless, because sense data accompanies each response and the transport keeps
+//! any pending unit attention.
 //!
 //! - [`capabilities`]: responses that describe the disk.
 //!
@@ -83,6 +83,16 @@ const READ_CAPACITY_16: u8 = 0x10;
 
 /// The size of an UNMAP parameter list with one range.
 const UNMAP_BYTES: usize = 24;
+
+/// Returns the response that reports a pending unit attention in place of executing `command`, or `None` if the command
+/// is executed and the condition stays pending (SAM-5, 5.14).
+pub(crate) fn report_unit_attention(sense: Sense, command: Command) -> Option<Answer> {
+    match command.opcode() {
+        opcode::INQUIRY | opcode::REPORT_LUNS => None,
+        opcode::REQUEST_SENSE => Some(Answer::data(sense.bytes().to_vec(), command.u8(4).into())),
+        _ => Some(Answer::Sense(sense)),
+    }
+}
 
 impl Disk<'_> {
     /// Returns how many bytes of the driver's data are command parameters rather than write data.

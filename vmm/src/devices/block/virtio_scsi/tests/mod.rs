@@ -1,5 +1,7 @@
 //! Tests the virtio-scsi controller with a fake driver that behaves like Linux.
 
+mod version_2;
+
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -49,6 +51,10 @@ fn on_scsi(change: impl FnOnce(&mut BlockConfig)) -> impl FnOnce(&mut BlockConfi
 impl Guest {
     /// Submits a command to a LUN. Returns the address of the response.
     fn send_to(&mut self, unit: [u8; 8], command: &[u8], data: &[Buffer]) -> u64 {
+        self.send_on(REQUESTS, unit, command, data)
+    }
+
+    fn send_on(&mut self, queue: usize, unit: [u8; 8], command: &[u8], data: &[Buffer]) -> u64 {
         let mut header = [0; 51];
         header[..8].copy_from_slice(&unit);
         header[19..][..command.len()].copy_from_slice(command);
@@ -57,7 +63,7 @@ impl Guest {
         let (out, back): (Vec<Buffer>, Vec<Buffer>) = data.iter().partition(|buffer| matches!(buffer, Buffer::Out(..)));
         let header = [Buffer::Out(header_at, 51)];
         let response = [Buffer::In(response_at, RESPONSE_BYTES as u32)];
-        self.driver.submit(REQUESTS, &[&header[..], &out, &response, &back].concat());
+        self.driver.submit(queue, &[&header[..], &out, &response, &back].concat());
         response_at
     }
 

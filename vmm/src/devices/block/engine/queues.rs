@@ -1,0 +1,134 @@
+//! Takes requests from the request queues in round-robin order.
+//!
+//! All queues share the engine's slots and its rate limit. The turn passes on after each request and is remembered
+//! between batches, so a busy queue cannot starve another, even if only one request can start at a time.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use vmm_control::DiskBus;
+
+use super::{Engine, Served};
+use crate::devices::block::config::QUEUE_SIZE;
+use crate::devices::block::request::{self, Parsed};
+use crate::devices::block::state::VERSION_2_CHAIN_BUFFERS;
+use crate::devices::block::virtio_scsi;
+use crate::memory::GuestMemory;
+use crate::virtio::{Chain, DeviceQueue, QueueError};
+
+pub(super) struct RequestQueue {
+    pub(super) ring: DeviceQueue,
+    /// There are completions of which the driver has not been notified.
+    pub(super) needs_notification: bool,
+    /// The current batch has emptied the ring and enabled its doorbell.
+    is_exhausted: bool,
+}
+
+/// The request queues by number. Firmware and old drivers enable only the first.
+#[derive(Default)]
+pub(super) struct RequestQueues {
+    queues: Vec<Option<RequestQueue>>,
+    /// The queue whose turn is next.
+    next: u16,
+}
+
+impl RequestQueues {
+    pub(super) fn new(rings: Vec<Option<DeviceQueue>>) -> Self {
+        let queue = |ring| RequestQueue { ring, needs_notification: false, is_exhausted: false };
+        Self { queues: rings.into_iter().map(|ring| ring.map(queue)).collect(), next: 0 }
+    }
+
+    /// Includes the queues that are not enabled. Zero without a driver.
+    pub(super) fn count(&self) -> u16 {
+        self.queues.len() as u16
+    }
+
+    pub(super) fn get_mut(&mut self, number: u16) -> Option<&mut RequestQueue> {
+        self.queues.get_mut(usize::from(number))?.as_mut()
+    }
+
+    pub(super) fn rings(&self) -> impl Iterator<Item = &DeviceQueue> {
+        self.queues.iter().flatten().map(|queue| &queue.ring)
+    }
+
+    /// Interrupts the driver for each queue that has new completions.
+    pub(super) fn notify(&mut self) -> Result<(), QueueError> {
+        for queue in self.queues.iter_mut().flatten() {
+            if std::mem::take(&mut queue.needs_notification) {
+                queue.ring.notify()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_batch(&mut self) {
+        self.queues.iter_mut().flatten().for_each(|queue| queue.is_exhausted = false);
+    }
+
+    /// Pops from the next queue that has a request. After `None`, the doorbells of all queues are enabled.
+    fn pop(&mut self) -> Result<Option<Popped>, QueueError> {
+        let (first, count) = (self.next, self.count());
+        for number in (first..count).chain(0..first) {
+            let Some(queue) = self.get_mut(number).filter(|queue| !queue.is_exhausted) else {
+                continue;
+            };
+            queue.ring.disable_doorbell()?;
+            let Some(chain) = queue.ring.pop_or_wait()? else {
+                queue.is_exhausted = true;
+                continue;
+            };
+            let popped = Popped { number, index: queue.ring.index(), memory: queue.ring.memory().clone(), chain };
+            self.next = (number + 1) % count;
+            return Ok(Some(popped));
+        }
+        Ok(None)
+    }
+}
+
+struct Popped {
+    /// The number of the request queue, and its virtqueue index.
+    number: u16,
+    index: u16,
+    memory: GuestMemory,
+    chain: Chain,
+}
+
+impl Engine {
+    /// Returns the reason for stopping, if any. Requests start in the order in which they are popped, so a waiting
+    /// request blocks later ones of every queue.
+    pub(super) fn take_from_rings(&mut self, now: Duration) -> Result<Option<Served>, QueueError> {
+        self.queues.begin_batch();
+        for _ in 0..=usize::from(self.queues.count()) * usize::from(QUEUE_SIZE) {
+            let is_full = self.free.is_empty() || self.pending_buffers >= self.profile.max_pending_buffers;
+            // A policy may have stopped the disk within this loop.
+            if is_full || !self.held.is_empty() {
+                return Ok(None);
+            }
+            let Some(Popped { number, index, memory, chain }) = self.queues.pop()? else {
+                return Ok(None);
+            };
+            if chain.readable.count() + chain.writable.count() > VERSION_2_CHAIN_BUFFERS {
+                self.has_large_requests.store(true, Ordering::SeqCst);
+            }
+            let parsed = match self.disk.bus {
+                DiskBus::Virtio => request::parse(chain, &memory, &self.disk),
+                DiskBus::Scsi | DiskBus::Sata => {
+                    let attention = &mut self.capacity_change.unit_attention;
+                    virtio_scsi::request::parse_as(chain, &memory, &self.disk, &self.scsi_identity, attention)
+                }
+            };
+            match parsed.map_err(|source| QueueError::Chain { index, source })? {
+                Parsed::Now(response) => self.response(number, &response)?,
+                Parsed::Disk(request) => {
+                    let waits = self.accept(number, request, memory, now);
+                    if waits.is_some() {
+                        return Ok(waits);
+                    }
+                }
+            }
+        }
+        // The driver keeps refilling a ring with requests that need no I/O. End the batch, so that the completions of
+        // the other queues are processed and the gate is released.
+        Ok(Some(Served::Throttled(Duration::ZERO)))
+    }
+}
