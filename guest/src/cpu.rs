@@ -155,6 +155,17 @@ pub struct Topology {
 }
 
 impl Topology {
+    /// APIC IDs have 8 bits, and 255 is the broadcast ID.
+    pub const MAX_APIC_ID: u64 = 254;
+
+    /// The APIC ID of the last vCPU. IDs have gaps, because the cores and the threads each take a power of two.
+    pub fn highest_apic_id(self) -> u64 {
+        let last = |count: u32| u64::from(count.saturating_sub(1));
+        let ids = |count: u32| u64::from(count).next_power_of_two();
+        let core = last(self.sockets).saturating_mul(ids(self.cores)).saturating_add(last(self.cores));
+        core.saturating_mul(ids(self.threads)).saturating_add(last(self.threads))
+    }
+
     pub fn vcpus(self) -> Option<u32> {
         self.sockets.checked_mul(self.cores)?.checked_mul(self.threads)
     }
@@ -164,6 +175,13 @@ impl Topology {
 mod tests {
     use super::*;
     use crate::bytes::encode;
+
+    #[test]
+    fn the_highest_apic_id_includes_the_gaps() {
+        let highest = |sockets, cores, threads| Topology { sockets, cores, threads }.highest_apic_id();
+        assert_eq!([highest(1, 1, 1), highest(2, 3, 2), highest(1, 254, 1), highest(2, 127, 1)], [0, 13, 253, 254]);
+        assert_eq!([highest(3, 65, 1), highest(0, 0, 0), highest(u32::MAX, u32::MAX, u32::MAX)], [320, 0, u64::MAX]);
+    }
 
     #[test]
     fn the_stored_number_of_a_model_never_changes() {

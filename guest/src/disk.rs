@@ -31,7 +31,7 @@ pub struct Disk {
     pub on_error: OnError,
     #[serde(default)]
     pub rate_limit: Option<RateLimit>,
-    /// The slot, 1 to [`VmSpec::SLOTS`](crate::VmSpec::SLOTS). `None`: the first free slot.
+    /// The slot, 1 to 23, or to 71 on a version 2 machine type. `None`: the first free slot.
     #[serde(default)]
     pub slot: Option<u8>,
     /// Needs feature level 4. Omitted from JSON at its default, because clients of the first release reject unknown
@@ -75,6 +75,12 @@ pub enum DiskBus {
 }
 
 impl DiskBus {
+    /// Whether the bus can present such a disk. ATA cannot mark a disk read-only, and the controller emulates only
+    /// 512-byte sectors.
+    pub fn supports(self, read_only: bool, block_size: BlockSize) -> bool {
+        self != DiskBus::Sata || !read_only && block_size == BlockSize::B512
+    }
+
     /// Whether this is the bus that older data implies, and the only one that older readers support.
     pub fn is_default(&self) -> bool {
         *self == DiskBus::default()

@@ -59,6 +59,15 @@ impl MachineType {
         matches!(self, MachineType::QBios2 | MachineType::QUefi2)
     }
 
+    /// The version 2 type with the same firmware. Direct kernel boot has none.
+    pub fn version_2(self) -> Option<MachineType> {
+        match self {
+            MachineType::QDirect1 => None,
+            MachineType::QBios1 | MachineType::QBios2 => Some(MachineType::QBios2),
+            MachineType::QUefi1 | MachineType::QUefi2 => Some(MachineType::QUefi2),
+        }
+    }
+
     pub fn max_vcpus(self) -> u32 {
         // APIC IDs have 8 bits, and 255 is the broadcast ID.
         if self.is_version_2() { 254 } else { VmSpec::MAX_VCPUS }

@@ -40,7 +40,8 @@ pub struct Nic {
     /// The MAC address. `None`: derived by [`Nic::mac_of`].
     #[schema(value_type = Option<String>, example = "52:54:00:12:34:56")]
     pub mac: Option<MacAddr>,
-    /// The slot, 1 to [`VmSpec::SLOTS`](crate::VmSpec::SLOTS). `None`: the last free slot.
+    /// The slot, 1 to 23, or to 71 on a version 2 machine type. `None`: the last free slot up to 23, then the first
+    /// free one above.
     #[serde(default)]
     pub slot: Option<u8>,
     /// The NIC hardware. Omitted from JSON if `virtio`.

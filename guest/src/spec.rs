@@ -104,12 +104,16 @@ tagged_fields! {
 }
 
 impl VmSpec {
+    /// The limit of version 1; see [`MachineType::max_vcpus`].
     pub const MAX_VCPUS: u32 = 64;
+    /// With more vCPUs, the Secure Boot firmware runs out of SMRAM.
+    pub const MAX_SECURE_BOOT_VCPUS: u32 = 64;
     pub const MIN_MEMORY_MIB: u64 = 16;
     pub const MAX_MEMORY_MIB: u64 = 4 << 20;
     /// The lowest balloon target, unless the guest has less memory in total. Below it, the guest's kernel cannot
     /// release memory.
     pub const MIN_MEMORY_TARGET_MIB: u64 = 64;
+    /// The limit of version 1; see [`MachineType::max_disks`].
     pub const MAX_DISKS: usize = 16;
     pub const MAX_NICS: usize = 8;
     pub const MAX_CDROMS: usize = 4;
@@ -118,7 +122,7 @@ impl VmSpec {
     pub const MAX_TRANSITIONAL: usize = 7;
     /// A day, on either side of UTC.
     pub const MAX_CLOCK_OFFSET_MINUTES: i32 = 24 * 60;
-    /// The machine's slots for disks, NICs and the cloud-init seed.
+    /// The slots for disks, NICs and the cloud-init seed in version 1; see [`MachineType::slots`].
     pub const SLOTS: u8 = 23;
     /// Linux accepts 2047 bytes, and the host appends the epoch.
     pub const MAX_CMDLINE: usize = 2000;

@@ -3,7 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use guest::{Cpu, CpuModel, Discard, MemoryPages, OsKind, Topology, VmSpec};
+use guest::{Cpu, CpuModel, Discard, MachineType, MemoryPages, OsKind, Topology};
 
 use crate::error::{Error, Result};
 use crate::model::{
@@ -145,7 +145,7 @@ fn cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
     }
     vm.cpu.weight = config.take("cpuunits", |units| values::positive(units).filter(|it| *it <= Cpu::MAX_WEIGHT));
     let percent = |threads: &str| Some((values::number::<f64>(threads)? * 100.0).round() as u32);
-    let bounds = Cpu::MIN_CAP_PERCENT..=VmSpec::MAX_VCPUS * 100;
+    let bounds = Cpu::MIN_CAP_PERCENT..=MachineType::QUefi2.max_vcpus() * 100;
     vm.cpu.cap_percent = config.take("cpulimit", |limit| percent(limit).filter(|it| bounds.contains(it)));
     vm.memory_mib = config.strict("memory/current", "a number of MiB", values::positive)?.unwrap_or(512).into();
     if config.peek_node("memory").is_some_and(|memory| memory.peek_children().count() != 1) {

@@ -192,3 +192,34 @@ fn devices_keep_their_hardware_or_become_sata_and_e1000e() {
         "e1000e becomes virtio; ide becomes virtio-blk; sata becomes virtio-blk; vmxnet3 becomes virtio"
     );
 }
+
+#[test]
+fn limits_are_those_of_the_machine_type() {
+    use guest::MachineType::{QBios1, QBios2, QUefi2};
+
+    let convert = |version_2, sockets, cores, secure_boot| {
+        let mut vm = read(LIBVIRT, "a", &Selection::default()).unwrap();
+        vm.disks = vec![vm.disks[0].clone(); 65];
+        (vm.vcpus, vm.uefi, vm.secure_boot) = (sockets * cores, secure_boot, secure_boot);
+        (vm.cpu.topology, vm.cpu.cap_percent) = (Some(guest::Topology { sockets, cores, threads: 1 }), Some(9000));
+        let spec = vm.convert(&Options { version_2, ..Options::default() }).unwrap().spec;
+        (spec.machine, spec.disks.len(), spec.vcpus, spec.cpu.topology.map(|it| it.sockets), spec.cpu.cap_percent)
+    };
+    assert_eq!(convert(false, 4, 32, false), (QBios1, 16, 64, Some(2), None));
+    assert_eq!(convert(true, 4, 32, false), (QBios2, 64, 128, Some(4), Some(9000)));
+    assert_eq!(convert(true, 4, 32, true), (QUefi2, 64, 64, Some(2), Some(9000)));
+    assert_eq!(convert(true, 8, 32, false), (QBios2, 64, 254, None, Some(9000)));
+    assert_eq!(convert(true, 3, 65, false), (QBios2, 64, 195, None, Some(9000)));
+}
+
+#[test]
+fn a_disk_that_sata_cannot_present_becomes_scsi() {
+    for setting in ["<readonly/>", "<blockio logical_block_size='4096'/>"] {
+        let text =
+            LIBVIRT.replace("<target dev='vda' bus='virtio'/>", &format!("<target dev='sda' bus='sata'/>{setting}"));
+        let Converted { spec, notices, .. } =
+            read(&text, "a", &Selection::default()).unwrap().convert(&Options::default()).unwrap();
+        assert_eq!(spec.disks[0].bus, guest::DiskBus::Scsi, "{setting}");
+        assert!(notices.iter().any(|notice| notice.contains("becomes virtio-scsi")), "{notices:?}");
+    }
+}

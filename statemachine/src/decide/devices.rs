@@ -66,10 +66,24 @@ fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> 
     let seen = granted.clone().with_slots().ok_or_else(full)?;
     wanted.take_slots_of(&seen);
     let leaving = seen.devices_of(|id| !wanted.has_device(id));
-    let all = wanted.clone().with(&leaving).with_slots().ok_or_else(full)?;
+    // A pending change of the machine type does not raise the limits of the running guest.
+    let machine = granted.machine;
+    let all = VmSpec { machine, ..wanted.clone() }.with(&leaving).with_slots();
+    let is_too_large = wanted.disks.len() > machine.max_disks()
+        || all.is_none()
+        || wanted.named_slots().any(|slot| slot > machine.slots());
+    if is_too_large && wanted.machine.slots() > machine.slots() {
+        let why = format!(
+            "the guest still runs as {}, which has no room for the device; stop the VM and start it first",
+            machine.as_str()
+        );
+        return Err(form::invalid("disks", why));
+    }
+    let all = all.ok_or_else(full)?;
     form::slots(&all)?;
     wanted.take_slots_of(&all);
-    Ok(())
+    // The definition must stay valid for its own machine type too.
+    form::slots(wanted)
 }
 
 /// Whether a drive of the running guest is empty although the definition specifies a medium for it.

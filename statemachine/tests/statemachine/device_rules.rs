@@ -4,8 +4,8 @@ use statemachine::command::{Actor, Command, LaterChange, MachineChange, VmChange
 use statemachine::ids::{HostId, VmId};
 use statemachine::rejection::Rejection;
 use statemachine::state::{
-    Cpu, CpuModel, DeviceReport, Devices, Disk, ExitReason, GuestStatus, HostProcessor, MigrationPolicy, Nic, Plugs,
-    RunStrategy, StopMode, VmSpec,
+    Cpu, CpuModel, DeviceReport, Devices, Disk, ExitReason, GuestStatus, HostProcessor, MachineType, MigrationPolicy,
+    Nic, Plugs, RunStrategy, StopMode, VmSpec,
 };
 use statemachine::{invariants, planner};
 
@@ -386,4 +386,27 @@ fn a_policy_has_bounds() {
     ] {
         assert!(cluster.root(Command::ClusterMigrationPolicy { cluster: id, policy }).is_err(), "{policy:?}");
     }
+}
+
+#[test]
+fn hot_plug_keeps_the_limits_of_the_running_machine_type_until_the_next_start() {
+    let mut cluster = Cluster::of(1);
+    let disks = (0..16).map(|number| Disk::raw(&format!("d{number}"), &format!("/srv/{number}"))).collect();
+    let (kernel, cmdline) = (String::new(), String::new());
+    let spec = VmSpec { machine: MachineType::QBios1, kernel, cmdline, disks, ..Cluster::spec(1, 64) };
+    cluster.root(Cluster::definition("web", spec, RunStrategy::Manual)).expect("defined");
+    cluster.start("web").expect("capacity is available");
+    up(&mut cluster, "web");
+    let vm = cluster.vm("web");
+    let upgrade = VmSpecChange { machine: Some(MachineType::QBios2.into()), ..VmSpecChange::default() };
+    change(&mut cluster, vm, upgrade).unwrap();
+    assert_eq!(granted(&cluster, vm).machine, MachineType::QBios1);
+    let error = plug(&mut cluster, vm, Disk::raw("more", "/srv/more")).unwrap_err().to_string();
+    assert!(error.contains("still runs as q-bios-1"), "{error}");
+
+    cluster.exit("web", ExitReason::GuestShutdown);
+    cluster.start("web").expect("capacity is available");
+    up(&mut cluster, "web");
+    plug(&mut cluster, vm, Disk { slot: Some(71), ..Disk::raw("more", "/srv/more") }).unwrap();
+    assert_eq!(granted(&cluster, vm).disks[16].slot, Some(71));
 }

@@ -2,7 +2,10 @@
 
 use statemachine::command::{Actor, Command, LaterChange, MachineChange, VmChange, VmSpecChange};
 use statemachine::rejection::Rejection;
-use statemachine::state::{Disk, ExitReason, GuestStatus, MachineType, OsKind, RunStrategy, StopMode, VmSpec};
+use statemachine::state::{
+    BlockSize, Cpu, Disk, DiskBus, ExitReason, GuestStatus, MachineType, OsKind, RunStrategy, StopMode, Topology,
+    VmSpec,
+};
 
 use crate::cluster::Cluster;
 
@@ -240,5 +243,76 @@ fn changes_of_machines_have_the_numbers_of_the_types() {
     for machine in [MachineType::QDirect1, MachineType::QBios1, MachineType::QUefi1] {
         let (change, plain) = (MachineChange::from(machine), machine);
         assert_eq!(statemachine::codec::encode(&change), statemachine::codec::encode(&plain));
+    }
+}
+
+fn with_disks(machine: MachineType, count: usize) -> VmSpec {
+    let disks = (0..count).map(|number| Disk::raw(&format!("d{number}"), &format!("/srv/{number}"))).collect();
+    VmSpec { machine, kernel: String::new(), cmdline: String::new(), disks, ..Cluster::spec(1, 64) }
+}
+
+/// The error of defining `spec`, or an empty string.
+fn rejection(spec: VmSpec) -> String {
+    let result = Cluster::of(1).root(Cluster::definition("big", spec, RunStrategy::Manual));
+    result.err().map(|error| error.to_string()).unwrap_or_default()
+}
+
+#[track_caller]
+fn assert_rejected(spec: VmSpec, ending: &str) {
+    let error = rejection(spec);
+    assert!(error.ends_with(ending), "{error:?}");
+}
+
+#[test]
+fn limits_depend_on_the_machine_type() {
+    use MachineType::{QBios1, QBios2, QUefi1, QUefi2};
+
+    let vcpus = |machine, vcpus| VmSpec { vcpus, ..with_disks(machine, 1) };
+    let slot = |machine, slot| VmSpec {
+        disks: vec![Disk { slot: Some(slot), ..Disk::raw("a", "/a") }],
+        ..with_disks(machine, 0)
+    };
+    let cap = |machine, cap| VmSpec { cpu: Cpu { cap_percent: Some(cap), ..Cpu::default() }, ..with_disks(machine, 1) };
+    for spec in [vcpus(QBios1, 64), with_disks(QUefi1, 16), slot(QBios1, 23), cap(QBios1, 6400)] {
+        assert_eq!(rejection(spec), "");
+    }
+    for spec in [vcpus(QBios2, 254), with_disks(QUefi2, 64), slot(QBios2, 71), cap(QBios2, 25400)] {
+        assert_eq!(rejection(spec), "");
+    }
+    assert_rejected(vcpus(QBios1, 65), "1 to 64; for up to 254, upgrade with `--machine q-bios-2`");
+    assert_rejected(with_disks(QUefi1, 17), "16 are allowed; for up to 64, upgrade with `--machine q-uefi-2`");
+    assert_rejected(slot(QBios1, 24), "1 to 23; for up to 71, upgrade with `--machine q-bios-2`");
+    assert_rejected(cap(QBios1, 6401), "for up to 25400, upgrade with `--machine q-bios-2`");
+    assert_rejected(vcpus(QBios1, 0), "1 to 64");
+    assert_rejected(vcpus(QBios2, 255), "1 to 254");
+    assert_rejected(with_disks(QUefi2, 65), "at most 64 are allowed");
+    assert_rejected(slot(QBios2, 72), "1 to 71");
+    assert_rejected(cap(QBios2, 25401), "25400 % of a CPU thread");
+}
+
+#[test]
+fn vcpus_that_could_not_start_are_rejected() {
+    let secure = |vcpus| VmSpec { vcpus, secure_boot: true, ..with_disks(MachineType::QUefi2, 1) };
+    assert_eq!(rejection(secure(64)), "");
+    assert_rejected(secure(65), "use 1 to 64, or `--secure-boot false`");
+    let shaped = |sockets, cores| VmSpec {
+        vcpus: sockets * cores,
+        cpu: Cpu { topology: Some(Topology { sockets, cores, threads: 1 }), ..Cpu::default() },
+        ..with_disks(MachineType::QBios2, 1)
+    };
+    assert_eq!(rejection(shaped(2, 127)), "");
+    assert!(rejection(shaped(3, 65)).contains("APIC ID 320"));
+}
+
+#[test]
+fn a_sata_disk_is_writable_and_has_512_byte_blocks() {
+    let spec = |bus, read_only, block_size| VmSpec {
+        disks: vec![Disk { bus, read_only, block_size, ..Disk::raw("a", "/a") }],
+        ..with_disks(MachineType::QBios1, 0)
+    };
+    assert_eq!(rejection(spec(DiskBus::Sata, false, BlockSize::B512)), "");
+    for (read_only, block_size) in [(true, BlockSize::B512), (false, BlockSize::B4096), (false, BlockSize::Device)] {
+        assert_rejected(spec(DiskBus::Sata, read_only, block_size), "use bus virtio or scsi");
+        assert_eq!(rejection(spec(DiskBus::Scsi, read_only, block_size)), "");
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use statemachine::names;
-use statemachine::state::{Smbios, VmSpec};
+use statemachine::state::{MachineType, Smbios, VmSpec};
 use statemachine::storage::{DiskId, SnapshotId, VolumeId};
 use uuid::Uuid;
 use vmdef::{Converted, Options, OvirtSnapshot, OvirtStorage, Selection, SourceVm};
@@ -103,7 +103,8 @@ fn spec(id: Uuid, mut source: SourceVm, feature_level: u32) -> Result<(VmSpec, V
     source.smbios.uuid.take_if(|uuid| *uuid == id);
     // SATA and e1000e have the same feature level as the identity settings.
     let force_virtio = feature_level < IDENTITY_LEVEL;
-    let options = Options { name: source.name.clone(), force_virtio, ..Options::default() };
+    let version_2 = feature_level >= MachineType::VERSION_2_LEVEL;
+    let options = Options { name: source.name.clone(), force_virtio, version_2, ..Options::default() };
     let Converted { mut spec, images, mut notices, .. } =
         source.convert(&options).map_err(|error| error.to_string())?;
     for (disk, chain) in spec.disks.iter_mut().zip(images) {

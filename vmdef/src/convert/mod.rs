@@ -6,7 +6,7 @@ mod nics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guest::{Disk, DiskBus, MachineType, MemoryPages, RateLimit, Smbios, Topology, VmSpec};
+use guest::{BlockSize, Disk, DiskBus, MachineType, MemoryPages, RateLimit, Smbios, Topology, VmSpec};
 
 use crate::error::Result;
 use crate::model::{BootIndex, Image, OvirtStorage, SourceBus, SourceCdrom, SourceDisk, SourceVm};
@@ -40,6 +40,8 @@ pub struct Options {
     pub force_bios: bool,
     /// Replace emulated disk controllers and NICs with virtio devices, instead of SATA and e1000e.
     pub force_virtio: bool,
+    /// Use a version 2 machine type, which needs [`MachineType::VERSION_2_LEVEL`].
+    pub version_2: bool,
     /// The UTC offset for a clock that ran in the local time of its host.
     pub local_time_minutes: i32,
 }
@@ -100,13 +102,15 @@ impl SourceVm {
         let name = if options.name.contains(is_special) { "NAME" } else { &options.name };
         let options = &Options { name: name.to_owned(), ..options.clone() };
         let mut devices = Devices::default();
-        let nics = nics::convert(nics, disks.len().min(VmSpec::MAX_DISKS), options, &mut devices)?;
-        let (disks, images): (Vec<Disk>, _) = devices.disks(disks, options).into_iter().unzip();
+        let uefi = uefi && !options.force_bios;
+        let machine = if uefi { MachineType::QUefi1 } else { MachineType::QBios1 };
+        let machine = machine.version_2().filter(|_| options.version_2).unwrap_or(machine);
+        let nics = nics::convert(nics, machine, disks.len().min(machine.max_disks()), options, &mut devices)?;
+        let (disks, images): (Vec<Disk>, _) = devices.disks(disks, machine, options).into_iter().unzip();
         let cdroms = devices.cdroms(cdroms, &options.name);
         let Devices { mut boot_order, mut notices, ids: _ } = devices;
         boot_order.sort_by_key(|(index, _)| *index);
 
-        let uefi = uefi && !options.force_bios;
         let uefi_variables = uefi_variables.filter(|_| uefi);
         let fits_legacy_ports = disks.len() + nics.attached.len() <= VmSpec::MAX_TRANSITIONAL;
         let changes = [
@@ -121,9 +125,12 @@ impl SourceVm {
             ),
         ];
         notices.extend(changes.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
-        let vcpus = fit_vcpus(vcpus, &mut cpu.topology, &mut notices);
+        let vcpus = fit_vcpus(vcpus, machine, secure_boot && uefi, &mut cpu.topology, &mut notices);
+        if let Some(cap) = cpu.cap_percent.take_if(|cap| *cap > machine.max_vcpus() * 100) {
+            notices.push(format!("its CPU limit of {cap} %, which is more than its vCPUs can use"));
+        }
         let mut spec = VmSpec {
-            machine: if uefi { MachineType::QUefi1 } else { MachineType::QBios1 },
+            machine,
             vcpus,
             cpu,
             memory_mib: fit_memory(memory_mib, pages, &mut notices),
@@ -169,13 +176,13 @@ impl Devices {
         self.boot_order.extend(index.map(|index| (index, id.to_owned())));
     }
 
-    fn disks(&mut self, disks: Vec<SourceDisk>, options: &Options) -> Vec<(Disk, Vec<Image>)> {
+    fn disks(&mut self, disks: Vec<SourceDisk>, machine: MachineType, options: &Options) -> Vec<(Disk, Vec<Image>)> {
         let mut disks: Vec<_> = disks.into_iter().enumerate().collect();
         // The limit must not remove a boot disk.
         disks.sort_by_key(|(_, disk)| disk.boot.unwrap_or(u32::MAX));
-        for (_, SourceDisk { id, image, .. }) in disks.split_off(disks.len().min(VmSpec::MAX_DISKS)) {
-            let (location, max) = (image.location, VmSpec::MAX_DISKS);
-            self.notices.push(format!("disk {id} ({location}) is left out: a VM has at most {max} disks"));
+        for (_, SourceDisk { id, image, .. }) in disks.split_off(disks.len().min(machine.max_disks())) {
+            let (location, max, advice) = (image.location, machine.max_disks(), upgrade_advice(machine));
+            self.notices.push(format!("disk {id} ({location}) is left out: a VM has at most {max} disks{advice}"));
         }
         if options.keep_disk_order {
             disks.sort_by_key(|(position, _)| *position);
@@ -212,7 +219,7 @@ impl Devices {
         let id = self.unique_id(&id);
         let title = if alias.is_empty() { format!("disk {id}") } else { format!("disk {id} ({alias:?})") };
         self.boot(boot, &id);
-        let (bus, change) = convert_bus(&bus, options);
+        let (bus, change) = convert_bus(&bus, read_only, block_size, options);
         self.notices.extend(change.map(|change| format!("the controller of {title}: {change}")));
         let images: Vec<Image> = std::iter::once(image).chain(backing).collect();
         if images.iter().any(|image| image.encrypted) {
@@ -249,7 +256,12 @@ impl Devices {
 }
 
 /// Returns a disk's new bus, and what the user must do if the guest needs another driver for it.
-fn convert_bus(bus: &SourceBus, options: &Options) -> (DiskBus, Option<String>) {
+fn convert_bus(
+    bus: &SourceBus,
+    read_only: bool,
+    block_size: BlockSize,
+    options: &Options,
+) -> (DiskBus, Option<String>) {
     let change = |controller: &str, new: &str, linux: &str, windows: &str| {
         Some(format!(
             "{controller} becomes {new}, so before you copy the disk, make sure that the source VM can boot with that \
@@ -262,20 +274,41 @@ fn convert_bus(bus: &SourceBus, options: &Options) -> (DiskBus, Option<String>) 
         SourceBus::Emulated(old) if options.force_virtio => {
             (DiskBus::Virtio, change(old, "virtio-blk", "virtio_blk", "viostor"))
         }
+        // Unlike virtio-blk, virtio-scsi does not shift the names of the guest's /dev/vd* disks.
+        SourceBus::Emulated(old) if !DiskBus::Sata.supports(read_only, block_size) => {
+            let new = "virtio-scsi (a SATA disk must be writable and have 512-byte blocks)";
+            (DiskBus::Scsi, change(old, new, "virtio_scsi", "vioscsi"))
+        }
         SourceBus::Emulated(old) if old.to_lowercase().starts_with("sata") => (DiskBus::Sata, None),
         SourceBus::Emulated(old) => (DiskBus::Sata, change(old, "SATA", "ahci", "storahci")),
     }
 }
 
+/// The end of a notice about a limit that version 2 raises.
+fn upgrade_advice(machine: MachineType) -> &'static str {
+    if machine.is_version_2() { "" } else { "; for a higher limit, run `quorate site upgrade` before the import" }
+}
+
 /// Limits the number of vCPUs, and removes the sockets that they do not fill.
-fn fit_vcpus(wanted: u32, topology: &mut Option<Topology>, notices: &mut Vec<String>) -> u32 {
-    let vcpus = wanted.min(VmSpec::MAX_VCPUS);
+fn fit_vcpus(
+    wanted: u32,
+    machine: MachineType,
+    secure_boot: bool,
+    topology: &mut Option<Topology>,
+    notices: &mut Vec<String>,
+) -> u32 {
+    let (max, detail) = match secure_boot {
+        true => (VmSpec::MAX_SECURE_BOOT_VCPUS, " with Secure Boot"),
+        false => (machine.max_vcpus(), upgrade_advice(machine)),
+    };
+    let vcpus = wanted.min(max);
     if vcpus < wanted {
-        notices.push(format!("its {wanted} vCPUs: it gets {vcpus}, the maximum for a VM"));
+        notices.push(format!("its {wanted} vCPUs: it gets {vcpus}, the maximum for a VM{detail}"));
     }
     if let Some(Topology { sockets, cores, threads }) = *topology {
         let per_socket = cores.saturating_mul(threads);
         *topology = vcpus.is_multiple_of(per_socket).then(|| Topology { sockets: vcpus / per_socket, cores, threads });
+        topology.take_if(|topology| topology.highest_apic_id() > Topology::MAX_APIC_ID);
         if topology.is_none() {
             notices.push(format!(
                 "its CPU topology of {sockets} sockets, {cores} cores and {threads} threads, which does not fit \

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guest::{Nic, NicModel, VmSpec};
+use guest::{MachineType, Nic, NicModel, VmSpec};
 
 use super::{Devices, Options};
 use crate::error::{Error, Result};
@@ -18,6 +18,7 @@ pub(super) struct Nics {
 
 pub(super) fn convert(
     mut source: Vec<SourceNic>,
+    machine: MachineType,
     disks: usize,
     options: &Options,
     devices: &mut Devices,
@@ -31,7 +32,7 @@ pub(super) fn convert(
     }
     check_used("--attach", &options.nics, source.iter().map(|nic| nic.id.clone()))?;
     check_used("--bridge", &options.bridges, source.iter().flat_map(|nic| [nic.network.clone(), segment(nic)]))?;
-    let max = VmSpec::MAX_NICS.min(usize::from(VmSpec::SLOTS) - disks);
+    let max = VmSpec::MAX_NICS.min(usize::from(machine.slots()) - disks);
     let mut nics = Nics::default();
     for nic in source {
         let chosen = options.nics.get(&nic.id);
@@ -51,7 +52,7 @@ pub(super) fn convert(
             ));
         }
         let is_free =
-            |slot: &u8| (1..=VmSpec::SLOTS).contains(slot) && nics.attached.iter().all(|it| it.slot != Some(*slot));
+            |slot: &u8| (1..=machine.slots()).contains(slot) && nics.attached.iter().all(|it| it.slot != Some(*slot));
         let (model, driver) = match emulated_model.is_none() || options.force_virtio {
             true => (NicModel::Virtio, "the driver (`virtio_net` on Linux, `NetKVM` on Windows)"),
             false => (NicModel::E1000e, "the driver for the Intel 82574L, which Linux and Windows include"),

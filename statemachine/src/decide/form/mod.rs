@@ -2,9 +2,11 @@
 //! hosts never see an unexpected one.
 
 mod identity;
+mod limits;
 mod spec;
 
-pub(in crate::decide) use spec::{migration_policy, retained_variables, slots, vm_spec};
+pub(in crate::decide) use limits::slots;
+pub(in crate::decide) use spec::{migration_policy, retained_variables, vm_spec};
 
 use super::Context;
 use crate::command::Actor;

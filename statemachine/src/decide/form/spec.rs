@@ -1,16 +1,14 @@
 //! Validation and normalization of a VM definition.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use super::{DISK_ID_MAX, device, identity, invalid, path, place, text};
+use super::{DISK_ID_MAX, device, identity, invalid, limits, path, place, text};
 use crate::decide::Context;
 use crate::first_boot::{self, FirstBootError};
 use crate::ids::VmId;
 use crate::rejection::Rejection;
 use crate::state::{
-    Cpu, Disk, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass, Topology,
-    VmSpec, Volume,
+    Disk, DiskFormat, FirstBoot, Interface, MigrationPolicy, Nic, OsKind, RateLimit, ReleaseClass, VmSpec, Volume,
 };
 
 /// The suffix that turns a disk's path into the path of the UEFI variables file.
@@ -33,6 +31,7 @@ pub(in crate::decide) fn vm_spec(
     if let Some(known) = known {
         follow_disk(known, &mut spec);
     }
+    limits::disk_count(spec.machine, spec.disks.len())?;
     // Disks are checked first, because the path of the UEFI variables is derived from them.
     disks(&spec.disks)?;
     variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
@@ -106,18 +105,16 @@ fn variables(spec: &mut VmSpec, retained: Option<&str>) -> Result<(), Rejection>
 }
 
 fn check(spec: &VmSpec) -> Result<(), Rejection> {
-    if spec.vcpus == 0 || spec.vcpus > VmSpec::MAX_VCPUS {
-        return Err(invalid("vcpus", format!("{} is out of range; use 1 to {}", spec.vcpus, VmSpec::MAX_VCPUS)));
-    }
+    limits::vcpus(spec)?;
     memory(spec)?;
     system(spec)?;
     kernel(spec)?;
     cdroms(spec)?;
     nics(&spec.nics)?;
-    slots(spec)?;
+    limits::slots(spec)?;
     boot_order(spec)?;
     identity::smbios(&spec.smbios)?;
-    cpu(spec)?;
+    limits::cpu(spec)?;
     migration_policy(&spec.migration)?;
     if spec.highly_available && spec.release == Some(ReleaseClass::Operator) {
         return Err(invalid(
@@ -223,55 +220,6 @@ fn memory(spec: &VmSpec) -> Result<(), Rejection> {
     }
 }
 
-fn cpu(spec: &VmSpec) -> Result<(), Rejection> {
-    let Cpu { topology, weight, cap_percent, .. } = spec.cpu;
-    if let Some(topology) = topology
-        && topology.vcpus() != Some(spec.vcpus)
-    {
-        let Topology { sockets, cores, threads } = topology;
-        let why = format!(
-            "{sockets} sockets x {cores} cores x {threads} threads is not {} vCPUs; specify a matching topology, or \
-             `--topology none`",
-            spec.vcpus
-        );
-        return Err(invalid("CPU topology", why));
-    }
-    if let Some(weight) = weight.filter(|weight| !(1..=Cpu::MAX_WEIGHT).contains(weight)) {
-        return Err(invalid("CPU weight", format!("{weight} is out of range; use 1 to {}", Cpu::MAX_WEIGHT)));
-    }
-    let bounds = Cpu::MIN_CAP_PERCENT..=VmSpec::MAX_VCPUS * 100;
-    match cap_percent.filter(|cap| !bounds.contains(cap)) {
-        Some(cap) => {
-            let (min, max) = (bounds.start(), bounds.end());
-            Err(invalid("CPU cap", format!("{cap} % is out of range; use {min} to {max} % of a CPU thread")))
-        }
-        None => Ok(()),
-    }
-}
-
-/// Checks that device ids and explicit slots are unique, and that there are enough slots.
-pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
-    let mut ids = BTreeSet::new();
-    if let Some(twice) = spec.device_ids().find(|id| !ids.insert(*id)) {
-        return Err(invalid("devices", format!("a disk and a NIC are both named {twice}")));
-    }
-    let mut taken: BTreeSet<u8> = spec.first_boot.iter().map(|_| FirstBoot::SLOT).collect();
-    for slot in spec.named_slots() {
-        if !(1..=VmSpec::SLOTS).contains(&slot) || !taken.insert(slot) {
-            let why = format!("{slot} is already in use, or not in the range 1 to {}", VmSpec::SLOTS);
-            return Err(invalid("slot", why));
-        }
-    }
-    let max = usize::from(VmSpec::SLOTS) - usize::from(spec.first_boot.is_some());
-    match ids.len() > max {
-        true => {
-            let why = format!("{} disks and NICs were specified; at most {max} are allowed in total", ids.len());
-            Err(invalid("disks", why))
-        }
-        false => Ok(()),
-    }
-}
-
 pub(in crate::decide) fn migration_policy(policy: &MigrationPolicy) -> Result<(), Rejection> {
     let within = |field: &str, value: Option<u32>, max: u32| match value.filter(|value| !(1..=max).contains(value)) {
         Some(value) => Err(invalid(field, format!("{value} is out of range; use 1 to {max}"))),
@@ -334,12 +282,6 @@ fn unattend(spec: &mut VmSpec, known: Option<&VmSpec>) -> Result<(), Rejection> 
 }
 
 fn disks(disks: &[Disk]) -> Result<(), Rejection> {
-    if disks.len() > VmSpec::MAX_DISKS {
-        return Err(invalid(
-            "disks",
-            format!("{} were specified; at most {} are allowed", disks.len(), VmSpec::MAX_DISKS),
-        ));
-    }
     for (index, disk) in disks.iter().enumerate() {
         if disk.id.len() > DISK_ID_MAX {
             return Err(invalid("disk id", format!("{} is longer than {DISK_ID_MAX} bytes", disk.id)));
@@ -348,6 +290,7 @@ fn disks(disks: &[Disk]) -> Result<(), Rejection> {
         place("disk path", &disk.path)?;
         identity::disk_serial(disk)?;
         image(disk)?;
+        bus(disk)?;
         disk.rate_limit.as_ref().map_or(Ok(()), rate_limit)?;
         let clashes = |other: &Disk| disk.volumes().any(|volume| other.volumes().any(|held| held.clashes(&volume)));
         let before = &disks[..index];
@@ -378,6 +321,14 @@ fn cdroms(spec: &VmSpec) -> Result<(), Rejection> {
             false => Ok(()),
         }
     })
+}
+
+fn bus(disk: &Disk) -> Result<(), Rejection> {
+    if disk.bus.supports(disk.read_only, disk.block_size) {
+        return Ok(());
+    }
+    let why = format!("{}: a SATA disk must be writable and have a block size of 512; use bus virtio or scsi", disk.id);
+    Err(invalid("disk bus", why))
 }
 
 /// Validates the format and the backing chain of a disk.

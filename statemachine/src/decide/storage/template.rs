@@ -77,7 +77,7 @@ pub(super) fn clone(
     {
         return Err(form::invalid(
             "clone",
-            "a clone must keep the firmware and the disks of its source; change them afterwards",
+            "a clone must keep the firmware, the machine type and the disks of its source; change them afterwards",
         ));
     }
     draft.apply_rule(|context| vm::define(context, name, None, &spec, RunStrategy::Manual))?;

@@ -1,0 +1,97 @@
+//! Validation of the limits that depend on the machine type: vCPUs, disks and slots.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use super::invalid;
+use crate::rejection::Rejection;
+use crate::state::{Cpu, FirstBoot, MachineType, Topology, VmSpec};
+
+/// The end of an error message that names the machine type with a higher limit. Empty if an upgrade would not help.
+fn upgrade_advice<T: Display>(machine: MachineType, is_exceeded: bool, limit: impl Fn(MachineType) -> T) -> String {
+    match machine.version_2().filter(|newer| is_exceeded && *newer != machine) {
+        Some(newer) => format!("; for up to {}, upgrade with `--machine {}`", limit(newer), newer.as_str()),
+        None => String::new(),
+    }
+}
+
+pub(super) fn vcpus(spec: &VmSpec) -> Result<(), Rejection> {
+    let (vcpus, max, secure_max) = (spec.vcpus, spec.machine.max_vcpus(), VmSpec::MAX_SECURE_BOOT_VCPUS);
+    if spec.secure_boot && vcpus > secure_max {
+        let why = format!("{vcpus} is too many for Secure Boot; use 1 to {secure_max}, or `--secure-boot false`");
+        return Err(invalid("vcpus", why));
+    }
+    if !(1..=max).contains(&vcpus) {
+        let advice = upgrade_advice(spec.machine, vcpus > max, MachineType::max_vcpus);
+        return Err(invalid("vcpus", format!("{vcpus} is out of range; use 1 to {max}{advice}")));
+    }
+    Ok(())
+}
+
+pub(super) fn cpu(spec: &VmSpec) -> Result<(), Rejection> {
+    let Cpu { topology, weight, cap_percent, .. } = spec.cpu;
+    if let Some(topology) = topology
+        && topology.vcpus() != Some(spec.vcpus)
+    {
+        let Topology { sockets, cores, threads } = topology;
+        let why = format!(
+            "{sockets} sockets x {cores} cores x {threads} threads is not {} vCPUs; specify a matching topology, or \
+             `--topology none`",
+            spec.vcpus
+        );
+        return Err(invalid("CPU topology", why));
+    }
+    if let Some(id) = topology.map(Topology::highest_apic_id).filter(|id| *id > Topology::MAX_APIC_ID) {
+        let why = format!(
+            "the last vCPU would have APIC ID {id}, above {}; use powers of two for cores and threads, or \
+             `--topology none`",
+            Topology::MAX_APIC_ID
+        );
+        return Err(invalid("CPU topology", why));
+    }
+    if let Some(weight) = weight.filter(|weight| !(1..=Cpu::MAX_WEIGHT).contains(weight)) {
+        return Err(invalid("CPU weight", format!("{weight} is out of range; use 1 to {}", Cpu::MAX_WEIGHT)));
+    }
+    let bounds = Cpu::MIN_CAP_PERCENT..=spec.machine.max_vcpus() * 100;
+    match cap_percent.filter(|cap| !bounds.contains(cap)) {
+        Some(cap) => {
+            let (min, max) = (bounds.start(), bounds.end());
+            let advice = upgrade_advice(spec.machine, cap > *max, |machine| machine.max_vcpus() * 100);
+            Err(invalid("CPU cap", format!("{cap} % is out of range; use {min} to {max} % of a CPU thread{advice}")))
+        }
+        None => Ok(()),
+    }
+}
+
+pub(super) fn disk_count(machine: MachineType, count: usize) -> Result<(), Rejection> {
+    let max = machine.max_disks();
+    if count > max {
+        let advice = upgrade_advice(machine, true, MachineType::max_disks);
+        return Err(invalid("disks", format!("{count} were specified; at most {max} are allowed{advice}")));
+    }
+    Ok(())
+}
+
+/// Checks that device ids and explicit slots are unique, and that there are enough slots.
+pub(in crate::decide) fn slots(spec: &VmSpec) -> Result<(), Rejection> {
+    let mut ids = BTreeSet::new();
+    if let Some(twice) = spec.device_ids().find(|id| !ids.insert(*id)) {
+        return Err(invalid("devices", format!("a disk and a NIC are both named {twice}")));
+    }
+    let last = spec.machine.slots();
+    let mut taken: BTreeSet<u8> = spec.first_boot.iter().map(|_| FirstBoot::SLOT).collect();
+    for slot in spec.named_slots() {
+        if !(1..=last).contains(&slot) || !taken.insert(slot) {
+            let advice = upgrade_advice(spec.machine, slot > last, MachineType::slots);
+            return Err(invalid("slot", format!("{slot} is already in use, or not in the range 1 to {last}{advice}")));
+        }
+    }
+    let usable = |machine: MachineType| usize::from(machine.slots()) - usize::from(spec.first_boot.is_some());
+    let (count, max) = (ids.len(), usable(spec.machine));
+    if count > max {
+        let advice = upgrade_advice(spec.machine, true, usable);
+        let why = format!("{count} disks and NICs were specified; at most {max} are allowed in total{advice}");
+        return Err(invalid("disks", why));
+    }
+    Ok(())
+}
