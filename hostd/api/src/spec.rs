@@ -19,8 +19,9 @@ pub use statemachine::state::{
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmSpecBody {
-    /// `q-uefi-1`: UEFI boot with OVMF. `q-bios-1`: legacy boot with SeaBIOS. `q-direct-1`: direct boot of a kernel on
-    /// the hosts. Default: `q-uefi-1`, or `q-direct-1` if `kernel` is set.
+    /// `q-uefi-2`, `q-uefi-1`: UEFI boot with OVMF. `q-bios-2`, `q-bios-1`: legacy boot with SeaBIOS. `q-direct-1`:
+    /// direct boot of a kernel on the hosts. Version 2 has higher limits and needs feature level 12.
+    /// Default: `q-uefi-1`, or `q-direct-1` if `kernel` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "q-uefi-1")]
     pub machine: Option<MachineType>,
@@ -140,7 +141,7 @@ pub struct DiskBody {
     /// I/O limits. Omitted values are unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<RateLimit>,
-    /// The slot in the guest, 1 to 23. Default: the first free slot.
+    /// The slot in the guest, 1 to 23, or to 71 on a version 2 machine type. Default: the first free slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u8>,
     /// Handling of space that the guest discards: `unmap` (default) returns it to the storage, `ignore` keeps it

@@ -12,6 +12,7 @@ export interface Draft {
   memoryGib: string;
   vcpus: string;
   bridge: string;
+  /** The firmware, as its version 1 machine type. */
   firmware: "q-uefi-1" | "q-bios-1";
   os: "other" | "windows";
   /** The login user, if the disk is a cloud image. */
@@ -47,18 +48,18 @@ export function copySettings(draft: Draft, { spec }: VmView): Draft {
     memoryGib: String(spec.memory_mib / GIB),
     vcpus: String(spec.vcpus),
     bridge: spec.nics[0]?.bridge ?? "",
-    firmware: spec.machine === "q-bios-1" ? "q-bios-1" : "q-uefi-1",
+    firmware: spec.machine.startsWith("q-bios-") ? "q-bios-1" : "q-uefi-1",
     os: spec.os === "windows" ? "windows" : "other",
   };
 }
 
 /** Returns `null` while the name is empty. */
-export function createRequest(draft: Draft): WriteRequest | null {
+export function createRequest(draft: Draft, machine: string = draft.firmware): WriteRequest | null {
   const { name, disk, iso, bridge, user, sshKey } = draft;
   if (name.trim() === "") return null;
   const path = disk.trim();
   const spec = {
-    machine: draft.firmware,
+    machine,
     os: draft.os,
     vcpus: parseInteger(draft.vcpus),
     memory_mib: mebibytes(draft.memoryGib),

@@ -1,10 +1,11 @@
-// The dialog for editing a VM: name, size and run policy. A running guest gets its new size at its next start.
+// The dialog for editing a VM: name, size, machine type and run policy. A running guest gets new hardware at its next start.
 
 import { useState } from "react";
 import { useLocation } from "wouter";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
+import { useUpgrade } from "../machine-type.ts";
 import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
@@ -20,7 +21,10 @@ export function EditVmDialog({ view, close }: { view: VmView; close: () => void 
   const [vcpus, setVcpus] = useState(String(view.spec.vcpus));
   const [strategy, setStrategy] = useState(view.run_strategy);
   const [isAvailable, setAvailable] = useState(view.spec.highly_available ? "yes" : "no");
+  const [machine, setMachine] = useState(view.spec.machine);
+  const upgrade = useUpgrade(view.spec.machine);
   const spec = {
+    ...(machine !== view.spec.machine && { machine }),
     ...(mebibytes(memory) !== view.spec.memory_mib && { memory_mib: mebibytes(memory) }),
     ...(parseInteger(vcpus) !== view.spec.vcpus && { vcpus: parseInteger(vcpus) }),
     ...((isAvailable === "yes") !== view.spec.highly_available && { highly_available: isAvailable === "yes" }),
@@ -59,6 +63,17 @@ export function EditVmDialog({ view, close }: { view: VmView; close: () => void 
         />
         <Field label={catalog.columns.vcpus} type="number" value={vcpus} change={setVcpus} error={field === "vcpus" ? error : null} />
       </div>
+      {upgrade !== undefined && (
+        <Choice
+          label={catalog.machineType}
+          value={machine}
+          change={setMachine}
+          of={[
+            [view.spec.machine, view.spec.machine],
+            [upgrade, catalog.machineUpgrade(upgrade)],
+          ]}
+        />
+      )}
       <Choice
         label={catalog.runStrategy}
         value={strategy}

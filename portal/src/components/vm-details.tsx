@@ -31,6 +31,7 @@ export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
           [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
           [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
           spec ? [catalog.boots, catalog.firmware(spec.machine)] : null,
+          spec ? [catalog.machineType, spec.machine] : null,
           spec?.boot_order ? [catalog.bootOrder, spec.boot_order.join(", ")] : null,
           spec ? [catalog.cpuModel, spec.cpu.model] : null,
           view ? [catalog.runStrategy, catalog.runStrategies[view.run_strategy] ?? view.run_strategy] : null,

@@ -205,7 +205,9 @@ export const en = {
   machine: "Details",
   boots: "Firmware",
   firmware: (machine: string) =>
-    ({ "q-uefi-1": "UEFI", "q-bios-1": "BIOS", "q-direct-1": "None (direct kernel boot)" })[machine] ?? machine,
+    ({ uefi: "UEFI", bios: "BIOS", direct: "None (direct kernel boot)" })[machine.split("-")[1] ?? ""] ?? machine,
+  machineType: "Machine type",
+  machineUpgrade: (machine: string) => `${machine} (upgrade at the next start)`,
   bootOrder: "Boot order",
   smbios: {
     uuid: "SMBIOS UUID",

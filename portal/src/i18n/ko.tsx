@@ -179,7 +179,9 @@ export const ko: Catalog = {
   sum: "합계",
   machine: "세부 정보",
   boots: "펌웨어",
-  firmware: (machine) => ({ "q-uefi-1": "UEFI", "q-bios-1": "BIOS", "q-direct-1": "없음(커널 직접 부팅)" })[machine] ?? machine,
+  firmware: (machine) => ({ uefi: "UEFI", bios: "BIOS", direct: "없음(커널 직접 부팅)" })[machine.split("-")[1] ?? ""] ?? machine,
+  machineType: "머신 유형",
+  machineUpgrade: (machine) => `${machine} (다음 시작 시 업그레이드)`,
   bootOrder: "부팅 순서",
   smbios: {
     uuid: "SMBIOS UUID",

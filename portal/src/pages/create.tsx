@@ -12,6 +12,7 @@ import { fieldOf, useDryRun } from "../actions/dry-run.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import { useUpgrade } from "../machine-type.ts";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -30,7 +31,7 @@ export function CreatePage() {
   const [isBusy, setBusy] = useState(false);
   const vms = useSignal(site, (it) => it.vms);
   const spare = useSpareDisks();
-  const writeRequest = createRequest(draft);
+  const writeRequest = createRequest(draft, useUpgrade(draft.firmware));
   // The disk field comes last, so a missing disk is not an error while other fields are empty.
   const { error: foreseen } = useDryRun(draft.disk || draft.iso ? writeRequest : null);
   const error = refusal ?? foreseen;

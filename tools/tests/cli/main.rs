@@ -10,6 +10,7 @@ mod ha_warnings;
 mod history;
 mod host_check;
 mod import;
+mod machine_types;
 mod messages;
 mod openapi;
 mod portal;

@@ -33,7 +33,7 @@ fn a_plain_domain_is_imported_without_notices() {
     );
     let shown = import(&format!("{Q35}<vcpu>2</vcpu>"), &format!("{DISK}{nic}"), &["--bridge", "default=br0"]);
     shown.copies(&[]).has(json!({
-        "machine": "q-bios-1", "vcpus": 2, "memory_mib": 2048, "virtio_transitional": null,
+        "machine": "q-bios-2", "vcpus": 2, "memory_mib": 2048, "virtio_transitional": null,
         "disks": [{ "id": "vda", "path": "/srv/a.raw", "format": "raw" }],
         "nics": [{ "id": "net0", "bridge": "br0", "mac": "52:54:00:00:00:01", "slot": 3 }],
     }));
@@ -78,7 +78,8 @@ fn the_guest_keeps_the_vcpus_that_it_ran_with() {
     import(&settings(16), DISK, &[])
         .has(json!({ "vcpus": 16, "cpu": { "topology": { "sockets": 2, "cores": 4, "threads": 2 } } }));
     import(&settings(3), DISK, &[]).has(json!({ "vcpus": 3, "cpu": null })).reports(&["topology"]);
-    import(&settings(128), DISK, &[]).has(json!({ "vcpus": 64 })).reports(&["128 vCPUs"]);
+    import(&settings(128), DISK, &[]).has(json!({ "vcpus": 128, "cpu": { "topology": { "sockets": 16 } } }));
+    import(&format!("{Q35}<vcpu>300</vcpu>"), DISK, &[]).has(json!({ "vcpus": 254 })).reports(&["300 vCPUs"]);
 }
 
 #[test]
@@ -149,7 +150,7 @@ fn uefi_keeps_its_variables_and_gets_a_new_tpm() {
     };
     let devices = format!("{DISK}<tpm><backend type='emulator' version='2.0'/></tpm>");
     import(&os(""), &devices, &[])
-        .has(json!({ "machine": "q-uefi-1", "secure_boot": true, "tpm": true, "uefi_variables": "/srv/a.raw.efivars" }))
+        .has(json!({ "machine": "q-uefi-2", "secure_boot": true, "tpm": true, "uefi_variables": "/srv/a.raw.efivars" }))
         .copies(&["qemu-img convert -p -f raw -O raw '/nvram/a b.fd' /srv/a.raw.efivars"])
         .reports(&["recovery key"]);
     import(
@@ -160,7 +161,7 @@ fn uefi_keeps_its_variables_and_gets_a_new_tpm() {
     .has(json!({ "secure_boot": null, "tpm": null }))
     .reports(&["tpm", "1.2"]);
     import(&os(""), &devices, &["--bios"])
-        .has(json!({ "machine": "q-bios-1", "uefi_variables": null, "tpm": null }))
+        .has(json!({ "machine": "q-bios-2", "uefi_variables": null, "tpm": null }))
         .reports(&["TPM, which requires UEFI"]);
 }
 

@@ -268,12 +268,23 @@ impl From<Firmware> for MachineType {
     }
 }
 
+fn parse_machine_type(text: &str) -> Result<MachineType, String> {
+    use MachineType::{QBios1, QBios2, QDirect1, QUefi1, QUefi2};
+    let all = [QUefi2, QBios2, QUefi1, QBios1, QDirect1];
+    let found = all.into_iter().find(|machine| machine.as_str() == text);
+    found.ok_or_else(|| format!("expected one of {}", all.map(MachineType::as_str).join(", ")))
+}
+
 /// The virtual hardware of a VM. An omitted option keeps its current or default value.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct MachineArgs {
     /// Firmware; none for direct kernel boot [default: uefi without --kernel]
     #[arg(long, value_enum)]
     pub firmware: Option<Firmware>,
+    /// Machine type: q-uefi-2, q-bios-2, q-uefi-1, q-bios-1 or q-direct-1 [default: the newest for the firmware that
+    /// the site supports]
+    #[arg(long = "machine", value_name = "TYPE", value_parser = parse_machine_type)]
+    pub machine_type: Option<MachineType>,
     /// UEFI variable store: a file or device on the hosts, created at the first start [default: next to the first disk]
     #[arg(long, value_name = "PATH")]
     pub uefi_variables: Option<String>,
@@ -365,19 +376,17 @@ pub struct MachineArgs {
 
 impl MachineArgs {
     /// Applies the given options to `spec` of the VM named `vm`. `files` has the contents of the cloud-init files.
+    /// The caller sets the machine type for `--firmware`, because its version depends on the VM or the site.
     pub fn apply(self, vm: &str, files: FirstBootFiles, spec: &mut VmSpecBody) {
         fn over<T>(field: &mut Option<T>, given: Option<T>) {
             if given.is_some() {
                 *field = given;
             }
         }
-        if let Some(firmware) = self.firmware {
-            spec.machine = Some(firmware.into());
-            if firmware != Firmware::None {
-                // Clear the settings of direct kernel boot.
-                (spec.kernel, spec.initrd, spec.cmdline) =
-                    (Some(String::new()), Some(String::new()), Some(String::new()));
-            }
+        over(&mut spec.machine, self.machine_type);
+        if self.machine_type.or(self.firmware.map(MachineType::from)).is_some_and(MachineType::has_firmware) {
+            // Clear the settings of direct kernel boot.
+            (spec.kernel, spec.initrd, spec.cmdline) = (Some(String::new()), Some(String::new()), Some(String::new()));
         }
         over(&mut spec.uefi_variables, self.uefi_variables);
         let image = |path: String| if path == "none" { String::new() } else { path };

@@ -53,6 +53,8 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
             force_virtio: args.virtio,
+            // `--show` needs no site, and assumes the newest feature level.
+            version_2: args.show || super::machine_type::site_has_version_2(context).await,
             local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
             ..vmdef::Options::default()
         },

@@ -24,6 +24,7 @@ mod import;
 mod job;
 mod lookup;
 mod loopback;
+mod machine_type;
 mod ovf_package;
 mod people;
 mod power;

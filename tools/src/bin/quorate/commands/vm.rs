@@ -15,7 +15,9 @@ use statemachine::view::VmStatus;
 use tools::client::ClientError;
 
 use super::definition::{self, first_boot_files};
-use super::{Context, cluster, console, device_notes, devices, disk, export, lookup, provision, screen, template};
+use super::{
+    Context, cluster, console, device_notes, devices, disk, export, lookup, machine_type, provision, screen, template,
+};
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
 use crate::output;
@@ -64,7 +66,10 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     let (start_it, wait, origin) = (args.start, args.wait, args.origin.clone());
     let is_from_template = origin.template.is_some();
     let cluster = args.cluster.clone();
+    let firmware = args.machine.firmware;
+    machine_type::check_options(&args.machine)?;
     let mut body = definition(args)?;
+    body.spec.machine = machine_type::for_new_vm(context, &body, firmware, &origin).await;
     if let Some(typed) = cluster {
         body.cluster = Some(cluster::resolve(context, &typed).await?);
     }
@@ -121,14 +126,18 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
 
 async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     let machine = &args.machine;
+    machine_type::check_options(machine)?;
     let (mut parts, mut name) = (VmSpecBody::default(), args.vm.clone());
-    if machine.cpu.is_given()
+    if machine.firmware.is_some()
+        || machine.cpu.is_given()
         || machine.first_boot.is_given()
         || machine.migration.is_given()
         || machine.smbios.is_some()
     {
         let vm = context.client.vm(&args.vm, None).await?.item;
         present_parts(&vm, machine, &mut parts)?;
+        let is_version_2 = vm.spec.machine.is_version_2();
+        parts.machine = machine.firmware.map(|firmware| machine_type::with_firmware(firmware, is_version_2));
         name = vm.name;
     }
     let patch = patch(&args, &name, parts)?;
@@ -139,7 +148,10 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
             args.vm
         )));
     }
-    let names_firmware = machine.firmware.is_some() || machine.tpm.is_some() || machine.uefi_variables.is_some();
+    let names_firmware = machine.firmware.is_some()
+        || machine.machine_type.is_some()
+        || machine.tpm.is_some()
+        || machine.uefi_variables.is_some();
     let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
     let response = send_change(context, &args.vm, &patch).await?;
     if let Some(before) = before.filter(|_| response.events.is_none()) {

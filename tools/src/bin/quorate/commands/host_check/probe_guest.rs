@@ -120,7 +120,7 @@ fn config(run_dir: &Path) -> Value {
         "vm": ID,
         "name": "host-check",
         "epoch": 1,
-        "machine": "q-bios-1",
+        "machine": "q-bios-2",
         "vcpus": 1,
         "memory_bytes": 32 << 20,
         "firmware": {"code": SEABIOS},

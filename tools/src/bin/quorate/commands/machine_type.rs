@@ -1,0 +1,58 @@
+//! Chooses a VM's machine type from `--machine`, `--firmware`, the VM's current type and the site's feature level.
+
+use hostd_api::storage::{OriginalBody, VmClone};
+use hostd_api::vm::VmCreate;
+use statemachine::state::MachineType;
+
+use super::Context;
+use crate::args::{Firmware, MachineArgs, OriginArgs};
+use crate::exit::Failure;
+
+pub(super) fn with_firmware(firmware: Firmware, is_version_2: bool) -> MachineType {
+    let version_1 = MachineType::from(firmware);
+    version_1.version_2().filter(|_| is_version_2).unwrap_or(version_1)
+}
+
+pub(super) fn check_options(args: &MachineArgs) -> Result<(), Failure> {
+    match args.firmware.zip(args.machine_type) {
+        Some((firmware, machine)) if with_firmware(firmware, machine.is_version_2()) != machine => Err(Failure::Usage(
+            format!("--machine {} has other firmware than --firmware specifies; remove one of them", machine.as_str()),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// False if the user may not read the site's status, because every site accepts version 1.
+pub(super) async fn site_has_version_2(context: &Context) -> bool {
+    let member = context.client.status().await.ok().and_then(|status| status.member);
+    member.is_some_and(|member| member.feature_level >= MachineType::VERSION_2_LEVEL)
+}
+
+/// The machine type to request for a new VM. `body` has the type from `--machine` or a definition file, if any.
+pub(super) async fn for_new_vm(
+    context: &Context,
+    body: &VmCreate,
+    firmware: Option<Firmware>,
+    origin: &OriginArgs,
+) -> Option<MachineType> {
+    let is_default = body.spec.machine.is_none() && body.spec.kernel.is_none() && origin.template.is_none();
+    let Some(firmware) = firmware.or(is_default.then_some(Firmware::Uefi)) else { return body.spec.machine };
+    let is_version_2 = match (body.spec.machine, &origin.template) {
+        _ if firmware == Firmware::None => false,
+        (Some(machine), _) => machine.is_version_2(),
+        (None, None) => site_has_version_2(context).await,
+        // A clone must keep its template's machine type, so a dry run shows which version that is.
+        (None, Some(template)) => {
+            let mut clone = VmClone {
+                name: body.name.clone(),
+                from: OriginalBody::Template(template.clone()),
+                full: origin.full,
+                storage: origin.storage.clone(),
+                spec: body.spec.clone(),
+            };
+            clone.spec.machine = Some(with_firmware(firmware, true));
+            context.client.check_post(&["v1", "clones"], &clone).await.is_ok()
+        }
+    };
+    Some(with_firmware(firmware, is_version_2))
+}
