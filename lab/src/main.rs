@@ -155,6 +155,8 @@ enum LabCommand {
         #[command(flatten)]
         options: scenario::ScenarioOptions,
     },
+    /// Compare the dumps that `lab show q35` saved again, without booting anything.
+    CompareQ35(scenario::q35::CompareOptions),
     /// Write continuously through every host, and print when each commit was acknowledged.
     #[command(hide = true)]
     Probe(scenario::probe::ProbeOptions),
@@ -222,6 +224,8 @@ enum InHostTask {
     },
     /// Run one round of the `beside` scenario: measure a guest under one of the compared VMMs, and print JSON.
     Beside(scenario::benchmark::turn::TurnOptions),
+    /// Run one guest of the `q35` scenario until it has finished its task, and print its console output.
+    Q35(scenario::q35::launch::LaunchOptions),
     /// Forward guest console lines to the lab.
     Consoles {
         #[arg(long)]
@@ -251,6 +255,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
             InHostTask::Clock => println!("{}", in_host::boottime_ns()),
             InHostTask::MostVmm { enough } => println!("{}", in_host::most_vmm_at_once(enough)?),
             InHostTask::Beside(options) => println!("{}", scenario::benchmark::turn::take(options)?),
+            InHostTask::Q35(options) => scenario::q35::launch::run(options)?,
             InHostTask::VmmStatus { vm } => println!("{}", in_host::vmm_status(vm)?),
         }
         return Ok(ExitCode::SUCCESS);
@@ -347,6 +352,7 @@ async fn run_command(dir: LabDir, verb: LabCommand) -> Result<ExitCode> {
         LabCommand::Down { keep_disks } => lifecycle::down(&dir, keep_disks)?,
         LabCommand::Demo { options } => scenario::run(&dir, &[scenario::Scenario::Demo], &options).await?,
         LabCommand::Show { scenarios, options } => scenario::run(&dir, &scenarios, &options).await?,
+        LabCommand::CompareQ35(options) => scenario::q35::compare_saved(&dir, &options)?,
         LabCommand::Probe(options) => scenario::probe::run(options).await?,
         LabCommand::Serve => {
             tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();

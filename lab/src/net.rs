@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, setns};
 
 use crate::state::{HostState, LabConfig};
 
-const BRIDGE: &str = "br0";
+pub const BRIDGE: &str = "br0";
 const LAB_ADDRESS: &str = "10.77.0.254/24";
 
 /// Creates the namespace, the bridge and the taps.

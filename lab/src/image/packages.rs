@@ -15,6 +15,9 @@ const ROOT_PACKAGES: &[&str] = &["base-files", "busybox-static", "bash", "dropbe
 /// Additional packages of the root disk that runs a disk and network workload.
 const WORKLOAD_PACKAGES: &[&str] = &["fio", "iperf3"];
 
+/// Additional packages of the root disk that inspects its virtual hardware.
+const PROBE_PACKAGES: &[&str] = &["cpuid", "dmidecode", "ethtool", "sg3-utils"];
+
 /// Name prefixes of packages that apt adds only for installing and configuring, which is skipped here. Perl is omitted
 /// too.
 const LEFT_OUT: &[&str] =
@@ -40,7 +43,7 @@ pub struct Qemu {
 }
 
 /// From SeaBIOS's package. QEMU's own has a `bios-microvm.bin` too, which is qboot: with that a `microvm` has no ACPI, and so no PCI.
-const SEABIOS: &[&str] = &["bios-256k.bin", "bios-microvm.bin"];
+const SEABIOS: &[&str] = &["bios-256k.bin", "bios-microvm.bin", "vgabios-stdvga.bin"];
 /// Option ROMs for direct kernel boot, and the one that every machine type with a local APIC loads.
 const OPTION_ROMS: &[&str] = &["linuxboot.bin", "linuxboot_dma.bin", "pvh.bin", "kvmvapic.bin"];
 
@@ -126,6 +129,19 @@ pub fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result
 
 pub fn workload_files_of(dir: &LabDir) -> PathBuf {
     dir.cache().join("workload-files")
+}
+
+/// Like [`Packages::root_files`], plus tools that inspect hardware.
+pub fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = probe_files_of(dir);
+    if !root.exists() {
+        unpack(dir, &with_dependencies(&[ROOT_PACKAGES, PROBE_PACKAGES].concat())?, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+pub fn probe_files_of(dir: &LabDir) -> PathBuf {
+    dir.cache().join("probe-files")
 }
 
 /// The packages that apt would install on an empty system, without those that only maintainer scripts need.

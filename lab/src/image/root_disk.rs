@@ -35,6 +35,12 @@ const GRUB_MODULES: &[&str] = &["part_msdos", "ext2", "linux", "search_fs_file"]
 /// firmware and boot loader output stays visible.
 const GRUB_COMMANDS: &str = "search.file /boot/vmlinuz root\nlinux /boot/vmlinuz console=ttyS0 video=efifb:off quiet mitigations=off cryptomgr.notests root=LABEL=root\ninitrd /boot/initrd.gz\nboot\n";
 
+macro_rules! script {
+    ($name:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/guest-disk/", $name))
+    };
+}
+
 /// The kind of system that the disk imitates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -46,6 +52,9 @@ pub enum Kind {
     Desktop,
     /// A system from another hypervisor, with drivers only for AHCI and e1000e. It runs `lab/guest-disk/load` at boot.
     WithoutVirtio,
+    /// A system with a driver for every device, whose init process is `lab/guest-disk/probe`. Without `msi`, it boots
+    /// with `pci=nomsi`.
+    Probe { msi: bool },
 }
 
 impl Kind {
@@ -55,6 +64,7 @@ impl Kind {
             Kind::Desktop => [&["virtio_blk", "bochs"], VIRTIO_MODULES, MODULES].concat(),
             Kind::Scsi => [&["virtio_scsi", "sd_mod"], VIRTIO_MODULES, MODULES].concat(),
             Kind::WithoutVirtio => [&["sd_mod", "ahci", "e1000e"], MODULES].concat(),
+            Kind::Probe { .. } => [VIRTIO_MODULES, PROBE_MODULES].concat(),
         }
     }
 
@@ -68,30 +78,51 @@ impl Kind {
     }
 
     fn files(self) -> Vec<(&'static str, u32, &'static str)> {
-        FILES.iter().copied().chain((self == Kind::WithoutVirtio).then_some(WORKLOAD)).collect()
+        match self {
+            Kind::Cloud | Kind::Scsi | Kind::Desktop => FILES.to_vec(),
+            Kind::WithoutVirtio => [FILES, &[WORKLOAD]].concat(),
+            Kind::Probe { .. } => vec![("sbin/init", 0o755, script!("probe"))],
+        }
+    }
+
+    fn grub_commands(self) -> String {
+        match self {
+            Kind::Probe { msi: false } => GRUB_COMMANDS.replace(" quiet ", " quiet pci=nomsi "),
+            _ => GRUB_COMMANDS.to_owned(),
+        }
     }
 
     fn kernel(self, packages: &Packages) -> &Kernel {
         match self {
             Kind::Cloud | Kind::Scsi => &packages.guest_kernel,
-            Kind::Desktop | Kind::WithoutVirtio => &packages.host_kernel,
+            Kind::Desktop | Kind::WithoutVirtio | Kind::Probe { .. } => &packages.host_kernel,
         }
     }
 }
 
 const VIRTIO_MODULES: &[&str] = &["virtio_pci", "virtio_console", "virtio_net", "virtio_rng"];
 const MODULES: &[&str] = &["button", "evdev", "vfat", "efivarfs", "nls_cp437", "nls_ascii", "ext4"];
+const PROBE_MODULES: &[&str] = &[
+    "virtio_blk",
+    "virtio_scsi",
+    "virtio_balloon",
+    "sd_mod",
+    "sg",
+    "ahci",
+    "e1000e",
+    "xhci_pci",
+    "usbhid",
+    "i6300esb",
+    "pvpanic_mmio",
+    "msr",
+    "8021q",
+    "ext4",
+];
 
 /// Debian files that are not needed.
 const NOT_KEPT: &[&str] = &["usr/share/doc", "usr/share/man", "usr/share/locale", "usr/lib/x86_64-linux-gnu/gconv"];
 
 const BIN_DIRS: &[&str] = &["bin", "sbin", "usr/bin", "usr/sbin"];
-
-macro_rules! script {
-    ($name:literal) => {
-        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/guest-disk/", $name))
-    };
-}
 
 /// The lab's files on the disk: path, mode and content.
 const FILES: &[(&str, u32, &str)] = &[
@@ -119,6 +150,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
     let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
     let root_files = match kind {
         Kind::WithoutVirtio => packages::workload_files(dir, on_progress)?,
+        Kind::Probe { .. } => packages::probe_files(dir, on_progress)?,
         Kind::Cloud | Kind::Scsi | Kind::Desktop => packages.root_files.clone(),
     };
     let disk = dir.images().join(format!("root-disk-{}", &inputs(kind, &root_files, &boot)?[..16]));
@@ -133,6 +165,7 @@ pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dy
 pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
     let root = match kind {
         Kind::WithoutVirtio => packages::workload_files_of(dir),
+        Kind::Probe { .. } => packages::probe_files_of(dir),
         Kind::Cloud | Kind::Scsi | Kind::Desktop => packages::root_files_of(dir),
     };
     let libraries = ["lib", "usr/lib"].map(|place| root.join(place).join("x86_64-linux-gnu"));
@@ -159,8 +192,9 @@ fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
 fn inputs(kind: Kind, root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
     let mut hasher = blake3::Hasher::new();
     let (disk_bytes, efi_partition, files) = (kind.disk_bytes(), kind.efi_partition(), kind.files());
+    let commands = kind.grub_commands();
     hasher.update(
-        format!("{disk_bytes} {PARTITION} {efi_partition} {GRUB_MODULES:?} {GRUB_COMMANDS} {NOT_KEPT:?} {DIRECTORIES:?} {files:?}").as_bytes(),
+        format!("{disk_bytes} {PARTITION} {efi_partition} {GRUB_MODULES:?} {commands} {NOT_KEPT:?} {DIRECTORIES:?} {files:?}").as_bytes(),
     );
     for path in boot.iter().map(|(_, path)| *path).chain([&*root_files.join(packages::LIST)]) {
         hasher.update(&tree::read(path)?);
@@ -169,9 +203,9 @@ fn inputs(kind: Kind, root_files: &Path, boot: &[(&str, &Path)]) -> Result<Strin
 }
 
 /// Builds a GRUB image with the boot commands embedded.
-fn grub(work: &Path, format: &str, more: &[&str]) -> Result<PathBuf> {
+fn grub(work: &Path, kind: Kind, format: &str, more: &[&str]) -> Result<PathBuf> {
     let (commands, image) = (work.join("grub.cfg"), work.join(format));
-    std::fs::write(&commands, GRUB_COMMANDS).context("write the GRUB configuration")?;
+    std::fs::write(&commands, kind.grub_commands()).context("write the GRUB configuration")?;
     let mut grub = Command::new("grub-mkimage");
     grub.args(["-O", format, "-p", "/boot", "-c"]).arg(&commands).arg("-o").arg(&image);
     run(grub.args(GRUB_MODULES).args(more))?;
@@ -180,7 +214,7 @@ fn grub(work: &Path, format: &str, more: &[&str]) -> Result<PathBuf> {
 
 /// The sectors before the first partition: the partition table and GRUB.
 fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
-    let core = grub(work, "i386-pc", &["biosdisk"])?;
+    let core = grub(work, kind, "i386-pc", &["biosdisk"])?;
     let mut sectors = tree::read(&Path::new(GRUB_FILES).join("boot.img"))?;
     // The CHS fields are unused. The table overwrites GRUB's floppy-only code.
     let entry = |state: u8, kind: u8, first: u64, end: u64| {
@@ -196,8 +230,9 @@ fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
 }
 
 /// Creates the EFI system partition, with GRUB at UEFI's fallback boot path.
-fn make_efi_partition(work: &Path, disk: &Path, offset: u64) -> Result<()> {
-    let grub = grub(work, "x86_64-efi", &["efi_gop"])?;
+fn make_efi_partition(work: &Path, disk: &Path, kind: Kind) -> Result<()> {
+    let offset = kind.efi_partition();
+    let grub = grub(work, kind, "x86_64-efi", &["efi_gop"])?;
     let place = format!("{}@@{offset}", disk.display());
     let (first, sectors) = ((offset / SECTOR).to_string(), (EFI_BYTES / SECTOR).to_string());
     run(Command::new("mformat").args(["-i", &place, "-T", &sectors, "-h", "16", "-s", "32", "-H", &first, "::"]))?;
@@ -240,7 +275,7 @@ fn make(dir: &LabDir, kind: Kind, root_files: &Path, boot: &[(&str, &Path)], dis
     // Debian 12's GRUB does not support the newest ext4 features.
     mke2fs.arg(&root).args(["-O", "^metadata_csum_seed,^orphan_file"]).arg(&image);
     run(mke2fs.arg(format!("{}k", (kind.efi_partition() - PARTITION) >> 10)))?;
-    make_efi_partition(work.path(), &image, kind.efi_partition())?;
+    make_efi_partition(work.path(), &image, kind)?;
     std::fs::rename(&image, disk).with_context(|| format!("move the root disk to {}", disk.display()))
 }
 

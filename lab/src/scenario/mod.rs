@@ -33,6 +33,7 @@ mod plug;
 mod portal;
 mod poweroff;
 pub mod probe;
+pub mod q35;
 mod readme;
 mod reboot;
 mod recover;
@@ -47,6 +48,8 @@ mod uefi;
 mod viewer;
 
 use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use clap::builder::PossibleValuesParser;
 
 use self::install::Extra;
 use crate::machine::AcceleratorChoice;
@@ -120,6 +123,8 @@ pub enum Scenario {
     Beside,
     /// Compare the firmware boot times of the VMM and QEMU.
     Firmware,
+    /// Compare what a guest sees under the VMM and under QEMU's `q35`, and check the features of the version 2 machines.
+    Q35,
 }
 
 impl Scenario {
@@ -128,6 +133,7 @@ impl Scenario {
             // The fourth host forms a second cluster.
             Scenario::Join => 4,
             Scenario::Storm => 5,
+            Scenario::Q35 => 2,
             Scenario::Beside | Scenario::Firmware | Scenario::Import | Scenario::Netboot | Scenario::UefiBoot => 1,
             _ => 3,
         }
@@ -135,7 +141,7 @@ impl Scenario {
 
     fn system(self) -> System {
         match self {
-            Scenario::Beside | Scenario::Firmware => System::SmallWithQemu,
+            Scenario::Beside | Scenario::Firmware | Scenario::Q35 => System::SmallWithQemu,
             Scenario::Install | Scenario::Reboot => System::Debian,
             Scenario::Domains | Scenario::Outage | Scenario::InstallStorage => System::DebianWithStorage,
             _ => System::Small,
@@ -197,15 +203,34 @@ pub struct ScenarioOptions {
     /// Inject only this fault (scenario `host-loss`).
     #[arg(long, value_enum)]
     pub blow: Option<host_loss::Fault>,
-    /// Run only these comma-separated parts (scenario `domains`).
-    #[arg(long, value_enum, value_delimiter = ',')]
-    pub parts: Vec<domains::Part>,
+    /// Run only these comma-separated parts (scenarios `domains` and `q35`).
+    #[arg(long, value_parser = part_names(), value_delimiter = ',')]
+    pub parts: Vec<String>,
     /// Make disks acknowledge FLUSH without persisting data. Power-loss scenarios must then fail.
     #[arg(long)]
     pub ignore_flush: bool,
     /// Leave the lab running afterwards.
     #[arg(long)]
     pub keep: bool,
+}
+
+impl ScenarioOptions {
+    /// The selected parts, which must all belong to the scenario with the parts `T`.
+    fn parts<T: ValueEnum>(&self) -> Result<Vec<T>> {
+        let parse = |name: &String| {
+            T::from_str(name, false)
+                .ok()
+                .with_context(|| format!("--parts {name} belongs to another scenario: see `lab show --help`"))
+        };
+        self.parts.iter().map(parse).collect()
+    }
+}
+
+fn part_names() -> PossibleValuesParser {
+    let domains = domains::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    PossibleValuesParser::new(
+        domains.chain(q35::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value)),
+    )
 }
 
 /// Runs scenarios on a fresh lab, then shuts it down.
@@ -217,8 +242,9 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
         scenarios.iter().all(|scenario| needs(scenario) == (system, cpus)),
         "these scenarios need different lab configurations"
     );
-    let hosts = match (scenarios, &options.parts[..]) {
-        ([Scenario::Domains], [domains::Part::Multipath]) => 2,
+    let hosts = match scenarios {
+        [Scenario::Domains] if options.parts::<domains::Part>()? == [domains::Part::Multipath] => 2,
+        [Scenario::Q35] if !q35::Part::Queues.is_in(&options.parts()?) => 1,
         _ => scenarios.iter().map(|scenario| scenario.hosts()).max().unwrap_or_default(),
     };
     let mut stage = stage::Stage::start(dir, hosts, cpus, system, options).await?;
@@ -230,7 +256,7 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
         if result.is_ok() {
             result = run_one(&mut stage, *scenario, options).await;
         }
-        if let (Ok(()), Some(name)) = (&result, clap::ValueEnum::to_possible_value(scenario)) {
+        if let (Ok(()), Some(name)) = (&result, scenario.to_possible_value()) {
             println!("\n{}: ok", name.get_name());
         }
     }
@@ -261,7 +287,8 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Plug => plug::run(stage).await,
         Scenario::Suspend => suspend::run(stage).await,
         Scenario::Storage => storage::run(stage).await,
-        Scenario::Domains => domains::run(stage, &options.parts, runs(50)).await,
+        Scenario::Domains => domains::run(stage, &options.parts()?, runs(50)).await,
+        Scenario::Q35 => q35::run(stage, &options.parts()?).await,
         Scenario::Outage => domains::outage::run(stage).await,
         Scenario::Restart => restart::run(stage, runs(50)).await,
         Scenario::Failover => failover::run(stage, runs(20), options).await,

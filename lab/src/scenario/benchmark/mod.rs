@@ -5,13 +5,13 @@
 //! the guest, and [`migration`] migrates it to a second process.
 
 mod console;
-mod devices;
+pub(super) mod devices;
 mod figures;
 pub mod guest;
 mod migration;
 mod peer;
 pub mod turn;
-mod wire;
+pub(super) mod wire;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
