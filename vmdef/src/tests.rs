@@ -223,3 +223,24 @@ fn a_disk_that_sata_cannot_present_becomes_scsi() {
         assert!(notices.iter().any(|notice| notice.contains("becomes virtio-scsi")), "{notices:?}");
     }
 }
+
+#[test]
+fn an_ovf_disk_without_a_host_resource_is_empty_and_has_the_size_of_its_item() {
+    for (size, gib) in [
+        ("<AllocationUnits>byte*1024*1024</AllocationUnits><VirtualQuantity>10240</VirtualQuantity>", 10),
+        (
+            "<AllocationUnits>byte*2^30</AllocationUnits><Reservation>100</Reservation><VirtualQuantity>1</VirtualQuantity>",
+            100,
+        ),
+    ] {
+        let vm = source(&OVF.replace("<HostResource>ovf:/disk/d</HostResource>", size));
+        assert_eq!(vm.disks[0].image.location, Location::Empty { bytes: gib << 30 });
+    }
+}
+
+#[test]
+fn only_the_enabled_vcpus_of_a_libvirt_domain_count() {
+    let states = "<vcpu>4</vcpu><vcpus><vcpu id='0' enabled='yes'/><vcpu id='1' enabled='no'/>
+        <vcpu id='2' enabled='yes'/></vcpus>";
+    assert_eq!(source(&LIBVIRT.replace("<vcpu>1</vcpu>", states)).vcpus, 2);
+}

@@ -97,7 +97,10 @@ fn firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
 
 fn cpu(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     let maximum = domain.count("vcpu")?.unwrap_or(1);
-    vm.vcpus = domain.count("vcpu/@current")?.unwrap_or(maximum);
+    let is_enabled = |vcpu: &&Node| vcpu.peek("@enabled") == Some("yes");
+    let enabled = domain.peek_node("vcpus").map_or(0, |all| all.peek_all("vcpu").filter(is_enabled).count());
+    let enabled = u32::try_from(enabled).ok().filter(|count| (1..=maximum).contains(count));
+    vm.vcpus = domain.count("vcpu/@current")?.or(enabled).unwrap_or(maximum);
     if vm.vcpus < maximum {
         vm.notice(format!("vCPU hot plug up to {maximum}: it gets the {} that it ran with", vm.vcpus));
     }

@@ -175,8 +175,9 @@ fn image(item: &Node, catalog: &Catalog<'_>) -> Result<Image> {
     let missing = || Error::missing(format!("the image of its disk {:?}", title(item).unwrap_or("without a name")));
     let Some(resource) = item.text("HostResource") else {
         // vCloud Director describes a new disk in MiB.
-        let mib = item.take("HostResource/@capacity", values::positive).ok_or_else(missing)?;
-        return Ok(Image::new(Location::Empty { bytes: u64::from(mib) << 20 }, None));
+        let by_vcloud = item.take("HostResource/@capacity", values::positive).map(|mib| u64::from(mib) << 20);
+        let bytes = by_vcloud.or_else(|| size_of_new_disk(item)).ok_or_else(missing)?;
+        return Ok(Image::new(Location::Empty { bytes }, None));
     };
     if let Some(disk) = catalog.disk(resource).filter(|_| !resource.contains("/file/")) {
         return catalog.image(disk);
@@ -184,6 +185,15 @@ fn image(item: &Node, catalog: &Catalog<'_>) -> Result<Image> {
     let file = catalog.file(resource)?.ok_or_else(missing)?;
     let format = values::format_of_suffix(file.to_string().trim_end_matches(".gz"));
     Ok(Image::new(file, format))
+}
+
+/// An item without a host resource is an empty disk. With a `Reservation`, `VirtualQuantity` counts disks instead.
+fn size_of_new_disk(item: &Node) -> Option<u64> {
+    let unit = item.take("AllocationUnits", unit)?;
+    let bytes = |amount: &str| values::number::<u64>(amount)?.checked_mul(unit).filter(|it| (1..1 << 63).contains(it));
+    let Some(reserved) = item.take("Reservation", bytes) else { return item.take("VirtualQuantity", bytes) };
+    item.take_if("VirtualQuantity", "1");
+    Some(reserved)
 }
 
 fn nic(item: &Node, id: String, is_ovirt: bool) -> Result<SourceNic> {

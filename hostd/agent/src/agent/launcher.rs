@@ -103,7 +103,11 @@ fn create_taps(
 fn bounds(spec: &VmSpec) -> Result<Bounds, CpuSharesError> {
     let weight = spec.cpu.weight.map_or(CpuShares::EQUAL_WEIGHT, |weight| u16::try_from(weight).unwrap_or(u16::MAX));
     let cpu = CpuShares::new(weight, spec.cpu.cap_percent)?;
-    Ok(Bounds { vcpus: spec.vcpus, memory_mib: spec.memory_mib, cpu })
+    // The fixed overhead covers the disks of a version 1 machine. Each further disk that a guest can hot-plug may need
+    // bounce buffers and a qcow2 cache.
+    const MIB_PER_DISK: u64 = 32;
+    let further_disks = spec.machine.max_disks().saturating_sub(VmSpec::MAX_DISKS) as u64;
+    Ok(Bounds { vcpus: spec.vcpus, memory_mib: spec.memory_mib + further_disks * MIB_PER_DISK, cpu })
 }
 
 /// The host-wide configuration for launching guests.

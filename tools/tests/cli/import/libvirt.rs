@@ -191,3 +191,11 @@ fn a_scsi_disk_without_a_serial_number_keeps_its_id_or_is_reported() {
         .has(json!({ "disks": [{ "serial": "drive-scsi0-0-0-2" }, { "serial": "drive-ua-data" }, { "serial": null }] }))
         .reports(&["by-id", "sdc"]);
 }
+
+#[test]
+fn a_shareable_qcow2_disk_is_copied_to_a_raw_image() {
+    let disk = DISK.replace("'raw'/>", "'qcow2'/><shareable/>");
+    let shown = import(&format!("{Q35}<vcpu>1</vcpu>"), &disk, &[]);
+    shown.has(json!({ "disks": [{ "id": "vda", "format": "raw", "shareable": true }] }));
+    assert!(shown.0["not_imported"].to_string().contains("a shareable disk must be raw"));
+}

@@ -41,7 +41,13 @@ impl<'a> Placement<'a> {
 
     /// `chain` is the disk's image, followed by its backing chain. A copy merges the chain.
     pub(super) fn disk(&mut self, disk: &mut Disk, chain: &[Image]) {
-        let usable: Option<Vec<_>> = chain.iter().map(in_place).collect();
+        let mut usable: Option<Vec<_>> = chain.iter().map(in_place).collect();
+        let is_qcow2 =
+            |images: &mut Vec<BackingImage>| images.first().is_some_and(|top| top.format == DiskFormat::Qcow2);
+        if disk.shareable && !disk.read_only && usable.take_if(is_qcow2).is_some() {
+            self.notices
+                .push(format!("the qcow2 format of disk {}: a shareable disk must be raw, so it is copied", disk.id));
+        }
         if let Some([top, backing @ ..]) = usable.as_deref().filter(|_| self.options.images.is_none()) {
             (disk.path, disk.format, disk.backing) = (top.path.clone(), top.format, backing.to_vec());
         } else if let Some(image) = chain.first() {

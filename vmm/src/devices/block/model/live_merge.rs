@@ -7,10 +7,18 @@ use super::content::{Content, pattern};
 use super::driver::Kind;
 use super::images::Chain;
 use super::vm::{Hardware, Host, Log, Vm};
+use crate::devices::block::profile::DiskProfile;
 
 fn start(content: Vec<u8>, base: &str) -> Vm {
     let (bus, discard) = (DiskBus::Virtio, Discard::Unmap);
-    let hardware = Hardware { bus, block_bytes: 512, discard, write_through: false, host: Host::Probed };
+    let hardware = Hardware {
+        bus,
+        block_bytes: 512,
+        discard,
+        write_through: false,
+        host: Host::Probed,
+        profile: DiskProfile::VERSION_1,
+    };
     Vm::start(hardware, Chain::new(&content, Some(base)), Content::new(content), Log::default(), 0)
 }
 
