@@ -12,15 +12,14 @@ const STATUS_HIDDEN: u8 = 0x0b;
 /// One read of the PM timer is reliable.
 const WAET_PM_TIMER_GOOD: u32 = 1 << 1;
 
-/// The Windows ACPI Emulated Devices Table. Without it, Windows reads the PM timer three times in a row.
+/// The Windows ACPI Emulated Devices Table. Without it, Windows reads the PM timer several times in a row.
 pub(super) fn waet() -> Vec<u8> {
     let mut table = Sdt::new(*b"WAET", 36, 1, OEM_ID, OEM_TABLE_ID, OEM_REVISION);
     table.append_slice(&WAET_PM_TIMER_GOOD.to_le_bytes());
     table.as_slice().to_vec()
 }
 
-/// The legacy VGA memory, as a window of the host bridge. Windows reports a resource conflict for the display without
-/// it.
+/// The legacy VGA memory, as a window of the host bridge. QEMU declares it too, because the display decodes it.
 pub(super) fn vga_window() -> AddressSpace<u32> {
     let (first, last) = (VGA_HOLE.base as u32, VGA_HOLE.end() as u32 - 1);
     AddressSpace::<u32>::new_memory(AddressSpaceCacheable::Cacheable, true, first, last, None)

@@ -42,6 +42,7 @@ pub mod command {
     pub const WRITABLE: u16 = MEMORY | BUS_MASTER | PARITY | SERR | INTX_DISABLE;
 }
 
+const STATUS_INTERRUPT: u16 = 1 << 3;
 const STATUS_CAPABILITIES: u16 = 1 << 4;
 /// The first capability follows the standard header.
 const FIRST_CAPABILITY: usize = 0x40;
@@ -193,6 +194,18 @@ impl ConfigSpace {
 
     pub fn set_u32(&mut self, offset: u16, value: u32) {
         put(&mut self.bytes, offset, &value.to_le_bytes());
+    }
+
+    /// Shows whether INTx is pending, which does not depend on the INTx disable bit.
+    pub(crate) fn set_interrupt_status(&mut self, is_pending: bool) {
+        let others = self.u16(register::STATUS) & !STATUS_INTERRUPT;
+        self.set_u16(register::STATUS, others | if is_pending { STATUS_INTERRUPT } else { 0 });
+    }
+
+    /// Keeps the interrupt line register of a NIC at 0. INTx reaches only the I/O APIC, and a PXE boot loader that finds
+    /// a line there waits for the PIC instead of polling.
+    pub(crate) fn hide_interrupt_line(&mut self) {
+        self.allow_u16(register::INTERRUPT_LINE, 0);
     }
 
     pub fn u8(&self, offset: u16) -> u8 {

@@ -46,6 +46,9 @@ struct FoundBar {
 impl PciBus {
     /// Programs every port and the device behind it, and the fixed functions. For the start of a guest and after its reset.
     pub fn program(&self) -> Result<(), PciError> {
+        if self.profile().is_version_2 {
+            return Err(PciError::Refused("only firmware can program the PCI bus of this machine type".to_owned()));
+        }
         let ports: Vec<PciAddress> = self
             .root_functions()
             .filter(|(_, function)| function.bridge().is_some())

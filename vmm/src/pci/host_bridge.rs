@@ -18,7 +18,7 @@ const PCIEXBAR: u16 = 0x60;
 /// Base address mask for a window of 256 buses.
 const PCIEXBAR_BASE: u64 = 0xf_f000_0000;
 const PCIEXBAR_ENABLE: u64 = 1;
-/// Interrupt routing of PIRQA..D and E..H. 0x80 means not routed, because the functions use MSI.
+/// Interrupt routing of PIRQA..D and E..H. 0x80 means not routed, because INTx reaches only the I/O APIC.
 const PIRQ_ROUTES: [u16; 2] = [0x60, 0x68];
 const LPC_PMBASE: u16 = 0x40;
 const LPC_ACPI_CONTROL: u16 = 0x44;

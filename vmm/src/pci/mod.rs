@@ -76,7 +76,7 @@ use root_port::RootPort;
 /// Why the hierarchy cannot be built, programmed, saved or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum PciError {
-    #[error("slot {slot} does not exist; slots are 0 to {last}", last = topology::MAX_SLOTS - 1)]
+    #[error("slot {slot} does not exist on this machine type")]
     NoSuchSlot { slot: u8 },
     #[error("slot {slot} is in use; assign the device another slot in the VM's definition")]
     SlotTaken { slot: u8 },

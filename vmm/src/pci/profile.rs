@@ -7,8 +7,8 @@ use super::topology::{FIRST_SLOT_DEVICE, MAX_SLOTS};
 
 /// The root ports of a large version 2 machine.
 pub(crate) const MAX_SLOTS_VERSION_2: u8 = 72;
-/// A version 2 guest that starts with more disks and NICs gets all root ports, so that every guest can hot-plug at
-/// least eight devices.
+/// A version 2 guest that starts with more disks and NICs gets all root ports, so that a guest with few ports has at
+/// least eight free.
 const MAX_DEVICES_WITH_FEW_PORTS: usize = 15;
 const FUNCTIONS_PER_DEVICE: u8 = 8;
 

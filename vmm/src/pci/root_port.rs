@@ -47,6 +47,7 @@ const BRIDGE_CONTROL_WRITABLE: u16 = 0x0043;
 const SECONDARY_BUS_RESET: u16 = 1 << 6;
 /// The header type of a bridge that is part of a multi-function device.
 const MULTI_FUNCTION_BRIDGE: u8 = 0x81;
+const VENDOR_CAPABILITY: u8 = 0x09;
 const LINK_ACTIVE: u16 = 1 << 13;
 
 mod msi {
@@ -169,14 +170,17 @@ impl RootPort {
     }
 
     /// Turns a new port into that of a version 2 machine.
-    pub(super) fn into_version_2(self, pin: Pin) -> Self {
+    pub(super) fn into_version_2(self, pin: Pin, has_io_ports: bool) -> Result<Self, ConfigError> {
         {
             let mut inner = locked(&self.inner);
             inner.space.init_u8(register::HEADER_TYPE, MULTI_FUNCTION_BRIDGE);
             inner.space.init_u8(register::INTERRUPT_PIN, PIN_A);
             inner.pin = Some(pin);
+            if !has_io_ports {
+                inner.space.add_capability(VENDOR_CAPABILITY, &reserve_no_io_ports())?;
+            }
         }
-        self
+        Ok(self)
     }
 
     /// The machine's number of the slot.
@@ -319,10 +323,11 @@ impl Inner {
         result
     }
 
-    fn update_pin(&self) {
+    fn update_pin(&mut self) {
         if let Some(pin) = &self.pin {
             let uses_msi = self.space.u16(self.msi + msi::CONTROL) & msi::ENABLE != 0;
             let is_disabled = self.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
+            self.space.set_interrupt_status(self.asserted && !uses_msi);
             pin.hold(self.asserted && !uses_msi && !is_disabled);
         }
     }
@@ -361,6 +366,15 @@ impl Inner {
         self.space.read(self.msi + 2, &mut registers);
         registers
     }
+}
+
+/// The body of QEMU's resource reserve capability, as with `io-reserve=0`. Without it OVMF reserves I/O ports for each
+/// root port, runs out of them, and then gives the remaining ports no memory window for hot plug either.
+fn reserve_no_io_ports() -> Vec<u8> {
+    const LENGTH_AND_TYPE: [u8; 2] = [32, 1];
+    // All ones select the firmware's default.
+    let (buses, io_ports, memory) = ([0xff; 4], [0; 8], [0xff; 16]);
+    [&LENGTH_AND_TYPE[..], &buses, &io_ports, &memory].concat()
 }
 
 /// Whether a write of `len` bytes at `register` reaches the register of two bytes at `field`.

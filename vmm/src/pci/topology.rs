@@ -195,7 +195,7 @@ impl Topology {
         }
         let port = RootPort::new(slot, self.forwards_io_ports, child, self.msi.allocate(1)?, Arc::clone(&self.events))?;
         let port = match &self.port_lines {
-            Some(lines) => port.into_version_2(lines.pin(address.device())),
+            Some(lines) => port.into_version_2(lines.pin(address.device()), self.forwards_io_ports)?,
             None => port,
         };
         self.root.insert(address, Arc::new(port));

@@ -1,4 +1,4 @@
-//! The SMBIOS 2.8 tables of version 2 machine types: all structures that the specification requires (DSP0134, 6.2).
+//! The SMBIOS 2.8 tables of version 2 machine types: the same structures as QEMU's (DSP0134).
 //!
 //! The firmware adds the BIOS information (type 0), with its own version and date.
 
@@ -12,7 +12,7 @@ const MEMORY_ARRAY_HANDLE: u16 = 0x1000;
 const NO_ERROR_INFORMATION: u16 = 0xfffe;
 const NOT_PROVIDED: u16 = 0xffff;
 const OTHER: u8 = 1;
-/// QEMU's constant. The real frequency differs between hosts, and Windows logo tests reject 0.
+/// QEMU's constant. The real frequency differs between hosts, and Microsoft's SVVP tests reject 0.
 const SPEED_MHZ: u16 = 2000;
 
 /// The entry point and the tables. The firmware places both, and then sets the address and the checksums.
@@ -70,7 +70,7 @@ fn processor(board: &Board, cpu: CpuConfig, socket: u16) -> Vec<u8> {
 
 fn memory_array(bytes: u64) -> Vec<u8> {
     const SYSTEM_MEMORY: u8 = 3;
-    /// Windows Server's logo tests require error correction.
+    /// As in QEMU.
     const MULTI_BIT_ECC: u8 = 6;
     const USE_EXTENDED: u64 = 0x8000_0000;
     let kib = (bytes >> 10).min(USE_EXTENDED);

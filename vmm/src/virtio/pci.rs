@@ -42,6 +42,7 @@ use crate::sync::locked;
 const VENDOR: u16 = 0x1af4;
 const FIRST_DEVICE_ID: u16 = 0x1040;
 const SUBSYSTEM: (u16, u16) = (0x1af4, 0x1100);
+const CLASS_NETWORK: u8 = 2;
 const VENDOR_CAPABILITY: u8 = 0x09;
 
 const BAR: u8 = 0;
@@ -105,7 +106,7 @@ pub enum TransportError {
 pub struct Place {
     /// On bus 0, part of the root complex, and not in the slot of a root port.
     pub is_integrated: bool,
-    /// The INTx pin of a transitional function.
+    /// The INTx pin. [`VirtioPci::at`] makes a function with a pin transitional.
     pub pin: Option<Pin>,
 }
 
@@ -259,6 +260,9 @@ impl VirtioPci {
         space.allow_u32(window_at + window::LENGTH, u32::MAX);
         if profile.is_version_2 {
             power::add_capability(&mut space)?;
+            if kind.class[0] == CLASS_NETWORK {
+                space.hide_interrupt_line();
+            }
         }
         Ok((space, [msix_at, express_at, window_at]))
     }
@@ -485,6 +489,9 @@ impl PciFunction for VirtioPci {
         {
             self.read_structures(&mut inner, offset, data);
             return;
+        }
+        if self.profile.is_version_2 {
+            inner.space.set_interrupt_status(self.irq.isr() != 0 && !self.irq.vectors().msix.enabled());
         }
         inner.space.read(register, data);
     }

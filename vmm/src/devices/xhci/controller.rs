@@ -285,10 +285,13 @@ impl Controller {
     }
 
     /// The level of INTx, for a driver that does not use MSI.
-    pub(super) fn update_intx(&mut self) -> bool {
-        let is_asserted = self.command & command::INTERRUPTS != 0 && self.interrupter.is_interrupting();
-        self.events |= if is_asserted { status::EVENT } else { 0 };
-        is_asserted
+    pub(super) fn is_interrupting(&self) -> bool {
+        self.command & command::INTERRUPTS != 0 && self.interrupter.is_interrupting()
+    }
+
+    /// Sets the event interrupt bit, on a rising edge of INTx.
+    pub(super) fn flag_interrupt(&mut self) {
+        self.events |= status::EVENT;
     }
 
     /// The number of slots that the driver has configured.

@@ -139,6 +139,7 @@ impl Engine {
     /// Modifies the controller and sends an interrupt if one is due.
     fn change(&mut self, change: impl FnOnce(&mut Controller, &GuestMemory)) {
         if let Some(guest) = &self.guest {
+            let was_pending = self.controller.is_interrupting();
             change(&mut self.controller, &guest.memory);
             let uses_intx = guest.pin.is_some() && !guest.msi.is_enabled();
             if !uses_intx && self.controller.take_interrupt() {
@@ -146,7 +147,12 @@ impl Engine {
             }
             if let Some(pin) = &guest.pin {
                 let is_disabled = self.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
-                pin.hold(uses_intx && self.controller.update_intx() && !is_disabled);
+                let is_pending = uses_intx && self.controller.is_interrupting();
+                if is_pending && !was_pending {
+                    self.controller.flag_interrupt();
+                }
+                self.space.set_interrupt_status(is_pending);
+                pin.hold(is_pending && !is_disabled);
             }
         }
     }

@@ -380,6 +380,6 @@ fn without_msi_intx_is_asserted_until_the_driver_clears_the_pending_flag() {
     assert_eq!((guest.read(USBSTS) & EINT, guest.read(IMAN)), (EINT, 3));
     guest.write(USBSTS, EINT);
     guest.write(IMAN, 3);
-    assert!(!line.asserted());
+    assert_eq!((line.asserted(), guest.read(USBSTS) & EINT), (false, 0));
     assert_eq!((guest.events().len(), line.asserted()), (1, false));
 }

@@ -41,5 +41,8 @@ fn intx_is_asserted_after_a_restore_only_if_it_was_pending() {
     assert_eq!((line.asserted(), is_asserted_on_target(&driver)), (false, false));
     locked(&device.interrupt).as_ref().unwrap().config_changed();
     assert_eq!((line.asserted(), is_asserted_on_target(&driver)), (true, true));
+    let mut status = [0];
+    driver.function.config_read(6, &mut status);
+    assert_eq!(status, [0x18], "capabilities and interrupt status");
     assert_eq!((driver.read(ISR, 1), line.asserted()), (2, false));
 }

@@ -28,7 +28,6 @@ const POWER_CAPABILITY_ID: u8 = 0x01;
 const POWER_CAPABILITY: [u8; 6] = [0x03, 0, 0x08, 0, 0, 0];
 const POWER_CONTROL: u16 = 4;
 const POWER_STATE: u16 = 0b11;
-const STATUS_INTERRUPT: u16 = 1 << 3;
 
 pub struct Function {
     pub space: ConfigSpace,
@@ -59,6 +58,7 @@ impl Function {
         space.add_bar(MSIX_BAR);
         if pin.is_some() {
             space.init_u8(register::INTERRUPT_PIN, PIN_A);
+            space.hide_interrupt_line();
         }
         let power_control = space.add_capability(POWER_CAPABILITY_ID, &POWER_CAPABILITY)? + POWER_CONTROL;
         space.allow_u16(power_control, POWER_STATE);
@@ -152,8 +152,7 @@ impl Function {
             return;
         };
         let is_pending = !self.msix.enabled() && !self.msi.is_enabled() && self.controller.interrupts.is_asserted();
-        let status = self.space.u16(register::STATUS) & !STATUS_INTERRUPT;
-        self.space.set_u16(register::STATUS, if is_pending { status | STATUS_INTERRUPT } else { status });
+        self.space.set_interrupt_status(is_pending);
         pin.hold(is_pending && self.space.u16(register::COMMAND) & command::INTX_DISABLE == 0);
     }
 
