@@ -112,6 +112,12 @@ pub trait VirtioDevice: Send + Sync {
 
     fn write_config(&self, _offset: u64, _data: &[u8]) {}
 
+    /// Whether a legacy driver's notification of this queue activates the device before DRIVER_OK. Queues that the
+    /// driver sets up after the activation are not served.
+    fn activates_on_notification(&self, _queue: u16, _features: u64) -> bool {
+        true
+    }
+
     /// The driver is ready: start to serve the queues.
     fn activate(&self, activation: Activation) -> Result<(), DeviceError>;
 

@@ -1,7 +1,7 @@
 //! Makes the [`FakeDriver`] negotiate, attach and size its requests as drivers that cannot be run here do.
 //!
 //! The facts are from virtio-win/kvm-guest-drivers-windows (fbcc19d7) and freebsd/freebsd-src (03609e08), with default
-//! settings. Each profile names the functions that it follows. All four drivers put every request into an indirect
+//! settings. Each profile names the functions that it follows. All drivers put every request into an indirect
 //! table, and none of the limits here is derived from a constant of the VMM.
 
 use virtio_bindings::virtio_blk::{
@@ -11,8 +11,11 @@ use virtio_bindings::virtio_blk::{
 };
 use virtio_bindings::virtio_config::VIRTIO_F_VERSION_1;
 use virtio_bindings::virtio_net::{
-    VIRTIO_NET_F_CSUM, VIRTIO_NET_F_GUEST_CSUM, VIRTIO_NET_F_GUEST_TSO4, VIRTIO_NET_F_GUEST_TSO6,
-    VIRTIO_NET_F_HOST_TSO4, VIRTIO_NET_F_HOST_TSO6, VIRTIO_NET_F_MAC, VIRTIO_NET_F_MTU, VIRTIO_NET_F_STATUS,
+    VIRTIO_NET_F_CSUM, VIRTIO_NET_F_CTRL_GUEST_OFFLOADS, VIRTIO_NET_F_CTRL_MAC_ADDR, VIRTIO_NET_F_CTRL_RX,
+    VIRTIO_NET_F_CTRL_RX_EXTRA, VIRTIO_NET_F_CTRL_VLAN, VIRTIO_NET_F_CTRL_VQ, VIRTIO_NET_F_GUEST_ANNOUNCE,
+    VIRTIO_NET_F_GUEST_CSUM, VIRTIO_NET_F_GUEST_ECN, VIRTIO_NET_F_GUEST_TSO4, VIRTIO_NET_F_GUEST_TSO6,
+    VIRTIO_NET_F_HOST_ECN, VIRTIO_NET_F_HOST_TSO4, VIRTIO_NET_F_HOST_TSO6, VIRTIO_NET_F_MAC, VIRTIO_NET_F_MQ,
+    VIRTIO_NET_F_MRG_RXBUF, VIRTIO_NET_F_MTU, VIRTIO_NET_F_STATUS,
 };
 use virtio_bindings::virtio_ring::{VIRTIO_RING_F_EVENT_IDX, VIRTIO_RING_F_INDIRECT_DESC};
 use virtio_bindings::virtio_scsi::{VIRTIO_SCSI_F_CHANGE, VIRTIO_SCSI_F_HOTPLUG};
@@ -35,6 +38,8 @@ pub enum Profile {
     NetKvm,
     /// FreeBSD, virtio-blk.
     Vtblk,
+    /// FreeBSD, virtio-net.
+    Vtnet,
 }
 
 /// The largest request that a driver sends.
@@ -53,8 +58,8 @@ impl LargestRequest {
 }
 
 impl Profile {
-    /// The features that the driver accepts, without packed rings, IOMMUs and those that need a NIC's control queue.
-    fn features(self) -> u64 {
+    /// The features that the driver accepts, without packed rings, IOMMUs, RSS and link speed.
+    pub fn features(self) -> u64 {
         let block = [
             VIRTIO_BLK_F_SIZE_MAX,
             VIRTIO_BLK_F_SEG_MAX,
@@ -64,6 +69,24 @@ impl Profile {
             VIRTIO_BLK_F_FLUSH,
             VIRTIO_BLK_F_CONFIG_WCE,
             VIRTIO_BLK_F_DISCARD,
+        ];
+        let net = [
+            VIRTIO_RING_F_EVENT_IDX,
+            VIRTIO_NET_F_MAC,
+            VIRTIO_NET_F_MTU,
+            VIRTIO_NET_F_STATUS,
+            VIRTIO_NET_F_CSUM,
+            VIRTIO_NET_F_HOST_TSO4,
+            VIRTIO_NET_F_HOST_TSO6,
+            VIRTIO_NET_F_GUEST_CSUM,
+            VIRTIO_NET_F_GUEST_TSO4,
+            VIRTIO_NET_F_GUEST_TSO6,
+            VIRTIO_NET_F_CTRL_VQ,
+            VIRTIO_NET_F_CTRL_RX,
+            VIRTIO_NET_F_CTRL_VLAN,
+            VIRTIO_NET_F_CTRL_MAC_ADDR,
+            VIRTIO_NET_F_CTRL_GUEST_OFFLOADS,
+            VIRTIO_NET_F_MQ,
         ];
         let own = match self {
             // `SetGuestFeatures`
@@ -75,18 +98,11 @@ impl Profile {
             // `VTBLK_MODERN_FEATURES`, which has no event index.
             Self::Vtblk => [&block[..], &[VIRTIO_BLK_F_TOPOLOGY]].concat(),
             // The calls of `AckFeature`. Mergeable receive buffers are off by default.
-            Self::NetKvm => vec![
-                VIRTIO_RING_F_EVENT_IDX,
-                VIRTIO_NET_F_MAC,
-                VIRTIO_NET_F_MTU,
-                VIRTIO_NET_F_STATUS,
-                VIRTIO_NET_F_CSUM,
-                VIRTIO_NET_F_HOST_TSO4,
-                VIRTIO_NET_F_HOST_TSO6,
-                VIRTIO_NET_F_GUEST_CSUM,
-                VIRTIO_NET_F_GUEST_TSO4,
-                VIRTIO_NET_F_GUEST_TSO6,
-            ],
+            Self::NetKvm => [&net[..], &[VIRTIO_NET_F_CTRL_RX_EXTRA, VIRTIO_NET_F_GUEST_ANNOUNCE]].concat(),
+            // `VTNET_MODERN_FEATURES`
+            Self::Vtnet => {
+                [&net[..], &[VIRTIO_NET_F_HOST_ECN, VIRTIO_NET_F_GUEST_ECN, VIRTIO_NET_F_MRG_RXBUF]].concat()
+            }
         };
         own.into_iter().chain([VIRTIO_F_VERSION_1, VIRTIO_RING_F_INDIRECT_DESC]).map(|bit| 1 << bit).sum()
     }
@@ -106,6 +122,8 @@ impl Profile {
             // `MAX_FRAGMENTS_IN_ONE_NB` and `virtio_get_indirect_page_capacity`. One entry holds the headers, and the
             // frame is a full IP packet.
             Self::NetKvm => LargestRequest { segments: TABLE_PAGE_ENTRIES - 1, bytes: 14 + 0xffff },
+            // `VTNET_TX_SEGS_MAX` includes the header.
+            Self::Vtnet => LargestRequest { segments: 64 - 1, bytes: 0xffff },
         };
         driver.start_with(features);
         if self == Self::Vioscsi {

@@ -190,6 +190,11 @@ impl FakeDriver {
     }
 
     pub fn start_with(&mut self, wanted: u64) {
+        self.start_queues(wanted, 0..self.queues.len());
+    }
+
+    /// Like [`start_with`](Self::start_with), but enables only these queues.
+    pub fn start_queues(&mut self, wanted: u64, queues: impl IntoIterator<Item = usize>) {
         let features = self.offered() & wanted;
         self.set_status(status::ACKNOWLEDGE);
         self.set_status(status::DRIVER);
@@ -200,7 +205,7 @@ impl FakeDriver {
         self.set_status(status::FEATURES_OK);
         assert_ne!(self.status() & status::FEATURES_OK, 0);
         self.enable_msix();
-        for index in 0..self.queues.len() {
+        for index in queues {
             self.write(22, 2, index as u64);
             self.write(26, 2, index as u64 + 1);
             for (field, part) in [(32, 0), (40, AVAIL), (48, USED)] {

@@ -36,6 +36,16 @@ pub(super) fn features(max_pairs: u16) -> u64 {
     CONTROL_FEATURES | u64::from(max_pairs > 1) << VIRTIO_NET_F_MQ
 }
 
+/// The number of queue pairs that the negotiated features define.
+pub(super) fn pairs(features: u64, max_pairs: u16) -> u16 {
+    if features & 1 << VIRTIO_NET_F_MQ != 0 { max_pairs } else { 1 }
+}
+
+/// The index of the control queue, if it was negotiated. It follows the last pair (virtio 1.2, 5.1.2).
+pub(super) fn queue_index(features: u64, max_pairs: u16) -> Option<u16> {
+    (features & 1 << VIRTIO_NET_F_CTRL_VQ != 0).then(|| 2 * pairs(features, max_pairs))
+}
+
 /// What the driver has set since the last reset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ControlState {

@@ -82,6 +82,12 @@ impl VirtioDevice for Net {
         read_registers(&bytes, offset, data);
     }
 
+    fn activates_on_notification(&self, queue: u16, features: u64) -> bool {
+        // FreeBSD 12 waits for control responses before DRIVER_OK. Legacy releases of NetKVM notify each receive queue
+        // before they set up the next queue, so those notifications must not activate the NIC.
+        self.max_pairs.is_none_or(|pairs| control::queue_index(features, pairs) == Some(queue))
+    }
+
     fn activate(&self, mut activation: Activation) -> Result<(), DeviceError> {
         if let Some(pairs) = self.max_pairs {
             let start = Multiqueue::new(activation, pairs, self.config.mtu, Arc::clone(&self.link.control));
@@ -114,19 +120,19 @@ impl VirtioDevice for Net {
 
     fn save(&self) -> Result<serde_json::Value, DeviceError> {
         // The thread handles commands in order, so any earlier link change has taken effect when this returns.
-        self.link.positions()?;
+        let is_served = self.link.positions()?.is_some();
         let nic = SavedNet::of(&self.config, self.link.is_link_up());
         if self.max_pairs.is_none() {
             return encode_state(NAME, &nic);
         }
-        let control = locked(&self.link.control).clone();
+        let control = is_served.then(|| locked(&self.link.control).clone());
         encode_state(NAME, &SavedMultiqueueNet { version: Version, nic, control })
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), DeviceError> {
         let (saved, control): (SavedNet, _) = if self.max_pairs.is_some() {
             let saved: SavedMultiqueueNet = decode_state(NAME, saved)?;
-            (saved.nic, Some(saved.control))
+            (saved.nic, saved.control)
         } else {
             (decode_state(NAME, saved)?, None)
         };

@@ -5,7 +5,8 @@ use proptest::prelude::*;
 
 use super::config::MAX_FRAME_BYTES;
 use super::header::FrameHeader;
-use super::tests::{Guest, PLAIN, RX, SEGMENTS, TX, frame};
+use super::multiqueue_tests::udp;
+use super::tests::{ALL, Guest, PLAIN, RX, SEGMENTS, TX, frame, multiqueue_guest};
 use crate::virtio::testing::{Buffer, Descriptor, FakeDriver, INDIRECT, MEMORY_BYTES, NEXT, WRITE};
 
 #[test]
@@ -245,6 +246,57 @@ proptest! {
         while guest.try_receive().is_some() {}
         guest.driver.start();
         guest.wait_served();
+        guest.assert_both_directions_work();
+    }
+}
+
+/// A control request that is often valid, and often wrong only in its length or value.
+fn any_control_request() -> impl Strategy<Value = Vec<u8>> {
+    let byte = prop_oneof![3 => Just(0u8), 2 => 0u8..4, 1 => any::<u8>()];
+    let arbitrary = (0u8..7, 0u8..3, prop::collection::vec(byte, 0..16));
+    prop_oneof![
+        3 => arbitrary.prop_map(|(class, command, data)| [vec![class, command], data].concat()),
+        1 => any::<[u8; 6]>().prop_map(|mac| [&[1u8, 1][..], &mac[..]].concat()),
+        1 => (0u8..4).prop_map(|pairs| vec![4, 0, pairs, 0]),
+        1 => any::<u64>().prop_map(|bits| [&[5u8, 0][..], &(bits & 0x782).to_le_bytes()[..]].concat()),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    /// A NIC with a control queue responds to every request, and a reset undoes any requests and ring content.
+    #[test]
+    fn a_reset_recovers_from_any_multiqueue_driver(
+        requests in prop::collection::vec(any_control_request(), 0..8),
+        tables in prop::array::uniform5(prop::collection::vec(any_descriptor(), 32)),
+        offers in prop::collection::vec((0usize..5, 0u16..40), 0..64),
+        peers in prop::collection::vec(any::<u8>(), 0..12),
+        disabled in any::<(u64, u64)>(),
+    ) {
+        let features = !(disabled.0 & disabled.1) | 1 << 32 | 1 << 17;
+        let control_queue = if features & 1 << 22 != 0 { 4 } else { 2 };
+        let (mut guest, _) = multiqueue_guest(2);
+        guest.driver.start_with(features);
+        for request in &requests {
+            prop_assert!(guest.control(control_queue, &[&request[..]]) <= 1);
+        }
+        for (queue, table) in tables.iter().enumerate() {
+            for (i, descriptor) in table.iter().enumerate() {
+                guest.driver.descriptor(queue, i as u16, *descriptor);
+            }
+        }
+        for peer in peers {
+            guest.send(PLAIN, &udp(peer, 1));
+        }
+        for (queue, head) in offers {
+            guest.driver.offer(queue, head);
+        }
+        guest.driver.reset();
+        // Discard the frames sent before the reset.
+        while guest.try_receive().is_some() {}
+        guest.driver.start();
+        prop_assert_eq!((guest.current_offloads(), guest.mac_and_status()), (ALL, [0x52, 0x54, 0, 1, 2, 3, 1]));
         guest.assert_both_directions_work();
     }
 }

@@ -46,6 +46,8 @@ pub mod thread;
 mod transmit;
 
 #[cfg(test)]
+mod driver_tests;
+#[cfg(test)]
 mod hostile_driver_tests;
 #[cfg(test)]
 mod multiqueue_tests;

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use virtio_bindings::virtio_net::{VIRTIO_NET_F_CTRL_VQ, VIRTIO_NET_F_GUEST_ANNOUNCE, VIRTIO_NET_F_MQ};
+use virtio_bindings::virtio_net::VIRTIO_NET_F_GUEST_ANNOUNCE;
 
 use super::config::{Agreed, MAX_BUFFERS, Offloads};
-use super::control::ControlState;
+use super::control::{self, ControlState};
 use super::engine::Waits;
 use super::metrics::NetMetrics;
 use super::receive::{Received, Receiver};
@@ -50,8 +50,7 @@ impl Multiqueue {
     ) -> Option<(Self, Driver)> {
         let features = activation.features;
         let agreed = Agreed::new(features, mtu);
-        // Without MQ the control queue follows the first pair (virtio 1.2, 5.1.2).
-        let pairs = if features & 1 << VIRTIO_NET_F_MQ != 0 { max_pairs } else { 1 };
+        let pairs = control::pairs(features, max_pairs);
         let mut kicks = Vec::new();
         let mut take = |index| {
             let (queue, kick) = activation.take(index, MAX_BUFFERS)?;
@@ -60,7 +59,7 @@ impl Multiqueue {
         };
         let receivers = (0..pairs).map(|pair| Some(Receiver::new(take(2 * pair)?, agreed))).collect();
         let transmitters = (0..pairs).map(|pair| Some(Transmitter::new(take(2 * pair + 1)?, agreed))).collect();
-        let control = if features & 1 << VIRTIO_NET_F_CTRL_VQ != 0 { take(2 * pairs) } else { None };
+        let control = control::queue_index(features, max_pairs).and_then(take);
         if kicks.is_empty() {
             return None;
         }

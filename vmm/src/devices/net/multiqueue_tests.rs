@@ -1,11 +1,13 @@
 //! Tests the control queue and receive steering. Numbers are from virtio 1.2, 5.1.
 
+use vm_memory::{Bytes, GuestAddress};
+
 use super::Net;
 use super::config::Offloads;
-use super::tests::{Guest, PLAIN, multiqueue_guest};
+use super::tests::{ALL, Guest, PLAIN, migrated_multiqueue, multiqueue_guest};
 use crate::sync::locked;
 use crate::virtio::VirtioDevice;
-use crate::virtio::testing::Buffer;
+use crate::virtio::testing::{Buffer, FakeDriver};
 
 const MQ: u64 = 1 << 22;
 
@@ -17,10 +19,7 @@ fn started(pairs: u16, features: u64) -> (Guest, std::sync::Arc<Net>) {
 }
 
 fn command(guest: &mut Guest, queue: usize, request: &[u8]) -> u8 {
-    let (at, response) = (guest.driver.buffer(request), guest.driver.buffer(&[0xff]));
-    guest.driver.submit(queue, &[Buffer::Out(at, request.len() as u32), Buffer::In(response, 1)]);
-    assert_eq!(guest.driver.used(queue).1, 1);
-    guest.driver.bytes(response, 1)[0]
+    guest.control(queue, &[request])
 }
 
 fn config(net: &Net) -> [u8; 10] {
@@ -30,7 +29,7 @@ fn config(net: &Net) -> [u8; 10] {
 }
 
 /// A UDP frame between two hosts, each of which uses its number as its port.
-fn udp(from: u8, to: u8) -> Vec<u8> {
+pub(super) fn udp(from: u8, to: u8) -> Vec<u8> {
     let ip = [8, 0, 0x45, 0, 0, 28, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, from, 10, 0, 0, to];
     [&[2; 12][..], &ip, &[0, from, 0, to, 0, 8, 0, 0]].concat()
 }
@@ -98,4 +97,41 @@ fn settings_survive_a_restore_which_requests_an_announcement() {
 
     guest.driver.reset();
     assert_eq!(config(&net), [0x52, 0x54, 0, 1, 2, 3, 1, 0, 2, 0]);
+}
+
+#[test]
+fn a_pending_control_request_is_executed_once_after_migration() {
+    let (mut guest, _) = started(2, u64::MAX);
+    let completed = guest.submit_control(4, &[&[1, 1, 2, 3, 4, 5, 6, 7]]);
+    guest.driver.used(4);
+    guest.driver.memory.write_obj(0xffu8, GuestAddress(completed)).unwrap();
+    guest.pause();
+    let pending = guest.submit_control(4, &[&[5, 0], &[0; 8]]);
+    guest.wait_served();
+    assert_eq!(guest.driver.try_used(4), None);
+
+    let mut guest = migrated_multiqueue(guest, 2);
+    assert_eq!(guest.driver.used(4), (2, 1));
+    assert_eq!([completed, pending].map(|at| guest.driver.bytes(at, 1)[0]), [0xff, 0]);
+    assert_eq!(guest.current_offloads(), Offloads::NONE);
+    assert_eq!(guest.mac_and_status(), [2, 3, 4, 5, 6, 7, 3]);
+    assert_ne!(guest.driver.vectors.vector(0).unwrap().delivered, 0, "the announcement interrupts the driver");
+    guest.assert_both_directions_work();
+}
+
+#[test]
+fn a_reset_clears_the_settings_of_a_nic_that_was_migrated_in_the_failed_state() {
+    let (mut guest, _) = started(2, u64::MAX);
+    for request in [&[1, 1, 2, 3, 4, 5, 6, 7][..], &[5, 0, 0, 0, 0, 0, 0, 0, 0, 0]] {
+        assert_eq!(command(&mut guest, 4, request), 0);
+    }
+    guest.driver.set_avail_index(4, 300);
+    guest.driver.kick(4);
+    guest.driver.wait("NEEDS_RESET", FakeDriver::needs_reset);
+
+    let mut guest = migrated_multiqueue(guest, 2);
+    guest.driver.reset();
+    guest.driver.start();
+    assert_eq!(command(&mut guest, 4, &[0, 0, 1]), 0);
+    assert_eq!((guest.current_offloads(), guest.mac_and_status()), (ALL, [0x52, 0x54, 0, 1, 2, 3, 1]));
 }

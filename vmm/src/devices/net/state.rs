@@ -24,7 +24,9 @@ pub struct SavedNet {
 pub(super) struct SavedMultiqueueNet {
     pub version: Version<1>,
     pub nic: SavedNet,
-    pub control: ControlState,
+    /// `None` if no queue is served. Such a NIC is not activated by a restore, so the transport would not pass on the
+    /// reset that clears the settings.
+    pub control: Option<ControlState>,
 }
 
 impl SavedNet {

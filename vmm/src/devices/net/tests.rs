@@ -28,7 +28,7 @@ use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, attach, test_data
 
 pub(super) const RX: usize = RECEIVE as usize;
 pub(super) const TX: usize = TRANSMIT as usize;
-const ALL: Offloads = Offloads { checksum: true, tso4: true, tso6: true, ecn: true };
+pub(super) const ALL: Offloads = Offloads { checksum: true, tso4: true, tso6: true, ecn: true };
 /// The header with which the kernel passes a large TCP/IPv4 frame to a guest.
 pub(super) const SEGMENTS: FrameHeader = FrameHeader {
     flags: 1,
@@ -129,6 +129,19 @@ pub(super) fn multiqueue_guest(pairs: u16) -> (Guest, Arc<Net>) {
     (Guest { driver: attach(net.clone()), handle, gate, wire, tap_state }, net)
 }
 
+/// Pauses a [`multiqueue_guest`] and migrates it to a new NIC.
+pub(super) fn migrated_multiqueue(source: Guest, pairs: u16) -> Guest {
+    source.pause();
+    let saved = source.driver.function.save().unwrap();
+    let (mut target, net) = multiqueue_guest(pairs);
+    let msi = FakeMsi::new();
+    target.driver = source.driver;
+    target.driver.function = VirtioPci::new(net, target.driver.memory.clone(), &*msi, FakeIoEvents::new()).unwrap();
+    target.driver.vectors = msi.function(0).unwrap();
+    target.driver.function.restore(saved).unwrap();
+    target
+}
+
 pub(super) fn frame(len: usize, seed: u8) -> Vec<u8> {
     (0..len).map(|i| (i as u8).wrapping_mul(29).wrapping_add(seed)).collect()
 }
@@ -150,6 +163,39 @@ impl Guest {
         self.driver.wait("the NIC to be activated", |driver| {
             driver.function.save().is_ok_and(|saved| saved["positions"].as_array().is_some_and(|p| p.len() >= 2))
         });
+    }
+
+    pub(super) fn pause(&self) {
+        self.gate.shut(Stop::Requested);
+        assert!(self.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
+    }
+
+    /// Submits a control request with a descriptor for each part. Returns the address of the response.
+    pub(super) fn submit_control(&mut self, queue: usize, parts: &[&[u8]]) -> u64 {
+        let mut chain: Vec<Buffer> =
+            parts.iter().map(|part| Buffer::Out(self.driver.buffer(part), part.len() as u32)).collect();
+        let response = self.driver.buffer(&[0xff]);
+        chain.push(Buffer::In(response, 1));
+        self.driver.submit(queue, &chain);
+        response
+    }
+
+    /// Sends a control request and returns the response.
+    pub(super) fn control(&mut self, queue: usize, parts: &[&[u8]]) -> u8 {
+        let response = self.submit_control(queue, parts);
+        assert_eq!(self.driver.used(queue).1, 1, "NetKVM rejects any other response length");
+        self.driver.bytes(response, 1)[0]
+    }
+
+    /// The MAC address and the low byte of the status, as the driver reads them.
+    pub(super) fn mac_and_status(&self) -> [u8; 7] {
+        std::array::from_fn(|i| self.driver.read(0x2000 + i as u64, 1) as u8)
+    }
+
+    /// Waits for the thread, and returns the offloads of the tap.
+    pub(super) fn current_offloads(&self) -> Offloads {
+        self.wait_served();
+        *self.offloads().last().unwrap()
     }
 
     /// Sends a frame from the host.
@@ -476,8 +522,7 @@ fn a_failed_tap_takes_the_link_down() {
 
 /// Migrates the guest to another NIC, whose tap has already queued the frame `early`.
 fn migrated(guest: Guest, config: NetConfig, early: &[u8]) -> Result<Guest, crate::pci::PciError> {
-    guest.gate.shut(Stop::Requested);
-    assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
+    guest.pause();
     let saved = guest.driver.function.save().unwrap();
     let gate = RunGate::new();
     let (net, handle, wire, tap_state) = open_nic(config, &gate);

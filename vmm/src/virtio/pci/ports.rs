@@ -55,8 +55,10 @@ impl VirtioPci {
         let value = data.iter().take(4).rev().fold(0, |value, byte| value << 8 | u32::from(*byte));
         match offset {
             legacy_field::NOTIFY => {
-                let effect = inner.registers.begin_legacy();
-                self.apply_effect(inner, effect);
+                if self.device.activates_on_notification(value as u16, inner.registers.features()) {
+                    let effect = inner.registers.begin_legacy();
+                    self.apply_effect(inner, effect);
+                }
                 self.doorbells.ring(value as usize);
             }
             _ => {
