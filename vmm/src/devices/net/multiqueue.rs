@@ -145,7 +145,7 @@ impl Multiqueue {
         let Some(queue) = &mut self.control else { return Ok(false) };
         for _ in 0..REQUESTS_PER_PASS {
             let Some(chain) = queue.pop_or_wait()? else { return Ok(false) };
-            if chain.writable.len() < 1 {
+            if chain.writable.is_empty() {
                 // There is no room for a response, so the request is not executed.
                 queue.complete(chain.head, 0)?;
             } else {
