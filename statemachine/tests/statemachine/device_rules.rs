@@ -404,7 +404,7 @@ fn hot_plug_keeps_the_limits_of_the_running_machine_type_until_the_next_start() 
     let error = plug(&mut cluster, vm, Disk::raw("more", "/srv/more")).unwrap_err().to_string();
     assert!(error.contains("still runs as q-bios-1"), "{error}");
 
-    cluster.exit("web", ExitReason::GuestShutdown);
+    cluster.exit("web", ExitReason::GuestPoweredOff);
     cluster.start("web").expect("capacity is available");
     up(&mut cluster, "web");
     plug(&mut cluster, vm, Disk { slot: Some(71), ..Disk::raw("more", "/srv/more") }).unwrap();
