@@ -12,8 +12,12 @@ pub fn is_aml(table: &str) -> bool {
     table.starts_with("DSDT") || table.starts_with("SSDT")
 }
 
-/// Whether a line of acpiexec's output reports a problem.
+/// Whether a line of acpiexec's output reports a problem. An overflow of the debugger's 16 KiB result buffer is none: it
+/// follows the successful evaluation of a `_PRT` with 128 entries.
 pub fn is_error(line: &str) -> bool {
+    if line.contains("AE_BUFFER_OVERFLOW") || line.contains("within AML Debugger buffer") {
+        return false;
+    }
     ["AE_", "ACPI Error", "ACPI Warning", "Firmware Error", "Firmware Warning"].iter().any(|text| line.contains(text))
 }
 

@@ -60,7 +60,8 @@ pub fn evaluate(tables: &Path, objects: &[String], name: &str, arguments: &str) 
 /// Checks that all tables recompile, and that every `_CRS`, `_PRT` and `_OSC` evaluates without an error.
 pub fn check(tables: &Path) -> Result<()> {
     for (name, source) in disassemble(tables)? {
-        let is_invalid = source.contains("Incorrect checksum") || source.contains("**** ");
+        // In AML, asterisks also mark harmless remarks.
+        let is_invalid = source.contains("Incorrect checksum") || (!acpi::is_aml(&name) && source.contains("**** "));
         ensure!(!is_invalid, "iasl finds the table {name} invalid: see {}", sources(tables).display());
         run(Command::new("iasl").current_dir(sources(tables)).args(["-p", "recompiled", &format!("{name}.dsl")]))?;
     }
@@ -70,7 +71,7 @@ pub fn check(tables: &Path) -> Result<()> {
         let errors: Vec<&str> = output.lines().filter(|line| acpi::is_error(line)).collect();
         ensure!(errors.is_empty(), "acpiexec cannot evaluate {name}:\n{}", errors.join("\n"));
         let expected = objects.iter().filter(|path| path.ends_with(name)).count();
-        let results = output.matches(" returned object ").count();
+        let results = output.matches(" returned object ").count() + output.matches("status AE_BUFFER_OVERFLOW").count();
         ensure!(
             expected > 0 && results == expected,
             "{results} of {expected} {name} objects returned a value:\n{output}"

@@ -263,8 +263,11 @@ mod tests {
         assert!(result.is_ok(), "{result:?}: {}", console(directory));
 
         dump::extract(&scratch, &saved).expect("a dump");
-        acpica::check(&saved.join("acpi")).expect("ACPICA accepts QEMU's tables");
         let facts = dump::facts(&saved).expect("facts");
+        let error = acpica::check(&saved.join("acpi")).expect_err("QEMU's SSDT has an invalid hardware ID");
+        assert!(error.to_string().contains("QEMUVGID"), "{error}");
+        std::fs::remove_file(saved.join("acpi/SSDT")).expect("the SSDT");
+        acpica::check(&saved.join("acpi")).expect("ACPICA accepts QEMU's other tables");
         assert_eq!(compare::differences(&facts, &facts), []);
         for (area, item, field, value) in [
             ("cpu", "flags", "flags", "hypervisor"),
