@@ -87,7 +87,9 @@ impl Kind {
 
     fn grub_commands(self) -> String {
         match self {
-            Kind::Probe { msi: false } => GRUB_COMMANDS.replace(" quiet ", " quiet pci=nomsi "),
+            // A boot on two vCPUs takes minutes in a nested emulator, and often crashes.
+            Kind::Probe { msi: true } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 "),
+            Kind::Probe { msi: false } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 pci=nomsi "),
             _ => GRUB_COMMANDS.to_owned(),
         }
     }

@@ -163,6 +163,7 @@ impl Scenario {
             | Scenario::Import
             | Scenario::Netboot
             | Scenario::Firmware
+            | Scenario::Q35
             | Scenario::Agent
             | Scenario::Domains
             | Scenario::Outage
