@@ -54,11 +54,25 @@ pub(super) fn permitted(kvm: &Kvm) -> Result<Leaves, KvmError> {
         leaves.entry(LEAF_FEATURES, 0).ecx |= ECX_TSC_DEADLINE;
     }
     leaves.entry(EMULATED_FEATURES, 0).edx = leaves.value(LEAF_EXTENDED_FEATURES, 0, Register::Edx) & !hardware_edx();
+    add_descriptions(&mut leaves, |function| {
+        let result = __cpuid_count(function, 0);
+        [result.eax, result.ebx, result.ecx, result.edx]
+    });
     leaves.0.extend(hyperv::supported(kvm)?);
     Ok(match msr::arch_capabilities_of_host(kvm)? {
         Some(value) => leaves.with_arch_capabilities(value),
         None => leaves,
     })
+}
+
+/// Copies the brand string and the L1 cache description from the host's CPU, because KVM reports them as zeros.
+pub(super) fn add_descriptions(leaves: &mut Leaves, hardware: impl Fn(u32) -> [u32; 4]) {
+    const LEAF_LAST_EXTENDED: u32 = 0x8000_0000;
+    let [last, ..] = hardware(LEAF_LAST_EXTENDED);
+    for function in 0x8000_0002..=last.min(0x8000_0005) {
+        let leaf = leaves.entry(function, 0);
+        [leaf.eax, leaf.ebx, leaf.ecx, leaf.edx] = hardware(function);
+    }
 }
 
 /// EDX of leaf 7 on the host's CPU. For a leaf that it lacks, a CPU may return the values of another.

@@ -94,3 +94,15 @@ fn all_topology_leaves_agree() {
         assert_eq!(intel[0].value(0xb, 1, Register::Ebx), u32::from(cpu.cores * cpu.threads));
     }
 }
+
+#[test]
+fn the_host_model_has_the_brand_string_of_the_hardware() {
+    let mut leaves = Leaves::default();
+    super::cpuid::add_descriptions(&mut leaves, |function| match function {
+        0x8000_0000 => [0x8000_0004, 0, 0, 0],
+        0x8000_0002 => [*b"AMD ", *b"EPYC", *b" 912", *b"4\0\0\0"].map(u32::from_le_bytes),
+        _ => [0; 4],
+    });
+    assert_eq!(crate::saved::processor::Model::of(&leaves).brand, "AMD EPYC 9124");
+    assert!(leaves.get(0x8000_0005, 0).is_none(), "the hardware lacks this leaf");
+}
