@@ -75,7 +75,7 @@ pub struct CompareOptions {
 /// Runs the remaining parts after a failure too, because they are independent and a lab is slow to start.
 pub async fn run(stage: &mut Stage, parts: &[Part]) -> Result<()> {
     install_disk(stage, BOOT_DISK, true)?;
-    if Part::NoMsi.is_in(parts) {
+    if Part::NoMsi.is_in(parts) || Part::Disks.is_in(parts) {
         install_disk(stage, NO_MSI_BOOT_DISK, false)?;
     }
     let (mut table, mut failures) = (Table::default(), Vec::new());
@@ -173,7 +173,8 @@ async fn disks(stage: &Stage, table: &mut Table) -> Result<()> {
 
 /// Runs a guest until it has finished its task, and returns its console output. Retries if the emulator fails.
 async fn boot(stage: &Stage, task: Task, options: &str) -> Result<String> {
-    let disk = if task == Task::NoMsi { NO_MSI_BOOT_DISK } else { BOOT_DISK };
+    // One online vCPU has too few interrupt vectors for the MSIs of 64 disks and 72 root ports.
+    let disk = if task == Task::Dump { BOOT_DISK } else { NO_MSI_BOOT_DISK };
     let arguments = format!("--task {} --boot-disk {disk}{options}", task.name());
     for _ in 0..TRIES {
         stage.log_step(&format!("boot a guest: {arguments}"));
