@@ -133,7 +133,6 @@ impl Scenario {
             // The fourth host forms a second cluster.
             Scenario::Join => 4,
             Scenario::Storm => 5,
-            Scenario::Q35 => 2,
             Scenario::Beside | Scenario::Firmware | Scenario::Import | Scenario::Netboot | Scenario::UefiBoot => 1,
             _ => 3,
         }
