@@ -14,7 +14,7 @@ pub const INITRD: &str = "/usr/share/quorate/images/guest-initrd.gz";
 /// The same initrd with the QEMU guest agent.
 pub const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz";
 /// Emulated hosts are slow when several boot guests at once.
-pub const BOOT_LIMIT: Duration = Duration::from_secs(180);
+pub const BOOT_LIMIT: Duration = Duration::from_secs(300);
 
 /// Time for the VMM to release its boot-only memory, which it does after hostd's first metrics request.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
