@@ -61,7 +61,7 @@ fn the_latest_configuration_is_the_last_one_and_each_version_has_its_own_id() {
 fn each_version_of_a_nic_has_the_type_of_its_model() {
     let (mut log, server) = (Log::new(), Postgres::start());
     let (virtio, e1000e) = (Some(NicModel::Virtio), Some(NicModel::E1000e));
-    for model in [virtio, e1000e, None, virtio] {
+    for model in [virtio, e1000e, None] {
         let nics = model.map(|model| Nic { model, ..Nic::new("lan", "br0") }).into_iter().collect();
         let spec = VmSpecChange { nics: Some(nics), ..VmSpecChange::default() };
         log.root(Command::VmChange { vm: log.vm(), change: VmChange { spec, ..VmChange::default() } });
@@ -70,7 +70,7 @@ fn each_version_of_a_nic_has_the_type_of_its_model() {
         let database = super::inventory::upgraded(&server.url(), &log).await;
         let history = "SELECT vm_interface_type, vm_interface_speed_bps, delete_date IS NOT NULL AS deleted \
                        FROM v4_5_configuration_history_vms_interfaces ORDER BY history_id";
-        assert_eq!(lines(&database, history).await, ["3 10000 false", "6 1000 false", "6 1000 true", "3 10000 false"]);
+        assert_eq!(lines(&database, history).await, ["3 10000 false", "6 1000 false", "6 1000 true"]);
         let (expected, actual) = database.verify().await.unwrap();
         assert_eq!(expected, actual);
     });

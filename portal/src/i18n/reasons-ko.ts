@@ -9,6 +9,10 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bis shutting down\b/g, "종료 중"],
   [/\bin maintenance\b/g, "유지 보수 중"],
   [/\bhas not reported yet\b/g, "아직 보고 없음"],
+  [
+    /\bits disks are not ready yet; see `quorate job list --all`, and try again/g,
+    "디스크가 아직 준비되지 않았습니다. 작업 목록을 확인한 뒤 다시 시도하십시오",
+  ],
   [/\bits host (\S+) is not responding\b/g, "$1 호스트가 응답하지 않습니다"],
   [/\b(?:is )?not responding\b/g, "응답 없음"],
   [/\bthe guest already runs there\b/g, "현재 실행 중인 호스트"],

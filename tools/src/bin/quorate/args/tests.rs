@@ -139,7 +139,7 @@ fn disk_options_are_parsed() {
         "iops=-1",
         "discard=on",
         "block-size=520",
-        "bus=sata",
+        "bus=ide",
     ] {
         assert!(parse_disk(&format!("id=root,path=/a,{option}")).is_err(), "{option}");
     }

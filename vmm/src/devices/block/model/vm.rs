@@ -82,6 +82,8 @@ pub(super) struct Vm {
     pub(super) log: Log,
     /// qcow2 version 2 has no zero clusters, so a disk with such an image may reject zeroing and discards.
     pub(super) has_version_2: bool,
+    /// The disk has grown since the last unit attention.
+    has_grown: bool,
     driver: Driver,
     handle: Arc<BlockHandle>,
     gate: Arc<DiskGate>,
@@ -96,7 +98,7 @@ impl Vm {
         let mut transport = attach(Block::with_profile(&handle, hardware.profile));
         transport.start_with(!(u64::from(hardware.write_through) << VIRTIO_BLK_F_FLUSH));
         let driver = Driver::new(transport, hardware.bus, hardware.block_bytes, hardware.profile.request_queues, seed);
-        let vm = Self { hardware, chain, content, log, has_version_2: false, driver, handle, gate };
+        let vm = Self { hardware, chain, content, log, has_version_2: false, has_grown: false, driver, handle, gate };
         vm.imitate_host();
         vm
     }
@@ -149,6 +151,10 @@ impl Vm {
                 (Kind::Discard, Response::Ok(_)) => self.content.discard(request.range),
                 (Kind::Flush, Response::Ok(_)) => {}
                 (Kind::Zero { .. } | Kind::Discard, Response::Unsupported) if self.has_version_2 => {}
+                // Drivers repeat the one command that reports a disk's growth.
+                (_, Response::Failed(status)) if is_capacity_change(&status) && std::mem::take(&mut self.has_grown) => {
+                    self.driver.submit(request)
+                }
                 (_, Response::Unsupported) => panic!("{request}: rejected as unsupported"),
                 (_, Response::Failed(status)) => panic!("{request}: failed with the status {status:02x?}"),
             }
@@ -199,6 +205,7 @@ impl Vm {
     pub(super) fn snapshot(&mut self, options: &str, bytes: usize) {
         self.log.add(format!("snapshot: {options}, {bytes:#x} bytes"));
         self.switch(|chain| chain.push(options, bytes));
+        self.has_grown |= bytes > self.content.len();
         self.content.grow(bytes);
     }
 
@@ -243,4 +250,10 @@ fn open_file(path: &Path, direct: Option<usize>) -> File {
 
 fn open_files(chain: &Chain) -> Vec<OwnedFd> {
     (0..chain.len()).map(|layer| open_file(&chain.path(layer), None).into()).collect()
+}
+
+/// Whether a virtio-scsi response has the unit attention CAPACITY DATA HAS CHANGED.
+fn is_capacity_change(response: &[u8]) -> bool {
+    const SENSE: usize = 12;
+    (response.get(SENSE + 2), response.get(SENSE + 12)) == (Some(&0x06), Some(&0x2a))
 }
