@@ -247,6 +247,9 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
         [Scenario::Q35] if !q35::Part::Queues.is_in(&options.parts()?) => 1,
         _ => scenarios.iter().map(|scenario| scenario.hosts()).max().unwrap_or_default(),
     };
+    // The scheduler places a VM with two vCPUs only on a host with two CPUs.
+    let has_two_vcpus = scenarios.contains(&Scenario::Q35) && q35::Part::Queues.is_in(&options.parts()?);
+    let cpus = if has_two_vcpus { cpus.max(2) } else { cpus };
     let mut stage = stage::Stage::start(dir, hosts, cpus, system, options).await?;
     let mut result = Ok(());
     for scenario in scenarios {
