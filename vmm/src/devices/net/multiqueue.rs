@@ -19,7 +19,7 @@ use crate::virtio::chain::ChainError;
 use crate::virtio::device::QueuePosition;
 use crate::virtio::{Activation, DeviceQueue, QueueError, VirtioInterrupt};
 
-/// How often a restored guest is asked to announce itself, because frames are lost while ports come up.
+/// The number of announcement requests after a restore, because frames are lost while ports come up.
 pub(super) const ANNOUNCE_ROUNDS: u8 = 5;
 const REQUESTS_PER_PASS: usize = 16;
 /// Enough for a MAC table of ten thousand addresses. A longer request fails.
@@ -164,7 +164,7 @@ impl Multiqueue {
         Ok(true)
     }
 
-    /// Asks the driver to announce its addresses, after 0, 50, 200, 450 and 800 ms like the VMM's own announcement.
+    /// Requests an announcement from the driver, after 0, 50, 200, 450 and 800 ms like the VMM's own announcement.
     fn request_announcement(&mut self, now: Instant) {
         let is_supported = self.control.is_some() && self.features & 1 << VIRTIO_NET_F_GUEST_ANNOUNCE != 0;
         if !is_supported || self.next_announcement.is_some_and(|due| now < due) {

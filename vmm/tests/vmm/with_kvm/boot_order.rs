@@ -73,7 +73,7 @@ fn a_scsi_disk_boots_before_the_first_disk_with_seabios() {
 fn a_sata_disk_boots_before_the_first_disk_with_seabios() {
     let mut vm = guest(&["sata", "root"]);
     std::fs::write(vm.path("sata"), disk(&boot_code("sata"))).unwrap();
-    // The first disk is on SATA too, so only the boot order path tells them apart.
+    // The first disk is on SATA too, so only the boot order path distinguishes them.
     let disks = ["root", "sata"].map(|id| json!({"id": id, "path": vm.path(id), "bus": "sata"}));
     assert_eq!(booted(vm.set("disks", json!(disks)).start()), "sata");
 }

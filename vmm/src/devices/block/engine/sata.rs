@@ -11,7 +11,7 @@ impl Engine {
         self.sata = Some(controller);
     }
 
-    /// Cancels all requests if the controller asks for it. This needs no pass of the gate, because it submits nothing.
+    /// Cancels all requests if the controller requests it. This bypasses the gate, because it submits nothing.
     pub(super) fn cancel_for_sata(&mut self) {
         let Some(controller) = self.sata.clone().filter(|controller| controller.is_canceling()) else {
             return;
