@@ -103,8 +103,14 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   await page.route("**/v1/disks", async (route) => {
     const body = route.request().postData();
     if (body) sent.push(body.includes("dry_run") ? "dry-run" : "write");
-    if (!body || body.includes("dry_run")) return route.continue();
+    if (body?.includes("dry_run")) return route.continue();
     const response = await route.fetch({ headers: { ...(await route.request().allHeaders()), "sec-fetch-site": "same-origin" } });
+    if (!body) {
+      // The list keeps showing the disk as it is while its job runs.
+      const list = (await response.json()) as { items: { name: string }[] };
+      const items = list.items.map((disk) => (disk.name === "spare" ? { ...disk, status: "Locked", bytes: 0 } : disk));
+      return route.fulfill({ response, json: { ...list, items } });
+    }
     // The form's shorter dry-run timer has fired by then.
     await page.evaluate(() => new Promise((done) => setTimeout(done, 500)));
     return route.fulfill({ response });
@@ -113,15 +119,22 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   await page.keyboard.press("Enter");
   await dialog.waitFor({ state: "detached" });
   assert.equal(sent.at(-1), "write", "no dry run follows the write");
-  await page.unroute("**/v1/disks");
   await until("the disk is created", () => assert.match(first.quorate("disk", "show", "spare"), /status: +Ok/));
   await choose("spare", "Resize");
+  await dialog.getByText("a disk cannot shrink").waitFor();
+  await page.unrouteAll({ behavior: "wait" });
+  first.quorate("vm", "set", "web1", "--memory", "1GiB");
+  await until("the suggested size follows the disk", async () => assert.equal(await dialog.getByLabel("Size").inputValue(), "21"));
   await finish();
   await page
     .getByText(/^21 GiB/)
     .first()
     .waitFor();
+  first.quorate("vm", "create", "user", "--kernel", site.image("kernel"), "--disk", "id=root,path=disk:spare");
   await choose("spare", "Delete");
+  await dialog.getByRole("alert").waitFor();
+  // The open dialog notices that the cause of the rejection is gone.
+  first.quorate("vm", "delete", "user");
   await finish();
   await button(page, "Create storage domain").click();
   await dialog.getByLabel("Path").fill(mkdtempSync(site.image("more")));

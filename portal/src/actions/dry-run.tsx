@@ -6,6 +6,7 @@ import type { EventView } from "../events.ts";
 import { EventList } from "../components/log.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { site } from "../stream.ts";
 
 export interface DryRunResult {
   /** `null` until the dry run completes. */
@@ -19,8 +20,21 @@ const DEBOUNCE_MS = 250;
 
 /** Pass `null` while there is no request to check. */
 export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
-  const [outlook, setOutlook] = useState<DryRunResult>(NOTHING);
+  const [outlook, setOutlook] = useState<DryRunResult & { seq?: number }>(NOTHING);
+  const [retriedAt, setRetriedAt] = useState(0);
   const text = writeRequest && JSON.stringify(writeRequest);
+  // The cause of a rejection can go away, for example when a job ends. The next change of the site repeats the dry run once.
+  useEffect(() => {
+    if (!outlook.error) return undefined;
+    let isRetried = false;
+    const retry = () => {
+      if (isRetried || site.value.seq === outlook.seq) return;
+      isRetried = true;
+      setRetriedAt(site.value.seq);
+    };
+    retry();
+    return site.subscribe(retry);
+  }, [outlook]);
   useEffect(() => {
     if (text === null) return undefined;
     const stop = new AbortController();
@@ -32,10 +46,11 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
         setOutlook(NOTHING);
         return;
       }
+      const { seq } = site.value;
       dryRun(JSON.parse(text) as WriteRequest, stop.signal).then(
         ({ events = [] }) => setOutlook({ events, error: null }),
         (error: unknown) => {
-          if (!stop.signal.aborted) setOutlook({ events: null, error: error as Error });
+          if (!stop.signal.aborted) setOutlook({ events: null, error: error as Error, seq });
         },
       );
     }, DEBOUNCE_MS);
@@ -43,7 +58,7 @@ export function useDryRun(writeRequest: WriteRequest | null): DryRunResult {
       clearTimeout(timer);
       stop.abort();
     };
-  }, [text]);
+  }, [text, retriedAt]);
   return text === null ? NOTHING : outlook;
 }
 

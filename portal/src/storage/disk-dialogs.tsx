@@ -27,7 +27,9 @@ export function CreateDisk(dialogProps: DialogBaseProps) {
 
 export function ResizeDisk({ disk, ...dialogProps }: DialogBaseProps & { disk: DiskView }) {
   const catalog = useCatalog();
-  const [size, setSize] = useState(String(Math.floor(disk.bytes / GIB_BYTES) + 1));
+  const [typed, setSize] = useState<string | null>(null);
+  // A disk has no size until the job that creates it ends, so the suggestion follows the disk.
+  const size = typed ?? String(Math.floor(disk.bytes / GIB_BYTES) + 1);
   return (
     <RequestDialog {...dialogProps} writeRequest={{ method: "POST", path: `/v1/disks/${disk.id}/resize`, body: { bytes: bytesOf(size) } }}>
       <Field label={catalog.storage.size} type="number" unit="GiB" value={size} change={setSize} autoFocus />
