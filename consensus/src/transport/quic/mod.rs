@@ -30,7 +30,8 @@ use crate::pki::{Clients, Identity, PkiError};
 use crate::tasks;
 
 pub const ALPN: &[u8] = b"quorate-raft/1";
-const KEEP_ALIVE: Duration = Duration::from_millis(100);
+/// Six keep-alives fit into the idle timeout. More would be most of the traffic and CPU time of an idle host.
+const KEEP_ALIVE: Duration = Duration::from_millis(250);
 const IDLE_TIMEOUT_MS: u32 = 1500;
 const INITIAL_RTT: Duration = Duration::from_millis(5);
 /// Requests that one peer may have open with us.
