@@ -20,7 +20,7 @@ use crate::{image, net};
 
 const VM: &str = "legacy1";
 const CLIENT_HOST: HostId = HostId(1);
-const HOMES: [HostId; 2] = [HostId(2), HostId(3)];
+const HOMES: [HostId; 2] = [HostId(2), HostId(1)];
 /// The only shared disk that is large enough for a root disk with fio.
 const BOOT_DISK: &str = "shared";
 /// The guest finds this disk by its size.
@@ -37,7 +37,7 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let disk = image::root_disk(&stage.dir, Kind::WithoutVirtio, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(BOOT_DISK, &disk)?;
-    stage.form_cluster().await?;
+    stage.form_busy_cluster().await?;
     let guest = define(stage).await?;
     let mut table = Table::default();
     // UEFI comes first, because its boot can crash the emulator, and the run must then be repeated.

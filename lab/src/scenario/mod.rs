@@ -133,6 +133,8 @@ impl Scenario {
             // The fourth host forms a second cluster.
             Scenario::Join => 4,
             Scenario::Storm => 5,
+            // A third host would take CPU time from a guest that needs all of it.
+            Scenario::EmulatedDevices | Scenario::Q35 => 2,
             Scenario::Beside | Scenario::Firmware | Scenario::Import | Scenario::Netboot | Scenario::UefiBoot => 1,
             _ => 3,
         }

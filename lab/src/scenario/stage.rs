@@ -32,6 +32,7 @@ const BOOT_TIMEOUT_S: u64 = 90;
 const FIRST_BOOT_TIMEOUT_S: u64 = 480;
 /// Three emulated hosts that install the package at once can take over 90 s on two cores.
 const COMMAND_TIMEOUT_S: u64 = 240;
+const PROBE_RETRIES: u32 = 3;
 const BOOT_TRIES: u32 = 3;
 /// Kernel messages on a host's serial line that indicate an emulator failure.
 const EMULATOR_FAILURE_MARKERS: [&str; 2] = ["Kernel panic", "soft lockup"];
@@ -308,7 +309,14 @@ impl Stage {
 
     /// Like [`Self::try_quorate`], but requires success and returns stdout.
     pub async fn quorate(&self, host: HostId, arguments: &[&str]) -> Result<String> {
-        let done = self.try_quorate(host, arguments).await?;
+        let mut done = self.try_quorate(host, arguments).await?;
+        // A starved host can miss the leader's probe before a start. That rejection changes nothing.
+        for _ in 0..PROBE_RETRIES {
+            if done.code == 0 || !done.stderr.contains("does not respond at its address") {
+                break;
+            }
+            done = self.try_quorate(host, arguments).await?;
+        }
         if done.code != 0 {
             bail!("`quorate {}` on {host} exited with {}: {}", arguments.join(" "), done.code, done.stderr.trim());
         }
@@ -380,11 +388,29 @@ impl Stage {
         for host in self.hosts().skip(1) {
             let token = self.new_token(first).await?;
             let begun = Instant::now();
-            self.quorate(host, &["join", &token]).await?;
+            let joined = self.try_quorate(host, &["join", &token]).await?;
+            // On a slow machine the CLI times out while the join continues.
+            if joined.stderr.contains("the request timed out") {
+                let is_member = async || Ok(self.query(host, &["host", "list"]).await.ok().map(drop));
+                self.until(&format!("{host} has joined"), Duration::from_secs(120), is_member).await?;
+            } else {
+                ensure!(joined.code == 0, "{host} cannot join: {}", joined.stderr.trim());
+            }
             took.push(begun.elapsed().as_secs_f64());
         }
         self.voters_reach(self.host_count().min(VOTERS)).await?;
         Ok(took)
+    }
+
+    /// Forms the cluster with a long election timeout, for scenarios whose guests starve their hosts.
+    pub async fn form_busy_cluster(&self) -> Result<()> {
+        let script = "sed -i -e 's/^heartbeat_ms.*/heartbeat_ms = 500/' -e 's/^election_min_ms.*/election_min_ms = 2500/' \
+                      -e 's/^election_max_ms.*/election_max_ms = 3900/' /etc/quorate/hostd.toml && \
+                      cp /etc/quorate/hostd.toml /var/lib/quorate/ && service hostd restart";
+        for host in self.hosts() {
+            self.sh(host, script).await?;
+        }
+        self.form_cluster().await.map(drop)
     }
 
     /// A fresh join token, as `quorate token create` prints it on its own line.

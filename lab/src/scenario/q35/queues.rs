@@ -30,7 +30,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("start a VM with two vCPUs in a cluster");
-    stage.form_cluster().await?;
+    stage.form_busy_cluster().await?;
     let root = disk(BOOT_DISK);
     let create = [
         "vm",
