@@ -18,8 +18,8 @@ use kvm_ioctls::{Kvm, VcpuFd};
 use vmm_sys_util::ioctl::ioctl_with_mut_ptr;
 use vmm_sys_util::ioctl_iowr_nr;
 
+use super::features::Feature;
 use super::leaves::{HYPERV, Leaf, Leaves, Register};
-use super::model::Feature;
 use super::msr;
 use crate::machine::kvm::{KvmError, ioctl_failed};
 use crate::machine::layout::Window;

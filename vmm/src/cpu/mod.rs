@@ -6,6 +6,7 @@
 
 mod amx;
 pub mod cpuid;
+mod features;
 pub mod gate;
 pub mod hyperv;
 pub mod leaves;

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use vmm_control::{CpuConfig, CpuModel};
 
 use super::cpuid;
+use super::features::{Feature, features};
 use super::leaves::{Leaf, Leaves, Register};
 use super::model::*;
 use crate::saved::processor::{self, Model};
