@@ -27,9 +27,10 @@ impl Cpu {
 
 /// The CPU model: the features of the vCPUs. A guest migrates only between hosts that have all of them.
 ///
-/// Each x86-64 psABI level has versions. A version includes the previous one and never changes. A definition that
-/// specifies a level gets the newest version that all hosts of the cluster support when the guest starts, and the guest
-/// keeps it across migration and suspension. For a started guest, the name of a level means its first version.
+/// Each x86-64 psABI level has versions. A version never changes, and includes the previous ones, except that version 5
+/// lacks version 4. A definition that specifies a level gets the best version that all hosts of the cluster support when the guest
+/// starts, and the guest keeps it across migration and suspension. For a started guest, the name of a level means its
+/// first version.
 /// Append-only: the model is stored by number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
 pub enum CpuModel {
@@ -64,11 +65,30 @@ pub enum CpuModel {
     V3R3,
     #[serde(rename = "x86-64-v3.4")]
     V3R4,
+    /// Version 3 plus the faster instructions of Haswell or Zen 1. It lacks version 4, which those CPUs cannot run.
+    #[serde(rename = "x86-64-v3.5")]
+    V3R5,
+    /// Versions 4 and 5, for Cascade Lake and Zen 3.
+    #[serde(rename = "x86-64-v3.6")]
+    V3R6,
+    /// Adds the instructions of Ice Lake or Zen 3.
+    #[serde(rename = "x86-64-v3.7")]
+    V3R7,
+    /// AVX-512. The first version of this level is 5.
+    #[serde(rename = "x86-64-v4")]
+    V4,
+    #[serde(rename = "x86-64-v4.6")]
+    V4R6,
+    #[serde(rename = "x86-64-v4.7")]
+    V4R7,
 }
 
 impl CpuModel {
+    /// The feature level that a site needs for versions 5 to 7, and so for `x86-64-v4`.
+    pub const VERSION_5_LEVEL: u32 = 12;
+
     /// The models that a definition can specify.
-    pub const ALL: [CpuModel; 11] = [
+    pub const ALL: [CpuModel; 17] = [
         CpuModel::Cluster,
         CpuModel::Host,
         CpuModel::HostNested,
@@ -80,11 +100,24 @@ impl CpuModel {
         CpuModel::V3R2,
         CpuModel::V3R3,
         CpuModel::V3R4,
+        CpuModel::V3R5,
+        CpuModel::V3R6,
+        CpuModel::V3R7,
+        CpuModel::V4,
+        CpuModel::V4R6,
+        CpuModel::V4R7,
     ];
 
-    /// The models that are identical on every host, highest first.
-    pub const NAMED: [CpuModel; 8] = [
+    /// The models that are identical on every host, best first. Version 4 precedes version 5, so that a guest never
+    /// loses mitigations in exchange for instructions.
+    pub const NAMED: [CpuModel; 14] = [
+        CpuModel::V4R7,
+        CpuModel::V4R6,
+        CpuModel::V3R7,
+        CpuModel::V3R6,
         CpuModel::V3R4,
+        CpuModel::V4,
+        CpuModel::V3R5,
         CpuModel::V3R3,
         CpuModel::V3R2,
         CpuModel::V3,
@@ -107,6 +140,12 @@ impl CpuModel {
             CpuModel::V3R2 => "x86-64-v3.2",
             CpuModel::V3R3 => "x86-64-v3.3",
             CpuModel::V3R4 => "x86-64-v3.4",
+            CpuModel::V3R5 => "x86-64-v3.5",
+            CpuModel::V3R6 => "x86-64-v3.6",
+            CpuModel::V3R7 => "x86-64-v3.7",
+            CpuModel::V4 => "x86-64-v4",
+            CpuModel::V4R6 => "x86-64-v4.6",
+            CpuModel::V4R7 => "x86-64-v4.7",
         }
     }
 
@@ -121,6 +160,9 @@ impl CpuModel {
             | CpuModel::V3R2
             | CpuModel::V3R3
             | CpuModel::V3R4 => 4,
+            CpuModel::V3R5 | CpuModel::V3R6 | CpuModel::V3R7 | CpuModel::V4 | CpuModel::V4R6 | CpuModel::V4R7 => {
+                Self::VERSION_5_LEVEL
+            }
         }
     }
 
@@ -129,10 +171,19 @@ impl CpuModel {
         !matches!(self, CpuModel::Cluster | CpuModel::Host)
     }
 
-    /// The versions of the level that this model names, newest first.
+    /// The versions of the level that this model names, in the order of [`Self::NAMED`].
     pub fn versions(self) -> &'static [CpuModel] {
         match self {
-            CpuModel::V3 => &[CpuModel::V3R4, CpuModel::V3R3, CpuModel::V3R2, CpuModel::V3],
+            CpuModel::V4 => &[CpuModel::V4R7, CpuModel::V4R6, CpuModel::V4],
+            CpuModel::V3 => &[
+                CpuModel::V3R7,
+                CpuModel::V3R6,
+                CpuModel::V3R4,
+                CpuModel::V3R5,
+                CpuModel::V3R3,
+                CpuModel::V3R2,
+                CpuModel::V3,
+            ],
             CpuModel::V2 => &[CpuModel::V2R4, CpuModel::V2R3, CpuModel::V2R2, CpuModel::V2],
             _ => &[],
         }
@@ -186,7 +237,8 @@ mod tests {
     #[test]
     fn the_stored_number_of_a_model_never_changes() {
         use CpuModel::*;
-        let stored = [Cluster, Host, V2, V3, HostNested, V2R2, V2R3, V2R4, V3R2, V3R3, V3R4];
+        let stored =
+            [Cluster, Host, V2, V3, HostNested, V2R2, V2R3, V2R4, V3R2, V3R3, V3R4, V3R5, V3R6, V3R7, V4, V4R6, V4R7];
         assert_eq!(stored.len(), CpuModel::ALL.len());
         for (number, model) in (0u32..).zip(stored) {
             assert_eq!(encode(&model), encode(&number), "{}", model.name());

@@ -29,7 +29,8 @@ use crate::state::{
 /// - 12: verified and failing fence devices; witnesses; the announced stop of hostd; VM generation IDs; cursors that
 ///   differ after a recovery; UEFI variables that a VM keeps while it boots by BIOS; migration with local disks; queued
 ///   moves; several iSCSI portals, LUNs named by WWID, and LUNs that grow; roles on pools; token creators, directory
-///   entries and audit records; run once; unattend files; SMBIOS data, boot order and disk serials.
+///   entries and audit records; run once; unattend files; SMBIOS data, boot order and disk serials; versions 5 to 7
+///   of the CPU models.
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =

@@ -10,7 +10,7 @@ use crate::config::{ConfigError, invalid};
 pub const MAX_APIC_ID: u32 = 254;
 
 /// The guest's CPU model. Named models are versioned x86-64 psABI levels. A version never changes and includes all
-/// features of the previous one. A level without a version means version 1.
+/// features of the previous ones, except that version 5 lacks version 4. A level without a version means its first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum CpuModel {
     /// All features that this host's KVM supports, except nested virtualization. The guest can migrate only to hosts
@@ -42,11 +42,27 @@ pub enum CpuModel {
     X86_64V3R3,
     #[serde(rename = "x86-64-v3.4")]
     X86_64V3R4,
+    /// Version 3 plus the faster instructions of Haswell or Zen 1. It lacks version 4, which those CPUs cannot run.
+    #[serde(rename = "x86-64-v3.5")]
+    X86_64V3R5,
+    /// Versions 4 and 5, for Cascade Lake and Zen 3.
+    #[serde(rename = "x86-64-v3.6")]
+    X86_64V3R6,
+    /// Adds the instructions of Ice Lake or Zen 3.
+    #[serde(rename = "x86-64-v3.7")]
+    X86_64V3R7,
+    /// AVX-512. The first version of this level is 5.
+    #[serde(rename = "x86-64-v4")]
+    X86_64V4,
+    #[serde(rename = "x86-64-v4.6")]
+    X86_64V4R6,
+    #[serde(rename = "x86-64-v4.7")]
+    X86_64V4R7,
 }
 
 impl CpuModel {
     /// Host-independent models, in ascending order.
-    pub const NAMED: [Self; 8] = [
+    pub const NAMED: [Self; 14] = [
         Self::X86_64V2,
         Self::X86_64V2R2,
         Self::X86_64V2R3,
@@ -55,6 +71,12 @@ impl CpuModel {
         Self::X86_64V3R2,
         Self::X86_64V3R3,
         Self::X86_64V3R4,
+        Self::X86_64V3R5,
+        Self::X86_64V3R6,
+        Self::X86_64V3R7,
+        Self::X86_64V4,
+        Self::X86_64V4R6,
+        Self::X86_64V4R7,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -69,6 +91,12 @@ impl CpuModel {
             Self::X86_64V3R2 => "x86-64-v3.2",
             Self::X86_64V3R3 => "x86-64-v3.3",
             Self::X86_64V3R4 => "x86-64-v3.4",
+            Self::X86_64V3R5 => "x86-64-v3.5",
+            Self::X86_64V3R6 => "x86-64-v3.6",
+            Self::X86_64V3R7 => "x86-64-v3.7",
+            Self::X86_64V4 => "x86-64-v4",
+            Self::X86_64V4R6 => "x86-64-v4.6",
+            Self::X86_64V4R7 => "x86-64-v4.7",
         }
     }
 
@@ -84,6 +112,12 @@ impl CpuModel {
             Self::X86_64V3R2 => Some((3, 2)),
             Self::X86_64V3R3 => Some((3, 3)),
             Self::X86_64V3R4 => Some((3, 4)),
+            Self::X86_64V3R5 => Some((3, 5)),
+            Self::X86_64V3R6 => Some((3, 6)),
+            Self::X86_64V3R7 => Some((3, 7)),
+            Self::X86_64V4 => Some((4, 5)),
+            Self::X86_64V4R6 => Some((4, 6)),
+            Self::X86_64V4R7 => Some((4, 7)),
         }
     }
 }
@@ -173,6 +207,7 @@ mod tests {
             assert_eq!(serde_json::to_value(model).unwrap(), model.as_str());
             let name = match model.level() {
                 None => continue,
+                Some((4, 5)) => "x86-64-v4".to_owned(),
                 Some((level, 1)) => format!("x86-64-v{level}"),
                 Some((level, version)) => format!("x86-64-v{level}.{version}"),
             };

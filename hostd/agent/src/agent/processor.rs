@@ -55,6 +55,12 @@ pub fn for_vmm(model: CpuModel) -> vmm_control::CpuModel {
         CpuModel::V3R2 => VmmModel::X86_64V3R2,
         CpuModel::V3R3 => VmmModel::X86_64V3R3,
         CpuModel::V3R4 => VmmModel::X86_64V3R4,
+        CpuModel::V3R5 => VmmModel::X86_64V3R5,
+        CpuModel::V3R6 => VmmModel::X86_64V3R6,
+        CpuModel::V3R7 => VmmModel::X86_64V3R7,
+        CpuModel::V4 => VmmModel::X86_64V4,
+        CpuModel::V4R6 => VmmModel::X86_64V4R6,
+        CpuModel::V4R7 => VmmModel::X86_64V4R7,
     }
 }
 
