@@ -28,6 +28,8 @@ pub mod errand {
 #[cfg(test)]
 mod cpuid_tests;
 #[cfg(test)]
+mod generation_tests;
+#[cfg(test)]
 mod hyperv_tests;
 #[cfg(test)]
 pub(crate) mod model_tests;

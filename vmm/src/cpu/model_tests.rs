@@ -14,7 +14,7 @@ use crate::saved::processor::{self, Model};
 const V2: CpuModel = CpuModel::X86_64V2;
 const V3: CpuModel = CpuModel::X86_64V3;
 /// A superset of all other named models.
-const HIGHEST: CpuModel = CpuModel::X86_64V3R4;
+const HIGHEST: CpuModel = CpuModel::X86_64V4R7;
 
 /// The leaves that KVM supports on a host with the features of the highest model and little else.
 pub fn host(vendor: &str) -> Leaves {
@@ -27,6 +27,10 @@ pub fn host(vendor: &str) -> Leaves {
     }
     leaves.entry(0x1, 0).eax = 0x000c_06f2;
     *leaves.entry(0xd, 2) = Leaf { eax: 256, ebx: 576, ..Leaf::zero(0xd, 2) };
+    let opmask = if vendor == "GenuineIntel" { 1088 } else { 832 };
+    for (index, eax, ebx) in [(5, 64, opmask), (6, 512, opmask + 64), (7, 1024, opmask + 576)] {
+        *leaves.entry(0xd, index) = Leaf { eax, ebx, ..Leaf::zero(0xd, index) };
+    }
     leaves.entry(0x8000_0008, 0).eax = 0x3930;
     leaves
 }
@@ -173,7 +177,7 @@ fn named_models_are_stable() {
     let name = Model::of(&v3);
     assert_eq!(name.to_string(), "GenuineIntel family 0x6 model 0x3c stepping 3 (Quorate x86-64-v3 processor)");
 
-    let mitigated = leaves(HIGHEST, &host, 39).unwrap();
+    let mitigated = leaves(CpuModel::X86_64V3R4, &host, 39).unwrap();
     assert_eq!(mitigated.value(0x1, 0, Ecx), 0xb5f8_3201 | 1 << 1 | 1 << 17 | 1 << 25);
     assert_eq!(mitigated.value(0x7, 0, Ebx), 1 | 1 << 3 | 1 << 5 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 20);
     assert_eq!((mitigated.value(0x7, 0, Edx), mitigated.arch_capabilities()), (0xac00_0400, 0b10_1011));

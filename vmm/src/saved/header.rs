@@ -307,9 +307,9 @@ pub(super) mod tests {
         guest.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2));
         let here = |cpuid: Leaves| Here { shape: guest.shape.clone(), cpuid, ..here() };
         guest.check(&here(v3.clone())).unwrap();
-        // A destination with AVX-512 and another stepping; neither is part of the model.
+        // A destination with CLWB and another stepping; neither is part of the model.
         let mut more = v3.clone();
-        more.entry(0x7, 0).ebx |= 1 << 16;
+        more.entry(0x7, 0).ebx |= 1 << 24;
         more.entry(0x1, 0).eax += 1;
         guest.check(&here(more.clone())).unwrap();
         let host_model = Header { cpuid: more, ..guest.clone() };

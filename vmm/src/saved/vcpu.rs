@@ -430,6 +430,32 @@ mod tests {
         assert_eq!(without_tsc(again), without_tsc(saved));
     }
 
+    /// RDTSCP returns TSC_AUX, in which a guest keeps the number of each vCPU.
+    #[test]
+    fn tsc_aux_and_vector_registers_round_trip_with_kvm() {
+        const TSC_AUX: u32 = 0xc000_0103;
+        const XSTATE_BV: usize = 512;
+        let (old, new) = two();
+        msr::write(&old.vcpu, &[kvm_msr_entry { index: TSC_AUX, data: 0x1007, ..Default::default() }]).unwrap();
+        // Fill the AVX and AVX-512 components, as far as this host has them.
+        let mut xsave = read_xsave(&old.vcpu, old.capabilities.xsave_bytes).unwrap();
+        let mut filled = Vec::new();
+        for leaf in [2, 5, 6, 7].into_iter().filter_map(|index| old.supported.get(0xd, index)) {
+            let range = leaf.ebx as usize..(leaf.ebx + leaf.eax) as usize;
+            xsave[range.clone()].fill(leaf.index as u8);
+            xsave[XSTATE_BV] |= u8::from(leaf.eax > 0) << leaf.index;
+            filled.push(range);
+        }
+        write_xsave(&old.vcpu, &xsave).unwrap();
+
+        new.restore(&over_the_wire(&old.save())).unwrap();
+        assert_eq!(msr::read(&new.vcpu, &[TSC_AUX]).unwrap()[&TSC_AUX], 0x1007);
+        let restored = read_xsave(&new.vcpu, new.capabilities.xsave_bytes).unwrap();
+        for range in filled {
+            assert_eq!(restored[range.clone()], xsave[range]);
+        }
+    }
+
     /// A host with AMX saves every guest through `KVM_GET_XSAVE2`. KVM ignores the excess of a buffer, so any CPU can
     /// run that path.
     #[test]
