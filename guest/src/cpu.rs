@@ -28,9 +28,9 @@ impl Cpu {
 /// The CPU model: the features of the vCPUs. A guest migrates only between hosts that have all of them.
 ///
 /// Each x86-64 psABI level has versions. A version never changes, and includes the previous ones, except that version 5
-/// lacks version 4. A definition that specifies a level gets the best version that all hosts of the cluster support when the guest
-/// starts, and the guest keeps it across migration and suspension. For a started guest, the name of a level means its
-/// first version.
+/// lacks version 4. A definition that specifies a level gets the best version that all hosts of the cluster support
+/// when the guest starts, and the guest keeps it across migration and suspension. For a started guest, the name of a
+/// level means its first version.
 /// Append-only: the model is stored by number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
 pub enum CpuModel {

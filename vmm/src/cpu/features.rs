@@ -7,6 +7,8 @@ use super::leaves::{ARCH_CAPABILITIES, Leaves};
 use super::model::CpuVendor;
 
 pub(super) const EXTENDED_STATE: u32 = 0xd;
+/// Stands for subleaf 1 of [`EXTENDED_STATE`] in a [`Feature`]. All other features are in subleaf 0.
+const XSAVE_INSTRUCTIONS: u32 = 0x1_000d;
 pub(super) const KVM_FEATURES: u32 = 0x4000_0001;
 pub(super) const SIZES: u32 = 0x8000_0008;
 
@@ -87,7 +89,28 @@ const V3: &[Feature] = &[
     ("avx state", 0xd, Eax, 2),
 ];
 
-/// Features added to all models of at least this level and version.
+const V4: &[Feature] = &[
+    ("avx512f", 0x7, Ebx, 16),
+    ("avx512dq", 0x7, Ebx, 17),
+    ("avx512cd", 0x7, Ebx, 28),
+    ("avx512bw", 0x7, Ebx, 30),
+    ("avx512vl", 0x7, Ebx, 31),
+    ("opmask state", 0xd, Eax, 5),
+    ("zmm_hi256 state", 0xd, Eax, 6),
+    ("hi16_zmm state", 0xd, Eax, 7),
+];
+
+/// Features of Skylake servers and Zen 1 that Haswell lacks, or that QEMU does not assume for it (1 GiB pages).
+const AFTER_HASWELL: &[Feature] = &[
+    ("adx", 0x7, Ebx, 19),
+    ("smap", 0x7, Ebx, 20),
+    ("3dnowprefetch", 0x8000_0001, Ecx, 8),
+    ("pdpe1gb", 0x8000_0001, Edx, 26),
+];
+const ERMS: Feature = ("erms", 0x7, Ebx, 9);
+const SHA: Feature = ("sha_ni", 0x7, Ebx, 29);
+
+/// Features added to all models of at least this level and version, except that version 5 lacks those of version 4.
 struct Addition {
     level: u8,
     version: u8,
@@ -143,17 +166,69 @@ const ADDITIONS: &[Addition] = &[
         ],
     ),
     since(3, 4, None, &[("smap", 0x7, Ebx, 20)]),
+    // Haswell and Zen 1; at level 4, Skylake and Zen 4.
+    since(
+        3,
+        5,
+        None,
+        &[("rdrand", 0x1, Ecx, 30), ("xsaveopt", XSAVE_INSTRUCTIONS, Eax, 0), ("rdtscp", 0x8000_0001, Edx, 27)],
+    ),
+    since(3, 5, Some(CpuVendor::Intel), &[ERMS]),
+    since(3, 5, Some(CpuVendor::Amd), AFTER_HASWELL),
+    since(3, 5, Some(CpuVendor::Amd), &[SHA]),
+    since(4, 5, None, V4),
+    since(4, 5, Some(CpuVendor::Intel), AFTER_HASWELL),
+    // Cascade Lake and Zen 3, as for version 4.
+    since(3, 6, Some(CpuVendor::Intel), AFTER_HASWELL),
+    since(4, 6, None, &[("avx512_vnni", 0x7, Ecx, 11)]),
+    // Ice Lake and Zen 3. ERMS is not in version 6, because the firmware of an AMD server can disable it.
+    since(3, 7, None, &[("vaes", 0x7, Ecx, 9), ("vpclmulqdq", 0x7, Ecx, 10)]),
+    since(3, 7, Some(CpuVendor::Intel), &[SHA]),
+    since(3, 7, Some(CpuVendor::Amd), &[ERMS]),
+    since(
+        4,
+        7,
+        None,
+        &[
+            ("avx512ifma", 0x7, Ebx, 21),
+            ("avx512vbmi", 0x7, Ecx, 1),
+            ("avx512_vbmi2", 0x7, Ecx, 6),
+            ("gfni", 0x7, Ecx, 8),
+            ("avx512_bitalg", 0x7, Ecx, 12),
+            ("avx512_vpopcntdq", 0x7, Ecx, 14),
+        ],
+    ),
 ];
 
-/// The features of a named model for this vendor.
+/// The features of a named model for this vendor, each once.
 pub(super) fn features(model: CpuModel, cpu_vendor: CpuVendor) -> impl Iterator<Item = &'static Feature> {
     let (level, version) = model.level().unwrap_or_default();
-    let has = move |it: &&Addition| {
-        it.level <= level && it.version <= version && it.cpu_vendor.is_none_or(|its| its == cpu_vendor)
+    let has = |it: &&Addition| {
+        // Version 5 is for the CPUs that cannot run version 4.
+        let in_version = it.version <= version && (it.version, version) != (4, 5);
+        it.level <= level && in_version && it.cpu_vendor.is_none_or(|its| its == cpu_vendor)
     };
-    ADDITIONS.iter().filter(has).flat_map(|addition| addition.features)
+    let mut unique: Vec<&'static Feature> = Vec::new();
+    for feature in ADDITIONS.iter().filter(has).flat_map(|addition| addition.features) {
+        if !unique.contains(&feature) {
+            unique.push(feature);
+        }
+    }
+    unique.into_iter()
+}
+
+/// The leaf and subleaf that the function of a [`Feature`] stands for.
+fn locate(function: u32) -> (u32, u32) {
+    if function == XSAVE_INSTRUCTIONS { (EXTENDED_STATE, 1) } else { (function, 0) }
 }
 
 pub(super) fn offers(supported: &Leaves, (_, function, register, bit): &Feature) -> bool {
-    supported.value(*function, 0, *register) >> bit & 1 == 1
+    let (function, index) = locate(*function);
+    supported.value(function, index, *register) >> bit & 1 == 1
+}
+
+pub(super) fn set_feature(leaves: &mut Leaves, (_, function, register, bit): &Feature, is_present: bool) {
+    let (function, index) = locate(*function);
+    let value = register.of_mut(leaves.entry(function, index));
+    *value = (*value & !(1 << bit)) | (u32::from(is_present) << bit);
 }

@@ -6,13 +6,13 @@
 //! family and model, as far as the version has the features that they need. A version never changes; improvements are
 //! new versions.
 //!
-//! `features.rs` lists the feature bits, and the reason for each other exposed leaf is given below.
-//! All other leaves read as zero, which means unsupported.
+//! `features.rs` lists the feature bits, and the reason for each other exposed leaf is given below. All other leaves
+//! read as zero, which means unsupported.
 
 use vmm_control::CpuModel;
 
 use super::amx;
-use super::features::{EXTENDED_STATE, Feature, KVM_FEATURES, SIZES, features, offers};
+use super::features::{EXTENDED_STATE, Feature, KVM_FEATURES, SIZES, features, offers, set_feature};
 use super::leaves::Register::{self, Eax, Ebx, Ecx, Edx};
 use super::leaves::{ARCH_CAPABILITIES, EMULATED_FEATURES, Leaf, Leaves};
 use crate::saved::processor::Model;
@@ -21,11 +21,6 @@ use crate::saved::processor::Model;
 pub const MIN_ADDRESS_BITS: u32 = 39;
 const LINEAR_ADDRESS_BITS: u32 = 48;
 
-/// Offset and size in bytes of the AVX state in the XSAVE area. They must match on all hosts, because the guest keeps
-/// XSAVE areas in memory.
-const AVX_STATE: (u32, u32) = (576, 256);
-/// x87, SSE and AVX.
-const AVX_XCR0: u32 = 0b111;
 /// Size of the XSAVE header and legacy region, which is the whole area until the guest enables AVX.
 const XSAVE_MIN_BYTES: u32 = 576;
 
@@ -120,14 +115,46 @@ fn missing(model: CpuModel, supported: &Leaves, address_bits: u32) -> Vec<String
     let lacks = |feature: &&Feature| !offers(supported, feature);
     let needed = features(model, CpuVendor::of(supported));
     let mut missing: Vec<String> = needed.filter(lacks).map(|(name, ..)| (*name).to_owned()).collect();
-    let avx_layout = (supported.value(EXTENDED_STATE, 2, Ebx), supported.value(EXTENDED_STATE, 2, Eax));
-    if model >= CpuModel::X86_64V3 && avx_layout != AVX_STATE {
-        missing.push(format!("avx state of {} bytes at offset {}", AVX_STATE.1, AVX_STATE.0));
+    for XsaveComponent { name, index, offset, bytes } in xsave_components(model, CpuVendor::of(supported)) {
+        if supported.get(EXTENDED_STATE, index).is_none_or(|leaf| (leaf.ebx, leaf.eax) != (offset, bytes)) {
+            missing.push(format!("{name} state of {bytes} bytes at offset {offset}"));
+        }
     }
     if supported.value(SIZES, 0, Eax) & 0xff < address_bits {
         missing.push(format!("{address_bits} physical address bits"));
     }
     missing
+}
+
+/// A register set in the XSAVE area. Its place must match on all hosts, because the guest keeps XSAVE areas in memory.
+struct XsaveComponent {
+    name: &'static str,
+    /// The subleaf of leaf 0xd, and the bit in XCR0.
+    index: u32,
+    offset: u32,
+    bytes: u32,
+}
+
+/// The components of a model that follow the XSAVE header, in ascending order.
+fn xsave_components(model: CpuModel, cpu_vendor: CpuVendor) -> Vec<XsaveComponent> {
+    let component = |name, index, offset, bytes| XsaveComponent { name, index, offset, bytes };
+    let mut components = Vec::new();
+    if model >= CpuModel::X86_64V3 {
+        components.push(component("avx", 2, XSAVE_MIN_BYTES, 256));
+    }
+    if model >= CpuModel::X86_64V4 {
+        // Intel leaves a gap for MPX after the AVX state, and AMD does not.
+        let opmask = match cpu_vendor {
+            CpuVendor::Intel => 1088,
+            CpuVendor::Amd => 832,
+        };
+        components.extend([
+            component("opmask", 5, opmask, 64),
+            component("zmm_hi256", 6, opmask + 64, 512),
+            component("hi16_zmm", 7, opmask + 576, 1024),
+        ]);
+    }
+    components
 }
 
 /// The CPU vendor. A guest keeps the host's, because system instructions differ between Intel and AMD.
@@ -146,10 +173,11 @@ impl CpuVendor {
     }
 
     /// Family, model and stepping of the vendor's first CPU of this level, so that a kernel applies that generation's
-    /// mitigations. AMD uses Zen for both levels, because earlier CPUs share between two cores what is per-core here.
+    /// mitigations. AMD uses Zen for all levels, because earlier CPUs share between two cores what is per-core here.
     fn signature(self, model: CpuModel) -> u32 {
         match self {
             Self::Amd => 0x0080_0f12,
+            Self::Intel if model >= CpuModel::X86_64V4 => 0x0005_0654,
             Self::Intel if model >= CpuModel::X86_64V3 => 0x0003_06c3,
             Self::Intel => 0x0001_06a5,
         }
@@ -174,16 +202,16 @@ fn build(model: CpuModel, supported: &Leaves, address_bits: u32) -> Leaves {
         edx: dword(b"M\0\0\0"),
         ..Leaf::zero(KVM_SIGNATURE, 0)
     };
-    for (_, function, register, bit) in features(model, cpu_vendor) {
-        *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
+    for feature in features(model, cpu_vendor) {
+        set_feature(&mut leaves, feature, true);
     }
     let (function, register, bit) = HYPERVISOR;
     *register.of_mut(leaves.entry(function, 0)) |= 1 << bit;
-    if model >= CpuModel::X86_64V3 {
-        // KVM updates EBX to match the features that the guest has enabled.
-        let state = Leaf { eax: AVX_XCR0, ebx: XSAVE_MIN_BYTES, ecx: AVX_STATE.0 + AVX_STATE.1, ..Leaf::zero(0xd, 0) };
-        *leaves.entry(EXTENDED_STATE, 0) = state;
-        *leaves.entry(EXTENDED_STATE, 2) = Leaf { eax: AVX_STATE.1, ebx: AVX_STATE.0, ..Leaf::zero(0xd, 2) };
+    for XsaveComponent { index, offset, bytes, .. } in xsave_components(model, cpu_vendor) {
+        *leaves.entry(EXTENDED_STATE, index) = Leaf { eax: bytes, ebx: offset, ..Leaf::zero(EXTENDED_STATE, index) };
+        // The area ends with its last component. KVM updates EBX to match the features that the guest has enabled.
+        let area = leaves.entry(EXTENDED_STATE, 0);
+        (area.ebx, area.ecx) = (XSAVE_MIN_BYTES, offset + bytes);
     }
     add_brand_string(&mut leaves, model);
     // The address width comes from the guest's memory map, never from the host.

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use vmm_control::{CpuConfig, CpuModel};
 
 use super::cpuid;
-use super::features::{Feature, features};
+use super::features::{features, offers, set_feature};
 use super::leaves::{Leaf, Leaves, Register};
 use super::model::*;
 use crate::saved::processor::{self, Model};
@@ -22,8 +22,8 @@ pub fn host(vendor: &str) -> Leaves {
     let dwords: Vec<u32> =
         vendor.as_bytes().chunks_exact(4).map(|chunk| u32::from_le_bytes(chunk.try_into().unwrap())).collect();
     *leaves.entry(0, 0) = Leaf { eax: 0x1c, ebx: dwords[0], edx: dwords[1], ecx: dwords[2], ..Leaf::zero(0, 0) };
-    for (_, function, register, bit) in features(HIGHEST, CpuVendor::of(&leaves)) {
-        *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
+    for feature in features(HIGHEST, CpuVendor::of(&leaves)) {
+        set_feature(&mut leaves, feature, true);
     }
     leaves.entry(0x1, 0).eax = 0x000c_06f2;
     *leaves.entry(0xd, 2) = Leaf { eax: 256, ebx: 576, ..Leaf::zero(0xd, 2) };
@@ -77,10 +77,8 @@ fn any_host() -> impl Strategy<Value = Leaves> {
                 leaf.edx |= edx;
             }
             leaves.entry(0x8000_0008, 0).eax = 57 << 8 | address_bits;
-            if let Some((_, function, register, bit)) =
-                lost.and_then(|lost| features(HIGHEST, CpuVendor::Intel).nth(lost))
-            {
-                *register.of_mut(leaves.entry(*function, 0)) &= !(1 << bit);
+            if let Some(feature) = lost.and_then(|lost| features(HIGHEST, CpuVendor::Intel).nth(lost)) {
+                set_feature(&mut leaves, feature, false);
             }
             leaves
         },
@@ -93,8 +91,7 @@ fn any_model() -> impl Strategy<Value = CpuModel> {
 
 /// Names of the features set in `leaves`.
 fn names(leaves: &Leaves) -> BTreeSet<&'static str> {
-    let has = |(_, function, register, bit): &&Feature| leaves.value(*function, 0, *register) >> bit & 1 == 1;
-    features(HIGHEST, CpuVendor::of(leaves)).filter(has).map(|(name, ..)| *name).collect()
+    features(HIGHEST, CpuVendor::of(leaves)).filter(|feature| offers(leaves, feature)).map(|(name, ..)| *name).collect()
 }
 
 fn functions(leaves: &Leaves) -> BTreeSet<(u32, u32)> {

@@ -9,12 +9,12 @@ use super::{Setting, parse_count};
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 #[command(next_help_heading = "CPU")]
 pub struct CpuArgs {
-    /// CPU model: cluster, host, host-nested, x86-64-v2, x86-64-v3 [default: cluster]
+    /// CPU model: cluster, host, host-nested, x86-64-v2, x86-64-v3, x86-64-v4 [default: cluster]
     ///
     /// `cluster` is resolved when the guest starts: the full host CPU if all hosts are identical, else the highest
     /// named model that all support. A guest migrates only between hosts that support its model; with `host`, only
     /// between identical CPUs. `host-nested` enables nested virtualization and prevents migration. Named models are
-    /// versioned (x86-64-v3.2); without a version, the newest that all hosts of the cluster support is used.
+    /// versioned (x86-64-v3.2); without a version, the best that all hosts of the cluster support is used.
     #[arg(long, value_name = "MODEL", value_parser = parse_model)]
     pub cpu: Option<CpuModel>,
     /// SOCKETSxCORESxTHREADS, such as 1x2x2; the product is the vCPU count [default: none, one socket with one core per
