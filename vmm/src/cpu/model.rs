@@ -13,7 +13,7 @@ use vmm_control::CpuModel;
 
 use super::amx;
 use super::features::{EXTENDED_STATE, Feature, KVM_FEATURES, SIZES, features, offers, set_feature};
-use super::leaves::Register::{self, Eax, Ebx, Ecx, Edx};
+use super::leaves::Register::{self, Eax, Ecx, Edx};
 use super::leaves::{ARCH_CAPABILITIES, EMULATED_FEATURES, Leaf, Leaves};
 use crate::saved::processor::Model;
 
