@@ -28,7 +28,7 @@ impl Cpu {
 /// The CPU model: the features of the vCPUs. A guest migrates only between hosts that have all of them.
 ///
 /// Each x86-64 psABI level has versions. A version never changes, and includes the previous ones, except that version 5
-/// lacks version 4. A definition that specifies a level gets the best version that all hosts of the cluster support
+/// lacks version 4. A definition that specifies a level gets the newest version that all hosts of the cluster support
 /// when the guest starts, and the guest keeps it across migration and suspension. For a started guest, the name of a
 /// level means its first version.
 /// Append-only: the model is stored by number.
@@ -108,16 +108,10 @@ impl CpuModel {
         CpuModel::V4R7,
     ];
 
-    /// The models that are identical on every host, best first. Version 4 precedes version 5, so that a guest never
-    /// loses mitigations in exchange for instructions.
-    pub const NAMED: [CpuModel; 14] = [
-        CpuModel::V4R7,
-        CpuModel::V4R6,
-        CpuModel::V3R7,
-        CpuModel::V3R6,
+    /// The models that `cluster` can resolve to, highest first. Later models are used only on request, because clients
+    /// of earlier releases cannot decode their names.
+    pub const NAMED: [CpuModel; 8] = [
         CpuModel::V3R4,
-        CpuModel::V4,
-        CpuModel::V3R5,
         CpuModel::V3R3,
         CpuModel::V3R2,
         CpuModel::V3,
@@ -171,19 +165,11 @@ impl CpuModel {
         !matches!(self, CpuModel::Cluster | CpuModel::Host)
     }
 
-    /// The versions of the level that this model names, in the order of [`Self::NAMED`].
+    /// The versions of the level that this model names, newest first. Versions 5 to 7 of level 3 must be named.
     pub fn versions(self) -> &'static [CpuModel] {
         match self {
             CpuModel::V4 => &[CpuModel::V4R7, CpuModel::V4R6, CpuModel::V4],
-            CpuModel::V3 => &[
-                CpuModel::V3R7,
-                CpuModel::V3R6,
-                CpuModel::V3R4,
-                CpuModel::V3R5,
-                CpuModel::V3R3,
-                CpuModel::V3R2,
-                CpuModel::V3,
-            ],
+            CpuModel::V3 => &[CpuModel::V3R4, CpuModel::V3R3, CpuModel::V3R2, CpuModel::V3],
             CpuModel::V2 => &[CpuModel::V2R4, CpuModel::V2R3, CpuModel::V2R2, CpuModel::V2],
             _ => &[],
         }

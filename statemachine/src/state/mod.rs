@@ -170,24 +170,9 @@ impl State {
     /// Resolves a CPU model for a guest that starts now. If no host of the cluster has reported its CPU, the model is
     /// unchanged, and a guest with `cluster` gets its host's CPU.
     pub fn settled_model(&self, cluster: ClusterId, model: CpuModel) -> CpuModel {
-        let Some(cpus) = self.cluster_cpus(cluster).collect::<Option<Vec<_>>>() else {
-            // A host that has not reported its CPU may lack the later versions, and the guest could not migrate there.
-            return self.settled_model_before_version_5(cluster, model);
-        };
-        settled(model, cpus.iter().copied())
-    }
-
-    /// Resolves a CPU model as a site below [`CpuModel::VERSION_5_LEVEL`] does.
-    pub(crate) fn settled_model_before_version_5(&self, cluster: ClusterId, model: CpuModel) -> CpuModel {
-        let known = self.cluster_cpus(cluster).flatten();
-        let cpus: Vec<_> = known.map(|cpu| cpu.clone().at_level(CpuModel::VERSION_5_LEVEL - 1)).collect();
-        settled(model, cpus.iter())
-    }
-
-    /// The CPU of each host that can run guests, or `None` for a host that has not reported it.
-    fn cluster_cpus(&self, cluster: ClusterId) -> impl Iterator<Item = Option<&HostProcessor>> {
-        let members = self.hosts.iter().filter(move |(_, host)| host.cluster == cluster && !host.is_witness());
-        members.map(|(id, _)| self.processors.get(id))
+        let members = self.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
+        let known: Vec<_> = members.filter_map(|(id, _)| self.processors.get(id)).collect();
+        settled(model, known.iter().copied())
     }
 
     pub fn token_by_hash(&self, secret_hash: &[u8; 32]) -> Option<(TokenId, &Token)> {

@@ -102,6 +102,23 @@ mod tests {
     }
 
     #[test]
+    fn later_models_are_used_only_on_request() {
+        use CpuModel::*;
+        let host = |name: &str, newer: &[CpuModel]| HostProcessor {
+            fingerprint: name.to_owned(),
+            ..cpu(&[newer, &[V3R3, V3R2, V3]].concat())
+        };
+        let skylake = host("skylake", &[V3R5, V4]);
+        let cascade_lake = host("cascade lake", &[V3R4, V3R5, V3R6, V4, V4R6]);
+        let ice_lake = host("ice lake", &[V3R4, V3R5, V3R6, V3R7, V4, V4R6, V4R7]);
+        for (other, expected) in [(&skylake, [V3R3, V3R3, V3R5, V4]), (&cascade_lake, [V3R4, V3R4, V3R5, V4R6])] {
+            let resolved = [Cluster, V3, V3R5, V4].map(|model| settled(model, [&ice_lake, other].into_iter()));
+            assert_eq!(resolved, expected, "{}", other.fingerprint);
+        }
+        assert_eq!((ice_lake.feature_level(), ice_lake.at_level(11).models), (12, vec![V3R4, V3R3, V3R2, V3]));
+    }
+
+    #[test]
     fn migration_requires_a_compatible_cpu_and_tsc() {
         let first = cpu(&[CpuModel::V3]);
         let with = |change: fn(&mut HostProcessor)| {
@@ -150,32 +167,6 @@ mod tests {
         assert!(
             !V2.can_settle_to(V3) && !V3R2.can_settle_to(V3R4) && !V3.can_settle_to(V2R2) && !Host.can_settle_to(V3)
         );
-    }
-
-    #[test]
-    fn mixed_generations_get_their_best_common_model() {
-        use CpuModel::*;
-        let host = |name: &str, newer: &[CpuModel]| HostProcessor {
-            fingerprint: name.to_owned(),
-            ..cpu(&[newer, &[V3R3, V3R2, V3]].concat())
-        };
-        let (haswell, skylake) = (host("haswell", &[V3R5]), host("skylake", &[V3R5, V4]));
-        let cascade_lake = host("cascade lake", &[V3R4, V3R5, V3R6, V4, V4R6]);
-        let ice_lake = host("ice lake", &[V3R4, V3R5, V3R6, V3R7, V4, V4R6, V4R7]);
-        let sierra_forest = host("sierra forest", &[V3R4, V3R5, V3R6, V3R7]);
-        let (masked, released) = (host("masked", &[V3R4, V3R5, V4]), host("released", &[V3R4]));
-        for (other, expected) in [
-            (&haswell, [V3R5, V3R5, V4]),
-            (&skylake, [V4, V3R5, V4]),
-            (&cascade_lake, [V4R6, V3R6, V4R6]),
-            (&sierra_forest, [V3R7, V3R7, V4]),
-            (&masked, [V3R4, V3R4, V4]),
-            (&released, [V3R4, V3R4, V4]),
-        ] {
-            let resolved = [Cluster, V3, V4].map(|model| settled(model, [&ice_lake, other].into_iter()));
-            assert_eq!(resolved, expected, "{}", other.fingerprint);
-        }
-        assert_eq!((ice_lake.feature_level(), ice_lake.at_level(11).models), (12, released.models));
     }
 
     #[test]

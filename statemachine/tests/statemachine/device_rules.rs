@@ -243,7 +243,7 @@ fn the_balloon_target_is_bounded() {
     assert_eq!(cluster.fold.state.memory_targets.get(&big), None);
 }
 
-pub fn report_cpu(cluster: &mut Cluster, host: HostId, models: &[CpuModel], fingerprint: &str) {
+fn report_cpu(cluster: &mut Cluster, host: HostId, models: &[CpuModel], fingerprint: &str) {
     let processor = HostProcessor {
         vendor: "GenuineIntel".to_owned(),
         model_name: "a processor".to_owned(),
@@ -335,21 +335,6 @@ fn a_guest_keeps_the_version_of_its_model_that_it_was_started_with() {
         cluster.root(Command::VmMigrate { vm, host: Some(second) }).expect("all hosts run it");
     }
     assert_eq!((model(&cluster, old), model(&cluster, new)), (CpuModel::V3, CpuModel::V3R2));
-}
-
-#[test]
-fn a_host_without_a_cpu_report_holds_back_versions_5_to_7() {
-    let mut cluster = Cluster::of(3);
-    let [first, second, third] = [0, 1, 2].map(|index| cluster.host(index));
-    let started_with = |cluster: &mut Cluster, name: &str| {
-        let vm = with_model(cluster, name, CpuModel::Cluster);
-        granted(cluster, vm).cpu.model
-    };
-    report_cpu(&mut cluster, first, &CpuModel::NAMED, "a");
-    report_cpu(&mut cluster, second, &CpuModel::NAMED, "b");
-    assert_eq!(started_with(&mut cluster, "before"), CpuModel::V3R4);
-    report_cpu(&mut cluster, third, &CpuModel::NAMED, "c");
-    assert_eq!(started_with(&mut cluster, "after"), CpuModel::V4R7);
 }
 
 #[test]

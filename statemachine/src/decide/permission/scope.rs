@@ -91,10 +91,7 @@ impl ScopeRules<'_> {
             return Some(Scope::Vm(id));
         };
         let restricted = |spec: &VmSpec| restricted_fields(self.state, vm.cluster, spec);
-        // A snapshot with memory that predates the later CPU model versions has the version that was best then.
-        let mut earlier = VmSpec::clone(&vm.spec);
-        earlier.cpu.model = self.state.settled_model_before_version_5(vm.cluster, vm.spec.cpu.model);
-        match [restricted(&vm.spec), restricted(&earlier)].contains(&restricted(&snapshot.spec)) {
+        match restricted(&snapshot.spec) == restricted(&vm.spec) {
             true => self.lasting_change(id),
             false => self.attach(vm.cluster, &vm.spec, &snapshot.spec),
         }

@@ -3,13 +3,12 @@
 use statemachine::Rejection;
 use statemachine::command::{Actor, Command, DiskOrigin, Original, StorageCommand, VmSpecChange};
 use statemachine::ids::{HostId, VmId};
-use statemachine::state::{Cpu, CpuModel, Created, PoolKey, Principal, Scope, StopMode, UserRole};
+use statemachine::state::{Created, PoolKey, Principal, Scope, StopMode, UserRole};
 use statemachine::storage::{JobKind, MIB};
 
 use super::site::{
     DEFAULT, OTHER, SECRET_BYTES, Site, change, clone_vm, define, new_disk, plug, restore, set_ha, snapshot, take,
 };
-use crate::device_rules::report_cpu;
 use crate::world::people::account;
 
 #[track_caller]
@@ -49,26 +48,6 @@ fn a_vm_admin_cannot_restore_a_setting_that_needs_a_cluster_admin() {
     site.submit(&ann, change(web, two_vcpus())).unwrap();
     site.submit(&ann, plain).unwrap();
     assert_eq!(site.state().vms.get(&web).unwrap().spec.vcpus, 1);
-}
-
-/// A snapshot with memory stores the version that the guest ran with, which an upgrade of the hosts does not change.
-#[test]
-fn a_vm_admin_restores_a_snapshot_from_before_cpu_model_version_5() {
-    let mut site = Site::new();
-    let web = site.cluster.vm("web");
-    for (name, model) in [("weaker", CpuModel::V3R2), ("released", CpuModel::V3R4), ("level", CpuModel::V3)] {
-        let cpu = Some(Cpu { model, ..Cpu::default() });
-        site.set_up(change(web, VmSpecChange { cpu, ..VmSpecChange::default() }));
-        site.set_up(snapshot(web, name));
-    }
-    for index in 0..3 {
-        let host = site.cluster.host(index);
-        report_cpu(&mut site.cluster, host, &CpuModel::NAMED, "a");
-    }
-    let ann = site.user("ann", UserRole::Admin, Scope::Vm(web));
-    let (weaker, released) = (restore(&site, "web", "weaker"), restore(&site, "web", "released"));
-    assert_needs(&mut site, &ann, weaker, "admin on the cluster");
-    site.submit(&ann, released).unwrap();
 }
 
 #[test]

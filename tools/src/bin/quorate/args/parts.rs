@@ -14,7 +14,8 @@ pub struct CpuArgs {
     /// `cluster` is resolved when the guest starts: the full host CPU if all hosts are identical, else the highest
     /// named model that all support. A guest migrates only between hosts that support its model; with `host`, only
     /// between identical CPUs. `host-nested` enables nested virtualization and prevents migration. Named models are
-    /// versioned (x86-64-v3.2); without a version, the best that all hosts of the cluster support is used.
+    /// versioned (x86-64-v3.2); without a version, the newest that all hosts of the cluster support is used, but
+    /// x86-64-v3.5 to .7 and x86-64-v4 only on request.
     #[arg(long, value_name = "MODEL", value_parser = parse_model)]
     pub cpu: Option<CpuModel>,
     /// SOCKETSxCORESxTHREADS, such as 1x2x2; the product is the vCPU count [default: none, one socket with one core per
