@@ -6,6 +6,7 @@
 
 mod amx;
 pub mod cpuid;
+mod features;
 pub mod gate;
 pub mod hyperv;
 pub mod leaves;
@@ -26,6 +27,8 @@ pub mod errand {
 
 #[cfg(test)]
 mod cpuid_tests;
+#[cfg(test)]
+mod generation_tests;
 #[cfg(test)]
 mod hyperv_tests;
 #[cfg(test)]

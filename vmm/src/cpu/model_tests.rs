@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use vmm_control::{CpuConfig, CpuModel};
 
 use super::cpuid;
+use super::features::{features, offers, set_feature};
 use super::leaves::{Leaf, Leaves, Register};
 use super::model::*;
 use crate::saved::processor::{self, Model};
@@ -13,7 +14,7 @@ use crate::saved::processor::{self, Model};
 const V2: CpuModel = CpuModel::X86_64V2;
 const V3: CpuModel = CpuModel::X86_64V3;
 /// A superset of all other named models.
-const HIGHEST: CpuModel = CpuModel::X86_64V3R4;
+const HIGHEST: CpuModel = CpuModel::X86_64V4R7;
 
 /// The leaves that KVM supports on a host with the features of the highest model and little else.
 pub fn host(vendor: &str) -> Leaves {
@@ -21,11 +22,15 @@ pub fn host(vendor: &str) -> Leaves {
     let dwords: Vec<u32> =
         vendor.as_bytes().chunks_exact(4).map(|chunk| u32::from_le_bytes(chunk.try_into().unwrap())).collect();
     *leaves.entry(0, 0) = Leaf { eax: 0x1c, ebx: dwords[0], edx: dwords[1], ecx: dwords[2], ..Leaf::zero(0, 0) };
-    for (_, function, register, bit) in features(HIGHEST, CpuVendor::of(&leaves)) {
-        *register.of_mut(leaves.entry(*function, 0)) |= 1 << bit;
+    for feature in features(HIGHEST, CpuVendor::of(&leaves)) {
+        set_feature(&mut leaves, feature, true);
     }
     leaves.entry(0x1, 0).eax = 0x000c_06f2;
     *leaves.entry(0xd, 2) = Leaf { eax: 256, ebx: 576, ..Leaf::zero(0xd, 2) };
+    let opmask = if vendor == "GenuineIntel" { 1088 } else { 832 };
+    for (index, eax, ebx) in [(5, 64, opmask), (6, 512, opmask + 64), (7, 1024, opmask + 576)] {
+        *leaves.entry(0xd, index) = Leaf { eax, ebx, ..Leaf::zero(0xd, index) };
+    }
     leaves.entry(0x8000_0008, 0).eax = 0x3930;
     leaves
 }
@@ -72,10 +77,8 @@ fn any_host() -> impl Strategy<Value = Leaves> {
                 leaf.edx |= edx;
             }
             leaves.entry(0x8000_0008, 0).eax = 57 << 8 | address_bits;
-            if let Some((_, function, register, bit)) =
-                lost.and_then(|lost| features(HIGHEST, CpuVendor::Intel).nth(lost))
-            {
-                *register.of_mut(leaves.entry(*function, 0)) &= !(1 << bit);
+            if let Some(feature) = lost.and_then(|lost| features(HIGHEST, CpuVendor::Intel).nth(lost)) {
+                set_feature(&mut leaves, feature, false);
             }
             leaves
         },
@@ -88,8 +91,7 @@ fn any_model() -> impl Strategy<Value = CpuModel> {
 
 /// Names of the features set in `leaves`.
 fn names(leaves: &Leaves) -> BTreeSet<&'static str> {
-    let has = |(_, function, register, bit): &&Feature| leaves.value(*function, 0, *register) >> bit & 1 == 1;
-    features(HIGHEST, CpuVendor::of(leaves)).filter(has).map(|(name, ..)| *name).collect()
+    features(HIGHEST, CpuVendor::of(leaves)).filter(|feature| offers(leaves, feature)).map(|(name, ..)| *name).collect()
 }
 
 fn functions(leaves: &Leaves) -> BTreeSet<(u32, u32)> {
@@ -172,7 +174,7 @@ fn named_models_are_stable() {
     let name = Model::of(&v3);
     assert_eq!(name.to_string(), "GenuineIntel family 0x6 model 0x3c stepping 3 (Quorate x86-64-v3 processor)");
 
-    let mitigated = leaves(HIGHEST, &host, 39).unwrap();
+    let mitigated = leaves(CpuModel::X86_64V3R4, &host, 39).unwrap();
     assert_eq!(mitigated.value(0x1, 0, Ecx), 0xb5f8_3201 | 1 << 1 | 1 << 17 | 1 << 25);
     assert_eq!(mitigated.value(0x7, 0, Ebx), 1 | 1 << 3 | 1 << 5 | 1 << 7 | 1 << 8 | 1 << 10 | 1 << 20);
     assert_eq!((mitigated.value(0x7, 0, Edx), mitigated.arch_capabilities()), (0xac00_0400, 0b10_1011));
