@@ -205,6 +205,38 @@ fn a_stop_or_reset_ends_only_after_the_requests_in_flight() {
     }
 }
 
+/// The sequence of PCI Express Base 6.6.2, which Linux follows: clear the command register, poll Transactions Pending,
+/// and initiate the reset.
+#[test]
+fn transactions_are_pending_until_a_read_ends_even_across_a_function_level_reset() {
+    let config = |guest: &Guest, register: u16| {
+        let mut bytes = [0; 4];
+        guest.driver.sata.config_read(register, &mut bytes);
+        u32::from_le_bytes(bytes)
+    };
+    let mut guest = guest();
+    let mut express = config(&guest, 0x34) as u16 & 0xff;
+    while config(&guest, express) & 0xff != 0x10 {
+        express = config(&guest, express) as u16 >> 8;
+        assert_ne!(express, 0, "the function has no PCI Express capability");
+    }
+    // Device Status is the upper half of this word.
+    let device_status = |guest: &Guest| config(guest, express + 8) >> 16;
+    assert_eq!(device_status(&guest), 0);
+
+    locked(&guest.storage).is_hung = true;
+    guest.driver.issue(3, queued(0x60, 3, 1, 1), PAGE);
+    guest.step();
+    assert_eq!(device_status(&guest), 0x20);
+    for (register, value) in [(4, 0u16), (express + 8, 0x8000)] {
+        guest.driver.sata.config_write(register, &value.to_le_bytes());
+        guest.step();
+        assert_eq!((guest.engine.in_flight(), device_status(&guest)), (1, 0x20));
+    }
+    guest.settle();
+    assert_eq!((guest.engine.in_flight(), device_status(&guest)), (0, 0));
+}
+
 #[test]
 fn a_soft_reset_delivers_the_signature() {
     let mut guest = guest();
