@@ -25,6 +25,8 @@ pub mod offset {
 
 /// Device control bit that initiates a function level reset.
 pub const INITIATE_FUNCTION_RESET: u16 = 1 << 15;
+/// Transactions Pending, in the low byte of the device status: the function may still access memory.
+pub(crate) const TRANSACTIONS_PENDING: u8 = 1 << 5;
 /// The link of a virtual device: 2.5 GT/s, one lane. Nothing depends on it, and it never changes.
 pub const LINK_SPEED_AND_WIDTH: u16 = 0x0011;
 

@@ -136,7 +136,15 @@ impl Drop for Sata {
 
 impl PciFunction for Sata {
     fn config_read(&self, register: u16, data: &mut [u8]) {
-        self.controller.read(|state| state.space.read(register, data));
+        let has_requests = self.controller.read(|state| {
+            state.space.read(register, data);
+            state.port.has_requests()
+        });
+        // Transactions Pending is not stored in the configuration space, so that it is never part of a saved state.
+        let device_status = (self.express + express::offset::DEVICE_STATUS).checked_sub(register);
+        if has_requests && let Some(byte) = device_status.and_then(|index| data.get_mut(usize::from(index))) {
+            *byte |= express::TRANSACTIONS_PENDING;
+        }
     }
 
     fn config_write(&self, register: u16, data: &[u8]) {

@@ -13,7 +13,8 @@
 //! stays valid until that bit clears, so the destination executes it again from the start.
 //!
 //! The kernel transfers data directly to guest memory, and a vCPU never waits for it. A port that is stopped with
-//! requests in flight therefore keeps `PxCMD.CR` set until the last one has ended.
+//! requests in flight therefore keeps `PxCMD.CR` set until the last one has ended. For the same reason, the PCI
+//! function reports Transactions Pending, which a guest polls before a function level reset.
 
 mod ata;
 mod controller;

@@ -211,6 +211,11 @@ impl Port {
         self.is_canceling
     }
 
+    /// Whether the engine has requests of running or canceled commands, which may still access guest memory.
+    pub fn has_requests(&self) -> bool {
+        self.is_canceling || !self.commands.is_idle()
+    }
+
     /// Called when the engine has no request left.
     pub fn finish_cancellation(&mut self) {
         (self.is_canceling, self.is_resetting) = (false, false);
