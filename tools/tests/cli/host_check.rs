@@ -51,5 +51,9 @@ fn a_missing_vmm_and_invalid_paths_fail_the_check() {
     assert_eq!(code, Some(1));
     assert_eq!(statuses(&checks, "kvm"), ["failed"]);
     assert_eq!(statuses(&checks, "storage"), ["not_checked", "failed", "failed"]);
+    for check in checks.iter().filter(|check| check["name"] == "storage" && check["status"] == "failed") {
+        let text = check.to_string();
+        assert!(text.contains("create or mount the directory") && !text.contains("as root"), "{text}");
+    }
     assert_eq!(statuses(&checks, "probe-guest"), ["not_checked"]);
 }

@@ -23,10 +23,19 @@ fn errors_name_their_object_and_a_command_that_works() {
         ("vm create db --disk id=root,path=a", "write disk:a"),
         ("vm set web --cdrom cd.iso", "write disk:cd.iso"),
         ("vm hotplug web --disk id=data,path=a", "write disk:a"),
+        ("vm hotplug web --disk id=data,path=/a,bus=sata,ro", "disk bus is invalid"),
+        ("vm hotunplug web d1", "device ID is invalid: VM web has no disk or NIC d1; see `quorate vm show web`"),
         ("host log-level n1 inof", "\"inof\" is not a log level"),
     ] {
         host.rejects(line, expected);
     }
+    assert!(host.ok("vm stop web").starts_with("VM web is Down"));
+    host.ok("vm create empty --firmware bios --size 1MiB");
+    until("the boot check has read the disk", || {
+        host.warnings("vm set empty --no-nics").contains("has no boot loader, so the guest cannot boot from it")
+    });
+    let jobs = host.ok("job list --all");
+    assert!(jobs.split_whitespace().take(2).eq(["JOB", "CREATED"]), "{jobs}");
     let status = host.ok("status");
     assert!(status.lines().any(|line| line.split_whitespace().eq(["voters:", "n1"])), "{status}");
 

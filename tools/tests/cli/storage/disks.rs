@@ -82,6 +82,28 @@ fn adopt_lists_the_unused_files_and_those_to_keep() {
 }
 
 #[test]
+fn adopt_warns_of_missing_uefi_variables_and_its_advice_loads_them() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    dir.sh("cp writer.raw images/root; head -c 528K /dev/urandom >nvram");
+    host.ok("vm create db --disk id=root,path=~/images/root --uefi-variables ~/images/vars");
+    let path = dir.path("images/vars").display().to_string();
+    let advice = [format!("vm set db --uefi-variables {path}"), "disk adopt db".to_owned()];
+    for line in ["--dry-run disk adopt db", "disk adopt db"] {
+        let warnings = host.warnings(line);
+        assert!(warnings.contains(&format!("{path} does not exist, so VM db gets empty UEFI variables")), "{warnings}");
+        assert!(advice.iter().all(|command| warnings.contains(&format!("`quorate {command}`"))), "{warnings}");
+    }
+
+    dir.sh("cp nvram images/vars");
+    host.when_idle(&advice[0]);
+    assert_eq!(host.warnings(&advice[1]), "");
+    let variables = host.json("vm show db")["item"]["spec"]["uefi_variables"].take();
+    let disk = variables.as_str().unwrap().strip_prefix("disk:").unwrap();
+    assert!(host.content(disk).starts_with(&std::fs::read(dir.path("nvram")).unwrap()));
+}
+
+#[test]
 fn a_preallocated_disk_stays_preallocated_when_it_grows() {
     let dir = TestDir::new();
     let host = dir.site("n1");

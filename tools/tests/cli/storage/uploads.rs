@@ -143,3 +143,23 @@ fn the_staged_file_is_copied_while_a_paused_host_may_still_write_it() {
     assert_ne!(top(&first, "disk").metadata().unwrap().ino(), staged.metadata().unwrap().ino());
     assert!(first.content("disk") == file);
 }
+
+#[test]
+fn start_and_why_name_the_unfinished_upload_that_a_vm_waits_for() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    for disk in ["root", "unrelated"] {
+        announce(&dir, &host, disk, "writer.raw", "raw");
+    }
+    host.ok("vm create web --firmware bios --disk id=root,path=disk:root");
+    let job = host.json("disk show root")["item"]["job"].take();
+    let expected = format!(
+        "VM web cannot start until job {job} (upload root) ends: waiting for the rest of the file; run `quorate disk \
+         upload FILE --name root`"
+    );
+    until("the upload waits for its file", || host.ok("why web").contains(&expected));
+    for printed in [host.warnings("vm start web"), host.warnings("vm show web"), host.ok("why web")] {
+        assert!(printed.contains(&expected), "{printed}");
+        assert!(!printed.contains("unrelated") && !printed.contains("start it with"), "{printed}");
+    }
+}
