@@ -29,7 +29,8 @@ pub enum VmCommand {
     #[command(
         after_help = "--disk, --nic and --cdrom replace the whole list: devices that are not repeated are detached.
 To add or remove one disk or NIC, use `quorate vm hotplug` and `quorate vm hotunplug`.
-To change one option of one disk, remove the disk and add it again, or repeat every disk with all of its options.
+A device that keeps its ID keeps its MAC address, its slot and, with the same path, its serial number.
+Other options that are not repeated return to their defaults, and the command prints them.
 
 Examples:
   quorate vm set web1 --memory 2GiB --run-strategy always

@@ -100,7 +100,7 @@ pub async fn detached(context: &Context, before: &VmSpec, change: &VmSpecBody) -
 }
 
 /// The paths as a VM definition stores them: normalized, and with the IDs of managed disks.
-async fn stored_paths(context: &Context, typed: impl Iterator<Item = &String>) -> Vec<String> {
+pub async fn stored_paths(context: &Context, typed: impl Iterator<Item = &String>) -> Vec<String> {
     let mut paths = Vec::new();
     for path in typed {
         if let Some(name) = path.strip_prefix(DISK_PREFIX)

@@ -2,10 +2,11 @@
 
 use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{PlugBody, VmPatch, VmView};
+use statemachine::state::VmSpec;
 use tools::client::ClientError;
 
 use super::vm::wait_for;
-use super::{Context, device_notes};
+use super::{Context, device_changes, device_notes};
 use crate::args::Wait;
 use crate::exit::Failure;
 use crate::output;
@@ -38,7 +39,17 @@ pub async fn plug(context: &Context, vm: &str, plug: PlugBody, wait: Wait) -> Re
 
 pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>, wait: Wait) -> Result<(), Failure> {
     let patch = VmPatch { unplug: devices.clone(), ..VmPatch::default() };
-    let response = context.client.vm_change(vm, &patch).await?;
+    // If the VM cannot be read, the write reports why.
+    let before = context.client.vm(vm, None).await.map(|shown| shown.item.spec);
+    let result = context.client.vm_change(vm, &patch).await;
+    // A dry run ends with `Tried`.
+    if matches!(result, Ok(_) | Err(ClientError::Tried(_)))
+        && let Ok(before) = before
+    {
+        let after = devices.iter().fold(VmSpec::clone(&before), |spec, id| spec.without(id));
+        device_changes::losses(vm, &before, &after, result.is_err()).iter().for_each(|note| output::warn(note));
+    }
+    let response = result?;
     let names = devices.join(", ");
     if !wait.wait {
         return output::done(

@@ -7,6 +7,7 @@ mod checksum;
 mod cluster;
 mod console;
 mod definition;
+mod device_changes;
 mod device_notes;
 mod devices;
 mod disk;

@@ -16,7 +16,8 @@ use tools::client::ClientError;
 
 use super::definition::{self, first_boot_files};
 use super::{
-    Context, cluster, console, device_notes, devices, disk, export, lookup, machine_type, provision, screen, template,
+    Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type, provision,
+    screen, template,
 };
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
@@ -164,18 +165,23 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
     output::done(context.format, &response, &format!("VM {} updated (seq {})", args.vm, response.seq))
 }
 
-/// Sends the patch and reports the devices that it detaches, because its lists replace those of the VM.
+/// Sends the patch and reports the devices and options that it drops, because its lists replace those of the VM.
 async fn send_change(context: &Context, vm: &str, patch: &VmPatch) -> Result<WriteAnswer, Failure> {
-    let spec = patch.spec.clone().unwrap_or_default();
-    let mut detached = Vec::new();
-    if spec.disks.is_some() || spec.nics.is_some() || spec.cdroms.is_some() {
-        detached = device_notes::detached(context, &context.client.vm(vm, None).await?.item.spec, &spec).await;
+    let mut spec = patch.spec.clone().unwrap_or_default();
+    if spec.disks.is_none() && spec.nics.is_none() && spec.cdroms.is_none() {
+        let result = context.client.vm_change(vm, patch).await;
+        return device_notes::annotate(context, &spec, result.map_err(Failure::from)).await;
     }
-    let result = context.client.vm_change(vm, patch).await;
+    let before = context.client.vm(vm, None).await?.item.spec;
+    let detached = device_notes::detached(context, &before, &spec).await;
+    let paths = device_notes::stored_paths(context, spec.disks.iter().flatten().map(|disk| &disk.path)).await;
+    let after = device_changes::keep_identity(&before, &mut spec, paths);
+    let result = context.client.vm_change(vm, &VmPatch { spec: Some(spec.clone()), ..patch.clone() }).await;
     // A dry run ends with `Tried`.
     if matches!(result, Ok(_) | Err(ClientError::Tried(_))) {
         let verb = if result.is_ok() { "detached" } else { "would detach" };
         detached.iter().for_each(|device| output::warn(&format!("{verb} {device} from VM {vm}")));
+        device_changes::losses(vm, &before, &after, result.is_err()).iter().for_each(|note| output::warn(note));
     }
     device_notes::annotate(context, &spec, result.map_err(Failure::from)).await
 }

@@ -1,0 +1,125 @@
+//! Keeps the identity of the disks and NICs that `vm set` redefines, and describes what a change of devices loses.
+
+use std::collections::BTreeSet;
+
+use hostd_api::spec::VmSpecBody;
+use statemachine::command::VmSpecChange;
+use statemachine::state::{BlockSize, Discard, Disk, DiskBus, DiskFormat, FirstBoot, Nic, NicModel, OnError, VmSpec};
+use statemachine::storage::DISK_PREFIX;
+
+use crate::output::name;
+
+/// Adds the MAC addresses, serial numbers and slots that `change` omits for devices that keep their IDs, because guests
+/// identify devices by them. `stored_paths` are the paths of the disks in `change`, in the form that `before` has.
+/// Returns the definition after the change.
+pub fn keep_identity(before: &VmSpec, change: &mut VmSpecBody, stored_paths: Vec<String>) -> VmSpec {
+    let mut after = VmSpecChange::from(change.clone()).over(before);
+    let last_slot = after.machine.slots();
+    let cloud_init_slot = after.first_boot.as_ref().map(|_| FirstBoot::SLOT);
+    let used_slots: BTreeSet<u8> = after.named_slots().chain(cloud_init_slot).collect();
+    let if_free = |slot: Option<u8>| slot.filter(|slot| *slot <= last_slot && !used_slots.contains(slot));
+
+    for ((body, disk), path) in change.disks.iter_mut().flatten().zip(&mut after.disks).zip(stored_paths) {
+        disk.path = path;
+        let Some(old) = before.disks.iter().find(|old| old.id == disk.id) else { continue };
+        disk.slot = disk.slot.or(if_free(old.slot));
+        // The serial number identifies the data, so another image does not inherit it.
+        if disk.serial.is_none() && disk.path == old.path {
+            disk.serial.clone_from(&old.serial);
+        }
+        (body.slot, body.serial) = (disk.slot, disk.serial.clone());
+    }
+    if let Some(nics) = &mut change.nics {
+        let used_macs: Vec<_> = nics.iter().filter_map(|nic| nic.mac).collect();
+        for nic in nics.iter_mut() {
+            let Some(old) = before.nics.iter().find(|old| old.id == nic.id) else { continue };
+            nic.slot = nic.slot.or(if_free(old.slot));
+            nic.mac = nic.mac.or(old.mac.filter(|mac| !used_macs.contains(mac)));
+        }
+        after.nics.clone_from(nics);
+    }
+    after
+}
+
+/// Describes the options that are reset or removed with their device, and a changed boot order.
+pub fn losses(vm: &str, before: &VmSpec, after: &VmSpec, is_dry_run: bool) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut compare = |device: String, mut old: Vec<String>, new: Option<Vec<String>>| {
+        old.retain(|option| new.iter().flatten().all(|other| option_name(other) != option_name(option)));
+        // A hot plug assigns a slot to every device, so a slot alone is rarely the user's choice.
+        if old.iter().all(|option| new.is_none() && option_name(option) == "slot") {
+            return;
+        }
+        let options = old.join(",");
+        notes.push(match (new, is_dry_run) {
+            (Some(_), false) => format!("{device} of VM {vm} no longer has {options}"),
+            (Some(_), true) => format!("{device} of VM {vm} would no longer have {options}"),
+            (None, _) => {
+                let verb = if is_dry_run { "has" } else { "had" };
+                format!("{device} of VM {vm} {verb} {options}; specify these options if you add it again")
+            }
+        });
+    };
+    for old in &before.disks {
+        let same_id = after.disks.iter().find(|new| new.id == old.id);
+        let new = same_id.or_else(|| after.disks.iter().find(|new| new.path == old.path));
+        let mut options = disk_options(old);
+        if new.is_some_and(|new| new.path != old.path) {
+            // These options describe the previous image.
+            options.retain(|option| !["format", "backing", "shareable"].contains(&option_name(option)));
+        }
+        compare(format!("disk {}", old.id), options, new.map(disk_options));
+    }
+    for old in &before.nics {
+        let new = after.nics.iter().find(|new| new.id == old.id);
+        compare(format!("NIC {}", old.id), nic_options(old), new.map(nic_options));
+    }
+    if after.machine.has_firmware() && after.boot_order != before.boot_order {
+        let order = match after.boot_order.is_empty() {
+            true => "the default, in which every device can boot".to_owned(),
+            false => after.boot_order.join(", "),
+        };
+        let verb = if is_dry_run { "would be" } else { "is now" };
+        notes.push(format!("the boot order of VM {vm} {verb} {order}"));
+    }
+    notes
+}
+
+fn option_name(option: &str) -> &str {
+    option.split_once('=').map_or(option, |(key, _)| key)
+}
+
+/// The options that differ from their defaults, in the syntax of `--disk`.
+fn disk_options(disk: &Disk) -> Vec<String> {
+    // A managed disk determines its own format and whether it is shareable.
+    let is_file = !disk.path.starts_with(DISK_PREFIX);
+    let limit = disk.rate_limit.unwrap_or_default();
+    let options = [
+        disk.read_only.then(|| "ro".to_owned()),
+        (is_file && disk.shareable).then(|| "shareable".to_owned()),
+        (is_file && disk.format != DiskFormat::default()).then(|| format!("format={}", name(&disk.format))),
+        (disk.bus != DiskBus::default()).then(|| format!("bus={}", name(&disk.bus))),
+        (disk.on_error != OnError::default()).then(|| format!("on-error={}", name(&disk.on_error))),
+        (disk.discard != Discard::default()).then(|| format!("discard={}", name(&disk.discard))),
+        (disk.block_size != BlockSize::default()).then(|| format!("block-size={}", name(&disk.block_size))),
+        limit.iops.map(|iops| format!("iops={iops}")),
+        limit.bytes_per_second.map(|bytes| format!("mib-per-second={}", bytes as f64 / f64::from(1_u32 << 20))),
+        // Only the API can set the burst limits, so they have its field names.
+        limit.burst_iops.map(|iops| format!("burst_iops={iops}")),
+        limit.burst_bytes.map(|bytes| format!("burst_bytes={bytes}")),
+        disk.serial.as_ref().map(|serial| format!("serial={serial}")),
+        disk.slot.map(|slot| format!("slot={slot}")),
+    ];
+    let backing = disk.backing.iter().map(|image| format!("backing={}:{}", image.path, name(&image.format)));
+    options.into_iter().flatten().chain(backing).collect()
+}
+
+/// The options that differ from their defaults, in the syntax of `--nic`.
+fn nic_options(nic: &Nic) -> Vec<String> {
+    let options = [
+        nic.mac.map(|mac| format!("mac={mac}")),
+        (nic.model != NicModel::default()).then(|| format!("model={}", nic.model.as_str())),
+        nic.slot.map(|slot| format!("slot={slot}")),
+    ];
+    options.into_iter().flatten().collect()
+}
