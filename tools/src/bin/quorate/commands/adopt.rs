@@ -1,10 +1,13 @@
 //! `quorate disk adopt`, and its report of which files may be deleted afterwards.
 
+use std::path::Path;
+
 use hostd_api::storage::DiskAdopt;
 use hostd_api::vm::VmView;
 use hostd_api::write::WriteAnswer;
-use statemachine::state::VmSpec;
+use statemachine::state::{ExitReason, VmSpec};
 use statemachine::storage::DISK_PREFIX;
+use tools::client::ClientError;
 
 use super::{Context, job};
 use crate::args::Follow;
@@ -13,7 +16,15 @@ use crate::output;
 
 pub async fn run(context: &Context, vm: &str, storage: Option<String>, follow: Follow) -> Result<(), Failure> {
     let before = context.client.vm(vm, None).await?.item;
-    let response: WriteAnswer = context.client.post(&["v1", "vms", vm, "adopt"], &DiskAdopt { storage }).await?;
+    let warning = missing_variables(&before, context.is_local);
+    let result = context.client.post::<WriteAnswer>(&["v1", "vms", vm, "adopt"], &DiskAdopt { storage }).await;
+    // A dry run ends with `Tried`.
+    if matches!(result, Ok(_) | Err(ClientError::Tried(_)))
+        && let Some(warning) = warning
+    {
+        output::warn(&warning);
+    }
+    let response = result?;
     let keep_listed = format!("keep every file that `quorate vm show {vm}` still lists, and those of other VMs");
     if follow.no_wait {
         output::advise(context.format, &format!("when the job is done, {keep_listed}"));
@@ -30,6 +41,27 @@ pub async fn run(context: &Context, vm: &str, storage: Option<String>, follow: F
         false => format!("files of VM {vm} adopted as managed disks (seq {})", response.seq),
     };
     output::done(context.format, &response, &(summary + &report(&before.spec, &vms)))
+}
+
+/// Warns that the job creates an empty variable store, which it does if the file of a VM that has never run is missing.
+/// The job runs on the host that receives the request.
+fn missing_variables(vm: &VmView, is_local: bool) -> Option<String> {
+    let path = vm.spec.uefi_variables.as_ref().filter(|path| !path.starts_with(DISK_PREFIX))?;
+    let has_run = vm.last_exit.as_ref().is_some_and(|exit| exit.reason != ExitReason::StartFailed);
+    if has_run || !vm.spec.machine.has_variables() {
+        return None;
+    }
+    let cause = match is_local.then(|| Path::new(path).try_exists()) {
+        Some(Ok(true)) => return None,
+        Some(Ok(false)) => format!("{path} does not exist, so"),
+        Some(Err(_)) | None => format!("if {path} does not exist on the host,"),
+    };
+    let name = &vm.name;
+    Some(format!(
+        "{cause} VM {name} gets empty UEFI variables: an imported guest loses its boot entries and enrolled Secure \
+         Boot keys, and may not boot. To load its variables afterwards, copy them to that path, then run `quorate vm \
+         set {name} --uefi-variables {path}` and `quorate disk adopt {name}`"
+    ))
 }
 
 /// A file or device that a VM definition specifies by path.
@@ -57,7 +89,7 @@ fn files(spec: &VmSpec) -> Vec<FileUse<'_>> {
         }
     }
     if let Some(path) = &spec.uefi_variables {
-        add(path.as_str(), "UEFI variables".to_owned(), " (exists only if the VM has run)");
+        add(path.as_str(), "UEFI variables".to_owned(), " (may not exist if the VM has never run)");
     }
     for image in &spec.cdroms {
         add(image.as_str(), "ISO image".to_owned(), "");

@@ -63,6 +63,8 @@ use crate::output;
 pub struct Context {
     pub client: Client,
     pub format: Format,
+    /// Whether the client uses the Unix socket, so that paths on its host can be checked directly.
+    pub is_local: bool,
 }
 
 pub async fn run(cli: Cli) -> Result<(), Failure> {
@@ -85,20 +87,21 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
              QUORATE_SERVER";
         return Err(Failure::Usage(why.to_owned()));
     }
+    let is_local = cli.connection.server.is_empty();
     let options = cli.connection.options().map_err(Failure::Usage)?;
     let client = Client::new(&options)?.looking_at(cli.at);
     if !cli.dry_run {
         if let Command::Web { port } = cli.command {
-            return web::run(&Context { client, format: cli.output }, &options, port).await;
+            return web::run(&Context { client, format: cli.output, is_local }, &options, port).await;
         }
-        return dispatch(&Context { client, format: cli.output }, cli.command).await;
+        return dispatch(&Context { client, format: cli.output, is_local }, cli.command).await;
     }
     if !supports_dry_run(&cli.command) {
         let why = "this command does not support --dry-run, which is for commands that change VMs, hosts, clusters, \
              affinity groups, storage, tokens, users, fencing or the site";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let context = Context { client: client.trying(), format: cli.output };
+    let context = Context { client: client.trying(), format: cli.output, is_local };
     match dispatch(&context, cli.command).await {
         Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
         other => other,

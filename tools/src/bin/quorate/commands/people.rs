@@ -24,7 +24,7 @@ use crate::{output, password};
 const DER: [u8; 2] = [0x30, 0x82];
 
 pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure> {
-    let Context { client, format } = context;
+    let Context { client, format, .. } = context;
     match command {
         UserCommand::List => output::show(*format, &client.get::<List<UserDetails>>(&["v1", "users"], &()).await?),
         UserCommand::Add(args) => {
