@@ -35,6 +35,7 @@ mod rehearse;
 mod screen;
 mod site;
 mod snapshot;
+mod start_blockers;
 mod storage;
 mod store;
 mod support;
@@ -166,7 +167,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Top { count, once } => top::run(context, count, once).await,
         Command::Report { words: report_args } => report(&report_args),
         Command::Support(command) => support::run(context, command).await,
-        Command::Why { vm } => output::show(context.format, &context.client.why(&vm).await?),
+        Command::Why { vm } => start_blockers::why(context, &vm).await,
         Command::Diff { from, to } => {
             output::show(context.format, &context.client.diff(&DiffQuery { from, to }).await?)
         }

@@ -17,7 +17,7 @@ use tools::client::ClientError;
 use super::definition::{self, first_boot_files};
 use super::{
     Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type, provision,
-    screen, template,
+    screen, start_blockers, template,
 };
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
@@ -188,10 +188,7 @@ async fn send_change(context: &Context, vm: &str, patch: &VmPatch) -> Result<Wri
 
 /// The change is committed, so a failed read does not fail the command.
 async fn warn_of_pending_changes(context: &Context, vm: &str, patch: &VmPatch, seq: Seq) {
-    if context.format != Format::Table {
-        return;
-    }
-    let Ok(Item { item: changed, .. }) = context.client.vm(vm, Some(seq)).await else { return };
+    let Some(changed) = current_view(context, vm, seq).await else { return };
     if let Some(note) = output::pending_release(&changed) {
         output::advise(context.format, &note);
     }
@@ -295,12 +292,31 @@ async fn report_start(
     check: fn(&VmView, Seq) -> PollResult<()>,
 ) -> Result<(), Failure> {
     warn_of_boot(context, vm, response.seq).await;
+    let mut outcome = "is being started";
+    match current_view(context, vm, response.seq).await {
+        Some(view) if view.status == VmStatus::Up => outcome = "is Up",
+        Some(view) if view.host.is_none() => {
+            for note in start_blockers::describe(context, &view, Some(response.seq)).await {
+                output::advise(context.format, &note);
+                outcome = "starts when its storage jobs end";
+            }
+        }
+        _ => {}
+    }
     if !wait.wait {
-        return output::done(context.format, &response, &format!("VM {vm} is being started (seq {})", response.seq));
+        return output::done(context.format, &response, &format!("VM {vm} {outcome} (seq {})", response.seq));
     }
     let running = wait_for(context, vm, &response, wait, check).await?;
     let host = running.host_name.as_deref().unwrap_or("-");
     output::done(context.format, &response, &format!("VM {} is Up on host {host} (seq {})", running.name, response.seq))
+}
+
+/// The VM after the write at `seq`, for table output only. The write is committed, so a failed read is ignored.
+async fn current_view(context: &Context, vm: &str, seq: Seq) -> Option<VmView> {
+    if context.format != Format::Table {
+        return None;
+    }
+    context.client.vm(vm, Some(seq)).await.ok().map(|shown| shown.item)
 }
 
 async fn stop(context: &Context, vm: &str, power_off: bool, wait: Wait) -> Result<(), Failure> {
@@ -343,6 +359,12 @@ async fn warn_of_boot(context: &Context, vm: &str, seq: statemachine::Seq) {
 
 async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     let mut shown = context.client.vm(vm, None).await?;
+    let is_waiting = context.format == Format::Table && shown.item.status == VmStatus::WaitForLaunch;
+    // This needs the disk IDs, which the next step replaces.
+    let blockers = match is_waiting && shown.item.host.is_none() {
+        true => start_blockers::describe(context, &shown.item, None).await,
+        false => Vec::new(),
+    };
     // Show managed disks by name if the user may read them.
     let run_once_media = shown.item.run_once.iter_mut().flat_map(|settings| settings.cdroms.iter_mut().flatten());
     let paths = places_of(std::sync::Arc::make_mut(&mut shown.item.spec)).map(|(path, _)| path).chain(run_once_media);
@@ -363,11 +385,9 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     if spec.machine.has_firmware() || spec.highly_available || is_held {
         warn_of_boot(context, vm, shown.applied_seq).await;
     }
+    blockers.iter().for_each(|note| output::advise(context.format, note));
     // This query reaches the hosts, so it is skipped for JSON and YAML output, which scripts poll.
-    if context.format == Format::Table
-        && shown.item.status == VmStatus::WaitForLaunch
-        && let Some(waiting) = context.client.why(vm).await?.item.waiting
-    {
+    if is_waiting && let Some(waiting) = context.client.why(vm).await?.item.waiting {
         output::advise(context.format, &format!("no host can run it now: {}", waiting.message()));
     }
     Ok(())

@@ -3,6 +3,7 @@
 use hostd_api::read::Item;
 use hostd_api::vm::WhyView;
 use statemachine::scheduler::Explanation;
+use statemachine::view::VmStatus;
 
 use super::table::pluralize;
 use super::{Show, Table, name};
@@ -26,6 +27,9 @@ impl Show for Item<WhyView> {
             }
             None if why.host_name.is_some() => {
                 text.push_str("No placement is stored for this host, for example after an aborted migration.\n");
+            }
+            None if why.waiting.is_none() && why.status == VmStatus::WaitForLaunch => {
+                text.push_str("Its start was requested, but it has not been placed yet.\n");
             }
             None if why.waiting.is_none() => {
                 text.push_str(&format!("It was never placed; start it with `quorate vm start {}`.\n", why.name));
