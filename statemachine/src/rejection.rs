@@ -156,9 +156,10 @@ pub enum RejectionClass {
     Stale,
 }
 
-/// The verb that agrees with a field name. Plurals end in `s`, but so do "address", "status" and "guest os".
+/// The verb that agrees with a field name. Plurals end in `s`, but so do "address", "disk bus" and others.
 fn verb_for(field: &str) -> &'static str {
-    let is_plural = field.ends_with('s') && !["ss", "status", " os"].iter().any(|end| field.ends_with(*end));
+    let is_plural =
+        field.ends_with('s') && !["ss", "status", " os", "bus", "nfs"].iter().any(|end| field.ends_with(*end));
     if is_plural { "are" } else { "is" }
 }
 

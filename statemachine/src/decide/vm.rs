@@ -71,7 +71,8 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         events.push(VmRenamed { vm, name: name.clone() }.into());
     }
     if let Some(id) = change.spec.unplug.iter().find(|id| !known.spec.has_device(id)) {
-        return Err(form::invalid("unplug", format!("{} has no disk or NIC {id}", known.name)));
+        let why = format!("VM {0} has no disk or NIC {id}; see `quorate vm show {0}`", known.name);
+        return Err(form::invalid("device ID", why));
     }
     let mut spec = change.spec.over(&known.spec);
     if !change.spec.names_variables() && spec.uefi_variables.is_none() {

@@ -117,8 +117,8 @@ fn disk_warning(vm: &str, machine: MachineType, path: &str, head: &[u8]) -> Opti
         }
         (false, false) => {
             let text = format!(
-                "{path} has no boot loader, so the guest can only boot from the network; use an image of a whole \
-                 disk, or install an operating system: `quorate vm set {vm} --cdrom PATH`"
+                "{path} has no boot loader, so the guest cannot boot from it; use an image of a whole disk, \
+                 or install an operating system: `quorate vm set {vm} --cdrom PATH`"
             );
             Some(Message::new("no-boot-loader", [("vm", vm.to_owned()), ("path", path.to_owned())], text))
         }

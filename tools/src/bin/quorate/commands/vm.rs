@@ -323,7 +323,9 @@ async fn stop(context: &Context, vm: &str, power_off: bool, wait: Wait) -> Resul
     let mode = if power_off { StopMode::PowerOff } else { StopMode::Shutdown };
     let response = context.client.vm_stop(vm, &VmStop { mode }).await?;
     if !wait.wait {
-        return output::done(context.format, &response, &format!("VM {vm} is being stopped (seq {})", response.seq));
+        let view = current_view(context, vm, response.seq).await;
+        let outcome = if view.is_some_and(|view| view.status == VmStatus::Down) { "Down" } else { "being stopped" };
+        return output::done(context.format, &response, &format!("VM {vm} is {outcome} (seq {})", response.seq));
     }
     let stopped = wait_for(context, vm, &response, wait, is_down).await.map_err(|failure| match failure {
         Failure::WaitTimeout(why) if !power_off => Failure::WaitTimeout(format!(

@@ -189,7 +189,7 @@ impl Show for List<PoolView> {
 
 impl Show for List<JobView> {
     fn table(&self) -> String {
-        rows(&["JOB", "ORDERED", "WHAT", "STATUS", "HOST", "DETAIL"], &self.items, |it| {
+        rows(&["JOB", "CREATED", "WHAT", "STATUS", "HOST", "DETAIL"], &self.items, |it| {
             let percent = it.progress.done_bytes.saturating_mul(100).checked_div(it.progress.total_bytes);
             let status = name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
             let what = format!("{} {}", it.kind.name(), it.subject);

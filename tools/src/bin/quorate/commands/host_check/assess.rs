@@ -243,15 +243,23 @@ fn tun(error: Option<&str>) -> Check {
 
 fn storage(result: &StorageResult) -> Check {
     const NAME: &str = "storage";
+    const NO_DISKS: &str = "the directory cannot hold disks";
     let DiskProbe { direct_alignment_bytes, can_discard } = match result {
         StorageResult::Probed(probe) => *probe,
         StorageResult::NoDefaultDirectory => {
             return Check::not_checked(NAME, "the directory does not exist; specify another with --path");
         }
         StorageResult::NoVmm => return Check::not_checked(NAME, NEEDS_VMM),
+        StorageResult::NoDirectory => {
+            let fix = "create or mount the directory, or specify another with --path";
+            return Check::failed(NAME, "no such directory", NO_DISKS, fix);
+        }
+        StorageResult::PermissionDenied => {
+            let fix = "let root write to the directory (on NFS, check root_squash), and run this command as root";
+            return Check::failed(NAME, "cannot create a temporary file: permission denied", NO_DISKS, fix);
+        }
         StorageResult::Failed(error) => {
-            let fix = "run this command as root, on a directory that is mounted, writable and not full";
-            return Check::failed(NAME, error, "the directory cannot hold disks", fix);
+            return Check::failed(NAME, error, NO_DISKS, "use a directory that is mounted, writable and not full");
         }
     };
     let discard = if can_discard { "discard frees space" } else { "discard is not supported" };

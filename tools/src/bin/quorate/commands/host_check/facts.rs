@@ -52,6 +52,9 @@ pub enum StorageResult {
     Probed(DiskProbe),
     /// The default directory does not exist. For a directory that the user has named, that is a failure.
     NoDefaultDirectory,
+    /// The path does not exist, or is not a directory.
+    NoDirectory,
+    PermissionDenied,
     /// The VMM does not run.
     NoVmm,
     Failed(String),

@@ -45,7 +45,11 @@ pub async fn gather(config: &Config, directories: &[PathBuf], progress: &Progres
         let disk = probe_guest::create_disk(directory).await;
         let result = match &disk {
             Err(error) if is_default && error.kind() == ErrorKind::NotFound => StorageResult::NoDefaultDirectory,
-            Err(error) => StorageResult::Failed(format!("cannot create a temporary file: {error}")),
+            Err(error) => match error.kind() {
+                ErrorKind::NotFound | ErrorKind::NotADirectory => StorageResult::NoDirectory,
+                ErrorKind::PermissionDenied => StorageResult::PermissionDenied,
+                _ => StorageResult::Failed(format!("cannot create a temporary file: {error}")),
+            },
             Ok(_) if facts.vmm.is_err() => StorageResult::NoVmm,
             Ok(disk) => subprocess::query(&config.vmm, &["probe-disk", DISK_PATH], Some(disk))
                 .await
