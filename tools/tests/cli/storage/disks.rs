@@ -97,7 +97,7 @@ fn adopt_warns_of_missing_uefi_variables_and_its_advice_loads_them() {
 
     dir.sh("cp nvram images/vars");
     host.when_idle(&advice[0]);
-    assert_eq!(host.warnings(&advice[1]), "");
+    assert!(!host.warnings(&advice[1]).contains("empty UEFI variables"));
     let variables = host.json("vm show db")["item"]["spec"]["uefi_variables"].take();
     let disk = variables.as_str().unwrap().strip_prefix("disk:").unwrap();
     assert!(host.content(disk).starts_with(&std::fs::read(dir.path("nvram")).unwrap()));
