@@ -15,6 +15,8 @@ fn a_file_that_is_no_definition_is_rejected_with_the_cause() {
         ("a.conf", "hello", "not a Proxmox VE setting"),
         ("a.xml", "<domain><name>a</name>", "damaged"),
         ("a.xml", "<network/>", "neither a <domain>"),
+        ("a.raw", "\u{1}\0\0\0\0", "quorate disk upload"),
+        ("a.xml", "<domain><name>a</name></domain>", "<memory>; correct the file"),
     ] {
         rejects(name, content, &[], expected);
     }

@@ -41,6 +41,7 @@ fn a_virtual_machine_is_imported() {
             "nics": [{ "bridge": "br30", "mac": "02:00:00:00:00:01" }],
         }))
         .reports(&["net0", "pod network"])
+        .reports(&["net1", "it was on a Multus network"])
         .reports(&["terminationGracePeriodSeconds", "180"])
         .copies(&[
             "qemu-img create -f qcow2 /vm/a-scratch.qcow2 1048576",

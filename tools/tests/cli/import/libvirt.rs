@@ -199,3 +199,13 @@ fn a_shareable_qcow2_disk_is_copied_to_a_raw_image() {
     shown.has(json!({ "disks": [{ "id": "vda", "format": "raw", "shareable": true }] }));
     assert!(shown.0["not_imported"].to_string().contains("a shareable disk must be raw"));
 }
+
+#[test]
+fn variables_that_may_be_those_of_2_mib_firmware_are_reported() {
+    let os = |build: &str| {
+        format!("<os><loader type='pflash'>/usr/share/OVMF/OVMF_CODE{build}.fd</loader><nvram>/nvram/a.fd</nvram></os>")
+    };
+    import(&os(""), DISK, &[]).reports(&["128 KiB", "truncate -s 0", "BOOTX64.EFI"]);
+    import(&os(""), DISK, &["--bios"]).omits("128 KiB");
+    import(&os("_4M"), DISK, &[]).omits("128 KiB");
+}

@@ -5,6 +5,7 @@ mod kubevirt;
 mod libvirt;
 mod ovf;
 mod proxmox;
+mod resume;
 mod vmx;
 mod with_site;
 
@@ -66,6 +67,14 @@ impl Shown {
     fn reports(&self, parts: &[&str]) -> &Shown {
         let notices = self.lines("not_imported");
         assert!(notices.iter().any(|it| parts.iter().all(|part| it.contains(part))), "no {parts:?} in {notices:#?}");
+        self
+    }
+
+    /// Expects no notice that contains `part`.
+    #[track_caller]
+    fn omits(&self, part: &str) -> &Shown {
+        let notices = self.lines("not_imported");
+        assert!(notices.iter().all(|it| !it.contains(part)), "{part:?} in {notices:#?}");
         self
     }
 

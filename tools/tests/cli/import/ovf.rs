@@ -180,3 +180,40 @@ fn ovirt_settings_are_kept() {
         assert_eq!(shown.lines("not_imported").len(), 2 + usize::from(number > 1), "{}", shown.0);
     }
 }
+
+#[test]
+fn a_missing_cpu_or_memory_item_is_rejected_with_the_next_step() {
+    for kind in [3, 4] {
+        let text = envelope(&system("a", "", "")).replace(&format!(">{kind}</r:ResourceType>"), ">1</r:ResourceType>");
+        rejects("a.ovf", text, &[], &format!("ResourceType {kind}); correct the file"));
+    }
+}
+
+#[test]
+fn a_virtualbox_adapter_is_mapped_by_its_host_interface_or_its_attachment_type() {
+    let machine = "<vbox:Machine><Hardware><Network><Adapter enabled='true'><BridgedInterface name='eth0'/></Adapter>
+        </Network></Hardware></vbox:Machine>";
+    let text = envelope(&system("a", &item(10, &["Connection=Bridged"]), machine));
+    import(&text, &[]).reports(&["\"eth0\" is left out", "was bridged"]).omits("not on a host bridge");
+    for mapping in ["eth0=br0", "Bridged=br0"] {
+        import(&text, &["--bridge", mapping]).has(json!({ "nics": [{ "bridge": "br0" }] })).omits("BridgedInterface");
+    }
+}
+
+#[test]
+fn a_disk_on_a_virtualbox_controller_that_is_not_bootable_does_not_boot() {
+    const UUID: &str = "aaaabbc2-a051-4e0c-92cb-d7590d31f61e";
+    let text = |disks: &str, boot: &str| {
+        let machine = format!(
+            "<vbox:Machine><Hardware>{boot}</Hardware><StorageControllers><StorageController Bootable='false'>
+            <AttachedDevice type='HardDisk'><Image uuid='{{{UUID}}}'/></AttachedDevice></StorageController>
+            </StorageControllers></vbox:Machine>"
+        );
+        envelope(&system("a", disks, &machine)).replace("diskId='data'", &format!("diskId='data' vbox:uuid='{UUID}'"))
+    };
+    for boot in ["<Boot><Order position='1' device='HardDisk'/></Boot>", ""] {
+        import(&text(&(disk("data") + &disk("sys")), boot), &[])
+            .has(json!({ "boot_order": ["disk2"], "disks": [{ "id": "disk1" }, { "id": "disk2" }] }));
+    }
+    import(&text(&disk("data"), ""), &[]).reports(&["disk1", "Bootable"]);
+}

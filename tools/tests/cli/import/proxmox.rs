@@ -116,3 +116,34 @@ fn the_advice_applies_after_the_vm_is_created() {
     assert!(steps.contains("quorate disk adopt a") && !steps.contains("--upload"), "{steps}");
     rejects("101.conf", BASE, &["--bridge", "typo=br0"], "which has no networks");
 }
+
+#[test]
+fn a_nic_that_is_left_out_has_one_notice_and_with_unique_no_mac_address() {
+    let config = format!("{BASE}machine: q35\nnet0: e1000=BC:24:11:00:00:05,bridge=br0,tag=5\n");
+    show("101.conf", &config, &["--unique"])
+        .reports(&["vm hotplug a --nic id=net0,bridge=BRIDGE,model=e1000e"])
+        .omits("mac=")
+        .omits("PCI bus")
+        .omits("the model of");
+    show("101.conf", &config, &["--bridge", "br0.5=br5"]).reports(&["PCI bus", "net0"]).reports(&["the model of"]);
+}
+
+#[test]
+fn the_boot_loader_advice_fits_the_guest() {
+    import("bios: ovmf\nostype: win11\n").reports(&["BOOTX64.EFI", "bcdboot"]).omits("grub-install");
+    import("bios: ovmf\nostype: l26\n").reports(&["BOOTX64.EFI", "grub-install"]).omits("bcdboot");
+}
+
+#[test]
+fn the_next_steps_name_the_directories_that_hosts_must_allow() {
+    let cases: [(&[&str], &str); 2] =
+        [(&[], "/dev/sdb, /var/lib/quorate/images"), (&["--images", "/srv/typo"], "/srv/typo")];
+    for (options, places) in cases {
+        let shown = show("101.conf", format!("{BASE}virtio1: /dev/sdb\n"), options);
+        let first_step = shown.0["next_steps"].as_str().unwrap().lines().next().unwrap();
+        assert!(
+            first_step.contains("allowed_paths") && first_step.contains(&format!("covers {places} ")),
+            "{first_step}"
+        );
+    }
+}

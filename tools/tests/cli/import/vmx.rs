@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::show;
+use super::{rejects, show};
 
 const VM: &str = r#".encoding = "UTF-8"
 virtualHW.version = "19"
@@ -65,4 +65,25 @@ fn a_second_disk_that_boots_stays_second() {
         let order = shown.0["spec"]["boot_order"].to_string();
         assert!(order.contains("scsi0-10") && !order.contains("scsi0-2"), "{order}");
     }
+}
+
+#[test]
+fn the_declared_encoding_is_used_or_named() {
+    // `iconv -t CP949` encodes the two Korean syllables so.
+    let file = |encoding: &str| {
+        let start = format!(".encoding = \"{encoding}\"\r\nmemSize = \"64\"\r\ndisplayName = \"");
+        [start.as_bytes(), b"\xc8\xb8\xb0\xe8\"\r\n".as_slice()].concat()
+    };
+    for encoding in ["windows-949", "windows-949-2000"] {
+        assert_eq!(show("a.vmx", file(encoding), &[]).0["name"], "회계");
+    }
+    rejects("a.vmx", file("IBM850"), &[], "iconv -f IBM850 -t UTF-8");
+    rejects("a.vmx", file("UTF-8"), &[], "iconv -f CODEPAGE -t UTF-8");
+}
+
+#[test]
+fn a_bridged_nic_of_workstation_is_left_out_until_it_is_mapped() {
+    let text = VM.replace("ethernet0.networkName = \"VM Network\"", "ethernet0.connectionType = \"bridged\"");
+    show("a.vmx", &text, &[]).reports(&["net0", "left out", "was bridged"]).omits("not on a host bridge");
+    show("a.vmx", &text, &["--bridge", "bridged=br0"]).has(json!({ "nics": [{ "bridge": "br0" }] }));
 }

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::ovf::{disk, envelope, item, system};
-use crate::site::TestDir;
+use crate::site::{TestDir, until};
 
 const UUID: &str = "6a6f0000-0000-4000-8000-000000000001";
 
@@ -102,4 +102,46 @@ fn a_backup_is_restored_next_to_its_original_with_unique() {
     assert!(stderr.contains("cloud-init instance ID"), "{stderr}");
     let spec = host.json("vm show two2")["item"]["spec"].to_string();
     assert!(spec.contains("br0") && !spec.contains(mac) && !spec.contains(&id), "{spec}");
+}
+
+#[test]
+fn an_import_does_not_write_the_files_of_another_vm() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    let write_domain = |os: &str, sharing: &str| {
+        let disk = format!("<disk><source file='/srv/db.raw'/><target dev='vda' bus='virtio'/>{sharing}</disk>");
+        let text = format!("<domain><name>db1</name><memory>65536</memory>{os}<devices>{disk}</devices></domain>");
+        fs::write(dir.path("db.xml"), text).unwrap();
+    };
+    let uefi = "<os firmware='efi'><nvram>/nvram/db.fd</nvram></os>";
+    write_domain(uefi, "");
+    host.ok("import db.xml");
+    host.rejects("import db.xml --name db2 --unique", "/srv/db.raw is in use by VM db1");
+    host.ok("import db.xml --name db2 --unique --images /vm");
+    host.ok("vm set db2 --rename db2-old");
+    host.rejects("import db.xml --name db2 --images /vm", "/vm/db2-vda.qcow2 is in use by VM db2-old");
+    // A copy command overwrites its target, even if the guest only reads it.
+    write_domain("", "<readonly/>");
+    host.rejects("import db.xml --name db2 --images /vm", "/vm/db2-vda.qcow2 is in use by VM db2-old");
+    host.ok("import db.xml --name reader");
+
+    host.ok("vm delete db1");
+    host.ok("vm delete reader");
+    write_domain("", "<shareable/>");
+    host.ok("import db.xml --name node1");
+    host.ok("import db.xml --name node2");
+    host.ok("vm create other --disk id=root,path=/srv/other.raw --uefi-variables /vm/db3-vda.qcow2.efivars");
+    write_domain(uefi, "");
+    host.rejects("import db.xml --name db3 --images /vm", "efivars is in use by VM other");
+}
+
+#[test]
+fn a_bridge_that_no_host_has_is_reported() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    fs::write(dir.path("101.conf"), "net0: virtio=02:00:00:00:00:01,bridge=br0,tag=100\n").unwrap();
+    let import = || host.warnings("import 101.conf --bridge br0.100=no-such-br --dry-run");
+    until("the host has reported its interfaces", || import().contains("no host has reported a bridge no-such-br"));
+    let stderr = import();
+    assert!(stderr.contains("not imported or changed:\n  NIC net0 is an untagged port"), "{stderr}");
 }
