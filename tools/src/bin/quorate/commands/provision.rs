@@ -1,9 +1,11 @@
 //! Creates a VM together with its disks. The disks are created first, then the VM, and the uploads come last, so that
 //! an invalid definition fails before a long upload and leaves nothing behind.
 
+mod resume;
+
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
-use hostd_api::vm::{VmCreate, VmPatch, VmView};
+use hostd_api::vm::{VmCreate, VmPatch};
 use hostd_api::write::WriteAnswer;
 use statemachine::state::VmScheduling;
 use statemachine::storage::{Allocation, DISK_PREFIX, DiskContent, ImageFormat};
@@ -124,8 +126,9 @@ pub async fn with_disks(
     let disk_name =
         |device: &str| format!("{}-{device}", name.chars().take(names::VM_MAX - 1 - device.len()).collect::<String>());
     if let Ok(existing) = context.client.vm(&name, None).await {
-        let named = body.spec.disks.iter().flatten().map(|device| disk_name(&device.id)).zip(&disks).collect();
-        return resume(context, &existing.item, named).await;
+        let named = body.spec.disks.iter().flatten().map(|device| disk_name(&device.id)).zip(&disks);
+        let named = named.chain(variables.iter().map(|new| (disk_name("efivars"), new))).collect();
+        return resume::run(context, &existing.item, named).await;
     }
     let (mut announced, mut vm) = (Vec::new(), None);
     let made = async {
@@ -181,39 +184,6 @@ async fn uploaded_before(context: &Context, name: &str, file: &ImageFile) -> Res
     }
     let disk = disk::show(context, name).await?.item;
     Ok(file.matches(context, &disk, file.bytes()).await?.then(|| disk.id.to_string()))
-}
-
-/// Finishes the uploads of a VM that an interrupted run has defined. `disks` has the name of each disk.
-async fn resume(context: &Context, vm: &VmView, disks: Vec<(String, &NewDisk)>) -> Result<WriteAnswer, Failure> {
-    let name = &vm.name;
-    let (mut waiting, mut complete, mut missing) = (Vec::new(), Vec::new(), Vec::new());
-    for (disk_name, new) in disks {
-        match (disk::find(context, &disk_name).await?.filter(|disk| disk.vms.contains(name)), &new.file) {
-            (Some(disk), Some(file)) if disk.upload.is_some() => waiting.push((disk_name, new, file)),
-            (Some(disk), _) => complete.push(disk),
-            (None, _) => missing.push(disk_name),
-        }
-    }
-    if let Some(disk) = missing.first().filter(|_| !waiting.is_empty()) {
-        return Err(Failure::Local(format!(
-            "cannot resume the upload of VM {name}: it lacks disk {disk}; delete the VM, and run this command again"
-        )));
-    }
-    let mut last = None;
-    for (name, new, file) in waiting.into_iter().filter(|_| !context.client.only_tries()) {
-        let announced = file.announce(context, DiskCreate { name, ..new.body.clone() }).await?;
-        file.send(context, &announced).await?;
-        last = Some(announced);
-    }
-    let last = last.ok_or_else(|| Failure::Local(format!("a VM named {name} already exists; choose another name")))?;
-    for job in complete.iter().filter_map(|disk| disk.job) {
-        job::wait(context, Seq(job.0)).await?;
-    }
-    let kept: String = complete.iter().map(|disk| format!(", and disk {}", disk.name)).collect();
-    crate::output::warn(&format!(
-        "finished the upload of VM {name}; from the interrupted run it keeps its definition{kept}"
-    ));
-    Ok(WriteAnswer { id: Some(vm.id.to_string()), ..last })
 }
 
 /// Best-effort rollback. Errors are ignored so that the original failure is reported.

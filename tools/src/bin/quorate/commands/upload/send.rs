@@ -25,6 +25,7 @@ use crate::output;
 
 /// Image bytes per request. This bounds the time that a host spends on zeros, and what a retry has to compare.
 const REQUEST_BYTES: u64 = 4 << 30;
+const CHANGED: &str = "the source file has changed since the interrupted upload";
 
 struct Transfer<'a> {
     context: &'a Context,
@@ -38,11 +39,34 @@ struct Transfer<'a> {
     verified_bytes: u64,
     /// The latest progress that the site reported.
     received_bytes: u64,
+    /// What the site has received is not a part of this file, so the upload cannot resume.
+    has_mismatch: bool,
 }
 
 impl ImageFile {
     /// Creates the disk that waits for this file, unless it exists.
     pub async fn announce(&self, context: &Context, new: DiskCreate) -> Result<WriteAnswer, Failure> {
+        self.announce_with_advice(context, new, None).await
+    }
+
+    /// Uploads the file and waits until the disk is ready.
+    pub async fn send(&self, context: &Context, announced: &WriteAnswer) -> Result<(), Failure> {
+        self.send_with_advice(context, announced, None).await
+    }
+
+    /// Finishes the upload of a new VM's disk. `start_over` is the advice for a file that has changed.
+    pub async fn resume(&self, context: &Context, new: DiskCreate, start_over: &str) -> Result<WriteAnswer, Failure> {
+        let announced = self.announce_with_advice(context, new, Some(start_over)).await?;
+        self.send_with_advice(context, &announced, Some(start_over)).await?;
+        Ok(announced)
+    }
+
+    async fn announce_with_advice(
+        &self,
+        context: &Context,
+        new: DiskCreate,
+        start_over: Option<&str>,
+    ) -> Result<WriteAnswer, Failure> {
         let begun = disk::find(context, &new.name).await?.and_then(|disk| Some((disk.id, disk.job?, disk.upload?)));
         let begun = begun.filter(|_| !context.client.only_tries());
         // Only a checksum shows that a device was written during the upload.
@@ -58,16 +82,29 @@ impl ImageFile {
                 output::advise(context.format, &format!("resuming after {} bytes", upload.received_bytes));
                 Ok(WriteAnswer { seq: Seq(job.0), id: Some(disk.to_string()), events: None })
             }
-            Some((_, job, _)) => Err(failed(
-                &self.path,
-                format!("disk {} waits for another file; cancel that upload with `quorate job cancel {job}`", new.name),
-            )),
+            Some((_, job, _)) => Err(self.mismatch(&new.name, Seq(job.0), start_over)),
             None => disk::create(context, &DiskCreate { upload: Some(image), ..new }).await,
         }
     }
 
-    /// Uploads the file and waits until the disk is ready.
-    pub async fn send(&self, context: &Context, announced: &WriteAnswer) -> Result<(), Failure> {
+    /// The error for a disk whose upload began with other content.
+    fn mismatch(&self, disk: &str, job: Seq, start_over: Option<&str>) -> Failure {
+        let why = match start_over {
+            Some(steps) => format!("{CHANGED} of disk {disk}; {steps}"),
+            None => format!(
+                "disk {disk} waits for another file, or {CHANGED}; to start over, run `quorate job cancel {job}`, \
+                 which deletes the disk, and then this command again"
+            ),
+        };
+        failed(&self.path, why)
+    }
+
+    async fn send_with_advice(
+        &self,
+        context: &Context,
+        announced: &WriteAnswer,
+        start_over: Option<&str>,
+    ) -> Result<(), Failure> {
         let id = announced.id.as_deref().unwrap_or_default();
         let mut transfer = Transfer {
             context,
@@ -78,6 +115,7 @@ impl ImageFile {
             has_sha256: false,
             verified_bytes: 0,
             received_bytes: 0,
+            has_mismatch: false,
         };
         let sent = transfer.run().await;
         transfer.bar.finish_and_clear();
@@ -90,6 +128,9 @@ impl ImageFile {
             Err(_) => id.to_owned(),
         };
         let (path, job) = (self.path.display(), announced.seq);
+        if transfer.has_mismatch {
+            return Err(self.mismatch(&name, job, start_over));
+        }
         let why = why.to_string().replace(&format!("cannot upload {path}: "), "");
         let advice = format!(
             "what has arrived is kept: `quorate disk upload FILE --name {name}` resumes, and `quorate job cancel {job}` deletes it"
@@ -163,8 +204,8 @@ impl Transfer<'_> {
                 Err(why) => return Err(why.into()),
             };
             if stored.sha256 != self.image.checksum(&digest::SHA256, start..start + length, self.bar.clone())? {
-                let why = "the disk waits for another file: the part that it has received differs from this one";
-                return Err(failed(&self.image.path, why));
+                self.has_mismatch = true;
+                return Err(failed(&self.image.path, CHANGED));
             }
             self.verified_bytes += length;
         }
