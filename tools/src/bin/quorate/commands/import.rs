@@ -64,6 +64,11 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     if args.unique {
         site::make_unique(&mut imported);
     }
+    if !args.upload
+        && let Some(note) = import::allowed_paths_note(&imported.definition.spec.clone().into_spec())
+    {
+        imported.next_steps = format!("{note}\n{}", imported.next_steps);
+    }
     if !args.upload && can_upload(&args.file, &imported) {
         imported.next_steps += &format!(
             "\nan import with --upload needs no copy commands, and creates managed disks. To repeat an import, first \
@@ -179,6 +184,10 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
     let vms = context.client.vms().await.ok();
     let vms = vms.as_ref().map_or(&[][..], |vms| &vms.items[..]);
     site::check_macs(imported, vms).map_err(|why| failure(&args.file, why))?;
+    // An upload replaces the paths with new managed disks.
+    if !args.upload {
+        site::check_paths(imported, vms).map_err(|why| failure(&args.file, why))?;
+    }
     if member.is_some_and(|member| member.feature_level < site::IDENTITY_LEVEL) {
         site::remove_identity(imported);
     } else {

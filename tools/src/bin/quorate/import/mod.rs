@@ -17,6 +17,7 @@ use statemachine::state::{RunStrategy, VmSpec};
 use vmdef::{Converted, Image, SourceVm};
 
 use self::placement::Placement;
+pub use self::placement::allowed_paths_note;
 
 /// The fields that `--show -o json` adds to a definition.
 pub const REPORT_FIELDS: [&str; 3] = ["not_imported", "copy_commands", "next_steps"];
@@ -45,6 +46,8 @@ pub struct Imported {
     pub invalid_bridges: BTreeSet<String>,
     /// Shell commands that copy the disks.
     pub copy_commands: Vec<String>,
+    /// The paths that the copies overwrite.
+    pub copy_targets: Vec<String>,
     pub not_imported: Vec<String>,
     /// Instructions for the first start, which is always left to the operator.
     pub next_steps: String,
@@ -87,7 +90,7 @@ pub fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported
     placement.variables(&mut spec, uefi_variables.as_ref());
     not_imported.extend(placement.notices);
     // `Always` would start the guest at once: beside the old machine, or on a disk that is still being copied.
-    let (run_strategy, copy_commands) = (RunStrategy::Manual, placement.commands);
+    let (run_strategy, copy_commands, copy_targets) = (RunStrategy::Manual, placement.commands, placement.targets);
     let (spec, next_steps) =
         (request_body(&spec)?, start_steps(&name, autostart, !options.upload && !images.is_empty()));
     Ok(Imported {
@@ -96,6 +99,7 @@ pub fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported
         uefi_variables,
         invalid_bridges,
         copy_commands,
+        copy_targets,
         not_imported,
         next_steps,
     })

@@ -94,7 +94,7 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
         placement.copy("its UEFI variables", image, "raw", &path);
         spec.uefi_variables = Some(path);
     }
-    let (copy_commands, mut not_imported) = (placement.commands, placement.notices);
+    let (copy_commands, copy_targets, mut not_imported) = (placement.commands, placement.targets, placement.notices);
     if spec.first_boot.as_ref().is_some_and(|settings| *settings != FirstBoot::default()) {
         not_imported.push(
             "its cloud-init instance ID, which is the VM's ID: cloud-init applies its settings and user data again, \
@@ -109,6 +109,7 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
         uefi_variables,
         invalid_bridges: BTreeSet::new(),
         copy_commands,
+        copy_targets,
         not_imported,
     })
 }

@@ -3,6 +3,9 @@
 //! Every command names the source format. `qemu-img` would otherwise probe it, and a guest can write the header of any
 //! format into its raw disk.
 
+use std::collections::BTreeSet;
+
+use hostd_api::words::printable;
 use statemachine::state::{BackingImage, Disk, DiskFormat, VmSpec};
 use vmdef::{Image, Location};
 
@@ -15,6 +18,8 @@ pub(super) struct Placement<'a> {
     vm: &'a str,
     options: &'a ImportOptions,
     pub(super) commands: Vec<String>,
+    /// The files that the commands, or the user, will overwrite.
+    pub(super) targets: Vec<String>,
     pub(super) notices: Vec<String>,
 }
 
@@ -29,9 +34,26 @@ fn in_place(image: &Image) -> Option<BackingImage> {
     Some(BackingImage { path: path.clone(), format })
 }
 
+/// A reminder of the directories and devices that hosts must allow. No API reports the `allowed_paths` of a host, and a
+/// start checks them only when the files exist, which is after the copy.
+pub fn allowed_paths_note(spec: &VmSpec) -> Option<String> {
+    let place = |path: &str| match path.rsplit_once('/') {
+        Some((directory, _)) if !directory.is_empty() && !path.starts_with("/dev/") => printable(directory),
+        _ => printable(path),
+    };
+    let places: BTreeSet<String> = spec.volumes().map(|volume| place(volume.path)).collect();
+    (!places.is_empty()).then(|| {
+        format!(
+            "before you copy any disk, make sure that allowed_paths in hostd.toml covers {} on the hosts; by default \
+             it has only {IMAGES}",
+            Vec::from_iter(places).join(", ")
+        )
+    })
+}
+
 impl<'a> Placement<'a> {
     pub(super) fn new(vm: &'a str, options: &'a ImportOptions) -> Placement<'a> {
-        Placement { vm, options, commands: Vec::new(), notices: Vec::new() }
+        Placement { vm, options, commands: Vec::new(), targets: Vec::new(), notices: Vec::new() }
     }
 
     /// A path in the image directory that starts with the VM's name.
@@ -82,6 +104,7 @@ impl<'a> Placement<'a> {
         if self.options.upload {
             return;
         }
+        self.targets.push(path.to_owned());
         let (target, temporary) = (quoted(path), quoted(&format!("{path}.source")));
         // The shell word for the source, or the command that writes the source to the temporary file.
         let (source, fetch) = match &image.location {

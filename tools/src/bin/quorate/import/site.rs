@@ -1,7 +1,7 @@
 //! Adapts an imported definition to the site that receives it.
 
 use hostd_api::vm::VmView;
-use statemachine::state::{DiskBus, NicModel, Smbios};
+use statemachine::state::{DiskBus, NicModel, Smbios, Volume};
 
 use super::Imported;
 
@@ -72,6 +72,31 @@ pub fn check_macs(imported: &Imported, vms: &[VmView]) -> Result<(), String> {
     for mac in imported.definition.spec.nics.iter().flatten().filter_map(|nic| nic.mac) {
         if let Some(owner) = others().find(|vm| vm.spec.nics.iter().any(|nic| nic.mac_of(vm.id) == mac)) {
             return Err(format!("MAC address {mac} is in use by VM {}; {UNIQUE_ADVICE}", owner.name));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a file of another VM that the new guest or a copy command would write. hostd only keeps two such VMs from
+/// running at the same time. Like hostd, this takes equal paths for one file, even on different hosts.
+pub fn check_paths(imported: &Imported, vms: &[VmView]) -> Result<(), String> {
+    let spec = imported.definition.spec.clone().into_spec();
+    // hostd puts new UEFI variables next to the first exclusive disk.
+    let first = spec.disks.iter().find(|disk| !disk.read_only && !disk.shareable);
+    let new_variables = first
+        .filter(|_| spec.machine.has_variables() && spec.uefi_variables.is_none())
+        .map(|disk| format!("{}.efivars", disk.path));
+    let overwritten = imported.copy_targets.iter().chain(&new_variables);
+    let overwritten = overwritten.map(|path| Volume { path, read_only: false, shareable: false });
+    for written in spec.volumes().filter(|volume| !volume.read_only).chain(overwritten) {
+        // hostd rejects the import if a VM has the same name.
+        let mut others = vms.iter().filter(|vm| vm.name != imported.definition.name);
+        if let Some(owner) = others.find(|vm| vm.spec.volumes().any(|volume| volume.clashes(&written))) {
+            return Err(format!(
+                "{} is in use by VM {}, and this import would write to it; copy the disks to other files with \
+                 `--images DIRECTORY`, where they are named after the VM (--name)",
+                written.path, owner.name
+            ));
         }
     }
     Ok(())
