@@ -14,8 +14,9 @@ const PREVIEW_CHARS: usize = 60;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TextError {
     #[error(
-        "line {line} is not UTF-8 but a legacy code page (probably `{looks}`); save the file as UTF-8, in an editor \
-         or with `iconv -f CP1252 -t UTF-8`"
+        "line {line} is not UTF-8 but a legacy code page (in CP1252 it would be `{looks}`); save the file as UTF-8, \
+         in an editor or with `iconv -f CODEPAGE -t UTF-8`, where CODEPAGE is that of the system that wrote it, such \
+         as CP1252 (Western European) or CP949 (Korean)"
     )]
     CodePage {
         line: usize,

@@ -18,7 +18,7 @@ pub enum Error {
          VirtualMachine of KubeVirt"
     )]
     UnknownFormat(String),
-    #[error("it does not specify {0}")]
+    #[error("it does not specify {0}; correct the file, or export the VM again")]
     Missing(String),
     #[error("{setting} is {value:?}, which is not {expected}; correct the file")]
     Invalid { setting: String, value: String, expected: &'static str },

@@ -41,9 +41,9 @@ pub(super) fn read(
         };
         items.iter().copied().filter(is_wanted).collect()
     };
-    let only = |kind, what: &str| match of_kind(&[kind])[..] {
+    let only = |kind: u32, what: &str| match of_kind(&[kind])[..] {
         [item] => Ok(item),
-        [] => Err(Error::missing(what)),
+        [] => Err(Error::missing(format!("{what} (an <Item> with the ResourceType {kind})"))),
         _ => Err(Error::Unsupported(format!("it specifies {what} more than once; remove all items but one"))),
     };
     cpu(only(resource::CPU, "the number of vCPUs")?, section, vm)?;

@@ -145,7 +145,7 @@ fn check_outside_files(args: &ImportArgs, imported: &mut Imported) -> Result<(),
 
 fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<Imported, String> {
     let bytes = text::in_declared_encoding(ovf_package::definition(&args.file)?);
-    let text = textfile::decode(&bytes).map_err(|error| error.to_string())?;
+    let text = textfile::decode(&bytes).map_err(|error| text::explain(&error, &bytes))?;
     let saved = native::saved_definition(text.as_str())?;
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let selection = Selection { vm: args.vm.clone(), configuration: args.configuration.clone() };
@@ -166,7 +166,7 @@ fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result
     // Undecodable bytes are tolerated in comments and descriptions, but not in the values that are imported.
     let values = format!("{:?}", vmdef::SourceVm { notices: Vec::new(), ..source.clone() });
     match text.unreadable(&values) {
-        Some(why) => Err(why.to_string()),
+        Some(why) => Err(text::explain(why, &bytes)),
         None => import::from_source(source, options),
     }
 }

@@ -11,6 +11,7 @@ use super::image_format::{self, Container};
 use super::upload::ImageFile;
 use super::{Context, job, unpack};
 use crate::exit::Failure;
+use crate::import::text::DISK_IMAGE_ADVICE;
 
 const MANIFEST_MAX_BYTES: u64 = 1 << 20;
 /// Real definitions are a few kilobytes.
@@ -76,8 +77,7 @@ pub fn definition(path: &Path) -> Result<Vec<u8>, String> {
     };
     read().map_err(|why| match why.kind() {
         io::ErrorKind::FileTooLarge => format!(
-            "it has more than {DEFINITION_MAX_BYTES} bytes, too many for a VM's definition; for a disk image, use \
-             `quorate vm create NAME --image FILE`"
+            "it has more than {DEFINITION_MAX_BYTES} bytes, too many for a VM's definition; {DISK_IMAGE_ADVICE}"
         ),
         _ => why.to_string(),
     })

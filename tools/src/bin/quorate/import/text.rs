@@ -1,15 +1,56 @@
 //! The text that an import reads.
 
-/// Converts XML that declares a legacy encoding to UTF-8. Valid UTF-8 stays as it is, because editors that convert a
+use encoding_rs::Encoding;
+use textfile::TextError;
+
+/// The next step for a file that is not a definition.
+pub const DISK_IMAGE_ADVICE: &str =
+    "for a disk image, use `quorate disk upload FILE` or `quorate vm create NAME --image FILE`";
+
+/// The encoding in an XML declaration, or in the `.encoding` key of a .vmx file.
+fn declared_encoding(bytes: &[u8]) -> Option<&str> {
+    let declaration = match bytes.trim_ascii_start().strip_prefix(b"<?xml") {
+        Some(rest) => rest.split(|byte| *byte == b'>').next()?,
+        None => bytes.split(|byte| *byte == b'\n').find(|line| line.trim_ascii_start().starts_with(b".encoding"))?,
+    };
+    let label = std::str::from_utf8(declaration).ok()?.split_once("encoding")?.1.split(['"', '\'']).nth(1)?;
+    // An error has the label in a command that users paste into a shell.
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
+    (!label.is_empty() && label.chars().all(is_plain)).then_some(label)
+}
+
+/// VMware uses ICU's names for the Windows code pages, some of which `encoding_rs` knows by other labels.
+fn encoding_of(label: &str) -> Option<&'static Encoding> {
+    let label = label.to_ascii_lowercase();
+    let known = match label.trim_end_matches("-2000") {
+        "windows-932" => "shift_jis",
+        "windows-936" => "gbk",
+        "windows-950" => "big5",
+        other => other,
+    };
+    Encoding::for_label(known.as_bytes()).filter(|it| it.is_ascii_compatible())
+}
+
+/// Converts a file that declares a legacy encoding to UTF-8. Valid UTF-8 stays as it is, because editors that convert a
 /// file do not update its declaration.
 pub fn in_declared_encoding(bytes: Vec<u8>) -> Vec<u8> {
     let declared = || {
-        let rest = bytes.trim_ascii_start().strip_prefix(b"<?xml")?;
-        let declaration = std::str::from_utf8(rest.split(|byte| *byte == b'>').next()?).ok()?;
-        let label = declaration.split_once("encoding")?.1.split(['"', '\'']).nth(1)?;
-        let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).filter(|it| it.is_ascii_compatible())?;
+        let encoding = encoding_of(declared_encoding(&bytes)?)?;
         let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
         std::str::from_utf8(&bytes).is_err().then(|| text.into_owned().into_bytes())
     };
     declared().unwrap_or(bytes)
+}
+
+/// Explains why `bytes`, a result of [`in_declared_encoding`], cannot be decoded.
+pub fn explain(error: &TextError, bytes: &[u8]) -> String {
+    let declared = declared_encoding(bytes).filter(|label| !label.to_ascii_lowercase().starts_with("utf"));
+    match (error, declared) {
+        (TextError::NotText, _) => format!("{error}; {DISK_IMAGE_ADVICE}"),
+        (TextError::CodePage { line, .. }, Some(label)) => format!(
+            "line {line} is not UTF-8, and the file cannot be decoded in its declared encoding {label}; save it as \
+             UTF-8, in an editor or with `iconv -f {label} -t UTF-8`"
+        ),
+        _ => error.to_string(),
+    }
 }
