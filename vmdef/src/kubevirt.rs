@@ -271,15 +271,20 @@ fn nics(spec: &Node, domain: &Node, vm: &mut SourceVm) -> Result<()> {
         interface.label(format!("NIC {}", nic.id));
         let network = networks.iter().find(|network| network.peek("name") == Some(name));
         let binding = ["bridge", "masquerade", "sriov"].into_iter().find(|binding| interface.child(binding).is_some());
-        // The VLAN and the bridge of an attachment are in its NetworkAttachmentDefinition, not in this file.
-        let (network, kind) = match network.map(|it| (it.text("name"), it.text("multus/networkName"), it.child("pod")))
-        {
-            Some((_, Some(attachment), _)) => (attachment, "a Multus network, whose VLAN is not in the file"),
-            Some((.., Some(_))) => ("pod", "the pod network"),
-            _ => (name, "an undefined network"),
-        };
+        let binding = binding.unwrap_or("default");
+        let not_bridged = |kind: &str| Restriction::NotBridged(format!("{kind}, binding {binding}"));
+        let (network, restriction) =
+            match network.map(|it| (it.text("name"), it.text("multus/networkName"), it.child("pod"))) {
+                // The VLAN and the bridge of an attachment are in its NetworkAttachmentDefinition, not in this file.
+                Some((_, Some(attachment), _)) => {
+                    let place = format!("on a Multus network (binding {binding}), whose VLAN is not in the file");
+                    (attachment, Restriction::UnknownBridge(place))
+                }
+                Some((.., Some(_))) => ("pod", not_bridged("the pod network")),
+                _ => (name, not_bridged("an undefined network")),
+            };
         nic.network = network.to_owned();
-        nic.restrictions.push(Restriction::NotBridged(format!("{kind}, binding {}", binding.unwrap_or("default"))));
+        nic.restrictions.push(restriction);
         let is_down = |state: &str| ["up", "down", "absent"].contains(&state).then_some(state != "up");
         if interface.strict("state", "up, down or absent", is_down)? == Some(true) {
             nic.restrictions.push(Restriction::Disconnected);

@@ -13,6 +13,8 @@ pub struct SourceVm {
     pub pages: MemoryPages,
     pub uefi: bool,
     pub uefi_variables: Option<Image>,
+    /// The file does not show that `uefi_variables` belong to a 4 MiB build of OVMF, the only one that Quorate uses.
+    pub uefi_variables_may_be_2m: bool,
     pub secure_boot: bool,
     /// The VM has a TPM 2.0.
     pub tpm: bool,
@@ -174,7 +176,8 @@ pub struct SourceNic {
     pub emulated_model: Option<String>,
     /// The source's bridge or network. Empty if the NIC has none.
     pub network: String,
-    /// The libvirt network that manages the bridge `network`. A user may map either name.
+    /// The libvirt network that manages the bridge `network`, or VirtualBox's attachment type. A user may map either
+    /// name.
     pub managed_by: Option<String>,
     /// Everything that limits the NIC to less than a plain port of the bridge `network`.
     pub restrictions: Vec<Restriction>,
@@ -183,6 +186,8 @@ pub struct SourceNic {
     /// The interface name in the guest, if it is known to change.
     pub old_name: Option<String>,
     pub boot: BootIndex,
+    /// Notices that apply only if the NIC is imported.
+    pub notices: Vec<String>,
 }
 
 impl SourceNic {
@@ -199,6 +204,8 @@ impl SourceNic {
 pub enum Restriction {
     /// The network is not a bridge. The text names its kind, such as NAT.
     NotBridged(String),
+    /// The NIC may have been on a bridge, but the file does not name one. The text continues "it was".
+    UnknownBridge(String),
     Vlan(String),
     /// A libvirt port group, which may set a VLAN.
     PortGroup(String),
@@ -207,6 +214,18 @@ pub enum Restriction {
     Disconnected,
     /// A description of a firewall, a filter or port isolation.
     Filter(String),
+}
+
+impl Restriction {
+    /// For the kinds of attachment of VirtualBox and VMware Workstation, such as `NAT`. `setting` is the source's term.
+    pub(crate) fn of_attachment(setting: &str, kind: &str) -> Restriction {
+        match kind.eq_ignore_ascii_case("bridged") {
+            true => Restriction::UnknownBridge(
+                "bridged to an interface of the source host, whose network is not in the file".to_owned(),
+            ),
+            false => Restriction::NotBridged(format!("{setting} {kind}")),
+        }
+    }
 }
 
 /// The parts of an oVirt OVF that describe volumes and snapshots on a storage domain.

@@ -221,14 +221,15 @@ fn devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
     }
     for (number, node) in of_kind("net") {
         let slot = (number <= 5).then(|| FIRST_NIC_SLOT + number);
+        let mut nic = SourceNic { slot, boot: position(node.name()), ..nic(node)? };
         // On Q35, these slots are on a PCI bridge too.
         if slot.is_none() || !vm.virtio_transitional {
-            vm.notice(format!(
+            nic.notices.push(format!(
                 "the PCI bus of NIC net{number}: an interface name such as enp6s18 changes in the guest; settings that \
                  match the MAC address still apply"
             ));
         }
-        vm.nics.push(SourceNic { slot, boot: position(node.name()), ..nic(node)? });
+        vm.nics.push(nic);
     }
     let boot_disk = config.text("bootdisk");
     if order.is_none() {

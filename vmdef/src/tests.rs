@@ -125,7 +125,7 @@ fn the_default_machine_of_libvirt_is_i440fx() {
 #[test]
 fn a_proxmox_nic_behind_a_pci_bridge_is_reported() {
     for text in [format!("{PROXMOX}machine: q35\n"), PROXMOX.replace("net0", "net6")] {
-        assert!(notices(&text).iter().any(|notice| notice.contains("interface name")), "{text}");
+        assert!(source(&text).nics[0].notices.iter().any(|notice| notice.contains("interface name")), "{text}");
     }
 }
 
@@ -158,7 +158,8 @@ fn an_invalid_vm_name_does_not_reach_the_commands_in_notices() {
 
 #[test]
 fn a_libvirt_network_whose_definition_is_not_in_the_file_is_reported() {
-    let found = notices(&LIBVIRT.replace("'bridge'><source bridge='br0'", "'network'><source network='lab'"));
+    let vm = source(&LIBVIRT.replace("'bridge'><source bridge='br0'", "'network'><source network='lab'"));
+    let found = vm.convert(&Options::default()).unwrap().notices;
     assert!(found.len() == 1 && found[0].contains("\"lab\" of NIC net0") && found[0].contains("VLAN"), "{found:?}");
 }
 

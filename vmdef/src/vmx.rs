@@ -202,7 +202,7 @@ fn nic(node: &Node, number: u32) -> Result<SourceNic> {
     let name = node.text("networkname").or_else(|| node.text("dvs.portgroupid")).or_else(|| node.text("vnet"));
     nic.network = name.unwrap_or(kind).to_owned();
     if name.is_none() || !kind.eq_ignore_ascii_case("bridged") {
-        nic.restrictions.push(Restriction::NotBridged(format!("connection type {kind}")));
+        nic.restrictions.push(Restriction::of_attachment("connection type", kind));
     }
     if node.flag("startconnected")? == Some(false) {
         nic.restrictions.push(Restriction::Disconnected);

@@ -6,15 +6,11 @@ mod nics;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guest::{BlockSize, Disk, DiskBus, MachineType, MemoryPages, RateLimit, Smbios, Topology, VmSpec};
+use guest::{BlockSize, Disk, DiskBus, MachineType, MemoryPages, OsKind, RateLimit, Smbios, Topology, VmSpec};
 
 use crate::error::Result;
 use crate::model::{BootIndex, Image, OvirtStorage, SourceBus, SourceCdrom, SourceDisk, SourceVm};
 
-/// Windows, Ubuntu and Red Hat systems have this fallback boot loader; an installed Debian does not.
-const NEW_VARIABLES: &str = "its UEFI boot entries: it gets new UEFI variables, so its disk must have \
-     \\EFI\\BOOT\\BOOTX64.EFI; create that with `grub-install --removable` in the \
-     source VM";
 /// Keys cannot be exported from a TPM.
 const NEW_TPM: &str = "the keys in its TPM: the VM gets a new TPM, so a disk encrypted with the old \
      one needs its recovery key; have that ready, or suspend BitLocker in the source \
@@ -40,6 +36,8 @@ pub struct Options {
     pub force_bios: bool,
     /// Replace emulated disk controllers and NICs with virtio devices, instead of SATA and e1000e.
     pub force_virtio: bool,
+    /// The caller replaces the MAC addresses, so the commands in notices must not set the old ones.
+    pub new_macs: bool,
     /// Use a version 2 machine type, which needs [`MachineType::VERSION_2_LEVEL`].
     pub version_2: bool,
     /// The UTC offset for a clock that ran in the local time of its host.
@@ -80,6 +78,7 @@ impl SourceVm {
             pages,
             uefi,
             uefi_variables,
+            uefi_variables_may_be_2m,
             secure_boot,
             tpm,
             virtio_transitional,
@@ -113,8 +112,10 @@ impl SourceVm {
 
         let uefi_variables = uefi_variables.filter(|_| uefi);
         let fits_legacy_ports = disks.len() + nics.attached.len() <= VmSpec::MAX_TRANSITIONAL;
+        if uefi {
+            notices.extend(variables_notice(uefi_variables.is_some(), uefi_variables_may_be_2m, os));
+        }
         let changes = [
-            (uefi && uefi_variables.is_none(), NEW_VARIABLES),
             (tpm && uefi, NEW_TPM),
             (tpm && !uefi, "its TPM, which requires UEFI"),
             (secure_boot && !uefi, "Secure Boot, which requires UEFI"),
@@ -252,6 +253,27 @@ impl Devices {
             }
         }
         vec![String::new(); count]
+    }
+}
+
+/// With new UEFI variables, firmware finds only the fallback boot loader. Windows, Ubuntu and Red Hat systems normally
+/// have it; an installed Debian does not.
+fn variables_notice(is_copied: bool, may_be_2m: bool, os: OsKind) -> Option<String> {
+    let command = match os == OsKind::Windows {
+        true => "`mountvol S: /s` and `bcdboot C:\\Windows /s S: /f UEFI`",
+        false => "`grub-install --removable` (Linux)",
+    };
+    let fallback = format!(
+        "its disk must have \\EFI\\BOOT\\BOOTX64.EFI; if that is missing, create it with {command} in the source VM"
+    );
+    match (is_copied, may_be_2m) {
+        (false, _) => Some(format!("its UEFI boot entries: it gets new UEFI variables, so {fallback}")),
+        (true, true) => Some(format!(
+            "its UEFI variables, if their file has 128 KiB instead of 528 KiB: they belong to a 2 MiB build of OVMF, \
+             and the VM does not start with them. Then empty the copy with `truncate -s 0 FILE` to get new variables, \
+             for which {fallback}"
+        )),
+        (true, false) => None,
     }
 }
 

@@ -38,8 +38,19 @@ pub(super) fn convert(
         let chosen = options.nics.get(&nic.id);
         let mapped = options.bridges.get(&segment(&nic));
         let bridge = chosen.or(mapped).unwrap_or(&nic.network).clone();
-        let SourceNic { id, alias, mac, emulated_model, network, managed_by: _, restrictions, slot, old_name, boot } =
-            nic;
+        let SourceNic {
+            id,
+            alias,
+            mac,
+            emulated_model,
+            network,
+            managed_by: _,
+            restrictions,
+            slot,
+            old_name,
+            boot,
+            notices,
+        } = nic;
         let id = devices.unique_id(&id);
         let title = if alias.is_empty() || alias == id { format!("NIC {id}") } else { format!("NIC {id} ({alias:?})") };
         let mut notice = |text: String| devices.notices.push(text);
@@ -58,25 +69,17 @@ pub(super) fn convert(
             false => (NicModel::E1000e, "the driver for the Intel 82574L, which Linux and Windows include"),
         };
         let nic = Nic { mac: usable, slot: slot.filter(is_free), model, ..Nic::new(&id, &bridge) };
-        if let Some(old) = emulated_model.filter(|old| !old.eq_ignore_ascii_case(model.as_str())) {
-            notice(format!(
-                "the model of {title}: {old} becomes {}, so the guest needs {driver}, and the interface may get a new \
-                 name",
-                model.as_str()
-            ));
-        }
-        let old_name = old_name.or_else(|| slot.filter(|_| nic.slot.is_none()).map(|slot| format!("ens{slot}")));
-        if let Some(name) = old_name {
-            notice(format!(
-                "the interface name {name} of {title}: it changes in the guest; settings that match the MAC address \
-                 still apply"
-            ));
-        }
 
         // A mapping of the network replaces its kind and its VLAN, but not a filter or a link state.
         let is_replaced = |it: &&Restriction| {
             mapped.is_some()
-                && matches!(it, Restriction::NotBridged(_) | Restriction::Vlan(_) | Restriction::PortGroup(_))
+                && matches!(
+                    it,
+                    Restriction::NotBridged(_)
+                        | Restriction::UnknownBridge(_)
+                        | Restriction::Vlan(_)
+                        | Restriction::PortGroup(_)
+                )
         };
         let remaining: Vec<String> = restrictions.iter().filter(|it| !is_replaced(it)).map(describe).collect();
         let remaining = remaining.join(", and ");
@@ -91,11 +94,26 @@ pub(super) fn convert(
         };
         if let Some(cause) = cause {
             let booted = if boot.is_some() { ", also from the boot order" } else { "" };
-            let command = hotplug_command(&options.name, &nic);
+            let command = hotplug_command(&nic, options);
             notice(format!("{title} on network {network:?} is left out{booted}: {cause}; to add it, run `{command}`"));
             nics.omitted.push(id);
             continue;
         }
+        if let Some(old) = emulated_model.filter(|old| !old.eq_ignore_ascii_case(model.as_str())) {
+            notice(format!(
+                "the model of {title}: {old} becomes {}, so the guest needs {driver}, and the interface may get a new \
+                 name",
+                model.as_str()
+            ));
+        }
+        let old_name = old_name.or_else(|| slot.filter(|_| nic.slot.is_none()).map(|slot| format!("ens{slot}")));
+        if let Some(name) = old_name {
+            notice(format!(
+                "the interface name {name} of {title}: it changes in the guest; settings that match the MAC address \
+                 still apply"
+            ));
+        }
+        notices.into_iter().for_each(&mut notice);
         if !remaining.is_empty() {
             notice(format!("{title} is a plain, connected port of {bridge}, although {remaining}"));
         } else if let Some(replaced) = restrictions.iter().find(is_replaced) {
@@ -121,6 +139,7 @@ fn segment(nic: &SourceNic) -> String {
 fn describe(restriction: &Restriction) -> String {
     match restriction {
         Restriction::NotBridged(kind) => format!("it was not on a host bridge ({kind})"),
+        Restriction::UnknownBridge(place) => format!("it was {place}"),
         Restriction::Vlan(tag) => format!("it had the VLAN tag {tag}"),
         Restriction::PortGroup(name) => format!("it was in the port group {name}, which may set a VLAN"),
         Restriction::Trunk(tags) => format!("it was a trunk for the VLANs {tags}"),
@@ -129,11 +148,11 @@ fn describe(restriction: &Restriction) -> String {
     }
 }
 
-fn hotplug_command(vm: &str, nic: &Nic) -> String {
-    let mac = nic.mac.map(|mac| format!(",mac={mac}")).unwrap_or_default();
+fn hotplug_command(nic: &Nic, options: &Options) -> String {
+    let mac = nic.mac.filter(|_| !options.new_macs).map(|mac| format!(",mac={mac}")).unwrap_or_default();
     let slot = nic.slot.map(|slot| format!(",slot={slot}")).unwrap_or_default();
     let model = if nic.model == NicModel::Virtio { String::new() } else { format!(",model={}", nic.model.as_str()) };
-    format!("quorate vm hotplug {vm} --nic id={},bridge=BRIDGE{mac}{model}{slot}", nic.id)
+    format!("quorate vm hotplug {} --nic id={},bridge=BRIDGE{mac}{model}{slot}", options.name, nic.id)
 }
 
 /// A mapping that matches nothing is probably mistyped, and would leave its NIC on another network.

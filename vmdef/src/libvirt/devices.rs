@@ -28,10 +28,10 @@ pub(super) fn read(devices: &Node, vm: &mut SourceVm) -> Result<()> {
         }
     }
     for (number, interface) in devices.children("interface").into_iter().enumerate() {
-        let nic = nic(interface, format!("net{number}"))?;
+        let mut nic = nic(interface, format!("net{number}"))?;
         // Only the XML of a running domain has the bridge and the VLAN that the network resolves to.
         if interface.peek("@type") == Some("network") && interface.peek("source/@bridge").is_none() {
-            vm.notice(format!(
+            nic.notices.push(format!(
                 "the libvirt network {:?} of NIC {}: its NAT, VLAN and isolation are not in the file; compare `virsh \
                  net-dumpxml` with the NIC's bridge",
                 nic.network, nic.id

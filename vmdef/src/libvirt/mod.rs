@@ -88,6 +88,9 @@ fn firmware(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         let path = nvram.text("").or_else(|| nvram.text("source/@file")).or_else(|| nvram.text("source/@dev"));
         let format = nvram.text("@format").unwrap_or("raw");
         vm.uefi_variables = path.map(|path| Image::new(Location::of_path(path), Some(format)));
+        // Only a name with `4M` is conclusive: OVMF_CODE.secboot.fd is a 2 MiB build on Debian, and 4 MiB on RHEL.
+        let mut files = os.peek("loader").into_iter().chain(nvram.peek("@template"));
+        vm.uefi_variables_may_be_2m = !files.any(|file| file.to_ascii_lowercase().contains("4m"));
     }
     if let Some(kernel) = os.text("kernel") {
         vm.notice(format!("its kernel {kernel}: use `quorate vm set NAME --firmware none --kernel PATH`"));

@@ -228,7 +228,7 @@ fn nic(item: &Node, id: String, is_ovirt: bool) -> Result<SourceNic> {
     if model == "PCI passthrough" {
         nic.restrictions.push(Restriction::NotBridged(model.to_owned()));
     } else if !is_ovirt && kinds.contains(&nic.network.to_lowercase().as_str()) {
-        nic.restrictions.push(Restriction::NotBridged(format!("attachment type {}", nic.network)));
+        nic.restrictions.push(Restriction::of_attachment("attachment type", &nic.network));
     }
     nic.restrictions.extend(item.text("VLANId").map(|tag| Restriction::Vlan(tag.to_owned())));
     Ok(nic)

@@ -40,7 +40,7 @@ pub(crate) fn read(mut envelope: Node, selection: &Selection) -> Result<SourceVm
         ovirt::boot_sequence(system, &mut vm);
     }
     if let Some(machine) = system.child("Machine") {
-        virtualbox::read(machine, &mut vm)?;
+        virtualbox::read(machine, &catalog, &mut vm)?;
     }
     if let Some(section) = system.peek_node("DefinitionSection") {
         section.dismiss("reported without its content, which may have passwords");

@@ -1,14 +1,21 @@
 //! Reads `<vbox:Machine>`, in which VirtualBox exports the settings that OVF has no place for.
 
+use std::collections::BTreeSet;
+
 use guest::OsKind;
 use uuid::Uuid;
 
+use super::disks::Catalog;
 use crate::error::Result;
-use crate::model::{BootClass, Restriction, SourceVm};
+use crate::model::{BootClass, Image, Restriction, SourceVm};
 use crate::tree::Node;
 use crate::values;
 
-pub(super) fn read(machine: &Node, vm: &mut SourceVm) -> Result<()> {
+/// The children of an `<Adapter>` that name what it is attached to.
+const ATTACHMENTS: [&str; 5] =
+    ["BridgedInterface", "HostOnlyInterface", "HostOnlyNetwork", "InternalNetwork", "NATNetwork"];
+
+pub(super) fn read(machine: &Node, catalog: &Catalog<'_>, vm: &mut SourceVm) -> Result<()> {
     machine.label("VirtualBox");
     let Some(hardware) = machine.child("Hardware") else { return Ok(()) };
     let is_efi = |kind: &str| ["BIOS", "EFI", "EFI32", "EFI64", "EFIDUAL"].contains(&kind).then_some(kind != "BIOS");
@@ -35,8 +42,34 @@ pub(super) fn read(machine: &Node, vm: &mut SourceVm) -> Result<()> {
         order.extend(entry.count("@position")?.zip(entry.take("@device", class).flatten()));
     }
     order.sort_by_key(|(position, _)| *position);
-    vm.boot_by_class(&order.into_iter().map(|(_, class)| class).collect::<Vec<_>>(), 1);
+    let mut classes: Vec<_> = order.into_iter().map(|(_, class)| class).collect();
+    let (ids, unbootable) = (vm.disk_ids(), unbootable_images(machine, hardware, catalog)?);
+    vm.disks.sort_by_key(|disk| unbootable.contains(&disk.image));
+    if classes.is_empty() && vm.disk_ids() != ids {
+        // VirtualBox omits its default order.
+        classes = vec![BootClass::Cdrom, BootClass::Disk];
+    }
+    if let Some(id) = vm.disks.first().filter(|disk| unbootable.contains(&disk.image)).map(|disk| disk.id.clone()) {
+        vm.notice(format!("Bootable=false on the controller of disk {id}: no other disk is bootable, so it may boot"));
+    }
+    vm.boot_by_class(&classes, 1);
+    vm.restore_disk_order(&ids);
     Ok(())
+}
+
+/// The images on controllers with `Bootable="false"`. Newer versions have the controllers inside `<Hardware>`.
+fn unbootable_images(machine: &Node, hardware: &Node, catalog: &Catalog<'_>) -> Result<Vec<Image>> {
+    let uuids: BTreeSet<Uuid> = [machine, hardware]
+        .into_iter()
+        .filter_map(|parent| parent.peek_node("StorageControllers"))
+        .flat_map(|list| list.peek_all("StorageController"))
+        .filter(|controller| controller.peek("@Bootable").and_then(values::boolean) == Some(false))
+        .flat_map(|controller| controller.peek_all("AttachedDevice"))
+        .filter_map(|device| device.peek("Image/@uuid").and_then(values::uuid))
+        .collect();
+    let is_listed = |disk: &Node| disk.peek("@uuid").and_then(values::uuid).is_some_and(|uuid| uuids.contains(&uuid));
+    let imported = catalog.disks.iter().copied().filter(|disk| disk.is_entered() && is_listed(disk));
+    imported.map(|disk| catalog.image(disk)).collect()
 }
 
 /// VirtualBox has SMBIOS 2.5, in which Windows reads the first three fields of the UUID as little endian, and other
@@ -70,6 +103,10 @@ fn adapters(machine: &Node, hardware: &Node, vm: &mut SourceVm) -> Result<()> {
         nic.mac = adapter.take("@MACAddress", values::mac).or(nic.mac);
         if adapter.text("@type") == Some("virtio") {
             nic.emulated_model = None;
+        }
+        // The item has only the attachment type as its network.
+        if let Some(name) = ATTACHMENTS.into_iter().find_map(|kind| adapter.text(&format!("{kind}/@name"))) {
+            nic.managed_by = Some(std::mem::replace(&mut nic.network, name.to_owned()));
         }
         if !adapter.flag("@cable")?.unwrap_or(is_connected_by_default) {
             nic.restrictions.push(Restriction::Disconnected);

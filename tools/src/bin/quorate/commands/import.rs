@@ -10,13 +10,13 @@ use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
 
 use super::provision::{self, NewDisk};
-use super::{Context, ovf_package};
+use super::{Context, device_notes, ovf_package};
 use crate::args::{Format, ImportArgs, unique_pairs};
 use crate::exit::Failure;
 use crate::import::{self, ImportOptions, Imported, native, quoted, site, text};
 use crate::output;
 
-const NOT_IMPORTED: &str = "not imported:";
+const NOT_IMPORTED: &str = "not imported or changed:";
 const COPY_DISKS: &str = "shut down the source VM and run these commands on the machine that has its disks; if that is not a host of this \
      site, copy the results to the same paths on the hosts:";
 
@@ -53,6 +53,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
             force_virtio: args.virtio,
+            new_macs: args.unique,
             // `--show` needs no site, and assumes the newest feature level.
             version_2: args.show || super::machine_type::site_has_version_2(context).await,
             local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
@@ -193,10 +194,11 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
     } else {
         site::remove_used_uuid(imported, vms);
     }
-    let response = match args.upload {
-        true => upload(context, args, imported).await?,
-        false => context.client.vm_create(&imported.definition).await?,
+    let created = match args.upload {
+        true => upload(context, args, imported).await,
+        false => context.client.vm_create(&imported.definition).await.map_err(Failure::from),
     };
+    let response = device_notes::annotate(context, &imported.definition.spec, created).await?;
     let sentence = format!("VM {} created (seq {})", imported.definition.name, response.seq);
     output::done(context.format, &Report::new(&response, imported), &sentence)
 }
