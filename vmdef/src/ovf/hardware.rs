@@ -41,9 +41,9 @@ pub(super) fn read(
         };
         items.iter().copied().filter(is_wanted).collect()
     };
-    let only = |kind, what: &str| match of_kind(&[kind])[..] {
+    let only = |kind: u32, what: &str| match of_kind(&[kind])[..] {
         [item] => Ok(item),
-        [] => Err(Error::missing(what)),
+        [] => Err(Error::missing(format!("{what} (an <Item> with the ResourceType {kind})"))),
         _ => Err(Error::Unsupported(format!("it specifies {what} more than once; remove all items but one"))),
     };
     cpu(only(resource::CPU, "the number of vCPUs")?, section, vm)?;
@@ -228,7 +228,7 @@ fn nic(item: &Node, id: String, is_ovirt: bool) -> Result<SourceNic> {
     if model == "PCI passthrough" {
         nic.restrictions.push(Restriction::NotBridged(model.to_owned()));
     } else if !is_ovirt && kinds.contains(&nic.network.to_lowercase().as_str()) {
-        nic.restrictions.push(Restriction::NotBridged(format!("attachment type {}", nic.network)));
+        nic.restrictions.push(Restriction::of_attachment("attachment type", &nic.network));
     }
     nic.restrictions.extend(item.text("VLANId").map(|tag| Restriction::Vlan(tag.to_owned())));
     Ok(nic)

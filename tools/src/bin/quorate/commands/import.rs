@@ -10,13 +10,13 @@ use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
 
 use super::provision::{self, NewDisk};
-use super::{Context, ovf_package};
+use super::{Context, device_notes, ovf_package};
 use crate::args::{Format, ImportArgs, unique_pairs};
 use crate::exit::Failure;
 use crate::import::{self, ImportOptions, Imported, native, quoted, site, text};
 use crate::output;
 
-const NOT_IMPORTED: &str = "not imported:";
+const NOT_IMPORTED: &str = "not imported or changed:";
 const COPY_DISKS: &str = "shut down the source VM and run these commands on the machine that has its disks; if that is not a host of this \
      site, copy the results to the same paths on the hosts:";
 
@@ -53,6 +53,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
             force_virtio: args.virtio,
+            new_macs: args.unique,
             // `--show` needs no site, and assumes the newest feature level.
             version_2: args.show || super::machine_type::site_has_version_2(context).await,
             local_time_minutes: jiff::Zoned::now().offset().seconds() / 60,
@@ -63,6 +64,11 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     check_outside_files(&args, &mut imported)?;
     if args.unique {
         site::make_unique(&mut imported);
+    }
+    if !args.upload
+        && let Some(note) = import::allowed_paths_note(&imported.definition.spec.clone().into_spec())
+    {
+        imported.next_steps = format!("{note}\n{}", imported.next_steps);
     }
     if !args.upload && can_upload(&args.file, &imported) {
         imported.next_steps += &format!(
@@ -140,7 +146,7 @@ fn check_outside_files(args: &ImportArgs, imported: &mut Imported) -> Result<(),
 
 fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<Imported, String> {
     let bytes = text::in_declared_encoding(ovf_package::definition(&args.file)?);
-    let text = textfile::decode(&bytes).map_err(|error| error.to_string())?;
+    let text = textfile::decode(&bytes).map_err(|error| text::explain(&error, &bytes))?;
     let saved = native::saved_definition(text.as_str())?;
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let selection = Selection { vm: args.vm.clone(), configuration: args.configuration.clone() };
@@ -161,7 +167,7 @@ fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result
     // Undecodable bytes are tolerated in comments and descriptions, but not in the values that are imported.
     let values = format!("{:?}", vmdef::SourceVm { notices: Vec::new(), ..source.clone() });
     match text.unreadable(&values) {
-        Some(why) => Err(why.to_string()),
+        Some(why) => Err(text::explain(why, &bytes)),
         None => import::from_source(source, options),
     }
 }
@@ -179,15 +185,20 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
     let vms = context.client.vms().await.ok();
     let vms = vms.as_ref().map_or(&[][..], |vms| &vms.items[..]);
     site::check_macs(imported, vms).map_err(|why| failure(&args.file, why))?;
+    // An upload replaces the paths with new managed disks.
+    if !args.upload {
+        site::check_paths(imported, vms).map_err(|why| failure(&args.file, why))?;
+    }
     if member.is_some_and(|member| member.feature_level < site::IDENTITY_LEVEL) {
         site::remove_identity(imported);
     } else {
         site::remove_used_uuid(imported, vms);
     }
-    let response = match args.upload {
-        true => upload(context, args, imported).await?,
-        false => context.client.vm_create(&imported.definition).await?,
+    let created = match args.upload {
+        true => upload(context, args, imported).await,
+        false => context.client.vm_create(&imported.definition).await.map_err(Failure::from),
     };
+    let response = device_notes::annotate(context, &imported.definition.spec, created).await?;
     let sentence = format!("VM {} created (seq {})", imported.definition.name, response.seq);
     output::done(context.format, &Report::new(&response, imported), &sentence)
 }
