@@ -15,6 +15,7 @@ use crate::image::root_disk::Kind;
 use crate::image::{self, Images};
 use crate::state::HostId;
 
+const TRANSFER_DISK: &str = "shared";
 const HOST: HostId = HostId(1);
 const IMAGES: &str = "/var/lib/quorate/images";
 const BOOTS: &str = "boots with its old identity";
@@ -141,8 +142,12 @@ async fn import(
         let old_host =
             format!("pvesm() {{ echo {}; }}\n{}", disk.display(), line.replace(target, &made.display().to_string()));
         image::run(Command::new("bash").args(["-ec", &old_host]).current_dir(old))?;
-        stage.sh(HOST, &format!("mkdir -p {IMAGES}")).await?;
-        stage.push(HOST, &made, target).await?;
+        // The guest agent would take minutes to transfer the image. The host drops its cache when it closes the disk.
+        stage.fill_shared_disk(TRANSFER_DISK, &made)?;
+        let bytes = made.metadata().context("read the size of the converted image")?.len();
+        let copy =
+            format!("dd if=/dev/disk/by-id/virtio-{TRANSFER_DISK} of={target} bs=1M count={}", bytes.div_ceil(1 << 20));
+        stage.sh(HOST, &format!("mkdir -p {IMAGES} && {copy} && truncate -s {bytes} {target}")).await?;
     }
     let guest = Guest::defined(stage, HOST, vm).await?;
     let since_ns = stage.now_ns();
