@@ -136,6 +136,20 @@ fn an_import_does_not_write_the_files_of_another_vm() {
 }
 
 #[test]
+fn an_import_does_not_copy_over_a_hard_link() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    fs::write(dir.path("101.conf"), "name: db\nscsi0: local-lvm:vm-101-disk-0\n").unwrap();
+    fs::create_dir(dir.path("old")).unwrap();
+    fs::write(dir.path("volume"), "data").unwrap();
+    fs::hard_link(dir.path("volume"), dir.path("old/db-scsi0.qcow2")).unwrap();
+    let import = format!("import 101.conf --images {}", dir.path("old").display());
+    host.rejects(&import, "db-scsi0.qcow2, which is a hard link");
+    fs::remove_file(dir.path("old/db-scsi0.qcow2")).unwrap();
+    host.ok(&import);
+}
+
+#[test]
 fn a_bridge_that_no_host_has_is_reported() {
     let dir = TestDir::new();
     let host = dir.site("n1");

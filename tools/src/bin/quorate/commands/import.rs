@@ -1,5 +1,6 @@
 //! `quorate import`: creates a VM from another product's definition.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use hostd_api::storage::DiskCreate;
@@ -188,6 +189,9 @@ async fn create(context: &Context, args: &ImportArgs, imported: &mut Imported) -
     // An upload replaces the paths with new managed disks.
     if !args.upload {
         site::check_paths(imported, vms).map_err(|why| failure(&args.file, why))?;
+        if context.is_local {
+            check_hard_links(&imported.copy_targets).map_err(|why| failure(&args.file, why))?;
+        }
     }
     if member.is_some_and(|member| member.feature_level < site::IDENTITY_LEVEL) {
         site::remove_identity(imported);
@@ -229,4 +233,15 @@ async fn upload(context: &Context, args: &ImportArgs, imported: &Imported) -> Re
     let disks = imported.images.iter().map(open).collect::<Result<_, _>>()?;
     let variables = imported.uefi_variables.as_ref().map(open).transpose()?;
     provision::with_disks(context, imported.definition.clone(), disks, variables).await
+}
+
+/// `disk adopt` leaves its source files as hard links to the managed disks, which a copy would overwrite in place.
+fn check_hard_links(targets: &[String]) -> Result<(), String> {
+    match targets.iter().find(|path| std::fs::metadata(path).is_ok_and(|file| file.is_file() && file.nlink() > 1)) {
+        Some(path) => Err(format!(
+            "the copy would overwrite {path}, which is a hard link, probably to an adopted disk; delete that file, or \
+             choose other files with --images or --name"
+        )),
+        None => Ok(()),
+    }
 }
