@@ -398,7 +398,8 @@ impl Stage {
             }
             took.push(begun.elapsed().as_secs_f64());
         }
-        self.voters_reach(self.host_count().min(VOTERS)).await?;
+        // A second host does not vote, because two voters tolerate no more failures than one.
+        self.voters_reach(if self.host_count() < VOTERS { 1 } else { VOTERS }).await?;
         Ok(took)
     }
 
@@ -410,7 +411,8 @@ impl Stage {
         for host in self.hosts() {
             self.sh(host, script).await?;
         }
-        self.form_cluster().await.map(drop)
+        self.form_cluster().await?;
+        self.hosts_are_up().await
     }
 
     /// A fresh join token, as `quorate token create` prints it on its own line.
