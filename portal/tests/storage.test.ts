@@ -121,10 +121,8 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   assert.equal(sent.at(-1), "write", "no dry run follows the write");
   await until("the disk is created", () => assert.match(first.quorate("disk", "show", "spare"), /status: +Ok/));
   await choose("spare", "Resize");
-  await dialog.getByText("a disk cannot shrink").waitFor();
+  await until("the suggested size follows the disk", async () => assert.equal(await dialog.getByRole("spinbutton").inputValue(), "21"));
   await page.unrouteAll({ behavior: "wait" });
-  first.quorate("vm", "set", "web1", "--memory", "1GiB");
-  await until("the suggested size follows the disk", async () => assert.equal(await dialog.getByLabel("Size").inputValue(), "21"));
   await finish();
   await page
     .getByText(/^21 GiB/)

@@ -4,6 +4,7 @@ import { useState } from "react";
 import type { DiskView } from "../disks.ts";
 import { Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
 import { type DialogBaseProps, RequestDialog } from "./dialogs.tsx";
 import { DomainChoice } from "./domains.tsx";
 
@@ -28,8 +29,9 @@ export function CreateDisk(dialogProps: DialogBaseProps) {
 export function ResizeDisk({ disk, ...dialogProps }: DialogBaseProps & { disk: DiskView }) {
   const catalog = useCatalog();
   const [typed, setSize] = useState<string | null>(null);
-  // A disk has no size until the job that creates it ends, so the suggestion follows the disk.
-  const size = typed ?? String(Math.floor(disk.bytes / GIB_BYTES) + 1);
+  // The row may date from the job that created the disk, when it had no size.
+  const { bytes } = useItem<DiskView>(`/v1/disks/${disk.id}`).value ?? disk;
+  const size = typed ?? String(Math.floor(bytes / GIB_BYTES) + 1);
   return (
     <RequestDialog {...dialogProps} writeRequest={{ method: "POST", path: `/v1/disks/${disk.id}/resize`, body: { bytes: bytesOf(size) } }}>
       <Field label={catalog.storage.size} type="number" unit="GiB" value={size} change={setSize} autoFocus />
