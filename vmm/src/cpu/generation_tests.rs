@@ -126,8 +126,19 @@ fn versions_5_to_7_add_exactly_these_features() {
 }
 
 #[test]
+fn amd_models_that_need_zen_3_report_its_family() {
+    let zen_1 = [X86_64V2R4, X86_64V3R4, X86_64V3R5].map(|model| (model, 0x17));
+    let zen_3 = [X86_64V3R6, X86_64V3R7, X86_64V4, X86_64V4R6, X86_64V4R7].map(|model| (model, 0x19));
+    for (model, family) in zen_1.into_iter().chain(zen_3) {
+        let guest = leaves(model, &host(AMD), 39).unwrap();
+        assert_eq!(Model::of(&guest).family, family, "{model}");
+        assert_eq!(guest.value(0x8000_0001, 0, Eax), guest.value(0x1, 0, Eax), "{model}");
+    }
+}
+
+#[test]
 fn level_4_requires_the_xsave_layout_of_its_vendor() {
-    for (vendor, area_bytes, family_and_model) in [(INTEL, 0xa80, (0x6, 0x55)), (AMD, 0x980, (0x17, 0x1))] {
+    for (vendor, area_bytes, family_and_model) in [(INTEL, 0xa80, (0x6, 0x55)), (AMD, 0x980, (0x19, 0x1))] {
         let guest = leaves(X86_64V4, &host(vendor), 39).unwrap();
         assert_eq!((guest.value(0xd, 0, Eax), guest.value(0xd, 0, Ecx)), (0xe7, area_bytes), "{vendor}");
         assert_eq!((Model::of(&guest).family, Model::of(&guest).model), family_and_model);

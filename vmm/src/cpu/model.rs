@@ -173,9 +173,11 @@ impl CpuVendor {
     }
 
     /// Family, model and stepping of the vendor's first CPU of this level, so that a kernel applies that generation's
-    /// mitigations. AMD uses Zen for all levels, because earlier CPUs share between two cores what is per-core here.
+    /// mitigations. AMD starts at Zen, because earlier CPUs share between two cores what is per-core here. Models that
+    /// need Zen 3 report its family, by which Linux selects the return thunk against SRSO.
     fn signature(self, model: CpuModel) -> u32 {
         match self {
+            Self::Amd if model >= CpuModel::X86_64V3R6 => 0x00a0_0f11,
             Self::Amd => 0x0080_0f12,
             Self::Intel if model >= CpuModel::X86_64V4 => 0x0005_0654,
             Self::Intel if model >= CpuModel::X86_64V3 => 0x0003_06c3,
