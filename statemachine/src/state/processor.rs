@@ -82,7 +82,11 @@ pub fn settled<'a>(model: CpuModel, cpus: impl Iterator<Item = &'a HostProcessor
     if model == CpuModel::Cluster {
         return common_model(cpus).unwrap_or(CpuModel::Host);
     }
-    let all_run = |version: &&CpuModel| cpus.clone().all(|cpu| cpu.runs(**version));
+    // A host without AVX-512 is no migration target for any version of level 4, so it must not lower the version.
+    // Levels 2 and 3 count every host, because stored events are replayed with that rule.
+    let targets = cpus.filter(|cpu| model != CpuModel::V4 || cpu.runs(model));
+    let has_targets = targets.clone().next().is_some();
+    let all_run = |version: &&CpuModel| has_targets && targets.clone().all(|cpu| cpu.runs(**version));
     model.versions().iter().find(all_run).copied().unwrap_or(model)
 }
 
@@ -115,6 +119,9 @@ mod tests {
             let resolved = [Cluster, V3, V3R5, V4].map(|model| settled(model, [&ice_lake, other].into_iter()));
             assert_eq!(resolved, expected, "{}", other.fingerprint);
         }
+        let broadwell = host("broadwell", &[V3R5]);
+        assert_eq!(settled(V4, [&ice_lake, &broadwell].into_iter()), V4R7);
+        assert_eq!(settled(V4, [&broadwell].into_iter()), V4);
         assert_eq!((ice_lake.feature_level(), ice_lake.at_level(11).models), (12, vec![V3R4, V3R3, V3R2, V3]));
     }
 
