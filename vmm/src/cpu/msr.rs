@@ -116,6 +116,9 @@ const FEATURE_GATED_MSRS: &[(RangeInclusive<u32>, Option<CpuidBit>)] = &[
     (0x345..=0x345, None),
 ];
 
+/// A software KVM keeps this MSR without listing it.
+const TSC_AUX: u32 = 0xc000_0103;
+
 /// Whether an MSR is part of the state of a guest with this CPUID.
 pub fn is_exposed(index: u32, guest_cpuid: &Leaves) -> bool {
     if hyperv::REGISTERS.contains(&index) {
@@ -137,7 +140,7 @@ pub fn is_told(index: u32, guest_cpuid: &Leaves) -> bool {
 /// the known unlisted ones.
 pub fn to_save(kvm: &Kvm) -> Result<Vec<u32>, KvmError> {
     let listed = kvm.get_msr_index_list().map_err(ioctl_failed("list MSRs"))?;
-    let unlisted = KVM_PV_MSRS.chain(MTRRS).chain(hyperv::state());
+    let unlisted = KVM_PV_MSRS.chain(MTRRS).chain([TSC_AUX]).chain(hyperv::state());
     let mut all: Vec<u32> = listed.as_slice().iter().copied().chain(unlisted).collect();
     all.sort_unstable();
     all.dedup();
