@@ -261,6 +261,11 @@ impl ConfigSpace {
         self.ranges(command::MEMORY, |kind| kind != BarKind::Ports)
     }
 
+    /// Memory ranges of the BARs that have an address, also while memory decoding is off.
+    pub(crate) fn assigned(&self) -> Vec<BarRange> {
+        self.assigned_ranges(|kind| kind != BarKind::Ports)
+    }
+
     /// I/O ports that the function currently decodes; none while I/O decoding is off.
     pub fn decoded_ports(&self) -> Vec<BarRange> {
         self.ranges(command::IO, |kind| kind == BarKind::Ports)
@@ -270,6 +275,10 @@ impl ConfigSpace {
         if self.u16(register::COMMAND) & enable == 0 {
             return Vec::new();
         }
+        self.assigned_ranges(is_wanted)
+    }
+
+    fn assigned_ranges(&self, is_wanted: fn(BarKind) -> bool) -> Vec<BarRange> {
         let bars = self.bars.iter().filter(|bar| is_wanted(bar.kind));
         bars.filter_map(|bar| {
             let mut base = u64::from(self.u32(bar.register()) & !0xf);

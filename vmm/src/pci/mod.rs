@@ -122,6 +122,11 @@ pub trait PciFunction: Send + Sync {
         Vec::new()
     }
 
+    /// Memory ranges of the function's BARs, also while decoding is off. Only a 64-bit BAR needs an override.
+    fn assigned(&self) -> Vec<BarRange> {
+        self.decoded()
+    }
+
     /// I/O ports that the function currently decodes.
     fn decoded_ports(&self) -> Vec<BarRange> {
         Vec::new()

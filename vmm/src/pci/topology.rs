@@ -270,11 +270,12 @@ impl PciBus {
         (offset < self.map.ecam_bytes()).then(|| PciAddress::from_ecam_offset(offset))
     }
 
-    /// The smallest range above 4 GiB that covers all root port windows and decoded BARs.
+    /// The smallest range above 4 GiB that covers all root port windows and BARs. UEFI leaves decoding off for a
+    /// device without a driver, such as the balloon, so a BAR counts as soon as it has an address.
     pub fn opened_above_4g(&self) -> Option<Window> {
         let _guard = locked(&self.config);
         let windows = self.root.values().filter_map(|function| function.bridge()).flat_map(|port| port.windows());
-        let own = self.root.values().flat_map(|function| function.decoded()).map(|range| (range.base, range.last()));
+        let own = self.root.values().flat_map(|function| function.assigned()).map(|range| (range.base, range.last()));
         let ranges: Vec<(u64, u64)> =
             windows.map(|window| (window.base, window.last)).chain(own).filter(|(base, _)| *base >= FOUR_GIB).collect();
         let (base, last) = (ranges.iter().map(|range| range.0).min()?, ranges.iter().map(|range| range.1).max()?);

@@ -533,6 +533,10 @@ impl PciFunction for VirtioPci {
         locked(&self.inner).space.decoded()
     }
 
+    fn assigned(&self) -> Vec<BarRange> {
+        locked(&self.inner).space.assigned()
+    }
+
     fn decoded_ports(&self) -> Vec<BarRange> {
         locked(&self.inner).space.decoded_ports()
     }

@@ -18,6 +18,24 @@ fn attach(memory: GuestMemory) -> (testing::FakeDriver, Arc<Echo>, Arc<FakeLine>
 }
 
 #[test]
+fn the_host_bridge_window_covers_a_bar_that_is_not_decoded_yet() {
+    use crate::pci::topology::{PciMap, RNG_DEVICE, Topology};
+
+    let base: u64 = 0x40_0050_0000;
+    let (msi, device) = (FakeMsi::new(), Arc::new(Echo::default()));
+    let function = VirtioPci::new(device, testing::guest_memory(), &*msi, FakeIoEvents::new()).unwrap();
+    let (mmio32, mmio64) = (0xc000_0000..0xfc00_0000, 0x40_0000_0000..0x50_0000_0000);
+    let mut topology = Topology::new(PciMap { ecam_base: 0xb000_0000, ecam_buses: 64, mmio32, mmio64 }, msi).unwrap();
+    topology.add_fixed(RNG_DEVICE, function.clone()).unwrap();
+    let bus = topology.build();
+    assert_eq!(bus.opened_above_4g().map(|window| window.base), None);
+    function.config_write(0x10, &(base as u32).to_le_bytes());
+    function.config_write(0x14, &((base >> 32) as u32).to_le_bytes());
+    assert!(function.decoded().is_empty());
+    assert_eq!(bus.opened_above_4g().map(|window| (window.base, window.size)), Some((base, 0x8000)));
+}
+
+#[test]
 fn the_function_is_not_transitional_but_has_a_pin_and_power_management() {
     let (driver, ..) = attach(testing::guest_memory());
     let mut space = [0; 256];
