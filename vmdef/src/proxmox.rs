@@ -238,15 +238,23 @@ fn devices(config: &Node, vm: &mut SourceVm) -> Result<()> {
     Ok(())
 }
 
-/// `boot: cdn` orders the classes disk, CD-ROM and network, and `bootdisk` chooses the disk.
+/// `boot: cdn` orders the classes disk, CD-ROM and network. Only the disk that `bootdisk` names can boot.
 fn legacy_boot_order(config: &Node, boot_disk: Option<&str>, vm: &mut SourceVm) {
     config.child("boot");
     let letters = config.take("boot/legacy", |it| it.chars().all(|letter| "acdn".contains(letter)).then_some(it));
     if letters.is_none() && boot_disk.is_none() {
         return;
     }
+    let letters = letters.unwrap_or("cdn");
+    let has_boot_disk = vm.disks.iter().any(|disk| Some(disk.id.as_str()) == boot_disk);
+    if letters.contains('c') && !has_boot_disk && !vm.disks.is_empty() {
+        vm.notice(
+            "the entry c of its boot order, because bootdisk names no disk: add one with `quorate vm set NAME \
+             --boot-order`",
+        );
+    }
     let class = |letter| match letter {
-        'c' => Some(BootClass::Disk),
+        'c' => has_boot_disk.then_some(BootClass::Disk),
         'd' => Some(BootClass::Cdrom),
         'n' => Some(BootClass::Network),
         // Proxmox VE has no floppy drives.
@@ -254,7 +262,7 @@ fn legacy_boot_order(config: &Node, boot_disk: Option<&str>, vm: &mut SourceVm) 
     };
     let ids = vm.disk_ids();
     vm.disks.sort_by_key(|disk| Some(disk.id.as_str()) != boot_disk);
-    vm.boot_by_class(&letters.unwrap_or("cdn").chars().filter_map(class).collect::<Vec<_>>(), usize::MAX);
+    vm.boot_by_class(&letters.chars().filter_map(class).collect::<Vec<_>>(), usize::MAX);
     vm.restore_disk_order(&ids);
 }
 

@@ -245,3 +245,35 @@ fn only_the_enabled_vcpus_of_a_libvirt_domain_count() {
         <vcpu id='2' enabled='yes'/></vcpus>";
     assert_eq!(source(&LIBVIRT.replace("<vcpu>1</vcpu>", states)).vcpus, 2);
 }
+
+#[test]
+fn the_legacy_boot_order_of_proxmox_has_only_the_disk_that_bootdisk_names() {
+    let devices = "memory: 64\nide0: a:b\nide2: none,media=cdrom\nnet0: virtio=02:00:00:00:00:01,bridge=br0\n";
+    for (setting, expected) in [
+        ("bootdisk: ide0", [Some(1), Some(2), Some(3)]),
+        ("bootdisk: ide2", [None, Some(1), Some(2)]),
+        ("boot: ncd", [None, Some(2), Some(1)]),
+    ] {
+        let vm = source(&format!("{devices}{setting}\n"));
+        assert_eq!([vm.disks[0].boot, vm.cdroms[0].boot, vm.nics[0].boot], expected, "{setting}");
+        let is_reported = vm.notices.iter().any(|notice| notice.contains("bootdisk names no disk"));
+        assert_eq!(is_reported, expected[0].is_none(), "{setting}");
+    }
+}
+
+#[test]
+fn an_ovf_delta_disk_is_reported_as_incomplete() {
+    let delta = OVF
+        .replace("</References>", "<File id='g' href='base.vmdk'/></References>")
+        .replace("fileRef='f'/>", "fileRef='f' parentRef='b'/><Disk diskId='b' fileRef='g'/>");
+    let notices = notices(&delta);
+    assert_eq!(notices.len(), 1, "{notices:?}");
+    assert!(notices[0].starts_with("the base image base.vmdk of disk disk1: a.vmdk holds only"), "{notices:?}");
+}
+
+#[test]
+fn a_repeated_vmware_setting_is_reported_only_if_it_differs() {
+    let with = |value| OVF.replace("<Config", &format!("<ExtraConfig key='firmware' value='{value}'/><Config"));
+    assert_eq!(notices(&with("bios")), [""; 0]);
+    assert_eq!(notices(&with("efi")), ["config:firmware: bios"]);
+}

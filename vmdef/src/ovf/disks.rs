@@ -78,6 +78,15 @@ impl<'a> Catalog<'a> {
         }))
     }
 
+    /// The file of the base image, if the file of the disk `resource` holds only the changes to it.
+    pub(super) fn base_of(&self, resource: &str) -> Result<Option<Location>> {
+        let Some(disk) = self.disk(resource).filter(|disk| disk.peek("@fileRef").is_some()) else { return Ok(None) };
+        let parent = disk.peek("@parentRef").and_then(|parent| self.disk(parent));
+        let Some(parent) = parent.filter(|parent| parent.peek("@fileRef").is_some()) else { return Ok(None) };
+        disk.text("@parentRef");
+        Ok(Some(self.image(parent)?.location))
+    }
+
     /// The data of a `<Disk>`. Without a file it is empty, or has the content of its parent.
     pub(super) fn image(&self, disk: &'a Node) -> Result<Image> {
         let id = disk.text("@diskId").unwrap_or_default();

@@ -58,6 +58,13 @@ pub(super) fn read(
             let id = format!("disk{number}");
             item.label(format!("disk {id}"));
             let image = image(item, catalog)?;
+            if let Some(base) = item.peek("HostResource").map(|it| catalog.base_of(it)).transpose()?.flatten() {
+                vm.notice(format!(
+                    "the base image {base} of disk {id}: {} holds only the changes to it, so its copy is incomplete; \
+                     export the VM again without delta disks",
+                    image.location
+                ));
+            }
             vm.disks.push(SourceDisk { id, image, bus, boot: boot(item, "disk"), ..SourceDisk::default() });
         }
     }

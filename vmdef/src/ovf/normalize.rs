@@ -1,5 +1,7 @@
-//! Rewrites an envelope into one form before it is read. Only the items of other deployment options, and the values
-//! that the selected option overrides, are removed.
+//! Rewrites an envelope into one form before it is read. Only the items of other deployment options, the values that
+//! the selected option overrides, and exact repetitions of a setting are removed.
+
+use std::collections::BTreeSet;
 
 use crate::tree::Node;
 
@@ -26,6 +28,10 @@ pub(super) fn names(parent: &mut Node) {
         }
         names(node);
     }
+    // VMware repeats some settings of `Config` in `ExtraConfig`.
+    let mut seen = BTreeSet::new();
+    let setting = |node: &Node| (node.name().to_owned(), node.peek("").map(str::to_owned));
+    parent.children_mut().retain(|node| !node.name().starts_with("config:") || seen.insert(setting(node)));
 }
 
 /// Keeps the items of the deployment option `chosen`. Items with the same instance ID describe one device, and later
