@@ -7,10 +7,15 @@ pub fn detail(text: &str) -> String {
     one_line(text, DETAIL_MAX)
 }
 
-/// Replaces control characters with spaces and truncates to `max` bytes.
+/// Replaces control characters with spaces and truncates to `max` bytes. A truncated line ends with dots, so that a
+/// partial path or number is not taken for a complete one.
 pub fn one_line(text: &str, max: usize) -> String {
     let mut line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-    line.truncate(line.floor_char_boundary(max));
+    if line.len() > max {
+        let mark = &"..."[..max.min(3)];
+        line.truncate(line.floor_char_boundary(max - mark.len()));
+        line.push_str(mark);
+    }
     line
 }
 
@@ -34,6 +39,13 @@ mod tests {
         assert_eq!(abridged("short\ntext", 10), "short text");
         assert_eq!(abridged("error: a long chain: cause", 15), "error ... cause");
         assert_eq!(abridged(&"é".repeat(20), 15), "éé ... éé");
+    }
+
+    #[test]
+    fn a_truncated_line_is_marked() {
+        assert_eq!(one_line("in /srv/images", 14), "in /srv/images");
+        assert_eq!(one_line("in /srv/images", 10), "in /srv...");
+        assert_eq!([one_line("ééé", 4), one_line("ééé", 2)], ["...", ".."]);
     }
 
     #[test]
