@@ -20,3 +20,14 @@ fn new_vms_get_version_2_and_a_firmware_change_keeps_the_version() {
     assert_eq!(machine("old"), "q-bios-2");
     host.rejects("vm set old --machine q-bios-2 --firmware uefi", "has other firmware");
 }
+
+#[test]
+fn a_change_to_uefi_reports_the_loss_of_transitional_devices() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    host.ok("vm create old --memory 64MiB --firmware bios --virtio-transitional --disk id=root,path=~/images/a.raw");
+    let undo = "vm set old --firmware bios --virtio-transitional true";
+    assert!(host.warnings("vm set old --firmware uefi").contains(&format!("`quorate {undo}`")));
+    host.ok(undo);
+    assert_eq!(host.json("vm show old")["item"]["spec"]["virtio_transitional"], true);
+}

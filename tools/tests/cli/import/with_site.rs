@@ -102,6 +102,14 @@ fn a_backup_is_restored_next_to_its_original_with_unique() {
     assert!(stderr.contains("cloud-init instance ID"), "{stderr}");
     let spec = host.json("vm show two2")["item"]["spec"].to_string();
     assert!(spec.contains("br0") && !spec.contains(mac) && !spec.contains(&id), "{spec}");
+
+    // The default serial number is the VM's ID, also if the UUID is another one.
+    host.ok("vm set two --smbios uuid=6a6f0000-0000-4000-8000-000000000001");
+    host.rejects("vm export two missing/three.ova", "cannot create files in missing");
+    host.ok("vm export two three.ova");
+    let stderr = host.warnings("import three.ova --upload --name three --unique");
+    assert!(stderr.contains(&format!("its SMBIOS serial number {id}")), "{stderr}");
+    assert!(!host.json("vm show three")["item"]["spec"].to_string().contains(&id));
 }
 
 #[test]
@@ -117,6 +125,7 @@ fn an_import_does_not_write_the_files_of_another_vm() {
     write_domain(uefi, "");
     host.ok("import db.xml");
     host.rejects("import db.xml --name db2 --unique", "/srv/db.raw is in use by VM db1");
+    host.rejects("import db.xml --name db2 --unique --images vm", "--images must be an absolute path");
     host.ok("import db.xml --name db2 --unique --images /vm");
     host.ok("vm set db2 --rename db2-old");
     host.rejects("import db.xml --name db2 --images /vm", "/vm/db2-vda.qcow2 is in use by VM db2-old");

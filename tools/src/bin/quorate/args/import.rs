@@ -28,7 +28,7 @@ pub struct ImportArgs {
     /// Attach a NIC to a host bridge, even if it was filtered, disconnected or on a VLAN; repeatable
     #[arg(long, value_name = "NIC=BRIDGE", value_parser = parse_pair)]
     pub attach: Vec<(String, String)>,
-    /// Give the VM new MAC addresses and a new SMBIOS UUID, so that it can exist next to the original
+    /// Give the VM new MAC addresses, SMBIOS UUID and serial number, so that it can exist next to the original
     #[arg(long)]
     pub unique: bool,
     /// Boot with BIOS even if the source used UEFI; cloud images support both

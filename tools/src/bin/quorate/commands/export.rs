@@ -38,7 +38,11 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     }
     qemu_img(Command::new("qemu-img").arg("--version")).map_err(failed)?;
     let (private, beside) = (fs::Permissions::from_mode(0o700), path.parent().unwrap_or(Path::new(".")));
-    let directory = tempfile::Builder::new().permissions(private).tempdir_in(beside).map_err(failed)?;
+    let directory = tempfile::Builder::new().permissions(private).tempdir_in(beside).map_err(|why| {
+        let beside = if beside.as_os_str().is_empty() { Path::new(".") } else { beside };
+        let why = format!("cannot create files in {} ({}); choose a writable directory", beside.display(), why.kind());
+        failed(io::Error::other(why))
+    })?;
     let (vm, moment) =
         (context.client.vm(name, None).await?.item, format!("{SNAPSHOT_PREFIX}{}", jiff::Timestamp::now().as_second()));
     let is_of_export = |name: &&str| name.strip_prefix(SNAPSHOT_PREFIX).is_some_and(|time| time.parse::<u64>().is_ok());

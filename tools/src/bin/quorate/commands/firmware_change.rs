@@ -1,4 +1,4 @@
-//! Reports the effect of `vm set` on the UEFI variables and the TPM state.
+//! Reports the effect of `vm set` on the UEFI variables, the TPM state and transitional virtio devices.
 
 use hostd_api::vm::VmView;
 use statemachine::storage::DISK_PREFIX;
@@ -8,8 +8,14 @@ use crate::exit::Failure;
 use crate::output;
 
 pub(super) async fn warn(context: &Context, before: &VmView) -> Result<(), Failure> {
-    let Some(path) = &before.spec.uefi_variables else { return Ok(()) };
     let VmView { name, spec: after, .. } = context.client.vm(&before.id.to_string(), None).await?.item;
+    if before.spec.virtio_transitional && !after.machine.is_bios() {
+        output::warn(&format!(
+            "VM {name} no longer has transitional virtio devices, which need BIOS; `quorate vm set {name} --firmware \
+             bios --virtio-transitional true` restores them"
+        ));
+    }
+    let Some(path) = &before.spec.uefi_variables else { return Ok(()) };
     let mut place = path.clone();
     if let Some(id) = path.strip_prefix(DISK_PREFIX)
         && let Ok(shown) = disk::show(context, id).await

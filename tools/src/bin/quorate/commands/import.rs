@@ -62,6 +62,10 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         },
     };
     let mut imported = read(context, &args, &options).map_err(|why| failure(&args.file, why))?;
+    let relative = args.images.as_ref().filter(|images| !images.starts_with('/'));
+    if let Some(images) = relative.filter(|_| !args.show && !imported.images.is_empty()) {
+        return Err(failure(&args.file, format!("--images must be an absolute path on the hosts, not {images:?}")));
+    }
     check_outside_files(&args, &mut imported)?;
     if args.unique {
         site::make_unique(&mut imported);

@@ -279,7 +279,8 @@ async fn start(
 async fn run_once(context: &Context, vm: &str, body: VmRunOnce, wait: Wait) -> Result<(), Failure> {
     let response = context.client.vm_action(vm, "run-once", &body).await?;
     if body.boot_order.is_none() {
-        output::advise(context.format, "the boot order is unchanged; to boot from the image, also use --boot-order");
+        let advice = "the VM uses its usual boot order; if the image does not come first in it, also use --boot-order";
+        output::advise(context.format, advice);
     }
     report_start(context, vm, response, wait, runs_once).await
 }

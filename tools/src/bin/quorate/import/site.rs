@@ -44,7 +44,8 @@ pub fn remove_identity(imported: &mut Imported) {
     }));
 }
 
-/// For `--unique`: removes and reports the MAC addresses and the UUID, so that the site generates new ones.
+/// For `--unique`: removes and reports the MAC addresses, the UUID and the serial number, so that the site generates
+/// new ones.
 pub fn make_unique(imported: &mut Imported) {
     let spec = &mut imported.definition.spec;
     let mut removed = Vec::new();
@@ -55,9 +56,9 @@ pub fn make_unique(imported: &mut Imported) {
         && let Some(uuid) = smbios.uuid.take()
     {
         removed.push(format!("its SMBIOS UUID {uuid}"));
-        if smbios.serial == uuid.to_string() {
-            removed.push(format!("its SMBIOS serial number {}", std::mem::take(&mut smbios.serial)));
-        }
+    }
+    if let Some(smbios) = spec.smbios.as_mut().filter(|smbios| !smbios.serial.is_empty()) {
+        removed.push(format!("its SMBIOS serial number {}", std::mem::take(&mut smbios.serial)));
     }
     imported.not_imported.extend(removed.into_iter().map(|what| format!("{what}: it gets a new one (--unique)")));
 }

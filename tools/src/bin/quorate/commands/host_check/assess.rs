@@ -38,7 +38,7 @@ fn kvm(vmm: &Result<HostProbe, String>) -> Check {
             Check::failed(NAME, error, NO_GUEST_STARTS, fix)
         }
         Ok(KvmProbe::Unusable { error }) => {
-            let fix = "run this command as root; enable VT-x or AMD-V (SVM) in the server's firmware setup";
+            let fix = "enable VT-x or AMD-V (SVM) in the server's firmware setup; if permission is denied, run as root";
             Check::failed(NAME, error, NO_GUEST_STARTS, fix)
         }
         Ok(KvmProbe::Software) => {
@@ -252,7 +252,7 @@ fn storage(result: &StorageResult) -> Check {
         StorageResult::NoVmm => return Check::not_checked(NAME, NEEDS_VMM),
         StorageResult::NoDirectory => {
             let fix = "create or mount the directory, or specify another with --path";
-            return Check::failed(NAME, "no such directory", NO_DISKS, fix);
+            return Check::failed(NAME, "the path does not exist or is not a directory", NO_DISKS, fix);
         }
         StorageResult::PermissionDenied => {
             let fix = "let root write to the directory (on NFS, check root_squash), and run this command as root";

@@ -173,7 +173,7 @@ fn storage_and_guest_results_are_evaluated() {
         (disk(Some(4096)), Warning, "block-size=4096"),
         (disk(None), Warning, "O_DIRECT is not supported"),
         (StorageResult::NoDefaultDirectory, NotChecked, "--path"),
-        (StorageResult::NoDirectory, Failed, "no such directory"),
+        (StorageResult::NoDirectory, Failed, "not a directory"),
         (StorageResult::PermissionDenied, Failed, "permission denied"),
         (StorageResult::NoVmm, NotChecked, "VMM"),
         (StorageResult::Failed("read-only".into()), Failed, "read-only"),
