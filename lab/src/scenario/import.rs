@@ -1,11 +1,12 @@
 //! `lab show import`: imports and boots libvirt, Proxmox VE and VMware VMs, running the conversion commands that
-//! `quorate import` prints on this machine. Then boots an installer ISO.
+//! `quorate import` prints on this machine. Also runs `quorate host check`, and boots an installer ISO with run once.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use super::guest::{BOOT_LIMIT, Guest};
 use super::installer;
@@ -18,6 +19,7 @@ use crate::state::HostId;
 const TRANSFER_DISK: &str = "shared";
 const HOST: HostId = HostId(1);
 const IMAGES: &str = "/var/lib/quorate/images";
+const HOST_CHECK_TIMEOUT_S: u64 = 180;
 const BOOTS: &str = "boots with its old identity";
 const LIBVIRT: &str = r#"<domain type='kvm'>
   <name>old web</name>
@@ -48,6 +50,7 @@ scsi0: local-lvm:vm-101-disk-0,iothread=1,size=128M,serial=DB-1\nscsihw: virtio-
 smbios1: uuid=6a6f0102-0304-4506-8708-090a0b0c0d0e,base64=1,serial=QS0x\n";
 const PROXMOX_IDENTITY: &str =
     "uuid=6a6f0102-0304-4506-8708-090a0b0c0d0e serial=A-1 disk_serial=DB-1 mac=bc:24:11:2a:3b:4c";
+const OVF_DISK: &str = "app-disk1.vmdk";
 const OVF: &str = r#"<?xml version="1.0"?>
 <Envelope ovf:version="1.0" xmlns="http://schemas.dmtf.org/ovf/envelope/1" xmlns:ovf="http://schemas.dmtf.org/ovf/envelope/1"
   xmlns:vmw="http://www.vmware.com/schema/ovf"
@@ -87,6 +90,8 @@ const VMX_IDENTITY: &str = "uuid=02014d56-0403-0605-0708-090a0b0c0d0e \
 /// With `is_short`, imports only one VM.
 pub async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
     let mut table = Table::default();
+    check_host(stage).await?;
+    table.row("host check: KVM, storage, probe guest", "ok", "ok");
     stage.form_cluster().await?;
     let work = tempfile::tempdir_in(stage.dir.root()).context("make a directory for old disks")?;
     let by_scsi = image::root_disk(&stage.dir, Kind::Scsi, &mut |text| println!("{text}"))?;
@@ -104,17 +109,55 @@ pub async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
             let options = ["convert", "-f", "raw", "-O", "vmdk", "-o", &format!("subformat={subformat}")];
             image::run(Command::new("qemu-img").args(options).args([&by_ahci, &old.join(file)]))
         };
-        to_vmdk("app-disk1.vmdk", "streamOptimized")?;
-        import(stage, old, "app", ("app.ovf", OVF), &by_ahci, OVF_IDENTITY).await?;
-        table.row("OVF with a compressed VMDK, no virtio drivers", BOOTS, "");
+        to_vmdk(OVF_DISK, "streamOptimized")?;
+        import(stage, old, "app", ("app.ova", OVF), &by_ahci, OVF_IDENTITY).await?;
+        table.row("OVA with a compressed VMDK, no virtio drivers", BOOTS, "");
         to_vmdk("erp.vmdk", "monolithicSparse")?;
         import(stage, old, "erp", ("erp.vmx", VMX), &by_ahci, VMX_IDENTITY).await?;
         table.row(".vmx with PVSCSI and vmxnet3, no virtio drivers", BOOTS, "");
     }
-    let seconds = installer::boots(stage, HOST).await?;
-    table.seconds("vm start -> the installer's first prompt", seconds, "");
+    let seconds = installer::boots_once(stage, HOST, "db1").await?;
+    table.seconds("run once -> the installer's first prompt", seconds, "");
+    table.row("the next start boots the disk", "yes", "yes");
     table.print();
     Ok(())
+}
+
+/// Other checks may fail, because a small host lacks optional packages.
+async fn check_host(stage: &Stage) -> Result<()> {
+    stage.log_step("quorate host check");
+    let script = format!("mkdir -p {IMAGES} && quorate host check -o json --path {IMAGES}");
+    let done = stage.run_within(HOST, &["/bin/sh", "-c", &script], HOST_CHECK_TIMEOUT_S).await?;
+    let report: Value =
+        serde_json::from_str(&done.stdout).with_context(|| format!("host check printed no JSON: {}", done.stderr))?;
+    let checks = report["checks"].as_array().context("host check printed no checks")?;
+    for check in checks {
+        println!("  {} {} {}", check["name"], check["status"], check["detail"]);
+    }
+    for name in ["kvm", "storage", "probe-guest"] {
+        let is_ok = checks.iter().any(|check| check["name"] == name && check["status"] == "ok");
+        ensure!(is_ok, "host check does not report {name} as ok");
+    }
+    Ok(())
+}
+
+/// Packs `descriptor` and its disk into an OVA, and deletes the disk so that only the printed commands can restore it.
+fn pack_ova(directory: &Path, file: &str, descriptor: &str) -> Result<()> {
+    std::fs::write(directory.join("app.ovf"), descriptor).context("write the OVF descriptor")?;
+    let script = format!(
+        "sha256sum --tag app.ovf {OVF_DISK} | sed 's/ (/(/; s/ = /= /' >app.mf
+         tar --format=ustar --remove-files -cf {file} app.ovf app.mf {OVF_DISK}"
+    );
+    image::run(Command::new("bash").args(["-ec", &script]).current_dir(directory)).map(drop)
+}
+
+/// The guest agent would take minutes to transfer an image. The host drops its cache when it closes the disk.
+async fn transfer(stage: &Stage, source: &Path, target: &str) -> Result<()> {
+    stage.fill_shared_disk(TRANSFER_DISK, source)?;
+    let bytes = source.metadata().with_context(|| format!("read the size of {}", source.display()))?.len();
+    let blocks = bytes.div_ceil(1 << 20);
+    let copy = format!("dd if=/dev/disk/by-id/virtio-{TRANSFER_DISK} of={target} bs=1M count={blocks}");
+    stage.sh(HOST, &format!("{copy} && truncate -s {bytes} {target}")).await.map(drop)
 }
 
 /// Imports a definition, converts `disk` as instructed, boots the VM and checks the identity that the guest sees.
@@ -128,26 +171,28 @@ async fn import(
     identity: &str,
 ) -> Result<String> {
     stage.log_step(&format!("{file}: import, convert the disk if needed, and boot"));
-    std::fs::write(old.join(file), text).context("write a definition")?;
-    stage.push(HOST, &old.join(file), &format!("/tmp/{file}")).await?;
+    match file.ends_with(".ova") {
+        true => pack_ova(old, file, text)?,
+        false => std::fs::write(old.join(file), text).context("write a definition")?,
+    }
+    transfer(stage, &old.join(file), &format!("/tmp/{file}")).await?;
     // A mapping that the file does not need is rejected.
     let networks = ["virbr0", "vmbr0"].into_iter().filter(|network| text.contains(network));
     let bridges = networks.map(|network| format!("--bridge {network}=br0")).collect::<Vec<_>>().join(" ");
     let output = stage.sh(HOST, &format!("cd /tmp && quorate import {file} {bridges} 2>&1")).await?;
     output.lines().for_each(|line| println!("  {line}"));
-    for line in output.lines().filter(|line| line.trim_start().starts_with("qemu-img ")) {
+    let commands = |program: &'static str| output.lines().filter(move |line| line.trim_start().starts_with(program));
+    for line in commands("tar ") {
+        image::run(Command::new("bash").args(["-ec", line]).current_dir(old))?;
+    }
+    for line in commands("qemu-img ") {
         let (_, target) = line.rsplit_once(' ').context("a conversion without a target")?;
         let made = old.join(target.rsplit('/').next().unwrap_or_default());
         // Stubs Proxmox's `pvesm`, which resolves volume paths.
         let old_host =
             format!("pvesm() {{ echo {}; }}\n{}", disk.display(), line.replace(target, &made.display().to_string()));
         image::run(Command::new("bash").args(["-ec", &old_host]).current_dir(old))?;
-        // The guest agent would take minutes to transfer the image. The host drops its cache when it closes the disk.
-        stage.fill_shared_disk(TRANSFER_DISK, &made)?;
-        let bytes = made.metadata().context("read the size of the converted image")?.len();
-        let copy =
-            format!("dd if=/dev/disk/by-id/virtio-{TRANSFER_DISK} of={target} bs=1M count={}", bytes.div_ceil(1 << 20));
-        stage.sh(HOST, &format!("mkdir -p {IMAGES} && {copy} && truncate -s {bytes} {target}")).await?;
+        transfer(stage, &made, target).await?;
     }
     let guest = Guest::defined(stage, HOST, vm).await?;
     let since_ns = stage.now_ns();

@@ -5,6 +5,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 
 use super::first_boot::DARK_PNG_BYTES;
+use super::guest::Guest;
 use super::readme::{self, RESPONSE_TIMEOUT};
 use super::stage::Stage;
 use super::table::Table;
@@ -18,31 +19,32 @@ const VM: &str = "db1";
 const IMAGE: &str = "/var/lib/quorate/images/debian.iso";
 const FIRST_PROMPT: &str = "Select a language";
 const SCREENSHOT: &str = "/tmp/installer.png";
-/// Shared disks: one for the ISO, which would take minutes to push, and one to install on.
+/// The shared disk for the ISO, which would take minutes to push.
 const DISC: &str = "shared";
-const DISK: &str = "shared1";
 
-/// Returns the seconds until the first prompt, and checks the graphical console too. Uses BIOS, because the emulator
-/// may crash during the long UEFI load.
-pub async fn boots(stage: &Stage, host: HostId) -> Result<f64> {
-    stage.log_step("boot an installer ISO");
+/// Boots the ISO with run once although the disk of `vm` is bootable, then the disk. Returns the seconds until the
+/// installer's first prompt, and checks the graphical console too. `vm` must use BIOS, because the emulator may crash
+/// during the long UEFI load.
+pub async fn boots_once(stage: &Stage, host: HostId, vm: &str) -> Result<f64> {
+    stage.log_step("boot an installer ISO once, then the disk");
     let image = installer::build(&stage.dir, &mut |text| println!("{text}"))?;
     stage.fill_shared_disk(DISC, &image)?;
-    let shared = |export: &str| format!("/dev/disk/by-id/virtio-{export}");
-    let (disk, disc) = (format!("id=root,path={}", shared(DISK)), shared(DISC));
-    let words = ["vm", "create", "db2", "--memory", "1GiB", "--disk", &disk, "--firmware", "bios", "--cdrom", &disc];
-    stage.quorate(host, &words).await?;
+    let disc = format!("/dev/disk/by-id/virtio-{DISC}");
+    stage.quorate(host, &["vm", "set", vm, "--memory", "1GiB"]).await?;
     let since_ns = stage.now_ns();
-    stage.quorate(host, &["vm", "start", "db2", "--host", &host.to_string()]).await?;
+    let run_once = ["--cdrom", &disc, "--boot-order", "CD1"];
+    stage.quorate(host, &[&["vm", "start", vm, "--host", &host.to_string()][..], &run_once].concat()).await?;
     let prompt = stage.wait_for_console(host, FIRST_PROMPT, since_ns, RESPONSE_TIMEOUT).await?;
-    let screenshot = format!("quorate vm screen db2 --picture {SCREENSHOT} && wc -c <{SCREENSHOT}");
+    let screenshot = format!("quorate vm screen {vm} --picture {SCREENSHOT} && wc -c <{SCREENSHOT}");
     let shown = async || {
         let bytes: u32 = stage.sh(host, &screenshot).await?.trim().parse().context("parse the screenshot size")?;
         Ok((bytes > DARK_PNG_BYTES).then_some(bytes))
     };
     let bytes = stage.until("the installer appears on the graphical console", RESPONSE_TIMEOUT, shown).await?;
     println!("  {bytes} bytes of PNG in {SCREENSHOT} on {host}");
-    stage.quorate(host, &["vm", "stop", "db2", "--power-off", "--wait"]).await?;
+    stage.quorate(host, &["vm", "stop", vm, "--power-off", "--wait"]).await?;
+    Guest::defined(stage, host, vm).await?.start(stage, host, host).await?;
+    stage.quorate(host, &["vm", "stop", vm, "--power-off", "--wait"]).await?;
     Ok((prompt.t_ns - since_ns) as f64 / 1e9)
 }
 

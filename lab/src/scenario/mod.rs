@@ -77,7 +77,7 @@ pub enum Scenario {
     UefiBoot,
     /// UEFI variables stay consistent during writes, migration and host loss.
     Uefi,
-    /// Import and boot libvirt, Proxmox VE and VMware VMs (only one with `--runs 1`), then boot an installer ISO.
+    /// Check the host, import and boot libvirt, Proxmox VE and VMware VMs (one with `--runs 1`), and run an ISO once.
     Import,
     /// A VM with an empty disk boots from the network.
     Netboot,

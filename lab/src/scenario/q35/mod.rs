@@ -36,6 +36,8 @@ const NO_MSI_BOOT_DISK: &str = ROOT_DISK;
 const REASONS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/q35/reasons");
 /// The emulator occasionally hangs a host.
 const TRIES: u32 = 3;
+/// With this many devices, UEFI's timer handler outlasts the lab's usual 100 ms, which crashes the emulator.
+const MIN_TIMER_PERIOD_US: u32 = 1_000_000;
 /// Each poll takes CPU time from the guest.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// A host that does not respond for this long is hung.
@@ -189,8 +191,19 @@ async fn boot(stage: &Stage, task: Task, options: &str) -> Result<String> {
     bail!("{HOST} failed in all {TRIES} attempts (docs/development/lab.md, Limits of the emulator)")
 }
 
+/// The scheduler needs hosts with two CPUs for the part `queues`, but the emulator crashes if guests run on both.
+async fn set_second_cpu(stage: &Stage, is_online: bool) -> Result<()> {
+    let file = "/sys/devices/system/cpu/cpu1/online";
+    for host in stage.hosts() {
+        stage.sh(host, &format!("[ ! -e {file} ] || echo {} >{file}", u8::from(is_online))).await?;
+    }
+    Ok(())
+}
+
 /// Returns whether the guest succeeded, and its output. An error means that the host hung or rebooted.
 async fn launch_and_wait(stage: &Stage, arguments: &str) -> Result<(bool, String)> {
+    set_second_cpu(stage, false).await?;
+    stage.sh(HOST, &format!("echo {MIN_TIMER_PERIOD_US} >/sys/module/kvm/parameters/min_timer_period_us")).await?;
     let run = format!("/usr/bin/lab in-host q35 {arguments} >/run/q35.log 2>&1; echo $? >/run/q35.code");
     stage.sh(HOST, &format!(": >/run/q35.code; (setsid sh -c '{run}' </dev/null >/dev/null 2>&1 &)")).await?;
     let deadline = Instant::now() + 2 * launch::TIMEOUT;

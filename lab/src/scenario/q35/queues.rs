@@ -11,7 +11,7 @@ use nix::libc;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketType};
 
-use super::{BOOT_DISK, launch};
+use super::{BOOT_DISK, launch, set_second_cpu};
 use crate::scenario::guest::Guest;
 use crate::scenario::migrate::{migrate_to, value_of};
 use crate::scenario::stage::Stage;
@@ -30,7 +30,10 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.log_step("start a VM with two vCPUs in a cluster");
+    // hostd counts the CPUs only when it starts.
+    set_second_cpu(stage, true).await?;
     stage.form_busy_cluster().await?;
+    set_second_cpu(stage, false).await?;
     let root = disk(BOOT_DISK);
     let create = [
         "vm",
