@@ -140,6 +140,7 @@ impl Vm {
 
     /// Waits for all requests in flight, and applies them to the expected content or compares them with it.
     pub(super) fn complete_all(&mut self) {
+        let mut repeated = None;
         while let Some((request, response)) = self.driver.complete() {
             let (offset, len) = (request.range.start, request.range.len());
             match (request.kind, response) {
@@ -153,11 +154,16 @@ impl Vm {
                 (Kind::Zero { .. } | Kind::Discard, Response::Unsupported) if self.has_version_2 => {}
                 // Drivers repeat the one command that reports a disk's growth.
                 (_, Response::Failed(status)) if is_capacity_change(&status) && std::mem::take(&mut self.has_grown) => {
-                    self.driver.submit(request)
+                    repeated = Some(request)
                 }
                 (_, Response::Unsupported) => panic!("{request}: rejected as unsupported"),
                 (_, Response::Failed(status)) => panic!("{request}: failed with the status {status:02x?}"),
             }
+        }
+        // The driver frees its buffers only when it is idle, and guest memory cannot hold the largest request twice.
+        if let Some(request) = repeated {
+            self.driver.submit(request);
+            return self.complete_all();
         }
         self.log.add("wait for all requests");
     }
