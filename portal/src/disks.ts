@@ -26,8 +26,8 @@ export function useDisk(path: string): DiskView | null {
   return useItem<DiskView>(useSeesSite() && isStored(path) ? `/v1/disks/${encodeURIComponent(path.slice(PREFIX.length))}` : null).value;
 }
 
-/** Disk paths to suggest in a form. Fetched only once, because there may be 20,000. */
-export function useSpareDisks(isWanted = true): string[] {
+/** Disks to suggest in a form. Fetched only once, because there may be 20,000. */
+function useDisks(isWanted: boolean): DiskView[] {
   const [disks, setDisks] = useState<DiskView[]>([]);
   const isRead = useSeesSite() && isWanted;
   useEffect(() => {
@@ -36,7 +36,17 @@ export function useSpareDisks(isWanted = true): string[] {
     if (isRead) item<DiskView[]>("/v1/disks", stop.signal).then(setDisks, () => undefined);
     return () => stop.abort();
   }, [isRead]);
-  return disks
+  return disks;
+}
+
+export function useIsoImages(): string[] {
+  return useDisks(true)
+    .filter((it) => it.content === "iso")
+    .map(({ name }) => PREFIX + name);
+}
+
+export function useSpareDisks(isWanted = true): string[] {
+  return useDisks(isWanted)
     .filter((it) => it.content === "data" && it.template === null && (it.shareable || it.vms.length === 0))
     .map(({ name }) => PREFIX + name);
 }

@@ -18,9 +18,9 @@ before(async () => {
   site = await Site.create();
   browser = await launch();
   root = await rootOn(browser, site.first);
-  for (const name of ["web1.raw", "data.raw"]) {
-    writeFileSync(site.image(name), serialEcho("web1 is here"));
-    truncateSync(site.image(name), 1 << 20);
+  for (const name of ["web1", "data"]) {
+    writeFileSync(site.image(`${name}.raw`), serialEcho(`${name} is here`));
+    truncateSync(site.image(`${name}.raw`), 1 << 20);
   }
 });
 
@@ -131,6 +131,41 @@ flow("hot-plug a disk", 3, "/vms", async (page) => {
   await page.getByText("quorate vm hotplug web1").waitFor();
   await button(page, "Add").click();
   await page.locator(".devices").getByText("disk1").waitFor();
+});
+
+const bootOrder = () =>
+  (JSON.parse(site.first.quorate("vm", "show", "web1", "-o", "json")) as { item: { spec: { boot_order?: string[] } } }).item.spec
+    .boot_order;
+
+flow("run once from another disk", 4, "/vms", async (page) => {
+  powerOff();
+  await button(page, "Start web1").waitFor();
+  await button(page, "Actions for web1").click();
+  await page.getByRole("menuitem", { name: "Run once…" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByLabel("Boot first from").selectOption("Disk disk1");
+  await dialog.getByText("--boot-order 'disk1,root'").waitFor();
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "run once");
+  await dialog.getByRole("button", { name: "Start", exact: true }).click();
+  await link(page, "Serial console web1").click();
+  await page.locator(".xterm-rows").getByText("data is here").last().waitFor();
+  assert.equal(bootOrder(), undefined);
+});
+
+flow("set and clear the boot order", 4, "/vms/web1", async (page) => {
+  const dialog = page.getByRole("dialog");
+  for (const [typed, expected] of [
+    [" disk1 , root", ["disk1", "root"]],
+    ["", undefined],
+  ] as const) {
+    await button(page, "Edit").click();
+    await dialog.getByLabel("Boot order").fill(typed);
+    await sheet.take(page, "boot order");
+    await dialog.getByRole("button", { name: "Save", exact: true }).click();
+    await page.getByText("disk1, root", { exact: true }).waitFor({ state: expected ? "visible" : "detached" });
+    assert.deepEqual(bootOrder(), expected);
+  }
 });
 
 flow("add a host", 2, "/hosts", async (page) => {

@@ -1,4 +1,5 @@
-// The dialog for editing a VM: name, size, machine type and run policy. A running guest gets new hardware at its next start.
+// The dialog for editing a VM: name, size, machine type, boot order and run policy. A running guest gets new hardware at
+// its next start.
 
 import { useState } from "react";
 import { useLocation } from "wouter";
@@ -23,7 +24,12 @@ export function EditVmDialog({ view, close }: { view: VmView; close: () => void 
   const [isAvailable, setAvailable] = useState(view.spec.highly_available ? "yes" : "no");
   const [machine, setMachine] = useState(view.spec.machine);
   const upgrade = useUpgrade(view.spec.machine);
+  const [bootOrder, setBootOrder] = useState((view.spec.boot_order ?? []).join(", "));
+  const order = bootOrder.split(/[\s,]+/).filter(Boolean);
+  const { disks, nics, cdroms = [] } = view.spec;
+  const bootDevices = [...disks.map(({ id }) => id), ...cdroms.map((_, drive) => `CD${drive + 1}`), ...nics.map(({ id }) => id)];
   const spec = {
+    ...(order.join() !== (view.spec.boot_order ?? []).join() && { boot_order: order }),
     ...(machine !== view.spec.machine && { machine }),
     ...(mebibytes(memory) !== view.spec.memory_mib && { memory_mib: mebibytes(memory) }),
     ...(parseInteger(vcpus) !== view.spec.vcpus && { vcpus: parseInteger(vcpus) }),
@@ -72,6 +78,14 @@ export function EditVmDialog({ view, close }: { view: VmView; close: () => void 
             [view.spec.machine, view.spec.machine],
             [upgrade, catalog.machineUpgrade(upgrade)],
           ]}
+        />
+      )}
+      {!view.spec.kernel && (
+        <Field
+          label={catalog.bootOrder}
+          value={bootOrder}
+          change={setBootOrder}
+          means={catalog.actions.bootOrderMeans(bootDevices.join(", "))}
         />
       )}
       <Choice

@@ -15,8 +15,9 @@ import { commandOf, isDestructive, type Availabilities, VM_ACTIONS, type VmActio
 import { runAction } from "./run-action.ts";
 import { type ActionItem, ActionMenuItems, ActionMenu, ActionButtons, actionItemsOf } from "./menu.tsx";
 import { MigrateDialog } from "./migrate.tsx";
+import { RunOnceDialog } from "./run-once.tsx";
 
-type DialogAction = VmAction | "move_to";
+type DialogAction = VmAction | "move_to" | "run_once";
 
 /** The most common actions, in button order. The others appear in the menu. */
 const PRIMARY_ACTIONS: readonly string[] = ["start", "resume", "screen", "console", "cancel_migration", "shut_down", "migrate"];
@@ -39,6 +40,8 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
   const offers = all.filter(({ id, refused }) => (!refused || !SELDOM.includes(id)) && (seesSite || id !== "migrate"));
   if (seesSite && value.migrate === "possible")
     offers.unshift({ id: "move_to", text: catalog.actions.migrateTo, choose: () => setDialogFor("move_to") });
+  if (row.status === "Down" && value.start === "possible")
+    offers.splice(1, 0, { id: "run_once", text: catalog.actions.runOnce.open, choose: () => setDialogFor("run_once") });
   if (row.host !== null && value.start === "pointless") {
     const name = encodeURIComponent(row.name);
     const refused = typeof value.console === "object" ? value.console.refused : undefined;
@@ -53,6 +56,7 @@ function VmDialog({ row, dialogFor, close }: { row: VmRow; dialogFor: DialogActi
   const [, go] = useLocation();
   if (dialogFor === null) return null;
   if (dialogFor === "move_to") return <MigrateDialog row={row} close={close} />;
+  if (dialogFor === "run_once") return <RunOnceDialog row={row} close={close} />;
   const submit = async () => {
     const written = await runAction(`vm/${row.id}`, actionLabel(dialogFor, row, catalog), vmRequest(row.id, dialogFor));
     if (written && dialogFor === "delete") go("/vms");

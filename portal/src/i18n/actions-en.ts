@@ -68,6 +68,16 @@ export const actionsInEnglish = {
   migrateTo: "Migrate to…",
   migrateTitle: (name: string) => `Migrate ${name}`,
   clusterChooses: "Automatic",
+  runOnce: {
+    open: "Run once…",
+    title: (name: string) => `Run ${name} once`,
+    first: "Boot first from",
+    disk: (id: string) => `Disk ${id}`,
+    nic: (id: string) => `Network (${id})`,
+    imageMeans: "An uploaded image (disk:NAME), or a path on the hosts.",
+    means: "These settings apply until the VM stops. Its definition does not change.",
+  },
+  bootOrderMeans: (devices: string) => `Only the listed devices boot. Choose from ${devices}, or leave empty for the default.`,
 
   create: "Create",
   createVm: "Create VM",

@@ -59,6 +59,16 @@ export const actionsInKorean: ActionCatalog = {
   migrateTo: "호스트 지정 마이그레이션…",
   migrateTitle: (name) => `${name} 마이그레이션`,
   clusterChooses: "자동",
+  runOnce: {
+    open: "한 번 실행…",
+    title: (name) => `${name} 한 번 실행`,
+    first: "첫 번째 부팅 장치",
+    disk: (id) => `디스크 ${id}`,
+    nic: (id) => `네트워크(${id})`,
+    imageMeans: "업로드한 이미지(disk:NAME) 또는 호스트의 경로입니다.",
+    means: "이 설정은 가상 머신이 중지될 때까지 적용됩니다. 정의는 바뀌지 않습니다.",
+  },
+  bootOrderMeans: (devices) => `나열한 장치만 부팅합니다. ${devices} 중에서 선택하거나, 기본값을 사용하려면 비워 두세요.`,
 
   create: "생성",
   createVm: "가상 머신 생성",
