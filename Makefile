@@ -15,7 +15,7 @@ SECONDS := 60
 SEEDS := 0..100
 SITES := 200
 MINUTES :=
-PACKAGED := -p hostd -p vmm -p watchdog -p tools -p dwh --features hostd/jemalloc
+PACKAGED := -p hostd -p vmm -p watchdog -p netd -p tools -p dwh --features hostd/jemalloc
 SCENARIOS := package(lab) and test(/^scenarios::/)
 # The tests link to optimised libraries (ADR 32). The extra thread is for the simulation: see .config/nextest.toml.
 NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run --workspace --cargo-profile dev \
@@ -55,7 +55,7 @@ test: setup ## Clippy and the tests of each commit; three run in emulated hosts
 	$(PORTAL)
 	$(NEXTEST) -E "$$(.config/test-filter)"
 
-test-lab: setup ## The other lab tests: import, migration, hot plug, suspend
+test-lab: setup ## The other lab tests: import, migration, hot plug, suspend, networks
 	$(PORTAL)
 	$(NEXTEST) --run-ignored only -E '$(SCENARIOS)'
 
@@ -80,7 +80,7 @@ semver: ## Compare the public Rust API with each release
 	. .ci/tools.sh && need_cargo_semver_checks && python3 -B tools/semver/check.py
 
 shows: build ## The long runs behind docs/reference/measurements.md (over three hours)
-	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
+	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
 
 storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100) but at most MINUTES
 	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'

@@ -424,7 +424,7 @@ impl Changes<'_> {
                 seq: self.seq,
                 at_ms: self.at_ms,
                 mac: nic.mac_of(vm).to_string(),
-                bridge: nic.bridge.clone(),
+                bridge: nic.attachment().to_owned(),
                 removed: 0,
             };
             (nic.id.clone(), (row, nic.model))

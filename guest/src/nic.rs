@@ -1,5 +1,7 @@
 //! The definition of a VM's NICs.
 
+use std::net::Ipv4Addr;
+
 use pnet_base::MacAddr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use utoipa::ToSchema;
@@ -28,14 +30,15 @@ impl NicModel {
     }
 }
 
-/// A NIC, attached to a bridge on the host that runs the guest.
+/// A NIC, attached either to a network of the site or to a bridge on the host that runs the guest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(remote = "Self", deny_unknown_fields)]
 #[schema(as = NicBody)]
 pub struct Nic {
     /// Name within the VM.
     pub id: String,
-    /// The bridge name. It must exist on every host that may run the guest.
+    /// The bridge name. It must exist on every host that may run the guest. Empty for a NIC on a network.
+    #[serde(default)]
     pub bridge: String,
     /// The MAC address. `None`: derived by [`Nic::mac_of`].
     #[schema(value_type = Option<String>, example = "52:54:00:12:34:56")]
@@ -47,6 +50,13 @@ pub struct Nic {
     /// The NIC hardware. Omitted from JSON if `virtio`.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub model: NicModel,
+    /// The network name. Omitted from JSON for a NIC on a bridge.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub network: String,
+    /// A fixed address on the network. By default the NIC gets a free one, and keeps it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    #[schema(value_type = Option<String>, example = "10.200.0.10")]
+    pub ip: Option<Ipv4Addr>,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub(crate) test_flag: bool,
@@ -57,6 +67,8 @@ tagged_fields! {
     pub(crate) struct NicFields of Nic;
     positional: id, bridge, mac, slot;
     0 => model: NicModel, level 12;
+    1 => network: String, level 12;
+    2 => ip: Option<Ipv4Addr>, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 106;
 }
 
@@ -67,6 +79,20 @@ impl Nic {
     /// A NIC on `bridge`, with every other field at its default.
     pub fn new(id: &str, bridge: &str) -> Nic {
         Nic { id: id.to_owned(), bridge: bridge.to_owned(), ..Nic::default() }
+    }
+
+    /// A NIC on `network`, with every other field at its default.
+    pub fn on_network(id: &str, network: &str) -> Nic {
+        Nic { network: network.to_owned(), ..Nic::new(id, "") }
+    }
+
+    pub fn is_on_network(&self) -> bool {
+        !self.network.is_empty()
+    }
+
+    /// The name of the NIC's network or bridge.
+    pub fn attachment(&self) -> &str {
+        if self.is_on_network() { &self.network } else { &self.bridge }
     }
 
     /// The feature level that hosts need to decode this NIC's own fields.

@@ -143,9 +143,10 @@ impl VmSpec {
         self.disks.iter().flat_map(Disk::volumes).chain(variables).chain(self.media())
     }
 
-    /// Whether both specs use the same host files, devices and bridges.
+    /// Whether both specs use the same host files, devices, bridges and networks.
     pub fn reaches_the_same_as(&self, other: &VmSpec) -> bool {
-        let bridges = self.nics.iter().map(|nic| &nic.bridge).eq(other.nics.iter().map(|nic| &nic.bridge));
+        let link = |nic: &Nic| (nic.bridge.clone(), nic.network.clone());
+        let bridges = self.nics.iter().map(link).eq(other.nics.iter().map(link));
         bridges && self.volumes().eq(other.volumes()) && (&self.kernel, &self.initrd) == (&other.kernel, &other.initrd)
     }
 

@@ -4,10 +4,15 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use nix::libc;
 use nix::sched::{CloneFlags, setns};
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::net::{AddressFamily, SocketType};
 
 use crate::state::{HostState, LabConfig};
 
@@ -52,6 +57,31 @@ pub fn enter(netns: &str) -> Result<()> {
     let path = format!("/run/netns/{netns}");
     let namespace = File::open(&path).with_context(|| format!("open {path}"))?;
     setns(namespace, CloneFlags::CLONE_NEWNET).context("enter the lab's network")
+}
+
+/// Runs `open` on a temporary thread in the lab's network namespace, and returns the socket that it opened.
+pub fn open_inside<T: Send>(netns: &str, open: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let opened = std::thread::scope(|scope| scope.spawn(|| enter(netns).and_then(|()| open())).join());
+    opened.ok().context("the thread that opens a socket in the lab's network panicked")?
+}
+
+/// Opens a socket that receives the frames of a device in both directions. Reads time out after a second.
+pub fn packet_socket(device: &str) -> Result<OwnedFd> {
+    let socket = rustix::net::socket(AddressFamily::PACKET, SocketType::RAW, None).context("open a packet socket")?;
+    set_socket_timeout(&socket, Timeout::Recv, Some(Duration::from_secs(1))).context("set the socket's timeout")?;
+    let address = libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: (libc::ETH_P_ALL as u16).to_be(),
+        sll_ifindex: nix::net::if_::if_nametoindex(device).with_context(|| format!("find the device {device}"))? as i32,
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 0,
+        sll_addr: [0; 8],
+    };
+    // SAFETY: the pointer and the length describe `address`, which outlives the call.
+    let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32) };
+    nix::errno::Errno::result(result).with_context(|| format!("bind a packet socket to {device}"))?;
+    Ok(socket)
 }
 
 /// Replaces all rules by those for the hosts' links, in one transaction.

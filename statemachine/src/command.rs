@@ -1,6 +1,7 @@
 //! Commands: user requests, leader tasks and host reports. One accepted command becomes one batch of events.
 
 mod audit;
+mod network;
 mod people;
 mod request;
 mod storage;
@@ -25,6 +26,7 @@ use crate::state::{
 };
 
 pub use audit::AuditRecord;
+pub use network::NetworkSettings;
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
@@ -549,6 +551,27 @@ pub enum Command {
         settings: crate::state::RunOnce,
         objections: Vec<Objection>,
     },
+    NetworkCreate {
+        name: String,
+        settings: NetworkSettings,
+    },
+    NetworkChange {
+        name: String,
+        settings: NetworkSettings,
+    },
+    NetworkRemove {
+        name: String,
+    },
+    /// The host's WireGuard key, and the problems of its overlay.
+    ReportOverlay {
+        host: HostId,
+        boot: BootId,
+        status: Box<crate::network::OverlayStatus>,
+    },
+    /// The host has loaded its NAT rules again, because other software had changed or deleted them.
+    ReportFirewallRestored {
+        host: HostId,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -650,6 +673,11 @@ impl Command {
             Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
             Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,
             Command::VmRunOnce { .. } => crate::state::RunOnce::FEATURE_LEVEL,
+            Command::NetworkCreate { .. }
+            | Command::NetworkChange { .. }
+            | Command::NetworkRemove { .. }
+            | Command::ReportOverlay { .. }
+            | Command::ReportFirewallRestored { .. } => crate::network::Network::FEATURE_LEVEL,
             // Every release can decode these.
             Command::SiteInit { .. }
             | Command::TokenRevoke { .. }

@@ -16,6 +16,7 @@
 //! The golden bytes of every version of every variant are kept in `tests/golden/`.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,7 @@ use crate::command::{HostCandidate, HostFacts};
 use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
+use crate::network::{Network, OverlayStatus};
 use crate::scheduler::Explanation;
 use crate::state::{
     AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DirectoryEntry,
@@ -378,6 +380,18 @@ events! {
     /// These settings replace those of the definition until the guest stops. Follows the permit of a run-once start, or
     /// a change that returns the CD-ROM drives to the definition.
     178 VmRunOnceChanged level 12 { vm: VmId, settings: crate::state::RunOnce }
+
+    /// A network was created or changed.
+    180 NetworkDefined level 12 { name: String, definition: Network }
+    181 NetworkRemoved level 12 { name: String }
+    /// The NIC holds this address until it is released. `is_fixed`: its definition requests exactly this one.
+    182 AddressAssigned level 12
+        { vm: VmId, nic: String, network: String, #[schema(value_type = String)] ip: Ipv4Addr, is_fixed: bool }
+    183 AddressReleased level 12 { vm: VmId, nic: String, network: String, #[schema(value_type = String)] ip: Ipv4Addr }
+    /// The host's WireGuard key or the problems of its overlay changed.
+    184 HostOverlayChanged level 12 { host: HostId, index: u16, status: OverlayStatus }
+    /// Other software had changed or deleted the host's NAT rules, and they were loaded again.
+    185 HostFirewallRestored level 12 { host: HostId }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -421,6 +435,7 @@ impl Event {
         let vm = |id: &VmId| format!("vm/{id}");
         let domain = |id: &DomainId| format!("domain/{id}");
         let job = |id: &JobId| format!("job/{id}");
+        let network = |name: &str| format!("network/{name}");
         let user = |name: &Account| format!("user/{name}");
         match self {
             Event::SiteInitialised(e) => vec![format!("site/{}", e.site)],
@@ -555,6 +570,12 @@ impl Event {
             Event::AttemptFenced(e) => vec![job(&e.job)],
             Event::AttemptEnded(e) => vec![job(&e.job)],
             Event::AttemptBegan(e) => vec![job(&e.attempt.job)],
+            Event::NetworkDefined(e) => vec![network(&e.name)],
+            Event::NetworkRemoved(e) => vec![network(&e.name)],
+            Event::AddressAssigned(e) => vec![vm(&e.vm), network(&e.network)],
+            Event::AddressReleased(e) => vec![vm(&e.vm), network(&e.network)],
+            Event::HostOverlayChanged(e) => vec![host(&e.host)],
+            Event::HostFirewallRestored(e) => vec![host(&e.host)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

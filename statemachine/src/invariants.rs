@@ -14,7 +14,7 @@ use crate::storage::extents;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// R2, R3, S1, S2, E2.
+    /// R2, R3, S1, S2, N1, E2.
     pub invariant: &'static str,
     pub what: String,
 }
@@ -93,7 +93,31 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_suspensions(state, &mut found);
     check_devices(state, &mut found);
     check_users(state, &mut found);
+    check_addresses(state, &mut found);
     found
+}
+
+/// N1: an address has one holder, every NIC of a running guest has one, and no address outlives its NIC.
+fn check_addresses(state: &State, found: &mut Vec<Violation>) {
+    let mut count = 0;
+    for (vm, address) in state.vm_addresses.iter().flat_map(|(vm, all)| all.iter().map(move |address| (vm, address))) {
+        count += 1;
+        let network = state.networks.get(&address.network).filter(|it| it.pool().contains(&address.ip.to_bits()));
+        let is_holder = network.is_some_and(|network| state.addresses.get(&(network.vni, address.ip)) == Some(vm));
+        let specs = state.vms.get(vm).into_iter().flat_map(|known| state.specs_of(vm, known));
+        let is_used = specs.flat_map(|spec| &spec.nics).any(|nic| state.address_of(*vm, nic) == Some(address));
+        if !is_holder || !is_used {
+            found.push(violation("N1", format!("VM {vm} has {address:?}, but does not hold it or has no NIC for it")));
+        }
+    }
+    if count != state.addresses.len() {
+        found.push(violation("N1", format!("NICs have {count} addresses, but {} are held", state.addresses.len())));
+    }
+    for (id, spec) in state.vms.iter().filter_map(|(id, vm)| Some((id, vm.granted_spec.as_ref()?))) {
+        for nic in spec.nics.iter().filter(|nic| nic.is_on_network() && state.address_of(*id, nic).is_none()) {
+            found.push(violation("N1", format!("NIC {} of running VM {id} has no address", nic.id)));
+        }
+    }
 }
 
 /// No token or role outlives its user or its scope.

@@ -18,9 +18,10 @@
 //! - [`fencing`]: the evidence that an unreachable host runs no guests, and the obstacles to getting it.
 //! - [`evacuation`]: how guests leave a host in maintenance, and what blocks them.
 //! - [`storage`]: domains, disks, snapshots, templates, and storage jobs.
+//! - [`network`]: guest networks, addresses, and the entries that each host programs for them.
 //! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
 //! - [`rehearsal`]: simulates a host failure or maintenance with the same rules.
-//! - [`invariants`]: R2, R3, S1, S2, E2 as functions, shared by tests, fuzzing and the simulation.
+//! - [`invariants`]: R2, R3, S1, S2, N1, E2 as functions, shared by tests, fuzzing and the simulation.
 //! - [`view`]: user-visible statuses, derived from the state (`Unknown` is never an event).
 //! - [`codec`]: the binary encoding.
 //!
@@ -41,6 +42,7 @@ pub mod ids;
 pub mod invariants;
 pub mod mutant;
 pub mod names;
+pub mod network;
 pub mod planner;
 pub mod rehearsal;
 pub mod rejection;

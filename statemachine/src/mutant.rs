@@ -60,12 +60,22 @@ pub enum Mutant {
     WitnessManagesStorage,
     /// The single voter of a two-host site keeps its vote in maintenance.
     VoteKeptInMaintenance,
+    /// An address is released when its NIC leaves the definition, although the running guest still has it.
+    AddressReleasedUnderGuest,
+    /// The target of a migration gets the filter of a NIC only at the commit, after it has created the tap.
+    IncomingTapWithoutFilter,
+    /// The target of a migration passes on frames for a guest that it has run before.
+    TargetPassesFramesOn,
 }
 
 impl Mutant {
     /// Those that the simulation of storage has to catch.
     pub const OF_STORAGE: [Mutant; 3] =
         [Mutant::TokenNotCompared, Mutant::TakeoverBeforeEvidence, Mutant::FencedVolumesReused];
+
+    /// Those that the simulation of networks has to catch.
+    pub const OF_NETWORKS: [Mutant; 3] =
+        [Mutant::AddressReleasedUnderGuest, Mutant::IncomingTapWithoutFilter, Mutant::TargetPassesFramesOn];
 
     /// Those that the failover scenarios of the simulation have to catch.
     pub const OF_FAILOVER: [Mutant; 5] = [

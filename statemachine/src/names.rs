@@ -27,6 +27,17 @@ pub fn device(name: &str) -> Result<(), String> {
     }
 }
 
+/// Validates the name of a network, which is one label of its DNS domain.
+pub fn network(name: &str) -> Result<(), String> {
+    let edge = |character: char| character.is_ascii_lowercase() || character.is_ascii_digit();
+    match is_of(name, edge) && !name.contains('.') {
+        true => Ok(()),
+        false => Err(format!(
+            "must be 1 to {MAX} lowercase letters a-z, digits and -, and start and end with a letter or digit"
+        )),
+    }
+}
+
 fn is_of(name: &str, edge: impl Fn(char) -> bool) -> bool {
     let inner = |character: char| edge(character) || character == '-' || character == '.';
     (1..=MAX).contains(&name.len()) && name.chars().all(inner) && name.starts_with(&edge) && name.ends_with(&edge)

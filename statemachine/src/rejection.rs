@@ -25,6 +25,7 @@ pub enum Noun {
     Template,
     Pool,
     Job,
+    Network,
 }
 
 impl Noun {
@@ -55,6 +56,7 @@ impl fmt::Display for Noun {
             Noun::Template => "template",
             Noun::Pool => "pool",
             Noun::Job => "job",
+            Noun::Network => "network",
         })
     }
 }
@@ -142,6 +144,8 @@ pub enum Rejection {
     FeatureLevel { needed: u32, level: u32 },
     #[error("{} {name}: {why}", .noun.label())]
     StorageState { noun: Noun, name: String, why: String },
+    #[error("network {name}: {why}")]
+    NetworkState { name: String, why: String },
 }
 
 /// The category of a rejection, for HTTP statuses and exit codes.
@@ -206,6 +210,7 @@ impl Rejection {
             | Rejection::IdempotencyConflict { .. }
             | Rejection::SpmHeld { .. }
             | Rejection::StorageState { .. }
+            | Rejection::NetworkState { .. }
             | Rejection::FeatureLevel { .. } => RejectionClass::Conflict,
         }
     }
@@ -234,6 +239,7 @@ impl Rejection {
             Rejection::SpmHeld { .. } => "spm-held",
             Rejection::FeatureLevel { .. } => "feature-level",
             Rejection::StorageState { .. } => "storage-state",
+            Rejection::NetworkState { .. } => "network-state",
         }
     }
 }

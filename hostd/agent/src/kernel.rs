@@ -70,9 +70,11 @@ pub fn nics() -> BTreeMap<String, NicSample> {
 fn nics_of(sys: &Path) -> BTreeMap<String, NicSample> {
     let entries = fs::read_dir(sys).into_iter().flatten().flatten();
     let named = entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())));
-    // Skip taps, which have `tun_flags` and belong to guests.
+    // Taps, which have `tun_flags`, and the uplinks of networks belong to guests.
     named
-        .filter(|(name, path)| name != "lo" && !path.join("tun_flags").exists())
+        .filter(|(name, path)| {
+            name != "lo" && !name.starts_with(overlay::UPLINK_PREFIX) && !path.join("tun_flags").exists()
+        })
         .map(|(name, path)| (name, nic(&path)))
         .collect()
 }

@@ -4,7 +4,7 @@
 //! applied state and a grant -> agent::plan (pure) -> vmm processes -> reports to the log
 //! ```
 //!
-//! - [`vmm_client`]: the control socket of a vmm. [`kernel`]: counters in `/proc` and `/sys`. [`network`]: tap devices.
+//! - [`vmm_client`]: the control socket of a vmm. [`kernel`]: counters in `/proc` and `/sys`. [`network`]: taps and networks.
 //! - [`guest_agent`]: the client of qemu-guest-agent. [`migration`]: the transfer of a live migration.
 //! - [`agent`]: reconciles running guests with this host's permits.
 //! - [`storage`]: storage domains and jobs. [`samples`]: usage samples. [`drain`]: guests at host shutdown.

@@ -336,6 +336,7 @@ impl EventFilter {
             "template",
             "pool",
             "job",
+            "network",
         ];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {
             return Err(FilterError::NotAnEntity(shortened(entity)));

@@ -8,7 +8,7 @@
 //!   Views are constructed from `State`, so that every client sees the same statuses. [`difference`]: the diff of two
 //!   states.
 //! - [`action`]: which actions a VM or host allows now, and why the others are unavailable.
-//! - [`storage`]: domains, disks, snapshots, templates, pools, jobs.
+//! - [`storage`]: domains, disks, snapshots, templates, pools, jobs. [`network`]: networks and their addresses.
 //! - [`guest`]: guest agent requests.
 //! - [`support`]: host diagnostics.
 //! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
@@ -33,6 +33,7 @@ mod event_schema;
 pub mod find;
 pub mod guest;
 pub mod host;
+pub mod network;
 pub mod people;
 pub mod problem;
 pub mod read;
@@ -82,5 +83,7 @@ pub const CONSOLE_PROTOCOL: &str = "quorate-console";
 /// Values of `Upgrade:` for the graphical (VNC) console and for a screenshot.
 pub const SCREEN_PROTOCOL: &str = "quorate-screen";
 pub const PICTURE_PROTOCOL: &str = "quorate-picture";
+/// Value of `Upgrade:` for `GET /v1/vms/{id}/ports/{port}`; the bytes of a TCP connection follow.
+pub const PORT_PROTOCOL: &str = "quorate-tcp";
 /// Media type of a [`Problem`].
 pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";

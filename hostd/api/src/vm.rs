@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use statemachine::command::{VmChange, VmSchedulingChange, VmSpecChange};
 use statemachine::ids::{JobId, MigrationId};
+use statemachine::network::NicAddress;
 use statemachine::scheduler::Explanation;
 use statemachine::state::{
     Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, GuestFacts, GuestStatus, Migration,
@@ -253,6 +254,9 @@ pub struct VmView {
     pub run_once: Option<RunOnce>,
     /// Disks and NICs that were hot-plugged, or are being plugged or unplugged.
     pub devices: Vec<DeviceView>,
+    /// The addresses of the NICs on networks: those of the running or suspended guest, or else those for the next start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<NicAddress>,
     /// The balloon target for guest memory.
     pub memory_target_mib: Option<u64>,
     /// Scheduling settings.
@@ -389,6 +393,7 @@ impl VmView {
             spec_pending: state.has_pending_changes(id, vm),
             run_once: state.run_once.get(&id).cloned(),
             devices: state.plugs.get(&id).map(DeviceView::of_all).unwrap_or_default(),
+            addresses: state.current_addresses(id).map(|(_, address)| address.clone()).collect(),
             memory_target_mib: state.memory_targets.get(&id).copied(),
             scheduling: state.vm_scheduling.get(&id).cloned().unwrap_or_default(),
         }

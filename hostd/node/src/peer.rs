@@ -42,6 +42,8 @@ pub mod kind {
     pub const HISTORY: PeerKind = PeerKind(0x0207);
     /// The host is to create its built-in storage domain, because a guest is about to migrate to it with local disks.
     pub const BUILT_IN_DOMAIN: PeerKind = PeerKind(0x0208);
+    /// The UDP flows of a guest that migrates to the receiving host.
+    pub const UDP_FLOWS: PeerKind = PeerKind(0x0209);
     /// The caller runs under another address than the log has for it.
     pub const ADDRESS: PeerKind = PeerKind(0x02ac);
 }

@@ -9,7 +9,7 @@ use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
 use crate::member::Member;
-use crate::protection;
+use crate::{network_alarms, protection};
 
 /// Consecutive guest exits, or failed webhook deliveries, that raise an alarm.
 const FAILURES_BEFORE_ALARM: u32 = 3;
@@ -53,6 +53,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(protection::alarms(&fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
+    alarms.extend(network_alarms::of(&fold.state, host.networks.warnings()));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(reservations(&fold));

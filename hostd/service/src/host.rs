@@ -11,6 +11,7 @@ use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
 use consensus::tasks;
 use consensus::transport::PeerKind;
+use hostd_agent::network::{FlowHandler, Networks};
 use hostd_api::chart::HistoryQuestion;
 use hostd_node::address_report::{self, AddressHandler};
 use storage::volumes::Volumes;
@@ -68,6 +69,7 @@ pub struct Host {
     pub rows: Live,
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
+    pub(crate) networks: Networks,
     pub drain: Arc<Drain>,
     /// Preflight checks of whether this host can run a guest.
     pub able: Arc<Preflight>,
@@ -98,9 +100,11 @@ impl Host {
         let grants = Grants::spawn(grants::lease_manager::Timers::from(config), cluster.clone());
         let volumes = Arc::new(Volumes::new(config.run_dir.join("volumes")));
         let stored = Resolver::new(volumes.clone(), cluster.watch_fold());
-        let agent_config = AgentConfig { stored: stored.clone(), ..AgentConfig::from(config) };
+        let networks = Networks::new(config, cluster.host(), cluster.watch_fold());
+        let agent_config =
+            AgentConfig { stored: stored.clone(), networks: networks.clone(), ..AgentConfig::from(config) };
         let able = Arc::new(Preflight::from(&agent_config));
-        member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able)));
+        member.node().set_peer_handler(Arc::new(router(config, &member, &grants, &able, &networks)));
         let shutdown = member.cancel();
         tasks::spawn_graceful("certificate-renewal", shutdown, renewal::keep(Arc::downgrade(&member), grants.clone()));
         tasks::spawn("power-fencing", shutdown, power::execute_orders(cluster.clone(), Arc::new(Agents::default())));
@@ -124,6 +128,7 @@ impl Host {
         let suspension = ::watchdog::suspension::Suspension::new(&config.run_dir);
         let suspending = watchdog::suspension::reconcile(cluster.clone(), lease.grant(), suspension);
         tasks::spawn("watchdog-suspension", shutdown, suspending);
+        tasks::spawn("networks", shutdown, networks.start(cluster.clone(), lease.grant(), boot));
         let dialer = Arc::new(HttpsDialer { member: member.clone(), channels: config.migration.connections });
         let agent = agent::spawn(agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
         let agent = Arc::new(agent.inspect_err(|_| {
@@ -162,6 +167,7 @@ impl Host {
             rows: Live::default(),
             webhooks,
             storage,
+            networks,
             able,
             checks,
             drain: Drain::new(cluster.clone(), agent.clone(), config.shutdown),
@@ -182,8 +188,8 @@ impl Host {
     /// Serves one more kind of request from other hosts, for a handler that needs the started host. Replaces the handler
     /// of an earlier call.
     pub(crate) fn serve_peers(&self, kind: PeerKind, handler: Arc<dyn PeerHandler>) {
-        let router = router(&self.storage.config, &self.member, &self.grants, &self.able).route(kind, handler);
-        self.member.node().set_peer_handler(Arc::new(router));
+        let router = router(&self.storage.config, &self.member, &self.grants, &self.able, &self.networks);
+        self.member.node().set_peer_handler(Arc::new(router.route(kind, handler)));
     }
 
     /// Stops everything but the guests.
@@ -191,6 +197,7 @@ impl Host {
         // Each task stops before those that it depends on: a closed channel would otherwise count as a task failure.
         self.member.cancel().cancel();
         self.agent.shutdown().await;
+        self.networks.remove_if_left().await;
         self.duties.shutdown();
         self.grants.shutdown();
         self.lease.shutdown();
@@ -200,13 +207,20 @@ impl Host {
 
 /// Routes requests from other hosts to their handlers. The node owns the router, so handlers must not hold a strong
 /// reference to the member.
-fn router(config: &Config, member: &Arc<Member>, grants: &Arc<Grants>, able: &Arc<Preflight>) -> Router {
+fn router(
+    config: &Config,
+    member: &Arc<Member>,
+    grants: &Arc<Grants>,
+    able: &Arc<Preflight>,
+    networks: &Networks,
+) -> Router {
     let weak: Weak<Member> = Arc::downgrade(member);
     let heartbeats: Arc<dyn PeerHandler> = Arc::new(grants::HeartbeatHandler(grants.clone()));
     Router::new()
         .route(HEARTBEAT, heartbeats)
         .route(kind::ADDRESS, Arc::new(AddressHandler(weak.clone())))
         .route(kind::MAY_RUN, Arc::new(PreflightHandler(able.clone())))
+        .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))
         .route(kind::DIRECTORY, Arc::new(DirectoryHandler(weak.clone())))

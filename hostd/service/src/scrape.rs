@@ -25,6 +25,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     metrics.events_oldest_seq.set(node.events().oldest().0 as i64);
     set_hosts(metrics, member.own(), &fold.state);
     set_services(metrics, host);
+    set_networks(metrics, member.own(), &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
         set_usage(metrics, sample);
@@ -110,6 +111,21 @@ fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
         {
             metrics.storage_paths.with_label_values(&[name, kind]).set(paths as i64);
         }
+    }
+}
+
+fn set_networks(metrics: &Metrics, own: HostId, state: &State) {
+    metrics.network_addresses.reset();
+    metrics.network_failed.reset();
+    metrics.network_unreachable_hosts.reset();
+    for (name, network) in state.networks.iter() {
+        let (name, used) = (name.as_str(), state.addresses_in(network).count() as i64);
+        metrics.network_addresses.with_label_values(&[name, "used"]).set(used);
+        metrics.network_addresses.with_label_values(&[name, "total"]).set(network.pool_size().into());
+        let has_failed = state.host_overlays.get(&own).is_some_and(|overlay| overlay.status.errors.contains_key(name));
+        metrics.network_failed.with_label_values(&[name]).set(has_failed.into());
+        let unreachable = state.unreachable_peers(own, network.encrypted).len();
+        metrics.network_unreachable_hosts.with_label_values(&[name]).set(unreachable as i64);
     }
 }
 

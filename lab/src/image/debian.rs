@@ -18,9 +18,9 @@ use crate::state::System;
 const RELEASE: &str = "trixie";
 
 /// Packages beyond the essential set: init, a kernel with KVM, networking, and the agent through which the lab runs
-/// commands. The firmware and swtpm are what apt would install with the Quorate package if it had an archive.
-const PACKAGES: &str =
-    "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs-tools,iproute2,qemu-guest-agent,seabios,ovmf,swtpm";
+/// commands. nftables, the firmware and swtpm are what apt would install with the Quorate package if it had an archive.
+const PACKAGES: &str = "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs-tools,iproute2,qemu-guest-agent,\
+                        nftables,seabios,ovmf,swtpm";
 
 /// The storage clients that apt would install, their servers, and the tools that the scripts in `lab/domains` need.
 const STORAGE: &str =

@@ -41,6 +41,7 @@ pub fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnMut(&str
     tree::add_modules(&mut archive, &kernel.modules.closure(MODULES)?, &[]);
     archive.file("init", 0o755, script!("init").as_bytes());
     archive.file("lib/guest/commands", 0o755, script!("commands").as_bytes());
+    archive.file("lib/guest/dhcp", 0o755, script!("dhcp").as_bytes());
     archive.file("lib/guest/disk-check", 0o755, script!("disk-check").as_bytes());
     // busybox acpid runs the file named after the event of the power button.
     archive.file("etc/acpi/PWRF/00000080", 0o755, script!("power-button").as_bytes());

@@ -32,6 +32,24 @@ const MODULES: &[&str] = &[
     "sch_netem",
 ];
 
+/// The additional modules of guest networks. `lab/host/load-network-modules` loads them on demand.
+const NETWORK_MODULES: &[&str] = &[
+    "wireguard",
+    "vxlan",
+    "veth",
+    "nf_tables",
+    "nft_meta_bridge",
+    "nft_chain_nat",
+    "nft_masq",
+    "nft_nat",
+    "nft_ct",
+    "nft_limit",
+    "nft_connlimit",
+    "nft_reject_ipv4",
+    "nft_reject_inet",
+    "nft_dup_ipv4",
+];
+
 /// The watchdogs cannot be disarmed, and the hardware one comes first, as /dev/watchdog. The kvm parameter slows a
 /// nested guest's periodic tick, which would otherwise crash QEMU: the guest sets the task priority while an interrupt
 /// is pending, and QEMU asserts a lock that it does not hold.
@@ -42,7 +60,7 @@ const PARAMETERS: &[(&str, &str)] = &[
 ];
 
 /// The Quorate binaries on a host. `lab` itself forwards guest consoles there.
-const BINARIES: &[&str] = &["hostd", "quorate", "quorate-watchdog", "vmm", "lab"];
+const BINARIES: &[&str] = &["hostd", "quorate", "quorate-netd", "quorate-watchdog", "vmm", "lab"];
 
 /// Guest firmware, copied from this machine.
 const FIRMWARE: &[&str] = &[
@@ -102,16 +120,22 @@ fn base(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
     archive.character_device("dev/console", 5, 1);
     tree::add_busybox(&mut archive)?;
     archive.symlink("sbin/init", "../bin/busybox");
-    tree::add_modules(&mut archive, &packages.host_kernel.modules.closure(MODULES)?, PARAMETERS);
+    let boot_modules = packages.host_kernel.modules.closure(MODULES)?;
+    tree::add_modules(&mut archive, &boot_modules, PARAMETERS);
+    let mut network_modules = packages.host_kernel.modules.closure(NETWORK_MODULES)?;
+    network_modules.retain(|module| boot_modules.iter().all(|loaded| loaded.name != module.name));
+    tree::add_module_list(&mut archive, "network-load-order", &network_modules, &[]);
     let mut libraries = BTreeSet::new();
     libraries.extend(tree::add_program(&mut archive, "usr/sbin/qemu-ga", &packages.guest_agent)?);
     // tc provides delay and loss inside a host if the lab machine's kernel has no netem.
-    for (bin_dir, tool) in [("sbin", "mke2fs"), ("sbin", "tc"), ("bin", "swtpm")] {
+    for (bin_dir, tool) in [("sbin", "mke2fs"), ("sbin", "tc"), ("sbin", "nft"), ("bin", "swtpm")] {
         libraries.extend(tree::add_program(&mut archive, &format!("usr/{bin_dir}/{tool}"), &program(tool)?)?);
     }
     tree::add_libraries(&mut archive, &libraries)?;
     archive.file("etc/mke2fs.conf", 0o644, &tree::read(Path::new("/etc/mke2fs.conf"))?);
     archive.file("etc/passwd", 0o644, b"root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n");
+    // nft resolves protocol names through libc.
+    archive.file("etc/protocols", 0o644, b"ip 0\nicmp 1\nigmp 2\ntcp 6\nudp 17\nipv6 41\nipv6-icmp 58\n");
     archive.file("etc/group", 0o644, b"root:x:0:\nnogroup:x:65534:\n");
     archive.file("usr/share/quorate/images/guest-vmlinuz", 0o644, &tree::read(&guest.kernel)?);
     archive.file("usr/share/quorate/images/guest-initrd.gz", 0o644, &tree::read(&guest.initrd)?);
@@ -140,6 +164,7 @@ fn product(dir: &LabDir, binaries: &Path, on_progress: &mut dyn FnMut(&str)) -> 
     tree::add_libraries(&mut archive, &libraries)?;
     archive.file("init", 0o755, lab_file!("host/init").as_bytes());
     archive.file("sbin/service", 0o755, lab_file!("host/service").as_bytes());
+    archive.file("sbin/load-network-modules", 0o755, lab_file!("host/load-network-modules").as_bytes());
     archive.file("usr/sbin/fence_lab", 0o755, lab_file!("host/fence_lab").as_bytes());
     archive.file("etc/inittab", 0o644, lab_file!("host/inittab").as_bytes());
     archive.file("etc/quorate/hostd.toml.in", 0o644, lab_file!("hostd.toml.in").as_bytes());
@@ -188,13 +213,17 @@ pub fn remove_old(dir: &LabDir, images: &Images) -> Result<()> {
         "host-initrd-",
         "bin-hostd-",
         "bin-quorate-",
+        "bin-quorate-netd-",
         "bin-quorate-watchdog-",
         "bin-vmm-",
         "bin-lab-",
     ] {
         let mut files: Vec<_> = std::fs::read_dir(dir.images())?
             .filter_map(|entry| entry.ok())
-            .filter(|entry| entry.file_name().to_string_lossy().starts_with(kind))
+            // Only a hash may follow, because `bin-quorate-` is a prefix of other kinds.
+            .filter(|entry| {
+                entry.file_name().to_string_lossy().strip_prefix(kind).is_some_and(|hash| !hash.contains('-'))
+            })
             .filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path())))
             .filter(|(_, path)| ![&images.host_initrd, &images.guest_initrd, &images.root_disk].contains(&path))
             .collect();

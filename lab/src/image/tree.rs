@@ -27,6 +27,11 @@ pub fn add_busybox(archive: &mut Archive) -> Result<()> {
 
 /// Adds modules under /lib/modules, and a `load-order` file with one `FILE [PARAMETERS]` line per module.
 pub fn add_modules(archive: &mut Archive, modules: &[Module], parameters: &[(&str, &str)]) {
+    add_module_list(archive, "load-order", modules, parameters);
+}
+
+/// Like [`add_modules`], with another name for the list, so that the modules are not loaded at boot.
+pub fn add_module_list(archive: &mut Archive, list: &str, modules: &[Module], parameters: &[(&str, &str)]) {
     let mut order = String::new();
     for module in modules {
         archive.file(&format!("lib/modules/{}.ko", module.name), 0o644, &module.bytes);
@@ -34,7 +39,7 @@ pub fn add_modules(archive: &mut Archive, modules: &[Module], parameters: &[(&st
         order.push_str(format!("{}.ko {of_module}", module.name).trim_end());
         order.push('\n');
     }
-    archive.file("lib/modules/load-order", 0o644, order.as_bytes());
+    archive.file(&format!("lib/modules/{list}"), 0o644, order.as_bytes());
 }
 
 /// Adds a binary at `path`, and returns the shared libraries that it needs.

@@ -1,8 +1,8 @@
-//! `lab demo`: forms a cluster, then powers off the leader while it runs an HA guest.
+//! `lab demo`: forms a cluster with two guests on its network, then powers off the leader while it runs the HA guest.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::guest::{BOOT_LIMIT, Guest, INITRD, KERNEL};
 use super::portal;
@@ -15,11 +15,14 @@ use crate::state::HostId;
 
 /// Covers lease expiry on the lost host and the guest's boot.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(150);
+const PING: &str = "ping -c 1 -W 5";
+const PING_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
 
     stage.log_step("form a cluster of three hosts");
+    stage.enable_network().await?;
     stage.hosts_are_watched().await?;
     let joins = stage.form_cluster().await?;
     for (took, host) in joins.iter().zip(2..) {
@@ -43,8 +46,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.quorate(via, &["why", "web1"]).await?;
 
     stage.log_step("boot a second VM from a kernel file on another host");
-    let kernel =
-        ["--kernel", KERNEL, "--initrd", INITRD, "--cmdline", "console=ttyS0 quiet mitigations=off cryptomgr.notests"];
+    let command_line = "console=ttyS0 quiet mitigations=off cryptomgr.notests address=dhcp";
+    let kernel = ["--kernel", KERNEL, "--initrd", INITRD, "--cmdline", command_line];
     let web2 = define(stage, via, "web2", &kernel).await?;
     let calm = web2.start(stage, via, runner).await?;
     let counts = |line: &ConsoleLine| line.vm == web2.id && line.t_ns >= calm.t_ns && Counter::parse(line).is_some();
@@ -59,6 +62,16 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     for line in console_lines.iter().filter(|line| line.t_ns >= requested_ns && line.line.contains("quorate-guest")) {
         println!("  {leader} | {}", line.line);
     }
+
+    stage.log_step("the guests reach each other by name, across hosts");
+    stage.wait_for_console(runner, "quorate-guest net address=", calm.t_ns, BOOT_LIMIT).await?;
+    let reply = ping_reply(stage, async || web1.sh(stage, via, &format!("{PING} web2.default.internal")).await).await?;
+    println!("web1# ping web2.default.internal\n  {reply}");
+    // web2 has no guest agent.
+    let typed = format!("sh {PING} web1.default.internal");
+    let reply = ping_reply(stage, async || web2.console(stage, via, &[&typed]).await).await?;
+    println!("web2# ping web1.default.internal\n  {reply}");
+    table.row("web1 and web2 ping each other by name", "replies", "replies");
 
     stage.log_step(&format!("power off {leader}, the leader and the host of web1"));
     let lost = Instant::now();
@@ -121,6 +134,16 @@ const VMS: &str = "SELECT name, status, host_name, ROUND((to_ms - from_ms) / 100
                    ORDER BY name, from_ms";
 const LEADERS: &str =
     "SELECT host_name AS leader, ROUND((to_ms - from_ms) / 1000.0, 1) AS seconds FROM v1_leaders ORDER BY from_ms";
+
+/// Returns the first reply in the output of `ping`. Retries, because a guest's agent may still be starting.
+async fn ping_reply(stage: &Stage, ping: impl AsyncFn() -> Result<String>) -> Result<String> {
+    let poll = async || {
+        let output = ping().await?;
+        let reply = output.lines().find(|line| line.contains("bytes from"));
+        Ok(Some(reply.with_context(|| format!("ping printed {output:?}"))?.trim().to_owned()))
+    };
+    stage.until("a guest's ping gets a reply", PING_TIMEOUT, poll).await
+}
 
 async fn define(stage: &Stage, via: HostId, name: &str, more: &[&str]) -> Result<Guest> {
     let words: Vec<&str> =

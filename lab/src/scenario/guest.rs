@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::memory::{MOST_BEYOND_RAM_MIB, beyond_ram};
-use super::stage::{ConsoleLine, Stage};
+use super::stage::{ConsoleLine, Finished, Stage};
 use crate::state::HostId;
 
 pub const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
@@ -158,6 +158,14 @@ impl Guest {
             self.name
         );
         stage.sh(host, &script).await
+    }
+
+    /// Runs a shell script in the guest through its agent, and returns its stdout. The script must succeed.
+    pub async fn sh(&self, stage: &Stage, via: HostId, script: &str) -> Result<String> {
+        let exec = ["guest", "exec", &self.name, "--timeout", "2m", "--", "/bin/sh", "-c", script];
+        let Finished { code, stdout, stderr } = stage.try_quorate_quietly(via, &exec).await?;
+        ensure!(code == 0, "{script:?} in {} exited with {code}: {stdout}{stderr}", self.name);
+        Ok(stdout)
     }
 
     pub async fn stop(&self, stage: &Stage, via: HostId) -> Result<()> {

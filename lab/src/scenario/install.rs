@@ -30,10 +30,8 @@ pub enum Extra {
     InstallerAndReboot,
 }
 
-pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
-    let is_long = extra == Extra::InstallerAndReboot;
-    let mut table = Table::default();
-
+/// Installs the package and runs the README's first cluster. Returns the path of the package on the hosts.
+pub async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
     // The host's agent responds before the boot has finished.
     for host in stage.hosts() {
         stage.sh(host, "systemctl is-system-running --wait || systemctl --failed").await?;
@@ -52,6 +50,14 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
 
     stage.log_step("run the README's commands");
     readme::run(stage, SECTION).await?;
+    Ok(there)
+}
+
+pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
+    let is_long = extra == Extra::InstallerAndReboot;
+    let mut table = Table::default();
+
+    let there = first_cluster(stage, extra).await?;
     if is_long {
         installer::run(stage, &mut table).await?;
     }

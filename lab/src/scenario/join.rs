@@ -29,8 +29,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     }
 
     stage.log_step("create two clusters");
-    stage.quorate(FIRST, &["init"]).await?;
-    stage.quorate(ELSEWHERE, &["init", "--name", "elsewhere"]).await?;
+    stage.quorate(FIRST, &["init", "--no-network"]).await?;
+    stage.quorate(ELSEWHERE, &["init", "--name", "elsewhere", "--no-network"]).await?;
     let foreign = stage.new_token(ELSEWHERE).await?;
 
     stage.log_step("one token, one command, no password");

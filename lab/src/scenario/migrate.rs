@@ -231,7 +231,7 @@ pub fn value_of<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// `... (seq 17)`.
-fn seq_of(output: &str) -> Result<u64> {
+pub fn seq_of(output: &str) -> Result<u64> {
     let seq = output.rsplit_once("(seq ").and_then(|(_, end)| end.split(')').next());
     seq.and_then(|seq| seq.parse().ok()).with_context(|| format!("{output:?} has no seq"))
 }

@@ -29,6 +29,7 @@ mod migrate;
 mod migrate_failures;
 mod minority;
 mod netboot;
+mod network;
 mod plug;
 mod portal;
 mod poweroff;
@@ -81,6 +82,10 @@ pub enum Scenario {
     Import,
     /// A VM with an empty disk boots from the network.
     Netboot,
+    /// The network `default`: DHCP, DNS, NAT, isolation, encryption, and TCP connections across migrations.
+    Network,
+    /// Like `network`, on the README's first cluster of Debian hosts.
+    NetworkDebian,
     /// A VNC session survives migrations.
     Screen,
     /// The QEMU guest agent: guest information, command execution, freezing.
@@ -143,7 +148,7 @@ impl Scenario {
     fn system(self) -> System {
         match self {
             Scenario::Beside | Scenario::Firmware | Scenario::Q35 => System::SmallWithQemu,
-            Scenario::Install | Scenario::Reboot => System::Debian,
+            Scenario::Install | Scenario::Reboot | Scenario::NetworkDebian => System::Debian,
             Scenario::Domains | Scenario::Outage | Scenario::InstallStorage => System::DebianWithStorage,
             _ => System::Small,
         }
@@ -163,6 +168,8 @@ impl Scenario {
             | Scenario::Screen
             | Scenario::Import
             | Scenario::Netboot
+            | Scenario::Network
+            | Scenario::NetworkDebian
             | Scenario::Firmware
             | Scenario::Q35
             | Scenario::Agent
@@ -282,6 +289,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Uefi => uefi::run(stage, runs(200)).await,
         Scenario::Import => import::run(stage, options.runs == Some(1)).await,
         Scenario::Netboot => netboot::run(stage).await,
+        Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
         Scenario::Screen => screen::run(stage, runs(20)).await,
         Scenario::Agent => agent::run(stage).await,
         Scenario::Migrate => migrate::run(stage, runs(10)).await,

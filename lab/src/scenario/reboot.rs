@@ -49,7 +49,7 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
     for (name, fate) in GUESTS {
         let initrd = if fate == Fate::StartsHereAgain { OWN_INITRD } else { INITRD };
         let mut words = vec!["vm", "create", name, "--vcpus", "1", "--memory", "128MiB", "--kernel", KERNEL];
-        words.extend(["--initrd", initrd, "--cmdline", "console=ttyS0 quiet"]);
+        words.extend(["--initrd", initrd, "--cmdline", "console=ttyS0 quiet", "--no-nics"]);
         if fate == Fate::StartsElsewhere {
             words.extend(["--migrate-automatically", "false"]);
         }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -86,6 +87,8 @@ pub struct Stage {
     beyond_ram_mib: Cell<Option<f64>>,
     /// The hosts are one cluster.
     is_formed: Cell<bool>,
+    /// The cluster has the network `default`, or gets it when it is formed.
+    has_network: Cell<bool>,
 }
 
 impl Stage {
@@ -132,6 +135,7 @@ impl Stage {
             echo: true,
             beyond_ram_mib: Cell::new(None),
             is_formed: Cell::new(false),
+            has_network: Cell::new(false),
         };
         lifecycle::up(dir, config, &lifecycle::own_directory()?, FIRST_BOOT_TIMEOUT_S).await?;
         Ok(stage)
@@ -374,6 +378,21 @@ impl Stage {
         Ok(())
     }
 
+    /// Lets the cluster of small hosts have the network `default`. Other scenarios go without it, because loading its
+    /// kernel modules takes seconds.
+    pub async fn enable_network(&self) -> Result<()> {
+        if self.has_network.replace(true) {
+            return Ok(());
+        }
+        let load = "touch /var/lib/quorate/has-network && /sbin/load-network-modules";
+        try_join_all(self.hosts().map(|host| self.sh(host, load))).await?;
+        // An earlier scenario in this lab may have formed the cluster.
+        if self.is_formed.get() {
+            self.quorate(HostId(1), &["network", "create", "default"]).await?;
+        }
+        Ok(())
+    }
+
     /// Forms the cluster: `init` on the first host, one token and one `join` for each other. Seconds each join took.
     pub async fn form_cluster(&self) -> Result<Vec<f64>> {
         for host in self.hosts() {
@@ -383,7 +402,8 @@ impl Stage {
             return Ok(Vec::new());
         }
         let first = HostId(1);
-        self.quorate(first, &["init"]).await?;
+        let init: &[&str] = if self.has_network.get() { &["init"] } else { &["init", "--no-network"] };
+        self.quorate(first, init).await?;
         let mut took = Vec::new();
         for host in self.hosts().skip(1) {
             let token = self.new_token(first).await?;

@@ -22,7 +22,7 @@ fn echo(output: impl Read) -> Vec<String> {
 
 fn run_scenario(arguments: &[&str], last_line: &str) {
     let lab = Path::new(env!("CARGO_BIN_EXE_lab"));
-    for program in ["dwhd", "hostd", "quorate", "quorate-watchdog", "vmm"] {
+    for program in ["dwhd", "hostd", "quorate", "quorate-netd", "quorate-watchdog", "vmm"] {
         let binary_path = lab.with_file_name(program);
         assert!(binary_path.exists(), "{} is not built; run `make test`", binary_path.display());
     }
@@ -86,6 +86,13 @@ fn an_imported_vm_and_an_installer_boot_unchanged() {
 #[ignore = "8 to 13 minutes: `make test-lab`"]
 fn a_guest_moves_while_it_writes_takes_devices_and_sleeps_through_a_loss_of_power() {
     run_scenario(&["show", "migrate", "plug", "suspend", "--runs", "2"], "suspend: ok");
+}
+
+/// Two migrations; `lab show network` runs 20.
+#[test]
+#[ignore = "takes minutes: `make test-lab`"]
+fn guests_on_the_default_network_keep_their_connections_across_migrations() {
+    run_scenario(&["show", "network", "--runs", "2"], "network: ok");
 }
 
 /// One migration for each firmware type; `lab show emulated-devices` runs 20.

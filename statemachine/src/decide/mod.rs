@@ -14,6 +14,7 @@ mod fencing;
 mod form;
 mod host;
 mod migration;
+mod network;
 mod people;
 mod permission;
 mod power;
@@ -32,6 +33,7 @@ mod webhook;
 
 pub use self::affinity::check_scheduling;
 pub use self::host::HOSTS_MAX;
+pub use self::network::addresses::address_problem;
 pub use self::permission::{Right, Role};
 pub use self::site::FEATURE_LEVEL;
 
@@ -80,6 +82,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
     }
     let mut decided = dispatch(&context)?;
     storage::mirror::end_together(&context, &mut decided.events);
+    network::addresses::reconcile(&context, &mut decided.events)?;
     size_limit::check(state, &decided.events)?;
     let activated = decided.events.iter().filter_map(|event| match event {
         Event::FeatureLevelActivated(activated) => Some(activated.level),
@@ -232,6 +235,12 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::ReportUpgrade { host, order, failure } => upgrade::ended(context, *host, *order, failure.as_deref()),
 
         Command::EventsTrim { upto } => site::events_trim(context, *upto),
+
+        Command::NetworkCreate { name, settings } => network::create(context, name, settings),
+        Command::NetworkChange { name, settings } => network::change(context, name, settings),
+        Command::NetworkRemove { name } => network::remove(context, name),
+        Command::ReportOverlay { host, boot, status } => network::report_overlay(context, *host, *boot, status),
+        Command::ReportFirewallRestored { host } => network::report_firewall_restored(context, *host),
 
         Command::Storage(command) => storage::dispatch(context, command),
         Command::SpmGrant { data_center, host } => spm::grant(context, *data_center, *host),

@@ -101,6 +101,8 @@ impl Role {
             Command::HostShutDown { host, .. }
             | Command::ReportAudit { host, .. }
             | Command::ReportWatchdog { host, .. }
+            | Command::ReportOverlay { host, .. }
+            | Command::ReportFirewallRestored { host }
             | Command::ReportService { host, .. } => self == Role::Host(*host),
             Command::ReportPower { by, .. } => self == Role::Host(*by),
             Command::ReportUpgrade { host, .. } => self == Role::Host(*host),
@@ -174,6 +176,9 @@ impl Role {
             | Command::AffinityGroupCreate { .. }
             | Command::AffinityGroupChange { .. }
             | Command::AffinityGroupRemove { .. }
+            | Command::NetworkCreate { .. }
+            | Command::NetworkChange { .. }
+            | Command::NetworkRemove { .. }
             | Command::VmSchedule { .. }
             | Command::VmDefine { .. }
             | Command::VmChange { .. }

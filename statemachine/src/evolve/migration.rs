@@ -1,7 +1,7 @@
 //! Applies migration events. During a migration, the guest's resources are allocated on both hosts.
 
 use super::vm::running_spec;
-use super::{At, host, usage};
+use super::{At, host, network, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{Administrative, Evacuee, Migration, MigrationPhase, Permit, State};
@@ -37,6 +37,7 @@ pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: At
     });
     state.migrations.update(&e.vm, |migration| migration.phase = MigrationPhase::Committed { epoch });
     note_evacuee(state, e);
+    network::note_former_gateway(state, e);
     if let Some(spec) = running_spec(state, e.vm) {
         usage::release(state, e.from, &spec);
     }

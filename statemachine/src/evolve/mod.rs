@@ -7,6 +7,7 @@ mod affinity;
 mod devices;
 mod host;
 mod migration;
+mod network;
 mod people;
 mod site;
 mod storage;
@@ -161,6 +162,13 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
             state.suspensions.remove(&e.vm);
             vm::end_run_once(state, e.vm);
         }
+
+        Event::NetworkDefined(e) => network::defined(state, e),
+        Event::NetworkRemoved(e) => network::removed(state, e),
+        Event::AddressAssigned(e) => network::address_assigned(state, e),
+        Event::AddressReleased(e) => network::address_released(state, e),
+        Event::HostOverlayChanged(e) => network::overlay_changed(state, e),
+        Event::HostFirewallRestored(_) => {}
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

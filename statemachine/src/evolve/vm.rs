@@ -178,6 +178,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
     state.disk_faults.remove(&e.vm);
     state.plugs.remove(&e.vm);
     state.memory_targets.remove(&e.vm);
+    state.former_gateways.remove(&e.vm);
     if state.suspensions.get(&e.vm).is_some_and(|it| it.epoch() == Some(e.epoch)) {
         state.suspensions.remove(&e.vm);
     }

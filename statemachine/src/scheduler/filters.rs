@@ -42,6 +42,8 @@ pub enum FilterName {
     HaReservation,
     /// Level 11: the host cannot reach a storage domain of the VM's disks, or a required one.
     Storage,
+    /// Level 12: the host cannot set up a network of the VM, or its overlay does not reach most other hosts.
+    Network,
 }
 
 impl fmt::Display for FilterName {
@@ -63,9 +65,12 @@ impl fmt::Display for FilterName {
             FilterName::Busy => "Busy",
             FilterName::HaReservation => "HaReservation",
             FilterName::Storage => "Storage",
+            FilterName::Network => "Network",
         })
     }
 }
+
+pub(super) const ISOLATED: &str = "most hosts cannot be reached over its overlay";
 
 type FilterFailure = Option<String>;
 type Filter = fn(&PlacementQuery<'_>, &Candidate<'_>) -> FilterFailure;
@@ -76,6 +81,7 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::HostStatus, host_status),
     (FilterName::ClusterInMaintenance, cluster_in_maintenance),
     (FilterName::Storage, storage),
+    (FilterName::Network, network),
     (FilterName::Labels, labels),
     (FilterName::VmToHostAffinity, vm_to_host_affinity),
     (FilterName::VmAffinity, vm_affinity),
@@ -109,11 +115,25 @@ fn migration(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFai
 
 /// Excludes hosts with overloaded CPUs, unless no other host remains. Returns the excluded hosts.
 pub(super) fn leave_out_busy<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Candidate<'a>>) -> Vec<Candidate<'a>> {
-    let is_busy = |candidate: &Candidate<'_>| query.state.busy_hosts.contains(&candidate.id);
-    if passed.iter().all(is_busy) {
+    leave_out_unless_all(passed, |candidate| query.state.busy_hosts.contains(&candidate.id))
+}
+
+/// Excludes hosts whose overlay is blocked, unless no other host remains. Returns the excluded hosts.
+pub(super) fn leave_out_isolated<'a>(
+    query: &PlacementQuery<'_>,
+    passed: &mut Vec<Candidate<'a>>,
+) -> Vec<Candidate<'a>> {
+    leave_out_unless_all(passed, |candidate| query.state.is_isolated(candidate.id, query.spec()))
+}
+
+fn leave_out_unless_all<'a>(
+    passed: &mut Vec<Candidate<'a>>,
+    is_avoided: impl Fn(&Candidate<'_>) -> bool,
+) -> Vec<Candidate<'a>> {
+    if passed.iter().all(&is_avoided) {
         return Vec::new();
     }
-    let (left_out, kept) = std::mem::take(passed).into_iter().partition(is_busy);
+    let (left_out, kept) = std::mem::take(passed).into_iter().partition(is_avoided);
     *passed = kept;
     left_out
 }
@@ -162,6 +182,13 @@ fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailu
     let domains = state.domains_under(disks_of(query.spec()));
     let lacking = domains.into_iter().find_map(|domain| state.out_of_reach(domain, candidate.id));
     lacking.or_else(|| state.lacks_storage(candidate.id))
+}
+
+/// A migration to an isolated host would disconnect a guest that is connected now.
+fn network(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let is_isolated = |host| query.state.is_isolated(host, query.spec());
+    let disconnects = query.vm.permit.is_some_and(|permit| is_isolated(candidate.id) && !is_isolated(permit.host));
+    query.state.lacks_network(candidate.id, query.spec()).or_else(|| disconnects.then(|| ISOLATED.to_owned()))
 }
 
 fn labels(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {

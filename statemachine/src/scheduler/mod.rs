@@ -116,6 +116,9 @@ pub fn rank_among(
     for candidate in filters::leave_out_failed(&query, &mut passed) {
         filtered.count(FilterName::StartFailed, &candidate.host.name, "the VM failed to start there".to_owned());
     }
+    for candidate in filters::leave_out_isolated(&query, &mut passed) {
+        filtered.count(FilterName::Network, &candidate.host.name, filters::ISOLATED.to_owned());
+    }
     for candidate in filters::leave_out_busy(&query, &mut passed) {
         filtered.count(FilterName::Busy, &candidate.host.name, "its CPUs have been overloaded for minutes".to_owned());
     }

@@ -2,6 +2,7 @@
 //! state of any size can be written, sent and read piece by piece (ADR 0017).
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -15,6 +16,7 @@ use super::{
 };
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
+use crate::network::{HostOverlay, Network, NicAddress};
 use crate::storage::{
     Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
     SnapshotSchedule, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
@@ -212,4 +214,17 @@ maps! {
     ExactGroup: exact_groups as "exact_group", Account => ();
     /// The run-once settings of running and suspended guests. Level 12.
     RunOnce: run_once as "run_once", VmId => super::RunOnce;
+    /// Networks, by name. Level 12, like all network maps.
+    Network: networks as "network", String => Network;
+    /// The highest VNI that a network has ever had.
+    LastVni: last_vnis as "last_vni", SiteId => u32;
+    /// The holders of addresses, by VNI and address.
+    Address: addresses as "address", (u32, Ipv4Addr) => VmId;
+    /// The same addresses by VM, in the order of their assignment.
+    VmAddresses: vm_addresses as "vm_addresses", VmId => Vec<NicAddress>;
+    /// The last address that was chosen automatically, by VNI.
+    AddressCursor: address_cursors as "address_cursor", u32 => Ipv4Addr;
+    HostOverlay: host_overlays as "host_overlay", HostId => HostOverlay;
+    /// The hosts that a guest with addresses has migrated away from since its start, the latest first.
+    FormerGateways: former_gateways as "former_gateways", VmId => Vec<HostId>;
 }

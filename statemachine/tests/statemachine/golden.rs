@@ -235,6 +235,24 @@ fn samples() -> Vec<Event> {
         VmObservedExit { vm, epoch: Epoch(42), host, counter: 9, reason: ExitReason::Lost, detail: text() }.into(),
         VmObservedGuest { vm, epoch: Epoch(42), host, counter: 10, facts: Arc::new(guest_facts()) }.into(),
         VmDesiredPause { vm, paused: true }.into(),
+        NetworkDefined {
+            name: text(),
+            definition: statemachine::network::Network {
+                data_center: DataCenterId(1),
+                vni: 7,
+                subnet: "10.200.0.0/20".parse().unwrap(),
+                mtu: 1390,
+                nat: true,
+                encrypted: true,
+                allow: vec!["192.0.2.9/32".parse().unwrap()],
+            },
+        }
+        .into(),
+        NetworkRemoved { name: text() }.into(),
+        AddressAssigned { vm, nic: text(), network: text(), ip: [10, 200, 0, 2].into(), is_fixed: true }.into(),
+        AddressReleased { vm, nic: text(), network: text(), ip: [10, 200, 0, 2].into() }.into(),
+        HostOverlayChanged { host, index: 3, status: Default::default() }.into(),
+        HostFirewallRestored { host }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),

@@ -18,6 +18,8 @@ mod host_life;
 mod identity_rules;
 mod machine_rules;
 mod migration_rules;
+mod network_rules;
+mod network_simulation;
 mod people_rules;
 mod permit_change_rules;
 mod placement_rules;

@@ -143,7 +143,16 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "SignInFailed",
         "AuditRecordsDropped",
     ];
-    let all = all.filter(|name| !of_sign_in.contains(name));
+    // `network_simulation.rs` and `network_rules.rs` cover these.
+    let of_networks = [
+        "NetworkDefined",
+        "NetworkRemoved",
+        "AddressAssigned",
+        "AddressReleased",
+        "HostOverlayChanged",
+        "HostFirewallRestored",
+    ];
+    let all = all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name));
     let missing: Vec<_> = all.filter(|name| !tested_elsewhere.contains(name) && !names.contains_key(name)).collect();
     assert!(missing.is_empty(), "no random sequence ever decided {missing:?}; seen: {names:?}");
 }

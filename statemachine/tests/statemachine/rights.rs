@@ -151,6 +151,11 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::ReportMigrationFailed { report, vm, migration, detail: text() },
         Command::ReportVmSuspended { report, vm, suspension, bytes: 1 },
         Command::ReportSuspensionFailed { report, vm, suspension, detail: text() },
+        Command::NetworkCreate { name: text(), settings: NetworkSettings::default() },
+        Command::NetworkChange { name: text(), settings: NetworkSettings::default() },
+        Command::NetworkRemove { name: text() },
+        Command::ReportOverlay { host, boot, status: Box::default() },
+        Command::ReportFirewallRestored { host },
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))

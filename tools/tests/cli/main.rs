@@ -13,6 +13,7 @@ mod host_check;
 mod import;
 mod machine_types;
 mod messages;
+mod networks;
 mod openapi;
 mod portal;
 mod recovery;

@@ -675,6 +675,25 @@ def storage(g: Guide) -> None:
     g.import_ovirt_domain()
 
 
+def networks(g: Guide) -> None:
+    g.site()
+    g.sh("mkdir .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519")
+    # The test's kernel may lack WireGuard, which `lab show network` covers.
+    g.run("network create default", swap={"default": "default --encrypt off"})
+    g.run("vm create web1", swap=BIOS | {" --start": ""})
+    g.parse("vm ssh", INTERACTIVE)
+    g.run("network show", r"10\.200\.0\.2 .* web1\.default\.internal")
+    g.run("vm set")
+    g.check("quorate network show default", r"1 of 4093[^$]*10\.200\.0\.10 ")
+    g.run("network create backend", swap={"backend": "backend --encrypt off"})
+    g.run("vm hotplug")
+    g.check("quorate vm show web1", r"10\.50\.0\.2")
+    g.run("vm hotunplug")
+    g.run("network delete")
+    g.run("network set")
+    g.expect([(it["name"], it["allow"]) for it in g.json("network list")["items"]], [("default", ["192.0.2.20/32"])])
+
+
 def troubleshooting(g: Guide) -> None:
     g.site("web1")
     g.run("simulate start", f"start on {HOST}" if HAS_KVM else "web1")
@@ -747,7 +766,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     scenario.__name__.replace("_", "-") + ".md": scenario
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
-        *(monitoring, placement, portal, san, security, sign_in, troubleshooting, webhooks),
+        *(monitoring, networks, placement, portal, san, security, sign_in, troubleshooting, webhooks),
     )
 }
 

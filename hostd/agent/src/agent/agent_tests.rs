@@ -91,6 +91,7 @@ impl Host {
             suspended_dir: self.dir.path().join("asleep"),
             vmm: self.dir.path().join("vmm"),
             stored: Default::default(),
+            networks: Default::default(),
             allowed_paths: vec![self.dir.path().to_owned()],
             stop: StopTimers::default(),
         };

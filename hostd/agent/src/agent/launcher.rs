@@ -4,17 +4,16 @@
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use statemachine::ids::{Epoch, MigrationId, VmId};
+use statemachine::ids::{Epoch, VmId};
 use statemachine::state::{ReleaseClass, VmSpec};
 use thiserror::Error;
-use vmm_control::config::MAX_MTU;
 use vmm_control::{LeaseConfig, VmmConfig};
 
 use super::first_boot::{self, FirstBootError};
@@ -28,8 +27,7 @@ use super::user::GuestUser;
 use crate::guest_agent::agents::Agents;
 use crate::lease::clock::Boottime;
 use crate::migration::Dialer;
-use crate::network::NetworkError;
-use crate::network::tap::Tap;
+use crate::network::{NetworkError, Networks};
 
 #[derive(Debug, Error)]
 pub enum LaunchError {
@@ -73,29 +71,30 @@ pub enum LaunchError {
 /// A tap device and the id of its NIC.
 struct NicTap {
     nic: String,
-    tap: Tap,
+    descriptor: OwnedFd,
 }
 
 impl NicTap {
     fn argument(&self) -> [String; 2] {
-        ["--tap-fd".to_owned(), format!("{}={}", self.nic, self.tap.descriptor.as_raw_fd())]
+        ["--tap-fd".to_owned(), format!("{}={}", self.nic, self.descriptor.as_raw_fd())]
     }
 }
 
-/// Creates a tap on the specified bridge for each NIC, and sets the NIC's MTU to that of the bridge.
+/// Creates a tap for each NIC, and sets the NIC's MTU to that of its bridge or network.
 fn create_taps(
+    networks: &Networks,
     config: &mut VmmConfig,
     spec: &VmSpec,
-    incoming: Option<MigrationId>,
+    identity: &GuestIdentity,
 ) -> Result<Vec<NicTap>, LaunchError> {
     let mut taps = Vec::with_capacity(config.nics.len());
     for (nic_config, nic) in config.nics.iter_mut().zip(&spec.nics) {
         let failed = |source| LaunchError::Nic { id: nic.id.clone(), source };
-        let tap = Tap::plug(&nic.bridge, nic_config.mac).map_err(failed)?;
-        nic_config.mtu = u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU);
-        taps.push(NicTap { nic: nic.id.clone(), tap });
+        let (descriptor, mtu) = networks.create_tap(identity.vm, nic).map_err(failed)?;
+        nic_config.mtu = mtu;
+        taps.push(NicTap { nic: nic.id.clone(), descriptor });
     }
-    guest_files::check(config, incoming)?;
+    guest_files::check(config, identity.incoming)?;
     Ok(taps)
 }
 
@@ -120,6 +119,7 @@ pub struct Launcher {
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
     pub stored: Resolver,
+    pub(super) networks: Networks,
     pub groups: Groups,
     /// The guest agents of the running guests.
     pub agents: Agents,
@@ -166,7 +166,7 @@ impl Launcher {
                 .map_err(|source| LaunchError::Variables { path: variables.path.clone(), source })?;
         }
         // Create the taps last, so that an invalid definition does not touch the network.
-        let taps = create_taps(&mut config, spec, identity.incoming)?;
+        let taps = create_taps(&self.networks, &mut config, spec, identity)?;
         run_dir.prepare(&lock, &config, identity.incoming)?;
         self.spawn(identity, &run_dir, user, (&group, bounds(spec)?), &lock, &taps)
     }
@@ -235,7 +235,7 @@ impl Launcher {
         };
         let group_file = group_file.map(|path| OpenOptions::new().write(true).open(path)).transpose();
         let group_file = group_file.map_err(LaunchError::Group)?;
-        let taps = taps.iter().map(|nic_tap| nic_tap.tap.descriptor.as_raw_fd());
+        let taps = taps.iter().map(|nic_tap| nic_tap.descriptor.as_raw_fd());
         let inherited: Vec<i32> = std::iter::once(lock.file.as_raw_fd()).chain(taps).collect();
         let detach = move || detach(&inherited, group_file.as_ref());
         // SAFETY: between fork and exec only system calls run: setsid, fork, _exit, fcntl, open, close, and writes of constants.

@@ -70,6 +70,7 @@ use crate::guest_agent::agents::{Agent, Agents};
 use crate::lease::record::ConfirmedGrant;
 pub use crate::lease::view::GuestView;
 use crate::migration::Dialer;
+use crate::network::Networks;
 pub use crate::vmm_client;
 
 #[derive(Debug, Clone)]
@@ -81,6 +82,7 @@ pub struct AgentConfig {
     pub vmm: PathBuf,
     pub allowed_paths: Vec<PathBuf>,
     pub stored: Resolver,
+    pub networks: Networks,
     pub stop: StopTimers,
 }
 
@@ -93,6 +95,7 @@ impl From<&Config> for AgentConfig {
             vmm: config.vmm.clone(),
             allowed_paths: config.allowed_paths.clone(),
             stored: Resolver::default(),
+            networks: Networks::default(),
             stop: StopTimers { power_off_ms: config.timers.shutdown_ms, ..StopTimers::default() },
         }
     }
@@ -129,12 +132,13 @@ pub async fn spawn(
         vmm: config.vmm,
         allowed_paths: config.allowed_paths,
         stored: config.stored,
+        networks: config.networks.clone(),
         groups: Groups::detect(),
         agents: Agents::default(),
         dialer,
     };
     let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
-    let probes = probes::keep(cluster.clone(), agents.clone());
+    let probes = probes::run(cluster.clone(), agents.clone(), config.networks);
     let handle = spawn_on(Arc::new(launcher), config.vms_dir, config.stop, cluster, facts, grant, publish).await?;
     tasks::spawn("liveness-probes", &handle.shutdown, probes);
     Ok(AgentHandle { agents, stored, ..handle })

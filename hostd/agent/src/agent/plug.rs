@@ -10,7 +10,6 @@ use serde::de::DeserializeOwned;
 use statemachine::ids::{Epoch, VmId};
 use statemachine::state::{Nic, VmSpec};
 use thiserror::Error;
-use vmm_control::config::MAX_MTU;
 use vmm_control::descriptor::send_line;
 use vmm_control::lock::{self, Claim};
 use vmm_control::open::{Access, fill_last_block, open_files};
@@ -22,8 +21,7 @@ use super::guest_files::{self, GuestFilesError};
 use super::launcher::Launcher;
 use super::plan::Device;
 use super::run_dir::RunDir;
-use crate::network::NetworkError;
-use crate::network::tap::Tap;
+use crate::network::{NetworkError, Networks};
 
 #[derive(Debug, Error)]
 pub enum PlugError {
@@ -74,16 +72,16 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
             config.shareable = false;
             Line::to(launcher, vm, epoch)?.execute(Call::PlugDisk { config: Box::new(config) }, &files)
         }
-        Device::Nic(nic) => plug_nic(Line::to(launcher, vm, epoch)?, vm, nic),
+        Device::Nic(nic) => plug_nic(&launcher.networks, Line::to(launcher, vm, epoch)?, vm, nic),
     }
 }
 
-fn plug_nic(mut connection: Line, vm: VmId, nic: &Nic) -> Result<(), PlugError> {
+fn plug_nic(networks: &Networks, mut connection: Line, vm: VmId, nic: &Nic) -> Result<(), PlugError> {
     let mut config = guest_files::nic_config(nic, vm);
     let failed = |source| PlugError::Nic { id: nic.id.clone(), source };
-    let tap = Tap::plug(&nic.bridge, config.mac).map_err(failed)?;
-    config.mtu = u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU);
-    connection.execute(Call::PlugNic { config: Box::new(config) }, &[tap.descriptor])
+    let (tap, mtu) = networks.create_tap(vm, nic).map_err(failed)?;
+    config.mtu = mtu;
+    connection.execute(Call::PlugNic { config: Box::new(config) }, &[tap])
 }
 
 fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {

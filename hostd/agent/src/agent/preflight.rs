@@ -61,7 +61,11 @@ impl Preflight {
     pub fn objection(&self, request: &Question) -> Option<String> {
         self.impediment()
             .or_else(|| self.check_files(request).err().map(|error| error.to_string()))
-            .or_else(|| request.spec.nics.iter().find_map(|nic| tap::find(&nic.bridge).err()).map(|e| e.to_string()))
+            .or_else(|| {
+                // Hosts report the problems of networks to the log, for the scheduler's filter `Network`.
+                let mut bridged = request.spec.nics.iter().filter(|nic| !nic.is_on_network());
+                bridged.find_map(|nic| tap::find(&nic.bridge).err()).map(|error| error.to_string())
+            })
             .or_else(|| short_of_huge_pages(Path::new("/sys/kernel/mm/hugepages"), &request.spec))
     }
 

@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::cluster::Cluster;
 use crate::guest_agent::agents::Agents;
 use crate::guest_agent::task::Health as AgentHealth;
+use crate::network::Networks;
 use crate::text;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -59,7 +60,7 @@ impl Health {
 }
 
 /// Probes the guests of this host until the future is dropped.
-pub async fn keep(cluster: Arc<dyn Cluster>, agents: Agents) {
+pub(super) async fn run(cluster: Arc<dyn Cluster>, agents: Agents, networks: Networks) {
     let own = cluster.host();
     let started = Instant::now();
     let mut ticker = tokio::time::interval(PROBE_INTERVAL);
@@ -72,10 +73,10 @@ pub async fn keep(cluster: Arc<dyn Cluster>, agents: Agents) {
         // Keep the state while the permit lasts, because a rebooting guest is not probed but has been healthy.
         let permit = |vm: &VmId| fold.state.vms.get(vm).and_then(|vm| vm.permit);
         healths.retain(|(vm, epoch), _| permit(vm).is_some_and(|permit| permit.epoch == *epoch));
-        let agents = &agents;
-        let results = guests
-            .iter()
-            .map(|(vm, epoch, probes)| async move { (*vm, *epoch, first_failure(agents, *vm, probes).await) });
+        let (agents, networks) = (&agents, &networks);
+        let results = guests.iter().map(|(vm, epoch, probes)| async move {
+            (*vm, *epoch, first_failure(agents, networks, *vm, probes).await)
+        });
         for (vm, epoch, failure) in join_all(results).await {
             let health = healths.entry((vm, epoch)).or_default();
             if let (true, Some(why)) = (health.record(failure.is_none(), started.elapsed()), failure) {
@@ -88,6 +89,12 @@ pub async fn keep(cluster: Arc<dyn Cluster>, agents: Agents) {
             }
         }
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "`agent::spawn` starts the probes")]
+pub async fn keep(cluster: Arc<dyn Cluster>, agents: Agents) {
+    run(cluster, agents, Networks::default()).await;
 }
 
 /// The guests that are up on this host, with their probes.
@@ -104,9 +111,9 @@ fn probed(fold: &Fold, own: HostId) -> Vec<(VmId, Epoch, &[Probe])> {
 }
 
 /// The first failed probe and its error.
-async fn first_failure(agents: &Agents, vm: VmId, probes: &[Probe]) -> Option<String> {
+async fn first_failure(agents: &Agents, networks: &Networks, vm: VmId, probes: &[Probe]) -> Option<String> {
     let check = async |probe: &Probe| {
-        let result = tokio::time::timeout(PROBE_TIMEOUT, run_probe(agents, vm, probe)).await;
+        let result = tokio::time::timeout(PROBE_TIMEOUT, run_probe(agents, networks, vm, probe)).await;
         let why = match result {
             Ok(Ok(())) => return None,
             Ok(Err(why)) => why,
@@ -117,7 +124,8 @@ async fn first_failure(agents: &Agents, vm: VmId, probes: &[Probe]) -> Option<St
     join_all(probes.iter().map(check)).await.into_iter().flatten().next()
 }
 
-async fn run_probe(agents: &Agents, vm: VmId, probe: &Probe) -> Result<(), String> {
+async fn run_probe(agents: &Agents, networks: &Networks, vm: VmId, probe: &Probe) -> Result<(), String> {
+    let connect = async |address: &SocketAddr| networks.connect(vm, *address).await.map_err(|error| error.to_string());
     match probe {
         // The guest agent is pinged continuously, so use its current health.
         Probe::Agent => match agents.of(vm).map(|agent| agent.view.borrow().health) {
@@ -125,8 +133,8 @@ async fn run_probe(agents: &Agents, vm: VmId, probe: &Probe) -> Result<(), Strin
             Some(AgentHealth::Silent) => Err("not responding".to_owned()),
             Some(AgentHealth::Absent) | None => Err("not connected".to_owned()),
         },
-        Probe::Tcp { address } => TcpStream::connect(address).await.map(drop).map_err(|error| error.to_string()),
-        Probe::Http { address, path } => match http_status(*address, path).await?.as_u16() {
+        Probe::Tcp { address } => connect(address).await.map(drop),
+        Probe::Http { address, path } => match http_status(connect(address).await?, *address, path).await?.as_u16() {
             ..400 => Ok(()),
             status => Err(format!("returned status {status}")),
         },
@@ -134,8 +142,7 @@ async fn run_probe(agents: &Agents, vm: VmId, probe: &Probe) -> Result<(), Strin
 }
 
 /// Reads only the status of the response.
-async fn http_status(address: SocketAddr, path: &str) -> Result<StatusCode, String> {
-    let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
+async fn http_status(stream: TcpStream, address: SocketAddr, path: &str) -> Result<StatusCode, String> {
     let failed = |error: hyper::Error| error.to_string();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
     let request = hyper::Request::get(path).header(HOST, address.to_string()).body(String::new());
@@ -178,7 +185,8 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let router = axum::Router::new().route("/well", axum::routing::get(|| async { "yes" }));
         tokio::spawn(async move { axum::serve(listener, router).await });
-        let check = async |probe| first_failure(&Agents::default(), VmId::default(), &[probe]).await;
+        let check =
+            async |probe| first_failure(&Agents::default(), &Networks::default(), VmId::default(), &[probe]).await;
         let http = |path: &str| Probe::Http { address, path: path.to_owned() };
         assert_eq!(check(http("/well")).await, None);
         assert_eq!(check(http("/ill")).await, Some(format!("http://{address}/ill: returned status 404")));

@@ -1,12 +1,19 @@
-//! The host side of guest networking: one tap per NIC, attached to the NIC's bridge.
+//! The host side of guest networking: one tap per NIC, attached to the NIC's bridge or network.
 //!
 //! A [`tap::Tap`] is a descriptor and exists as long as a process has it open. hostd creates it at launch, and the VMM
 //! inherits it and so needs no network privileges. The tap disappears when the VMM exits, even if hostd is down. No
 //! cleanup is needed, and an adopted guest keeps its NICs.
 //!
 //! Bridges are managed by the administrator. If a NIC's bridge is missing, the error shows the command to create it.
+//! [`Networks`] runs the networks of the site on this host.
 
+mod flows;
+mod networks;
 pub mod tap;
+mod tasks;
+
+pub use flows::FlowHandler;
+pub use networks::Networks;
 
 use std::io;
 
@@ -33,4 +40,6 @@ pub enum NetworkError {
         #[source]
         source: rtnetlink::Error,
     },
+    #[error(transparent)]
+    Overlay(#[from] overlay::Error),
 }

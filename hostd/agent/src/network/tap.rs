@@ -1,8 +1,6 @@
 //! A tap device on a bridge, for one NIC of one guest.
 
-use std::fs::{File, OpenOptions};
-use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 
 use futures::TryStreamExt;
 use pnet_base::MacAddr;
@@ -11,15 +9,8 @@ use rtnetlink::{Handle, LinkUnspec};
 
 use super::NetworkError;
 
-const DEVICE: &str = "/dev/net/tun";
 /// The kernel substitutes the lowest free number.
-const NAME_PATTERN: &[u8] = b"qtap%d\0";
-
-mod ioctl {
-    use nix::libc::c_int;
-    // The kernel declares it as writing an int; it takes a struct ifreq, and writes the interface's name back into it.
-    nix::ioctl_readwrite_bad!(set_iff, nix::request_code_write!(b'T', 202, size_of::<c_int>()), nix::libc::ifreq);
-}
+const NAME_PATTERN: &str = "qtap%d";
 
 /// A tap device. Closing the last copy of the descriptor detaches it from the bridge and deletes it.
 #[derive(Debug)]
@@ -58,7 +49,7 @@ fn with_netlink<T>(request: impl AsyncFnOnce(Handle) -> Result<T, NetworkError>)
 
 async fn plug_into(handle: &Handle, bridge: &str, mac: MacAddr) -> Result<Tap, NetworkError> {
     let (controller, mtu) = find_bridge(handle, bridge).await?;
-    let (descriptor, name) = open().map_err(NetworkError::Tap)?;
+    let (descriptor, name) = overlay::open_tap(NAME_PATTERN).map_err(NetworkError::Tap)?;
     let link = find_link(handle, &name).await.map_err(|source| failed("find", &name, source))?;
     let plugged = LinkUnspec::new_with_index(link.header.index)
         .mtu(mtu)
@@ -108,24 +99,6 @@ async fn find_link(handle: &Handle, name: &str) -> Result<LinkMessage, rtnetlink
 
 fn failed(what: &'static str, name: &str, source: rtnetlink::Error) -> NetworkError {
     NetworkError::Link { what, name: name.to_owned(), source }
-}
-
-/// Creates a tap and returns it with the name that the kernel assigned. Frames carry a virtio-net header, so checksums
-/// and segmentation can be skipped between guests on one host.
-fn open() -> io::Result<(OwnedFd, String)> {
-    let file: File = OpenOptions::new().read(true).write(true).open(DEVICE)?;
-    // SAFETY: ifreq is plain data; all zeros is an empty name and no flags.
-    let mut request: nix::libc::ifreq = unsafe { std::mem::zeroed() };
-    for (to, from) in request.ifr_name.iter_mut().zip(NAME_PATTERN) {
-        *to = *from as nix::libc::c_char;
-    }
-    let flags = nix::libc::IFF_TAP | nix::libc::IFF_NO_PI | nix::libc::IFF_VNET_HDR;
-    request.ifr_ifru.ifru_flags = flags as nix::libc::c_short;
-    // SAFETY: the request outlives the call and has the type that the kernel reads and writes.
-    unsafe { ioctl::set_iff(file.as_raw_fd(), &mut request) }?;
-    let name = request.ifr_name.iter().take_while(|c| **c != 0).map(|c| *c as u8);
-    let name = String::from_utf8_lossy(&name.collect::<Vec<u8>>()).into_owned();
-    Ok((file.into(), name))
 }
 
 /// These tests run in private network namespaces. They need root and /dev/net/tun, and `make test` skips them

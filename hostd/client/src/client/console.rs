@@ -1,31 +1,33 @@
 //! A guest's console as a byte stream. Any host of the site proxies it from the host that runs the guest.
 
-use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, SCREEN_PROTOCOL};
+use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, PORT_PROTOCOL, SCREEN_PROTOCOL};
 use reqwest::{Method, StatusCode, Upgraded, header};
 
 use super::{Client, ClientError};
 
 impl Client {
     pub async fn console(&self, vm: &str) -> Result<Upgraded, ClientError> {
-        self.open_upgraded(vm, "console", CONSOLE_PROTOCOL).await
+        self.open_upgraded(&["v1", "vms", vm, "console"], CONSOLE_PROTOCOL).await
     }
 
     /// RFB, for a VNC viewer.
     pub async fn screen(&self, vm: &str) -> Result<Upgraded, ClientError> {
-        self.open_upgraded(vm, "screen", SCREEN_PROTOCOL).await
+        self.open_upgraded(&["v1", "vms", vm, "screen"], SCREEN_PROTOCOL).await
     }
 
     /// A screenshot, as PNG.
     pub async fn picture(&self, vm: &str) -> Result<Upgraded, ClientError> {
-        self.open_upgraded(vm, "picture", PICTURE_PROTOCOL).await
+        self.open_upgraded(&["v1", "vms", vm, "picture"], PICTURE_PROTOCOL).await
     }
 
-    async fn open_upgraded(&self, vm: &str, name: &str, protocol: &str) -> Result<Upgraded, ClientError> {
+    /// A TCP connection to a port of the guest.
+    pub async fn port(&self, vm: &str, port: u16) -> Result<Upgraded, ClientError> {
+        self.open_upgraded(&["v1", "vms", vm, "ports", &port.to_string()], PORT_PROTOCOL).await
+    }
+
+    async fn open_upgraded(&self, path: &[&str], protocol: &str) -> Result<Upgraded, ClientError> {
         let request = |endpoint: &super::connect::Endpoint| {
-            endpoint
-                .request(Method::GET, &["v1", "vms", vm, name])
-                .header(header::CONNECTION, "Upgrade")
-                .header(header::UPGRADE, protocol)
+            endpoint.request(Method::GET, path).header(header::CONNECTION, "Upgrade").header(header::UPGRADE, protocol)
         };
         let (endpoint, response) = self.send(request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {

@@ -72,6 +72,11 @@ metrics! {
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
     storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Storage operations rejected because of a stale fencing token.";
 
+    // -- networks
+    network_addresses: IntGaugeVec["network", "kind"] = "quorate_network_addresses", "Used and total addresses of a network.";
+    network_failed: IntGaugeVec["network"] = "quorate_network_failed", "Whether this host cannot set up a network (1) or can (0).";
+    network_unreachable_hosts: IntGaugeVec["network"] = "quorate_network_unreachable_hosts", "Hosts that are up, but do not respond to this host over the overlay of a network.";
+
     // -- disk and peers
     disk_wal_syncs: IntGauge = "quorate_disk_wal_syncs", "Write groups synced to the write-ahead log since hostd started.";
     disk_wal_sync_seconds: Gauge = "quorate_disk_wal_sync_seconds", "Time spent syncing the write-ahead log.";

@@ -24,10 +24,12 @@ mod hosts;
 mod jobs;
 mod list;
 mod migrations;
+mod networks;
 mod observe;
 pub mod openapi;
 mod people;
 mod portal;
+mod ports;
 mod power;
 mod rehearsals;
 mod rows;
@@ -140,7 +142,9 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(vms::router())
         .merge(boot::router())
         .merge(console::router())
+        .merge(ports::router())
         .merge(guests::router())
+        .merge(networks::router())
         .merge(domains::router())
         .merge(disks::router())
         .merge(content::router())

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::Reader;
 use crate::auth::Caller;
-use crate::{bootable, protection};
+use crate::{bootable, network_alarms, protection};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits the threads that unresponsive storage can block.
@@ -29,6 +29,7 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let own = host.member.own();
     let mut ha_warnings = protection::warnings(&fold.state, &host.member.raft().voters, vm);
     ha_warnings.extend(waits_for_operator(vm));
+    ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
     let is_out_of_reach = |domain| fold.state.out_of_reach(domain, own).is_some();
     if vm.permit.is_none()
         && (fold.state.waits_for_storage(id, vm)

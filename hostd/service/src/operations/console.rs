@@ -25,7 +25,7 @@ const RECONNECT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const BUFFER_BYTES: usize = 16 << 10;
 /// How often an open console is checked for revoked tokens and removed hosts. Even a busy host closes it within 5 s.
-const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The kind of connection to a guest.
 #[derive(Clone, Copy)]
@@ -121,7 +121,7 @@ struct Guest {
     line: ConsoleKind,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 type End = Box<dyn Stream>;
 

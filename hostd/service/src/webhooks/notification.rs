@@ -57,6 +57,7 @@ impl<'a> Notification<'a> {
             ("VmObservedExit", _) => Severity::Error,
             ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmObservedUnwell", _) => Severity::Warning,
             ("RequestFailed" | "SignInFailed" | "AuditRecordsDropped", _) => Severity::Warning,
+            ("HostFirewallRestored", _) => Severity::Warning,
             _ => Severity::Normal,
         }
     }

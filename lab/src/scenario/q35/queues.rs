@@ -1,15 +1,11 @@
 //! The part `queues`: a cluster VM with two vCPUs uses multiqueue and the control queue, gets hot-plugged disks, and
 //! announces its VLAN interface after a live migration. The guest's side is in `lab/guest-disk/probe`.
 
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use nix::libc;
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{AddressFamily, SocketType};
 
 use super::{BOOT_DISK, launch, set_second_cpu};
 use crate::scenario::guest::Guest;
@@ -154,9 +150,8 @@ struct Capture {
 
 impl Capture {
     fn start(netns: &str) -> Result<Self> {
-        let opened =
-            std::thread::scope(|scope| scope.spawn(|| net::enter(netns).and_then(|()| bridge_socket())).join());
-        let socket = opened.ok().context("the thread that opens the packet socket panicked")??;
+        // Binding to the bridge excludes the migration stream between the hosts, which would overflow the socket.
+        let socket = net::open_inside(netns, || net::packet_socket(net::BRIDGE))?;
         let ((sender, frames), running) = (mpsc::channel(), Arc::new(()));
         let owner = Arc::downgrade(&running);
         std::thread::spawn(move || {
@@ -171,25 +166,6 @@ impl Capture {
         });
         Ok(Self { frames, _running: running })
     }
-}
-
-/// Binding to the bridge excludes the migration stream between the hosts, which would overflow the socket.
-fn bridge_socket() -> Result<OwnedFd> {
-    let socket = rustix::net::socket(AddressFamily::PACKET, SocketType::RAW, None).context("open a packet socket")?;
-    set_socket_timeout(&socket, Timeout::Recv, Some(Duration::from_secs(1))).context("set the socket's timeout")?;
-    let address = libc::sockaddr_ll {
-        sll_family: libc::AF_PACKET as u16,
-        sll_protocol: (libc::ETH_P_ALL as u16).to_be(),
-        sll_ifindex: nix::net::if_::if_nametoindex(net::BRIDGE).context("find the lab's bridge")? as i32,
-        sll_hatype: 0,
-        sll_pkttype: 0,
-        sll_halen: 0,
-        sll_addr: [0; 8],
-    };
-    // SAFETY: the pointer and the length describe `address`, which outlives the call.
-    let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32) };
-    nix::errno::Errno::result(result).context("bind a packet socket to the lab's bridge")?;
-    Ok(socket)
 }
 
 #[cfg(test)]

@@ -38,7 +38,26 @@ pub(in crate::decide) fn vm_spec(
     first_boot(context, name, &mut spec, known)?;
     unattend(&mut spec, known)?;
     check(&spec)?;
+    static_addresses(&spec)?;
     Ok(spec)
+}
+
+/// A network drops the packets of a guest that cloud-init has given another address than that of its NIC.
+fn static_addresses(spec: &VmSpec) -> Result<(), Rejection> {
+    for interface in spec.first_boot.iter().flat_map(|first_boot| &first_boot.interfaces) {
+        let Some(nic) = spec.nics.iter().find(|nic| nic.id == interface.nic && nic.is_on_network()) else { continue };
+        let mut addresses = interface.addresses.iter().filter_map(|text| text.parse::<ipnet::IpNet>().ok());
+        if let Some(address) = addresses.find(|address| nic.ip.is_none_or(|ip| ip != address.addr())) {
+            let (id, network) = (&nic.id, &nic.network);
+            let why = format!(
+                "NIC {id} cannot send from {}, because network {network} assigns its address; use `--address \
+                 {id}=dhcp`, and choose an IPv4 address with `--nic id={id},network={network},ip=ADDRESS`",
+                address.addr()
+            );
+            return Err(invalid("cloud-init settings", why));
+        }
+    }
+    Ok(())
 }
 
 /// When the disk's path changes to another directory, the UEFI variables follow it, unless their path was set
@@ -393,7 +412,7 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
     }
     for (index, nic) in nics.iter().enumerate() {
         device("NIC id", &nic.id)?;
-        bridge(&nic.bridge)?;
+        attachment(nic)?;
         if let Some(mac) = nic.mac
             && (mac.is_zero() || !mac.is_unicast())
         {
@@ -405,6 +424,19 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
         }
     }
     Ok(())
+}
+
+fn attachment(nic: &Nic) -> Result<(), Rejection> {
+    let reject = |why: &str| Err(invalid("NIC", format!("{} {why}", nic.id)));
+    match (nic.is_on_network(), nic.bridge.is_empty()) {
+        (true, true) => crate::names::network(&nic.network).map_err(|why| invalid("network name", why)),
+        (true, false) => reject("has both a network and a bridge; specify only one"),
+        (false, true) => reject("has neither a network nor a bridge; specify one"),
+        (false, false) if nic.ip.is_some() => {
+            reject("is on a bridge, where no addresses are assigned; set its address in the guest or with cloud-init")
+        }
+        (false, false) => bridge(&nic.bridge),
+    }
 }
 
 /// Accepts Linux interface names, except for characters that are special in a shell or a path.

@@ -195,7 +195,7 @@ fn without_identity(spec: &VmSpec) -> VmSpec {
     spec.prune_boot_order();
     // Disk serials stay, because the copied system may mount its disks by them.
     (spec.smbios.uuid, spec.smbios.serial) = (None, String::new());
-    spec.nics.iter_mut().for_each(|nic| nic.mac = None);
+    spec.nics.iter_mut().for_each(|nic| (nic.mac, nic.ip) = (None, None));
     // Variables that are only kept for a switch back to UEFI may hold TPM keys.
     spec.uefi_variables.take_if(|_| !spec.machine.has_variables());
     if let Some(first_boot) = &mut spec.first_boot {

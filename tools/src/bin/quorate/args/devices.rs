@@ -112,16 +112,26 @@ fn parse_number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{text:?} is not a number"))
 }
 
-/// `id=lan,bridge=br0,mac=52:54:00:12:34:56`.
+/// `id=lan,bridge=br0,mac=52:54:00:12:34:56` or `id=lan,network=default,ip=10.200.0.10`.
 pub fn parse_nic(text: &str) -> Result<Nic, String> {
-    let invalid = |why: String| format!("{why}; expected id=NAME,bridge=BRIDGE[,mac=ADDRESS][,model=MODEL][,slot=N]");
+    let invalid = |why: String| {
+        format!(
+            "{why}; expected id=NAME,network=NETWORK[,ip=ADDRESS] or id=NAME,bridge=BRIDGE, then [,mac=ADDRESS][,model=MODEL][,slot=N]"
+        )
+    };
     reject_duplicates(text, &[]).map_err(invalid)?;
     let (mut id, mut bridge, mut mac, mut slot) = (None, None, None, None);
-    let mut model = NicModel::default();
+    let (mut model, mut network, mut ip) = (NicModel::default(), None, None);
     for part in text.split(',') {
         match part.split_once('=') {
             Some(("id", value)) => id = Some(value.to_owned()),
             Some(("model", value)) => model = parse_nic_model(value).map_err(invalid)?,
+            Some(("network", value)) => network = Some(value.to_owned()),
+            Some(("ip", value)) => {
+                let why =
+                    || invalid(format!("invalid address {value:?}: write an IPv4 address without a prefix length"));
+                ip = Some(value.parse().map_err(|_| why())?);
+            }
             Some(("bridge", value)) => bridge = Some(value.to_owned()),
             Some(("slot", value)) => slot = Some(parse_slot(value).map_err(invalid)?),
             Some(("mac", value)) => {
@@ -133,8 +143,10 @@ pub fn parse_nic(text: &str) -> Result<Nic, String> {
         }
     }
     let id = id.ok_or_else(|| invalid("the NIC has no id".to_owned()))?;
-    let bridge = bridge.ok_or_else(|| invalid("the NIC has no bridge".to_owned()))?;
-    Ok(Nic { id, bridge, mac, slot, model })
+    if bridge.is_none() && network.is_none() {
+        return Err(invalid("the NIC has no bridge and no network".to_owned()));
+    }
+    Ok(Nic { id, bridge: bridge.unwrap_or_default(), mac, slot, model, network: network.unwrap_or_default(), ip })
 }
 
 /// Rejects duplicate options, so that no value is silently dropped.

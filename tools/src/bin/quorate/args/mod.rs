@@ -5,6 +5,7 @@ mod disks;
 mod first_boot;
 mod guest;
 mod import;
+mod network;
 mod parts;
 mod people;
 mod scheduling;
@@ -19,6 +20,7 @@ pub use disks::*;
 pub use first_boot::*;
 pub use guest::*;
 pub use import::*;
+pub use network::*;
 pub use parts::*;
 pub use people::*;
 pub use scheduling::*;
@@ -34,7 +36,7 @@ use hostd_api::read::At;
 use statemachine::state::PowerAction;
 use tools::connection::Connection;
 
-/// Manage a Quorate site: hosts, VMs, storage and users
+/// Manage a Quorate site: hosts, VMs, networks, storage and users
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, max_term_width = 110)]
 #[command(after_help = "Examples:\n  \
@@ -123,6 +125,9 @@ pub enum Command {
     /// Run guest agent operations
     #[command(subcommand)]
     Guest(GuestCommand),
+    /// Manage guest networks
+    #[command(subcommand)]
+    Network(NetworkCommand),
     /// Manage storage domains: directories, NFS, LUNs, iSCSI
     #[command(subcommand)]
     Storage(StorageCommand),
@@ -237,6 +242,9 @@ pub struct InitArgs {
     /// Name of the site
     #[arg(long, default_value = "default")]
     pub name: String,
+    /// Do not create the network `default`
+    #[arg(long)]
+    pub no_network: bool,
     #[command(flatten)]
     pub wait: Wait,
 }

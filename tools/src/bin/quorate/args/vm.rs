@@ -144,6 +144,21 @@ Examples:
         #[arg(long = "screenshot", alias = "picture", value_name = "FILE")]
         picture: Option<PathBuf>,
     },
+    /// Log in to a VM on a network with ssh, from any host or workstation
+    #[command(after_help = "Examples:
+  quorate vm ssh web1
+  quorate vm ssh ann@web1 -- -L 8080:localhost:80
+  quorate vm ssh web1 -- uptime")]
+    Ssh(SshArgs),
+    /// Connect standard input and output to a TCP port of a VM on a network
+    #[command(after_help = "Examples:
+  printf 'GET / HTTP/1.0\\r\\n\\r\\n' | quorate vm connect web1 80
+  scp -o ProxyCommand='quorate vm connect %h %p' report.pdf ann@web1:")]
+    Connect {
+        vm: String,
+        #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+        port: u16,
+    },
     /// Clone a VM with copies of its disks
     #[command(after_help = "Example:\n  quorate vm clone web1 web1-test --snapshot before-upgrade")]
     Clone(DuplicateArgs),
@@ -186,6 +201,16 @@ impl VmAction {
 }
 
 #[derive(Debug, Args)]
+pub struct SshArgs {
+    /// The default user is the one in the VM's cloud-init settings
+    #[arg(value_name = "[USER@]VM")]
+    pub destination: String,
+    /// Options for ssh, and a command to run
+    #[arg(last = true, value_name = "ARGUMENT")]
+    pub arguments: Vec<std::ffi::OsString>,
+}
+
+#[derive(Debug, Args)]
 pub struct CreateArgs {
     /// Name, unique in the site: letters, digits, periods, -, _ and +
     #[arg(required_unless_present = "file")]
@@ -205,6 +230,12 @@ pub struct CreateArgs {
     pub machine: MachineArgs,
     #[command(flatten)]
     pub scheduling: SchedulingArgs,
+    /// Create the VM without NICs; by default it gets one on the network `default`, if that exists
+    #[arg(long, conflicts_with = "nic")]
+    pub no_nics: bool,
+    /// Add no cloud-init disk; by default a VM with --image and a NIC on a network gets one with your SSH key
+    #[arg(long, conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    pub no_cloud_init: bool,
     /// Start the VM after creating it
     #[arg(long)]
     pub start: bool,
@@ -349,7 +380,10 @@ pub struct MachineArgs {
     /// slot in the guest; serial=TEXT [the id], the serial number that the guest sees.
     #[arg(long, value_name = "DISK", value_parser = parse_disk)]
     pub disk: Vec<DiskBody>,
-    /// NIC: id=NAME,bridge=BRIDGE[,mac=ADDRESS][,model=virtio|e1000e][,slot=N]; repeatable, replaces all NICs
+    /// NIC: id=NAME,network=NETWORK[,OPTION...] or id=NAME,bridge=BRIDGE[,OPTION...]; repeatable, replaces all NICs
+    ///
+    /// Options: ip=ADDRESS, a fixed address on the network [a free one]; mac=ADDRESS; model=virtio|e1000e [virtio];
+    /// slot=N, the device's slot in the guest.
     #[arg(long, value_name = "NIC", value_parser = parse_nic)]
     pub nic: Vec<Nic>,
     /// Highly available: restart the VM on another host when its host fails

@@ -61,7 +61,7 @@ pub fn first_boot_files(args: &FirstBootArgs) -> Result<FirstBootFiles, Failure>
 }
 
 /// Text with whitespace is a key, unless a file of that name exists.
-fn ssh_key(text: &str) -> Result<String, Failure> {
+pub fn ssh_key(text: &str) -> Result<String, Failure> {
     let path = Path::new(text);
     if text.trim().contains(char::is_whitespace) && !path.is_file() {
         return check_key_spaces(text.to_owned());

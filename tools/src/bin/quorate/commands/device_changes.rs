@@ -117,6 +117,7 @@ fn disk_options(disk: &Disk) -> Vec<String> {
 /// The options that differ from their defaults, in the syntax of `--nic`.
 fn nic_options(nic: &Nic) -> Vec<String> {
     let options = [
+        nic.ip.map(|ip| format!("ip={ip}")),
         nic.mac.map(|mac| format!("mac={mac}")),
         (nic.model != NicModel::default()).then(|| format!("model={}", nic.model.as_str())),
         nic.slot.map(|slot| format!("slot={slot}")),

@@ -59,14 +59,25 @@ fn truncated_serial(disk: &DiskBody) -> Option<String> {
 
 /// Silent unless the user may list the hosts and each host has reported all of its interfaces.
 async fn warn_of_missing_bridges(context: &Context, nics: &[Nic]) {
+    let nics: Vec<&Nic> = nics.iter().filter(|nic| !nic.is_on_network()).collect();
     if nics.is_empty() || context.format != Format::Table {
         return;
     }
+    let networks = super::network::list(context).await.map(|list| list.items).unwrap_or_default();
     let hosts = context.client.hosts().await.map(|list| list.items).unwrap_or_default();
     let inventories = hosts.iter().map(|host| host.machine.as_ref().filter(|it| it.nics.len() < HostMachine::MAX_NICS));
     let Some(inventories) = inventories.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()) else { return };
     let known: BTreeSet<&String> = inventories.iter().flat_map(|it| &it.nics).map(|nic| &nic.name).collect();
     for nic in nics.iter().filter(|nic| !known.contains(&nic.bridge)) {
+        if networks.iter().any(|network| network.name == nic.bridge) {
+            let Nic { id, bridge, .. } = nic;
+            let note = format!(
+                "NIC {id}: {bridge} is a network, and no host has a bridge of that name; to use the network, run \
+                 `quorate vm set VM --nic id={id},network={bridge}`"
+            );
+            output::advise(context.format, &note);
+            continue;
+        }
         let note = format!(
             "NIC {}: no host has reported a bridge {}, and the NIC needs it; create it on the hosts, or see their \
              interfaces with `quorate host show HOST`",
@@ -87,7 +98,8 @@ pub async fn detached(context: &Context, before: &VmSpec, change: &VmSpecBody) -
     }
     if let Some(nics) = &change.nics {
         let omitted = before.nics.iter().filter(|nic| nics.iter().all(|new| new.id != nic.id));
-        detached.extend(omitted.map(|nic| format!("NIC {} (bridge {})", nic.id, nic.bridge)));
+        let kind = |nic: &Nic| if nic.is_on_network() { "network" } else { "bridge" };
+        detached.extend(omitted.map(|nic| format!("NIC {} ({} {})", nic.id, kind(nic), nic.attachment())));
     }
     if let Some(images) = &change.cdroms {
         let kept = stored_paths(context, images.iter()).await;

@@ -208,11 +208,15 @@ fn envelope(vm: &VmView, disks: &[Packed], variables: Option<&str>, definition: 
         item(
             "10",
             &nic.id,
-            &[("Address", &nic.mac_of(vm.id).to_string()), ("Connection", &nic.bridge), ("ResourceSubType", model)],
+            &[
+                ("Address", &nic.mac_of(vm.id).to_string()),
+                ("Connection", nic.attachment()),
+                ("ResourceSubType", model),
+            ],
         );
     }
     let bridges: std::collections::BTreeSet<_> =
-        spec.nics.iter().map(|nic| format!(r#"<Network ovf:name="{}"/>"#, escaped(&nic.bridge))).collect();
+        spec.nics.iter().map(|nic| format!(r#"<Network ovf:name="{}"/>"#, escaped(nic.attachment()))).collect();
     let (networks, items) = (bridges.into_iter().collect::<String>(), items.join("\n      "));
     let system = if spec.os == OsKind::Windows { "Windows" } else { "Other" };
     let (namespace, definition, secure_boot) = (native::NAMESPACE, escaped(definition), spec.secure_boot);

@@ -26,6 +26,7 @@ mod job;
 mod lookup;
 mod loopback;
 mod machine_type;
+mod network;
 mod ovf_package;
 mod people;
 mod power;
@@ -35,6 +36,7 @@ mod rehearse;
 mod screen;
 mod site;
 mod snapshot;
+mod ssh;
 mod start_blockers;
 mod storage;
 mod store;
@@ -54,8 +56,8 @@ use hostd_api::difference::DiffQuery;
 use tools::client::{Client, ClientError};
 
 use crate::args::{
-    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, Format, HostCommand, RoleCommand, StateCommand,
-    UserCommand, VmCommand,
+    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, Format, HostCommand, NetworkCommand, RoleCommand,
+    StateCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -80,7 +82,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
         let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \
-             groups, users and roles";
+             groups, networks, users and roles";
         return Err(Failure::Usage(why.to_owned()));
     }
     if matches!(cli.command, Command::Host(HostCommand::Check(_))) && !cli.connection.server.is_empty() {
@@ -89,17 +91,21 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         return Err(Failure::Usage(why.to_owned()));
     }
     let is_local = cli.connection.server.is_empty();
-    let options = cli.connection.options().map_err(Failure::Usage)?;
+    let options = cli.connection.clone().options().map_err(Failure::Usage)?;
     let client = Client::new(&options)?.looking_at(cli.at);
     if !cli.dry_run {
         if let Command::Web { port } = cli.command {
             return web::run(&Context { client, format: cli.output, is_local }, &options, port).await;
         }
-        return dispatch(&Context { client, format: cli.output, is_local }, cli.command).await;
+        let context = Context { client, format: cli.output, is_local };
+        return match cli.command {
+            Command::Vm(VmCommand::Ssh(args)) => ssh::run(&context, cli.connection, args).await,
+            command => dispatch(&context, command).await,
+        };
     }
     if !supports_dry_run(&cli.command) {
         let why = "this command does not support --dry-run, which is for commands that change VMs, hosts, clusters, \
-             affinity groups, storage, tokens, users, fencing or the site";
+             affinity groups, networks, storage, tokens, users, fencing or the site";
         return Err(Failure::Usage(why.to_owned()));
     }
     let context = Context { client: client.trying(), format: cli.output, is_local };
@@ -112,10 +118,13 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
 /// Whether hostd can dry-run the command.
 fn supports_dry_run(command: &Command) -> bool {
     use Command::{Affinity, Cluster, Directory, Fencing, Host, Import, Role, Site, Token, User, Vm, Webhook};
+    if matches!(command, Vm(VmCommand::Ssh(_) | VmCommand::Connect { .. })) {
+        return false;
+    }
     matches!(
         command,
         Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_) | Fencing(_)
-    ) || matches!(command, User(_) | Role(_) | Directory(_) | Command::FenceDevice(_))
+    ) || matches!(command, User(_) | Role(_) | Directory(_) | Command::FenceDevice(_) | Command::Network(_))
         || matches!(
             command,
             Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
@@ -130,6 +139,7 @@ fn supports_at(command: &Command) -> bool {
         Command::Vm(command) => matches!(command, VmCommand::List | VmCommand::Show { .. }),
         Command::Cluster(command) => matches!(command, ClusterCommand::List),
         Command::Affinity(command) => matches!(command, AffinityCommand::List | AffinityCommand::Status),
+        Command::Network(command) => matches!(command, NetworkCommand::List | NetworkCommand::Show { .. }),
         Command::Why { .. } | Command::Spm => true,
         Command::User(UserCommand::List) | Command::Role(RoleCommand::List { .. }) => true,
         _ => false,
@@ -155,6 +165,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Host(command) => host::run(context, command).await,
         Command::Vm(command) => vm::run(context, command).await,
         Command::Guest(command) => guest::run(context, command).await,
+        Command::Network(command) => network::run(context, command).await,
         Command::Storage(command) => storage::run(context, command).await,
         Command::Disk(command) => disk::run(context, command).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,

@@ -13,7 +13,7 @@ use statemachine::{Seq, decide, names};
 use tools::client::ClientError;
 
 use super::upload::ImageFile;
-use super::{Context, disk, fetch, job};
+use super::{Context, disk, fetch, job, network};
 use crate::args::OriginArgs;
 use crate::exit::Failure;
 
@@ -23,7 +23,13 @@ pub struct NewDisk {
     pub file: Option<ImageFile>,
 }
 
-pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -> Result<WriteAnswer, Failure> {
+/// With `is_cloud_image`, a VM that boots from an uploaded or copied disk image gets the default cloud-init settings.
+pub async fn create(
+    context: &Context,
+    mut body: VmCreate,
+    origin: OriginArgs,
+    is_cloud_image: bool,
+) -> Result<WriteAnswer, Failure> {
     let OriginArgs { image, checksum, size, bus, template, full, storage } = origin;
     if let Some(template) = template {
         if let Some(id) = body.cluster {
@@ -78,7 +84,11 @@ pub async fn create(context: &Context, mut body: VmCreate, origin: OriginArgs) -
     }
     let device = DiskBody { id: "root".to_owned(), bus: bus.unwrap_or_default(), ..DiskBody::default() };
     body.spec.disks.get_or_insert_default().insert(0, device);
-    with_disks(context, body, vec![root], None).await
+    let has_image = root.file.is_some() || root.body.copy_of.is_some();
+    let note = if is_cloud_image && has_image { network::add_default_cloud_init(&mut body)? } else { None };
+    let response = with_disks(context, body, vec![root], None).await?;
+    note.iter().for_each(|note| crate::output::advise(context.format, note));
+    Ok(response)
 }
 
 /// A clone gets its scheduling options in a second request, whose rejection would leave the VM behind.

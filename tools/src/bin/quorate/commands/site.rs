@@ -99,6 +99,9 @@ async fn upgraded(context: &Context, response: WriteAnswer) -> Result<(), Failur
 
 pub async fn init(context: &Context, args: InitArgs) -> Result<(), Failure> {
     let membership = context.client.init(&InitRequest { name: args.name }).await?;
+    if !args.no_network {
+        super::network::create_default(context, &membership).await;
+    }
     show_membership(context, &membership, args.wait).await
 }
 

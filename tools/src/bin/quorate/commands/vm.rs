@@ -16,8 +16,8 @@ use tools::client::ClientError;
 
 use super::definition::{self, first_boot_files};
 use super::{
-    Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type, provision,
-    screen, start_blockers, template,
+    Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type, network,
+    provision, screen, ssh, start_blockers, template,
 };
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
@@ -54,6 +54,9 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Memory { vm, memory } => devices::memory(context, &vm, memory).await,
         VmCommand::Screen { vm, picture } => screen::run(context, &vm, picture.as_deref()).await,
         VmCommand::Console { vm, for_duration } => console::run(context, &vm, for_duration).await,
+        VmCommand::Connect { vm, port } => ssh::connect(context, &vm, port).await,
+        // `commands::run` starts ssh, because that needs the connection options.
+        VmCommand::Ssh(_) => Ok(()),
         VmCommand::Clone(args) => template::clone(context, args).await,
         VmCommand::Export { vm, file } => export::run(context, &vm, &file).await,
         VmCommand::Delete { vm } => {
@@ -69,12 +72,19 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     let cluster = args.cluster.clone();
     let firmware = args.machine.firmware;
     machine_type::check_options(&args.machine)?;
+    // A file and a template are complete definitions.
+    let wants_default_nic = args.machine.nic.is_empty() && !args.no_nics && args.file.is_none() && !is_from_template;
+    let may_add_cloud_init = !args.no_cloud_init && args.machine.kernel.is_none() && args.file.is_none();
     let mut body = definition(args)?;
+    if wants_default_nic {
+        network::add_default_nic(context, &mut body).await?;
+    }
+    let is_on_network = body.spec.nics.iter().flatten().any(|nic| nic.is_on_network());
     body.spec.machine = machine_type::for_new_vm(context, &body, firmware, &origin).await;
     if let Some(typed) = cluster {
         body.cluster = Some(cluster::resolve(context, &typed).await?);
     }
-    let created = provision::create(context, body.clone(), origin).await;
+    let created = provision::create(context, body.clone(), origin, is_on_network && may_add_cloud_init).await;
     let response = device_notes::annotate(context, &body.spec, created).await?;
     if start_it {
         // Use the ID, so that a concurrent rename cannot make this start another VM.
@@ -112,6 +122,12 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
         body.spec.unattend = Some(definition::unattend(path)?);
     }
     args.machine.apply(&body.name, files, &mut body.spec);
+    if args.no_nics {
+        body.spec.nics = Some(Vec::new());
+    }
+    if args.no_cloud_init {
+        body.spec.first_boot = Some(FirstBoot::default());
+    }
     args.scheduling.apply(&mut body.scheduling);
     let has_disk = body.spec.disks.as_ref().is_some_and(|disks| !disks.is_empty());
     let gets_disk = args.origin.image.is_some() || args.origin.size.is_some() || args.origin.template.is_some();

@@ -35,6 +35,7 @@ fn vm(status: VmStatus, desired: DesiredView) -> VmView {
         spec_pending: false,
         run_once: None,
         devices: Vec::new(),
+        addresses: Vec::new(),
         memory_target_mib: None,
         scheduling: VmScheduling::default(),
     }

@@ -57,13 +57,15 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
     spec.cdroms.iter_mut().flatten().for_each(String::clear);
     let vmdef::Options { bridges, nics: attached, .. } = &options.conversion;
     let nics = spec.nics.as_deref().unwrap_or_default();
-    let unused_bridge = bridges.keys().find(|old| nics.iter().all(|nic| nic.bridge != **old));
+    let unused_bridge = bridges.keys().find(|old| nics.iter().all(|nic| nic.attachment() != *old));
     let unused_nic = attached.keys().find(|id| nics.iter().all(|nic| nic.id != **id));
     if let Some(key) = unused_bridge.or(unused_nic) {
         return Err(format!("it has no bridge or NIC {key:?}; correct or remove that option"));
     }
     for nic in spec.nics.iter_mut().flatten() {
-        nic.bridge = attached.get(&nic.id).or(bridges.get(&nic.bridge)).unwrap_or(&nic.bridge).clone();
+        if let Some(bridge) = attached.get(&nic.id).or(bridges.get(nic.attachment())) {
+            (nic.bridge, nic.network, nic.ip) = (bridge.clone(), String::new(), None);
+        }
     }
     if options.conversion.force_virtio {
         spec.nics.iter_mut().flatten().for_each(|nic| nic.model = NicModel::Virtio);

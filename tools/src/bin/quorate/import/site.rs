@@ -51,6 +51,7 @@ pub fn make_unique(imported: &mut Imported) {
     let mut removed = Vec::new();
     for nic in spec.nics.iter_mut().flatten() {
         removed.extend(nic.mac.take().map(|mac| format!("the MAC address {mac} of NIC {}", nic.id)));
+        removed.extend(nic.ip.take().map(|ip| format!("the address {ip} of NIC {}", nic.id)));
     }
     if let Some(smbios) = &mut spec.smbios
         && let Some(uuid) = smbios.uuid.take()

@@ -9,6 +9,7 @@ mod fields;
 mod guest;
 mod hosts;
 mod load;
+mod networks;
 mod people;
 mod rehearsal;
 mod site;

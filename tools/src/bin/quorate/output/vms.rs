@@ -7,7 +7,7 @@ use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use statemachine::state::{
-    BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, NicModel, OsKind, VmFields,
+    BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, Nic, NicModel, OsKind, VmFields,
 };
 use statemachine::state::{Cpu, FirstBoot, MemoryPages, MigrationPolicy, OnPanic, OnWatchdog, Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
@@ -27,7 +27,12 @@ impl Show for List<VmView> {
                 vm.name.clone(),
                 vm.status.to_string(),
                 or_dash(vm.host_name.as_ref()),
-                or_dash(vm.guest.as_deref().and_then(first_address)),
+                or_dash(
+                    vm.addresses
+                        .first()
+                        .map(|it| IpAddr::from(it.ip))
+                        .or_else(|| vm.guest.as_deref().and_then(first_address)),
+                ),
                 vm.spec.vcpus.to_string(),
                 memory(vm.spec.memory_mib),
                 name(&vm.run_strategy),
@@ -37,6 +42,24 @@ impl Show for List<VmView> {
         }
         table.render()
     }
+}
+
+/// The NIC's bridge, or its network and address.
+fn attachment(vm: &VmView, nic: &Nic) -> String {
+    if !nic.is_on_network() {
+        return nic.bridge.clone();
+    }
+    let current = vm.addresses.iter().find(|address| address.nic == nic.id);
+    let address = match (current, nic.ip) {
+        (Some(current), fixed) if current.network != nic.network || fixed.is_some_and(|ip| ip != current.ip) => {
+            let next = fixed.map(|ip| format!("{ip} ")).unwrap_or_default();
+            format!("{next}from the next start (now {} on {})", current.ip, current.network)
+        }
+        (Some(current), Some(_)) => format!("{} (fixed)", current.ip),
+        (Some(current), None) => current.ip.to_string(),
+        (None, _) => "from the next start".to_owned(),
+    };
+    format!("network {}, {address}", nic.network)
 }
 
 /// Describes a changed release class that the running guest cannot take over.
@@ -171,7 +194,10 @@ impl Show for VmDetails {
         for nic in &spec.nics {
             let slot = nic.slot.map(|slot| format!(", slot {slot}")).unwrap_or_default();
             let model = if nic.model == NicModel::Virtio { String::new() } else { format!(", {}", nic.model.as_str()) };
-            table.field(&format!("nic {}", nic.id), format!("{} on {}{model}{slot}", nic.mac_of(vm.id), nic.bridge));
+            table.field(
+                &format!("nic {}", nic.id),
+                format!("{} on {}{model}{slot}", nic.mac_of(vm.id), attachment(vm, nic)),
+            );
         }
         for device in vm.devices.iter().filter(|device| spec.drives().all(|(id, _)| id != device.id)) {
             let why = device.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();

@@ -1,0 +1,94 @@
+//! Copies the UDP flows of a migrating guest to the target, so that they keep their outside address. A failed copy does
+//! not affect the migration.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, Refusal};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use overlay::UdpFlow;
+use statemachine::ids::MigrationId;
+use statemachine::{HostId, VmId, codec};
+
+use super::networks::{Networks, Shared, blocking};
+use super::tasks::changed;
+use crate::cluster::Cluster;
+use crate::peer::kind;
+
+const COPY_INTERVAL: Duration = Duration::from_secs(2);
+/// The target rejects a copy until it has applied the start of the migration.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+const FLOWS_PER_CALL: usize = 1024;
+
+/// Never returns.
+pub(super) async fn send_during_migrations(shared: &Arc<Shared>, cluster: &dyn Cluster) {
+    let (mut fold, mut known, mut copies) = (shared.fold.clone(), BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        let applied = fold.borrow_and_update().clone();
+        let state = &applied.state;
+        let outgoing = state.all_moving().filter(|(vm, it)| it.from == shared.host && state.vm_addresses.contains(vm));
+        let outgoing: BTreeSet<_> = outgoing.map(|(vm, migration)| (vm, migration.id, migration.to)).collect();
+        copies.extend(outgoing.difference(&known).map(|(vm, id, to)| send_until_end(shared, cluster, *vm, *id, *to)));
+        known = outgoing;
+        drop(applied);
+        tokio::select! {
+            () = changed(&mut fold) => {}
+            Some(()) = copies.next() => {}
+        }
+    }
+}
+
+/// The last copy follows the end of the migration, for the flows that began just before the pause.
+async fn send_until_end(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, id: MigrationId, to: HostId) {
+    let (mut fold, mut has_ended, mut retry_delay) = (shared.fold.clone(), false, RETRY_DELAY);
+    loop {
+        let result = send(shared, cluster, vm, to).await;
+        let result =
+            result.inspect_err(|error| tracing::debug!(%vm, "cannot copy the UDP flows of the guest: {error}"));
+        if has_ended {
+            return;
+        }
+        let delay = if result.is_ok() { COPY_INTERVAL } else { retry_delay };
+        retry_delay = COPY_INTERVAL.min(2 * retry_delay);
+        let end = fold.wait_for(|fold| fold.state.moving(vm).is_none_or(|migration| migration.id != id));
+        has_ended = tokio::time::timeout(delay, end.map(drop)).await.is_ok();
+    }
+}
+
+async fn send(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, to: HostId) -> Result<(), String> {
+    let Some(export) = shared.run(move |overlay| overlay.export_flows(vm)).await else { return Ok(()) };
+    for flows in blocking(export).await.map_err(|error| error.to_string())?.chunks(FLOWS_PER_CALL) {
+        let body = Bytes::from(codec::encode(&(vm, flows)));
+        cluster.peer_call(to, kind::UDP_FLOWS, body, CALL_TIMEOUT).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// Receives the flows of a guest from the host that it migrates from.
+pub struct FlowHandler(pub Networks);
+
+impl PeerHandler for FlowHandler {
+    fn call(&self, from: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        let shared = self.0.0.clone();
+        async move {
+            let shared = shared.ok_or_else(|| Refusal::new("this host has no networks"))?;
+            let (vm, flows): (VmId, Vec<UdpFlow>) =
+                codec::decode(&body).map_err(|error| Refusal::new(error.to_string()))?;
+            let fold = shared.fold.borrow().clone();
+            let source = fold.state.moving(vm).map(|migration| migration.from);
+            if source.or_else(|| fold.state.former_gateways.get(&vm)?.first().copied()) != Some(from) {
+                return Err(Refusal::new("the VM does not migrate from the calling host"));
+            }
+            let import = shared.run(move |overlay| overlay.import_flows(vm, flows)).await;
+            let import = import.ok_or_else(|| Refusal::new("this host has not caught up with the log"))?;
+            blocking(import).await.map(|()| Bytes::new()).map_err(|error| Refusal::new(error.to_string()))
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,178 @@
+//! The networks of the site on this host: the [`Overlay`], behind a lock and fed with the applied state.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use overlay::{Overlay, Warning};
+use statemachine::network::OverlayStatus;
+use statemachine::state::Nic;
+use statemachine::{BootId, Fold, HostId, VmId};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::watch;
+use vmm_control::config::MAX_MTU;
+
+use super::tap::Tap;
+use super::{NetworkError, flows, tasks};
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::lease::record::ConfirmedGrant;
+use crate::text;
+
+/// The default has no networks, and attaches NICs only to bridges.
+#[derive(Clone, Default)]
+pub struct Networks(pub(super) Option<Arc<Shared>>);
+
+pub(super) struct Shared {
+    pub(super) host: HostId,
+    pub(super) fold: watch::Receiver<Arc<Fold>>,
+    overlay: Mutex<Overlay>,
+    grant: OnceLock<watch::Receiver<Option<ConfirmedGrant>>>,
+    has_caught_up: AtomicBool,
+    /// What this host should report. `None` until the overlay has seen a state.
+    pub(super) status: watch::Sender<Option<OverlayStatus>>,
+    warnings: Mutex<Vec<Warning>>,
+}
+
+impl fmt::Debug for Networks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Networks")
+    }
+}
+
+impl Networks {
+    pub fn new(config: &Config, host: HostId, fold: watch::Receiver<Arc<Fold>>) -> Networks {
+        let netd =
+            std::env::current_exe().unwrap_or_else(|_| PathBuf::from("/usr/bin/hostd")).with_file_name("quorate-netd");
+        let overlay =
+            Overlay::new(overlay::Config { host, listen: config.listen(), run_dir: config.run_dir.clone(), netd });
+        Networks(Some(Arc::new(Shared {
+            host,
+            fold,
+            overlay: Mutex::new(overlay),
+            grant: OnceLock::new(),
+            has_caught_up: AtomicBool::new(false),
+            status: watch::Sender::new(None),
+            warnings: Mutex::default(),
+        })))
+    }
+
+    /// Returns the task that maintains the networks. It never ends, and dropping it leaves them running.
+    pub fn start(
+        &self,
+        cluster: Arc<dyn Cluster>,
+        grant: watch::Receiver<Option<ConfirmedGrant>>,
+        boot: BootId,
+    ) -> impl Future<Output = ()> + use<> {
+        let shared = self.0.clone();
+        shared.iter().for_each(|shared| _ = shared.grant.set(grant.clone()));
+        async move {
+            let Some(shared) = shared else { return std::future::pending().await };
+            tokio::join!(
+                tasks::apply_state(&shared, grant),
+                tasks::repair(&shared, &*cluster),
+                tasks::probe(&shared),
+                tasks::resolve_servers(&shared),
+                tasks::report(&shared, &*cluster, boot),
+                flows::send_during_migrations(&shared, &*cluster),
+            );
+        }
+    }
+
+    /// Creates the tap of a NIC on its bridge or network, and returns it with its MTU. Blocking.
+    pub(crate) fn create_tap(&self, vm: VmId, nic: &Nic) -> Result<(OwnedFd, u16), NetworkError> {
+        if !nic.is_on_network() {
+            let tap = Tap::plug(&nic.bridge, nic.mac_of(vm))?;
+            return Ok((tap.descriptor, u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU)));
+        }
+        let attached = self.0.as_ref().and_then(|shared| shared.with_overlay(|overlay| overlay.attach(vm, nic)));
+        let behind = || overlay::Error::NotReady("this host has not caught up with the log yet; try again".to_owned());
+        Ok(attached.ok_or_else(behind)??)
+    }
+
+    /// Connects to `address`: from the gateway of a network if the local guest `vm` has that address there, and
+    /// otherwise from the host.
+    pub async fn connect(&self, vm: VmId, address: SocketAddr) -> io::Result<TcpStream> {
+        let on_network = self.0.as_ref().and_then(|shared| {
+            let fold = shared.fold.borrow().clone();
+            let (_, own) = fold.state.current_addresses(vm).find(|(_, own)| address.ip() == own.ip)?;
+            Some((shared, own.network.clone()))
+        });
+        let Some((shared, network)) = on_network else { return TcpStream::connect(address).await };
+        let namespace = shared.run(move |overlay| overlay.namespace(&network)).await.flatten();
+        let namespace = namespace.ok_or_else(|| io::Error::other("its network is not set up on this host"))?;
+        let socket = tokio::task::spawn_blocking(move || namespace.run(|| Ok(TcpSocket::new_v4()))).await?;
+        socket.map_err(io::Error::other)??.connect(address).await
+    }
+
+    pub fn warnings(&self) -> Vec<Warning> {
+        self.0
+            .iter()
+            .flat_map(|shared| shared.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone())
+            .collect()
+    }
+
+    /// Removes the networks if this host is no longer a member, which the stopped task may not have seen.
+    pub async fn remove_if_left(&self) {
+        if let Some(shared) =
+            self.0.as_ref().filter(|shared| shared.fold.borrow().state.removed_hosts.contains(&shared.host))
+        {
+            shared.run(|_| ()).await;
+        }
+    }
+}
+
+impl Shared {
+    /// After a restart the applied state can be older than the running guests, and programming it would disconnect
+    /// them. A grant proves which state is current.
+    pub(super) fn has_caught_up(&self) -> bool {
+        let applied = self.grant.get().and_then(|grant| Some(grant.borrow().as_ref()?.applied));
+        let is_current = applied.is_some_and(|applied| self.fold.borrow().head.seq >= applied);
+        self.has_caught_up.fetch_or(is_current, Ordering::Relaxed) || is_current
+    }
+
+    /// Applies the current state, then runs `work`. `None` until this host has caught up. Blocking.
+    fn with_overlay<T>(&self, work: impl FnOnce(&mut Overlay) -> T) -> Option<T> {
+        let mut overlay = self.overlay.lock().unwrap_or_else(PoisonError::into_inner);
+        // The state is read under the lock, so that the overlay never goes back to an older one.
+        let fold = self.has_caught_up().then(|| self.fold.borrow().clone())?;
+        overlay.update(&fold.state);
+        let result = work(&mut overlay);
+        *self.warnings.lock().unwrap_or_else(PoisonError::into_inner) = overlay.warnings();
+        let errors = overlay.errors().iter().take(OverlayStatus::MAX_ERRORS);
+        let errors = errors.map(|(name, why)| (name.clone(), text::one_line(why, OverlayStatus::MAX_ERROR_BYTES)));
+        let reported = || fold.state.host_overlays.get(&self.host).map(|own| own.status.clone());
+        self.status.send_if_modified(|status| {
+            // The last report stands until the probes have their own results.
+            let known = status.clone().or_else(reported).unwrap_or_default();
+            // An error can precede the adoption of a working tunnel, whose peers must not drop this host.
+            let public_key = overlay.public_key().or(known.public_key.filter(|_| !overlay.errors().is_empty()));
+            let new = Some(OverlayStatus { public_key, errors: errors.collect(), ..known });
+            std::mem::replace(status, new) != *status
+        });
+        Some(result)
+    }
+
+    /// [`Shared::with_overlay`] on the blocking pool.
+    pub(super) async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&mut Overlay) -> T + Send + 'static,
+    ) -> Option<T> {
+        let shared = self.clone();
+        blocking(move || shared.with_overlay(work)).await
+    }
+}
+
+/// A panic continues in the calling task, which ends hostd.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,200 @@
+//! `/v1/networks`: guest networks, their addresses and their problems.
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use serde::{Deserialize, Serialize};
+use statemachine::command::NetworkSettings;
+use statemachine::network::{Network, NicAddress, dns_names};
+use statemachine::rejection::Noun;
+use statemachine::{HostId, Rejection, State, VmId};
+use utoipa::ToSchema;
+
+/// The most host names in one message.
+const HOSTS_SHOWN: usize = 5;
+
+/// `POST /v1/networks`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NetworkCreate {
+    /// Lowercase letters, digits and hyphens. It cannot be changed.
+    pub name: String,
+    /// Default: a private /20 that overlaps no route of the host that receives the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
+    pub subnet: Option<Ipv4Net>,
+    /// Default: the MTU of that host's cluster interface, less 110 (130 with IPv6).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u16>,
+    /// Whether guests have outbound access. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nat: Option<bool>,
+    /// Whether the traffic between hosts goes through WireGuard. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
+    /// Ranges of hosts, storage servers and fence devices that guests may reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
+    pub allow: Option<Vec<Ipv4Net>>,
+}
+
+/// `PATCH /v1/networks/{network}`. Omitted fields are unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct NetworkPatch {
+    /// Only while no address is assigned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
+    pub subnet: Option<Ipv4Net>,
+    /// Only while no guest runs or is suspended on the network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nat: Option<bool>,
+    /// Only while no guest runs or is suspended on the network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
+    /// Replaces the whole list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
+    pub allow: Option<Vec<Ipv4Net>>,
+}
+
+impl From<NetworkPatch> for NetworkSettings {
+    fn from(NetworkPatch { subnet, mtu, nat, encrypted, allow }: NetworkPatch) -> NetworkSettings {
+        NetworkSettings { subnet, mtu, nat, encrypted, allow }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkView {
+    pub name: String,
+    /// The VXLAN network identifier.
+    pub vni: u32,
+    #[schema(value_type = String, example = "10.200.0.0/20")]
+    pub subnet: Ipv4Net,
+    /// The router, the DHCP server and the name server.
+    #[schema(value_type = String, example = "10.200.0.1")]
+    pub gateway: Ipv4Addr,
+    pub domain: String,
+    pub mtu: u16,
+    pub nat: bool,
+    pub encrypted: bool,
+    #[schema(value_type = Vec<String>)]
+    pub allow: Vec<Ipv4Net>,
+    pub used_addresses: u32,
+    pub total_addresses: u32,
+    pub problems: Vec<NetworkProblem>,
+}
+
+/// Why a network does not work on a host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkProblem {
+    pub host_name: String,
+    pub message: String,
+}
+
+/// `GET /v1/networks/{network}`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkDetails {
+    #[serde(flatten)]
+    pub network: NetworkView,
+    pub addresses: Vec<AddressView>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AddressView {
+    #[schema(value_type = String, example = "10.200.0.2")]
+    pub ip: Ipv4Addr,
+    pub mac: String,
+    #[schema(value_type = String, format = Uuid)]
+    pub vm: VmId,
+    pub vm_name: String,
+    pub nic: String,
+    /// Absent if the VM's name is not a unique host name, or if the address is reserved for the VM's next start.
+    pub dns_name: Option<String>,
+    /// The host on which the guest uses the address.
+    pub host_name: Option<String>,
+}
+
+/// The hosts that one host does not reach over the overlay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BlockedOverlay {
+    pub peers: String,
+    /// The UDP ports of both ends, which are usually the same.
+    pub ports: String,
+}
+
+impl BlockedOverlay {
+    pub fn of(state: &State, host: HostId, encrypted: bool) -> Option<BlockedOverlay> {
+        let peers = state.unreachable_peers(host, encrypted);
+        let mut names: Vec<String> = peers.iter().take(HOSTS_SHOWN).map(|peer| host_name(state, *peer)).collect();
+        names.extend((peers.len() > HOSTS_SHOWN).then(|| format!("and {} more", peers.len() - HOSTS_SHOWN)));
+        let ends = peers.iter().take(HOSTS_SHOWN).chain([&host]);
+        let ports = ends.filter_map(|end| Some(state.overlay_address(*end, encrypted)?.port().to_string()));
+        let ports: Vec<String> = ports.collect::<std::collections::BTreeSet<_>>().into_iter().collect();
+        (!peers.is_empty()).then(|| BlockedOverlay { peers: names.join(", "), ports: ports.join(", ") })
+    }
+
+    pub fn message(&self) -> String {
+        let BlockedOverlay { peers, ports } = self;
+        format!("no overlay response from {peers}; open UDP port {ports} between these hosts in both directions")
+    }
+}
+
+impl NetworkView {
+    pub fn of(state: &State, name: &str, network: &Network) -> NetworkView {
+        let problems = state.host_overlays.iter().flat_map(|(host, overlay)| {
+            let blocked = BlockedOverlay::of(state, *host, network.encrypted).map(|blocked| blocked.message());
+            let messages = overlay.status.errors.get(name).cloned().into_iter().chain(blocked);
+            messages.map(|message| NetworkProblem { host_name: host_name(state, *host), message })
+        });
+        NetworkView {
+            name: name.to_owned(),
+            vni: network.vni,
+            subnet: network.subnet,
+            gateway: network.gateway(),
+            domain: Network::domain(name),
+            mtu: network.mtu,
+            nat: network.nat,
+            encrypted: network.encrypted,
+            allow: network.allow.clone(),
+            used_addresses: state.addresses_in(network).count() as u32,
+            total_addresses: network.pool_size(),
+            problems: problems.collect(),
+        }
+    }
+}
+
+impl NetworkDetails {
+    pub fn of(state: &State, name: &str) -> Result<NetworkDetails, Rejection> {
+        let missing = || Rejection::NotFound { noun: Noun::Network, name: crate::find::shortened(name) };
+        let network = state.networks.get(name).ok_or_else(missing)?;
+        let held = state.addresses_in(network).filter_map(|(ip, id)| {
+            let (vm, is_it) = (state.vms.get(&id)?, |address: &NicAddress| address.network == name && address.ip == ip);
+            let current = state.current_addresses(id).find(|(_, address)| is_it(address)).map(|(nic, _)| nic);
+            let pending = || vm.spec.nics.iter().find(|nic| state.address_of(id, nic).is_some_and(is_it));
+            Some((ip, id, vm, current.or_else(pending)?, current.is_some()))
+        });
+        let held: Vec<_> = held.collect();
+        let names =
+            dns_names(held.iter().filter(|(.., is_current)| *is_current).map(|(_, _, vm, ..)| vm.name.as_str()));
+        let addresses = held.iter().map(|&(ip, id, vm, nic, is_current)| AddressView {
+            ip,
+            mac: nic.mac_of(id).to_string(),
+            vm: id,
+            vm_name: vm.name.clone(),
+            nic: nic.id.clone(),
+            dns_name: names
+                .get(vm.name.as_str())
+                .filter(|_| is_current)
+                .map(|label| format!("{label}.{}", Network::domain(name))),
+            host_name: vm.permit.filter(|_| is_current).map(|permit| host_name(state, permit.host)),
+        });
+        Ok(NetworkDetails { network: NetworkView::of(state, name, network), addresses: addresses.collect() })
+    }
+}
+
+fn host_name(state: &State, host: HostId) -> String {
+    state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone())
+}

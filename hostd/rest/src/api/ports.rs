@@ -1,0 +1,54 @@
+//! `GET /v1/vms/{vm}/ports/{port}`: a TCP connection to a guest, as raw bytes over an upgraded HTTP/1.1 connection.
+
+use axum::extract::{Path, Request};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use hostd_api::problem::Code;
+use hostd_api::{PORT_PROTOCOL, Problem};
+use hyper_util::rt::TokioIo;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::Api;
+use super::failure::Failure;
+use crate::operations::{Requester, console, ports};
+
+const UPGRADE_HEADERS: [(&str, &str); 2] = [("connection", "upgrade"), ("upgrade", PORT_PROTOCOL)];
+
+pub(super) fn router() -> OpenApiRouter<Api> {
+    OpenApiRouter::new().routes(routes!(connect))
+}
+
+/// A TCP connection to a port of a running VM, at its first address on a network.
+///
+/// Send `Connection: Upgrade` and `Upgrade: quorate-tcp`; raw bytes follow the 101.
+#[utoipa::path(get, path = "/v1/vms/{vm}/ports/{port}", tag = "vms",
+    params(("vm" = String, Path, description = "Name or id"), ("port" = u16, Path, description = "1 to 65535")),
+    responses((status = 101, description = "Raw bytes in both directions follow"),
+        (status = 426, body = Problem, headers(("upgrade" = String, description = "The protocol to request"))),
+        (status = "default", body = Problem)))]
+pub async fn connect(
+    requester: Requester,
+    Path((name, port)): Path<(String, String)>,
+    mut request: Request,
+) -> Result<Response, Failure> {
+    console::authorize(&requester)?;
+    let wanted = request.headers().get(header::UPGRADE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if !wanted.eq_ignore_ascii_case(PORT_PROTOCOL) {
+        let problem = Problem::new(Code::BadRequest, "the ports endpoint requires a connection upgrade");
+        let problem = problem.action(format!("send `Connection: Upgrade` and `Upgrade: {PORT_PROTOCOL}`"));
+        let failure = Failure::from(Problem { status: StatusCode::UPGRADE_REQUIRED.as_u16(), ..problem });
+        return Ok((UPGRADE_HEADERS, failure).into_response());
+    }
+    let port = port.parse().ok().filter(|port| *port != 0);
+    let port = port.ok_or_else(|| Failure::new(Code::BadRequest, "the port must be a number from 1 to 65535"))?;
+    let upgrade = hyper::upgrade::on(&mut request);
+    let connection = ports::connect(requester, &name, port).await?;
+    tokio::spawn(async move {
+        match upgrade.await {
+            Ok(upgraded) => connection.serve(TokioIo::new(upgraded)).await,
+            Err(error) => tracing::debug!(%error, "the client did not complete the upgrade for a guest's port"),
+        }
+    });
+    Ok((StatusCode::SWITCHING_PROTOCOLS, UPGRADE_HEADERS).into_response())
+}

@@ -1,0 +1,75 @@
+//! The alarms of networks: those of all hosts from the log, and this host's own warnings.
+
+use hostd_api::network::BlockedOverlay;
+use hostd_api::rows::Message;
+use overlay::{UPLINK_PREFIX, Warning};
+use statemachine::state::Vm;
+use statemachine::{State, VmId, decide};
+
+/// The most alarms of one kind.
+const SHOWN: usize = 10;
+
+pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
+    let (mut failed, mut blocked) = (Vec::new(), Vec::new());
+    for (id, overlay) in state.host_overlays.iter() {
+        let Some(host) = state.hosts.get(id).map(|host| &host.name) else { continue };
+        for (network, why) in overlay.status.errors.iter().filter(|(network, _)| state.networks.contains(network)) {
+            let text = format!("host {host} cannot set up network {network}, and starts no guest on it: {why}");
+            let params = [("host", host.clone()), ("network", network.clone()), ("why", why.clone())];
+            failed.push(Message::new("network-failed", params, text));
+        }
+        for encrypted in [true, false] {
+            let Some(found) = BlockedOverlay::of(state, *id, encrypted) else { continue };
+            let text = format!("host {host}: {}", found.message());
+            let params = [("host", host.clone()), ("peers", found.peers), ("port", found.ports)];
+            blocked.push((
+                state.unreachable_peers(*id, encrypted).len(),
+                Message::new("overlay-unreachable", params, text),
+            ));
+        }
+    }
+    // The host that blocks the port reaches the fewest peers.
+    blocked.sort_by_key(|(peers, _)| std::cmp::Reverse(*peers));
+    let full = state.networks.iter().filter(|(_, it)| state.addresses_in(it).count() >= it.pool_size() as usize);
+    let full = full.map(|(network, _)| {
+        let text = format!("network {network} has no free address; delete unused VMs, or create another network");
+        Message::new("network-full", [("network", network.clone())], text)
+    });
+    let blocked = blocked.into_iter().map(|(_, alarm)| alarm).take(SHOWN);
+    let own = warnings.into_iter().map(warning).take(SHOWN);
+    failed.into_iter().take(SHOWN).chain(blocked).chain(full.take(SHOWN)).chain(own).collect()
+}
+
+/// The NICs that keep a VM from starting. A restored snapshot, a pool or an imported domain can have them.
+pub(crate) fn of_vm(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Message> {
+    vm.spec.nics.iter().filter_map(move |nic| {
+        let (why, name) = (decide::address_problem(state, id, nic)?.to_string(), &vm.name);
+        let text = format!(
+            "NIC {} has no address, so {name} cannot start: {why}; `quorate vm set {name} --nic` changes the NIC",
+            nic.id
+        );
+        Some(Message::new("nic-without-address", [("vm", name.clone()), ("nic", nic.id.clone()), ("why", why)], text))
+    })
+}
+
+fn warning(warning: Warning) -> Message {
+    match warning {
+        Warning::Firewall { chain } => {
+            let text = format!(
+                "the nftables chain `{chain}` drops forwarded packets, so the guests of this host have no outbound \
+                 access; in that firewall, accept packets from and to the interfaces {UPLINK_PREFIX}*, such as with \
+                 `nft 'insert rule {chain} iifname \"{UPLINK_PREFIX}*\" accept; insert rule {chain} oifname \
+                 \"{UPLINK_PREFIX}*\" accept'`"
+            );
+            Message::new("network-firewall", [("chain", chain)], text)
+        }
+        Warning::Overlap { network, subnet, route } => {
+            let text = format!(
+                "the subnet {subnet} of network {network} overlaps this host's route to {route}, which its guests \
+                 therefore cannot reach; if they need to, use a network with another subnet"
+            );
+            let params = [("network", network), ("subnet", subnet.to_string()), ("route", route.to_string())];
+            Message::new("network-overlap", params, text)
+        }
+    }
+}

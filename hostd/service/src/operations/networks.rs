@@ -1,0 +1,120 @@
+//! Networks. The host that receives a request supplies the defaults, and checks that it could run the network.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use hostd_api::Problem;
+use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
+use hostd_api::problem::Code;
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::write::WriteAnswer;
+use overlay::HostNetwork;
+use statemachine::Rejection;
+use statemachine::command::{Command, NetworkSettings};
+
+use super::{FilteredReader, Reader, Writer};
+
+/// The admin of a cluster needs the list to define VMs.
+pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
+    if roles.is_some_and(|roles| roles.first_admin_cluster(state).is_none()) {
+        let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
+        return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
+    }
+    let items = state.networks.iter().map(|(name, network)| NetworkView::of(state, name, network)).collect();
+    Ok(List { applied_seq: fold.head.seq, items })
+}
+
+pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {
+    reader.item(query, |state| Ok(NetworkDetails::of(state, name)?)).await
+}
+
+pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteAnswer, Problem> {
+    let NetworkCreate { name, subnet, mtu, nat, encrypted, allow } = body;
+    writer.require_site_admin()?;
+    let member = &writer.host.member;
+    let address = cluster_address(writer);
+    let subnet = match subnet {
+        Some(subnet) => subnet,
+        None => {
+            let routes = on_host(&name, move || HostNetwork::read(address)).await?.routes;
+            // A network that another host has just created must count.
+            member.read_linearizable().await?.state.free_subnet(&routes).ok_or_else(|| {
+                let why = "this host has routes to all private ranges; specify a subnet".to_owned();
+                Rejection::Invalid { field: "subnet".to_owned(), why }
+            })?
+        }
+    };
+    // The default leaves room for WireGuard in any case, so that encryption can be enabled later.
+    let mtu = mtu.unwrap_or_else(|| overlay::largest_mtu(address, true));
+    check_mtu(writer, mtu, encrypted.unwrap_or(true))?;
+    let settings = NetworkSettings { subnet: Some(subnet), mtu: Some(mtu), nat, encrypted, allow };
+    write_if_supported(
+        writer,
+        &name,
+        encrypted.unwrap_or(true),
+        Command::NetworkCreate { name: name.clone(), settings },
+    )
+    .await
+}
+
+pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    let encrypts = patch.encrypted == Some(true);
+    if let Some(known) = writer.host.member.fold().state.networks.get(name).filter(|_| encrypts || patch.mtu.is_some())
+    {
+        check_mtu(writer, patch.mtu.unwrap_or(known.mtu), patch.encrypted.unwrap_or(known.encrypted))?;
+    }
+    let command = Command::NetworkChange { name: name.to_owned(), settings: patch.into() };
+    if encrypts { write_if_supported(writer, name, true, command).await } else { writer.write(command).await }
+}
+
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    writer.write(Command::NetworkRemove { name: name.to_owned() }).await
+}
+
+fn cluster_address(writer: &Writer) -> IpAddr {
+    writer.host.member.configured().1.parse().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |it: SocketAddr| it.ip())
+}
+
+/// With a larger MTU, small packets would pass between hosts and full-size ones would not. A witness may be on another
+/// LAN than the hosts.
+fn check_mtu(writer: &Writer, mtu: u16, encrypted: bool) -> Result<(), Rejection> {
+    let (member, largest) = (&writer.host.member, overlay::largest_mtu(cluster_address(writer), encrypted));
+    if mtu <= largest || member.fold().state.is_witness(member.own()) {
+        return Ok(());
+    }
+    let why = format!(
+        "{mtu} and the tunnel's headers do not fit this host's cluster interface; use at most {largest}, or first raise \
+         the MTU of the hosts and their switches"
+    );
+    Err(Rejection::Invalid { field: "MTU".to_owned(), why })
+}
+
+/// A witness runs no network, so it has nothing to check.
+async fn write_if_supported(
+    writer: &Writer,
+    name: &str,
+    encrypted: bool,
+    command: Command,
+) -> Result<WriteAnswer, Problem> {
+    let member = &writer.host.member;
+    if !member.fold().state.is_witness(member.own())
+        && let Err(unsupported) = on_host(name, move || overlay::check_support(encrypted)).await
+    {
+        // A mistake in the request is the more useful error.
+        member.rehearse(writer.actor(), command).await?;
+        return Err(unsupported);
+    }
+    writer.write(command).await
+}
+
+async fn on_host<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> Result<T, overlay::Error> + Send + 'static,
+) -> Result<T, Problem> {
+    let result =
+        tokio::task::spawn_blocking(work).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    let name = crate::text::one_line(name, 64);
+    Ok(result.map_err(|error| Rejection::NetworkState { name, why: format!("this host cannot run it: {error}") })?)
+}

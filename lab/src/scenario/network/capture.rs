@@ -1,0 +1,66 @@
+//! Counts encrypted and clear-text guest packets on the tap of a host.
+
+use std::sync::mpsc::{self, Sender, TryRecvError};
+use std::thread::JoinHandle;
+
+use anyhow::{Context, Result};
+use rustix::net::RecvFlags;
+
+use super::{MTU, WIREGUARD_PORT, lab_netns};
+use crate::net;
+use crate::scenario::stage::Stage;
+use crate::state::HostId;
+
+/// The guests fill their pings with this byte.
+pub const MARKER_BYTE: u8 = 0xa5;
+const MARKER: [u8; 64] = [MARKER_BYTE; 64];
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct FrameCounts {
+    /// WireGuard data messages that are large enough for a guest packet of the MTU.
+    pub full_size_wireguard: usize,
+    pub with_marker: usize,
+}
+
+impl FrameCounts {
+    /// The offsets are those of an Ethernet frame with an IPv4 header without options.
+    fn add(&mut self, frame: &[u8]) {
+        let has = |offset: usize, bytes: &[u8]| frame.get(offset..offset + bytes.len()) == Some(bytes);
+        let is_udp = has(12, &[0x08, 0x00]) && has(23, &[17]);
+        let is_wireguard_data = is_udp && has(36, &WIREGUARD_PORT.to_be_bytes()) && has(42, &[4, 0, 0, 0]);
+        self.full_size_wireguard += usize::from(is_wireguard_data && frame.len() > MTU);
+        self.with_marker += usize::from(memchr::memmem::find(frame, &MARKER).is_some());
+    }
+}
+
+pub struct Capture {
+    /// Dropping the sender stops the reader.
+    running: Sender<()>,
+    reader: JoinHandle<FrameCounts>,
+}
+
+impl Capture {
+    pub fn start(stage: &Stage, host: HostId) -> Result<Capture> {
+        let socket = net::open_inside(&lab_netns(stage), || net::packet_socket(&host.tap()))?;
+        let (running, stop_signal) = mpsc::channel();
+        let reader = std::thread::spawn(move || {
+            let (mut counts, mut buffer) = (FrameCounts::default(), vec![0; 1 << 16]);
+            loop {
+                // After the stop, the frames that are still queued count too.
+                let is_stopped = stop_signal.try_recv() == Err(TryRecvError::Disconnected);
+                let flags = if is_stopped { RecvFlags::DONTWAIT } else { RecvFlags::empty() };
+                match rustix::net::recv(&socket, &mut buffer[..], flags) {
+                    Ok((length, _)) => counts.add(&buffer[..length]),
+                    Err(_) if is_stopped => return counts,
+                    Err(_) => {}
+                }
+            }
+        });
+        Ok(Capture { running, reader })
+    }
+
+    pub fn stop(self) -> Result<FrameCounts> {
+        drop(self.running);
+        self.reader.join().ok().context("the capture thread panicked")
+    }
+}

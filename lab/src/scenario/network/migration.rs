@@ -1,0 +1,154 @@
+//! Live-migrates a guest over all hosts while it has a busy and an idle TCP connection to the lab.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use rand::RngCore;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+
+use super::server::{OutputLog, PING_REPLY, Server};
+use super::{NetworkGuest, TIMEOUT};
+use crate::image;
+use crate::scenario::migrate::{migrate_to, seq_of, value_of};
+use crate::scenario::stage::Stage;
+use crate::scenario::table::{Table, spread};
+use crate::state::HostId;
+
+const PING_INTERVAL_S: f64 = 0.05;
+const CHUNK_BYTES: usize = 8 << 10;
+const CHUNK_INTERVAL: Duration = Duration::from_millis(100);
+/// Linux doubles this value.
+const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// More than the send buffer holds, so the server can write this much only if the guest acknowledges data.
+const PROGRESS_BYTES: usize = 8 * SEND_BUFFER_BYTES;
+/// The guest's side of the idle connection, which sends nothing until the lab writes to the FIFO.
+const IDLE_CLIENT: &str = r#"read -r line </run/wake; echo "$line"; read -r line; echo "got $line""#;
+
+pub async fn run(stage: &Stage, guest: &NetworkGuest, peer: &NetworkGuest, runs: u32, table: &mut Table) -> Result<()> {
+    stage.log_step(&format!("{} opens a download and an idle connection to the lab", guest.vm.name));
+    let download_server = Server::listen(stage)?;
+    let mut download = Download::start(download_server.connect_from(stage, guest, "sha256sum").await?)?;
+    guest.sh(stage, "mkfifo /run/wake").await?;
+    let idle = Server::listen(stage)?.connect_from(stage, guest, IDLE_CLIENT).await?;
+    // The peer does not migrate, so the migrations do not delay the connection that carries its output.
+    let pings = OutputLog::start(stage, peer, &format!("ping -i {PING_INTERVAL_S} {}", guest.ip)).await?;
+
+    let (mut gaps_s, mut pauses_s) = (Vec::new(), Vec::new());
+    let mut source = guest.first_host;
+    for run in 1..=runs {
+        let target = stage.hosts().find(|host| *host > source).unwrap_or(HostId(1));
+        stage.log_step(&format!("migration {run} of {runs}, to {target}"));
+        let since_ns = stage.now_ns();
+        pings.wait_for_more(stage, &format!("the guest replies to pings on {source}"), PING_REPLY, 1).await?;
+        let migration = seq_of(&migrate_to(stage, &guest.vm, target).await?)?;
+        // Without this check, a download that works only on its first host would recover in every round.
+        download.wait_for_progress().await.with_context(|| format!("download after the migration to {target}"))?;
+        pings.wait_for_more(stage, &format!("the guest replies to pings on {target}"), PING_REPLY, 1).await?;
+        let replies = pings.matching(PING_REPLY, since_ns);
+        let gap_s = replies.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or_default() as f64 / 1e9;
+        let pause_s = pause_s(stage, source, migration).await?;
+        println!("  longest gap between ping replies {gap_s:.3} s, pause until the state was sent {pause_s:.3} s");
+        gaps_s.push(gap_s);
+        pauses_s.push(pause_s);
+        source = target;
+    }
+    peer.sh(stage, "killall ping").await?;
+    table.row("live migrations", runs.to_string(), "");
+    table.row("  pause until the state was sent", spread(&mut pauses_s), "");
+    table.row(&format!("  longest gap of a ping every {PING_INTERVAL_S} s"), spread(&mut gaps_s), "");
+
+    stage.log_step("end the download, and use the idle connection");
+    let (data, guest_checksum) = download.finish().await?;
+    let checksum = sha256(&data)?;
+    ensure!(guest_checksum == checksum, "the guest's checksum is {guest_checksum:?}, the server's {checksum}");
+    let connections = 1 + download_server.pending_connections();
+    ensure!(connections == 1, "the download used {connections} connections");
+    table.row("download: connections", connections.to_string(), "1");
+    table.row(&format!("  SHA-256 of {} bytes in the guest", data.len()), &guest_checksum[..16], &checksum[..16]);
+
+    guest.sh(stage, "echo hello >/run/wake").await?;
+    let mut idle = BufReader::new(idle);
+    let first = read_line(&mut idle).await.context("the guest's first line on the idle connection")?;
+    idle.write_all(b"welcome\n").await.context("write to the idle connection")?;
+    let second = read_line(&mut idle).await.context("the guest's second line on the idle connection")?;
+    let (actual, expected) = (format!("{first}, {second}"), "hello, got welcome");
+    ensure!(actual == expected, "the idle connection carried {actual:?}, expected {expected:?}");
+    table.row("idle connection afterwards", actual, expected);
+    Ok(())
+}
+
+/// The server's side of a paced download of random data. The guest responds to EOF with the data's checksum.
+struct Download {
+    written_bytes: watch::Receiver<usize>,
+    /// Dropping the sender ends the download.
+    running: oneshot::Sender<()>,
+    task: JoinHandle<Result<(Vec<u8>, String)>>,
+}
+
+impl Download {
+    fn start(mut connection: TcpStream) -> Result<Download> {
+        rustix::net::sockopt::set_socket_send_buffer_size(&connection, SEND_BUFFER_BYTES).context("set SO_SNDBUF")?;
+        let (progress, written_bytes) = watch::channel(0);
+        let (running, mut stop_signal) = oneshot::channel();
+        let task = tokio::spawn(async move {
+            let (mut data, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
+            while tokio::time::timeout(CHUNK_INTERVAL, &mut stop_signal).await.is_err() {
+                rand::rng().fill_bytes(&mut chunk);
+                connection.write_all(&chunk).await.context("write to the download's connection")?;
+                data.extend_from_slice(&chunk);
+                progress.send_replace(data.len());
+            }
+            connection.shutdown().await.context("close the download's connection")?;
+            let line = read_line(&mut BufReader::new(connection)).await.context("the guest's checksum")?;
+            Ok((data, first_word(&line)))
+        });
+        Ok(Download { written_bytes, running, task })
+    }
+
+    async fn wait_for_progress(&mut self) -> Result<()> {
+        let goal = *self.written_bytes.borrow() + PROGRESS_BYTES;
+        let progress = tokio::time::timeout(TIMEOUT, self.written_bytes.wait_for(|written| *written >= goal));
+        if progress.await.context("the connection stalled")?.is_err() {
+            // The task has failed, and its error has the cause.
+            (&mut self.task).await??;
+        }
+        Ok(())
+    }
+
+    /// Returns the data and the guest's checksum of it.
+    async fn finish(self) -> Result<(Vec<u8>, String)> {
+        drop(self.running);
+        tokio::time::timeout(TIMEOUT, self.task).await.context("the download stalled at its end")??
+    }
+}
+
+async fn read_line(connection: &mut BufReader<TcpStream>) -> Result<String> {
+    let mut line = String::new();
+    tokio::time::timeout(TIMEOUT, connection.read_line(&mut line)).await.context("the read timed out")??;
+    Ok(line.trim().to_owned())
+}
+
+fn sha256(data: &[u8]) -> Result<String> {
+    let file = tempfile::NamedTempFile::new().context("create a file for the download's data")?;
+    std::fs::write(&file, data).context("save the download's data")?;
+    Ok(first_word(&image::run(Command::new("sha256sum").arg(file.path()))?))
+}
+
+fn first_word(line: &str) -> String {
+    line.split_whitespace().next().unwrap_or_default().to_owned()
+}
+
+/// The time from the pause until the source had sent the guest's state, from the source's log file or journal.
+async fn pause_s(stage: &Stage, source: HostId, migration: u64) -> Result<f64> {
+    let find = format!(
+        "{{ cat /var/log/hostd.log 2>/dev/null || journalctl -o cat -u hostd; }} \
+         | grep 'sent the whole guest state' | grep -w 'migration={migration}'"
+    );
+    let line = stage.sh(source, &find).await?;
+    let pause_us: Option<u64> = value_of(&line, "stood_us").and_then(|value| value.parse().ok());
+    Ok(pause_us.with_context(|| format!("the log line of {source} has no stood_us: {line}"))? as f64 / 1e6)
+}

@@ -1,0 +1,224 @@
+//! `lab show network` and `network-debian`: two guests on the network `default`, on small hosts or on the README's
+//! cluster. Commands reach the guests through their agents, which do not depend on the network.
+//!
+//! [`migration`] checks connections across live migrations, and [`faults`] kills hostd and blocks the overlay port.
+//! [`server`] and [`capture`] observe from the lab's side.
+
+mod capture;
+mod faults;
+mod migration;
+mod server;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+use hostd_api::PORT;
+
+use self::capture::{Capture, MARKER_BYTE};
+use self::server::{LAB_ADDRESS, Server};
+use super::domains::SLOW_TIMERS;
+use super::guest::{AGENT_INITRD, BOOT_LIMIT, Guest, KERNEL};
+use super::install::{self, Extra};
+use super::migrate::value_of;
+use super::readme;
+use super::stage::Stage;
+use super::table::Table;
+use crate::image::Images;
+use crate::state::{HostId, System};
+
+const WIREGUARD_PORT: u16 = 7444;
+const MTU: usize = 1390;
+/// The IPv4 and ICMP headers.
+const PING_HEADER_BYTES: usize = 28;
+const PING_COUNT: usize = 3;
+/// Runs the CLI, and has no guest before the migrations.
+const CLIENT_HOST: HostId = HostId(3);
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+const DEBIAN_KERNEL: &str = "/var/lib/quorate/images/guest-vmlinuz";
+const DEBIAN_INITRD: &str = "/var/lib/quorate/images/guest-agent-initrd.gz";
+
+/// A guest with an address on the network.
+struct NetworkGuest {
+    vm: Guest,
+    /// The host on which the guest boots.
+    first_host: HostId,
+    ip: String,
+}
+
+impl NetworkGuest {
+    async fn sh(&self, stage: &Stage, script: &str) -> Result<String> {
+        self.vm.sh(stage, CLIENT_HOST, script).await
+    }
+
+    /// Starts a command in the background. The agent would wait for a process that keeps its output open.
+    async fn spawn(&self, stage: &Stage, command: &str) -> Result<()> {
+        self.sh(stage, &format!("({command}) </dev/null >/dev/null 2>>/run/background.log &")).await.map(drop)
+    }
+
+    /// Sends full-size pings with the marker as their payload, and requires all replies.
+    async fn ping(&self, stage: &Stage, target: &str) -> Result<String> {
+        let size = MTU - PING_HEADER_BYTES;
+        let output =
+            self.sh(stage, &format!("ping -c {PING_COUNT} -i 0.2 -s {size} -p {MARKER_BYTE:x} {target}")).await?;
+        let all_replies = format!(" {PING_COUNT} packets received");
+        ensure!(output.contains(&all_replies), "{} lost full-size pings to {target}: {output}", self.vm.name);
+        Ok(output)
+    }
+}
+
+pub async fn run(stage: &mut Stage, system: System, runs: u32) -> Result<()> {
+    let mut table = Table::default();
+    let (kernel, initrd) = if system.is_debian() {
+        prepare_debian(stage, &mut table).await?;
+        (DEBIAN_KERNEL, DEBIAN_INITRD)
+    } else {
+        stage.enable_network().await?;
+        stage.form_busy_cluster().await?;
+        (KERNEL, AGENT_INITRD)
+    };
+    stage.quorate(CLIENT_HOST, &["network", "list"]).await?;
+
+    stage.log_step("boot two guests on different hosts, without any network option");
+    let web1 = start(stage, "web1", HostId(1), kernel, initrd).await?;
+    let web2 = start(stage, "web2", HostId(2), kernel, initrd).await?;
+    for guest in [&web1, &web2] {
+        check_lease(stage, guest, &mut table).await?;
+    }
+    check_names_and_encryption(stage, &web1, &web2, &mut table).await?;
+    check_isolation(stage, &web1, &mut table).await?;
+    check_connect(stage, &web2, &mut table).await?;
+    faults::kill_hostd(stage, system, &web1, &web2, &mut table).await?;
+    migration::run(stage, &web1, &web2, runs, &mut table).await?;
+    faults::block_overlay_port(stage, web2.first_host, &mut table).await?;
+    web1.ping(stage, &web2.vm.name).await?;
+    table.print();
+    Ok(())
+}
+
+async fn prepare_debian(stage: &Stage, table: &mut Table) -> Result<()> {
+    install::first_cluster(stage, Extra::None).await?;
+    table.row("address of the README's VM", listed_address(stage, readme::VM).await?, "any");
+    stage.clear().await?;
+    stage.log_step("copy the lab's guest to each host, and lengthen the election timeout for emulated hosts");
+    let images = Images::current(&stage.dir)?;
+    try_join_all(stage.hosts().map(async |host| {
+        stage.push(host, &images.guest_kernel, DEBIAN_KERNEL).await?;
+        stage.push(host, &images.guest_agent_initrd, DEBIAN_INITRD).await?;
+        stage.sh(host, &format!("echo '{SLOW_TIMERS}' >>/etc/quorate/hostd.toml && systemctl restart hostd")).await?;
+        stage.hostd_answers(host).await
+    }))
+    .await?;
+    stage.hosts_are_up().await
+}
+
+async fn start(stage: &Stage, name: &str, host: HostId, kernel: &str, initrd: &str) -> Result<NetworkGuest> {
+    // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
+    let command_line =
+        format!("console=ttyS0 quiet mitigations=off cryptomgr.notests init_on_free=1 hostname={name} address=dhcp");
+    let mut create = vec!["vm", "create", name, "--vcpus", "1", "--memory", "192MiB"];
+    create.extend(["--kernel", kernel, "--initrd", initrd, "--cmdline", &command_line]);
+    stage.quorate(CLIENT_HOST, &create).await?;
+    stage.quorate(CLIENT_HOST, &["vm", "start", name, "--host", &host.to_string()]).await?;
+    let vm = Guest::defined(stage, CLIENT_HOST, name).await?;
+    Ok(NetworkGuest { vm, first_host: host, ip: listed_address(stage, name).await? })
+}
+
+async fn listed_address(stage: &Stage, vm: &str) -> Result<String> {
+    let shown = stage.query(CLIENT_HOST, &["vm", "show", vm]).await?;
+    let ip = shown["item"]["addresses"][0]["ip"].as_str();
+    ip.map(str::to_owned).with_context(|| format!("`vm show {vm}` lists no address"))
+}
+
+async fn check_lease(stage: &Stage, guest: &NetworkGuest, table: &mut Table) -> Result<()> {
+    let name = &guest.vm.name;
+    let read_lease = async || {
+        // Each attempt starts the CLI on an emulated host, which takes CPU time from the booting guests.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        guest.sh(stage, "cat /run/lease || { cat /run/udhcpc.log; exit 1; }").await.map(Some)
+    };
+    let lease = stage.until(&format!("{name} has a DHCP lease"), BOOT_LIMIT, read_lease).await?;
+    println!("  {name} | {}", lease.trim());
+    let ip = value_of(&lease, "address").and_then(|address| address.split('/').next()).unwrap_or_default();
+    let mtu = value_of(&lease, "mtu").unwrap_or_default();
+    let (actual, expected) = (format!("{ip}, {mtu}"), format!("{}, {MTU}", guest.ip));
+    ensure!(actual == expected, "{name} has the address and MTU {actual}, expected {expected}");
+    table.row(&format!("address and MTU of {name}"), actual, &expected);
+    Ok(())
+}
+
+async fn check_names_and_encryption(
+    stage: &Stage,
+    web1: &NetworkGuest,
+    web2: &NetworkGuest,
+    table: &mut Table,
+) -> Result<()> {
+    stage.log_step("the guests ping each other by name, and the payload is encrypted between their hosts");
+    faults::wait_until_healthy(stage).await?;
+    let capture = Capture::start(stage, web1.first_host)?;
+    // The short name needs the search domain.
+    for (from, to, name) in [(web1, web2, "web2"), (web2, web1, "web1.default.internal")] {
+        let output = from.ping(stage, name).await?;
+        ensure!(output.contains(&format!("bytes from {}:", to.ip)), "{name} does not resolve to {}: {output}", to.ip);
+        let replies = format!("{PING_COUNT} replies from {}", to.ip);
+        table.row(&format!("{}: ping {name}, {MTU} bytes", from.vm.name), replies.clone(), &replies);
+    }
+    let overlay = capture.stop()?;
+    // Two runs of ping, each with requests and replies.
+    let packets = 4 * PING_COUNT;
+    ensure!(overlay.with_marker == 0, "guest traffic between hosts is not encrypted: {overlay:?}");
+    ensure!(overlay.full_size_wireguard >= packets, "expected {packets} full-size WireGuard packets: {overlay:?}");
+    table.row("full-size WireGuard packets", overlay.full_size_wireguard.to_string(), &format!(">= {packets}"));
+    table.row("  frames with the payload in clear text", overlay.with_marker.to_string(), "0");
+
+    let capture = Capture::start(stage, web1.first_host)?;
+    web1.ping(stage, LAB_ADDRESS).await?;
+    let control = capture.stop()?;
+    ensure!(control.with_marker > 0, "the capture misses the payload of unencrypted pings to the lab: {control:?}");
+    table.row("  control: in pings to the lab", control.with_marker.to_string(), "> 0");
+    Ok(())
+}
+
+async fn check_isolation(stage: &Stage, guest: &NetworkGuest, table: &mut Table) -> Result<()> {
+    stage.log_step("a guest reaches the lab through NAT, but no host");
+    let connect = async |address: &str, port: u16| {
+        let output =
+            guest.sh(stage, &format!("nc -w 10 {address} {port} -e echo 2>&1 && echo connected; true")).await?;
+        anyhow::Ok(output.trim().to_owned())
+    };
+    let server = Server::listen(stage)?;
+    let output = connect(LAB_ADDRESS, server.port).await?;
+    ensure!(output == "connected", "{} cannot connect to the lab: {output}", guest.vm.name);
+    let source = server.accept().await?.1.ip().to_string();
+    let expected = guest.first_host.address();
+    ensure!(source == expected, "the lab sees the guest as {source}, expected its host {expected}");
+    table.row("guest -> lab: source address", source, &expected);
+    for host in stage.hosts() {
+        let output = connect(&host.address(), PORT).await?;
+        // Linux reports ICMP admin-prohibited as EHOSTUNREACH.
+        ensure!(output.ends_with("No route to host"), "the connection to {host}:{PORT} was not rejected: {output}");
+        table.row(&format!("guest -> {host}:{PORT}"), "No route to host", "rejected");
+    }
+    Ok(())
+}
+
+async fn check_connect(stage: &Stage, guest: &NetworkGuest, table: &mut Table) -> Result<()> {
+    const GUEST_PORT: u16 = 8000;
+    let name = &guest.vm.name;
+    stage.log_step(&format!("`vm connect` from {CLIENT_HOST} to a server in {name}"));
+    guest
+        .spawn(stage, &format!(r#"nc -l -p {GUEST_PORT} -e sh -c 'read -r line; echo "$(hostname) got $line"'"#))
+        .await?;
+    guest.sh(stage, &format!("until netstat -ltn | grep -q ':{GUEST_PORT} '; do sleep 0.2; done")).await?;
+    let response =
+        stage.sh(CLIENT_HOST, &format!("echo hello | timeout 60 quorate vm connect {name} {GUEST_PORT}")).await?;
+    let expected = format!("{name} got hello");
+    ensure!(response.trim() == expected, "`vm connect` printed {response:?}, expected {expected:?}");
+    table.row(&format!("`vm connect` from {CLIENT_HOST}"), response.trim(), &expected);
+    Ok(())
+}
+
+fn lab_netns(stage: &Stage) -> String {
+    format!("quorate-lab-{}", stage.dir.tag())
+}

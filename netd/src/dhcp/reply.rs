@@ -1,0 +1,90 @@
+//! Computes the reply to a DHCP request, without I/O.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use dhcproto::Encodable;
+use dhcproto::v4::{CLIENT_PORT, DhcpOption, Message, MessageType, Opcode};
+
+use super::request::Request;
+use crate::Record;
+use crate::index::Index;
+
+const LEASE_SECONDS: u32 = 24 * 60 * 60;
+/// The size of a BOOTP message (RFC 1542, section 2.1). Some clients drop shorter replies.
+const MIN_REPLY_BYTES: usize = 300;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Reply {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) destination: SocketAddrV4,
+}
+
+/// Returns `None` if the request gets no reply.
+pub(crate) fn respond(request: &[u8], index: &Index) -> Option<Reply> {
+    let request = Request::decode(request)?;
+    let record = index.record(request.mac)?;
+    let kind = reply_type(&request, record.ip, index.table.gateway)?;
+
+    let mut options = vec![DhcpOption::MessageType(kind), DhcpOption::ServerIdentifier(index.table.gateway)];
+    // RFC 6842 requires the client identifier in every reply.
+    options.extend(request.client_id.map(DhcpOption::ClientIdentifier));
+    let none = Ipv4Addr::UNSPECIFIED;
+    let mut reply = Message::new_with_id(request.xid, none, none, none, none, &request.mac.octets());
+    reply.set_opcode(Opcode::BootReply).set_flags(request.flags);
+    if kind == MessageType::Ack {
+        reply.set_ciaddr(request.ciaddr.unwrap_or(none));
+    }
+    if kind != MessageType::Nak {
+        options.extend(network_options(record, index));
+    }
+    if kind != MessageType::Nak && request.kind != MessageType::Inform {
+        reply.set_yiaddr(record.ip);
+        options.extend([
+            DhcpOption::AddressLeaseTime(LEASE_SECONDS),
+            DhcpOption::Renewal(LEASE_SECONDS / 2),
+            DhcpOption::Rebinding(LEASE_SECONDS / 8 * 7),
+        ]);
+    }
+    reply.set_opts(options.into_iter().collect());
+
+    let mut bytes = reply.to_vec().ok()?;
+    bytes.resize(bytes.len().max(MIN_REPLY_BYTES), 0);
+    let is_broadcast = kind == MessageType::Nak || (request.flags.broadcast() && request.ciaddr.is_none());
+    let address = if is_broadcast { Ipv4Addr::BROADCAST } else { record.ip };
+    Some(Reply { bytes, destination: SocketAddrV4::new(address, CLIENT_PORT) })
+}
+
+/// Implements RFC 2131, section 4.3.
+fn reply_type(request: &Request, assigned: Ipv4Addr, server: Ipv4Addr) -> Option<MessageType> {
+    match request.kind {
+        MessageType::Discover => Some(MessageType::Offer),
+        MessageType::Request if request.server_id.is_some_and(|selected| selected != server) => None,
+        MessageType::Request => {
+            // SELECTING and INIT-REBOOT put the address in option 50, RENEWING and REBINDING in `ciaddr`.
+            let address = request.requested_ip.or(request.ciaddr)?;
+            Some(if address == assigned { MessageType::Ack } else { MessageType::Nak })
+        }
+        // The reply goes to `ciaddr`, which must not be the address of another guest.
+        MessageType::Inform => request.ciaddr.is_none_or(|address| address == assigned).then_some(MessageType::Ack),
+        _ => None,
+    }
+}
+
+fn network_options(record: &Record, index: &Index) -> Vec<DhcpOption> {
+    let table = &index.table;
+    let mut options = vec![
+        DhcpOption::SubnetMask(table.subnet.netmask()),
+        DhcpOption::BroadcastAddr(table.subnet.broadcast()),
+        DhcpOption::DomainNameServer(vec![table.gateway]),
+        DhcpOption::DomainName(table.domain.clone()),
+        DhcpOption::DomainSearch(vec![index.domain.clone()]),
+        DhcpOption::InterfaceMtu(table.mtu),
+    ];
+    if table.has_nat {
+        options.push(DhcpOption::Router(vec![table.gateway]));
+    }
+    if let Some(host_name) = record.name.as_ref().and_then(|name| name.split('.').next()) {
+        options.push(DhcpOption::Hostname(host_name.to_owned()));
+    }
+    options
+}

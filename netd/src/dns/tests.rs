@@ -1,0 +1,184 @@
+//! Queries are built by the layout of RFC 1035, independently of hickory.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::RData;
+use pnet_base::MacAddr;
+use tokio::net::UdpSocket;
+
+use super::forward::forward;
+use super::{Decision, Transport, decide};
+use crate::Record;
+use crate::index::{Index, example};
+
+const A: u8 = 1;
+const NS: u8 = 2;
+const PTR: u8 = 12;
+const AAAA: u8 = 28;
+const IXFR: u8 = 251;
+const AXFR: u8 = 252;
+
+pub(crate) fn query(name: &str, kind: u8) -> Vec<u8> {
+    let mut bytes = vec![0x12, 0x34, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    for label in name.split('.') {
+        bytes.push(label.len() as u8);
+        bytes.extend(label.bytes());
+    }
+    bytes.extend([0, 0, kind, 0, 1]);
+    bytes
+}
+
+pub(crate) fn with_edns(mut query: Vec<u8>, udp_bytes: u16, version: u8) -> Vec<u8> {
+    let [high, low] = udp_bytes.to_be_bytes();
+    query[11] = 1;
+    query.extend([0, 0, 41, high, low, 0, version, 0, 0, 0, 0]);
+    query
+}
+
+fn patched(mut bytes: Vec<u8>, offset: usize, value: u8) -> Vec<u8> {
+    bytes[offset] = value;
+    bytes
+}
+
+fn response(query: &[u8], transport: Transport, index: &Index) -> Message {
+    let Decision::Respond(bytes) = decide(query, transport, index) else { panic!("no local response") };
+    Message::from_vec(&bytes).unwrap()
+}
+
+/// Describes the decision, or the response code and the records.
+fn outcome(query: &[u8], index: &Index) -> String {
+    match decide(query, Transport::Udp, index) {
+        Decision::Ignore => return "ignore".into(),
+        Decision::Forward(_) => return "forward".into(),
+        Decision::Respond(_) => {}
+    }
+    let response = response(query, Transport::Udp, index);
+    assert_eq!(response.id, 0x1234);
+    assert_eq!(
+        response.authoritative,
+        matches!(response.response_code, ResponseCode::NoError | ResponseCode::NXDomain)
+    );
+    let records = response.answers.iter().chain(&response.authorities).map(|record| match &record.data {
+        RData::SOA(soa) => {
+            assert_eq!((record.ttl, soa.minimum), (5, 5));
+            format!(" SOA {}", record.name)
+        }
+        data => {
+            assert_eq!(record.ttl, 30);
+            format!(" {data}")
+        }
+    });
+    format!("{:?}{}", response.response_code, records.collect::<String>())
+}
+
+#[test]
+fn local_names_are_answered_and_others_are_forwarded_only_with_nat() {
+    let (with_nat, isolated) = (example(|_| {}), example(|table| table.has_nat = false));
+    for (name, kind, expected) in [
+        ("web.default.internal", A, "NoError 10.1.16.2 10.1.16.3"),
+        ("DB.Prod.Default.INTERNAL", A, "NoError 10.1.16.4"),
+        ("web.default.internal", AAAA, "NoError SOA default.internal."),
+        ("prod.default.internal", A, "NoError SOA default.internal."),
+        ("default.internal", A, "NoError SOA default.internal."),
+        ("db.default.internal", A, "NXDomain SOA default.internal."),
+        ("*.web.default.internal", A, "NXDomain SOA default.internal."),
+        ("web.other.internal", A, "forward"),
+        ("web.notdefault.internal", A, "forward"),
+        ("WEB", A, "NoError 10.1.16.2 10.1.16.3"),
+        ("web", AAAA, "NoError"),
+        ("web", NS, "forward"),
+        ("prod", A, "forward"),
+        ("db.prod", A, "forward"),
+        ("4.16.1.10.IN-ADDR.arpa", PTR, "NoError db.prod.default.internal."),
+        ("4.16.1.10.in-addr.arpa", A, "NoError SOA 16.1.10.in-addr.arpa."),
+        ("5.16.1.10.in-addr.arpa", PTR, "NXDomain SOA 16.1.10.in-addr.arpa."),
+        ("6.16.1.10.in-addr.arpa", PTR, "NXDomain SOA 16.1.10.in-addr.arpa."),
+        ("04.16.1.10.in-addr.arpa", PTR, "NXDomain SOA 16.1.10.in-addr.arpa."),
+        ("x.4.16.1.10.in-addr.arpa", PTR, "NXDomain SOA 16.1.10.in-addr.arpa."),
+        ("31.1.10.in-addr.arpa", PTR, "NoError SOA 31.1.10.in-addr.arpa."),
+        ("4.32.1.10.in-addr.arpa", PTR, "forward"),
+        ("1.10.in-addr.arpa", PTR, "forward"),
+        ("example.org", AXFR, "Refused"),
+        ("example.org", IXFR, "Refused"),
+    ] {
+        assert_eq!(outcome(&query(name, kind), &with_nat), expected, "{name} type {kind}");
+        assert_eq!(outcome(&query(name, kind), &isolated), expected.replace("forward", "Refused"), "{name}");
+    }
+}
+
+#[test]
+fn the_case_of_the_question_is_echoed() {
+    let response = response(&query("wEb.DEFAULT.internal", A), Transport::Udp, &example(|_| {}));
+    assert_eq!(response.queries[0].name.to_ascii(), "wEb.DEFAULT.internal.");
+    assert_eq!(response.answers[0].name.to_ascii(), "wEb.DEFAULT.internal.");
+}
+
+#[test]
+fn irregular_messages_are_never_forwarded() {
+    let external = || query("example.org", A);
+    for (what, message, expected) in [
+        ("response", patched(external(), 2, 0x81), "ignore"),
+        ("short header", external()[..11].to_vec(), "ignore"),
+        ("UPDATE", patched(external(), 2, 5 << 3), "NotImp"),
+        ("two questions", patched(external(), 5, 2), "FormErr"),
+        ("short question", external()[..20].to_vec(), "FormErr"),
+        ("class CH", patched(query("web", A), 20, 3), "Refused"),
+        ("dot in a label", patched(query("db-prod.default.internal", A), 15, b'.'), "NXDomain SOA default.internal."),
+    ] {
+        assert_eq!(outcome(&message, &example(|_| {})), expected, "{what}");
+    }
+    let future = response(&with_edns(external(), 1232, 1), Transport::Udp, &example(|_| {}));
+    assert_eq!((u16::from(future.response_code), future.version()), (16, 0), "BADVERS");
+}
+
+#[test]
+fn responses_are_truncated_at_the_size_that_the_client_accepts() {
+    let record =
+        |n| Record { mac: MacAddr(2, 0, 0, 0, 0, n), ip: Ipv4Addr::new(10, 1, 17, n), name: Some("big".into()) };
+    let index = example(|table| table.records.extend((0..40).map(record)));
+    let plain = || query("big.default.internal", A);
+    // The header, the question, 40 records with a compressed name, and OPT.
+    let size = 12 + 26 + 40 * 16 + 11;
+    for (query, transport, expected) in [
+        (plain(), Transport::Udp, (true, 0, false)),
+        (plain(), Transport::Tcp, (false, 40, false)),
+        (with_edns(plain(), size - 1, 0), Transport::Udp, (true, 0, true)),
+        (with_edns(plain(), size, 0), Transport::Udp, (false, 40, true)),
+        (with_edns(query("web", A), 0, 0), Transport::Udp, (false, 2, true)),
+    ] {
+        let response = response(&query, transport, &index);
+        assert_eq!((response.truncation, response.answers.len(), response.edns.is_some()), expected);
+    }
+}
+
+/// Starts a server on loopback that sends the datagrams that `respond` makes from the first query.
+async fn upstream(respond: fn(Vec<u8>) -> Vec<Vec<u8>>) -> SocketAddr {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    tokio::spawn(async move {
+        let mut query = Vec::with_capacity(512);
+        let (_, client) = socket.recv_buf_from(&mut query).await.unwrap();
+        for response in respond(query) {
+            socket.send_to(&response, client).await.unwrap();
+        }
+        std::future::pending::<()>().await;
+    });
+    address
+}
+
+#[tokio::test]
+async fn forwarding_skips_failed_servers_and_responses_that_do_not_match() {
+    let silent = upstream(|_| Vec::new()).await;
+    let refusing = upstream(|query| vec![patched(patched(query, 2, 0x81), 3, 5)]).await;
+    let working = upstream(|query| {
+        let response = patched(query.clone(), 2, 0x81);
+        let (wrong_id, wrong_name) = (patched(response.clone(), 0, !query[0]), patched(response.clone(), 13, b'x'));
+        vec![vec![0], query, wrong_id, wrong_name, [&response[..], b"opaque"].concat()]
+    })
+    .await;
+    let query = query("example.org", A);
+    let question = &Message::from_vec(&query).unwrap().queries[0];
+    let response = forward(&query, question, Transport::Udp, &[silent, refusing, working]).await;
+    assert_eq!(response, Some([&patched(query, 2, 0x81)[..], b"opaque"].concat()));
+}

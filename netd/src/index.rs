@@ -1,0 +1,91 @@
+//! A [`Table`] with lookups by MAC address, name and IP address.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::Ipv4Addr;
+
+use anyhow::{Context, Result};
+use hickory_proto::rr::Name;
+use ipnet::Ipv4Net;
+use pnet_base::MacAddr;
+
+use crate::{Record, Table};
+
+const MAX_LABEL_BYTES: usize = 63;
+const MAX_NAME_BYTES: usize = 253;
+
+pub(crate) struct Index {
+    pub(crate) table: Table,
+    pub(crate) domain: Name,
+    /// Positions in `table.records`.
+    by_mac: HashMap<MacAddr, usize>,
+    /// Positions in `table.records` of the records that have a name.
+    by_ip: BTreeMap<Ipv4Addr, usize>,
+    /// Empty non-terminals, such as `b` if only `a.b` has a record, are present without addresses.
+    by_name: HashMap<String, Vec<Ipv4Addr>>,
+}
+
+impl Index {
+    pub(crate) fn parse(json: &[u8]) -> Result<Self> {
+        Self::new(serde_json::from_slice(json)?)
+    }
+
+    pub(crate) fn new(mut table: Table) -> Result<Self> {
+        let domain = Name::from_labels(table.domain.split('.').map(str::as_bytes))
+            .with_context(|| format!("the domain {:?} is not a DNS name", table.domain))?;
+        let (mut by_mac, mut by_ip) = (HashMap::with_capacity(table.records.len()), BTreeMap::new());
+        let mut by_name = HashMap::<_, Vec<_>>::with_capacity(table.records.len());
+        for (position, record) in table.records.iter_mut().enumerate() {
+            by_mac.insert(record.mac, position);
+            // A name that DNS cannot encode must not cost this NIC its address, or the network its table.
+            record.name.take_if(|name| !is_encodable(name, &table.domain));
+            let Some(name) = &record.name else { continue };
+            by_ip.insert(record.ip, position);
+            by_name.entry(name.clone()).or_default().push(record.ip);
+            for (dot, _) in name.match_indices('.') {
+                by_name.entry(name[dot + 1..].to_owned()).or_default();
+            }
+        }
+        Ok(Self { table, domain, by_mac, by_ip, by_name })
+    }
+
+    pub(crate) fn record(&self, mac: MacAddr) -> Option<&Record> {
+        self.by_mac.get(&mac).map(|&position| &self.table.records[position])
+    }
+
+    /// Looks up a lowercase name relative to the domain. An empty non-terminal exists, but has no addresses.
+    pub(crate) fn addresses(&self, name: &str) -> Option<&[Ipv4Addr]> {
+        self.by_name.get(name).map(Vec::as_slice)
+    }
+
+    /// Returns the relative name of the lowest address in `range` that has one.
+    pub(crate) fn first_name_in(&self, range: Ipv4Net) -> Option<&str> {
+        let (_, &position) = self.by_ip.range(range.network()..=range.broadcast()).next()?;
+        self.table.records[position].name.as_deref()
+    }
+}
+
+fn is_encodable(name: &str, domain: &str) -> bool {
+    name.len() + 1 + domain.len() <= MAX_NAME_BYTES
+        && name.split('.').all(|label| (1..=MAX_LABEL_BYTES).contains(&label.len()))
+}
+
+/// The network of the unit tests. The NIC with the MAC address 52:54:00:00:00:N has the address 10.1.16.N.
+#[cfg(test)]
+pub(crate) fn example(change: impl FnOnce(&mut Table)) -> Index {
+    let names = [(2, Some("web")), (3, Some("web")), (4, Some("db.prod")), (5, None), (6, Some("bad..name"))];
+    let record = |(n, name): (u8, Option<&str>)| Record {
+        mac: MacAddr(0x52, 0x54, 0, 0, 0, n),
+        ip: Ipv4Addr::new(10, 1, 16, n),
+        name: name.map(str::to_owned),
+    };
+    let mut table = Table {
+        domain: "default.internal".into(),
+        subnet: "10.1.16.0/20".parse().unwrap(),
+        gateway: Ipv4Addr::new(10, 1, 16, 1),
+        mtu: 1390,
+        has_nat: true,
+        records: names.map(record).into(),
+    };
+    change(&mut table);
+    Index::new(table).unwrap()
+}

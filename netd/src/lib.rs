@@ -1,0 +1,26 @@
+//! The DHCP and DNS server of one guest network on one host (`quorate-netd`).
+//!
+//! hostd creates the sockets in the guest network's namespace and starts this process in the host's namespace, from
+//! which it forwards DNS queries. Both protocols are stateless functions of the [`Table`] in `table.json`, so the
+//! server keeps working while hostd is down. It exits when that file is removed.
+//!
+//! Start reading at `server`. `dhcp::respond` and `dns::decide` are the pure parts.
+
+mod dhcp;
+mod dns;
+#[cfg(test)]
+mod fuzz_tests;
+mod index;
+mod sandbox;
+mod server;
+mod table;
+mod watched_file;
+
+pub use server::{Config, run};
+pub use table::{Record, Table};
+
+/// Writes a line to stderr. Unlike `eprintln!`, this does not panic if the reader of a pipe has exited.
+fn log(message: std::fmt::Arguments<'_>) {
+    use std::io::Write;
+    let _ = writeln!(std::io::stderr(), "quorate-netd: {message}");
+}

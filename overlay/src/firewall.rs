@@ -1,0 +1,185 @@
+//! NAT and forwarding in the host's namespace: the table `inet quorate`, and the forwarding flag of interfaces.
+//!
+//! Other software shares this namespace and may flush the ruleset. The filters of guests are not affected by that,
+//! because they are in the namespaces of their networks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::fs;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use ipnet::Ipv4Net;
+
+use crate::error::{During, Result};
+use crate::host::{HostNetwork, UPLINK_PREFIX};
+use crate::namespace::{is_enabled, set_sysctl};
+use crate::network::TRANSIT;
+use crate::{nft, rules};
+
+const TABLE: &str = "table inet quorate";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// The allowed destinations of each network that has an uplink on this host, by VNI.
+    pub(crate) uplinks: BTreeMap<u32, Vec<Ipv4Net>>,
+    /// The port of plain VXLAN, and the hosts that may send to it.
+    pub(crate) plain: Option<(u16, BTreeSet<IpAddr>)>,
+}
+
+pub(crate) struct Firewall {
+    /// Lists the interfaces on which Quorate has enabled forwarding. It exists as long as the table does.
+    record: PathBuf,
+    monitor: Option<nft::Monitor>,
+    /// The rules as they were loaded, and as nft listed them then.
+    loaded: Option<(String, String)>,
+    /// Foreign chains that drop forwarded packets by default and have no rule for the uplinks.
+    pub(crate) blocking_chains: Vec<String>,
+    pub(crate) was_restored: bool,
+}
+
+impl Firewall {
+    pub(crate) fn new(record: PathBuf) -> Firewall {
+        Firewall { record, monitor: None, loaded: None, blocking_chains: Vec::new(), was_restored: false }
+    }
+
+    /// Starts no program unless the settings or the ruleset have changed.
+    pub(crate) fn apply(&mut self, settings: &Settings, host: &HostNetwork) -> Result {
+        let recorded = fs::read_to_string(&self.record).ok();
+        let mut enabled: BTreeSet<&str> = recorded.iter().flat_map(|text| text.lines()).collect();
+        let forwards_everything = is_enabled("ipv4/ip_forward");
+        if settings.uplinks.is_empty() {
+            for name in std::mem::take(&mut enabled).into_iter().filter(|_| !forwards_everything) {
+                set_sysctl(&flag(name), false)?;
+            }
+        }
+        if *settings == Settings::default() {
+            return recorded.map_or(Ok(()), |_| self.remove());
+        }
+        // Linux forwards a packet only if the flag is set on the interface that received it, so responses need it on
+        // the host's NICs.
+        let nics = host.addresses.iter().map(|(name, _)| name.as_str()).filter(|name| is_plain_name(name));
+        let disabled: Vec<&str> =
+            nics.filter(|name| !settings.uplinks.is_empty() && !is_enabled(&flag(name))).collect();
+        enabled.extend(&disabled);
+        let record: String = enabled.iter().map(|name| format!("{name}\n")).collect();
+        if recorded.as_ref() != Some(&record) {
+            fs::write(&self.record, record).during(format!("write {}", self.record.display()))?;
+        }
+        self.load(table(settings, enabled.into_iter().filter(|_| !forwards_everything)))?;
+        disabled.into_iter().try_for_each(|name| set_sysctl(&flag(name), true))
+    }
+
+    fn load(&mut self, rules: String) -> Result {
+        let monitor = match &mut self.monitor {
+            Some(monitor) => monitor,
+            none => none.insert(nft::Monitor::open()?),
+        };
+        let has_changed = monitor.has_changed();
+        if let Some((loaded, listed)) = self.loaded.take().filter(|(loaded, _)| *loaded == rules) {
+            if !has_changed || inspect(&mut self.blocking_chains)? == listed {
+                self.loaded = Some((loaded, listed));
+                return Ok(());
+            }
+            tracing::warn!("another program has changed or deleted the nftables {TABLE}; loading it again");
+            self.was_restored = true;
+        }
+        nft::load(&rules)?;
+        monitor.has_changed();
+        let listed = inspect(&mut self.blocking_chains)?;
+        self.loaded = (!listed.is_empty()).then_some((rules, listed));
+        Ok(())
+    }
+
+    fn remove(&mut self) -> Result {
+        (self.monitor, self.loaded, self.blocking_chains) = (None, None, Vec::new());
+        nft::load(&format!("add {TABLE}\ndelete {TABLE}"))?;
+        fs::remove_file(&self.record).during(format!("delete {}", self.record.display()))
+    }
+}
+
+fn flag(interface: &str) -> String {
+    format!("ipv4/conf/{interface}/forwarding")
+}
+
+/// Whether the name needs no escaping in a rule.
+fn is_plain_name(name: &str) -> bool {
+    name.chars().all(|character| character.is_ascii_alphanumeric() || "._-@+".contains(character))
+}
+
+/// Returns Quorate's table as nft lists it, and finds the foreign chains that block guests.
+fn inspect(blocking_chains: &mut Vec<String>) -> Result<String> {
+    let ruleset = nft::list(&["--terse", "--stateless", "list", "ruleset"])?;
+    let tables = || ruleset.split("\n}\n").filter_map(|text| Some(&text[text.find("table ")?..]));
+    *blocking_chains = tables().flat_map(blocking_chains_of).collect();
+    Ok(tables().find(|table| table.starts_with(&format!("{TABLE} {{"))).unwrap_or_default().to_owned())
+}
+
+/// The forward chains of a table that drop by default, as `FAMILY TABLE CHAIN`, unless a rule names the uplinks.
+fn blocking_chains_of(table: &str) -> Vec<String> {
+    let name = table.lines().next().unwrap_or_default().trim_start_matches("table ").trim_end_matches(" {");
+    if table.contains(UPLINK_PREFIX) || !(name.starts_with("ip ") || name.starts_with("inet ")) {
+        return Vec::new();
+    }
+    let chains = table
+        .split("\tchain ")
+        .skip(1)
+        .filter(|chain| chain.lines().any(|line| line.contains("hook forward") && line.contains("policy drop")));
+    chains.map(|chain| format!("{name} {}", chain.split(' ').next().unwrap_or_default())).collect()
+}
+
+/// `guarded` are the interfaces that forward only because of Quorate. They must not make the host a router between its
+/// networks.
+fn table<'a>(settings: &Settings, guarded: impl Iterator<Item = &'a str>) -> String {
+    let uplinks = format!("\"{UPLINK_PREFIX}*\"");
+    let (mut input, mut forward, mut untracked) = (String::new(), String::new(), String::new());
+    if let Some((port, hosts)) = &settings.plain {
+        for (family, is_ipv4) in [("ip", true), ("ip6", false)] {
+            let known = rules::list(hosts.iter().filter(|host| host.is_ipv4() == is_ipv4));
+            let others = match known.is_empty() {
+                true => format!("meta nfproto {}", if is_ipv4 { "ipv4" } else { "ipv6" }),
+                false => format!("{family} saddr != {{ {known} }}"),
+            };
+            let _ = writeln!(input, "udp dport {port} {others} drop");
+            // Each flow between guests has its own source port, and would take an entry in connection tracking.
+            if !known.is_empty() {
+                let _ = writeln!(untracked, "udp dport {port} {family} daddr {{ {known} }} notrack");
+            }
+        }
+    }
+    for (vni, allowed) in &settings.uplinks {
+        input.extend(allowed.iter().map(|range| format!("iifname \"{UPLINK_PREFIX}{vni}\" ip daddr {range} accept\n")));
+    }
+    for name in guarded {
+        let _ = writeln!(forward, "meta nfproto ipv4 iifname \"{name}\" oifname != \"{name}\" drop");
+    }
+    format!(
+        "add {TABLE}\ndelete {TABLE}\n{TABLE} {{
+    chain raw_in {{
+        type filter hook prerouting priority raw; policy accept;
+        {untracked}
+    }}
+    chain raw_out {{
+        type filter hook output priority raw; policy accept;
+        {untracked}
+    }}
+    chain input {{
+        type filter hook input priority filter; policy accept;
+        {input}
+        iifname {uplinks} drop
+    }}
+    chain forward {{
+        type filter hook forward priority filter; policy accept;
+        oifname {uplinks} ct state established,related accept
+        oifname {uplinks} drop
+        iifname {uplinks} ct state invalid drop
+        {forward}
+    }}
+    chain postrouting {{
+        type nat hook postrouting priority srcnat; policy accept;
+        iifname {uplinks} ip saddr {TRANSIT} oifname != {uplinks} masquerade
+    }}
+}}
+"
+    )
+}

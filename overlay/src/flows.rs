@@ -1,0 +1,54 @@
+//! The UDP flows of a migrating guest. The target cannot distinguish a datagram of such a flow from the first of a new
+//! one, so it gets a copy of the source's flow map.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use pnet_base::MacAddr;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::error::{Error, Result};
+use crate::{nft, rules};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UdpFlow {
+    guest: SocketAddrV4,
+    peer: SocketAddrV4,
+    /// The gateway that has the flow's NAT state.
+    gateway: MacAddr,
+}
+
+/// The flows of the guest with this address, in the calling thread's namespace.
+pub(crate) fn list(guest: Ipv4Addr) -> Result<Vec<UdpFlow>> {
+    let listing = nft::list(&["--json", "list", "map", "bridge", "quorate", "udp_flows"])?;
+    let listing: Value = serde_json::from_str(&listing).map_err(|error| Error::Rules(error.to_string()))?;
+    let objects = listing["nftables"].as_array().into_iter().flatten();
+    let elements = objects.filter_map(|object| object["map"]["elem"].as_array()).flatten();
+    Ok(elements.filter_map(parse).filter(|flow| *flow.guest.ip() == guest).collect())
+}
+
+/// An element is a pair of a key, with its timeout, and a value.
+fn parse(element: &Value) -> Option<UdpFlow> {
+    let key = element[0].pointer("/elem/val").unwrap_or(&element[0]);
+    let end = |at: usize| {
+        let (ip, port) = (key["concat"][at].as_str()?, key["concat"][at + 1].as_u64()?);
+        Some(SocketAddrV4::new(ip.parse().ok()?, port.try_into().ok()?))
+    };
+    Some(UdpFlow { guest: end(0)?, peer: end(2)?, gateway: element[1].as_str()?.parse().ok()? })
+}
+
+/// Adds those of `flows` that belong to `guest` and are new to the calling thread's namespace.
+pub(crate) fn add(guest: Ipv4Addr, flows: &[UdpFlow]) -> Result {
+    let mut new: Vec<&UdpFlow> = flows.iter().filter(|flow| *flow.guest.ip() == guest).collect();
+    if !new.is_empty() {
+        let known: std::collections::BTreeSet<_> = list(guest)?.iter().map(|flow| (flow.guest, flow.peer)).collect();
+        new.retain(|flow| !known.contains(&(flow.guest, flow.peer)));
+    }
+    let element = |UdpFlow { guest, peer, gateway }: &UdpFlow| {
+        format!("{} . {} . {} . {} : {gateway}", guest.ip(), guest.port(), peer.ip(), peer.port())
+    };
+    match rules::list(new.into_iter().map(element)) {
+        elements if elements.is_empty() => Ok(()),
+        elements => nft::load(&format!("add element bridge quorate udp_flows {{ {elements} }}")),
+    }
+}

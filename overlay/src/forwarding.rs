@@ -1,0 +1,143 @@
+//! Static forwarding entries: neighbors, and the forwarding databases of bridges and VXLAN devices. Nothing is learned.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use pnet_base::MacAddr;
+use rtnetlink::packet_core::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_REPLACE};
+use rtnetlink::packet_route::neighbour::{
+    NeighbourAddress as Address, NeighbourAttribute as Attribute, NeighbourFlags as Flags, NeighbourMessage,
+    NeighbourState,
+};
+use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
+
+use crate::error::{During, Result, unless};
+use crate::links::Links;
+
+/// `device` is an interface index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Forward {
+    /// A VXLAN device sends frames for `mac` to `remote`. The zero address and multicast addresses can have several.
+    Tunnel {
+        device: u32,
+        mac: MacAddr,
+        remote: SocketAddr,
+    },
+    /// A bridge sends frames for `mac` to its port `device`.
+    Port {
+        device: u32,
+        mac: MacAddr,
+    },
+    Neighbor {
+        device: u32,
+        ip: Ipv4Addr,
+        mac: MacAddr,
+    },
+}
+
+/// Adds before it removes, so that an entry that changes is replaced without a gap.
+pub(crate) fn apply(links: &mut Links, added: &BTreeSet<Forward>, removed: &BTreeSet<Forward>) -> Result {
+    let new: Vec<&Forward> = added.difference(removed).collect();
+    for entry in &new {
+        let has_several = matches!(entry, Forward::Tunnel { mac, .. } if mac.is_zero() || mac.is_multicast());
+        let flags = NLM_F_CREATE | if has_several { NLM_F_APPEND } else { NLM_F_REPLACE };
+        // A tap disappears with its VMM, at any time.
+        let result = links.0.request(Message::NewNeighbour(entry.message()), flags).map(drop);
+        unless(&[libc::ENODEV], result).during(format!("add {entry:?}"))?;
+    }
+    let replaced: BTreeSet<Forward> = new.iter().filter_map(|entry| entry.key()).collect();
+    for entry in removed.difference(added).filter(|entry| entry.key().is_none_or(|key| !replaced.contains(&key))) {
+        let result = links.0.request(Message::DelNeighbour(entry.message()), 0).map(drop);
+        unless(&[libc::ENODEV, libc::ENOENT], result).during(format!("delete {entry:?}"))?;
+    }
+    Ok(())
+}
+
+/// Makes the namespace's static entries equal to `wanted`. `ports` has the UDP port of each VXLAN device, which the
+/// kernel omits from entries that use it.
+pub(crate) fn synchronize(links: &mut Links, wanted: &BTreeSet<Forward>, ports: &BTreeMap<u32, u16>) -> Result {
+    let present = dump(links, ports).during("read the forwarding entries")?;
+    apply(links, wanted, &present)
+}
+
+fn dump(links: &mut Links, ports: &BTreeMap<u32, u16>) -> io::Result<BTreeSet<Forward>> {
+    let mut entries = BTreeSet::new();
+    for family in [AddressFamily::Bridge, AddressFamily::Inet] {
+        let mut request = NeighbourMessage::default();
+        request.header.family = family;
+        for response in links.0.dump(Message::GetNeighbour(request))? {
+            if let Message::NewNeighbour(message) = response {
+                entries.extend(Forward::parse(message, ports));
+            }
+        }
+    }
+    Ok(entries)
+}
+
+impl Forward {
+    /// The part that identifies the entry in the kernel. `None` if several entries can share it.
+    fn key(&self) -> Option<Forward> {
+        match *self {
+            Forward::Tunnel { mac, .. } if mac.is_zero() || mac.is_multicast() => None,
+            Forward::Tunnel { device, mac, .. } => Some(Forward::Tunnel { device, mac, remote: ([0; 4], 0).into() }),
+            Forward::Port { mac, .. } => Some(Forward::Port { device: 0, mac }),
+            Forward::Neighbor { device, ip, .. } => Some(Forward::Neighbor { device, ip, mac: MacAddr::zero() }),
+        }
+    }
+
+    fn message(&self) -> NeighbourMessage {
+        let mut message = NeighbourMessage::default();
+        let (Forward::Tunnel { device, mac, .. }
+        | Forward::Port { device, mac }
+        | Forward::Neighbor { device, mac, .. }) = *self;
+        message.header.ifindex = device;
+        message.attributes.push(Attribute::LinkLayerAddress(mac.octets().to_vec()));
+        let header = &mut message.header;
+        (header.family, header.state, header.flags) = match *self {
+            Forward::Tunnel { remote, .. } => {
+                let address = match remote.ip() {
+                    IpAddr::V4(ip) => Address::Inet(ip),
+                    IpAddr::V6(ip) => Address::Inet6(ip),
+                };
+                message.attributes.extend([Attribute::Destination(address), Attribute::Port(remote.port())]);
+                (AddressFamily::Bridge, NeighbourState::Permanent, Flags::Own)
+            }
+            // For a bridge, `Noarp` means static, and `Permanent` an address of the bridge itself.
+            Forward::Port { .. } => (AddressFamily::Bridge, NeighbourState::Noarp, Flags::Controller),
+            Forward::Neighbor { ip, .. } => {
+                message.attributes.push(Attribute::Destination(Address::Inet(ip)));
+                (AddressFamily::Inet, NeighbourState::Permanent, Flags::empty())
+            }
+        };
+        message
+    }
+
+    /// `None` for the entries that the kernel manages.
+    fn parse(message: NeighbourMessage, ports: &BTreeMap<u32, u16>) -> Option<Forward> {
+        let (header, device) = (&message.header, message.header.ifindex);
+        let (mut mac, mut ip, mut port) = (None, None, ports.get(&device).copied());
+        for attribute in &message.attributes {
+            match attribute {
+                Attribute::LinkLayerAddress(bytes) => mac = <[u8; 6]>::try_from(&bytes[..]).ok().map(MacAddr::from),
+                Attribute::Destination(Address::Inet(address)) => ip = Some(IpAddr::from(*address)),
+                Attribute::Destination(Address::Other(bytes)) => {
+                    let four = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+                    ip = four.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok();
+                }
+                Attribute::Port(value) => port = Some(*value),
+                _ => {}
+            }
+        }
+        match (header.family, header.state, ip) {
+            (AddressFamily::Inet, NeighbourState::Permanent, Some(IpAddr::V4(ip))) => {
+                Some(Forward::Neighbor { device, ip, mac: mac? })
+            }
+            (AddressFamily::Bridge, _, Some(ip)) => {
+                Some(Forward::Tunnel { device, mac: mac?, remote: (ip, port?).into() })
+            }
+            (AddressFamily::Bridge, NeighbourState::Noarp, None) => Some(Forward::Port { device, mac: mac? }),
+            _ => None,
+        }
+    }
+}

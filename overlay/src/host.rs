@@ -1,0 +1,155 @@
+//! The host's own addresses, routes and mounts, and whether it can run a network.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use ipnet::Ipv4Net;
+use nix::sched::{CloneFlags, unshare};
+use rtnetlink::packet_route::RouteNetlinkMessage as Message;
+use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteType};
+use rtnetlink::{LinkBridge, LinkVeth, LinkVxlan, LinkWireguard, RouteMessageBuilder};
+use statemachine::network::{Infrastructure, Network};
+
+use crate::error::{During, Result};
+use crate::links::Links;
+use crate::namespace::on_new_thread;
+use crate::underlay::VXLAN_BYTES;
+use crate::{nft, rules};
+
+/// The host's ends of the veth pairs to the networks are named this plus the VNI.
+pub const UPLINK_PREFIX: &str = "qnat";
+/// The IPv4, UDP and WireGuard headers, and the authentication tag.
+const WIREGUARD_BYTES: u16 = 60;
+const IPV6_EXTRA_BYTES: u16 = 20;
+
+/// The IPv4 configuration of the host's namespace, without loopback and the uplinks of networks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostNetwork {
+    /// Each with the name of its interface.
+    pub(crate) addresses: BTreeSet<(String, Ipv4Net)>,
+    /// The destinations of the main routing table, except for default routes.
+    pub routes: Vec<Ipv4Net>,
+    /// The interfaces that have a default route or the cluster address.
+    outbound: BTreeSet<String>,
+}
+
+impl HostNetwork {
+    pub fn read(cluster_address: IpAddr) -> Result<HostNetwork> {
+        let mut host = HostNetwork::default();
+        for known in nix::ifaddrs::getifaddrs().during("list the host's addresses")? {
+            // An address can have a label, such as `eth0:1`.
+            let name = known.interface_name.split(':').next().unwrap_or_default().to_owned();
+            if known.address.as_ref().and_then(ip_of) == Some(cluster_address) {
+                host.outbound.insert(name.clone());
+            }
+            let [ip, mask] = [known.address, known.netmask].map(|it| Some(it?.as_sockaddr_in()?.ip()));
+            let address = ip.zip(mask).and_then(|(ip, mask)| Ipv4Net::with_netmask(ip, mask).ok());
+            let is_own = |address: &Ipv4Net| address.addr().is_loopback() || name.starts_with(UPLINK_PREFIX);
+            host.addresses.extend(address.filter(|address| !is_own(address)).map(|address| (name.clone(), address)));
+        }
+        let request = Message::GetRoute(RouteMessageBuilder::<Ipv4Addr>::new().build());
+        for response in Links::open()?.0.dump(request).during("list the host's routes")? {
+            let Message::NewRoute(route) = response else { continue };
+            if route.header.table != RouteHeader::RT_TABLE_MAIN || route.header.kind != RouteType::Unicast {
+                continue;
+            }
+            // VPN clients replace the default route with 0.0.0.0/1 and 128.0.0.0/1.
+            let length = route.header.destination_prefix_length;
+            for attribute in route.attributes {
+                match attribute {
+                    RouteAttribute::Destination(RouteAddress::Inet(ip)) if length > 1 && !ip.is_link_local() => {
+                        host.routes.extend(Ipv4Net::new(ip, length));
+                    }
+                    RouteAttribute::Oif(index) if length <= 1 => host.outbound.extend(interface_name(index)),
+                    RouteAttribute::MultiPath(hops) if length <= 1 => {
+                        host.outbound.extend(hops.iter().filter_map(|hop| interface_name(hop.interface_index)));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(host)
+    }
+
+    /// The host's addresses with their broadcast addresses, and the whole subnets of its other interfaces: those are
+    /// for storage, migration or BMCs, and have devices that the site does not know.
+    pub(crate) fn denied(&self) -> impl Iterator<Item = Ipv4Net> {
+        self.addresses.iter().flat_map(|(name, address)| match self.outbound.contains(name) {
+            true => vec![address.addr().into(), address.broadcast().into()],
+            false => vec![address.trunc()],
+        })
+    }
+}
+
+fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
+    let four = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
+    four.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
+}
+
+fn interface_name(index: u32) -> Option<String> {
+    nix::net::if_::if_indextoname(index).ok()?.into_string().ok()
+}
+
+/// Adds the servers of the network file systems in `mounts`, which has the format of /proc/mounts. A storage domain
+/// on a directory does not name its server.
+pub(crate) fn add_file_servers(mounts: &str, infrastructure: &mut Infrastructure) {
+    for line in mounts.lines() {
+        let [source, _, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
+        let option = |name: &'static str| options.split(',').filter_map(move |option| option.strip_prefix(name));
+        let in_source = source.split_once(":/").map_or("", |(servers, _)| servers);
+        let servers: Vec<&str> = match kind {
+            "nfs" | "nfs4" | "cifs" | "smb3" => option("addr=").collect(),
+            "ceph" => in_source.split(',').chain(option("mon_addr=").flat_map(|list| list.split('/'))).collect(),
+            "fuse.glusterfs" => source.split(':').take(1).collect(),
+            _ => Vec::new(),
+        };
+        servers.into_iter().for_each(|server| infrastructure.add(server));
+    }
+}
+
+/// The largest MTU of a network whose packets fit the interface with the cluster address.
+pub fn largest_mtu(cluster_address: IpAddr, encrypted: bool) -> u16 {
+    let has_address =
+        |it: &nix::ifaddrs::InterfaceAddress| it.address.as_ref().and_then(ip_of) == Some(cluster_address);
+    let interface = nix::ifaddrs::getifaddrs().ok().and_then(|mut all| all.find(has_address));
+    let mtu = interface.and_then(|it| Links::open().ok()?.find(it.interface_name.split(':').next()?).ok()?);
+    // Loopback has 65536, which says nothing about the links between hosts.
+    let mtu = mtu.and_then(|link| u16::try_from(link.mtu).ok()).unwrap_or(1500);
+    let tunnel = if encrypted { WIREGUARD_BYTES + VXLAN_BYTES } else { VXLAN_BYTES };
+    let overhead = tunnel + if cluster_address.is_ipv6() { IPV6_EXTRA_BYTES } else { 0 };
+    mtu.saturating_sub(overhead).clamp(*Network::MTUS.start(), *Network::MTUS.end())
+}
+
+/// Creates the devices and rules of a network in a temporary namespace, to find what this host lacks.
+pub fn check_support(encrypted: bool) -> Result {
+    on_new_thread(|| {
+        unshare(CloneFlags::CLONE_NEWNET).during("create a network namespace; hostd must run as root")?;
+        let mut links = Links::open()?;
+        if encrypted {
+            links.create("wireguard", LinkWireguard::new("tunnel").build())?;
+        }
+        links.create("bridge", LinkBridge::new(rules::BRIDGE).build())?;
+        links.create("vxlan", LinkVxlan::new("overlay", 1).build())?;
+        links.create("veth", LinkVeth::new("one", "other").build())?;
+        nft::load(&rules::tables(&rules::Settings::default(), false))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_servers_of_network_mounts_are_found() {
+        let mounts = "/dev/sda1 / ext4 rw 0 0\n\
+            nas:/vms /mnt/a nfs4 rw,vers=4.2,clientaddr=192.0.2.99,addr=192.0.2.1 0 0\n\
+            //files/iso /mnt/b cifs rw,addr=192.0.2.2,soft 0 0\n\
+            192.0.2.3:6789,192.0.2.4:6789:/ /mnt/c ceph rw,name=admin 0 0\n\
+            admin@.fs=/ /mnt/d ceph rw,mon_addr=192.0.2.5:6789/192.0.2.6:6789 0 0\n\
+            gluster1:vms /mnt/e fuse.glusterfs rw 0 0\n";
+        let mut found = Infrastructure::default();
+        add_file_servers(mounts, &mut found);
+        assert_eq!(found.addresses, (1..=6).map(|last| Ipv4Addr::new(192, 0, 2, last)).collect());
+        assert_eq!(found.names, ["gluster1".to_owned()].into());
+    }
+}

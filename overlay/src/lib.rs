@@ -1,0 +1,46 @@
+//! Guest networks on one host (docs/design/networks.md).
+//!
+//! ```text
+//! State -> statemachine::network::HostPlan -> changes -> netlink, nftables, the table of quorate-netd
+//! ```
+//!
+//! Everything that carries traffic is in the kernel or in `quorate-netd`, and outlives the calling process. All calls
+//! block.
+//!
+//! | module | job |
+//! |---|---|
+//! | `reconcile` | [`Overlay`], the entry point: decides what to set up, update, repair and remove |
+//! | `network` | the namespace of one network, with its bridge, taps, VXLAN device and uplink |
+//! | `forwarding`, `rules`, `flows` | its forwarding entries, its nftables rules, and the flows of migrating guests |
+//! | `server` | its DHCP and DNS server process |
+//! | `underlay`, `wireguard`, `probe` | the tunnel between hosts, and its health |
+//! | `firewall`, `host` | NAT and forwarding in the host's namespace; the host's addresses and routes |
+//! | `namespace`, `netlink`, `links`, `nft`, `tap` | kernel interfaces |
+
+#![cfg_attr(not(test), warn(unused_crate_dependencies))]
+
+mod error;
+mod firewall;
+mod flows;
+mod forwarding;
+mod host;
+mod links;
+mod namespace;
+mod netlink;
+mod network;
+mod nft;
+mod probe;
+mod reconcile;
+mod rules;
+mod server;
+mod tap;
+mod underlay;
+mod wireguard;
+
+pub use error::Error;
+pub use flows::UdpFlow;
+pub use host::{HostNetwork, UPLINK_PREFIX, check_support, largest_mtu};
+pub use namespace::Namespace;
+pub use probe::{ProbeResult, ProbeRound, Reachability};
+pub use reconcile::{Config, Overlay, Warning};
+pub use tap::open as open_tap;

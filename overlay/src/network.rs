@@ -1,0 +1,332 @@
+//! One network on this host: a namespace with a bridge, whose ports are the taps and a VXLAN device. The bridge has the
+//! gateway address, and a veth pair connects it to the host for NAT.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use pnet_base::MacAddr;
+use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth};
+use statemachine::HostId;
+use statemachine::network::{Change, Entry, HostPlan, Network, gateway_mac};
+
+use crate::error::{During, Result};
+use crate::forwarding::{self, Forward};
+use crate::host::UPLINK_PREFIX;
+use crate::links::Links;
+use crate::namespace::{Namespace, is_enabled, reset_sysctls, set_sysctl};
+use crate::reconcile::Config;
+use crate::rules::{self, BRIDGE, FORMER_GATEWAYS, FORMER_GATEWAYS_HOP, UPLINK, VXLAN};
+use crate::server::Server;
+use crate::underlay::{self, Endpoint, Underlay};
+use crate::{nft, tap};
+
+/// The addresses of the veth pairs: one /31 for each of [`Network::TRANSIT_SLOTS`].
+pub(crate) const TRANSIT: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18);
+
+/// What a network needs from the rest of the host.
+pub(crate) struct Environment<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) plan: &'a HostPlan,
+    pub(crate) own: Endpoint,
+    pub(crate) host: &'a mut Links,
+    pub(crate) underlay: &'a mut Underlay,
+}
+
+pub(crate) struct LocalNetwork {
+    pub(crate) name: String,
+    pub(crate) definition: Network,
+    pub(crate) namespace: Arc<Namespace>,
+    pub(crate) links: Links,
+    /// False until the kernel is known to match the plan. Only then can changes be applied alone.
+    pub(crate) is_synchronized: bool,
+    monitor: nft::Monitor,
+    server: Server,
+    /// Interface indexes.
+    bridge: u32,
+    vxlan: u32,
+    /// The settings of the rules, if the rules and their set elements are loaded.
+    rules: Option<rules::Settings>,
+}
+
+/// The file that pins the namespace of a network.
+pub(crate) fn pin_path(config: &Config, name: &str, vni: u32) -> PathBuf {
+    config.namespaces().join(format!("{name}.{vni}"))
+}
+
+impl LocalNetwork {
+    /// Adopts or creates the namespace. [`LocalNetwork::synchronize`] fills it.
+    pub(crate) fn open(config: &Config, name: &str, definition: &Network) -> Result<LocalNetwork> {
+        let path = pin_path(config, name, definition.vni);
+        if let Some(namespace) = Namespace::open(&path) {
+            let bridge = namespace.run(Links::open)?.find(BRIDGE)?;
+            if bridge.is_none_or(|bridge| bridge.alias != bridge_settings(definition)) {
+                remove(config, &path, definition.vni)?;
+            }
+        }
+        let namespace = Arc::new(Namespace::pin(&path)?);
+        let (links, monitor) = namespace.run(|| Ok((Links::open()?, nft::Monitor::open()?)))?;
+        let (name, definition, server) =
+            (name.to_owned(), definition.clone(), Server::new(&config.servers(), definition.vni));
+        Ok(LocalNetwork {
+            name,
+            definition,
+            namespace,
+            links,
+            is_synchronized: false,
+            monitor,
+            server,
+            bridge: 0,
+            vxlan: 0,
+            rules: None,
+        })
+    }
+
+    /// Whether this instance can become `definition` without a new bridge.
+    pub(crate) fn can_become(&self, definition: &Network) -> bool {
+        bridge_settings(&self.definition) == bridge_settings(definition)
+    }
+
+    /// Compares everything with the kernel, and corrects it without disturbing traffic.
+    pub(crate) fn synchronize(&mut self, environment: &mut Environment<'_>, settings: &rules::Settings) -> Result {
+        self.is_synchronized = false;
+        let Environment { plan, own, .. } = *environment;
+        self.set_up_bridge()?;
+        let rules = self.load_rules(plan, settings);
+        // A new network gets no port without its rules. One that runs must follow migrations in any case.
+        if rules.is_err() && self.links.find(VXLAN)?.is_none() {
+            return rules;
+        }
+        self.set_up_vxlan(environment)?;
+        let hop = Forward::Neighbor { device: self.bridge, ip: FORMER_GATEWAYS_HOP, mac: FORMER_GATEWAYS };
+        let mut wanted = self.forwards(plan, own, plan.entries(self.definition.vni))?;
+        wanted.insert(hop);
+        let ports = [(self.vxlan, own.local(self.definition.encrypted).port())].into();
+        forwarding::synchronize(&mut self.links, &wanted, &ports)?;
+        self.write_table(plan)?;
+        rules?;
+        self.set_up_uplink(environment.host)?;
+        self.ensure_server(environment.config)?;
+        self.is_synchronized = true;
+        Ok(())
+    }
+
+    /// Applies the forwarding entries among `changes`. They come before all other changes, because a migrated guest
+    /// waits for them, and they need no program to start.
+    pub(crate) fn apply_forwarding(&mut self, plan: &HostPlan, own: Endpoint, changes: &[&Change]) -> Result {
+        let added = self.forwards(plan, own, select(changes, true))?;
+        let removed = self.forwards(plan, own, select(changes, false))?;
+        forwarding::apply(&mut self.links, &added, &removed)
+    }
+
+    /// Applies the filters and records among `changes`.
+    pub(crate) fn apply_rest(&mut self, plan: &HostPlan, changes: &[&Change]) -> Result {
+        // A new NIC can have the MAC address of one that is being unplugged, and then shares set elements with it.
+        let shared = select(changes, false).filter_map(|entry| match entry {
+            Entry::Filter { mac, .. } => Some(plan.filters_of(self.definition.vni, *mac)),
+            _ => None,
+        });
+        let added = select(changes, true).chain(shared.flatten());
+        let commands = rules::elements("delete", select(changes, false)) + &rules::elements("add", added);
+        if !commands.is_empty() {
+            self.is_intact();
+            self.namespace.run(|| nft::load(&commands))?;
+            self.monitor.has_changed();
+        }
+        let has_records = changes.iter().any(|change| matches!(change.entry, Entry::Record { .. }));
+        if has_records { self.write_table(plan) } else { Ok(()) }
+    }
+
+    /// Whether the network matches the plan, and no other program has changed its rules.
+    pub(crate) fn is_intact(&mut self) -> bool {
+        if self.monitor.has_changed() {
+            self.invalidate();
+        }
+        self.is_synchronized
+    }
+
+    /// Discards what is known about the set elements, after changes of the plan that were not applied.
+    pub(crate) fn invalidate(&mut self) {
+        (self.is_synchronized, self.rules) = (false, None);
+    }
+
+    /// Loads the rules unless they are loaded with these settings and unchanged.
+    pub(crate) fn load_rules(&mut self, plan: &HostPlan, settings: &rules::Settings) -> Result {
+        if !self.monitor.has_changed() && self.rules.as_ref() == Some(settings) {
+            return self.namespace.run(disable_bridge_netfilter);
+        }
+        self.rules = None;
+        let elements = rules::elements("add", plan.entries(self.definition.vni));
+        self.namespace.run(|| {
+            let load = |keep_flows| nft::load(&(rules::tables(settings, keep_flows) + &elements));
+            load(true).or_else(|_| load(false))?;
+            // A segment of a connection that began on another host must be invalid here. The rules load the module.
+            set_sysctl("netfilter/nf_conntrack_tcp_loose", false)?;
+            disable_bridge_netfilter()
+        })?;
+        self.monitor.has_changed();
+        self.rules = Some(settings.clone());
+        Ok(())
+    }
+
+    pub(crate) fn ensure_server(&mut self, config: &Config) -> Result {
+        self.server.ensure_running(&config.netd, &self.name, &self.namespace, self.definition.gateway())
+    }
+
+    /// Creates the tap of a NIC whose filter is loaded.
+    pub(crate) fn attach(&mut self, plan: &HostPlan, mac: MacAddr) -> Result<OwnedFd> {
+        let name = tap::name(mac);
+        let (descriptor, _) =
+            self.namespace.run(|| tap::open(&name).during(format!("create tap {name} with /dev/net/tun")))?;
+        let device = self.links.index(&name)?;
+        self.links
+            .change(LinkUnspec::new_with_index(device).mtu(self.definition.mtu.into()).controller(self.bridge))?;
+        self.links.change(LinkBridgePort::new(device).learning(false).flood(false))?;
+        self.links.change(LinkUnspec::new_with_index(device).up())?;
+        // The target of a migration gets this entry at the commit.
+        if plan.contains(self.definition.vni, Entry::Local { mac }) {
+            forwarding::apply(&mut self.links, &[Forward::Port { device, mac }].into(), &BTreeSet::new())?;
+        }
+        Ok(descriptor)
+    }
+
+    pub(crate) fn remove(mut self, config: &Config) -> Result {
+        self.server.remove()?;
+        remove(config, &pin_path(config, &self.name, self.definition.vni), self.definition.vni)
+    }
+
+    fn write_table(&self, plan: &HostPlan) -> Result {
+        self.server.write_table(&self.name, &self.definition, plan.entries(self.definition.vni))
+    }
+
+    fn set_up_bridge(&mut self) -> Result {
+        let (settings, network) = (bridge_settings(&self.definition), &self.definition);
+        if self.links.adopt(BRIDGE, &settings)?.is_none() {
+            self.namespace.run(|| reset_sysctls().and_then(|()| set_sysctl("ipv4/ip_forward", true)))?;
+            let bridge = LinkBridge::new(BRIDGE).mcast_snooping(false).mtu(network.mtu.into());
+            self.links.create("bridge", bridge.address(gateway_mac(0).octets().to_vec()).build())?;
+            let index = self.links.index(BRIDGE)?;
+            self.links.finish(index, &settings)?;
+            // The `dup` rule refers to the bridge by its index.
+            self.rules = None;
+        }
+        self.bridge = self.links.index(BRIDGE)?;
+        self.links.add_address(self.bridge, Ipv4Net::new_assert(network.gateway(), network.subnet.prefix_len()))?;
+        self.links.change(LinkUnspec::new_with_index(self.bridge).up())?;
+        // Without a route, `dup` would look up the neighbor of the packet's destination instead of this hop.
+        self.links.set_link_route(self.bridge, FORMER_GATEWAYS_HOP)
+    }
+
+    fn set_up_vxlan(&mut self, environment: &mut Environment<'_>) -> Result {
+        let Network { vni, encrypted, mtu, .. } = self.definition;
+        let local = environment.own.local(encrypted);
+        // The device is tied to the namespace of its socket, and disappears with it.
+        let settings = format!("{local}, {}", if encrypted { "in WireGuard" } else { "unencrypted" });
+        if self.links.adopt(VXLAN, &settings)?.is_none() {
+            let creator = if encrypted { &mut environment.underlay.links } else { &mut *environment.host };
+            underlay::create_vxlan(creator, &self.namespace, VXLAN, vni, local)?;
+            let device = self.links.index(VXLAN)?;
+            self.links.change(LinkUnspec::new_with_index(device).mtu(mtu.into()).controller(self.bridge))?;
+            // The rules allow the hairpin only for guests that have left this host.
+            self.links
+                .change(LinkBridgePort::new(device).learning(false).flood(false).neigh_suppress(true).hairpin(true))?;
+            self.links.finish(device, &settings)?;
+        }
+        self.vxlan = self.links.index(VXLAN)?;
+        self.links.listen(self.vxlan, local.port())
+    }
+
+    fn set_up_uplink(&mut self, host: &mut Links) -> Result {
+        let Network { vni, nat, mtu, .. } = self.definition;
+        let name = format!("{UPLINK_PREFIX}{vni}");
+        if !nat {
+            return host.delete(&name);
+        }
+        if self.links.find(UPLINK)?.is_none() {
+            host.delete(&name)?;
+            host.create("veth", LinkVeth::new(UPLINK, &name).setns_by_fd(self.namespace.descriptor()).build())?;
+        }
+        let first = TRANSIT.network().to_bits() + 2 * (vni % Network::TRANSIT_SLOTS);
+        let [outer, inner] = [first, first + 1].map(Ipv4Addr::from_bits);
+        for (links, name, address) in [(host, name.as_str(), outer), (&mut self.links, UPLINK, inner)] {
+            let device = links.index(name)?;
+            links.add_address(device, Ipv4Net::new_assert(address, 31))?;
+            links.change(LinkUnspec::new_with_index(device).mtu(mtu.into()).up())?;
+        }
+        enable_uplink(vni)?;
+        self.links.set_default_route(outer)
+    }
+
+    /// The kernel entries for these plan entries. Hosts without an endpoint and taps that do not exist have none.
+    fn forwards<'a>(
+        &mut self,
+        plan: &HostPlan,
+        own: Endpoint,
+        entries: impl Iterator<Item = &'a Entry>,
+    ) -> Result<BTreeSet<Forward>> {
+        let (state, device, encrypted) = (plan.state(), self.vxlan, self.definition.encrypted);
+        let tunnel = |mac: MacAddr, host: HostId| {
+            let remote = underlay::remote(state, host, encrypted).filter(|remote| own.can_reach(*remote, encrypted));
+            remote.map(|remote| Forward::Tunnel { device, mac, remote })
+        };
+        let mut forwards = BTreeSet::new();
+        for entry in entries {
+            match *entry {
+                Entry::Neighbor { ip, mac } => {
+                    forwards.insert(Forward::Neighbor { device: self.bridge, ip, mac });
+                }
+                Entry::Local { mac } => {
+                    forwards
+                        .extend(self.links.find(&tap::name(mac))?.map(|tap| Forward::Port { device: tap.index, mac }));
+                }
+                Entry::Remote { mac, host } => {
+                    forwards.extend(tunnel(mac, host).into_iter().chain([Forward::Port { device, mac }]))
+                }
+                Entry::Flood { host } => forwards.extend(tunnel(MacAddr::zero(), host)),
+                Entry::FormerGateway { host } => {
+                    let Some(mac) = state.host_overlays.get(&host).map(|overlay| gateway_mac(overlay.index)) else {
+                        continue;
+                    };
+                    forwards.extend(tunnel(mac, host).into_iter().chain(tunnel(FORMER_GATEWAYS, host)));
+                    forwards.insert(Forward::Port { device, mac });
+                }
+                Entry::Needed | Entry::Record { .. } | Entry::Filter { .. } | Entry::Departed { .. } => {}
+            }
+        }
+        Ok(forwards)
+    }
+}
+
+/// `sysctl --system` resets this flag if the host's configuration sets `ip_forward`.
+pub(crate) fn enable_uplink(vni: u32) -> Result {
+    let flag = format!("ipv4/conf/{UPLINK_PREFIX}{vni}/forwarding");
+    if is_enabled(&flag) { Ok(()) } else { set_sysctl(&flag, true) }
+}
+
+/// Docker loads `br_netfilter`, which would pass the frames between guests to the rules of the gateway.
+fn disable_bridge_netfilter() -> Result {
+    const FLAG: &str = "bridge/bridge-nf-call-iptables";
+    if is_enabled(FLAG) { set_sysctl(FLAG, false) } else { Ok(()) }
+}
+
+fn bridge_settings(network: &Network) -> String {
+    format!("{}, MTU {}", network.subnet, network.mtu)
+}
+
+fn select<'a>(changes: &'a [&Change], is_added: bool) -> impl Iterator<Item = &'a Entry> {
+    changes.iter().filter(move |change| change.is_added == is_added).map(|change| &change.entry)
+}
+
+/// Removes the network that is pinned at `path`. Its devices are deleted first, because the tap of a stale guest keeps
+/// the namespace alive.
+pub(crate) fn remove(config: &Config, path: &Path, vni: u32) -> Result {
+    Server::new(&config.servers(), vni).remove()?;
+    if let Some(namespace) = Namespace::open(path) {
+        let mut links = namespace.run(Links::open)?;
+        [VXLAN, UPLINK, BRIDGE].into_iter().try_for_each(|name| links.delete(name))?;
+    }
+    Namespace::unpin(path)
+}

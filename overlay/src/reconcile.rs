@@ -1,0 +1,452 @@
+//! Keeps the kernel equal to this host's plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use statemachine::network::{Change, Entry, HostPlan, Infrastructure, Network, overlaps, overlay_port};
+use statemachine::state::{Liveness, Nic};
+use statemachine::{HostId, State, VmId};
+
+use crate::error::{During, Error, Result};
+use crate::firewall::{self, Firewall};
+use crate::flows::{self, UdpFlow};
+use crate::host::{HostNetwork, add_file_servers, check_support};
+use crate::links::Links;
+use crate::namespace::Namespace;
+use crate::network::{self, Environment, LocalNetwork};
+use crate::probe::ProbeRound;
+use crate::rules;
+use crate::underlay::{Endpoint, Underlay, inner_address};
+
+/// The name of the underlay's namespace. Those of networks end with a dot and their VNI.
+const UNDERLAY: &str = "underlay";
+/// Contains the transit addresses, and the metadata services of clouds.
+const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16);
+
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub host: HostId,
+    /// The address and port on which the host listens for the cluster. The address may be unspecified.
+    pub listen: SocketAddr,
+    /// A directory that is empty after a boot.
+    pub run_dir: PathBuf,
+    /// The program `quorate-netd`.
+    pub netd: PathBuf,
+}
+
+impl Config {
+    pub(crate) fn namespaces(&self) -> PathBuf {
+        self.run_dir.join("netns")
+    }
+
+    pub(crate) fn servers(&self) -> PathBuf {
+        self.run_dir.join("netd")
+    }
+
+    /// Keeps [`Overlay::resolved`] for the next process, which must not open these addresses while DNS is down.
+    fn resolved(&self) -> PathBuf {
+        self.run_dir.join("server-addresses.json")
+    }
+}
+
+/// A problem of this host that affects only outbound traffic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Warning {
+    /// A foreign nftables chain, as `FAMILY TABLE CHAIN`, drops forwarded packets.
+    Firewall { chain: String },
+    /// The guests of a network cannot reach the destination of a route of this host.
+    Overlap { network: String, subnet: Ipv4Net, route: Ipv4Net },
+}
+
+/// How much of the kernel's state is compared with the plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    /// What other software or a crash can change, and what has failed before.
+    Quick,
+    /// Also every device and forwarding entry, which takes longer on a larger site.
+    Full,
+}
+
+/// The networks of one host. Dropping it leaves them running, and a new one adopts them.
+pub struct Overlay {
+    config: Config,
+    plan: HostPlan,
+    /// Whether the networks of an earlier process have been compared with a state.
+    has_adopted: bool,
+    underlay: Option<Underlay>,
+    /// By VNI.
+    networks: BTreeMap<u32, LocalNetwork>,
+    firewall: Firewall,
+    host: HostNetwork,
+    /// The last known addresses of [`Overlay::server_names`].
+    resolved: BTreeMap<String, BTreeSet<Ipv4Addr>>,
+    /// By network name.
+    errors: BTreeMap<String, String>,
+    needs_full_repair: bool,
+    is_supported: bool,
+}
+
+impl Overlay {
+    /// Changes nothing before the first [`Overlay::update`].
+    pub fn new(config: Config) -> Overlay {
+        let resolved = fs::read(config.resolved()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Overlay {
+            plan: HostPlan::new(config.host),
+            has_adopted: false,
+            underlay: None,
+            networks: BTreeMap::new(),
+            firewall: Firewall::new(config.run_dir.join("forwarding")),
+            host: HostNetwork::default(),
+            resolved: resolved.unwrap_or_default(),
+            errors: BTreeMap::new(),
+            needs_full_repair: false,
+            is_supported: false,
+            config,
+        }
+    }
+
+    /// Applies the difference to `state`, which must not be older than any state that this host has applied since its
+    /// boot: the guests that it lacks would be disconnected. Failures are recorded in [`Overlay::errors`].
+    pub fn update(&mut self, state: &State) {
+        let before = self.plan.state().clone();
+        let changes = self.plan.update(state);
+        let mut by_vni: BTreeMap<u32, Vec<&Change>> = BTreeMap::new();
+        changes.iter().for_each(|change| by_vni.entry(change.vni).or_default().push(change));
+        let has_failed = self.apply(&by_vni);
+        let has_networks = !state.networks.is_empty() || !before.networks.is_empty();
+        let is_redefined = before.networks.digest() != state.networks.digest();
+        if !std::mem::replace(&mut self.has_adopted, true)
+            || is_redefined
+            || has_networks && Infrastructure::has_changed(&before, state)
+        {
+            self.reconcile(Depth::Full);
+        } else if has_failed || changes.iter().any(|change| change.entry == Entry::Needed) {
+            self.repair();
+        }
+    }
+
+    /// Restores rules, flags and servers, and retries what has failed. Call it every few seconds.
+    pub fn repair(&mut self) {
+        if self.has_adopted {
+            self.reconcile(if self.needs_full_repair { Depth::Full } else { Depth::Quick });
+        }
+    }
+
+    /// Makes the next [`Overlay::repair`] also compare all devices and forwarding entries.
+    pub fn request_full_repair(&mut self) {
+        self.needs_full_repair = true;
+    }
+
+    /// Creates the tap for a NIC of a VM that runs on this host or migrates to it. Returns it with its MTU.
+    pub fn attach(&mut self, vm: VmId, nic: &Nic) -> Result<(OwnedFd, u16)> {
+        let network = self.networks.values_mut().find(|network| network.name == nic.network);
+        if !network.is_some_and(LocalNetwork::is_intact) || self.errors.contains_key(&nic.network) {
+            self.repair();
+        }
+        let (state, mac, name) = (self.plan.state(), nic.mac_of(vm), &nic.network);
+        let unavailable = |why: &str| Error::NotReady(format!("network {name} is not available on this host: {why}"));
+        if let Some(why) = self.errors.get(name) {
+            return Err(unavailable(why));
+        }
+        let (vni, ip) = (state.networks.get(name).map(|it| it.vni), state.address_of(vm, nic).map(|it| it.ip));
+        let has_filter = |(vni, ip): &(u32, Ipv4Addr)| self.plan.contains(*vni, Entry::Filter { mac, ip: *ip });
+        let (vni, _) =
+            vni.zip(ip).filter(has_filter).ok_or_else(|| unavailable("the NIC has no address or no permit here"))?;
+        let network = self.networks.get_mut(&vni).filter(|network| network.is_synchronized);
+        let network = network.ok_or_else(|| unavailable("the host has not reported its overlay endpoint yet"))?;
+        Ok((network.attach(&self.plan, mac)?, network.definition.mtu))
+    }
+
+    /// The namespace from which the guests of a network can be reached, if it is set up on this host.
+    pub fn namespace(&self, name: &str) -> Option<Arc<Namespace>> {
+        self.networks.values().find(|network| network.name == name).map(|network| network.namespace.clone())
+    }
+
+    pub fn public_key(&self) -> Option<[u8; 32]> {
+        self.underlay.as_ref()?.public_key
+    }
+
+    /// Why networks cannot be set up, by name.
+    pub fn errors(&self) -> &BTreeMap<String, String> {
+        &self.errors
+    }
+
+    pub fn warnings(&self) -> Vec<Warning> {
+        let has_uplink = self.networks.values().any(|network| network.definition.nat);
+        let chains = self.firewall.blocking_chains.iter().filter(|_| has_uplink);
+        let overlapping = self.plan.state().networks.iter().filter(|(_, it)| it.nat).filter_map(|(name, network)| {
+            // A summary route, such as 10.0.0.0/8, is no evidence that the subnet is in use.
+            let is_hidden = |route: &&Ipv4Net| route.prefix_len() >= 16 && overlaps(**route, network.subnet);
+            let route = *self.host.routes.iter().find(is_hidden)?;
+            Some(Warning::Overlap { network: name.clone(), subnet: network.subnet, route })
+        });
+        chains.map(|chain| Warning::Firewall { chain: chain.clone() }).chain(overlapping).collect()
+    }
+
+    /// Whether the host's rules were restored since the last call.
+    pub fn take_restored(&mut self) -> bool {
+        std::mem::take(&mut self.firewall.was_restored)
+    }
+
+    /// The DNS names of storage servers and fence devices. The caller resolves them, because that can hang.
+    pub fn server_names(&self) -> BTreeSet<String> {
+        if self.underlay.is_some() { self.infrastructure().names } else { BTreeSet::new() }
+    }
+
+    /// Guests are denied these addresses from the next [`Overlay::repair`] on.
+    pub fn set_server_addresses(&mut self, name: String, addresses: BTreeSet<Ipv4Addr>) {
+        if self.resolved.insert(name, addresses.clone()) == Some(addresses) {
+            return;
+        }
+        let (path, temporary) = (self.config.resolved(), self.config.resolved().with_extension("new"));
+        let bytes = serde_json::to_vec(&self.resolved).unwrap_or_default();
+        if let Err(error) = fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, &path)) {
+            tracing::warn!("cannot write {}: {error}", path.display());
+        }
+    }
+
+    /// The probes for the hosts that are up, over each type of overlay that works on both ends.
+    pub fn probe_round(&self) -> Option<ProbeRound> {
+        let (state, own) = (self.plan.state(), self.endpoint()?);
+        let mut targets = BTreeMap::new();
+        for encrypted in [true, false] {
+            let works = |errors: &BTreeMap<String, String>| {
+                state
+                    .networks
+                    .iter()
+                    .any(|(name, network)| network.encrypted == encrypted && !errors.contains_key(name))
+            };
+            for (host, overlay) in state.host_overlays.iter().filter(|(host, _)| **host != own.host) {
+                let is_up = state.hosts.get(host).is_some_and(|host| host.liveness == Liveness::Alive);
+                if is_up && works(&self.errors) && works(&overlay.status.errors) {
+                    targets.insert(inner_address(overlay.index, encrypted), (*host, encrypted));
+                }
+            }
+        }
+        Some(ProbeRound { namespace: self.underlay.as_ref()?.namespace.clone(), targets })
+    }
+
+    /// A call that lists the UDP flows of a local guest. It starts a program, so it runs without the `Overlay`.
+    pub fn export_flows(&self, vm: VmId) -> impl FnOnce() -> Result<Vec<UdpFlow>> + Send + use<> {
+        let addresses = self.addresses_with_nat(vm);
+        move || {
+            let lists = addresses.iter().map(|(namespace, ip)| namespace.run(|| flows::list(*ip)));
+            Ok(lists.collect::<Result<Vec<_>>>()?.concat())
+        }
+    }
+
+    /// A call that makes the gateways of these flows known for a guest that migrates to this host.
+    pub fn import_flows(&self, vm: VmId, all: Vec<UdpFlow>) -> impl FnOnce() -> Result + Send + use<> {
+        let addresses = self.addresses_with_nat(vm);
+        move || addresses.iter().try_for_each(|(namespace, ip)| namespace.run(|| flows::add(*ip, &all)))
+    }
+
+    /// The netlink requests that this process has sent to the namespaces of the current networks.
+    pub fn netlink_requests(&self) -> u64 {
+        self.networks.values().map(|network| u64::from(network.links.0.requests)).sum()
+    }
+
+    fn addresses_with_nat(&self, vm: VmId) -> Vec<(Arc<Namespace>, Ipv4Addr)> {
+        let addresses = self.plan.state().current_addresses(vm).filter_map(|(_, address)| {
+            let network = self.networks.values().find(|it| it.name == address.network && it.definition.nat)?;
+            Some((network.namespace.clone(), address.ip))
+        });
+        addresses.collect()
+    }
+
+    fn endpoint(&self) -> Option<Endpoint> {
+        let Config { host, listen, .. } = self.config;
+        let index = self.plan.state().host_overlays.get(&host)?.index;
+        // `[::]` accepts both address families for the cluster, but a VXLAN device has only one.
+        let is_ipv4 = self.plan.state().overlay_address(host, false).is_some_and(|address| address.is_ipv4());
+        let ip = if listen.ip().is_unspecified() && is_ipv4 { Ipv4Addr::UNSPECIFIED.into() } else { listen.ip() };
+        Some(Endpoint { host, index, plain: SocketAddr::new(ip, overlay_port(listen.port(), false)) })
+    }
+
+    /// Applies changes to the networks that matched the previous plan. Returns whether one needs to be synchronized.
+    fn apply(&mut self, changes: &BTreeMap<u32, Vec<&Change>>) -> bool {
+        let (own, mut has_failed) = (self.endpoint(), false);
+        for is_first_pass in [true, false] {
+            for (vni, changes) in changes {
+                let Some(network) = self.networks.get_mut(vni) else { continue };
+                let result = match own.filter(|_| network.is_synchronized) {
+                    None => {
+                        // A network with one broken part must still follow migrations and filters.
+                        network.invalidate();
+                        Ok(())
+                    }
+                    Some(own) if is_first_pass => network.apply_forwarding(&self.plan, own, changes),
+                    Some(_) => network.apply_rest(&self.plan, changes),
+                };
+                if let Err(error) = result {
+                    tracing::info!(network = network.name, "cannot apply a change; comparing all entries: {error}");
+                    network.invalidate();
+                }
+                has_failed |= !network.is_synchronized;
+            }
+        }
+        has_failed
+    }
+
+    fn reconcile(&mut self, depth: Depth) {
+        let state = self.plan.state().clone();
+        let is_member = state.hosts.get(&self.config.host).is_some_and(|host| !host.is_witness());
+        let mut errors = BTreeMap::new();
+        self.needs_full_repair = false;
+        let result = match is_member && !state.networks.is_empty() {
+            true => self.set_up(&state, depth, &mut errors),
+            false if depth == Depth::Full => self.tear_down(),
+            false => Ok(()),
+        };
+        if let Err(error) = result {
+            self.needs_full_repair = true;
+            errors.extend(state.networks.iter().map(|(name, _)| (name.clone(), error.to_string())));
+            if errors.is_empty() {
+                tracing::warn!("cannot remove the networks of this host: {error}");
+            }
+        }
+        for (name, error) in errors.iter().filter(|(name, error)| self.errors.get(*name) != Some(error)) {
+            tracing::error!(network = name, "cannot set up the network: {error}");
+        }
+        self.errors = errors;
+    }
+
+    /// An error of one network or one type of tunnel goes to `errors`, and does not affect the others.
+    fn set_up(&mut self, state: &State, depth: Depth, errors: &mut BTreeMap<String, String>) -> Result {
+        let (mut host_links, own) = (Links::open()?, self.endpoint());
+        let cluster_address =
+            state.overlay_address(self.config.host, true).map_or(self.config.listen.ip(), |it| it.ip());
+        self.host = HostNetwork::read(cluster_address)?;
+        let is_needed =
+            |(_, network): &(&String, &Network)| own.is_some() && self.plan.contains(network.vni, Entry::Needed);
+        let needed: BTreeMap<u32, _> = state.networks.iter().filter(is_needed).map(|it| (it.1.vni, it)).collect();
+        self.remove_networks(|vni, network| {
+            needed.get(&vni).is_some_and(|(_, it)| network.is_none_or(|network| network.can_become(it)))
+        })?;
+        let mut fail = |is_affected: &dyn Fn(&Network) -> bool, error: Error| {
+            for (name, _) in state.networks.iter().filter(|(_, network)| is_affected(network)) {
+                errors.entry(name.clone()).or_insert_with(|| error.to_string());
+            }
+        };
+        // The scheduler must know of a missing part before it places a guest here.
+        if !self.is_supported {
+            self.is_supported = check_support(false).map_err(|error| fail(&|_| true, error)).is_ok();
+        }
+        let uses = |encrypted| state.networks.values().any(|network| network.encrypted == encrypted);
+        let hosts = state.host_overlays.iter().filter_map(|(host, _)| state.overlay_address(*host, false));
+        let hosts: Vec<SocketAddr> = hosts.collect();
+        let settings = firewall::Settings {
+            uplinks: needed
+                .iter()
+                .filter(|(_, (_, it))| it.nat)
+                .map(|(vni, (_, it))| (*vni, it.allow.clone()))
+                .collect(),
+            plain: own
+                .filter(|_| uses(false))
+                .map(|own| (own.plain.port(), hosts.iter().map(SocketAddr::ip).collect::<BTreeSet<IpAddr>>())),
+        };
+        let firewall = self.firewall.apply(&settings, &self.host);
+        // Plain VXLAN must not listen without its source filter.
+        let may_listen = firewall.is_ok();
+        firewall.unwrap_or_else(|error| fail(&|network| network.nat || !network.encrypted, error));
+        let denied = self.denied();
+        let underlay = match &mut self.underlay {
+            Some(underlay) => underlay,
+            none => none.insert(Underlay::open(&self.config.namespaces().join(UNDERLAY))?),
+        };
+        if depth == Depth::Full {
+            let port = overlay_port(self.config.listen.port(), true);
+            let tunnel = match uses(true) {
+                true => underlay.set_up_tunnel(&mut host_links, state, self.config.host, port),
+                false => underlay.remove_tunnel(),
+            };
+            let probe = match own.filter(|_| uses(false) && may_listen) {
+                Some(own) => underlay.set_up_probe(&mut host_links, state, own),
+                None => underlay.remove_probe(),
+            };
+            self.needs_full_repair = tunnel.is_err() || probe.is_err() || !may_listen;
+            tunnel.unwrap_or_else(|error| fail(&|network| network.encrypted, error));
+            probe.unwrap_or_else(|error| fail(&|network| !network.encrypted, error));
+        }
+        let Some(own) = own else { return Ok(()) };
+        let mut environment =
+            Environment { config: &self.config, plan: &self.plan, own, host: &mut host_links, underlay };
+        let tunnel_ports: BTreeSet<u16> = hosts.iter().map(SocketAddr::port).collect();
+        for (vni, (name, definition)) in needed {
+            let (subnet, allowed) = (definition.subnet, definition.allow.clone());
+            let settings = rules::Settings {
+                index: own.index,
+                subnet,
+                denied: denied.clone(),
+                allowed,
+                tunnel_ports: tunnel_ports.clone(),
+            };
+            let mut set_up = || {
+                let network = match self.networks.entry(vni) {
+                    std::collections::btree_map::Entry::Occupied(known) => known.into_mut(),
+                    _ if !definition.encrypted && !may_listen => return Ok(()),
+                    std::collections::btree_map::Entry::Vacant(new) => {
+                        new.insert(LocalNetwork::open(&self.config, name, definition)?)
+                    }
+                };
+                network.definition = definition.clone();
+                if depth == Depth::Full || !network.is_synchronized {
+                    return network.synchronize(&mut environment, &settings);
+                }
+                let repaired =
+                    network.load_rules(&self.plan, &settings).and_then(|()| network.ensure_server(&self.config));
+                network.is_synchronized = repaired.is_ok();
+                repaired.and_then(|()| network::enable_uplink(vni))
+            };
+            set_up().unwrap_or_else(|error| fail(&|network| network.vni == vni, error));
+        }
+        Ok(())
+    }
+
+    /// Removes the networks that are not kept, including those of an earlier process, for which `keep` gets `None`.
+    fn remove_networks(&mut self, keep: impl Fn(u32, Option<&LocalNetwork>) -> bool) -> Result {
+        let removed: Vec<_> = self.networks.extract_if(.., |vni, network| !keep(*vni, Some(network))).collect();
+        removed.into_iter().try_for_each(|(_, network)| network.remove(&self.config))?;
+        for pin in fs::read_dir(self.config.namespaces()).into_iter().flatten() {
+            let path = pin.during("list the network namespaces")?.path();
+            let Some(vni) = path.extension().and_then(|vni| vni.to_str()?.parse().ok()) else { continue };
+            let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
+            // A host that has joined another site may have the same VNI under another name.
+            if !keep(vni, None) || self.plan.state().networks.get(name).is_none_or(|network| network.vni != vni) {
+                network::remove(&self.config, &path, vni)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn tear_down(&mut self) -> Result {
+        self.remove_networks(|_, _| false)?;
+        let path = self.config.namespaces().join(UNDERLAY);
+        self.underlay = None;
+        if path.exists() {
+            let mut underlay = Underlay::open(&path)?;
+            underlay.remove_tunnel().and_then(|()| underlay.remove_probe())?;
+            Namespace::unpin(&path)?;
+        }
+        self.firewall.apply(&firewall::Settings::default(), &self.host)
+    }
+
+    fn infrastructure(&self) -> Infrastructure {
+        let mut infrastructure = Infrastructure::of(self.plan.state());
+        let mounts = fs::read("/proc/self/mounts").unwrap_or_default();
+        add_file_servers(&String::from_utf8_lossy(&mounts), &mut infrastructure);
+        infrastructure
+    }
+
+    /// The destinations that guests may not reach unless their network allows them.
+    fn denied(&self) -> BTreeSet<Ipv4Net> {
+        let Infrastructure { addresses, names } = self.infrastructure();
+        let resolved = names.iter().filter_map(|name| self.resolved.get(name)).flatten().copied();
+        addresses.into_iter().chain(resolved).map(Ipv4Net::from).chain(self.host.denied()).chain([LINK_LOCAL]).collect()
+    }
+}

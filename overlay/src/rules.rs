@@ -1,0 +1,247 @@
+//! The nftables rules in the namespace of a network, as text. No I/O.
+//!
+//! The `bridge` table has the anti-spoofing filter, and steers a migrated guest's connections to the host whose gateway
+//! has their NAT state. The `ip` table protects the gateway and the infrastructure, and masquerades.
+
+use std::collections::BTreeSet;
+use std::fmt::{Display, Write};
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use pnet_base::MacAddr;
+use statemachine::network::{Entry, gateway_mac};
+
+use crate::tap;
+
+pub(crate) const BRIDGE: &str = "br0";
+pub(crate) const VXLAN: &str = "qvxlan";
+pub(crate) const UPLINK: &str = "quplink";
+/// A next hop whose neighbor entry has [`FORMER_GATEWAYS`].
+pub(crate) const FORMER_GATEWAYS_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 1);
+/// The multicast address at which the VXLAN device sends a copy to each former gateway of the local guests.
+pub(crate) const FORMER_GATEWAYS: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 0);
+/// Each also takes an entry in the host's connection tracking table, which the cluster's own traffic needs.
+const CONNECTIONS_PER_NIC: u32 = 8192;
+/// Packets per second that one NIC may send to many receivers at once, and as ARP or DHCP.
+const FLOOD_RATE: u32 = 1000;
+/// The sets whose elements come from the plan.
+const PLAN_SETS: [&str; 4] = ["senders", "taps", "dhcp_clients", "departed"];
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// The host's index, for the MAC address of its gateway.
+    pub(crate) index: u16,
+    pub(crate) subnet: Ipv4Net,
+    pub(crate) denied: BTreeSet<Ipv4Net>,
+    pub(crate) allowed: Vec<Ipv4Net>,
+    /// The UDP ports of plain VXLAN, which accepts every packet from a host's address.
+    pub(crate) tunnel_ports: BTreeSet<u16>,
+}
+
+/// One transaction that replaces all rules and empties the sets for [`elements`]. With `keep_flows`, it keeps what the
+/// kernel has learned, and fails if another version has declared the sets differently.
+pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
+    let mut text = String::new();
+    for family in ["bridge", "ip"] {
+        let verb = if keep_flows { "flush" } else { "delete" };
+        let _ = writeln!(text, "add table {family} quorate\n{verb} table {family} quorate");
+    }
+    text += &bridge_table(settings);
+    text += &ip_table(settings);
+    for set in PLAN_SETS {
+        let _ = writeln!(text, "flush set bridge quorate {set}");
+    }
+    text += &fill("ip quorate denied", &settings.denied);
+    text += &fill("ip quorate allowed", &settings.allowed);
+    text + &fill("ip quorate tunnel_ports", &settings.tunnel_ports)
+}
+
+/// The commands that add or delete the set elements of plan entries. `verb` is `add` or `delete`.
+pub(crate) fn elements<'a>(verb: &str, entries: impl Iterator<Item = &'a Entry>) -> String {
+    let mut text = String::new();
+    for entry in entries {
+        let mut command = |set, element| text += &format!("{verb} element bridge quorate {set} {{ {element} }}\n");
+        match entry {
+            Entry::Filter { mac, ip } => {
+                let tap = tap::name(*mac);
+                command("senders", format!("\"{tap}\" . {mac} . {ip}"));
+                command("taps", format!("\"{tap}\" . {mac}"));
+                command("dhcp_clients", format!("\"{tap}\" . 0x{}", &tap[1..]));
+            }
+            Entry::Departed { mac } => command("departed", mac.to_string()),
+            _ => {}
+        }
+    }
+    text
+}
+
+/// Replaces the elements of a set.
+pub(crate) fn fill(set: &str, elements: impl IntoIterator<Item = impl Display>) -> String {
+    match list(elements) {
+        elements if elements.is_empty() => format!("flush set {set}\n"),
+        elements => format!("flush set {set}\nadd element {set} {{ {elements} }}\n"),
+    }
+}
+
+pub(crate) fn list(elements: impl IntoIterator<Item = impl Display>) -> String {
+    elements.into_iter().map(|element| element.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+fn flood_limit() -> String {
+    format!("limit rate over {FLOOD_RATE}/second burst {FLOOD_RATE} packets")
+}
+
+/// The policy of `prerouting` is `drop`, so a tap without set elements can send nothing (N2). `ether type` sees a VLAN
+/// tag, which `meta protocol` would skip. `@th,288,48` is the client hardware address of a DHCP message. The flow maps
+/// time out like UDP in connection tracking; an idle TCP connection finds its gateway again through the `ip` table.
+fn bridge_table(settings: &Settings) -> String {
+    let (any, own, subnet) = (gateway_mac(0), gateway_mac(settings.index), settings.subnet);
+    let flood_limit = flood_limit();
+    let is_gateway = format!("& ff:ff:ff:ff:00:00 == {any}");
+    let is_multicast = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
+    let flows = "type ipv4_addr . inet_service . ipv4_addr . inet_service : ether_addr; flags dynamic,timeout; timeout 2m; size 262144";
+    format!(
+        r#"table bridge quorate {{
+    set senders {{ type ifname . ether_addr . ipv4_addr; }}
+    set taps {{ type ifname . ether_addr; }}
+    set dhcp_clients {{ typeof iifname . @th,288,48; }}
+    set departed {{ type ether_addr; }}
+    set flooders {{ type ipv4_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    set configurers {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    map tcp_flows {{ {flows}; }}
+    map udp_flows {{ {flows}; }}
+    chain dhcp {{
+        update @configurers {{ ether saddr {flood_limit} }} drop
+        iifname . @th,288,48 @dhcp_clients accept
+        drop
+    }}
+    chain to_gateway {{
+        ether daddr != {any} drop
+        ether daddr set ip saddr . tcp sport . ip daddr . tcp dport map @tcp_flows
+        ether daddr set ip saddr . udp sport . ip daddr . udp dport map @udp_flows
+        ether daddr {own} ether daddr set {any}
+        accept
+    }}
+    chain from_guest {{
+        udp dport 67 goto dhcp
+        udp dport 68 drop
+        ether daddr {is_gateway} goto to_gateway
+        ether daddr {FORMER_GATEWAYS} drop
+        {is_multicast} update @flooders {{ ip saddr {flood_limit} }} drop
+        accept
+    }}
+    chain from_gateway {{
+        update @tcp_flows {{ ip daddr . tcp dport . ip saddr . tcp sport : ether saddr }}
+        update @udp_flows {{ ip daddr . udp dport . ip saddr . udp sport : ether saddr }}
+        accept
+    }}
+    chain from_overlay {{
+        ether daddr {{ {own}, {FORMER_GATEWAYS} }} ether daddr set {any} meta pkttype set host meta mark set 1 accept
+        ether saddr {is_gateway} goto from_gateway
+        accept
+    }}
+    chain from_arp {{
+        iifname . ether saddr != @taps drop
+        update @configurers {{ ether saddr {flood_limit} }} drop
+        arp htype 1 arp ptype ip arp hlen 6 arp plen 4 iifname . arp saddr ether . arp saddr ip @senders accept
+        arp saddr ip 0.0.0.0 iifname . arp saddr ether @taps accept
+        drop
+    }}
+    chain prerouting {{
+        type filter hook prerouting priority filter; policy drop;
+        iifname "{VXLAN}" goto from_overlay
+        ether type ip iifname . ether saddr . ip saddr @senders goto from_guest
+        ether type arp goto from_arp
+        ether type ip ip saddr 0.0.0.0 udp dport 67 iifname . ether saddr @taps goto dhcp
+    }}
+    chain forward {{
+        type filter hook forward priority filter; policy accept;
+        iifname "{VXLAN}" oifname "{VXLAN}" ether daddr != @departed drop
+        ether type arp oifname "{VXLAN}" drop
+        udp dport 67 drop
+    }}
+    chain output {{
+        type filter hook output priority filter; policy accept;
+        oifname "{VXLAN}" ether daddr ff:ff:ff:ff:ff:ff drop
+        oifname "{VXLAN}" ether saddr set {own} accept
+        ether daddr {FORMER_GATEWAYS} drop
+        ip saddr != {subnet} update @udp_flows {{ ip daddr . udp dport . ip saddr . udp sport : {own} }}
+    }}
+}}
+"#
+    )
+}
+
+/// A TCP segment that belongs to no connection here may belong to one that began before a migration, so `prerouting`
+/// copies it to the former gateways. The one that knows it forwards it, and the response fills the flow map. The mark
+/// identifies packets from other hosts, which are not copied again.
+///
+/// Frames to link-local MAC addresses bypass the bridge with its filter, and arrive on the tap; `raw_in` drops them
+/// before reassembly. `admit` counts only the first packet, because older kernels would count each of a one-way flow.
+/// Source ports below 1024 are remapped, because NFS servers trust them.
+fn ip_table(settings: &Settings) -> String {
+    let (subnet, flood_limit) = (settings.subnet, flood_limit());
+    let reject = "reject with icmp type admin-prohibited";
+    format!(
+        r#"table ip quorate {{
+    set denied {{ type ipv4_addr; flags interval; auto-merge; }}
+    set allowed {{ type ipv4_addr; flags interval; auto-merge; }}
+    set tunnel_ports {{ type inet_service; }}
+    set connections {{ type ipv4_addr; flags dynamic; size 65536; }}
+    set flooders {{ type ipv4_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    chain unknown_connection {{
+        meta mark != 0 drop
+        update @flooders {{ ip saddr {flood_limit} }} drop
+        dup to {FORMER_GATEWAYS_HOP} device "{BRIDGE}"
+        drop
+    }}
+    chain raw_in {{
+        type filter hook prerouting priority -450; policy accept;
+        iifname != {{ "{BRIDGE}", "{UPLINK}", "lo" }} drop
+        ip daddr {subnet} udp dport {{ 53, 67 }} notrack
+        ip daddr 255.255.255.255 notrack
+    }}
+    chain raw_out {{
+        type filter hook output priority raw; policy accept;
+        udp sport {{ 53, 67 }} notrack
+    }}
+    chain prerouting {{
+        type filter hook prerouting priority mangle; policy accept;
+        ct state invalid iifname "{BRIDGE}" ip protocol tcp goto unknown_connection
+        ct state invalid drop
+    }}
+    chain admit {{
+        ct state new ct status ! confirmed add @connections {{ ip saddr ct count over {CONNECTIONS_PER_NIC} }} {reject}
+        accept
+    }}
+    chain input {{
+        type filter hook input priority filter; policy drop;
+        ct state established,related accept
+        iifname != "{BRIDGE}" drop
+        udp dport 67 accept
+        ip daddr != {subnet} drop
+        meta l4proto {{ tcp, udp }} th dport 53 goto admit
+        icmp type echo-request goto admit
+        {reject}
+    }}
+    chain outbound {{
+        ip daddr @denied udp dport @tunnel_ports {reject}
+        ip daddr @allowed goto admit
+        ip daddr @denied {reject}
+        goto admit
+    }}
+    chain forward {{
+        type filter hook forward priority filter; policy drop;
+        tcp flags & syn == syn tcp option maxseg size set rt mtu
+        iifname "{UPLINK}" ct state established,related accept
+        iifname "{BRIDGE}" oifname "{UPLINK}" goto outbound
+    }}
+    chain postrouting {{
+        type nat hook postrouting priority srcnat; policy accept;
+        oifname "{UPLINK}" meta l4proto {{ tcp, udp }} masquerade to :1024-65535
+        oifname "{UPLINK}" masquerade
+    }}
+}}
+"#
+    )
+}

@@ -1,0 +1,170 @@
+//! The tunnels between hosts. The WireGuard device is in a namespace of its own, where the VXLAN devices of encrypted
+//! networks have their sockets, so nothing on the LAN or on the host can send to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use pnet_base::MacAddr;
+use rtnetlink::{LinkUnspec, LinkVxlan, LinkWireguard};
+use statemachine::{HostId, State};
+
+use crate::error::Result;
+use crate::forwarding::{self, Forward};
+use crate::links::Links;
+use crate::namespace::{Namespace, reset_sysctls};
+use crate::wireguard::{Key, Peer, WireGuard};
+
+const TUNNEL: &str = "qwg";
+/// A VXLAN device that only carries the probes of unencrypted networks.
+const PROBE: &str = "qprobe";
+const PROBE_VNI: u32 = 0xff_ffff;
+/// The VXLAN port inside WireGuard.
+const INNER_PORT: u16 = 4789;
+/// The inner Ethernet header, and the VXLAN, UDP and IPv4 headers.
+pub(crate) const VXLAN_BYTES: u16 = 50;
+
+/// A host's address for probes, which for WireGuard is also its address inside the tunnel.
+pub(crate) fn inner_address(index: u16, encrypted: bool) -> Ipv4Addr {
+    let [high, low] = index.to_be_bytes();
+    Ipv4Addr::new(10, u8::from(!encrypted), high, low)
+}
+
+fn probe_mac(index: u16) -> MacAddr {
+    let [high, low] = index.to_be_bytes();
+    MacAddr(0x0e, 0x71, 0, 1, high, low)
+}
+
+/// Where a VXLAN device sends the frames for `host`.
+pub(crate) fn remote(state: &State, host: HostId, encrypted: bool) -> Option<SocketAddr> {
+    let index = state.host_overlays.get(&host)?.index;
+    match encrypted {
+        true => Some((inner_address(index, true), INNER_PORT).into()),
+        false => state.overlay_address(host, false),
+    }
+}
+
+/// This host, as the devices need it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Endpoint {
+    pub(crate) host: HostId,
+    pub(crate) index: u16,
+    /// The local address and port of plain VXLAN. The address may be unspecified.
+    pub(crate) plain: SocketAddr,
+}
+
+impl Endpoint {
+    pub(crate) fn local(&self, encrypted: bool) -> SocketAddr {
+        if encrypted { (inner_address(self.index, true), INNER_PORT).into() } else { self.plain }
+    }
+
+    /// Whether a device on this host can send to `remote`. Plain VXLAN has one address family.
+    pub(crate) fn can_reach(&self, remote: SocketAddr, encrypted: bool) -> bool {
+        remote.is_ipv4() == self.local(encrypted).is_ipv4()
+    }
+}
+
+/// Creates a VXLAN device in `namespace`. Its socket stays in the namespace of `creator`.
+pub(crate) fn create_vxlan(
+    creator: &mut Links,
+    namespace: &Namespace,
+    name: &str,
+    vni: u32,
+    local: SocketAddr,
+) -> Result {
+    let device = LinkVxlan::new(name, vni).port(local.port()).learning(false).setns_by_fd(namespace.descriptor());
+    let device = match local.ip() {
+        IpAddr::V4(ip) => device.local(ip),
+        IpAddr::V6(ip) => device.local6(ip),
+    };
+    creator.create("vxlan", device.build())
+}
+
+pub(crate) struct Underlay {
+    pub(crate) namespace: Arc<Namespace>,
+    pub(crate) links: Links,
+    pub(crate) public_key: Option<Key>,
+    /// The peers as last configured. WireGuard updates an endpoint behind NAT by itself, which must not be undone.
+    peers: BTreeMap<Key, Peer>,
+}
+
+impl Underlay {
+    pub(crate) fn open(path: &Path) -> Result<Underlay> {
+        let namespace = Arc::new(Namespace::pin(path)?);
+        let links = namespace.run(|| reset_sysctls().and_then(|()| Links::open()))?;
+        Ok(Underlay { namespace, links, public_key: None, peers: BTreeMap::new() })
+    }
+
+    /// Creates the WireGuard device and its key, which the host reports before it has an index.
+    pub(crate) fn set_up_tunnel(&mut self, host: &mut Links, state: &State, own: HostId, port: u16) -> Result {
+        let index = state.host_overlays.get(&own).map(|overlay| overlay.index);
+        // The key belongs to one membership, so a host that has left and joined again gets a new one.
+        let settings = format!("host {own} of {}", state.site.as_ref().map(|site| site.id).unwrap_or_default());
+        let adopted = self.links.adopt(TUNNEL, &settings)?;
+        if adopted.is_none() {
+            // The UDP socket stays in the namespace that the request comes from.
+            host.create("wireguard", LinkWireguard::new(TUNNEL).setns_by_fd(self.namespace.descriptor()).build())?;
+            self.peers.clear();
+        }
+        let (device, mut wireguard) = (self.links.index(TUNNEL)?, self.namespace.run(|| WireGuard::open(TUNNEL))?);
+        if adopted.is_none() {
+            wireguard.generate_key()?;
+            self.links.finish(device, &settings)?;
+        }
+        let (public_key, present) = wireguard.keys()?;
+        self.public_key = public_key;
+        wireguard.listen(port)?;
+        // WireGuard pads packets up to its MTU, so a larger one than necessary could exceed that of the LAN.
+        let mtus = state.networks.values().filter(|network| network.encrypted).map(|network| network.mtu + VXLAN_BYTES);
+        self.links.change(LinkUnspec::new_with_index(device).mtu(mtus.max().unwrap_or(1420).into()))?;
+        self.links.listen(device, port)?;
+        if let Some(index) = index {
+            self.links.add_address(device, Ipv4Net::new_assert(inner_address(index, true), 16))?;
+        }
+        let peer = |(host, overlay): (&HostId, &statemachine::network::HostOverlay)| {
+            let (endpoint, address) = (state.overlay_address(*host, true)?, inner_address(overlay.index, true));
+            Some((overlay.status.public_key?, Peer { endpoint, address }))
+        };
+        let wanted: BTreeMap<Key, Peer> =
+            state.host_overlays.iter().filter(|it| *it.0 != own).filter_map(peer).collect();
+        let present: BTreeSet<Key> = present.into_iter().collect();
+        present.iter().filter(|key| !wanted.contains_key(*key)).try_for_each(|key| wireguard.remove_peer(*key))?;
+        let mut changed = wanted.clone();
+        changed.retain(|key, peer| !present.contains(key) || self.peers.get(key) != Some(peer));
+        wireguard.set_peers(&changed)?;
+        self.peers = wanted;
+        Ok(())
+    }
+
+    pub(crate) fn remove_tunnel(&mut self) -> Result {
+        self.public_key = None;
+        self.links.delete(TUNNEL)
+    }
+
+    pub(crate) fn set_up_probe(&mut self, host: &mut Links, state: &State, own: Endpoint) -> Result {
+        let settings = format!("host {} at {}", own.index, own.plain);
+        if self.links.adopt(PROBE, &settings)?.is_none() {
+            create_vxlan(host, &self.namespace, PROBE, PROBE_VNI, own.plain)?;
+            let device = self.links.index(PROBE)?;
+            self.links.change(LinkUnspec::new_with_index(device).address(probe_mac(own.index).octets().to_vec()))?;
+            self.links.finish(device, &settings)?;
+        }
+        let device = self.links.index(PROBE)?;
+        self.links.listen(device, own.plain.port())?;
+        self.links.add_address(device, Ipv4Net::new_assert(inner_address(own.index, false), 16))?;
+        let mut wanted = BTreeSet::new();
+        for (peer, overlay) in state.host_overlays.iter().filter(|(peer, _)| **peer != own.host) {
+            let (ip, mac) = (inner_address(overlay.index, false), probe_mac(overlay.index));
+            let remote = remote(state, *peer, false).filter(|remote| own.can_reach(*remote, false));
+            wanted.extend(remote.map(|remote| Forward::Tunnel { device, mac, remote }));
+            wanted.insert(Forward::Neighbor { device, ip, mac });
+        }
+        forwarding::synchronize(&mut self.links, &wanted, &[(device, own.plain.port())].into())
+    }
+
+    pub(crate) fn remove_probe(&mut self) -> Result {
+        self.links.delete(PROBE)
+    }
+}

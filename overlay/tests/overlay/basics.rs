@@ -1,0 +1,88 @@
+//! Addresses, names, outbound access, and the life cycle of a network on a host.
+
+use std::io::ErrorKind;
+
+use statemachine::command::{Command, NetworkSettings, VmChange};
+use statemachine::state::ExitReason;
+
+use crate::machine::{receive, transfer};
+use crate::site::{INTERNET, Site};
+
+#[test]
+fn guests_get_addresses_and_reach_each_other_by_name() {
+    let mut site = Site::new();
+    let (web, db) = (site.boot("web", 0), site.boot("DB_1", 1));
+    assert_eq!(site.request_lease(&db), "10.9.0.3/24 10.9.0.1 10.9.0.1 lan.internal 1390");
+    assert!(web.sh("busybox nslookup -type=a db-1.lan.internal 10.9.0.1").ends_with("Address: 10.9.0.3"));
+    let listener = db.listen("0.0.0.0:80");
+    let client = web.connect("10.9.0.3:80").unwrap();
+    let (server, from) = listener.accept().unwrap();
+    assert_eq!(from.ip().to_string(), "10.9.0.2");
+    transfer(&client, &server, 4 << 20, "between hosts");
+
+    let change = VmChange { name: Some("db2".to_owned()), ..VmChange::default() };
+    site.cluster.root(Command::VmChange { vm: site.cluster.vm("DB_1"), change }).unwrap();
+    site.update();
+    assert!(web.sh("busybox nslookup -type=a db2.lan.internal 10.9.0.1").ends_with("Address: 10.9.0.3"));
+}
+
+#[test]
+fn a_broadcast_reaches_each_other_guest_once() {
+    let mut site = Site::new();
+    let guests = [("a", 0), ("b", 0), ("c", 1), ("d", 2)].map(|(name, host)| site.boot(name, host));
+    let sockets = guests.each_ref().map(|guest| guest.udp("0.0.0.0:9000"));
+    sockets[0].set_broadcast(true).unwrap();
+    for text in ["first", "second"] {
+        sockets[0].send_to(text.as_bytes(), "10.9.0.255:9000").unwrap();
+        sockets[1..].iter().for_each(|socket| assert_eq!(receive(socket).0, text));
+    }
+}
+
+#[test]
+fn outbound_traffic_has_the_address_of_the_host_and_no_privileged_port() {
+    let mut site = Site::new();
+    let guest = site.boot("web", 1);
+    let listener = site.router.listen("0.0.0.0:80");
+    let client = guest.connect(format!("{INTERNET}:80")).unwrap();
+    let (server, from) = listener.accept().unwrap();
+    assert_eq!(from.ip().to_string(), "10.0.0.2");
+    // The server's MTU is 1500.
+    transfer(&server, &client, 4 << 20, "download");
+    transfer(&client, &server, 4 << 20, "upload");
+    let nfs = site.router.udp("0.0.0.0:2049");
+    guest.udp("0.0.0.0:700").send_to(b"mount", (INTERNET, 2049)).unwrap();
+    assert!(receive(&nfs).1.port() >= 1024);
+    guest.sh(&format!("busybox ping -c 1 -W 20 -s 3000 {INTERNET}"));
+
+    site.change_network(NetworkSettings { nat: Some(false), ..NetworkSettings::default() });
+    assert_eq!(guest.connect(format!("{INTERNET}:80")).unwrap_err().kind(), ErrorKind::NetworkUnreachable);
+    assert_eq!(site.request_lease(&guest), "10.9.0.2/24  10.9.0.1 lan.internal 1390");
+}
+
+#[test]
+fn a_host_is_left_as_it_was_found() {
+    let mut site = Site::new();
+    let show = |site: &Site| {
+        site.hosts[0]
+            .machine
+            .sh("ip -br link; ip -4 route; nft list ruleset; ss -Huln; grep . /proc/sys/net/ipv4/conf/*/forwarding")
+    };
+    site.cluster.root(Command::NetworkRemove { name: "lan".to_owned() }).unwrap();
+    site.update();
+    let before = show(&site);
+    assert!(!before.contains("quorate") && !before.contains("7445"), "{before}");
+
+    site.create_network("lan", "10.8.0.0/24");
+    let guest = site.boot("web", 0);
+    let run_dir = site.hosts[0].config.run_dir.clone();
+    let server = format!("/proc/{}", std::fs::read_to_string(run_dir.join("netd/2/lock")).unwrap().trim());
+    assert!(show(&site).contains("eth0/forwarding:1"));
+    drop(guest);
+    site.cluster.exit("web", ExitReason::GuestPoweredOff);
+    site.cluster.root(Command::VmDelete { vm: site.cluster.vm("web") }).unwrap();
+    site.cluster.root(Command::NetworkRemove { name: "lan".to_owned() }).unwrap();
+    site.update();
+    assert_eq!(show(&site), before);
+    assert!(!std::path::Path::new(&server).exists());
+    assert_eq!(site.hosts[0].machine.sh(&format!("find {} -mindepth 2", run_dir.display())), "");
+}

@@ -1,0 +1,232 @@
+//! Three hosts at 10.0.0.1 to 10.0.0.3 on a LAN, whose router 10.0.0.254 also stands for the Internet. The network `lan`
+//! is 10.9.0.0/24, unencrypted.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use overlay::{Config, Overlay};
+use statemachine::command::{Actor, Command, NetworkSettings};
+use statemachine::state::{GuestStatus, Nic, RunStrategy, VmSpec};
+use statemachine::{HostId, State};
+use tempfile::TempDir;
+
+use crate::cluster::Cluster;
+use crate::guest::Guest;
+use crate::machine::Machine;
+
+pub const INTERNET: &str = "198.51.100.1";
+pub const MTU: u16 = 1390;
+
+pub struct Host {
+    pub id: HostId,
+    pub machine: Machine,
+    pub config: Config,
+    overlay: Overlay,
+}
+
+impl Host {
+    pub fn with<T: Send>(&mut self, work: impl FnOnce(&mut Overlay) -> T + Send) -> T {
+        self.machine.run(|| work(&mut self.overlay))
+    }
+
+    /// Replaces the process. The new one has applied no state yet.
+    pub fn restart(&mut self) {
+        self.overlay = Overlay::new(self.config.clone());
+    }
+
+    /// Runs a command in the namespace of `lan`.
+    pub fn in_network(&self, command: &str) -> String {
+        self.machine.sh(&format!("nsenter --net={}/netns/lan.1 {command}", self.config.run_dir.display()))
+    }
+}
+
+pub struct Site {
+    pub cluster: Cluster,
+    pub router: Machine,
+    pub hosts: Vec<Host>,
+    directory: TempDir,
+}
+
+pub fn nic() -> Nic {
+    Nic::on_network("net0", "lan")
+}
+
+/// Mounts a file over another, for the calling thread and those that it starts.
+pub fn cover(path: &Path, with: &Path) {
+    mount(Some(with), path, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+}
+
+fn netd() -> PathBuf {
+    let program = std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("quorate-netd");
+    assert!(program.exists(), "{} is not built; run `make build`", program.display());
+    program
+}
+
+impl Site {
+    pub fn new() -> Site {
+        // The pins of namespaces must not outlive a test that is killed.
+        unshare(CloneFlags::CLONE_NEWNS).expect("these tests need root");
+        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let (cluster, router) = (Cluster::of(3), Machine::new());
+        router.sh(&format!(
+            "ip link add lan type bridge; ip address add 10.0.0.254/24 dev lan; ip link set lan up
+             ip address add {INTERNET}/32 dev lo"
+        ));
+        let hosts = (1..=3).map(|number| {
+            let (id, machine) = (cluster.host(number - 1), Machine::new());
+            router.sh(&format!(
+                "ip link add port{number} type veth peer eth0 netns {}; ip link set port{number} master lan up",
+                machine.path()
+            ));
+            machine.sh(&format!(
+                "ip address add 10.0.0.{number}/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.0.254"
+            ));
+            let (listen, run_dir) =
+                (format!("10.0.0.{number}:7443").parse().unwrap(), directory.path().join(number.to_string()));
+            fs::create_dir(&run_dir)
+                .and_then(|()| fs::set_permissions(&run_dir, fs::Permissions::from_mode(0o711)))
+                .unwrap();
+            let config = Config { host: id, listen, run_dir, netd: netd() };
+            Host { id, machine, overlay: Overlay::new(config.clone()), config }
+        });
+        let mut site = Site { hosts: hosts.collect(), cluster, router, directory };
+        site.create_network("lan", "10.9.0.0/24");
+        for host in site.hosts.iter().map(|host| host.id).collect::<Vec<_>>() {
+            let boot = site.state().hosts.get(&host).unwrap().facts.boot;
+            site.cluster
+                .submit(Actor::Host(host), host, Command::ReportOverlay { host, boot, status: Box::default() })
+                .unwrap();
+        }
+        site.update();
+        site
+    }
+
+    pub fn create_network(&mut self, name: &str, subnet: &str) {
+        let (subnet, mtu, encrypted) = (subnet.parse().ok(), Some(MTU), Some(false));
+        let settings = NetworkSettings { subnet, mtu, encrypted, ..NetworkSettings::default() };
+        self.cluster.root(Command::NetworkCreate { name: name.to_owned(), settings }).unwrap();
+    }
+
+    pub fn change_network(&mut self, settings: NetworkSettings) {
+        self.cluster.root(Command::NetworkChange { name: "lan".to_owned(), settings }).unwrap();
+        self.update();
+    }
+
+    pub fn state(&self) -> State {
+        self.cluster.fold.state.clone()
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    pub fn update(&mut self) {
+        self.update_hosts(&[0, 1, 2]);
+    }
+
+    #[track_caller]
+    pub fn update_hosts(&mut self, hosts: &[usize]) {
+        let state = self.state();
+        for host in hosts {
+            let errors = self.hosts[*host].with(|overlay| {
+                overlay.update(&state);
+                overlay.errors().clone()
+            });
+            assert_eq!(errors, BTreeMap::new());
+        }
+    }
+
+    /// Defines a VM and gives it a permit on a host. No host has applied that yet.
+    pub fn place(&mut self, name: &str, host: usize, nic: Nic) {
+        let spec = VmSpec { nics: vec![nic], ..Cluster::spec(1, 64) };
+        self.cluster.root(Cluster::definition(name, spec, RunStrategy::Manual)).unwrap();
+        self.cluster.root(Command::VmStart { vm: self.cluster.vm(name), host: Some(self.hosts[host].id) }).unwrap();
+        self.report_up(name);
+    }
+
+    /// Starts a guest, which configures itself by DHCP.
+    pub fn boot(&mut self, name: &str, host: usize) -> Guest {
+        self.boot_with(name, host, nic())
+    }
+
+    pub fn boot_with(&mut self, name: &str, host: usize, nic: Nic) -> Guest {
+        self.place(name, host, nic.clone());
+        self.update();
+        let mut guest = Guest::new(nic.mac_of(self.cluster.vm(name)), MTU);
+        guest.plug(self.attach(name, host).unwrap());
+        self.request_lease(&guest);
+        guest
+    }
+
+    /// Runs a DHCP client, and returns the lease as `ADDRESS/PREFIX ROUTER DNS DOMAIN MTU`.
+    pub fn request_lease(&self, guest: &Guest) -> String {
+        let script = self.path("udhcpc.sh");
+        let lines = "#!/bin/sh\n[ $1 = bound ] || exit 0\nip address replace $ip/$mask dev eth0\n\
+            [ -z \"$router\" ] || ip route replace default via $router\necho \"lease: $ip/$mask $router $dns $domain $mtu\"\n";
+        fs::write(&script, lines)
+            .and_then(|()| fs::set_permissions(&script, fs::Permissions::from_mode(0o755)))
+            .unwrap();
+        let output = guest.sh(&format!("busybox udhcpc -i eth0 -f -n -q -t 20 -T 1 -O mtu -s {}", script.display()));
+        output.lines().find_map(|line| line.strip_prefix("lease: ")).unwrap().to_owned()
+    }
+
+    pub fn attach(&mut self, name: &str, host: usize) -> Result<OwnedFd, overlay::Error> {
+        let (state, vm) = (self.state(), self.cluster.vm(name));
+        let nic = &state.vms.get(&vm).unwrap().spec.nics[0];
+        self.hosts[host].with(|overlay| overlay.attach(vm, nic)).map(|(tap, _)| tap)
+    }
+
+    pub fn host_of(&self, name: &str) -> usize {
+        self.hosts.iter().position(|host| host.id == self.cluster.permit(name).host).unwrap()
+    }
+
+    /// Migrates a guest as hostd does. Only the hosts in `current` apply the events.
+    pub fn migrate(&mut self, name: &str, guest: &mut Guest, to: usize, current: &[usize]) {
+        let (vm, from, target) = (self.cluster.vm(name), self.host_of(name), self.hosts[to].id);
+        let migration = self.cluster.root(Command::VmMigrate { vm, host: Some(target) }).unwrap().seq.into();
+        self.update_hosts(current);
+        let tap = self.attach(name, to).unwrap();
+        let flows = self.hosts[from].with(|overlay| overlay.export_flows(vm)()).unwrap();
+        self.hosts[to].with(|overlay| overlay.import_flows(vm, flows)()).unwrap();
+        let paused = guest.unplug();
+        let report = self.cluster.report(target);
+        self.cluster
+            .submit(Actor::Host(target), target, Command::ReportMigrationLoaded { report, vm, migration })
+            .unwrap();
+        self.update_hosts(current);
+        drop(paused);
+        guest.plug(tap);
+        self.report_up(name);
+    }
+
+    fn report_up(&mut self, name: &str) {
+        let (vm, permit) = (self.cluster.vm(name), self.cluster.permit(name));
+        let (report, epoch, status) = (self.cluster.report(permit.host), permit.epoch, GuestStatus::Up);
+        self.cluster
+            .submit(Actor::Host(permit.host), permit.host, Command::ReportVmStatus { report, vm, epoch, status })
+            .unwrap();
+    }
+}
+
+impl Drop for Site {
+    /// The DHCP servers outlive their hosts.
+    fn drop(&mut self) {
+        for host in &mut self.hosts {
+            if std::thread::panicking() {
+                let dump = format!(
+                    "nsenter --net={}/netns/lan.1 sh -c 'nft list ruleset; bridge fdb; ip neigh'",
+                    host.config.run_dir.display()
+                );
+                println!("host {}: {}", host.id, host.machine.try_sh(&dump).unwrap_or_else(|error| error));
+            }
+            host.with(|overlay| overlay.update(&State::default()));
+        }
+    }
+}

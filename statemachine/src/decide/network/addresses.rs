@@ -1,0 +1,147 @@
+//! Address management (invariant N1). It runs after every rule, so that no way of creating or changing a VM can miss it.
+//!
+//! A VM holds one address for each NIC on a network, both in its definition and in its running or suspended guest.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use super::state_error;
+use crate::command::{Actor, Command, StorageCommand};
+use crate::decide::{Context, form};
+use crate::event::{AddressAssigned, AddressReleased, Event};
+use crate::evolve::{At, evolve};
+use crate::ids::VmId;
+use crate::mutant::{self, Mutant};
+use crate::network::{Network, is_gateway_mac};
+use crate::rejection::{Noun, Rejection};
+use crate::state::{Nic, State, VmSpec};
+
+/// Appends the releases and assignments that follow from `events`.
+pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event>) -> Result<(), Rejection> {
+    let vms: BTreeSet<VmId> = events.iter().flat_map(|event| affected(context.state, event)).collect();
+    if vms.is_empty() {
+        return Ok(());
+    }
+    if context.level() < Network::FEATURE_LEVEL {
+        return Err(Rejection::FeatureLevel { needed: Network::FEATURE_LEVEL, level: context.level() });
+    }
+    let (mut state, at) = (context.state.clone(), At { seq: context.seq, at_ms: context.stamp.at_ms });
+    events.iter().for_each(|event| evolve(&mut state, event, at));
+    let mut emit = |state: &mut State, event: Event| {
+        evolve(state, &event, at);
+        events.push(event);
+    };
+    for vm in vms {
+        let nics = nics_of(&state, vm);
+        let used: Vec<_> = nics.iter().filter_map(|nic| state.address_of(vm, nic)).cloned().collect();
+        let held = state.vm_addresses.get(&vm).cloned().unwrap_or_default();
+        for address in held.into_iter().filter(|address| !used.contains(address)) {
+            emit(&mut state, AddressReleased { vm, nic: address.nic, network: address.network, ip: address.ip }.into());
+        }
+        for nic in nics {
+            let is_required = is_required(context, &state, vm, &nic);
+            if is_required && is_gateway_mac(nic.mac_of(vm)) {
+                let why = format!("{} is reserved for the gateways of networks; choose another", nic.mac_of(vm));
+                return Err(form::invalid("MAC address", why));
+            }
+            if state.address_of(vm, &nic).is_some() {
+                continue;
+            }
+            match choose(&state, vm, &nic) {
+                Ok(ip) => {
+                    let is_fixed = nic.ip.is_some();
+                    emit(&mut state, AddressAssigned { vm, nic: nic.id, network: nic.network, ip, is_fixed }.into());
+                }
+                Err(rejection) if is_required => return Err(rejection),
+                Err(_) => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The VMs whose NICs on networks may differ after the event.
+fn affected(state: &State, event: &Event) -> Vec<VmId> {
+    let on_network = |spec: &VmSpec| spec.nics.iter().any(Nic::is_on_network);
+    let (vm, spec) = match event {
+        Event::VmDefined(e) => (e.vm, Some(&e.spec)),
+        Event::VmSpecChanged(e) => (e.vm, Some(&e.spec)),
+        Event::SnapshotRestored(e) => (e.vm, state.snapshots.get(&(e.vm, e.snapshot)).map(|snapshot| &snapshot.spec)),
+        Event::VmDeleted(e) => (e.vm, None),
+        Event::VmPermitGranted(e) => (e.vm, None),
+        Event::VmPermitReleased(e) => (e.vm, None),
+        Event::VmObservedDevice(e) => (e.vm, None),
+        Event::SuspensionDiscarded(e) => (e.vm, None),
+        Event::HostRemoved(e) => {
+            let lost = state.suspensions.iter().filter(|(_, suspension)| suspension.host == e.host);
+            return lost.map(|(vm, _)| *vm).filter(|vm| state.vm_addresses.contains(vm)).collect();
+        }
+        _ => return Vec::new(),
+    };
+    let had_nic = state.vms.get(&vm).is_some_and(|known| state.specs_of(&vm, known).any(on_network));
+    if had_nic || spec.is_some_and(|spec| on_network(spec)) { vec![vm] } else { Vec::new() }
+}
+
+/// The NICs that need an address: the guest's first, and fixed addresses before those that could take them away.
+fn nics_of(state: &State, id: VmId) -> Vec<Nic> {
+    let Some(vm) = state.vms.get(&id) else { return Vec::new() };
+    let held = state.held_spec(&id, vm).filter(|_| !mutant::is_on(Mutant::AddressReleasedUnderGuest));
+    let all = held.into_iter().chain([&vm.spec]).flat_map(|spec| &spec.nics);
+    let mut nics: Vec<Nic> = all.filter(|nic| nic.is_on_network()).cloned().collect();
+    nics.sort_by_key(|nic| nic.ip.is_none());
+    nics
+}
+
+/// Whether the command fails if the NIC gets no address. A finished job or an imported domain must be recorded even if
+/// a network is full or missing; that VM then gets its address, or the error, when it starts.
+fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> bool {
+    let before = context.state.vms.get(&id);
+    let granted = after.vms.get(&id).and_then(|vm| vm.granted_spec.as_ref());
+    let starts = before.is_none_or(|vm| vm.permit.is_none()) && granted.is_some_and(|spec| spec.nics.contains(nic));
+    let is_same = |old: &Nic| (&old.id, &old.network, old.ip, old.mac) == (&nic.id, &nic.network, nic.ip, nic.mac);
+    let is_new = before.is_none_or(|vm| !context.state.specs_of(&id, vm).flat_map(|spec| &spec.nics).any(is_same));
+    let is_import =
+        matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
+    starts || is_new && !is_import && !matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_))
+}
+
+/// Why a NIC that has no address would not get one at the next start either.
+pub fn address_problem(state: &State, vm: VmId, nic: &Nic) -> Option<Rejection> {
+    let lacks_address = nic.is_on_network() && state.address_of(vm, nic).is_none();
+    lacks_address.then(|| choose(state, vm, nic).err())?
+}
+
+fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
+    let name = &nic.network;
+    let Some(network) = state.networks.get(name) else {
+        return Err(Rejection::NotFound { noun: Noun::Network, name: name.clone() });
+    };
+    let holder = |ip: Ipv4Addr| state.addresses.get(&(network.vni, ip));
+    let (first, last) = network.pool().into_inner();
+    let Some(ip) = nic.ip else {
+        // The search continues after the last assignment, so that a released address is reused as late as possible.
+        let cursor = state.address_cursors.get(&network.vni).map(|ip| ip.to_bits());
+        let cursor = cursor.filter(|ip| network.pool().contains(ip)).unwrap_or(last);
+        let mut candidates = (cursor + 1..=last).chain(first..=cursor).map(Ipv4Addr::from_bits);
+        return candidates.find(|ip| holder(*ip).is_none()).ok_or_else(|| {
+            let (count, subnet) = (network.pool_size(), network.subnet);
+            state_error(
+                name,
+                format!("all {count} addresses of {subnet} are in use; delete a NIC, or use another network"),
+            )
+        });
+    };
+    if !network.pool().contains(&ip.to_bits()) {
+        let [first, last] = [first, last].map(Ipv4Addr::from_bits);
+        return Err(form::invalid(
+            "IP address",
+            format!("{ip} is not available on network {name}; use {first} to {last}"),
+        ));
+    }
+    let Some(other) = holder(ip) else { return Ok(ip) };
+    let user = match state.vms.get(other).filter(|_| *other != vm) {
+        Some(other) => format!("VM {}", other.name),
+        None => "another NIC of this VM".to_owned(),
+    };
+    Err(state_error(name, format!("address {ip} is in use by {user}; choose another, or omit it to get a free one")))
+}

@@ -1,0 +1,204 @@
+//! Network definitions, and the overlay reports of hosts. [`addresses`] assigns the addresses of NICs.
+
+pub(super) mod addresses;
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+
+use super::context::found;
+use super::{Context, Decided, HOSTS_MAX, form};
+use crate::command::NetworkSettings;
+use crate::event::{HostFirewallRestored, HostOverlayChanged, NetworkDefined, NetworkRemoved};
+use crate::ids::{BootId, HostId};
+use crate::names;
+use crate::network::{Network, OverlayStatus, overlaps};
+use crate::rejection::{Noun, Rejection};
+use crate::state::{State, Vm, VmSpec};
+
+/// The highest VNI is for probes between hosts.
+const VNI_MAX: u32 = 0xff_fffe;
+/// "This network", loopback, link-local, and multicast with the reserved range above it.
+const SPECIAL_RANGES: [Ipv4Net; 4] = [
+    Ipv4Net::new_assert(Ipv4Addr::new(0, 0, 0, 0), 8),
+    Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8),
+    Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16),
+    Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 3),
+];
+
+pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettings) -> Result<Decided, Rejection> {
+    let state = context.state;
+    names::network(name).map_err(|why| form::invalid("network name", why))?;
+    if state.networks.get(name).is_some() {
+        return Err(Rejection::NameTaken { noun: Noun::Network, name: name.to_owned() });
+    }
+    let vni = next_vni(state).filter(|_| state.networks.len() < Network::MAX);
+    let vni =
+        vni.ok_or_else(|| form::invalid("network", format!("a site can have at most {} networks", Network::MAX)))?;
+    let (Some(subnet), Some(mtu)) = (settings.subnet, settings.mtu) else {
+        return Err(form::invalid("network", "specify its subnet and its MTU"));
+    };
+    check_subnet(state, name, subnet)?;
+    let data_center = context.cluster(context.cluster_or_default(None)?)?.data_center;
+    let defaults = Network { data_center, vni, subnet, mtu, nat: true, encrypted: true, allow: Vec::new() };
+    Ok(Decided::one(NetworkDefined { name: name.to_owned(), definition: with_settings(&defaults, settings)? }))
+}
+
+pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettings) -> Result<Decided, Rejection> {
+    let (state, known) = (context.state, known(context, name)?);
+    let definition = with_settings(known, settings)?;
+    if definition.subnet != known.subnet {
+        check_subnet(state, name, definition.subnet)?;
+        if let Some(vms) = list(state.addresses_in(known).filter_map(|(_, vm)| state.vms.get(&vm))) {
+            let why = format!(
+                "its subnet cannot change while addresses are assigned to {vms}; create another network and move the \
+                 NICs to it"
+            );
+            return Err(state_error(name, why));
+        }
+    }
+    if (definition.mtu, definition.encrypted) != (known.mtu, known.encrypted) {
+        let active = state.vms.iter().filter(|(id, vm)| state.held_spec(id, vm).is_some_and(|spec| uses(spec, name)));
+        if let Some(vms) = list(active.map(|(_, vm)| vm)) {
+            let why =
+                format!("its MTU and encryption cannot change under running or suspended guests; first stop {vms}");
+            return Err(state_error(name, why));
+        }
+    }
+    Ok(match definition == *known {
+        true => Decided::nothing(),
+        false => Decided::one(NetworkDefined { name: name.to_owned(), definition }),
+    })
+}
+
+pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
+    let state = context.state;
+    known(context, name)?;
+    let users = state.vms.iter().filter(|(id, vm)| state.specs_of(id, vm).any(|spec| uses(spec, name)));
+    if let Some(vms) = list(users.map(|(_, vm)| vm)) {
+        let why = format!("it is in use by {vms}; remove these NICs or move them to another network first");
+        return Err(state_error(name, why));
+    }
+    if let Some(template) = state.templates.values().find(|template| uses(&template.spec, name)) {
+        let why = format!("it is in use by template {}@{}; delete the template first", template.name, template.version);
+        return Err(state_error(name, why));
+    }
+    Ok(Decided::one(NetworkRemoved { name: name.to_owned() }))
+}
+
+pub(super) fn report_overlay(
+    context: &Context<'_>,
+    host: HostId,
+    boot: BootId,
+    status: &OverlayStatus,
+) -> Result<Decided, Rejection> {
+    // A report of an earlier boot has a key that no longer exists.
+    if context.host(host)?.facts.boot != boot {
+        return Err(Rejection::StaleReport);
+    }
+    let peers = status.unreachable_encrypted.len().max(status.unreachable_plain.len());
+    if status.errors.len() > OverlayStatus::MAX_ERRORS || peers > HOSTS_MAX {
+        return Err(form::invalid("overlay report", "it lists too many errors or hosts"));
+    }
+    for text in status.errors.iter().flat_map(|(network, error)| [network, error]) {
+        form::text("overlay error", text, OverlayStatus::MAX_ERROR_BYTES)?;
+    }
+    let overlays = &context.state.host_overlays;
+    let has_key = |key| overlays.iter().any(|(other, it)| *other != host && it.status.public_key == Some(key));
+    if status.public_key.is_some_and(has_key) {
+        return Err(form::invalid("overlay report", "another host has the same WireGuard key"));
+    }
+    let index = match overlays.get(&host) {
+        Some(known) if known.status == *status => return Ok(Decided::nothing()),
+        Some(known) => known.index,
+        None => {
+            let used: std::collections::BTreeSet<u16> = overlays.values().map(|overlay| overlay.index).collect();
+            (1..u16::MAX).find(|index| !used.contains(index)).unwrap_or(u16::MAX)
+        }
+    };
+    Ok(Decided::one(HostOverlayChanged { host, index, status: status.clone() }))
+}
+
+pub(super) fn report_firewall_restored(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    context.host(host).map(|_| Decided::one(HostFirewallRestored { host }))
+}
+
+fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
+    form::text("network name", name, form::NOTE_MAX)?;
+    found(context.state.networks.get(name), Noun::Network, name)
+}
+
+fn uses(spec: &VmSpec, network: &str) -> bool {
+    spec.nics.iter().any(|nic| nic.network == network)
+}
+
+fn state_error(name: &str, why: String) -> Rejection {
+    Rejection::NetworkState { name: name.to_owned(), why }
+}
+
+/// `VM web1`, or `VMs a, b, c and 4 more`. `None` if there are none.
+fn list<'a>(vms: impl Iterator<Item = &'a Vm>) -> Option<String> {
+    const SHOWN: usize = 3;
+    let names: std::collections::BTreeSet<&str> = vms.map(|vm| vm.name.as_str()).collect();
+    let first = names.iter().copied().take(SHOWN).collect::<Vec<_>>().join(", ");
+    match names.len() {
+        0 => None,
+        1 => Some(format!("VM {first}")),
+        2..=SHOWN => Some(format!("VMs {first}")),
+        count => Some(format!("VMs {first} and {} more", count - SHOWN)),
+    }
+}
+
+fn next_vni(state: &State) -> Option<u32> {
+    let last = state.last_vnis.values().next().copied().unwrap_or(0);
+    let slot = |vni: u32| vni % Network::TRANSIT_SLOTS;
+    (last + 1..=VNI_MAX).find(|vni| state.networks.values().all(|network| slot(network.vni) != slot(*vni)))
+}
+
+fn with_settings(base: &Network, settings: &NetworkSettings) -> Result<Network, Rejection> {
+    let mut network = Network {
+        subnet: settings.subnet.unwrap_or(base.subnet),
+        mtu: settings.mtu.unwrap_or(base.mtu),
+        nat: settings.nat.unwrap_or(base.nat),
+        encrypted: settings.encrypted.unwrap_or(base.encrypted),
+        allow: settings.allow.as_ref().unwrap_or(&base.allow).clone(),
+        ..*base
+    };
+    if !Network::MTUS.contains(&network.mtu) {
+        let (min, max) = Network::MTUS.into_inner();
+        return Err(form::invalid("MTU", format!("{} is out of range; use {min} to {max}", network.mtu)));
+    }
+    if network.allow.len() > Network::MAX_ALLOWED {
+        return Err(form::invalid("allowed destinations", format!("at most {} are allowed", Network::MAX_ALLOWED)));
+    }
+    if let Some(range) = network.allow.iter().find(|range| range.trunc() != **range) {
+        let (address, whole) = (range.addr(), range.trunc());
+        let why = format!("{range} has host bits set; write {address}/32 for one address, or {whole} for the subnet");
+        return Err(form::invalid("allowed destination", why));
+    }
+    network.allow.sort();
+    network.allow.dedup();
+    Ok(network)
+}
+
+fn check_subnet(state: &State, name: &str, subnet: Ipv4Net) -> Result<(), Rejection> {
+    let reject = |why: String| Err(form::invalid("subnet", why));
+    if !Network::PREFIX_LENGTHS.contains(&subnet.prefix_len()) {
+        let (min, max) = Network::PREFIX_LENGTHS.into_inner();
+        return reject(format!("{subnet} is too large or too small; use a prefix length from {min} to {max}"));
+    }
+    if subnet.trunc() != subnet {
+        return reject(format!("{subnet} has host bits set; write {}", subnet.trunc()));
+    }
+    if let Some(range) = SPECIAL_RANGES.iter().find(|range| overlaps(**range, subnet)) {
+        return reject(format!("{subnet} is in the reserved range {range}; choose a private range"));
+    }
+    let mut others = state.networks.iter().filter(|(other, _)| *other != name);
+    if let Some((other, network)) = others.find(|(_, network)| overlaps(network.subnet, subnet)) {
+        return reject(format!("{subnet} overlaps {} of network {other}; choose another", network.subnet));
+    }
+    match state.host_subnets().find(|(_, used)| overlaps(*used, subnet)) {
+        Some((host, used)) => reject(format!("{subnet} overlaps {used} of host {host}; choose another")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,72 @@
+//! What hosts report about their overlay, and what follows from it for placement.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::ids::HostId;
+use crate::state::{Liveness, State, VmSpec};
+
+/// A host's overlay endpoint. A host has one from its first report on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostOverlay {
+    /// From 1. It determines the host's address inside the tunnel and the MAC address of its gateways.
+    pub index: u16,
+    pub status: OverlayStatus,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OverlayStatus {
+    /// The WireGuard public key. The private key exists only in the host's kernel, so each boot has a new one.
+    #[schema(value_type = Option<Vec<u8>>)]
+    pub public_key: Option<[u8; 32]>,
+    /// Why networks cannot be set up on the host, by name.
+    pub errors: BTreeMap<String, String>,
+    /// The hosts that do not respond to probes through WireGuard.
+    pub unreachable_encrypted: BTreeSet<HostId>,
+    /// The hosts that do not respond to probes through plain VXLAN.
+    pub unreachable_plain: BTreeSet<HostId>,
+}
+
+impl OverlayStatus {
+    pub const MAX_ERRORS: usize = 32;
+    pub const MAX_ERROR_BYTES: usize = 256;
+
+    pub fn unreachable(&self, encrypted: bool) -> &BTreeSet<HostId> {
+        if encrypted { &self.unreachable_encrypted } else { &self.unreachable_plain }
+    }
+}
+
+impl State {
+    /// The hosts that are up, but that `host` does not reach over this type of overlay. Empty while `host` is down.
+    pub fn unreachable_peers(&self, host: HostId, encrypted: bool) -> Vec<HostId> {
+        let overlay = self.host_overlays.get(&host).filter(|_| self.is_alive(host));
+        let reported = overlay.into_iter().flat_map(|overlay| overlay.status.unreachable(encrypted));
+        reported.copied().filter(|peer| self.is_alive(*peer)).collect()
+    }
+
+    fn is_alive(&self, host: HostId) -> bool {
+        self.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive)
+    }
+
+    /// Whether `host` reaches fewer than half of the other hosts over a network of `spec`. A blocked port appears in the
+    /// reports of both ends, and this singles out the host that blocks it.
+    pub(crate) fn is_isolated(&self, host: HostId, spec: &VmSpec) -> bool {
+        spec.nics.iter().filter_map(|nic| self.networks.get(&nic.network)).any(|network| {
+            let unreachable = self.unreachable_peers(host, network.encrypted).len();
+            let peers = || self.host_overlays.iter().filter(|(id, _)| **id != host && self.is_alive(**id)).count();
+            unreachable > 0 && 2 * unreachable > peers()
+        })
+    }
+
+    /// Why `host` cannot attach the NICs of `spec` to their networks.
+    pub(crate) fn lacks_network(&self, host: HostId, spec: &VmSpec) -> Option<String> {
+        spec.nics.iter().filter(|nic| self.networks.contains(&nic.network)).find_map(|nic| {
+            let Some(overlay) = self.host_overlays.get(&host) else {
+                return Some("it has not reported its overlay endpoint yet".to_owned());
+            };
+            overlay.status.errors.get(&nic.network).map(|why| format!("network {} failed: {why}", nic.network))
+        })
+    }
+}

@@ -1,0 +1,66 @@
+//! The hosts, storage servers and fence devices of the site. Outbound traffic of a guest has its host's address, which
+//! these trust.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use crate::state::State;
+use crate::storage::DomainPlace;
+
+/// The fence agent options that locate a device.
+const DEVICE_OPTIONS: [&str; 3] = ["ip", "ipaddr", "host"];
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Infrastructure {
+    pub addresses: BTreeSet<Ipv4Addr>,
+    /// Servers and devices that are configured by DNS name, which each host resolves.
+    pub names: BTreeSet<String>,
+}
+
+impl Infrastructure {
+    pub fn of(state: &State) -> Infrastructure {
+        let addresses = state.host_subnets().map(|(_, address)| address.addr()).collect();
+        let mut found = Infrastructure { addresses, names: BTreeSet::new() };
+        for domain in state.domains.values() {
+            match &domain.place {
+                DomainPlace::Nfs { export, .. } => {
+                    found.add(export.split_once(":/").map_or(export, |(server, _)| server))
+                }
+                DomainPlace::Block { iscsi, .. } => {
+                    iscsi.iter().flat_map(|iscsi| iscsi.portal.split(',')).for_each(|portal| found.add(portal));
+                }
+                DomainPlace::Local { .. } | DomainPlace::Shared { .. } => {}
+            }
+        }
+        for device in state.fence_devices.values().flatten() {
+            DEVICE_OPTIONS.iter().filter_map(|option| device.options.get(*option)).for_each(|server| found.add(server));
+        }
+        found
+    }
+
+    /// Whether the infrastructure or a host's overlay endpoint may differ between the states. Placements and reports
+    /// also change a host's entry, and must not cost more on a larger site.
+    pub fn has_changed(before: &State, after: &State) -> bool {
+        let address = |state: &State, id| state.hosts.get(id).map(|host| host.address.clone());
+        let endpoint = |state: &State, id| state.host_overlays.get(id).map(|it| (it.index, it.status.public_key));
+        before.hosts.changed(&after.hosts).any(|id| address(before, id) != address(after, id))
+            || before.host_overlays.changed(&after.host_overlays).any(|id| endpoint(before, id) != endpoint(after, id))
+            || before.machines.digest() != after.machines.digest()
+            || before.domains.digest() != after.domains.digest()
+            || before.fence_devices.digest() != after.fence_devices.digest()
+    }
+
+    /// Adds a name or an address, which may have a port or be a URL. Guests have no IPv6 route.
+    pub fn add(&mut self, server: &str) {
+        let server = server.trim();
+        let authority = server.split_once("://").map_or(server, |(_, rest)| rest).split('/').next().unwrap_or_default();
+        if authority.starts_with('[') || matches!(authority.parse(), Ok(IpAddr::V6(_))) {
+            return;
+        }
+        let host = authority.split(':').next().unwrap_or_default();
+        match host.parse() {
+            Ok(address) => drop(self.addresses.insert(address)),
+            Err(_) => self.names.extend((!host.is_empty()).then(|| host.to_owned())),
+        }
+    }
+}

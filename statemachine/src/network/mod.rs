@@ -1,0 +1,128 @@
+//! Guest networks: their definitions, the addresses of NICs, and each host's overlay endpoint
+//! (docs/design/networks.md).
+//!
+//! [`HostPlan`] maps the state to the entries that one host programs into its kernel, and [`Infrastructure`] lists the
+//! destinations that guests may not reach.
+
+mod addresses;
+mod health;
+mod infrastructure;
+mod plan;
+
+pub use addresses::{NicAddress, dns_names};
+pub use health::{HostOverlay, OverlayStatus};
+pub use infrastructure::Infrastructure;
+pub use plan::{Change, Entry, HostPlan};
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
+
+use ipnet::{IpNet, Ipv4Net};
+use pnet_base::MacAddr;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::ids::{DataCenterId, HostId};
+use crate::state::State;
+
+/// A VXLAN overlay that spans the hosts of a data center. NICs refer to it by name, so it cannot be renamed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Network {
+    pub data_center: DataCenterId,
+    /// The VXLAN network identifier. Never reused, so a host with stale state cannot reach a later network.
+    pub vni: u32,
+    #[schema(value_type = String, example = "10.200.0.0/20")]
+    pub subnet: Ipv4Net,
+    pub mtu: u16,
+    /// Whether guests have outbound access, with the address of their host.
+    pub nat: bool,
+    /// Whether the traffic between hosts goes through WireGuard.
+    pub encrypted: bool,
+    /// Destinations that guests may reach although they belong to the [`Infrastructure`].
+    #[schema(value_type = Vec<String>)]
+    pub allow: Vec<Ipv4Net>,
+}
+
+impl Network {
+    pub const FEATURE_LEVEL: u32 = 12;
+    /// The network that `quorate init` creates and `quorate vm create` uses.
+    pub const DEFAULT: &str = "default";
+    pub const MTUS: RangeInclusive<u16> = 576..=9000;
+    /// The number of transit address pairs. Two networks never have VNIs that are equal modulo this number.
+    pub const TRANSIT_SLOTS: u32 = 8192;
+    pub(crate) const MAX: usize = 1000;
+    pub(crate) const MAX_ALLOWED: usize = 64;
+    pub(crate) const PREFIX_LENGTHS: RangeInclusive<u8> = 16..=29;
+
+    /// The first address of the subnet, which every host has.
+    pub fn gateway(&self) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.subnet.network().to_bits().saturating_add(1))
+    }
+
+    /// The addresses that NICs can have, as numbers.
+    pub(crate) fn pool(&self) -> RangeInclusive<u32> {
+        self.gateway().to_bits().saturating_add(1)..=self.subnet.broadcast().to_bits().saturating_sub(1)
+    }
+
+    pub fn pool_size(&self) -> u32 {
+        self.pool().end().saturating_add(1).saturating_sub(*self.pool().start())
+    }
+
+    /// The DNS domain of the network with this name. ICANN reserves `internal` for private use.
+    pub fn domain(name: &str) -> String {
+        format!("{name}.internal")
+    }
+}
+
+/// The MAC address of the gateway of the host with this [`HostOverlay::index`]. Guests see index 0 on every host.
+pub fn gateway_mac(index: u16) -> MacAddr {
+    let [high, low] = index.to_be_bytes();
+    MacAddr(0x0e, 0x71, 0, 0, high, low)
+}
+
+pub(crate) fn is_gateway_mac(mac: MacAddr) -> bool {
+    mac == gateway_mac(u16::from_be_bytes([mac.4, mac.5]))
+}
+
+pub fn overlaps(one: Ipv4Net, other: Ipv4Net) -> bool {
+    one.contains(&other.network()) || other.contains(&one.network())
+}
+
+/// The overlay's UDP port on a host with this cluster port: the next for WireGuard, and the one after it for plain
+/// VXLAN.
+pub fn overlay_port(cluster_port: u16, encrypted: bool) -> u16 {
+    let distance = if encrypted { 1 } else { 2 };
+    cluster_port.checked_add(distance).unwrap_or_else(|| cluster_port - distance - 1)
+}
+
+impl State {
+    /// Where other hosts send the overlay traffic for `host`.
+    pub fn overlay_address(&self, host: HostId, encrypted: bool) -> Option<SocketAddr> {
+        let address: SocketAddr = self.hosts.get(&host)?.address.parse().ok()?;
+        Some(SocketAddr::new(address.ip(), overlay_port(address.port(), encrypted)))
+    }
+
+    /// The IPv4 subnets that hosts are attached to, each with the name of its host.
+    pub(crate) fn host_subnets(&self) -> impl Iterator<Item = (&str, Ipv4Net)> {
+        self.hosts.iter().flat_map(|(id, host)| {
+            let own = host.address.parse::<SocketAddr>().ok().map(|address| IpNet::from(address.ip()));
+            let nics = self.machines.get(id).into_iter().flat_map(|machine| &machine.nics);
+            nics.flat_map(|nic| nic.addresses.iter().copied()).chain(own).filter_map(|address| match address {
+                IpNet::V4(address) => Some((host.name.as_str(), address)),
+                IpNet::V6(_) => None,
+            })
+        })
+    }
+
+    /// A private /20 that overlaps no network, no subnet of a host and none of `routes`.
+    pub fn free_subnet(&self, routes: &[Ipv4Net]) -> Option<Ipv4Net> {
+        // Docker, Podman and Kubernetes, which guests often run, take their default subnets from other ranges.
+        const RANGES: [&str; 5] =
+            ["10.200.0.0/13", "10.208.0.0/12", "10.160.0.0/11", "172.16.0.0/16", "192.168.128.0/17"];
+        let of_hosts = self.host_subnets().map(|(_, subnet)| subnet);
+        let mut used: Vec<Ipv4Net> = self.networks.values().map(|network| network.subnet).chain(of_hosts).collect();
+        used.extend(routes);
+        let ranges = RANGES.iter().filter_map(|range| range.parse::<Ipv4Net>().ok()?.subnets(20).ok());
+        ranges.flatten().find(|subnet| used.iter().all(|other| !overlaps(*subnet, *other)))
+    }
+}

@@ -1,0 +1,155 @@
+//! The entries that one host needs in its kernel, as a function of the state.
+//!
+//! Each VM contributes entries independently of all others ([`entries_of`]), and the plan is their union. An update
+//! therefore evaluates only the VMs that changed, and a migration costs the same on a site of any size.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use pnet_base::MacAddr;
+
+use crate::ids::{HostId, VmId};
+use crate::mutant::{self, Mutant};
+use crate::state::State;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Entry {
+    /// The host has a guest on the network, expects one, or may still be the gateway of a guest's connections. Without
+    /// this entry the others need not be programmed. It sorts first.
+    Needed,
+    /// The data for DHCP and DNS.
+    Record { ip: Ipv4Addr, mac: MacAddr, vm_name: String },
+    /// A running guest's address, so that no ARP request crosses the underlay.
+    Neighbor { ip: Ipv4Addr, mac: MacAddr },
+    /// Frames for `mac` go to its tap.
+    Local { mac: MacAddr },
+    /// Frames for `mac` go to `host`.
+    Remote { mac: MacAddr, host: HostId },
+    /// The tap of `mac` may send from this address. A tap without this entry can send nothing.
+    Filter { mac: MacAddr, ip: Ipv4Addr },
+    /// The guest has left this host or is about to. Frames from hosts that have not applied that yet are passed on.
+    Departed { mac: MacAddr },
+    /// Broadcast and multicast frames go to `host`.
+    Flood { host: HostId },
+    /// `host` may be the gateway of connections that a local guest opened before it migrated.
+    FormerGateway { host: HostId },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    pub vni: u32,
+    pub entry: Entry,
+    pub is_added: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct HostPlan {
+    host: HostId,
+    state: State,
+    /// By VNI, with the number of NICs that need each entry.
+    entries: BTreeMap<(u32, Entry), u32>,
+    vms_evaluated: u64,
+}
+
+impl HostPlan {
+    /// The plan for an empty state.
+    pub fn new(host: HostId) -> HostPlan {
+        HostPlan { host, state: State::default(), entries: BTreeMap::new(), vms_evaluated: 0 }
+    }
+
+    /// The state of the last update.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Moves the plan to `state`, and returns the entries that were added or removed.
+    pub fn update(&mut self, state: &State) -> Vec<Change> {
+        let before = std::mem::replace(&mut self.state, state.clone());
+        let mut changed: BTreeSet<VmId> = before.vm_addresses.changed(&state.vm_addresses).copied().collect();
+        if !state.vm_addresses.is_empty() {
+            changed.extend(before.vms.changed(&state.vms));
+            changed.extend(before.migrations.changed(&state.migrations));
+            changed.extend(before.suspensions.changed(&state.suspensions));
+            changed.extend(before.former_gateways.changed(&state.former_gateways));
+        }
+        let mut differences: BTreeMap<(u32, Entry), i32> = BTreeMap::new();
+        for vm in changed {
+            self.vms_evaluated += 1;
+            for (of, sign) in [(&before, -1), (state, 1)] {
+                entries_of(of, self.host, vm).into_iter().for_each(|key| *differences.entry(key).or_default() += sign);
+            }
+        }
+        let mut changes = Vec::new();
+        for (key, difference) in differences.into_iter().filter(|(_, difference)| *difference != 0) {
+            let old = self.entries.remove(&key).unwrap_or(0);
+            let new = old.saturating_add_signed(difference);
+            if new > 0 {
+                self.entries.insert(key.clone(), new);
+            }
+            if old == 0 || new == 0 {
+                changes.push(Change { vni: key.0, entry: key.1, is_added: new > 0 });
+            }
+        }
+        changes
+    }
+
+    /// All entries of one network.
+    pub fn entries(&self, vni: u32) -> impl Iterator<Item = &Entry> {
+        let from_first = self.entries.range((vni, Entry::Needed)..).map(|(key, _)| key);
+        from_first.take_while(move |(other, _)| *other == vni).map(|(_, entry)| entry)
+    }
+
+    /// The [`Entry::Filter`]s of one MAC address.
+    pub fn filters_of(&self, vni: u32, mac: MacAddr) -> impl Iterator<Item = &Entry> {
+        let [first, last] = [Ipv4Addr::UNSPECIFIED, Ipv4Addr::BROADCAST].map(|ip| (vni, Entry::Filter { mac, ip }));
+        self.entries.range(first..=last).map(|((_, entry), _)| entry)
+    }
+
+    pub fn contains(&self, vni: u32, entry: Entry) -> bool {
+        self.entries.contains_key(&(vni, entry))
+    }
+
+    /// The number of VMs that all updates so far have evaluated.
+    pub fn vms_evaluated(&self) -> u64 {
+        self.vms_evaluated
+    }
+}
+
+/// The entries that `host` needs for one VM, each with its VNI.
+fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
+    let Some(vm) = state.vms.get(&id) else { return Vec::new() };
+    let runner = vm.permit.map(|permit| permit.host);
+    let migration = state.moving(id);
+    let is_target = migration.is_some_and(|migration| migration.to == host);
+    let mut gateways = state.former_gateways.get(&id).cloned().unwrap_or_default();
+    // A migration is prepared at its start, so that the commit changes only forwarding entries.
+    gateways.extend(migration.map(|migration| migration.from));
+    let mut entries = Vec::new();
+    for (nic, address) in state.current_addresses(id) {
+        let Some(network) = state.networks.get(&address.network) else { continue };
+        let (mac, ip) = (nic.mac_of(id), address.ip);
+        let mut add = |entry| entries.push((network.vni, entry));
+        add(Entry::Record { ip, mac, vm_name: vm.name.clone() });
+        let Some(runner) = runner else { continue };
+        add(Entry::Neighbor { ip, mac });
+        if runner == host {
+            add(Entry::Local { mac });
+        } else {
+            add(Entry::Remote { mac, host: runner });
+            add(Entry::Flood { host: runner });
+        }
+        if runner == host || is_target {
+            add(Entry::Needed);
+            if runner == host || !mutant::is_on(Mutant::IncomingTapWithoutFilter) {
+                add(Entry::Filter { mac, ip });
+            }
+            gateways.iter().filter(|it| **it != host).for_each(|it| add(Entry::FormerGateway { host: *it }));
+        }
+        // A target that has not applied the commit yet would send the frames back to the source, in a loop.
+        if gateways.contains(&host) && (!is_target || mutant::is_on(Mutant::TargetPassesFramesOn)) {
+            add(Entry::Needed);
+            add(Entry::Departed { mac });
+        }
+    }
+    entries
+}

@@ -1,0 +1,287 @@
+//! Random VM operations on a site whose hosts apply the log with random delays.
+//!
+//! The oracle knows only what real machines would: each guest has the address of the DHCP record on the host where it
+//! booted, and each host forwards by the changes that its plan has emitted. It checks that no two guests have one address
+//! (N1), that every tap has its filter (N2), and that frames reach a guest from hosts that lag.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use pnet_base::MacAddr;
+use proptest::prelude::Rng;
+use proptest::test_runner::{RngAlgorithm, TestRng};
+use statemachine::command::{Actor, Command};
+use statemachine::event::{self, Event};
+use statemachine::evolve::{At, evolve};
+use statemachine::ids::{ClusterId, Epoch, HostId, Seq, VmId};
+use statemachine::mutant::{self, Mutant};
+use statemachine::network::{Entry, HostPlan, Infrastructure};
+use statemachine::state::{DeviceReport, ExitReason, Nic, ReleaseClass, RunStrategy, State, VmSpec};
+use statemachine::{invariants, scheduler};
+
+use crate::cluster::Cluster;
+use crate::network_rules::{nic, settings};
+
+const HOSTS: u16 = 4;
+const SEEDS: std::ops::Range<u8> = 0..24;
+
+struct Host {
+    plan: HostPlan,
+    /// The sum of all changes of the plan.
+    kernel: BTreeSet<(u32, Entry)>,
+    /// An index into the history of states.
+    applied: usize,
+}
+
+/// A NIC of a running guest.
+struct Lease {
+    vni: u32,
+    mac: MacAddr,
+    ip: Ipv4Addr,
+}
+
+struct Simulation {
+    cluster: Cluster,
+    random: TestRng,
+    history: Vec<State>,
+    hosts: BTreeMap<HostId, Host>,
+    /// By VM and NIC.
+    leases: BTreeMap<(VmId, String), Lease>,
+    commits: u32,
+}
+
+impl Simulation {
+    fn new(seed: u8) -> Simulation {
+        let mut cluster = Cluster::with_network(HOSTS);
+        cluster.create_network("wan", settings("10.8.0.0/29")).unwrap();
+        let host = |id| (id, Host { plan: HostPlan::new(id), kernel: BTreeSet::new(), applied: 0 });
+        let hosts = (0..HOSTS.into()).map(|index| host(cluster.host(index))).collect();
+        let (random, history) =
+            (TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]), vec![cluster.fold.state.clone()]);
+        Simulation { cluster, random, history, hosts, leases: BTreeMap::new(), commits: 0 }
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        self.random.next_u32() as usize % limit
+    }
+
+    fn random_nics(&mut self) -> Vec<Nic> {
+        let mut random_nic = |id: &str| {
+            let (network, prefix) = [("lan", "10.9.0"), ("lan", "10.9.0"), ("wan", "10.8.0")][self.below(3)];
+            let ip = (self.below(3) == 0).then(|| format!("{prefix}.{}", 2 + self.below(5)));
+            Nic { id: id.to_owned(), ..nic(network, ip.as_deref()) }
+        };
+        let mut nics = vec![random_nic("net0"), random_nic("net1")];
+        nics.truncate([0, 1, 1, 1, 1, 2][self.below(6)]);
+        nics
+    }
+
+    /// Most commands are rejected now and then, for example because the small networks are full.
+    fn submit_random_command(&mut self) {
+        let name = format!("vm{}", self.below(5));
+        let Some((vm, known)) = self.cluster.fold.state.vm_by_name(&name).map(|(id, vm)| (id, vm.clone())) else {
+            let nics = self.random_nics();
+            return drop(self.cluster.create_vm(&name, nics));
+        };
+        let (choice, moving) = (self.below(24), self.cluster.fold.state.moving(vm).cloned());
+        let mut report = |host, command: &dyn Fn(_) -> Command| {
+            let id = self.cluster.report(host);
+            self.cluster.submit(Actor::Host(host), host, command(id)).is_ok()
+        };
+        match (choice, known.permit, moving) {
+            (0, _, Some(it)) => {
+                let detail = String::new;
+                report(it.from, &|report| Command::ReportMigrationFailed {
+                    report,
+                    vm,
+                    migration: it.id,
+                    detail: detail(),
+                });
+            }
+            (_, _, Some(it)) => {
+                let loaded = |report| Command::ReportMigrationLoaded { report, vm, migration: it.id };
+                self.commits += u32::from(report(it.to, &loaded));
+            }
+            (0..4, ..) => {
+                let nics = self.random_nics();
+                drop(self.cluster.set_nics(&name, nics));
+            }
+            (4..7, None, _) => drop(self.cluster.root(Command::VmDelete { vm })),
+            (_, None, _) => drop(self.cluster.start(&name)),
+            (4, ..) => self.cluster.exit(&name, ExitReason::GuestPoweredOff),
+            (5..8, Some(permit), _) => {
+                let unplugged = |report| {
+                    let (device, word) = (format!("net{}", choice % 2), DeviceReport::Unplugged);
+                    Command::ReportVmDevice { report, vm, epoch: permit.epoch, device, word }
+                };
+                report(permit.host, &unplugged);
+            }
+            _ if known.observed.is_none() => self.cluster.report_up(&name),
+            _ => {
+                let index = self.below(HOSTS.into());
+                drop(self.cluster.root(Command::VmMigrate { vm, host: Some(self.cluster.host(index)) }));
+            }
+        }
+    }
+
+    fn apply(&mut self, id: HostId, upto: usize) -> Result<(), String> {
+        let host = self.hosts.get_mut(&id).unwrap();
+        host.applied = host.applied.max(upto);
+        let state = &self.history[host.applied];
+        for change in host.plan.update(state) {
+            let key = (change.vni, change.entry);
+            let is_change = if change.is_added { host.kernel.insert(key) } else { host.kernel.remove(&key) };
+            assert!(is_change, "the plan repeats a change");
+        }
+        let from_scratch = HostPlan::new(id).update(state).into_iter().map(|change| (change.vni, change.entry));
+        (host.kernel == from_scratch.collect()).then_some(()).ok_or("the updates differ from a new plan".to_owned())
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        let before = self.cluster.fold.state.clone();
+        self.submit_random_command();
+        let state = self.cluster.fold.state.clone();
+        self.history.push(state.clone());
+        let head = self.history.len() - 1;
+        let index = self.below(HOSTS.into());
+        let upto = self.below(head + 1);
+        self.apply(self.cluster.host(index), upto)?;
+        let has_nic = |(vm, nic): &(VmId, String)| {
+            state.vms.get(vm).and_then(|vm| vm.granted_spec.as_ref()).is_some_and(|spec| spec.has_device(nic))
+        };
+        self.leases.retain(|key, _| has_nic(key));
+        for (id, vm) in state.vms.iter() {
+            let (Some(permit), Some(spec)) = (vm.permit, &vm.granted_spec) else { continue };
+            // A host creates taps only from a state that has the permit or the migration.
+            if let Some(migration) = state.moving(*id).filter(|_| before.moving(*id).is_none()) {
+                self.apply(migration.from, head)?;
+                self.apply(migration.to, head)?;
+            }
+            for nic in &spec.nics {
+                if !self.leases.contains_key(&(*id, nic.id.clone())) {
+                    self.apply(permit.host, head)?;
+                    let lease = self.request_lease(permit.host, nic.mac_of(*id))?;
+                    self.leases.insert((*id, nic.id.clone()), lease);
+                }
+            }
+        }
+        self.check(&state)
+    }
+
+    fn request_lease(&self, host: HostId, wanted: MacAddr) -> Result<Lease, String> {
+        let lease = self.hosts[&host].kernel.iter().find_map(|(vni, entry)| match *entry {
+            Entry::Record { ip, mac, .. } if mac == wanted => Some(Lease { vni: *vni, mac, ip }),
+            _ => None,
+        });
+        lease.ok_or(format!("N1: NIC {wanted} gets no address"))
+    }
+
+    fn check(&self, state: &State) -> Result<(), String> {
+        let mut in_use = BTreeSet::new();
+        for ((vm, _), lease) in &self.leases {
+            let Lease { vni, mac, ip } = *lease;
+            if !in_use.insert((vni, ip)) || state.addresses.get(&(vni, ip)) != Some(vm) {
+                return Err(format!("N1: a guest uses {ip}, which its VM does not hold"));
+            }
+            let runner = state.vms.get(vm).unwrap().permit.unwrap().host;
+            let taps: Vec<HostId> = [runner].into_iter().chain(state.moving(*vm).map(|it| it.to)).collect();
+            let needed = [(vni, Entry::Needed), (vni, Entry::Filter { mac, ip })];
+            if !taps.iter().all(|host| needed.iter().all(|entry| self.hosts[host].kernel.contains(entry))) {
+                return Err(format!("N2: the tap of {ip} has no filter"));
+            }
+            self.hosts.keys().try_for_each(|sender| self.check_no_loop(*sender, lease))?;
+        }
+        Ok(())
+    }
+
+    /// Follows a frame from a guest on `sender`. A host that lags may drop it, but it must not circulate.
+    fn check_no_loop(&self, sender: HostId, lease: &Lease) -> Result<(), String> {
+        let Lease { vni, mac, .. } = *lease;
+        let mut at = sender;
+        for hop in 0..=HOSTS {
+            let kernel = &self.hosts[&at].kernel;
+            let next = self.hosts.keys().find(|host| kernel.contains(&(vni, Entry::Remote { mac, host: **host })));
+            match next.filter(|_| hop == 0 || kernel.contains(&(vni, Entry::Departed { mac }))) {
+                Some(next) => at = *next,
+                None => return Ok(()),
+            }
+        }
+        Err(format!("frames for {mac} circulate between hosts"))
+    }
+}
+
+/// Returns the number of committed migrations.
+fn run(seed: u8) -> Result<u32, String> {
+    let mut simulation = Simulation::new(seed);
+    for step in 0..400 {
+        simulation.step().map_err(|why| format!("seed {seed}, step {step}: {why}"))?;
+    }
+    assert_eq!(invariants::check(&simulation.cluster.fold.state), []);
+    Ok(simulation.commits)
+}
+
+#[test]
+fn an_address_has_one_holder_and_every_tap_has_its_filter() {
+    let commits: u32 = SEEDS.map(|seed| run(seed).unwrap()).sum();
+    assert!(commits > 500, "only {commits} migrations");
+}
+
+#[test]
+fn each_mutant_is_caught() {
+    for (mutant, expected) in Mutant::OF_NETWORKS.into_iter().zip(["N1: ", "N2: ", "circulate"]) {
+        mutant::switch_on(Some(mutant));
+        let violation = SEEDS.into_iter().find_map(|seed| run(seed).err());
+        assert!(violation.as_ref().is_some_and(|why| why.contains(expected)), "{mutant:?}: {violation:?}");
+    }
+}
+
+/// The VMs that a host evaluates and the entries that it changes when one of `nics` guests migrates: for the source, the
+/// target and the last host.
+fn work_for_one_migration(hosts: u16, nics: u32) -> Vec<(u64, usize)> {
+    let mut cluster = Cluster::with_network(1);
+    cluster.create_network("large", settings("10.8.0.0/16")).unwrap();
+    let (mut state, home) = (cluster.fold.state, cluster.fold.head.seq);
+    let at = At { seq: home, at_ms: 0 };
+    let emit = |state: &mut State, event: Event| evolve(state, &event, at);
+    let (cluster, host_id) = (ClusterId(1), |number: u32| HostId(1000 + u64::from(number)));
+    for number in 0..hosts {
+        let candidate = crate::world::candidate(number + 2);
+        emit(&mut state, event::HostJoined { host: host_id(number.into()), cluster, candidate }.into());
+    }
+    let spec = Arc::new(VmSpec { nics: vec![nic("large", None)], ..Cluster::spec(1, 64) });
+    let (boot, release) = (Default::default(), ReleaseClass::Operator);
+    for number in 0..nics {
+        let (vm, name) = (VmId(uuid::Uuid::from_u128(number.into())), format!("vm{number}"));
+        let ip = Ipv4Addr::from_bits(Ipv4Addr::new(10, 8, 0, 2).to_bits() + number);
+        let (nic, network, run_strategy) = ("net0".to_owned(), "large".to_owned(), RunStrategy::Manual);
+        emit(&mut state, event::VmDefined { vm, name, cluster, spec: spec.clone(), run_strategy }.into());
+        emit(&mut state, event::AddressAssigned { vm, nic, network, ip, is_fixed: false }.into());
+        emit(&mut state, event::VmPermitGranted { vm, host: host_id(number % u32::from(hosts)), boot, release }.into());
+    }
+    let (vm, from, to, epoch) = (VmId::default(), host_id(0), host_id(1), Epoch(home.0));
+    let explanation = Arc::new(scheduler::place_in_full(&state, state.vms.get(&vm).unwrap(), None, Seq(1)).0);
+    let mut started = state.clone();
+    emit(&mut started, event::MigrationStarted { vm, epoch, from, to, to_boot: boot, explanation }.into());
+    let mut committed = started.clone();
+    let migration = home.into();
+    emit(&mut committed, event::MigrationCommitted { vm, migration, from, to, boot, release, counter: 1 }.into());
+    assert!(!Infrastructure::has_changed(&state, &committed));
+    let work = |host| {
+        let mut plan = HostPlan::new(host);
+        assert!(plan.update(&state).len() > 3 * nics as usize);
+        let before = plan.vms_evaluated();
+        let changes = plan.update(&started).len() + plan.update(&committed).len();
+        (plan.vms_evaluated() - before, changes)
+    };
+    [from, to, host_id(u32::from(hosts) - 1)].map(work).into()
+}
+
+#[test]
+fn a_migration_costs_each_host_the_same_with_20_000_nics_on_500_hosts() {
+    // The source adds `Departed` and `Remote`, and drops `Local` and `Filter`. The target adds `Filter`, `FormerGateway`
+    // and `Local`, and drops `Remote`. Every other host replaces one `Remote`.
+    let expected = [(2, 4), (2, 4), (2, 2)];
+    assert_eq!(work_for_one_migration(5, 200), expected);
+    assert_eq!(work_for_one_migration(500, 20_000), expected);
+}

@@ -1,0 +1,137 @@
+//! `quorate network ...`, and the network `default` in `init` and `vm create`.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use hostd_api::network::{NetworkCreate, NetworkDetails, NetworkPatch, NetworkView};
+use hostd_api::read::{Item, List};
+use hostd_api::site::Membership;
+use hostd_api::vm::VmCreate;
+use hostd_api::write::WriteAnswer;
+use statemachine::names;
+use statemachine::network::Network;
+use statemachine::state::{FirstBoot, FirstUser, Nic, OsKind};
+use tools::client::ClientError;
+
+use super::Context;
+use crate::args::{NetworkArgs, NetworkCommand};
+use crate::exit::Failure;
+use crate::output;
+
+const PATH: [&str; 2] = ["v1", "networks"];
+/// The user of the default cloud-init settings.
+const DEFAULT_USER: &str = "quorate";
+/// The files in `~/.ssh` whose private keys `ssh` tries by default.
+const DEFAULT_KEYS: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"];
+
+pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failure> {
+    let (client, format) = (&context.client, context.format);
+    let (name, response, outcome): (_, WriteAnswer, _) = match command {
+        NetworkCommand::List => return output::show(format, &list(context).await?),
+        NetworkCommand::Show { name } => return output::show(format, &show(context, &name).await?),
+        NetworkCommand::Create { name, settings } => {
+            let NetworkPatch { subnet, mtu, nat, encrypted, allow } = patch(settings);
+            let body = NetworkCreate { name, subnet, mtu, nat, encrypted, allow };
+            let response = client.post(&PATH, &body).await?;
+            (body.name, response, "created")
+        }
+        NetworkCommand::Set { name, settings, no_allow } => {
+            let mut patch = patch(settings);
+            patch.allow = patch.allow.or(no_allow.then(Vec::new));
+            if patch == NetworkPatch::default() {
+                return Err(Failure::Usage("no change specified; see `quorate network set --help`".to_owned()));
+            }
+            let before =
+                if patch.allow.is_some() { show(context, &name).await?.item.network.allow } else { Vec::new() };
+            let response = client.patch(&["v1", "networks", &name], &patch).await?;
+            for range in before.iter().filter(|range| !patch.allow.iter().flatten().any(|new| new.contains(*range))) {
+                output::warn(&format!("{range} is no longer among the allowed destinations of network {name}"));
+            }
+            (name, response, "updated")
+        }
+        NetworkCommand::Delete { name } => {
+            let response = client.delete(&["v1", "networks", &name]).await?;
+            (name, response, "deleted")
+        }
+    };
+    output::done(format, &response, &format!("network {name} {outcome} (seq {})", response.seq))
+}
+
+fn patch(NetworkArgs { subnet, mtu, nat, encrypt, allow }: NetworkArgs) -> NetworkPatch {
+    NetworkPatch { subnet, mtu, nat, encrypted: encrypt, allow: (!allow.is_empty()).then_some(allow) }
+}
+
+pub async fn list(context: &Context) -> Result<List<NetworkView>, ClientError> {
+    context.client.get(&PATH, &()).await
+}
+
+async fn show(context: &Context, name: &str) -> Result<Item<NetworkDetails>, ClientError> {
+    context.client.get(&["v1", "networks", name], &()).await
+}
+
+/// Creates the network `default` on a new site. The site exists in any case, so a failure is only a warning.
+pub async fn create_default(context: &Context, site: &Membership) {
+    let create = async {
+        let host = context.client.host(&site.host.to_string(), None).await?.item;
+        // Such a site is a trial on a machine that has other uses, and whose routing must not change unasked.
+        if host.address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback()) {
+            return Ok(None);
+        }
+        let name = Network::DEFAULT.to_owned();
+        let body = NetworkCreate { name, subnet: None, mtu: None, nat: None, encrypted: None, allow: None };
+        context.client.post::<WriteAnswer>(&PATH, &body).await?;
+        Ok::<_, ClientError>(Some(show(context, Network::DEFAULT).await?.item.network))
+    };
+    match create.await {
+        Ok(None) => {}
+        Ok(Some(network)) => output::advise(context.format, &format!("network default created: {}", network.subnet)),
+        Err(error) => output::warn(&format!(
+            "the site has no default network: {error}; when that is fixed, run `quorate network create default`"
+        )),
+    }
+}
+
+/// Gives a new VM a NIC on the network `default`, if the site has that network.
+pub async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(), Failure> {
+    let networks = match list(context).await {
+        // An older site has no networks, and a user who may not list them may not create a VM either.
+        Err(ClientError::Problem(problem)) if matches!(problem.status, 403 | 404) => return Ok(()),
+        listed => listed?.items,
+    };
+    if networks.iter().any(|network| network.name == Network::DEFAULT) {
+        body.spec.nics = Some(vec![Nic::on_network("net0", Network::DEFAULT)]);
+    }
+    Ok(())
+}
+
+/// A cloud image configures neither its NIC nor SSH without a cloud-init disk. Adds one unless the VM has its own
+/// settings, and returns a note that describes it.
+pub fn add_default_cloud_init(body: &mut VmCreate) -> Result<Option<String>, Failure> {
+    if body.spec.first_boot.is_some() || body.spec.os == Some(OsKind::Windows) {
+        return Ok(None);
+    }
+    let Some(host_name) = names::guest_host(&body.name) else {
+        return Ok(Some(format!(
+            "a cloud image needs cloud-init for its network; run `quorate vm set {} --hostname NAME`",
+            body.name
+        )));
+    };
+    let directory = std::env::var_os("HOME").map(|home| Path::new(&home).join(".ssh"));
+    let key: Option<PathBuf> =
+        directory.and_then(|directory| DEFAULT_KEYS.iter().map(|name| directory.join(name)).find(|key| key.is_file()));
+    let ssh_keys =
+        key.iter().map(|key| super::definition::ssh_key(&key.to_string_lossy())).collect::<Result<Vec<_>, _>>()?;
+    let user = key.is_some().then(|| FirstUser { name: DEFAULT_USER.to_owned(), ssh_keys });
+    body.spec.first_boot = Some(FirstBoot { host_name, user, ..FirstBoot::default() });
+    Ok(Some(match key {
+        Some(key) => format!(
+            "cloud-init creates the user {DEFAULT_USER} with the key {}; log in with `quorate vm ssh {}`",
+            key.display(),
+            body.name
+        ),
+        None => String::from(
+            "the guest gets no user, because ~/.ssh has no public key; to log in, run `ssh-keygen` before `vm create`, \
+             or use --user and --ssh-key",
+        ),
+    }))
+}

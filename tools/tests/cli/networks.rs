@@ -1,0 +1,176 @@
+//! Networks through the CLI, on a host in a network namespace of its own. The kernel's part is tested in `overlay`.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::Stdio;
+
+use nix::sched::{CloneFlags, unshare};
+use serde_json::json;
+
+use crate::site::{Host, TestDir, until};
+
+const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl ann";
+
+/// Deletes the network, whose DHCP server would outlive hostd.
+struct Site {
+    host: Host,
+    dir: TestDir,
+}
+
+impl Site {
+    /// Moves the calling thread and its children to new namespaces.
+    fn new() -> Site {
+        unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
+        let dir = TestDir::new();
+        dir.sh("mount --make-rprivate /; ip link set lo up; mkdir .ssh");
+        fs::write(dir.path(".ssh/id_ed25519.pub"), format!("{KEY}\n")).unwrap();
+        Site { host: dir.site("n1"), dir }
+    }
+
+    /// Returns what the command prints to standard error.
+    fn create_vm(&self, options: &str) -> String {
+        let mut command = self.host.command(&format!("vm create {options} --memory 64MiB"));
+        let output = command.env("HOME", self.dir.path("")).output().unwrap();
+        let notes = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{options}: {notes}");
+        notes
+    }
+
+    fn spec(&self, vm: &str, field: &str) -> serde_json::Value {
+        self.host.json(&format!("vm show {vm}"))["item"]["spec"][field].take()
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        self.dir.sh("rm -f n1/run/netd/*/table.json");
+    }
+}
+
+#[test]
+fn a_new_vm_gets_the_default_network_only_from_the_cli_with_tun() {
+    let site = Site::new();
+    let host = &site.host;
+    assert_eq!(host.names("network"), [""; 0], "a site on loopback gets no network by itself");
+    site.create_vm("before --image writer.raw --firmware bios");
+    assert_eq!((site.spec("before", "nics"), site.spec("before", "first_boot")), (json!([]), json!(null)));
+
+    site.dir.sh("ip route add 10.200.3.0/24 dev lo");
+    host.ok("network create default --encrypt off");
+    let network = host.json("network show default")["item"].take();
+    assert_eq!((&network["subnet"], &network["mtu"]), (&json!("10.200.16.0/20"), &json!(1390)));
+    let notes = site.create_vm("Web_1 --image writer.raw --firmware bios");
+    assert!(notes.contains("creates the user quorate with the key"), "{notes}");
+    assert_eq!(site.spec("Web_1", "first_boot")["user"], json!({"name": "quorate", "ssh_keys": [KEY]}));
+    let address = host.json("network show default")["item"]["addresses"][0].take();
+    assert_eq!((&address["ip"], &address["dns_name"]), (&json!("10.200.16.2"), &json!("web-1.default.internal")));
+
+    site.create_vm("plain --image writer.raw --firmware bios --no-cloud-init");
+    assert_eq!(
+        (&site.spec("plain", "nics")[0]["network"], site.spec("plain", "first_boot")),
+        (&json!("default"), json!(null))
+    );
+    fs::write(site.dir.path("vm.json"), r#"{"name": "file", "spec": {"kernel": "/k"}}"#).unwrap();
+    site.create_vm("--file vm.json");
+    site.create_vm("none --kernel /k --no-nics");
+    assert_eq!([site.spec("file", "nics"), site.spec("none", "nics")], [json!([]), json!([])]);
+
+    host.ok("vm set Web_1 --nic id=net0,network=default,ip=10.200.16.50");
+    host.when_idle("vm clone Web_1 copy");
+    assert_eq!(host.json("vm show copy")["item"]["addresses"][0]["ip"], "10.200.16.4");
+    host.rejects("vm set plain --nic id=net0,network=default,ip=10.200.16.50", "in use by VM Web_1");
+    host.rejects("network delete default", "in use by VMs Web_1, copy, plain");
+    host.rejects("network create second --subnet 10.200.17.0/24", "overlaps 10.200.16.0/20 of network default");
+    host.rejects("vm connect none 22", "has no NIC on a network");
+    host.rejects("vm connect plain 22", "is not running");
+    assert!(host.ok("events --entity network/default").contains("AddressReleased"));
+}
+
+#[test]
+fn settings_that_would_leave_a_guest_offline_are_rejected_or_reported_with_tun() {
+    let site = Site::new();
+    let host = &site.host;
+    host.rejects("network create lan --encrypt off --mtu 1451", "use at most 1450");
+    host.ok("network create lan --encrypt off --mtu 1450 --subnet 10.9.0.0/24");
+    host.rejects("network set lan --encrypt on", "use at most 1390");
+
+    let image = "--image writer.raw --firmware bios";
+    let notes = site.create_vm(&format!("web {image} --nic id=net0,network=lan,ip=10.9.0.50"));
+    assert!(notes.contains("creates the user quorate"), "{notes}");
+    host.rejects("vm set web --address net0=10.9.0.99/24", "NIC net0 cannot send from 10.9.0.99");
+    host.ok("vm set web --address net0=10.9.0.50/24");
+    host.rejects("vm set web --nic id=net0,network=lan,ip=10.9.0.51", "NIC net0 cannot send from 10.9.0.50");
+    host.ok("vm set web --address net0=dhcp");
+
+    host.when_idle("snapshot create web before");
+    host.when_idle("template create web base");
+    host.when_idle("vm set web --nic id=net0,network=lan,ip=10.9.0.51");
+    site.create_vm("other --kernel /k --nic id=net0,network=lan,ip=10.9.0.50");
+    host.when_idle("snapshot restore web before");
+    let shown = host.ok("vm show web");
+    assert!(shown.contains("so web cannot start: network lan: address 10.9.0.50 is in use by VM other"), "{shown}");
+
+    host.when_idle("vm delete web");
+    host.ok("vm delete other");
+    host.rejects("network delete lan", "in use by template base@1");
+    let notes = site.create_vm("bridged --kernel /k --nic id=net0,bridge=lan");
+    assert!(notes.contains("lan is a network"), "{notes}");
+}
+
+#[test]
+fn a_guest_is_reachable_through_the_api_with_tun_with_kvm_with_seabios() {
+    let mut site = Site::new();
+    site.host.ok("network create default --encrypt off --subnet 10.9.0.0/24");
+    until("the host has an endpoint", || {
+        site.host.ok("events --kind HostOverlayChanged").contains("HostOverlayChanged")
+    });
+    site.create_vm("web --image writer.raw --firmware bios --start --wait");
+    let mac = site.host.json("network show default")["item"]["addresses"][0]["mac"].as_str().unwrap().to_owned();
+    // The guest is a boot sector without a TCP stack, so this thread's namespace takes its place on the bridge.
+    let (tap, network) = (format!("q{}", mac.replace(':', "")), "nsenter --net=n1/run/netns/default.1");
+    assert!(site.dir.sh(&format!("{network} ip link show {tap}")).contains("mtu 1390"));
+    let listener = std::thread::scope(|scope| {
+        let guest = || {
+            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            site.dir.sh(&format!(
+                "{network} ip link set {tap} down nomaster name unused
+                 ip link add eth0 address {mac} type veth peer {tap} netns $PWD/n1/run/netns/default.1
+                 {network} sh -ec 'ip link set {tap} master br0 up; bridge fdb replace {mac} dev {tap} master static'
+                 ip address add 10.9.0.2/24 dev eth0; ip link set eth0 up"
+            ));
+            TcpListener::bind("0.0.0.0:22").unwrap()
+        };
+        scope.spawn(guest).join().unwrap()
+    });
+    site.host.restart();
+    until("hostd has adopted the network", || {
+        site.host.try_to("vm connect web 23").is_err_and(|why| why.contains("Connection refused"))
+    });
+
+    let mut connect =
+        site.host.command("vm connect web 22").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    connect.stdin.take().unwrap().write_all(b"request").unwrap();
+    let (mut stream, from) = listener.accept().unwrap();
+    assert_eq!(
+        (std::io::read_to_string(&stream).unwrap().as_str(), from.ip().to_string().as_str()),
+        ("request", "10.9.0.1")
+    );
+    stream.write_all(b"response").unwrap();
+    drop(stream);
+    let output = connect.wait_with_output().unwrap();
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"response"[..]));
+
+    let options = site.host.ok("vm ssh web -- -F /dev/null -G");
+    assert!(options.lines().any(|line| line == "user quorate"), "{options}");
+    let mut ssh = site.host.command("vm ssh web -- -F /dev/null").stdin(Stdio::null()).spawn().unwrap();
+    let banner = BufReader::new(listener.accept().unwrap().0).lines().next().unwrap().unwrap();
+    assert!(banner.starts_with("SSH-2.0-OpenSSH"), "{banner}");
+    assert_eq!(ssh.wait().unwrap().code(), Some(255));
+
+    site.dir.sh("nft flush ruleset");
+    until("the rules are restored", || {
+        site.host.ok("events --kind HostFirewallRestored").contains("HostFirewallRestored")
+    });
+    assert!(site.dir.sh("nft list table inet quorate").contains("masquerade"));
+}
