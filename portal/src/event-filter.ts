@@ -13,6 +13,7 @@ export const WARNING_KINDS = [
   "VmObservedUnwell",
   "RequestFailed",
   "SignInFailed",
+  "HostFirewallRestored",
   "AuditRecordsDropped",
 ];
 const ORDERLY_EXITS: unknown[] = ["guest_powered_off", "powered_off"];
@@ -21,10 +22,33 @@ function isError({ kind, data }: EventView): boolean {
   return ERROR_KINDS.includes(kind) && !(kind === "VmObservedExit" && ORDERLY_EXITS.includes(data.reason));
 }
 
+/** The `status` of `HostOverlayChanged`. */
+interface OverlayStatus {
+  /** Error messages by network name. */
+  errors?: Record<string, string>;
+  unreachable_encrypted?: number[];
+  unreachable_plain?: number[];
+}
+
+/** Returns the failed networks with their errors, and the IDs of the unreachable hosts. */
+export function overlayProblems(data: EventView["data"]): { errors: string[]; unreachable: number[] } {
+  const { errors = {}, unreachable_encrypted = [], unreachable_plain = [] } = (data.status ?? {}) as OverlayStatus;
+  return {
+    errors: Object.entries(errors).map(([network, why]) => `${network} (${why})`),
+    unreachable: [...new Set([...unreachable_encrypted, ...unreachable_plain])],
+  };
+}
+
+function isWarning({ kind, data }: EventView): boolean {
+  if (kind !== "HostOverlayChanged") return WARNING_KINDS.includes(kind);
+  const { errors, unreachable } = overlayProblems(data);
+  return errors.length > 0 || unreachable.length > 0;
+}
+
 /** The highest severity among the events of a command. */
 export function severityOf({ events }: CommandEvents): Severity {
   if (events.some(isError)) return "error";
-  return events.some(({ kind }) => WARNING_KINDS.includes(kind)) ? "warning" : "normal";
+  return events.some(isWarning) ? "warning" : "normal";
 }
 
 /** Every word of `query` must occur in the actor, the address, or the kind, data or entity names of an event. */

@@ -8,6 +8,7 @@ import "./styles/pages.css";
 import "./styles/tables.css";
 import "./styles/actions.css";
 import "./styles/users.css";
+import "./styles/networks.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
 import { applySettings } from "./settings.ts";

@@ -8,6 +8,8 @@ import { EventsPage } from "./pages/events.tsx";
 import { HostPage } from "./pages/host.tsx";
 import { HostsPage } from "./pages/hosts.tsx";
 import { MyVmsPage } from "./pages/my-vms.tsx";
+import { NetworkPage } from "./pages/network.tsx";
+import { NetworksPage } from "./pages/networks.tsx";
 import { NotFoundPage } from "./pages/not-found.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { UsersPage } from "./pages/users.tsx";
@@ -84,6 +86,8 @@ function Pages() {
       <Route path="/hosts" component={HostsPage} />
       <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
       <Route path="/rehearse" component={SimulatePage} />
+      <Route path="/networks" component={NetworksPage} />
+      <Route path="/networks/:name">{({ name }) => <NetworkPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/storage" component={StoragePage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/people" component={UsersPage} />

@@ -14,7 +14,11 @@ export interface Disk {
 
 export interface Nic {
   id: string;
+  /** Empty if the NIC is on a network. */
   bridge: string;
+  network?: string;
+  /** The pinned address. `VmView.addresses` has the allocated one. */
+  ip?: string;
   mac: string | null;
   model?: string;
 }
@@ -48,6 +52,7 @@ export interface VmView {
   };
   /** Absent while it is being written. */
   suspension: { host_name: string; bytes: number | null } | null;
+  addresses?: { nic: string; network: string; ip: string }[];
   spec_pending: boolean;
   run_once?: { boot_order: string[] | null; cdroms: string[] | null };
   devices: { id: string; state: string; why: string | null }[];

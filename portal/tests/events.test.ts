@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { ERROR_KINDS, WARNING_KINDS } from "../src/event-filter.ts";
+import { ERROR_KINDS, severityOf, WARNING_KINDS } from "../src/event-filter.ts";
 import { button, axeViolations, launch, rootOn, visit } from "./browser.ts";
 import { Site, until } from "./site.ts";
 
@@ -13,6 +13,16 @@ test("the portal and SNMP traps give an event the same severity", () => {
     lines.filter((line) => line.endsWith(`=> Severity::${severity},`)).flatMap((line) => line.match(/(?<=")[A-Z]\w+/g) ?? []);
   assert.deepEqual(new Set(kinds("Error")), new Set(ERROR_KINDS));
   assert.deepEqual(new Set(kinds("Warning")), new Set(WARNING_KINDS));
+});
+
+test("an overlay status is a warning only if it has errors or unreachable hosts", () => {
+  const severity = (problems: object) => {
+    const status = { public_key: null, errors: {}, unreachable_encrypted: [], unreachable_plain: [], ...problems };
+    const event = { seq: 1, at: "", kind: "HostOverlayChanged", entities: ["host/1"], actor: "host/1", data: { host: 1, status } };
+    return severityOf({ seq: 1, at: 0, actor: event.actor, address: null, events: [event] });
+  };
+  const statuses = [{}, { errors: { lab: "EPERM" } }, { unreachable_encrypted: [2] }, { unreachable_plain: [2] }];
+  assert.deepEqual(statuses.map(severity), ["normal", "warning", "warning", "warning"]);
 });
 
 test("a rejected start is a warning that the search, the VM's history and the overview show", async (context) => {

@@ -49,6 +49,15 @@ test("VM state and scheduler rejection reasons have Korean translations", () => 
   );
 });
 
+test("the reasons of the network filter have Korean translations", () => {
+  assert.equal(
+    reasonInKorean(
+      "n1: it has not reported its overlay endpoint yet; n2: network lab failed: EPERM; n3: most hosts cannot be reached over its overlay",
+    ),
+    "n1: 오버레이 엔드포인트를 아직 보고하지 않음; n2: lab 네트워크 구성 실패: EPERM; n3: 오버레이로 대부분의 호스트에 연결할 수 없음",
+  );
+});
+
 /** Returns the sentences in the Rust functions with these names, with sample values for the placeholders. */
 function sentencesIn(dir: string, names: string): string[] {
   const functions = findInRust(dir, new RegExp(String.raw`^(( *)(?:pub\S* )?fn (?:${names})\([^]*?\n\2\})`, "gm"));

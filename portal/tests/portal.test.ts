@@ -19,6 +19,7 @@ const PAGES = [
   { path: "/hosts/n1", en: "n1", ko: "n1", loaded: ".log li" },
   { path: "/new-vm", en: "Create VM", ko: "가상 머신 생성", loaded: ".create" },
   { path: "/rehearse", en: "Simulate host failure", ko: "호스트 장애 시뮬레이션", loaded: ".racks label" },
+  { path: "/networks", en: "Networks", ko: "네트워크", loaded: ".empty" },
   { path: "/storage", en: "Storage", ko: "스토리지", loaded: ".aside" },
   { path: "/events", en: "Events", ko: "이벤트", loaded: ".log li" },
   { path: "/people", en: "Users", ko: "사용자", loaded: ".aside code" },

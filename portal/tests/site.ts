@@ -129,16 +129,17 @@ export class Site {
   ) {}
 
   /** `settings` are further lines of `hostd.toml`. */
-  static async create(settings: string[] = []): Promise<Site> {
+  static async create(settings: string[] = [], { single = false } = {}): Promise<Site> {
     const dir = mkdtempSync(join(tmpdir(), "quorate-portal-"));
     // Each guest runs as a separate user, which needs access to its disks.
     chmodSync(dir, 0o755);
-    const [first, second] = [await Host.in(dir, "n1", settings), await Host.in(dir, "n2", settings)];
-    const site = new Site(dir, [first, second]);
+    const first = await Host.in(dir, "n1", settings);
+    const second = single ? null : await Host.in(dir, "n2", settings);
+    const site = new Site(dir, second ? [first, second] : [first]);
     try {
-      await Promise.all([first.start(), second.start()]);
+      await Promise.all([first.start(), second?.start()]);
       first.quorate("init", "--name", "berlin", "--wait");
-      second.quorate("join", "--wait", first.quorate("token", "create").trim());
+      second?.quorate("join", "--wait", first.quorate("token", "create").trim());
     } catch (error) {
       await site.close();
       throw error;

@@ -7,6 +7,9 @@ import { useSpareDisks } from "../disks.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import { useNetworkChoices } from "../networks/networks.ts";
+import { EMPTY_NIC, nicArgument, nicFields, withDefaultSource } from "../networks/nic-draft.ts";
+import { NicForm } from "../networks/nic-form.tsx";
 import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
@@ -30,6 +33,9 @@ export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogF
   const [hardware, setHardware] = useState("virtio");
   const chosen = hardware === "virtio" ? undefined : hardware;
   const spare = useSpareDisks(dialogFor.kind === "disk");
+  const networks = useNetworkChoices(dialogFor.kind === "nic");
+  const [nicDraft, setNicDraft] = useState(EMPTY_NIC);
+  const nic = withDefaultSource(nicDraft, networks ?? [], false);
   const what = value.trim();
   const vm = shellQuote(view.name);
   const id = dialogFor.kind === "remove" ? dialogFor.id : free(dialogFor.kind === "disk" ? "disk" : "net", view);
@@ -45,9 +51,9 @@ export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogF
     nic: {
       title: texts.addNic,
       does: texts.add,
-      label: catalog.actions.form.bridge,
-      body: { plug: { nics: [{ id, bridge: what, ...(chosen && { model: chosen }) }] } },
-      command: `quorate vm hotplug ${vm} --nic id=${id},bridge=${shellQuote(what || "BRIDGE")}${chosen ? `,model=${chosen}` : ""}`,
+      label: "",
+      body: { plug: { nics: [{ id, ...nicFields(nic), ...(chosen && { model: chosen }) }] } },
+      command: `quorate vm hotplug ${vm} --nic id=${id},${nicArgument(nic)}${chosen ? `,model=${chosen}` : ""}`,
     },
     remove: {
       title: texts.removeOf(id),
@@ -68,7 +74,7 @@ export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogF
       command: undefined,
     },
   }[dialogFor.kind];
-  const isReady = what !== "" || dialogFor.kind === "remove" || dialogFor.kind === "medium";
+  const isReady = what !== "" || nicFields(nic) !== null || dialogFor.kind === "remove" || dialogFor.kind === "medium";
   const writeRequest: WriteRequest = { method: "PATCH", path: `/v1/vms/${view.id}`, body };
   const { error } = useDryRun(isReady ? writeRequest : null);
   return (
@@ -83,6 +89,8 @@ export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogF
     >
       {dialogFor.kind === "remove" ? (
         <p>{texts.removeMeans}</p>
+      ) : dialogFor.kind === "nic" ? (
+        networks && <NicForm networks={networks} nic={nic} change={setNicDraft} autoFocus />
       ) : (
         <Field
           label={label}

@@ -1,6 +1,7 @@
 // The form state for a new VM, and its conversion to a create request.
 
 import type { WriteRequest } from "../api.ts";
+import { copyNic, EMPTY_NIC, type NicDraft, nicFields, type SelectedNic } from "../networks/nic-draft.ts";
 import type { VmView } from "../views.ts";
 
 export interface Draft {
@@ -11,7 +12,7 @@ export interface Draft {
   iso: string;
   memoryGib: string;
   vcpus: string;
-  bridge: string;
+  nic: NicDraft;
   /** The firmware, as its version 1 machine type. */
   firmware: "q-uefi-1" | "q-bios-1";
   os: "other" | "windows";
@@ -27,7 +28,7 @@ export const EMPTY: Draft = {
   iso: "",
   memoryGib: "2",
   vcpus: "2",
-  bridge: "",
+  nic: EMPTY_NIC,
   firmware: "q-uefi-1",
   os: "other",
   user: "",
@@ -47,17 +48,18 @@ export function copySettings(draft: Draft, { spec }: VmView): Draft {
     disk: folder && draft.name && !disk.startsWith("/dev/") ? `${folder}${draft.name}${ending}` : draft.disk,
     memoryGib: String(spec.memory_mib / GIB),
     vcpus: String(spec.vcpus),
-    bridge: spec.nics[0]?.bridge ?? "",
+    nic: copyNic(spec.nics[0]),
     firmware: spec.machine.startsWith("q-bios-") ? "q-bios-1" : "q-uefi-1",
     os: spec.os === "windows" ? "windows" : "other",
   };
 }
 
 /** Returns `null` while the name is empty. */
-export function createRequest(draft: Draft, machine: string = draft.firmware): WriteRequest | null {
-  const { name, disk, iso, bridge, user, sshKey } = draft;
+export function createRequest(draft: Draft & { nic: SelectedNic }, machine: string = draft.firmware): WriteRequest | null {
+  const { name, disk, iso, user, sshKey } = draft;
   if (name.trim() === "") return null;
   const path = disk.trim();
+  const nic = nicFields(draft.nic);
   const spec = {
     machine,
     os: draft.os,
@@ -65,7 +67,7 @@ export function createRequest(draft: Draft, machine: string = draft.firmware): W
     memory_mib: mebibytes(draft.memoryGib),
     disks: path ? [{ id: "root", path, ...(path.endsWith(".qcow2") && { format: "qcow2" }) }] : [],
     ...(iso.trim() && { cdroms: [iso.trim()] }),
-    nics: bridge.trim() ? [{ id: "net0", bridge: bridge.trim() }] : [],
+    nics: nic ? [{ id: "net0", ...nic }] : [],
     ...(user.trim() && { first_boot: { user: { name: user.trim(), ssh_keys: sshKey.split("\n").filter((key) => key.trim()) } } }),
   };
   return { method: "POST", path: "/v1/vms", body: { name, run_strategy: draft.runs === "always" ? "Always" : "Manual", spec } };
@@ -93,7 +95,7 @@ export const FIELDS: Readonly<Record<string, keyof Draft>> = {
   "uefi variables": "disk",
   cdroms: "iso",
   cdrom: "iso",
-  nics: "bridge",
-  "nic bridge": "bridge",
+  nics: "nic",
+  "nic bridge": "nic",
   "first boot": "user",
 };

@@ -3,7 +3,7 @@
 import AngleIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
 import { Fragment, type ReactNode, useState } from "react";
 import { Link } from "wouter";
-import { severityOf } from "../event-filter.ts";
+import { overlayProblems, severityOf } from "../event-filter.ts";
 import { type CommandEvents, type EventView, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
 import { useFormerNames } from "../names.ts";
@@ -144,6 +144,10 @@ function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): 
         const onStorage = { pool: short(pool), storage: short(domain), template: short(template) };
         return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, ...onStorage });
       };
+      const overlay = () => {
+        const { errors, unreachable } = overlayProblems(data);
+        return { errors: errors.join(", "), unreachable: unreachable.map((id) => hosts.get(id)?.name ?? id).join(", ") };
+      };
       const eventContext = {
         vm: vm(text("vm")),
         host: host(data.host),
@@ -152,6 +156,7 @@ function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): 
         mib: (field: string) => format.mib(Number(text(field))),
         choice,
         binding,
+        overlay,
       };
       return catalog.event(kind)?.(eventContext) ?? kind;
     },

@@ -3,13 +3,18 @@
 import ChangeIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
+import { Link } from "wouter";
 import type { Availability } from "../actions/actions.ts";
 import { ActionButton } from "../actions/action-button.tsx";
 import { DeviceDialog, type DeviceRequest } from "../actions/devices.tsx";
 import { isStored, useDisk } from "../disks.ts";
 import { useFormat } from "../format.ts";
-import type { VmView } from "../views.ts";
+import { networkPage } from "../networks/networks.ts";
+import { shellQuote } from "../sanitize.ts";
+import { useSeesSite } from "../session.ts";
+import type { Nic, VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { Command } from "./command.tsx";
 import { Section } from "./page.tsx";
 
 /** The buses other than the default, virtio-blk. */
@@ -28,7 +33,7 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
     ...disks.map((disk) => ({
       id: disk.id,
       kind: catalog.disk,
-      what: disk.path,
+      source: <Source path={disk.path} />,
       more: [
         !isStored(disk.path) && disk.format,
         disk.bus && BUS_NAMES[disk.bus],
@@ -43,15 +48,15 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
     ...cdroms.map((image, index) => ({
       id: `cd-rom ${index + 1}`,
       kind: catalog.cdrom,
-      what: image || catalog.noMedium,
+      source: <Source path={image || catalog.noMedium} />,
       more: "",
       writeRequest: { kind: "medium", drive: index } as const,
     })),
     ...nics.map((nic) => ({
       id: nic.id,
       kind: catalog.nic,
-      what: nic.bridge,
-      more: [nic.model, nic.mac].filter(Boolean).join(", "),
+      source: <NicSource nic={nic} addresses={view.addresses} />,
+      more: [nic.model, nic.mac, nic.ip && catalog.networks.pinned].filter(Boolean).join(", "),
       writeRequest: { kind: "remove", id: nic.id } as const,
     })),
   ];
@@ -73,11 +78,11 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
         <p className="aside">{catalog.noDevices}</p>
       ) : (
         <ul className="devices">
-          {devices.map(({ id, kind, what, more, writeRequest }) => (
+          {devices.map(({ id, kind, source, more, writeRequest }) => (
             <li key={`${kind} ${id}`}>
               <strong>{id}</strong>
               <span>{kind}</span>
-              <Source path={what} />
+              {source}
               <span>
                 {more}
                 {state(id)}
@@ -95,8 +100,26 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
           ))}
         </ul>
       )}
+      {view.addresses && (
+        <p className="aside">
+          {catalog.networks.ssh}: <Command line={`quorate vm ssh ${shellQuote(view.name)}`} />
+        </p>
+      )}
       {dialogFor && <DeviceDialog view={view} dialogFor={dialogFor} close={() => setDialogFor(null)} />}
     </Section>
+  );
+}
+
+/** Shows a NIC's host bridge, or its network and allocated address. */
+function NicSource({ nic: { id, bridge, network }, addresses }: { nic: Nic; addresses: VmView["addresses"] }) {
+  const seesSite = useSeesSite();
+  if (!network) return <code>{bridge}</code>;
+  const address = addresses?.find((it) => it.nic === id && it.network === network);
+  return (
+    <code>
+      {seesSite ? <Link href={networkPage(network)}>{network}</Link> : network}
+      {address && `, ${address.ip}`}
+    </code>
   );
 }
 

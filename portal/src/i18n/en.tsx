@@ -5,6 +5,7 @@ import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { actionsInEnglish } from "./actions-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
+import { networksInEnglish } from "./networks-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { usersInEnglish } from "./users-en.ts";
 import type { MessageCatalog } from "./event-text.ts";
@@ -58,7 +59,7 @@ export const en = {
   page: "Page",
   vm: "VM",
   host: "Host",
-  searchAll: "Go to a VM, host or page",
+  searchAll: "Go to a VM, host, network or page",
   found: "Search results",
   live: "Live",
   asOf: (time: string) => `As of ${time}`,
@@ -326,6 +327,7 @@ export const en = {
   },
   event: eventsInEnglish,
   actions: actionsInEnglish,
+  networks: networksInEnglish,
   storage: storageInEnglish,
   users: usersInEnglish,
 

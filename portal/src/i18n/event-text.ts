@@ -15,6 +15,8 @@ export interface EventContext {
   choice: (field: string) => string;
   /** For a role event: the user or group, the role and its scope. */
   binding: () => string;
+  /** For an overlay event: the failed networks and the unreachable hosts. Each is empty if there are none. */
+  overlay: () => { errors: string; unreachable: string };
 }
 
 export type Sentence = (eventContext: EventContext) => ReactNode;
@@ -120,6 +122,12 @@ export type EventKind =
   | "WebhookDefined"
   | "WebhookRemoved"
   | "WebhookDelivered"
+  | "NetworkDefined"
+  | "NetworkRemoved"
+  | "AddressAssigned"
+  | "AddressReleased"
+  | "HostOverlayChanged"
+  | "HostFirewallRestored"
   | "DomainDefined"
   | "DomainRemoved"
   | "DomainObserved"
@@ -160,6 +168,7 @@ export type MessageCatalog = Readonly<Record<string, ((params: Params) => string
 type Params = Readonly<Record<ParamName, string>>;
 type ParamName =
   | "active"
+  | "chain"
   | "cluster"
   | "configured"
   | "count"
@@ -187,16 +196,21 @@ type ParamName =
   | "mac"
   | "map"
   | "name"
+  | "network"
+  | "nic"
   | "noun"
   | "outlook"
   | "path"
+  | "peers"
   | "place"
   | "port"
   | "recorded"
   | "role"
   | "round_trip_ms"
+  | "route"
   | "seq"
   | "storage"
+  | "subnet"
   | "there"
   | "total_mib"
   | "up"

@@ -239,6 +239,28 @@ export const eventsInEnglish = sentences({
   WebhookDefined: ({ text }) => `Webhook ${text("name")} created or updated`,
   WebhookRemoved: ({ text }) => `Webhook ${text("name")} deleted`,
   WebhookDelivered: ({ text }) => `Delivery position of webhook ${text("name")} set to seq ${text("upto")}`,
+  NetworkDefined: ({ text }) => `Network ${text("name")} created or updated: ${text("definition.subnet")}, MTU ${text("definition.mtu")}`,
+  NetworkRemoved: ({ text }) => `Network ${text("name")} deleted`,
+  AddressAssigned: ({ vm, text }) => (
+    <>
+      Address {text("ip")} on network {text("network")} assigned to NIC {text("nic")} of VM {vm}
+    </>
+  ),
+  AddressReleased: ({ vm, text }) => (
+    <>
+      Address {text("ip")} on network {text("network")} released by NIC {text("nic")} of VM {vm}
+    </>
+  ),
+  HostOverlayChanged: ({ host, overlay }) => {
+    const { errors, unreachable } = overlay();
+    return (
+      <>
+        Overlay status of host {host} updated{errors && `; failed networks: ${errors}`}
+        {unreachable && `; unreachable hosts: ${unreachable}`}
+      </>
+    );
+  },
+  HostFirewallRestored: ({ host }) => <>NAT rules of host {host} reloaded after other software deleted them</>,
   DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,
   DomainRemoved: ({ text }) => `Storage domain ${text("name")} deleted`,
   DomainObserved: ({ host, text }) => (

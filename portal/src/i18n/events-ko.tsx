@@ -254,6 +254,28 @@ export const eventsInKorean = sentences({
   WebhookDefined: ({ text }) => `${text("name")} 웹훅 생성 또는 변경`,
   WebhookRemoved: ({ text }) => `${text("name")} 웹훅 삭제`,
   WebhookDelivered: ({ text }) => `${text("name")} 웹훅의 전송 위치 갱신: seq ${text("upto")}`,
+  NetworkDefined: ({ text }) => `${text("name")} 네트워크 생성 또는 변경: ${text("definition.subnet")}, MTU ${text("definition.mtu")}`,
+  NetworkRemoved: ({ text }) => `${text("name")} 네트워크 삭제`,
+  AddressAssigned: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC에 {text("network")} 네트워크 주소 {text("ip")} 할당
+    </>
+  ),
+  AddressReleased: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC에서 {text("network")} 네트워크 주소 {text("ip")} 해제
+    </>
+  ),
+  HostOverlayChanged: ({ host, overlay }) => {
+    const { errors, unreachable } = overlay();
+    return (
+      <>
+        {host} 호스트의 오버레이 상태 변경{errors && `; 실패한 네트워크: ${errors}`}
+        {unreachable && `; 연결할 수 없는 호스트: ${unreachable}`}
+      </>
+    );
+  },
+  HostFirewallRestored: ({ host }) => <>다른 소프트웨어가 삭제한 {host} 호스트의 NAT 규칙 복원</>,
   DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   DomainObserved: ({ host, text }) => (

@@ -6,6 +6,7 @@ import type { Catalog } from "./en.tsx";
 import { actionsInKorean } from "./actions-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
+import { networksInKorean } from "./networks-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
@@ -22,7 +23,7 @@ export const ko: Catalog = {
   page: "페이지",
   vm: "VM",
   host: "호스트",
-  searchAll: "가상 머신, 호스트, 페이지로 이동",
+  searchAll: "가상 머신, 호스트, 네트워크, 페이지로 이동",
   found: "검색 결과",
   live: "실시간",
   asOf: (time) => `${time} 기준`,
@@ -291,6 +292,7 @@ export const ko: Catalog = {
     }
   },
   event: eventsInKorean,
+  networks: networksInKorean,
   storage: storageInKorean,
   users: usersInKorean,
   actions: actionsInKorean,

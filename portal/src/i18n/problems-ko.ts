@@ -12,6 +12,7 @@ const NOUNS: Readonly<Record<string, string>> = {
   Cluster: "클러스터",
   DataCenter: "데이터 센터",
   Domain: "스토리지 도메인",
+  Network: "네트워크",
   Disk: "디스크",
   Snapshot: "스냅샷",
   Template: "템플릿",
@@ -33,6 +34,7 @@ export const problemsInKorean: MessageCatalog = {
     "호스트는 사용량 데이터를 1일만 보관하며, 장기 데이터를 저장하는 dwhd가 응답하지 않습니다. 호스트에서 확인하십시오: `systemctl status dwhd`",
   "vm-state": ({ name, why }) => `${name} 가상 머신의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
   "host-state": ({ name, why }) => `${name} 호스트의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
+  "network-state": ({ name, why }) => `${name} 네트워크의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
   "no-host-fits": ({ name, why }) => `${name} 가상 머신을 실행할 수 있는 호스트가 없습니다 (${reasonInKorean(why)}).`,
   "disk-in-use": ({ path, holder }) =>
     `${path} 디스크는 ${holder} 가상 머신에서 사용 중입니다. ${holder} 가상 머신을 중지하거나 디스크를 읽기 전용 또는 공유 가능으로 설정하십시오.`,

@@ -35,6 +35,32 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     "파일을 옮기거나, hostd.toml의 allowed_paths에 디렉터리를 추가한 뒤 hostd를 다시 시작하십시오 (유지할 현재 항목: ",
   ],
   [/("[^"]*") must be an absolute path without \. or \.\. components/g, "$1: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오"],
+  // Networks.
+  [/\bit has not reported its overlay endpoint yet/g, "오버레이 엔드포인트를 아직 보고하지 않음"],
+  [/\bnetwork (\S+) failed: /g, "$1 네트워크 구성 실패: "],
+  [/\bmost hosts cannot be reached over its overlay/g, "오버레이로 대부분의 호스트에 연결할 수 없음"],
+  [
+    /\ball (\d+) addresses of (\S+) are in use; delete a NIC, or use another network/g,
+    "$2 서브넷의 주소 $1개가 모두 사용 중입니다. NIC를 제거하거나 다른 네트워크를 사용하십시오",
+  ],
+  [
+    /\baddress (\S+) is in use by (.+); choose another, or omit it to get a free one/g,
+    "$1 주소는 사용 중입니다: $2. 다른 주소를 입력하거나 비워 두십시오",
+  ],
+  [/\banother NIC of this VM\b/g, "이 가상 머신의 다른 NIC"],
+  [
+    /\bits subnet cannot change while addresses are assigned to (.+); create another network and move the NICs to it/g,
+    "주소가 할당된 동안에는 서브넷을 변경할 수 없습니다: $1. 다른 네트워크를 생성한 뒤 NIC를 옮기십시오",
+  ],
+  [
+    /\bits MTU and encryption cannot change under running or suspended guests; first stop /g,
+    "실행 중이거나 일시 중단된 게스트가 있으면 MTU와 암호화를 변경할 수 없습니다. 먼저 중지하십시오: ",
+  ],
+  [
+    /\bit is in use by (.+); remove these NICs or move them to another network first/g,
+    "사용 중입니다: $1. 먼저 NIC를 제거하거나 다른 네트워크로 옮기십시오",
+  ],
+  [/\bit is in use by the template of pool (\S+); delete the pool first/g, "$1 풀의 템플릿에서 사용 중입니다. 먼저 풀을 삭제하십시오"],
   // Storage.
   [/\bstorage domain (\S+) is not imported/g, "$1 스토리지 도메인을 가져오지 않음"],
   [/\bstorage domain (\S+) is local to another host/g, "$1 스토리지 도메인은 다른 호스트 전용"],

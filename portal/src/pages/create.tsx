@@ -13,6 +13,9 @@ import { Choice, Field } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useUpgrade } from "../machine-type.ts";
+import { useNetworkChoices } from "../networks/networks.ts";
+import { withDefaultSource } from "../networks/nic-draft.ts";
+import { NicForm } from "../networks/nic-form.tsx";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -31,12 +34,18 @@ export function CreatePage() {
   const [isBusy, setBusy] = useState(false);
   const vms = useSignal(site, (it) => it.vms);
   const spare = useSpareDisks();
-  const writeRequest = createRequest(draft, useUpgrade(draft.firmware));
+  const networks = useNetworkChoices();
+  const nic = withDefaultSource(draft.nic, networks ?? [], true);
+  const machine = useUpgrade(draft.firmware);
+  // The API adds no NIC, so a request sent before the networks are loaded would omit the default network.
+  const writeRequest = networks && createRequest({ ...draft, nic }, machine);
   // The disk field comes last, so a missing disk is not an error while other fields are empty.
   const { error: foreseen } = useDryRun(draft.disk || draft.iso ? writeRequest : null);
   const error = refusal ?? foreseen;
-  const field = FIELDS[fieldOf(error) ?? ""];
-  const typed = (name: keyof Draft) => ({
+  const rejectedField = FIELDS[fieldOf(error) ?? ""];
+  // Only the bridge field displays NIC errors. Without it, they appear below the form.
+  const field = rejectedField === "nic" && nic.source !== "bridge" ? undefined : rejectedField;
+  const typed = (name: Exclude<keyof Draft, "nic">) => ({
     value: draft[name],
     change: (value: string) => change({ [name]: value }),
     error: field === name ? error : null,
@@ -89,8 +98,16 @@ export function CreatePage() {
         <div className="side-by-side">
           <Field label={catalog.columns.memory} type="number" unit="GiB" {...typed("memoryGib")} />
           <Field label={catalog.columns.vcpus} type="number" {...typed("vcpus")} />
-          <Field label={texts.bridge} {...typed("bridge")} placeholder="br0" />
         </div>
+        {networks && (
+          <NicForm
+            networks={networks}
+            nic={nic}
+            change={(nic) => change({ nic })}
+            bridgeError={field === "nic" ? error : null}
+            isOptional
+          />
+        )}
         <Choice
           label={texts.runs}
           value={draft.runs}

@@ -1,8 +1,9 @@
-// Global search (Ctrl+K) for VMs, hosts and pages. Actions are not included yet.
+// Global search (Ctrl+K) for VMs, hosts, networks and pages. Actions are not included yet.
 
 import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type KeyboardEvent, useId, useState } from "react";
 import { useLocation } from "wouter";
+import { networkPage, useNetworkChoices } from "../networks/networks.ts";
 import { find } from "../search.ts";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
@@ -18,6 +19,7 @@ interface SearchResult {
 
 const VMS_SHOWN = 8;
 const HOSTS_SHOWN = 4;
+const NETWORKS_SHOWN = 4;
 
 export function GlobalSearch({ close }: { close: () => void }) {
   const catalog = useCatalog();
@@ -77,12 +79,14 @@ function useSearchResults(query: string): SearchResult[] {
   const catalog = useCatalog();
   const { vms, hosts } = useSignal(site);
   const seesSite = useSeesSite();
+  const networks = useNetworkChoices(seesSite) ?? [];
   const text = query.trim().toLowerCase();
   const pages = [
     ["/", catalog.overview],
     ["/vms", catalog.vms],
     ["/hosts", catalog.hosts],
     ["/events", catalog.events],
+    ["/networks", catalog.networks.title],
     ["/storage", catalog.storage.title],
     ["/people", catalog.users.title],
   ] as const;
@@ -105,6 +109,10 @@ function useSearchResults(query: string): SearchResult[] {
         name: host.name,
         beside: catalog.hostStatus[host.status],
       })),
+    ...networks
+      .filter(({ name, subnet }) => text !== "" && (has(name) || subnet.startsWith(text)))
+      .slice(0, NETWORKS_SHOWN)
+      .map(({ name, subnet }) => ({ path: networkPage(name), kind: catalog.networks.network, name, beside: subnet })),
     ...pages.filter(([, name]) => seesSite && has(name)).map(([path, name]) => ({ path, kind: catalog.page, name, beside: "" })),
   ];
 }

@@ -3,6 +3,7 @@
 import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
+import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
 import UsersIcon from "@patternfly/react-icons/dist/esm/icons/users-icon";
@@ -22,6 +23,7 @@ export function Navigation() {
       <Entry to="/" Icon={TachometerIcon} text={catalog.overview} />
       <Entry to="/vms" Icon={DesktopIcon} text={catalog.vms} count={format.number(vms)} />
       <Entry to="/hosts" Icon={ServerIcon} text={catalog.hosts} count={format.number(hosts)} />
+      <Entry to="/networks" Icon={NetworkIcon} text={catalog.networks.title} />
       <Entry to="/storage" Icon={DatabaseIcon} text={catalog.storage.title} />
       <Entry to="/events" Icon={BellIcon} text={catalog.events} />
       <Entry to="/people" Icon={UsersIcon} text={catalog.users.title} />

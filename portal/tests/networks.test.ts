@@ -1,0 +1,324 @@
+// Networks and the NICs on them. The tests run in order on one site. No VM is started, and no network is encrypted,
+// because WireGuard may be unavailable. A network changes its host's firewall, so `portal/test` runs this file in a
+// network namespace, which has room for one host.
+
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import type { Browser, Locator, Page } from "playwright-core";
+import type { NetworkDetails, NetworkView } from "../src/networks/networks.ts";
+import type { VmView } from "../src/views.ts";
+import { axeViolations, button, clippedText, type Cookies, launch, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
+import { Sheet } from "./sheet.ts";
+import { Site } from "./site.ts";
+
+const PASSWORD = "a long test password";
+
+let site: Site;
+let browser: Browser;
+let root: Cookies;
+const sheet = new Sheet();
+
+const quorate = (line: string, ...more: string[]) => site.first.quorate(...line.split(" "), ...more);
+const listNames = (noun: string) =>
+  (JSON.parse(quorate(`${noun} list -o json`)) as { items: { name: string }[] }).items.map(({ name }) => name);
+const showNetwork = (name: string) => (JSON.parse(quorate(`network show ${name} -o json`)) as { item: NetworkDetails }).item;
+const showVm = (name: string) => (JSON.parse(quorate(`vm show ${name} -o json`)) as { item: VmView }).item;
+const nicsOf = (vm: string) => showVm(vm).spec.nics.map(({ id, bridge, network, ip }) => [id, bridge, network ?? null, ip ?? null]);
+
+// Fields are found by role, because the label of a command's copy button also contains words such as "subnet".
+const textbox = (within: Page | Locator, name: string) => within.getByRole("textbox", { name, exact: true });
+const select = (within: Page | Locator, name: string) => within.getByRole("combobox", { name, exact: true });
+const link = (within: Page | Locator, name: string) => within.getByRole("link", { name, exact: true });
+const heading = (page: Page, name: string) => page.getByRole("heading", { name, exact: true, level: 1 });
+const entry = (page: Page, name: string) => page.locator(".entries > li").filter({ has: link(page, name) });
+
+before(async () => {
+  site = await Site.create([], { single: true });
+  browser = await launch();
+  root = await rootOn(browser, site.first);
+});
+
+after(async () => {
+  try {
+    await sheet.print(browser, "../target/portal-networks-sheet.png");
+    for (const name of listNames("vm")) quorate(`vm delete ${name}`);
+    for (const name of listNames("network")) quorate(`network delete ${name}`);
+  } finally {
+    await browser.close();
+    await site.close();
+  }
+});
+
+async function open(path: string): Promise<Visitor & { dialog: Locator }> {
+  const visitor = await visit(browser, { as: root });
+  await visitor.page.goto(site.first.url + path);
+  return { ...visitor, dialog: visitor.page.getByRole("dialog") };
+}
+
+/** Checks the dialog's equivalent command and its accessibility, then submits it. */
+async function submit(page: Page, command: string): Promise<void> {
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText(command, { exact: true }).waitFor();
+  assert.deepEqual(await axeViolations(page), [], command);
+  await sheet.take(page, command.split(" ").slice(1, 4).join(" "));
+  await dialog.locator("[type=submit]").click();
+  await dialog.waitFor({ state: "detached" });
+}
+
+/** Creates a VM without starting it. `fillNic` changes the NIC fields. */
+async function createVm(page: Page, name: string, fillNic: () => Promise<unknown>): Promise<void> {
+  writeFileSync(site.image(`${name}.raw`), Buffer.alloc(1 << 20));
+  await page.goto(`${site.first.url}/new-vm`);
+  await page.getByLabel("Name").fill(name);
+  await fillNic();
+  await page.getByText("ISO, firmware and operating system").click();
+  await select(page, "Firmware").selectOption("BIOS");
+  await page.getByLabel("Boot disk").fill(site.image(`${name}.raw`));
+  await select(page, "Start after creation").selectOption("later");
+  await sheet.take(page, `create ${name}`);
+  await button(page, "Create").click();
+  await heading(page, name).waitFor();
+}
+
+async function signIn(user: string, grant: string): Promise<Visitor> {
+  const passwordFile = join(site.dir, "password");
+  writeFileSync(passwordFile, PASSWORD, { mode: 0o600 });
+  quorate(`user create ${user} --password-file`, passwordFile);
+  quorate(`role grant ${grant} --user ${user}`);
+  const visitor = await visit(browser);
+  const { page } = visitor;
+  await page.goto(site.first.url);
+  await page.getByLabel("User name").fill(user);
+  // Discard the console error for the unauthenticated request.
+  visitor.consoleErrors();
+  await page.getByLabel("Password", { exact: true }).fill(PASSWORD);
+  await page.keyboard.press("Enter");
+  await page.locator(".portal").waitFor();
+  return visitor;
+}
+
+test("without networks, the list is empty and the VM form offers only a bridge", async () => {
+  const { page, context, consoleErrors } = await open("/");
+  await link(page.getByRole("navigation"), "Networks").click();
+  await page.getByRole("heading", { name: "No networks" }).waitFor();
+  await sheet.take(page, "no networks");
+  await page.goto(`${site.first.url}/new-vm`);
+  await textbox(page, "Network bridge").waitFor();
+  assert.equal(await select(page, "Network").count(), 0);
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a network is created and edited, and the list shows other users' networks without a reload", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/networks");
+  const settings = () => {
+    const { subnet, mtu, nat, encrypted, allow } = showNetwork("lab");
+    return { subnet, mtu, nat, encrypted, allow };
+  };
+  await button(page, "Create network").click();
+  await select(dialog, "Encryption").selectOption("off");
+  await textbox(dialog, "Subnet").fill("10.231.1.0/24");
+  await dialog.getByRole("spinbutton", { name: "MTU" }).fill("1400");
+  await textbox(dialog, "Allowed destinations").fill("192.0.2.0/28, 198.51.100.0/28");
+  await textbox(dialog, "Name").fill("lab");
+  await dialog.getByText("Network lab created or updated: 10.231.1.0/24, MTU 1400").waitFor();
+  assert.deepEqual(listNames("network"), [], "the preview is a dry run");
+  await submit(
+    page,
+    "quorate network create lab --subnet 10.231.1.0/24 --mtu 1400 --encrypt off --allow 192.0.2.0/28 --allow 198.51.100.0/28",
+  );
+  assert.deepEqual(settings(), {
+    subnet: "10.231.1.0/24",
+    mtu: 1400,
+    nat: true,
+    encrypted: false,
+    allow: ["192.0.2.0/28", "198.51.100.0/28"],
+  });
+  await entry(page, "lab").getByText("10.231.1.0/24 · NAT · not encrypted").waitFor();
+
+  await button(page, "Edit lab").click();
+  assert.ok(await dialog.locator("[type=submit]").isDisabled(), "an unchanged form cannot be saved");
+  await select(dialog, "Outbound NAT").selectOption("off");
+  await textbox(dialog, "Allowed destinations").fill("");
+  await submit(page, "quorate network set lab --nat off --no-allow");
+  assert.deepEqual(settings(), { subnet: "10.231.1.0/24", mtu: 1400, nat: false, encrypted: false, allow: [] });
+  await entry(page, "lab").getByText("10.231.1.0/24 · not encrypted").waitFor();
+
+  quorate("network create default --subnet 10.231.2.0/24 --encrypt off");
+  await entry(page, "default")
+    .getByText(`0 of ${showNetwork("default").total_addresses} addresses`)
+    .waitFor();
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a new VM is on the default network unless the user selects another, a bridge or none", async () => {
+  const { page, context, consoleErrors } = await open("/");
+  const source = select(page, "Network");
+  await createVm(page, "web1", () => source.waitFor());
+  assert.deepEqual(nicsOf("web1"), [["net0", "", "default", null]]);
+  const ip = showVm("web1").addresses?.[0]?.ip ?? "";
+  assert.match(ip, /^10\.231\.2\.\d+$/);
+  await page.locator(".devices").getByText(`default, ${ip}`).waitFor();
+  await page.getByText("quorate vm ssh web1", { exact: true }).waitFor();
+
+  await createVm(page, "db1", async () => {
+    await source.selectOption("network:lab");
+    await textbox(page, "IP address").fill("10.231.1.50");
+  });
+  assert.deepEqual(nicsOf("db1"), [["net0", "", "lab", "10.231.1.50"]]);
+
+  await createVm(page, "db2", async () => {
+    await select(page, "Copy settings from").selectOption("db1");
+    await source.locator("option:checked", { hasText: "lab" }).waitFor({ state: "attached" });
+  });
+  assert.deepEqual(nicsOf("db2"), [["net0", "", "lab", null]], "a copy keeps the network, but not the pinned address");
+
+  await createVm(page, "bridged", async () => {
+    await source.selectOption("bridge");
+    await textbox(page, "Network bridge").fill("br7");
+  });
+  assert.deepEqual(nicsOf("bridged"), [["net0", "br7", null, null]]);
+
+  await createVm(page, "isolated", () => source.selectOption("none"));
+  assert.deepEqual(nicsOf("isolated"), []);
+  await page.locator(".devices li").waitFor();
+  assert.equal(await page.getByText("quorate vm ssh").count(), 0);
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("adding a NIC and editing the VM keep its networks and pinned addresses", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/vms/db1");
+  await button(page, "Add NIC").click();
+  await textbox(dialog, "IP address").fill("10.231.2.60");
+  await submit(page, "quorate vm hotplug db1 --nic id=net1,network=default,ip=10.231.2.60");
+  await page.locator(".devices").getByText("default, 10.231.2.60").waitFor();
+
+  await button(page, "Edit").click();
+  await dialog.getByLabel("vCPUs").fill("1");
+  await dialog.locator("[type=submit]").click();
+  await dialog.waitFor({ state: "detached" });
+  assert.equal(showVm("db1").spec.vcpus, 1);
+  assert.deepEqual(nicsOf("db1"), [
+    ["net0", "", "lab", "10.231.1.50"],
+    ["net1", "", "default", "10.231.2.60"],
+  ]);
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("global search finds a network, whose addresses link to their VMs", async () => {
+  const { page, context, consoleErrors } = await open("/");
+  await heading(page, "Overview").waitFor();
+  await page.keyboard.press("Control+k");
+  await page.getByRole("combobox").fill("lab");
+  await page.getByRole("option", { name: "Network lab" }).click();
+  await heading(page, "lab").waitFor();
+  const rows = page.locator(".addresses tbody tr");
+  await link(rows, "db2").waitFor();
+  await page.getByText("Address 10.231.1.50 on network lab assigned to NIC net0 of VM db1").waitFor();
+  await page.getByLabel("VM, IP address, MAC address, host").fill("10.231.1.50");
+  await link(rows, "db2").waitFor({ state: "detached" });
+  assert.match(await rows.innerText(), /db1\s+10\.231\.1\.50\s+net0, (?:[0-9a-f]{2}:){5}[0-9a-f]{2}\s+db1\.lab\.internal/);
+  await link(rows, "db1").click();
+  await heading(page, "db1").waitFor();
+  await link(page.locator(".devices"), "default").click();
+  await heading(page, "default").waitFor();
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("network pages are accessible and fit a phone", async () => {
+  for (const options of [{}, { width: 320 }, { theme: "dark", language: "ko", width: 320 }] as const) {
+    const { page, context, consoleErrors } = await visit(browser, { ...options, as: root });
+    for (const [path, loaded] of [
+      ["/networks", ".entries li"],
+      ["/networks/lab", ".log li"],
+      ["/vms/db1", ".devices code a"],
+      ["/new-vm", "option[value='network:lab']"],
+    ] as const) {
+      await page.goto(site.first.url + path);
+      await page.locator(loaded).first().waitFor({ state: "attached" });
+      await sheet.take(page, path);
+      assert.deepEqual([await axeViolations(page), await clippedText(page), await scrollsHorizontally(page)], [[], [], false], path);
+    }
+    assert.deepEqual(consoleErrors(), []);
+    await context.close();
+  }
+});
+
+test("a network's problems are listed as plain text", async () => {
+  const message = "<img src=x onerror=alert(1)> cannot create the bridge";
+  const items: NetworkView[] = [{ ...showNetwork("lab"), problems: [{ host_name: "n1", message }] }];
+  const { page, context } = await visit(browser, { as: root });
+  // The response is mocked, because the test cannot make a network fail on a host.
+  await page.route("**/v1/networks", (route) => route.fulfill({ json: { applied_seq: 1, items } }));
+  await page.goto(`${site.first.url}/networks`);
+  await entry(page, "lab").getByText(message).waitFor();
+  assert.equal(await link(entry(page, "lab"), "n1").getAttribute("href"), "/hosts/n1");
+  assert.equal(await page.locator("img").count(), 0);
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "problems");
+  await context.close();
+});
+
+test("a site viewer can read networks but not change them", async () => {
+  const { page, context, consoleErrors } = await signIn("vera", "viewer");
+  await page.goto(`${site.first.url}/networks`);
+  for (const name of ["Create network", "Edit lab", "Delete lab"]) assert.ok(await button(page, name).isDisabled(), name);
+  await link(page, "lab").click();
+  await link(page.locator(".addresses"), "db1").waitFor();
+  for (const name of ["Edit", "Delete"]) assert.ok(await button(page, name).isDisabled(), name);
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a cluster admin can select a network for a new VM", async () => {
+  const { page, context, consoleErrors } = await signIn("carl", "admin --cluster Default");
+  await page.goto(`${site.first.url}/new-vm`);
+  assert.equal(await select(page, "Network").inputValue(), "network:default");
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a VM's user sees its address, and the portal does not request the networks", async () => {
+  const { page, context, consoleErrors } = await signIn("uma", "admin --vm db1");
+  const requests: string[] = [];
+  page.on("request", (request) => requests.push(request.url()));
+  await page.goto(`${site.first.url}/vms/db1`);
+  await page.locator(".devices").getByText("lab, 10.231.1.50").waitFor();
+  assert.equal(await link(page, "lab").count(), 0);
+  await page.keyboard.press("Control+k");
+  await page.getByRole("dialog").getByRole("combobox").fill("db");
+  await page.getByRole("option", { name: "db1" }).waitFor();
+  assert.deepEqual(
+    requests.filter((url) => url.includes("/v1/networks")),
+    [],
+  );
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a network can be deleted only after its NICs", async () => {
+  const { page, context, dialog } = await open("/networks/lab");
+  await button(page, "Delete").click();
+  await dialog.getByRole("alert").waitFor();
+  assert.ok(await dialog.locator("[type=submit]").isDisabled());
+  await sheet.take(page, "in use");
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+
+  for (const name of ["db1", "db2"]) quorate(`vm delete ${name}`);
+  await page.getByText("No NIC has an address on this network.").waitFor();
+  await button(page, "Delete").click();
+  await submit(page, "quorate network delete lab");
+  await entry(page, "default").waitFor();
+  assert.equal(await entry(page, "lab").count(), 0);
+  assert.deepEqual(listNames("network"), ["default"]);
+
+  await page.goto(`${site.first.url}/networks/lab`);
+  await page.getByText("Network not found.").waitFor();
+  await context.close();
+});
