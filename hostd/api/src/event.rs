@@ -200,7 +200,10 @@ fn data_of(event: &Event) -> Value {
             fields.insert(NAMES_NICS_FIELD.to_owned(), true.into());
         }
     }
-    hashes_to_hex(&mut data);
+    // This event has no hash, but a WireGuard key and sets of host ids that can look like one.
+    if !matches!(event, Event::HostOverlayChanged(_)) {
+        hashes_to_hex(&mut data);
+    }
     data
 }
 

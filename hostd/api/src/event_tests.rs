@@ -129,3 +129,15 @@ fn thirty_two_host_ids_are_not_treated_as_a_hash() {
     let views = EventView::of_batch(SiteId::default(), &batch(vec![event.clone()]));
     assert_eq!(views[0].event().unwrap(), event);
 }
+
+#[test]
+fn an_overlay_report_with_a_key_and_thirty_two_peers_is_read_back() {
+    let status = statemachine::network::OverlayStatus {
+        public_key: Some([7; 32]),
+        unreachable_encrypted: (1..=32).map(HostId).collect(),
+        ..Default::default()
+    };
+    let event = Event::from(statemachine::event::HostOverlayChanged { host: HostId(40), index: 1, status });
+    let views = EventView::of_batch(SiteId::default(), &batch(vec![event.clone()]));
+    assert_eq!(views[0].event().unwrap(), event);
+}
