@@ -108,7 +108,7 @@ fn settings_that_would_leave_a_guest_offline_are_rejected_or_reported_with_tun()
     host.when_idle("vm set web --nic id=net0,network=lan,ip=10.9.0.51");
     site.create_vm("other --kernel /k --nic id=net0,network=lan,ip=10.9.0.50");
     host.when_idle("snapshot restore web before");
-    let shown = host.ok("vm show web");
+    let shown = host.warnings("vm show web");
     assert!(shown.contains("so web cannot start: network lan: address 10.9.0.50 is in use by VM other"), "{shown}");
 
     host.when_idle("vm delete web");
