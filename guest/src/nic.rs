@@ -38,7 +38,9 @@ pub struct Nic {
     /// Name within the VM.
     pub id: String,
     /// The bridge name. It must exist on every host that may run the guest. Empty for a NIC on a network.
+    // Responses always have this field, and clients that were generated for earlier releases rely on that.
     #[serde(default)]
+    #[schema(required = true)]
     pub bridge: String,
     /// The MAC address. `None`: derived by [`Nic::mac_of`].
     #[schema(value_type = Option<String>, example = "52:54:00:12:34:56")]
