@@ -113,7 +113,7 @@ pub fn largest_mtu(cluster_address: IpAddr, encrypted: bool) -> u16 {
         |it: &nix::ifaddrs::InterfaceAddress| it.address.as_ref().and_then(ip_of) == Some(cluster_address);
     let interface = nix::ifaddrs::getifaddrs().ok().and_then(|mut all| all.find(has_address));
     let mtu = interface.and_then(|it| Links::open().ok()?.find(it.interface_name.split(':').next()?).ok()?);
-    // Loopback has 65536, which says nothing about the links between hosts.
+    // Loopback has 65536, which is unrelated to the links between hosts.
     let mtu = mtu.and_then(|link| u16::try_from(link.mtu).ok()).unwrap_or(1500);
     let tunnel = if encrypted { WIREGUARD_BYTES + VXLAN_BYTES } else { VXLAN_BYTES };
     let overhead = tunnel + if cluster_address.is_ipv6() { IPV6_EXTRA_BYTES } else { 0 };
