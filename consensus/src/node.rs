@@ -195,7 +195,8 @@ impl<R: AsyncRuntime> NodeOn<R> {
             snapshot: Duration::from_millis(config::SNAPSHOT_MS),
         };
         let network = Network::new(transport.clone(), addresses.clone(), config.address.clone(), limits);
-        let raft = Raft::new(host.0, raft_config, network, store.log, store.state_machine)
+        // Unboxed, this future would be part of every caller's future, and overflow the stacks of unoptimised tests.
+        let raft = Box::pin(Raft::new(host.0, raft_config, network, store.log, store.state_machine))
             .await
             .map_err(|error| NodeError::Core { why: error.to_string() })?;
         let limits = DeciderLimits { entry: config.propose_timeout() };

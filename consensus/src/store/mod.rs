@@ -198,7 +198,7 @@ impl Store {
         let closing = Closing { ended, segments: segments.clone() };
         let state_machine = StateMachine {
             platform,
-            applied,
+            applied: Box::new(applied),
             pulled_upto: Seq::ZERO,
             segments,
             snapshots: snapshots.clone(),

@@ -25,7 +25,8 @@ const PUBLISH_INTERVAL_ENTRIES: usize = 64;
 
 pub struct StateMachine {
     pub(super) platform: Platform,
-    pub(super) applied: AppliedState,
+    /// Boxed, because openraft's nested start-up futures each hold a copy of this struct, on the caller's stack.
+    pub(super) applied: Box<AppliedState>,
     /// Pulled batches are applied again from the log when this host becomes a member. They do not count as superseded.
     pub(super) pulled_upto: Seq,
     pub(super) segments: Arc<Segments>,
@@ -192,7 +193,7 @@ impl StateMachine {
             platform: self.platform.clone(),
             snapshots: self.snapshots.clone(),
             health: self.health.clone(),
-            applied: self.applied.clone(),
+            applied: AppliedState::clone(&self.applied),
             applied_bytes: self.health.applied_bytes(),
         }
     }
@@ -225,7 +226,7 @@ impl StateMachine {
         let installed = self.platform.on_disk(move || snapshots.install(snapshot)).await;
         match installed.ok_or(StoreError::ShuttingDown)? {
             Ok(applied) => {
-                self.applied = applied;
+                *self.applied = applied;
                 self.health.snapshot_holds(self.health.applied_bytes());
                 self.pulled_upto = self.applied.fold.head.seq;
                 self.health.snapshot_installed();
@@ -344,7 +345,7 @@ impl<R: AsyncRuntime> RaftStateMachine<TypeConfig<R>> for StateMachine {
             None => Err(StoreError::ShuttingDown.into()),
             Some(Err(error)) => Err(self.fatal(error.into())),
             Some(Ok(applied)) => {
-                self.applied = applied;
+                *self.applied = applied;
                 self.health.snapshot_holds(self.health.applied_bytes());
                 self.health.snapshot_installed();
                 self.publish::<R>(&mut Vec::new());
