@@ -59,6 +59,12 @@ pub struct Nic {
     #[serde(default, skip_serializing_if = "crate::is_default")]
     #[schema(value_type = Option<String>, example = "10.200.0.10")]
     pub ip: Option<Ipv4Addr>,
+    /// The NIC profile, on a physical network. Omitted from JSON for the profile `default`.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub profile: String,
+    /// The guest sees no link, and no frame passes. Omitted from JSON if false.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub link_down: bool,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub(crate) test_flag: bool,
@@ -71,12 +77,17 @@ tagged_fields! {
     0 => model: NicModel, level 12;
     1 => network: String, level 12;
     2 => ip: Option<Ipv4Addr>, level 12;
+    3 => profile: String, level 12;
+    4 => link_down: bool, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 106;
 }
 
 impl Nic {
     /// Linux's IFNAMSIZ, without the terminating NUL.
     pub const MAX_BRIDGE_NAME: usize = 15;
+
+    /// The profile that every network has.
+    pub const DEFAULT_PROFILE: &str = "default";
 
     /// A NIC on `bridge`, with every other field at its default.
     pub fn new(id: &str, bridge: &str) -> Nic {
@@ -90,6 +101,10 @@ impl Nic {
 
     pub fn is_on_network(&self) -> bool {
         !self.network.is_empty()
+    }
+
+    pub fn profile_name(&self) -> &str {
+        if self.profile.is_empty() { Nic::DEFAULT_PROFILE } else { &self.profile }
     }
 
     /// The name of the NIC's network or bridge.

@@ -29,6 +29,12 @@ pub enum Error {
     NotReady(String),
 }
 
+impl Error {
+    pub(crate) fn unavailable(network: &str, why: &str) -> Error {
+        Error::NotReady(format!("network {network} is not available on this host: {why}"))
+    }
+}
+
 pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
 pub(crate) trait During<T> {

@@ -86,8 +86,13 @@ fn ip_of(address: &nix::sys::socket::SockaddrStorage) -> Option<IpAddr> {
     four.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
 }
 
-fn interface_name(index: u32) -> Option<String> {
+pub(crate) fn interface_name(index: u32) -> Option<String> {
     nix::net::if_::if_indextoname(index).ok()?.into_string().ok()
+}
+
+pub(crate) fn interface_with(address: IpAddr) -> Option<String> {
+    let found = nix::ifaddrs::getifaddrs().ok()?.find(|it| it.address.as_ref().and_then(ip_of) == Some(address))?;
+    found.interface_name.split(':').next().map(str::to_owned)
 }
 
 /// Adds the servers of the network file systems in `mounts`, which has the format of /proc/mounts. A storage domain
@@ -109,10 +114,7 @@ pub(crate) fn add_file_servers(mounts: &str, infrastructure: &mut Infrastructure
 
 /// The largest MTU of a network whose packets fit the interface with the cluster address.
 pub fn largest_mtu(cluster_address: IpAddr, encrypted: bool) -> u16 {
-    let has_address =
-        |it: &nix::ifaddrs::InterfaceAddress| it.address.as_ref().and_then(ip_of) == Some(cluster_address);
-    let interface = nix::ifaddrs::getifaddrs().ok().and_then(|mut all| all.find(has_address));
-    let mtu = interface.and_then(|it| Links::open().ok()?.find(it.interface_name.split(':').next()?).ok()?);
+    let mtu = interface_with(cluster_address).and_then(|name| Links::open().ok()?.find(&name).ok()?);
     // Loopback has 65536, which is unrelated to the links between hosts.
     let mtu = mtu.and_then(|link| u16::try_from(link.mtu).ok()).unwrap_or(1500);
     let tunnel = if encrypted { WIREGUARD_BYTES + VXLAN_BYTES } else { VXLAN_BYTES };

@@ -10,7 +10,8 @@
 //! | module | job |
 //! |---|---|
 //! | `reconcile` | [`Overlay`], the entry point: decides what to set up, update, repair and remove |
-//! | `network` | the namespace of one network, with its bridge, taps, VXLAN device and uplink |
+//! | `physical` | physical networks: their uplinks, filters and checks |
+//! | `network` | the namespace of one overlay network, with its bridge, taps, VXLAN device and uplink |
 //! | `forwarding`, `rules`, `flows` | its forwarding entries, its nftables rules, and the flows of migrating guests |
 //! | `server` | its DHCP and DNS server process |
 //! | `underlay`, `wireguard`, `probe` | the tunnel between hosts, and its health |
@@ -29,6 +30,7 @@ mod namespace;
 mod netlink;
 mod network;
 mod nft;
+mod physical;
 mod probe;
 mod reconcile;
 mod rules;
@@ -41,6 +43,7 @@ pub use error::Error;
 pub use flows::UdpFlow;
 pub use host::{HostNetwork, UPLINK_PREFIX, check_support, largest_mtu};
 pub use namespace::Namespace;
+pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
 pub use probe::{ProbeResult, ProbeRound, Reachability};
 pub use reconcile::{Config, Overlay, Warning};
 pub use tap::open as open_tap;

@@ -7,20 +7,84 @@ use ipnet::Ipv4Net;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage as Message;
 use rtnetlink::packet_route::address::AddressAttribute;
-use rtnetlink::packet_route::link::{LinkAttribute, LinkMessage};
+use rtnetlink::packet_route::link::{
+    BridgePortState, BridgeVlanInfoFlags, InfoBridge, InfoBridgePort, InfoData, InfoKind, InfoPortData, LinkAttribute,
+    LinkFlags, LinkInfo, LinkLayerType, LinkMessage,
+};
 use rtnetlink::packet_route::route::RouteScope;
 use rtnetlink::sys::protocols::NETLINK_ROUTE;
-use rtnetlink::{AddressMessageBuilder, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
+use rtnetlink::{AddressMessageBuilder, LinkBridgeVlan, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder};
+use statemachine::network::VlanRange;
 
 use crate::error::{During, Error, Result, unless};
 use crate::netlink::Netlink;
 
 pub(crate) struct Links(pub(crate) Netlink);
 
+#[derive(Default)]
 pub(crate) struct Link {
     pub(crate) index: u32,
+    pub(crate) name: String,
     pub(crate) alias: String,
     pub(crate) mtu: u32,
+    /// `None` for a NIC.
+    pub(crate) kind: Option<InfoKind>,
+    pub(crate) is_ethernet: bool,
+    pub(crate) is_up: bool,
+    pub(crate) has_carrier: bool,
+    /// The bridge or bond that it is a port of.
+    pub(crate) controller: Option<u32>,
+    pub(crate) is_blocked_by_stp: bool,
+    /// The link that a VLAN interface is on.
+    pub(crate) parent: Option<u32>,
+    /// Whether it is a VLAN-aware bridge, and the untagged VLAN of that bridge's new ports.
+    pub(crate) filters_vlans: bool,
+    pub(crate) default_vlan: u16,
+}
+
+impl Link {
+    fn of(message: Message) -> Option<Link> {
+        let Message::NewLink(LinkMessage { header, attributes, .. }) = message else { return None };
+        let mut link = Link {
+            index: header.index,
+            is_ethernet: header.link_layer_type == LinkLayerType::Ether,
+            is_up: header.flags.contains(LinkFlags::Up),
+            has_carrier: header.flags.contains(LinkFlags::LowerUp),
+            ..Link::default()
+        };
+        for attribute in attributes {
+            match attribute {
+                LinkAttribute::IfName(name) => link.name = name,
+                LinkAttribute::IfAlias(alias) => link.alias = alias,
+                LinkAttribute::Mtu(mtu) => link.mtu = mtu,
+                LinkAttribute::Controller(index) => link.controller = Some(index),
+                LinkAttribute::Link(index) => link.parent = Some(index),
+                LinkAttribute::LinkInfo(infos) => infos.into_iter().for_each(|info| link.add(info)),
+                _ => {}
+            }
+        }
+        Some(link)
+    }
+
+    fn add(&mut self, info: LinkInfo) {
+        match info {
+            LinkInfo::Kind(kind) => self.kind = Some(kind),
+            LinkInfo::PortData(InfoPortData::BridgePort(options)) => {
+                let states = [BridgePortState::Listening, BridgePortState::Learning, BridgePortState::Blocking];
+                self.is_blocked_by_stp = states.into_iter().any(|it| options.contains(&InfoBridgePort::State(it)));
+            }
+            LinkInfo::Data(InfoData::Bridge(options)) => options.into_iter().for_each(|option| match option {
+                InfoBridge::VlanFiltering(is_on) => self.filters_vlans = is_on,
+                InfoBridge::VlanDefaultPvid(vlan) => self.default_vlan = vlan,
+                _ => {}
+            }),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn is_bridge(&self) -> bool {
+        self.kind == Some(InfoKind::Bridge)
+    }
 }
 
 impl Links {
@@ -30,25 +94,51 @@ impl Links {
     }
 
     pub(crate) fn find(&mut self, name: &str) -> Result<Option<Link>> {
-        let found = match self.0.request(Message::GetLink(LinkUnspec::new_with_name(name).build()), 0) {
-            Err(error) if error.raw_os_error() == Some(libc::ENODEV) => return Ok(None),
-            found => found.during(format!("look up interface {name}"))?,
-        };
-        let Some(Message::NewLink(link)) = found.into_iter().next() else { return Ok(None) };
-        let mut found = Link { index: link.header.index, alias: String::new(), mtu: 0 };
-        for attribute in link.attributes {
-            match attribute {
-                LinkAttribute::IfAlias(alias) => found.alias = alias,
-                LinkAttribute::Mtu(mtu) => found.mtu = mtu,
-                _ => {}
-            }
+        self.get(LinkUnspec::new_with_name(name).build()).during(format!("look up interface {name}"))
+    }
+
+    pub(crate) fn find_index(&mut self, index: u32) -> Result<Option<Link>> {
+        self.get(LinkUnspec::new_with_index(index).build()).during(format!("look up interface {index}"))
+    }
+
+    fn get(&mut self, link: LinkMessage) -> io::Result<Option<Link>> {
+        match self.0.request(Message::GetLink(link), 0) {
+            Err(error) if error.raw_os_error() == Some(libc::ENODEV) => Ok(None),
+            found => Ok(found?.into_iter().find_map(Link::of)),
         }
-        Ok(Some(found))
+    }
+
+    pub(crate) fn ports(&mut self, bridge: u32) -> Result<Vec<Link>> {
+        let request = Message::GetLink(LinkUnspec::new_with_index(0).controller(bridge).build());
+        Ok(self.0.dump(request).during("list the ports of a bridge")?.into_iter().filter_map(Link::of).collect())
+    }
+
+    fn require(&mut self, name: &str) -> Result<Link> {
+        let missing = || Err(io::Error::from_raw_os_error(libc::ENODEV)).during(format!("look up interface {name}"));
+        self.find(name)?.map_or_else(missing, Ok)
     }
 
     pub(crate) fn index(&mut self, name: &str) -> Result<u32> {
-        let missing = || Err(io::Error::from_raw_os_error(libc::ENODEV)).during(format!("look up interface {name}"));
-        self.find(name)?.map_or_else(missing, |link| Ok(link.index))
+        self.require(name).map(|link| link.index)
+    }
+
+    /// Brings a link up with this MTU and bridge, unless it has them. Returns its index.
+    pub(crate) fn ensure_up(&mut self, name: &str, mtu: u32, bridge: Option<u32>) -> Result<u32> {
+        let link = self.require(name)?;
+        if (link.is_up, link.mtu, link.controller) != (true, mtu, bridge) {
+            self.change(LinkUnspec::new_with_index(link.index).mtu(mtu).controller(bridge.unwrap_or(0)).up())?;
+        }
+        Ok(link.index)
+    }
+
+    /// Allows these VLANs, tagged, on a port of a VLAN-aware bridge.
+    pub(crate) fn add_vlans(&mut self, port: u32, range: VlanRange) -> Result {
+        self.0.request(Message::SetLink(vlans(port, range)), 0).map(drop).during("add VLANs to a bridge port")
+    }
+
+    /// The kernel ignores those that the port does not have.
+    pub(crate) fn delete_vlans(&mut self, port: u32, range: VlanRange) -> Result {
+        self.0.request(Message::DelLink(vlans(port, range)), 0).map(drop).during("delete VLANs from a bridge port")
     }
 
     /// The index of the link, if [`Links::finish`] has completed it with these settings. Any other link of that name is
@@ -117,5 +207,13 @@ impl Links {
 
     fn set_route(&mut self, route: RouteMessageBuilder<Ipv4Addr>) -> Result {
         self.0.request(Message::NewRoute(route.build()), NLM_F_CREATE | NLM_F_REPLACE).map(drop).during("add a route")
+    }
+}
+
+fn vlans(port: u32, VlanRange { first, last }: VlanRange) -> LinkMessage {
+    let (message, tagged) = (LinkBridgeVlan::new(port), BridgeVlanInfoFlags::empty());
+    match first == last {
+        true => message.vlan(first, tagged).build(),
+        false => message.vlan_range_start(first, tagged).vlan_range_end(last, tagged).build(),
     }
 }

@@ -50,6 +50,10 @@ impl Namespace {
         })
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub(crate) fn descriptor(&self) -> RawFd {
         self.file.as_raw_fd()
     }
@@ -76,6 +80,12 @@ pub(crate) fn is_enabled(name: &str) -> bool {
 pub(crate) fn set_sysctl(name: &str, is_on: bool) -> Result {
     let written = fs::write(format!("/proc/sys/net/{name}"), if is_on { "1" } else { "0" });
     unless(&[libc::ENOENT], written).during(format!("set net.{}", name.replace('/', ".")))
+}
+
+/// Docker loads `br_netfilter`, which would pass the frames between guests through the IP layer and its rules.
+pub(crate) fn disable_bridge_netfilter() -> Result {
+    const FLAG: &str = "bridge/bridge-nf-call-iptables";
+    if is_enabled(FLAG) { set_sysctl(FLAG, false) } else { Ok(()) }
 }
 
 /// Overrides the settings that a new namespace inherits from the host.

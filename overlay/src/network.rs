@@ -17,7 +17,7 @@ use crate::error::{During, Result};
 use crate::forwarding::{self, Forward};
 use crate::host::UPLINK_PREFIX;
 use crate::links::Links;
-use crate::namespace::{Namespace, is_enabled, reset_sysctls, set_sysctl};
+use crate::namespace::{Namespace, disable_bridge_netfilter, is_enabled, reset_sysctls, set_sysctl};
 use crate::reconcile::Config;
 use crate::rules::{self, BRIDGE, FORMER_GATEWAYS, FORMER_GATEWAYS_HOP, UPLINK, VXLAN};
 use crate::server::Server;
@@ -293,7 +293,11 @@ impl LocalNetwork {
                     forwards.extend(tunnel(mac, host).into_iter().chain(tunnel(FORMER_GATEWAYS, host)));
                     forwards.insert(Forward::Port { device, mac });
                 }
-                Entry::Needed | Entry::Record { .. } | Entry::Filter { .. } | Entry::Departed { .. } => {}
+                Entry::Needed
+                | Entry::Record { .. }
+                | Entry::Filter { .. }
+                | Entry::Departed { .. }
+                | Entry::Port { .. } => {}
             }
         }
         Ok(forwards)
@@ -304,12 +308,6 @@ impl LocalNetwork {
 pub(crate) fn enable_uplink(vni: u32) -> Result {
     let flag = format!("ipv4/conf/{UPLINK_PREFIX}{vni}/forwarding");
     if is_enabled(&flag) { Ok(()) } else { set_sysctl(&flag, true) }
-}
-
-/// Docker loads `br_netfilter`, which would pass the frames between guests to the rules of the gateway.
-fn disable_bridge_netfilter() -> Result {
-    const FLAG: &str = "bridge/bridge-nf-call-iptables";
-    if is_enabled(FLAG) { set_sysctl(FLAG, false) } else { Ok(()) }
 }
 
 fn bridge_settings(network: &Network) -> String {

@@ -19,11 +19,12 @@ use crate::host::{HostNetwork, add_file_servers, check_support};
 use crate::links::Links;
 use crate::namespace::Namespace;
 use crate::network::{self, Environment, LocalNetwork};
+use crate::physical::{PhysicalNetworks, SegmentProbe};
 use crate::probe::ProbeRound;
 use crate::rules;
 use crate::underlay::{Endpoint, Underlay, inner_address};
 
-/// The name of the underlay's namespace. Those of networks end with a dot and their VNI.
+/// The name of the underlay's namespace. Those of overlay networks end with a dot and their VNI.
 const UNDERLAY: &str = "underlay";
 /// Contains the transit addresses, and the metadata services of clouds.
 const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16);
@@ -81,6 +82,7 @@ pub struct Overlay {
     underlay: Option<Underlay>,
     /// By VNI.
     networks: BTreeMap<u32, LocalNetwork>,
+    physical: PhysicalNetworks,
     firewall: Firewall,
     host: HostNetwork,
     /// The last known addresses of [`Overlay::server_names`].
@@ -100,6 +102,7 @@ impl Overlay {
             has_adopted: false,
             underlay: None,
             networks: BTreeMap::new(),
+            physical: PhysicalNetworks::default(),
             firewall: Firewall::new(config.run_dir.join("forwarding")),
             host: HostNetwork::default(),
             resolved: resolved.unwrap_or_default(),
@@ -118,6 +121,12 @@ impl Overlay {
         let mut by_vni: BTreeMap<u32, Vec<&Change>> = BTreeMap::new();
         changes.iter().for_each(|change| by_vni.entry(change.vni).or_default().push(change));
         let has_failed = self.apply(&by_vni);
+        let is_member = |state: &State| state.hosts.contains(&self.config.host);
+        let is_same = before.physical_networks.digest() == state.physical_networks.digest();
+        match self.has_adopted && is_same && is_member(&before) == is_member(state) {
+            true => self.physical.update(&self.config, &self.plan, |number| by_vni.contains_key(&number)),
+            false => self.physical.reconcile(&self.config, &self.plan),
+        }
         let has_networks = !state.networks.is_empty() || !before.networks.is_empty();
         let is_redefined = before.networks.digest() != state.networks.digest();
         if !std::mem::replace(&mut self.has_adopted, true)
@@ -134,6 +143,7 @@ impl Overlay {
     pub fn repair(&mut self) {
         if self.has_adopted {
             self.reconcile(if self.needs_full_repair { Depth::Full } else { Depth::Quick });
+            self.physical.reconcile(&self.config, &self.plan);
         }
     }
 
@@ -144,12 +154,15 @@ impl Overlay {
 
     /// Creates the tap for a NIC of a VM that runs on this host or migrates to it. Returns it with its MTU.
     pub fn attach(&mut self, vm: VmId, nic: &Nic) -> Result<(OwnedFd, u16)> {
+        if let Some(network) = self.plan.state().physical_networks.get(&nic.network) {
+            return Ok((self.physical.attach(&self.config, &self.plan, network, vm, nic)?, network.mtu));
+        }
         let network = self.networks.values_mut().find(|network| network.name == nic.network);
         if !network.is_some_and(LocalNetwork::is_intact) || self.errors.contains_key(&nic.network) {
             self.repair();
         }
         let (state, mac, name) = (self.plan.state(), nic.mac_of(vm), &nic.network);
-        let unavailable = |why: &str| Error::NotReady(format!("network {name} is not available on this host: {why}"));
+        let unavailable = |why: &str| Error::unavailable(name, why);
         if let Some(why) = self.errors.get(name) {
             return Err(unavailable(why));
         }
@@ -172,8 +185,18 @@ impl Overlay {
     }
 
     /// Why networks cannot be set up, by name.
-    pub fn errors(&self) -> &BTreeMap<String, String> {
-        &self.errors
+    pub fn errors(&self) -> BTreeMap<String, String> {
+        self.errors.iter().chain(&self.physical.errors).map(|(name, why)| (name.clone(), why.clone())).collect()
+    }
+
+    /// The physical networks whose uplink has no link.
+    pub fn without_link(&self) -> &BTreeSet<String> {
+        &self.physical.no_link
+    }
+
+    /// This host's part of a check of a physical network.
+    pub fn segment_probe(&mut self, name: &str) -> Result<SegmentProbe> {
+        self.physical.probe(&self.config, &self.plan, name)
     }
 
     pub fn warnings(&self) -> Vec<Warning> {

@@ -26,7 +26,7 @@ use crate::state::{
 };
 
 pub use audit::AuditRecord;
-pub use network::NetworkSettings;
+pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
@@ -572,6 +572,38 @@ pub enum Command {
     ReportFirewallRestored {
         host: HostId,
     },
+    PhysicalNetworkCreate {
+        name: String,
+        settings: PhysicalSettings,
+    },
+    PhysicalNetworkChange {
+        name: String,
+        settings: PhysicalSettings,
+    },
+    /// Creates or changes a profile of a physical network. `None` deletes it.
+    NicProfileSet {
+        network: String,
+        name: String,
+        settings: Option<ProfileSettings>,
+    },
+    /// Moves NICs from a bridge to the untagged network on it, which is created with `mtu` if it does not exist. One
+    /// command changes a limited number of VMs, and is repeated until it has no effect.
+    BridgeAdopt {
+        bridge: String,
+        network: String,
+        mtu: u16,
+    },
+    /// Without ranges, it deletes the pool.
+    MacPoolSet {
+        cluster: ClusterId,
+        ranges: Vec<crate::network::MacRange>,
+    },
+    /// Sets the link of a NIC, both in the definition and in the running or suspended guest.
+    VmLink {
+        vm: VmId,
+        nic: String,
+        is_up: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -676,6 +708,12 @@ impl Command {
             Command::NetworkCreate { .. }
             | Command::NetworkChange { .. }
             | Command::NetworkRemove { .. }
+            | Command::PhysicalNetworkCreate { .. }
+            | Command::PhysicalNetworkChange { .. }
+            | Command::NicProfileSet { .. }
+            | Command::BridgeAdopt { .. }
+            | Command::MacPoolSet { .. }
+            | Command::VmLink { .. }
             | Command::ReportOverlay { .. }
             | Command::ReportFirewallRestored { .. } => crate::network::Network::FEATURE_LEVEL,
             // Every release can decode these.

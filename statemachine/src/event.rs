@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
@@ -28,7 +29,7 @@ use crate::command::{HostCandidate, HostFacts};
 use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
-use crate::network::{Network, OverlayStatus};
+use crate::network::{MacRange, Network, OverlayStatus, PhysicalNetwork};
 use crate::scheduler::Explanation;
 use crate::state::{
     AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DirectoryEntry,
@@ -388,10 +389,18 @@ events! {
     182 AddressAssigned level 12
         { vm: VmId, nic: String, network: String, #[schema(value_type = String)] ip: Ipv4Addr, is_fixed: bool }
     183 AddressReleased level 12 { vm: VmId, nic: String, network: String, #[schema(value_type = String)] ip: Ipv4Addr }
-    /// The host's WireGuard key or the problems of its overlay changed.
+    /// The host's WireGuard key or the problems of its networks changed.
     184 HostOverlayChanged level 12 { host: HostId, index: u16, status: OverlayStatus }
     /// Other software had changed or deleted the host's NAT rules, and they were loaded again.
     185 HostFirewallRestored level 12 { host: HostId }
+    /// A physical network or one of its profiles was created or changed.
+    186 PhysicalNetworkDefined level 12 { name: String, definition: PhysicalNetwork }
+    /// The link of a NIC of the running or suspended guest was set up or down.
+    187 VmLinkChanged level 12 { vm: VmId, nic: String, is_up: bool }
+    /// Without ranges, the cluster has no pool.
+    188 MacPoolChanged level 12 { cluster: ClusterId, ranges: Vec<MacRange> }
+    /// A new NIC got this address from the pool of the cluster.
+    189 MacAssigned level 12 { vm: VmId, nic: String, cluster: ClusterId, #[schema(value_type = String)] mac: MacAddr }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -576,6 +585,10 @@ impl Event {
             Event::AddressReleased(e) => vec![vm(&e.vm), network(&e.network)],
             Event::HostOverlayChanged(e) => vec![host(&e.host)],
             Event::HostFirewallRestored(e) => vec![host(&e.host)],
+            Event::PhysicalNetworkDefined(e) => vec![network(&e.name)],
+            Event::VmLinkChanged(e) => vec![vm(&e.vm)],
+            Event::MacPoolChanged(e) => vec![format!("cluster/{}", e.cluster)],
+            Event::MacAssigned(e) => vec![vm(&e.vm)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

@@ -115,7 +115,11 @@ fn check_addresses(state: &State, found: &mut Vec<Violation>) {
     }
     for (id, spec) in state.vms.iter().filter_map(|(id, vm)| Some((id, vm.granted_spec.as_ref()?))) {
         for nic in spec.nics.iter().filter(|nic| nic.is_on_network() && state.address_of(*id, nic).is_none()) {
-            found.push(violation("N1", format!("NIC {} of running VM {id} has no address", nic.id)));
+            match state.physical_networks.get(&nic.network) {
+                Some(network) if network.profiles.contains_key(nic.profile_name()) => {}
+                Some(_) => found.push(violation("N2", format!("NIC {} of running VM {id} has no profile", nic.id))),
+                None => found.push(violation("N1", format!("NIC {} of running VM {id} has no address", nic.id))),
+            }
         }
     }
 }

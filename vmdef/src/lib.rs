@@ -25,7 +25,7 @@ mod vmx;
 #[cfg(test)]
 mod tests;
 
-pub use convert::{Converted, Options};
+pub use convert::{Converted, NETWORK_PREFIX, Options, SiteNetwork};
 pub use error::Error;
 use error::Result;
 pub use model::*;

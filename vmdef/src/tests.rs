@@ -277,3 +277,45 @@ fn a_repeated_vmware_setting_is_reported_only_if_it_differs() {
     assert_eq!(notices(&with("bios")), [""; 0]);
     assert_eq!(notices(&with("efi")), ["config:firmware: bios"]);
 }
+
+#[test]
+fn a_nic_gets_the_only_network_with_its_vlan_name_or_bridge() {
+    let network = |name: &str, uplink: &str, vlan| SiteNetwork {
+        name: name.into(),
+        uplink: Some(uplink.into()),
+        filters_macs: name != "office",
+        vlan,
+    };
+    let networks = vec![
+        network("office", "vmbr0", None),
+        network("dmz", "vmbr0", Some(20)),
+        network("a30", "vmbr0", Some(30)),
+        network("b30", "vmbr1", Some(30)),
+        network("vm-prod", "bond0", Some(40)),
+    ];
+    let options = Options { networks, ..Options::default() };
+    for (port, expected) in [
+        ("bridge=vmbr0", Some(("office", false))),
+        ("bridge=vmbr9,tag=20", Some(("dmz", false))),
+        ("bridge=vmbr1,tag=30,link_down=1", Some(("b30", true))),
+        ("bridge=VM_Prod", Some(("vm-prod", false))),
+        ("bridge=vmbr1", Some(("", false))),
+        ("bridge=vmbr9,tag=30", None),
+        ("bridge=vmbr0,tag=21", None),
+        ("bridge=vmbr0,tag=20,firewall=1", None),
+        ("bridge=vmbr0,trunks=20;30", None),
+    ] {
+        let source = read(&PROXMOX.replace("bridge=br0", port), "a", &Selection::default()).unwrap();
+        let nics = source.convert(&options).unwrap().spec.nics;
+        assert_eq!(nics.first().map(|nic| (&*nic.network, nic.link_down)), expected, "{port}");
+    }
+    let convert = |text: String| read(&text, "a", &Selection::default()).unwrap().convert(&options).unwrap();
+    let notices = convert(PROXMOX.replace("bridge=br0", "bridge=vmbr0,trunks=20;30")).notices.concat();
+    assert!(notices.contains("profile set office trunk-20-30 --trunk 20,30 && "), "{notices}");
+    for (bridge, filter, nics) in
+        [("dmz", "vdsm-no-mac-spoofing", 1), ("office", "vdsm-no-mac-spoofing", 0), ("dmz", "clean-traffic", 0)]
+    {
+        let interface = format!("<source bridge='{bridge}'/><filterref filter='{filter}'/>");
+        assert_eq!(convert(LIBVIRT.replace("<source bridge='br0'/>", &interface)).spec.nics.len(), nics, "{interface}");
+    }
+}

@@ -243,7 +243,9 @@ pub struct CertificateView {
 pub(crate) fn status_in(state: &State, id: HostId, host: &Host) -> HostStatus {
     match host_status(host) {
         HostStatus::Up if state.shutdowns.contains(&id) => HostStatus::PreparingForMaintenance,
-        HostStatus::Up if state.lacks_storage(id).is_some() => HostStatus::NonOperational,
+        HostStatus::Up if state.lacks_storage(id).or_else(|| state.lacks_required_network(id)).is_some() => {
+            HostStatus::NonOperational
+        }
         status => status,
     }
 }

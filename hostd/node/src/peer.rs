@@ -44,6 +44,8 @@ pub mod kind {
     pub const BUILT_IN_DOMAIN: PeerKind = PeerKind(0x0208);
     /// The UDP flows of a guest that migrates to the receiving host.
     pub const UDP_FLOWS: PeerKind = PeerKind(0x0209);
+    /// The host is to send and receive the probes of a physical network.
+    pub const NETWORK_CHECK: PeerKind = PeerKind(0x020a);
     /// The caller runs under another address than the log has for it.
     pub const ADDRESS: PeerKind = PeerKind(0x02ac);
 }

@@ -1,6 +1,6 @@
 //! The alarms of networks: those of all hosts from the log, and this host's own warnings.
 
-use hostd_api::network::BlockedOverlay;
+use hostd_api::network::{BlockedOverlay, NO_LINK};
 use hostd_api::rows::Message;
 use overlay::{UPLINK_PREFIX, Warning};
 use statemachine::state::Vm;
@@ -13,10 +13,18 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
     let (mut failed, mut blocked) = (Vec::new(), Vec::new());
     for (id, overlay) in state.host_overlays.iter() {
         let Some(host) = state.hosts.get(id).map(|host| &host.name) else { continue };
-        for (network, why) in overlay.status.errors.iter().filter(|(network, _)| state.networks.contains(network)) {
+        for (network, why) in overlay.status.errors.iter().filter(|(network, _)| state.has_network(network)) {
             let text = format!("host {host} cannot set up network {network}, and starts no guest on it: {why}");
             let params = [("host", host.clone()), ("network", network.clone()), ("why", why.clone())];
             failed.push(Message::new("network-failed", params, text));
+        }
+        for network in overlay.status.no_link.iter().filter(|network| state.has_network(network)) {
+            let text = format!("host {host} is cut off from network {network}: {NO_LINK}");
+            failed.push(Message::new("network-no-link", [("host", host.clone()), ("network", network.clone())], text));
+        }
+        if let Some(why) = state.lacks_required_network(*id) {
+            let text = format!("host {host} is NonOperational, and gets no guests at all: {why}");
+            failed.insert(0, Message::new("network-required", [("host", host.clone()), ("why", why)], text));
         }
         for encrypted in [true, false] {
             let Some(found) = BlockedOverlay::of(state, *id, encrypted) else { continue };
@@ -35,6 +43,14 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
         let text = format!("network {network} has no free address; delete unused VMs, or create another network");
         Message::new("network-full", [("network", network.clone())], text)
     });
+    let full_pools = state.mac_pools.iter().filter(|(_, pool)| pool.used(state).len() as u64 >= pool.size());
+    let full = full.chain(full_pools.filter_map(|(cluster, _)| state.clusters.get(cluster)).map(|cluster| {
+        let text = format!(
+            "the MAC pool of cluster {} has no free address; add a range with `quorate mac-pool set`",
+            cluster.name
+        );
+        Message::new("mac-pool-full", [("cluster", cluster.name.clone())], text)
+    }));
     let blocked = blocked.into_iter().map(|(_, alarm)| alarm).take(SHOWN);
     let own = warnings.into_iter().map(warning).take(SHOWN);
     failed.into_iter().take(SHOWN).chain(blocked).chain(full.take(SHOWN)).chain(own).collect()
@@ -45,7 +61,7 @@ pub(crate) fn of_vm(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Me
     vm.spec.nics.iter().filter_map(move |nic| {
         let (why, name) = (decide::address_problem(state, id, nic)?.to_string(), &vm.name);
         let text = format!(
-            "NIC {} has no address, so {name} cannot start: {why}; `quorate vm set {name} --nic` changes the NIC",
+            "NIC {} cannot be connected, so {name} cannot start: {why}; `quorate vm set {name} --nic` changes the NIC",
             nic.id
         );
         Some(Message::new("nic-without-address", [("vm", name.clone()), ("nic", nic.id.clone()), ("why", why)], text))

@@ -118,12 +118,16 @@ fn set_networks(metrics: &Metrics, own: HostId, state: &State) {
     metrics.network_addresses.reset();
     metrics.network_failed.reset();
     metrics.network_unreachable_hosts.reset();
+    let status = state.host_overlays.get(&own).map(|overlay| &overlay.status);
+    let has_failed = |name: &str| status.is_some_and(|it| it.errors.contains_key(name) || it.no_link.contains(name));
+    for (name, _) in state.physical_networks.iter() {
+        metrics.network_failed.with_label_values(&[name]).set(has_failed(name).into());
+    }
     for (name, network) in state.networks.iter() {
         let (name, used) = (name.as_str(), state.addresses_in(network).count() as i64);
         metrics.network_addresses.with_label_values(&[name, "used"]).set(used);
         metrics.network_addresses.with_label_values(&[name, "total"]).set(network.pool_size().into());
-        let has_failed = state.host_overlays.get(&own).is_some_and(|overlay| overlay.status.errors.contains_key(name));
-        metrics.network_failed.with_label_values(&[name]).set(has_failed.into());
+        metrics.network_failed.with_label_values(&[name]).set(has_failed(name).into());
         let unreachable = state.unreachable_peers(own, network.encrypted).len();
         metrics.network_unreachable_hosts.with_label_values(&[name]).set(unreachable as i64);
     }

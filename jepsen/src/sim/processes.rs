@@ -391,6 +391,7 @@ impl Attendant {
             stands_for,
             progress: None,
             devices: BTreeMap::new(),
+            links: Default::default(),
             files_wanted: BTreeSet::new(),
             media: BTreeMap::new(),
             ejected: BTreeSet::new(),

@@ -37,6 +37,7 @@ const NETWORK_MODULES: &[&str] = &[
     "wireguard",
     "vxlan",
     "veth",
+    "8021q",
     "nf_tables",
     "nft_meta_bridge",
     "nft_chain_nat",
@@ -130,6 +131,10 @@ fn base(packages: &Packages, guest: &GuestImage) -> Result<Vec<u8>> {
     // tc provides delay and loss inside a host if the lab machine's kernel has no netem.
     for (bin_dir, tool) in [("sbin", "mke2fs"), ("sbin", "tc"), ("sbin", "nft"), ("bin", "swtpm")] {
         libraries.extend(tree::add_program(&mut archive, &format!("usr/{bin_dir}/{tool}"), &program(tool)?)?);
+    }
+    // Outside PATH, so that they do not hide the applets of busybox, which cannot configure VLANs on bridges.
+    for tool in ["ip", "bridge"] {
+        libraries.extend(tree::add_program(&mut archive, &format!("usr/lib/iproute2/{tool}"), &program(tool)?)?);
     }
     tree::add_libraries(&mut archive, &libraries)?;
     archive.file("etc/mke2fs.conf", 0o644, &tree::read(Path::new("/etc/mke2fs.conf"))?);

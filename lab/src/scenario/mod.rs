@@ -86,6 +86,8 @@ pub enum Scenario {
     Network,
     /// Like `network`, on the README's first cluster of Debian hosts.
     NetworkDebian,
+    /// Physical networks: VLANs on three kinds of uplink, link state, and `network check` behind a faulty switch.
+    Vlan,
     /// A VNC session survives migrations.
     Screen,
     /// The QEMU guest agent: guest information, command execution, freezing.
@@ -170,6 +172,7 @@ impl Scenario {
             | Scenario::Netboot
             | Scenario::Network
             | Scenario::NetworkDebian
+            | Scenario::Vlan
             | Scenario::Firmware
             | Scenario::Q35
             | Scenario::Agent
@@ -289,6 +292,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Uefi => uefi::run(stage, runs(200)).await,
         Scenario::Import => import::run(stage, options.runs == Some(1)).await,
         Scenario::Netboot => netboot::run(stage).await,
+        Scenario::Vlan => network::vlan::run(stage).await,
         Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
         Scenario::Screen => screen::run(stage, runs(20)).await,
         Scenario::Agent => agent::run(stage).await,

@@ -95,6 +95,12 @@ fn guests_on_the_default_network_keep_their_connections_across_migrations() {
     run_scenario(&["show", "network", "--runs", "2"], "network: ok");
 }
 
+#[test]
+#[ignore = "takes minutes: `make test-lab`"]
+fn guests_on_a_vlan_reach_each_other_and_a_faulty_switch_port_is_named() {
+    run_scenario(&["show", "vlan"], "vlan: ok");
+}
+
 /// One migration for each firmware type; `lab show emulated-devices` runs 20.
 #[test]
 #[ignore = "downloads fio and iperf3, and takes minutes: `make test-lab`"]

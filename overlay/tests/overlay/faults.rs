@@ -159,7 +159,7 @@ fn a_port_in_use_is_named() {
     let errors = site.hosts[0].with(|overlay| {
         overlay.update(&state);
         overlay.repair();
-        overlay.errors().clone()
+        overlay.errors()
     });
     assert!(errors["lan"].starts_with("UDP port 7445 is in use"), "{errors:?}");
     drop(squatter);

@@ -16,4 +16,5 @@ mod with_tun {
     mod isolation;
     mod measure;
     mod migration;
+    mod physical;
 }

@@ -10,8 +10,9 @@ use pnet_base::MacAddr;
 use crate::guest::Guest;
 use crate::site::{MTU, Site};
 
-const ROUNDS: usize = 9;
-const DURATION: Duration = Duration::from_secs(1);
+/// Many short rounds, because the speed of a shared machine changes within seconds.
+const ROUNDS: usize = 101;
+const DURATION: Duration = Duration::from_millis(100);
 
 /// Two guests on the bridge `bridge` of hosts 1 and 2, which the shell command `port` joins to the other host.
 fn by_hand(site: &Site, bridge: &str, port: impl Fn(usize) -> String) -> [Guest; 2] {
@@ -91,7 +92,7 @@ fn beside_a_bridge_and_manual_vxlan() {
         let median = |value: &dyn Fn(&[f64; 3]) -> f64| {
             let mut values: Vec<f64> = rounds.iter().map(value).collect();
             values.sort_by(f64::total_cmp);
-            format!("{:.2} ({:.2} to {:.2})", values[ROUNDS / 2], values[0], values[ROUNDS - 1])
+            format!("{:.2} ({:.2} to {:.2})", values[ROUNDS / 2], values[ROUNDS / 4], values[3 * ROUNDS / 4])
         };
         for (index, (name, _)) in variants.iter().enumerate() {
             println!("{name}: {} {unit}", median(&|round| round[index]));

@@ -137,7 +137,7 @@ impl Site {
         for host in hosts {
             let errors = self.hosts[*host].with(|overlay| {
                 overlay.update(&state);
-                overlay.errors().clone()
+                overlay.errors()
             });
             assert_eq!(errors, BTreeMap::new());
         }

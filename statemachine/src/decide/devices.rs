@@ -43,6 +43,10 @@ pub(super) fn hotplug_event(
     suspension::check_not_suspending(context, vm, known)?;
     assign_slots(granted, wanted)?;
     let plug = wanted.devices_of(is_new);
+    let errors = context.state.host_overlays.get(&permit.host).map(|overlay| &overlay.status.errors);
+    if let Some((network, why)) = plug.nics.iter().find_map(|nic| errors?.get_key_value(&nic.network)) {
+        return Err(wrong_state(known, format!("network {network} has failed on its host: {why}")));
+    }
     vm::check_volumes(context, vm, &known.name, plug.disks.iter().flat_map(|disk| disk.volumes()))?;
     let clashes = plug.disks.iter().flat_map(|disk| disk.volumes()).find(|volume| {
         let held = granted.disks.iter().filter(|disk| unplug.contains(&disk.id) || leaving.contains(&disk.id));

@@ -241,6 +241,14 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::NetworkRemove { name } => network::remove(context, name),
         Command::ReportOverlay { host, boot, status } => network::report_overlay(context, *host, *boot, status),
         Command::ReportFirewallRestored { host } => network::report_firewall_restored(context, *host),
+        Command::PhysicalNetworkCreate { name, settings } => network::physical::create(context, name, settings),
+        Command::PhysicalNetworkChange { name, settings } => network::physical::change(context, name, settings),
+        Command::NicProfileSet { network, name, settings } => {
+            network::profiles::set(context, network, name, settings.as_ref())
+        }
+        Command::BridgeAdopt { bridge, network, mtu } => network::physical::adopt(context, bridge, network, *mtu),
+        Command::MacPoolSet { cluster, ranges } => network::macs::set_pool(context, *cluster, ranges),
+        Command::VmLink { vm, nic, is_up } => network::links::set(context, *vm, nic, *is_up),
 
         Command::Storage(command) => storage::dispatch(context, command),
         Command::SpmGrant { data_center, host } => spm::grant(context, *data_center, *host),

@@ -179,6 +179,12 @@ impl Role {
             | Command::NetworkCreate { .. }
             | Command::NetworkChange { .. }
             | Command::NetworkRemove { .. }
+            | Command::PhysicalNetworkCreate { .. }
+            | Command::PhysicalNetworkChange { .. }
+            | Command::NicProfileSet { .. }
+            | Command::BridgeAdopt { .. }
+            | Command::MacPoolSet { .. }
+            | Command::VmLink { .. }
             | Command::VmSchedule { .. }
             | Command::VmDefine { .. }
             | Command::VmChange { .. }

@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::context::{migration_in_progress, running, wrong_state};
 use super::storage::attach;
-use super::{Context, Decided, affinity, devices, form, migration, run_once, suspension};
+use super::{Context, Decided, affinity, devices, form, migration, network, run_once, suspension};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
     Event, ReleaseEvidence, VmDefined, VmDeleted, VmDesiredChanged, VmDesiredPause, VmDesiredReset,
@@ -19,7 +19,7 @@ use crate::state::{
     AbortReason, Created, Desired, DiskFault, ExitReason, GuestFacts, GuestStatus, Liveness, Nic, ReleaseClass,
     RunStrategy, State, StopMode, Vm, VmSpec, Volume,
 };
-use crate::storage::{Step, Then, disks_of};
+use crate::storage::disks_of;
 
 /// The most VMs in a site.
 const VMS_MAX: usize = 20_000;
@@ -41,13 +41,15 @@ pub(super) fn define(
     let name = &*form::vm_name(context, name)?;
     let (vm, mut spec) = (new_id(context), spec.clone());
     let mut events = attach::resolve_disks(context, vm, name, &mut spec)?;
-    let spec = form::vm_spec(context, name, &spec, None)?;
+    let mut spec = form::vm_spec(context, name, &spec, None)?;
     if context.state.vm_by_name(name).is_some() {
         return Err(Rejection::NameTaken { noun: Noun::Vm, name: name.to_owned() });
     }
     let cluster = context.cluster_or_default(cluster)?;
+    let assigned_macs = network::macs::assign(context, vm, cluster, &[], &mut spec)?;
     check_can_define(context, vm, &spec)?;
     events.push(VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec), run_strategy }.into());
+    events.extend(assigned_macs);
     Ok(Decided::many(events).creating(Created::Vm(vm)))
 }
 
@@ -79,6 +81,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         spec.uefi_variables = form::retained_variables(context, &known.spec).map(str::to_owned);
     }
     events.extend(attach::resolve_disks(context, vm, &known.name, &mut spec)?);
+    events.extend(network::macs::assign(context, vm, known.cluster, &known.spec.nics, &mut spec)?);
     // Setting the same media again makes the host retry the insertion, or reinsert a medium that the guest ejected.
     let wants_media_again = change.spec.names_media() && devices::lacks_medium(context, vm, known);
     // Run-once media stay in the drives until a change specifies media, even those that the definition already has.
@@ -89,12 +92,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         check_media(context, vm, known, &spec)?;
     }
     if spec != *known.spec {
-        // A restore replaces the definition when it ends, and was authorized against the definition at its start.
-        // The refresh of a pool VM has the same job kind, but keeps the definition.
-        let restores = |step: &Step| matches!(step, Step::Make { then: Then::Restore { .. }, .. });
-        if context.state.job_of_vm(vm, known).is_some_and(|(_, job)| job.steps.iter().any(restores)) {
-            attach::check_idle(context.state, vm, known)?;
-        }
+        attach::check_not_restoring(context.state, vm, known)?;
         spec = form::vm_spec(context, change.name.as_ref().unwrap_or(&known.name), &spec, Some(&known.spec))?;
         check_macs(context, vm, &spec)?;
         check_smbios_uuid(context, vm, &spec)?;
@@ -105,6 +103,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         let spec = Arc::new(spec);
         events.push(VmSpecChanged { vm, spec: Arc::clone(&spec) }.into());
         events.extend(desired);
+        events.extend(network::links::follow(context, vm, known, &spec));
         events.extend(wants_media_again.then(|| VmSpecChanged { vm, spec }.into()));
     } else if wants_media_again {
         events.push(VmSpecChanged { vm, spec: known.spec.clone() }.into());

@@ -169,6 +169,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::AddressReleased(e) => network::address_released(state, e),
         Event::HostOverlayChanged(e) => network::overlay_changed(state, e),
         Event::HostFirewallRestored(_) => {}
+        Event::PhysicalNetworkDefined(e) => network::physical_defined(state, e),
+        Event::VmLinkChanged(e) => network::link_changed(state, e),
+        Event::MacPoolChanged(e) => network::mac_pool_changed(state, e),
+        Event::MacAssigned(e) => network::mac_assigned(state, e),
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

@@ -1,21 +1,66 @@
 //! Applies the events of networks and addresses.
 
+use std::sync::Arc;
+
 use crate::event;
-use crate::network::{HostOverlay, NicAddress};
-use crate::state::State;
+use crate::ids::HostId;
+use crate::network::{HostOverlay, MacPool, NicAddress};
+use crate::state::{State, SuspensionPhase, VmSpec};
 
 /// A connection whose gateway is no longer among a guest's last hosts is lost.
 const FORMER_GATEWAYS_MAX: usize = 16;
 
 pub(super) fn defined(state: &mut State, e: &event::NetworkDefined) {
-    if let Some(site) = state.site.as_ref().map(|site| site.id) {
-        let last = state.last_vnis.get(&site).copied().unwrap_or(0);
-        state.last_vnis.insert(site, last.max(e.definition.vni));
-    }
+    note_vni(state, e.definition.vni);
     state.networks.insert(e.name.clone(), e.definition.clone());
 }
 
+pub(super) fn physical_defined(state: &mut State, e: &event::PhysicalNetworkDefined) {
+    note_vni(state, e.definition.number);
+    state.physical_networks.insert(e.name.clone(), e.definition.clone());
+}
+
+fn note_vni(state: &mut State, vni: u32) {
+    if let Some(site) = state.site.as_ref().map(|site| site.id) {
+        let last = state.last_vnis.get(&site).copied().unwrap_or(0);
+        state.last_vnis.insert(site, last.max(vni));
+    }
+}
+
+pub(super) fn forget_host(state: &mut State, host: HostId) {
+    state.host_overlays.remove(&host);
+    let names: Vec<String> = state.physical_networks.iter().map(|(name, _)| name.clone()).collect();
+    for name in names {
+        state.physical_networks.update(&name, |network| network.host_uplinks.retain(|(other, _)| *other != host));
+    }
+}
+
+/// A guest that is resuming has both specs, and returns to the saved one if that fails.
+pub(super) fn link_changed(state: &mut State, e: &event::VmLinkChanged) {
+    let set = |spec: &mut Arc<VmSpec>| {
+        Arc::make_mut(spec).nics.iter_mut().filter(|nic| nic.id == e.nic).for_each(|nic| nic.link_down = !e.is_up);
+    };
+    state.vms.update(&e.vm, |vm| vm.granted_spec.iter_mut().for_each(set));
+    state.suspensions.update(&e.vm, |suspension| {
+        if let SuspensionPhase::Suspended(saved) | SuspensionPhase::Resuming { saved, .. } = &mut suspension.phase {
+            set(&mut saved.spec);
+        }
+    });
+}
+
+pub(super) fn mac_pool_changed(state: &mut State, e: &event::MacPoolChanged) {
+    let last_assigned = state.mac_pools.remove(&e.cluster).and_then(|pool| pool.last_assigned);
+    if !e.ranges.is_empty() {
+        state.mac_pools.insert(e.cluster, MacPool { ranges: e.ranges.clone(), last_assigned });
+    }
+}
+
+pub(super) fn mac_assigned(state: &mut State, e: &event::MacAssigned) {
+    state.mac_pools.update(&e.cluster, |pool| pool.last_assigned = Some(e.mac));
+}
+
 pub(super) fn removed(state: &mut State, e: &event::NetworkRemoved) {
+    state.physical_networks.remove(&e.name);
     if let Some(network) = state.networks.remove(&e.name) {
         state.address_cursors.remove(&network.vni);
     }

@@ -1,4 +1,4 @@
-//! What hosts report about their overlay, and what follows from it for placement.
+//! What hosts report about their networks, and what follows from it for placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::HostId;
-use crate::state::{Liveness, State, VmSpec};
+use crate::state::{Administrative, Liveness, State, VmSpec};
 
 /// A host's overlay endpoint. A host has one from its first report on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,8 @@ pub struct OverlayStatus {
     pub unreachable_encrypted: BTreeSet<HostId>,
     /// The hosts that do not respond to probes through plain VXLAN.
     pub unreachable_plain: BTreeSet<HostId>,
+    /// The physical networks whose uplink has no link.
+    pub no_link: BTreeSet<String>,
 }
 
 impl OverlayStatus {
@@ -50,21 +52,40 @@ impl State {
         self.hosts.get(&host).is_some_and(|host| host.liveness == Liveness::Alive)
     }
 
-    /// Whether `host` reaches fewer than half of the other hosts over a network of `spec`. A blocked port appears in the
-    /// reports of both ends, and this singles out the host that blocks it.
-    pub(crate) fn is_isolated(&self, host: HostId, spec: &VmSpec) -> bool {
-        spec.nics.iter().filter_map(|nic| self.networks.get(&nic.network)).any(|network| {
-            let unreachable = self.unreachable_peers(host, network.encrypted).len();
+    /// Why a guest with `spec` could start on `host`, but would be cut off there.
+    pub(crate) fn isolation(&self, host: HostId, spec: &VmSpec) -> Option<String> {
+        spec.nics.iter().find_map(|nic| {
+            if self.host_overlays.get(&host)?.status.no_link.contains(&nic.network) {
+                return Some(format!("the uplink of network {} has no link", nic.network));
+            }
+            // A blocked port appears in the reports of both ends. The host that blocks it reaches the fewest peers.
+            let unreachable = self.unreachable_peers(host, self.networks.get(&nic.network)?.encrypted).len();
             let peers = || self.host_overlays.iter().filter(|(id, _)| **id != host && self.is_alive(**id)).count();
-            unreachable > 0 && 2 * unreachable > peers()
+            (unreachable > 0 && 2 * unreachable > peers())
+                .then(|| "most hosts cannot be reached over its overlay".to_owned())
         })
+    }
+
+    /// Why a host is `NonOperational`: it lacks a required network, and another host has them all. Otherwise every host
+    /// could be out of service, also for the guests that use none of these networks.
+    pub fn lacks_required_network(&self, host: HostId) -> Option<String> {
+        let first_lacking = |HostOverlay { status, .. }: &HostOverlay| {
+            let is_required = |name: &&String| self.physical_networks.get(*name).is_some_and(|it| it.required);
+            status.errors.keys().chain(&status.no_link).find(is_required).cloned()
+        };
+        let name = first_lacking(self.host_overlays.get(&host)?)?;
+        let has_all = |(other, overlay): (&HostId, &HostOverlay)| {
+            let is_active = self.hosts.get(other).is_some_and(|it| it.administrative == Administrative::Active);
+            is_active && self.is_alive(*other) && first_lacking(overlay).is_none()
+        };
+        self.host_overlays.iter().any(has_all).then(|| format!("it lacks the required network {name}"))
     }
 
     /// Why `host` cannot attach the NICs of `spec` to their networks.
     pub(crate) fn lacks_network(&self, host: HostId, spec: &VmSpec) -> Option<String> {
-        spec.nics.iter().filter(|nic| self.networks.contains(&nic.network)).find_map(|nic| {
+        spec.nics.iter().filter(|nic| self.has_network(&nic.network)).find_map(|nic| {
             let Some(overlay) = self.host_overlays.get(&host) else {
-                return Some("it has not reported its overlay endpoint yet".to_owned());
+                return Some("it has not reported the status of its networks yet".to_owned());
             };
             overlay.status.errors.get(&nic.network).map(|why| format!("network {} failed: {why}", nic.network))
         })

@@ -1,4 +1,4 @@
-//! Guest networks: their definitions, the addresses of NICs, and each host's overlay endpoint
+//! Guest networks: overlay and physical networks, the addresses of NICs, and what each host reports about them
 //! (docs/design/networks.md).
 //!
 //! [`HostPlan`] maps the state to the entries that one host programs into its kernel, and [`Infrastructure`] lists the
@@ -7,11 +7,15 @@
 mod addresses;
 mod health;
 mod infrastructure;
+mod mac_pool;
+mod physical;
 mod plan;
 
 pub use addresses::{NicAddress, dns_names};
 pub use health::{HostOverlay, OverlayStatus};
 pub use infrastructure::Infrastructure;
+pub use mac_pool::{MacPool, MacRange};
+pub use physical::{NicFilter, NicProfile, PhysicalNetwork, VlanRange};
 pub use plan::{Change, Entry, HostPlan};
 
 use std::net::{Ipv4Addr, SocketAddr};

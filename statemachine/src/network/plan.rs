@@ -33,10 +33,14 @@ pub enum Entry {
     Flood { host: HostId },
     /// `host` may be the gateway of connections that a local guest opened before it migrated.
     FormerGateway { host: HostId },
+    /// On a physical network: the tap of `mac` passes the frames that this profile allows. Without this entry it passes
+    /// none.
+    Port { mac: MacAddr, profile: String },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
+    /// Or the number of a physical network.
     pub vni: u32,
     pub entry: Entry,
     pub is_added: bool,
@@ -66,7 +70,8 @@ impl HostPlan {
     pub fn update(&mut self, state: &State) -> Vec<Change> {
         let before = std::mem::replace(&mut self.state, state.clone());
         let mut changed: BTreeSet<VmId> = before.vm_addresses.changed(&state.vm_addresses).copied().collect();
-        if !state.vm_addresses.is_empty() {
+        if !state.vm_addresses.is_empty() || !state.physical_networks.is_empty() || !before.physical_networks.is_empty()
+        {
             changed.extend(before.vms.changed(&state.vms));
             changed.extend(before.migrations.changed(&state.migrations));
             changed.extend(before.suspensions.changed(&state.suspensions));
@@ -125,6 +130,12 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
     // A migration is prepared at its start, so that the commit changes only forwarding entries.
     gateways.extend(migration.map(|migration| migration.from));
     let mut entries = Vec::new();
+    if runner == Some(host) || is_target && !mutant::is_on(Mutant::IncomingTapWithoutFilter) {
+        for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
+            let port = || Entry::Port { mac: nic.mac_of(id), profile: nic.profile_name().to_owned() };
+            entries.extend(state.physical_networks.get(&nic.network).map(|network| (network.number, port())));
+        }
+    }
     for (nic, address) in state.current_addresses(id) {
         let Some(network) = state.networks.get(&address.network) else { continue };
         let (mac, ip) = (nic.mac_of(id), address.ip);

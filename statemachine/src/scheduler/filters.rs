@@ -42,7 +42,7 @@ pub enum FilterName {
     HaReservation,
     /// Level 11: the host cannot reach a storage domain of the VM's disks, or a required one.
     Storage,
-    /// Level 12: the host cannot set up a network of the VM, or its overlay does not reach most other hosts.
+    /// Level 12: the host lacks a network of the VM or a required one, or is cut off on it.
     Network,
 }
 
@@ -69,8 +69,6 @@ impl fmt::Display for FilterName {
         })
     }
 }
-
-pub(super) const ISOLATED: &str = "most hosts cannot be reached over its overlay";
 
 type FilterFailure = Option<String>;
 type Filter = fn(&PlacementQuery<'_>, &Candidate<'_>) -> FilterFailure;
@@ -118,12 +116,12 @@ pub(super) fn leave_out_busy<'a>(query: &PlacementQuery<'_>, passed: &mut Vec<Ca
     leave_out_unless_all(passed, |candidate| query.state.busy_hosts.contains(&candidate.id))
 }
 
-/// Excludes hosts whose overlay is blocked, unless no other host remains. Returns the excluded hosts.
+/// Excludes hosts on which the guest would be cut off, unless no other host remains. Returns the excluded hosts.
 pub(super) fn leave_out_isolated<'a>(
     query: &PlacementQuery<'_>,
     passed: &mut Vec<Candidate<'a>>,
 ) -> Vec<Candidate<'a>> {
-    leave_out_unless_all(passed, |candidate| query.state.is_isolated(candidate.id, query.spec()))
+    leave_out_unless_all(passed, |candidate| query.state.isolation(candidate.id, query.spec()).is_some())
 }
 
 fn leave_out_unless_all<'a>(
@@ -186,9 +184,10 @@ fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailu
 
 /// A migration to an isolated host would disconnect a guest that is connected now.
 fn network(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
-    let is_isolated = |host| query.state.is_isolated(host, query.spec());
-    let disconnects = query.vm.permit.is_some_and(|permit| is_isolated(candidate.id) && !is_isolated(permit.host));
-    query.state.lacks_network(candidate.id, query.spec()).or_else(|| disconnects.then(|| ISOLATED.to_owned()))
+    let (state, spec) = (query.state, query.spec());
+    let is_connected_now = || query.vm.permit.is_some_and(|permit| state.isolation(permit.host, spec).is_none());
+    let lacking = state.lacks_network(candidate.id, spec).or_else(|| state.lacks_required_network(candidate.id));
+    lacking.or_else(|| state.isolation(candidate.id, spec).filter(|_| is_connected_now()))
 }
 
 fn labels(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {

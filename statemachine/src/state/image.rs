@@ -16,7 +16,7 @@ use super::{
 };
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
-use crate::network::{HostOverlay, Network, NicAddress};
+use crate::network::{HostOverlay, MacPool, Network, NicAddress, PhysicalNetwork};
 use crate::storage::{
     Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
     SnapshotSchedule, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
@@ -227,4 +227,6 @@ maps! {
     HostOverlay: host_overlays as "host_overlay", HostId => HostOverlay;
     /// The hosts that a guest with addresses has migrated away from since its start, the latest first.
     FormerGateways: former_gateways as "former_gateways", VmId => Vec<HostId>;
+    PhysicalNetwork: physical_networks as "physical_network", String => PhysicalNetwork;
+    MacPool: mac_pools as "mac_pool", ClusterId => MacPool;
 }

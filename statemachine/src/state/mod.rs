@@ -126,6 +126,7 @@ impl State {
             && !self.is_witness(host)
             && !self.shutdowns.contains(&host)
             && self.lacks_storage(host).is_none()
+            && self.lacks_required_network(host).is_none()
     }
 
     pub fn is_witness(&self, host: HostId) -> bool {

@@ -253,6 +253,23 @@ fn samples() -> Vec<Event> {
         AddressReleased { vm, nic: text(), network: text(), ip: [10, 200, 0, 2].into() }.into(),
         HostOverlayChanged { host, index: 3, status: Default::default() }.into(),
         HostFirewallRestored { host }.into(),
+        PhysicalNetworkDefined {
+            name: text(),
+            definition: statemachine::network::PhysicalNetwork {
+                data_center: DataCenterId(1),
+                number: 8,
+                uplink: Some(text()),
+                host_uplinks: vec![(host, text())],
+                vlan: Some(20),
+                mtu: 1500,
+                required: true,
+                profiles: [(text(), Default::default())].into(),
+            },
+        }
+        .into(),
+        VmLinkChanged { vm, nic: text(), is_up: true }.into(),
+        MacPoolChanged { cluster: ClusterId(1), ranges: vec![crate::physical_network_rules::range(1, 9)] }.into(),
+        MacAssigned { vm, nic: text(), cluster: ClusterId(1), mac: [0x56, 0x6f, 0, 0, 0, 1].into() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),

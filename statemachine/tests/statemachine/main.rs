@@ -22,6 +22,7 @@ mod network_rules;
 mod network_simulation;
 mod people_rules;
 mod permit_change_rules;
+mod physical_network_rules;
 mod placement_rules;
 mod random_commands;
 mod rehearsal;

@@ -37,7 +37,7 @@ impl Cluster {
         self.root(Command::NetworkChange { name: "lan".to_owned(), settings }).map(drop)
     }
 
-    fn report_overlay(&mut self, host: HostId, status: OverlayStatus) {
+    pub fn report_overlay(&mut self, host: HostId, status: OverlayStatus) {
         let boot = self.fold.state.hosts.get(&host).unwrap().facts.boot;
         self.submit(Actor::Host(host), host, Command::ReportOverlay { host, boot, status: status.into() }).unwrap();
     }
@@ -66,7 +66,7 @@ impl Cluster {
 }
 
 #[track_caller]
-fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Rejection>, expected: &str) {
+pub fn assert_rejected<T: std::fmt::Debug>(result: Result<T, Rejection>, expected: &str) {
     let message = result.unwrap_err().to_string();
     assert!(message.contains(expected), "{message}");
 }

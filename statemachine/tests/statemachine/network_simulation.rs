@@ -55,6 +55,7 @@ impl Simulation {
     fn new(seed: u8) -> Simulation {
         let mut cluster = Cluster::with_network(HOSTS);
         cluster.create_network("wan", settings("10.8.0.0/29")).unwrap();
+        cluster.create_physical("vlan20", 20).unwrap();
         let host = |id| (id, Host { plan: HostPlan::new(id), kernel: BTreeSet::new(), applied: 0 });
         let hosts = (0..HOSTS.into()).map(|index| host(cluster.host(index))).collect();
         let (random, history) =
@@ -68,6 +69,9 @@ impl Simulation {
 
     fn random_nics(&mut self) -> Vec<Nic> {
         let mut random_nic = |id: &str| {
+            if self.below(6) == 0 {
+                return Nic::on_network(id, "vlan20");
+            }
             let (network, prefix) = [("lan", "10.9.0"), ("lan", "10.9.0"), ("wan", "10.8.0")][self.below(3)];
             let ip = (self.below(3) == 0).then(|| format!("{prefix}.{}", 2 + self.below(5)));
             Nic { id: id.to_owned(), ..nic(network, ip.as_deref()) }
@@ -159,7 +163,21 @@ impl Simulation {
                 self.apply(migration.to, head)?;
             }
             for nic in &spec.nics {
-                if !self.leases.contains_key(&(*id, nic.id.clone())) {
+                if let Some(network) = state.physical_networks.get(&nic.network) {
+                    let had_tap = before
+                        .vms
+                        .get(id)
+                        .and_then(|vm| vm.granted_spec.as_ref())
+                        .is_some_and(|it| it.has_device(&nic.id));
+                    if !had_tap {
+                        self.apply(permit.host, head)?;
+                    }
+                    let port = (network.number, Entry::Port { mac: nic.mac_of(*id), profile: "default".to_owned() });
+                    let mut taps = [permit.host].into_iter().chain(state.moving(*id).map(|it| it.to));
+                    if !taps.all(|host| self.hosts[&host].kernel.contains(&port)) {
+                        return Err(format!("N2: the tap of {port:?} has no filter"));
+                    }
+                } else if !self.leases.contains_key(&(*id, nic.id.clone())) {
                     self.apply(permit.host, head)?;
                     let lease = self.request_lease(permit.host, nic.mac_of(*id))?;
                     self.leases.insert((*id, nic.id.clone()), lease);

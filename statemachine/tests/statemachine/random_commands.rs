@@ -143,7 +143,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "SignInFailed",
         "AuditRecordsDropped",
     ];
-    // `network_simulation.rs` and `network_rules.rs` cover these.
+    // `network_simulation.rs`, `network_rules.rs` and `physical_network_rules.rs` cover these.
     let of_networks = [
         "NetworkDefined",
         "NetworkRemoved",
@@ -151,6 +151,10 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "AddressReleased",
         "HostOverlayChanged",
         "HostFirewallRestored",
+        "PhysicalNetworkDefined",
+        "VmLinkChanged",
+        "MacPoolChanged",
+        "MacAssigned",
     ];
     let all = all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name));
     let missing: Vec<_> = all.filter(|name| !tested_elsewhere.contains(name) && !names.contains_key(name)).collect();

@@ -156,6 +156,12 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::NetworkRemove { name: text() },
         Command::ReportOverlay { host, boot, status: Box::default() },
         Command::ReportFirewallRestored { host },
+        Command::PhysicalNetworkCreate { name: text(), settings: Default::default() },
+        Command::PhysicalNetworkChange { name: text(), settings: Default::default() },
+        Command::NicProfileSet { network: text(), name: text(), settings: None },
+        Command::BridgeAdopt { bridge: text(), network: text(), mtu: 1500 },
+        Command::MacPoolSet { cluster: statemachine::ClusterId(1), ranges: Vec::new() },
+        Command::VmLink { vm, nic: text(), is_up: true },
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use serde_json::Value;
+use statemachine::State;
 use statemachine::VmId;
 use statemachine::storage::{
     Allocation, Consistency, Described, Description, DiskContent, DiskId, DiskOwner, Snapshot, SnapshotKind,
@@ -17,9 +18,9 @@ use super::ovf::{self, Machine};
 
 const STORE_MAX: u64 = 256 << 20;
 
-pub(super) fn describe(domain: &Domain, feature_level: u32) -> (Description, Vec<String>) {
+pub(super) fn describe(domain: &Domain, site: &State) -> (Description, Vec<String>) {
     let mut notes = Vec::new();
-    let machines = machines(domain, feature_level, &mut notes);
+    let machines = machines(domain, site, &mut notes);
     let (mut volumes, mut disks) = (BTreeMap::new(), BTreeMap::new());
     let mut tops: BTreeMap<DiskId, Vec<(VolumeId, &Volume)>> = BTreeMap::new();
     for (id, volume) in domain.volumes.iter().filter(|(_, it)| it.value("VOLTYPE") != "INTERNAL" && !is_ovf_store(it)) {
@@ -95,7 +96,7 @@ fn is_ovf_store(volume: &Volume) -> bool {
 }
 
 /// Reads the VMs and templates from the newest intact OVF_STORE.
-fn machines(domain: &Domain, feature_level: u32, notes: &mut Vec<String>) -> Vec<Machine> {
+fn machines(domain: &Domain, site: &State, notes: &mut Vec<String>) -> Vec<Machine> {
     // "Tue Mar 5 14:02:11 CET 2024". All stores use the same time zone.
     let written = |description_json: &Value| {
         let [_, month, day, time, _, year] =
@@ -117,7 +118,7 @@ fn machines(domain: &Domain, feature_level: u32, notes: &mut Vec<String>) -> Vec
         return Vec::new();
     };
     let read = |(id, text): (uuid::Uuid, String)| {
-        ovf::read(id, &text, feature_level).map_err(|why| notes.push(format!("VM {id} is not imported: {why}"))).ok()
+        ovf::read(id, &text, site).map_err(|why| notes.push(format!("VM {id} is not imported: {why}"))).ok()
     };
     files.into_iter().filter_map(read).collect()
 }

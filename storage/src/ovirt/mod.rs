@@ -19,7 +19,7 @@ use crate::medium::Medium;
 pub(crate) fn scan(medium: &Medium, state: &State) -> Result<Found> {
     let mut domain = Domain::read(medium)?;
     let changes_headers = domain.rename_copies(state);
-    let (description, mut notes) = describe::describe(&domain, state.feature_level());
+    let (description, mut notes) = describe::describe(&domain, state);
     notes.extend(changes_headers.then(|| {
         "a template on this domain is also on an imported one; the import changes the headers of its thin clones, so \
          oVirt cannot open them afterwards, even if no guest has run"

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use statemachine::State;
 use statemachine::names;
-use statemachine::state::{MachineType, Smbios, VmSpec};
+use statemachine::network::NicFilter;
+use statemachine::state::{MachineType, Nic, Smbios, VmSpec};
 use statemachine::storage::{DiskId, SnapshotId, VolumeId};
 use uuid::Uuid;
-use vmdef::{Converted, Options, OvirtSnapshot, OvirtStorage, Selection, SourceVm};
+use vmdef::{Converted, Options, OvirtSnapshot, OvirtStorage, Selection, SiteNetwork, SourceVm};
 
 /// The feature level of SMBIOS settings, disk serials and the boot order.
 const IDENTITY_LEVEL: u32 = 12;
@@ -51,19 +53,19 @@ fn parse(text: &str) -> Result<SourceVm, String> {
     vmdef::read(text, "", &Selection::default()).map_err(|error| error.to_string())
 }
 
-/// `feature_level` is that of the importing site.
-pub(super) fn read(id: Uuid, text: &str, feature_level: u32) -> Result<Machine, String> {
+/// `site` is the state of the importing site.
+pub(super) fn read(id: Uuid, text: &str, site: &State) -> Result<Machine, String> {
     let mut source = parse(text)?;
     let OvirtStorage { template_version: version, layers, snapshots: listed } = std::mem::take(&mut source.ovirt);
     let name = source.name.clone();
-    let (now, mut notes) = spec(id, source, feature_level)?;
+    let (now, mut notes) = spec(id, source, site)?;
     let volumes_of = |snapshot: &OvirtSnapshot| -> BTreeMap<DiskId, VolumeId> {
         layers.iter().filter(|it| it.snapshot_id == snapshot.id).filter_map(|it| layer(&it.file)).collect()
     };
     let mut snapshots = Vec::new();
     for snapshot in listed.iter().filter(|snapshot| !snapshot.is_active) {
         let text = snapshot.description.clone();
-        let then = snapshot.definition.as_deref().and_then(|ovf| spec(id, parse(ovf).ok()?, feature_level).ok());
+        let then = snapshot.definition.as_deref().and_then(|ovf| spec(id, parse(ovf).ok()?, site).ok());
         if then.is_none() {
             notes.push(format!("snapshot {text:?} has no readable definition, so it gets the current one"));
         }
@@ -83,7 +85,7 @@ pub(super) fn read(id: Uuid, text: &str, feature_level: u32) -> Result<Machine, 
 }
 
 /// Returns the definition, and notes about the settings that it lacks.
-fn spec(id: Uuid, mut source: SourceVm, feature_level: u32) -> Result<(VmSpec, Vec<String>), String> {
+fn spec(id: Uuid, mut source: SourceVm, site: &State) -> Result<(VmSpec, Vec<String>), String> {
     source.disks.retain_mut(|disk| {
         let stored = layer(&disk.image.location.to_string());
         match stored {
@@ -101,10 +103,24 @@ fn spec(id: Uuid, mut source: SourceVm, feature_level: u32) -> Result<(VmSpec, V
     }
     // The VM keeps its ID, which is the default UUID.
     source.smbios.uuid.take_if(|uuid| *uuid == id);
+    let feature_level = site.feature_level();
     // SATA and e1000e have the same feature level as the identity settings.
     let force_virtio = feature_level < IDENTITY_LEVEL;
     let version_2 = feature_level >= MachineType::VERSION_2_LEVEL;
-    let options = Options { name: source.name.clone(), force_virtio, version_2, ..Options::default() };
+    let networks = site.physical_networks.iter();
+    let networks = networks.map(|(name, it)| SiteNetwork {
+        name: name.clone(),
+        uplink: it.uplink.clone(),
+        vlan: it.vlan,
+        filters_macs: it.profiles.get(Nic::DEFAULT_PROFILE).is_some_and(|it| it.filter == NicFilter::Mac),
+    });
+    let options = Options {
+        name: source.name.clone(),
+        networks: networks.collect(),
+        force_virtio,
+        version_2,
+        ..Options::default()
+    };
     let Converted { mut spec, images, mut notices, .. } =
         source.convert(&options).map_err(|error| error.to_string())?;
     for (disk, chain) in spec.disks.iter_mut().zip(images) {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use nix::sched::{CloneFlags, unshare};
@@ -82,7 +83,7 @@ fn a_new_vm_gets_the_default_network_only_from_the_cli_with_tun() {
     host.rejects("vm set plain --nic id=net0,network=default,ip=10.200.16.50", "in use by VM Web_1");
     host.rejects("network delete default", "in use by VMs Web_1, copy, plain");
     host.rejects("network create second --subnet 10.200.17.0/24", "overlaps 10.200.16.0/20 of network default");
-    host.rejects("vm connect none 22", "has no NIC on a network");
+    host.rejects("vm connect none 22", "has no NIC on an overlay network");
     host.rejects("vm connect plain 22", "is not running");
     assert!(host.ok("events --entity network/default").contains("AddressReleased"));
 }
@@ -173,4 +174,73 @@ fn a_guest_is_reachable_through_the_api_with_tun_with_kvm_with_seabios() {
         site.host.ok("events --kind HostFirewallRestored").contains("HostFirewallRestored")
     });
     assert!(site.dir.sh("nft list table inet quorate").contains("masquerade"));
+}
+
+#[test]
+fn a_bridge_is_adopted_and_its_guests_follow_links_and_profiles_with_tun_with_kvm_with_seabios() {
+    let site = Site::new();
+    let host = &site.host;
+    site.dir.sh("ip link add Br_0 mtu 9000 up type bridge");
+    host.ok("mac-pool set 56:6f:00:00:00:01-56:6f:00:00:00:02");
+    site.create_vm("web --image writer.raw --firmware bios --nic id=net0,bridge=Br_0,link=down --start --wait");
+    host.rejects("network adopt br1", "this host has no bridge br1");
+    host.ok("network adopt Br_0");
+    let shown = host.json("network show br-0")["item"].take();
+    assert_eq!((&shown["mtu"], &shown["profiles"]["default"]["filter"]), (&json!(9000), &json!("none")));
+    assert_eq!(shown["nics"][0]["mac"], "56:6f:00:00:00:01");
+    assert!(site.dir.sh("ip -br link show master Br_0").contains("qtap"), "the running guest has left the bridge");
+
+    let link_in_vmm = || {
+        let socket = site.dir.sh("find n1/run/vm -name control.sock");
+        let mut stream = UnixStream::connect(site.dir.path(socket.trim())).unwrap();
+        stream.write_all(b"{\"id\":1,\"method\":\"status\"}\n").unwrap();
+        let status = BufReader::new(stream).lines().map(Result::unwrap).find(|line| line.contains("devices")).unwrap();
+        status.split_once("\"link_up\":").unwrap().1.starts_with("true")
+    };
+    assert!(!link_in_vmm());
+    host.ok("vm link web net0 up");
+    until("the link is up", link_in_vmm);
+
+    host.ok("network profile set br-0 router --filter vlan --trunk 20-29;10");
+    host.ok("vm hotplug web --nic id=net1,network=br-0,profile=router --wait");
+    let rules = site.dir.sh("nsenter --net=n1/run/netns/br-0.p1 sh -c 'ip link show q566f00000002; nft list ruleset'");
+    assert!(rules.contains("mtu 9000") && rules.contains("vlan id { 10, 20-29 } accept"), "{rules}");
+    host.rejects("vm hotplug web --nic id=net2,network=br-0", "all 2 addresses of the MAC pool are in use");
+    assert!(host.ok("status").contains("the MAC pool of cluster"));
+    assert!(host.ok("events --entity network/br-0").contains("profile router: filter vlan, trunk 10, 20-29"));
+    host.rejects("network profile delete br-0 router", "in use by VM web");
+}
+
+#[test]
+fn a_physical_network_reports_its_problems_and_receives_imported_nics_with_tun() {
+    let site = Site::new();
+    let host = &site.host;
+    let warnings = host.warnings("network create dmz --vlan 20 --uplink br0 --required");
+    assert!(warnings.contains("does not work on host n1: there is no interface br0"), "{warnings}");
+    host.rejects("network check dmz", "has a problem on 1 of 1 hosts");
+    until("the host reports the network", || host.ok("status").contains("host n1 cannot set up network dmz"));
+    assert!(host.ok("events --kind HostOverlayChanged").contains("network dmz failed: there is no interface br0"));
+    host.rejects("network set dmz --nat off", "it is a physical network");
+    host.rejects("network create both --vlan 21 --subnet 10.9.0.0/24", "is physical, and has no subnet");
+    host.rejects("network create overlay --required", "specify a VLAN or an uplink");
+    host.rejects("network set dmz --uplink n9=eth0", "n9");
+
+    site.dir.sh("ip link add br0 up type bridge");
+    assert!(!host.warnings("network create office --uplink n1=br0").contains("does not work"));
+    host.ok("network set office --mtu 1400");
+    assert_eq!(host.json("network check office")["hosts"], json!([{"host_name": "n1", "peers": 0, "problem": null}]));
+    let notes = site.create_vm("plain --image writer.raw --firmware bios --nic id=net0,network=office");
+    assert!(!notes.contains("vm ssh"), "{notes}");
+    host.ok("vm set plain --hostname plain --address net0=192.0.2.5/24");
+
+    let nics = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,tag=20,link_down=1\n\
+        net1: virtio=BC:24:11:00:00:02,bridge=vmbr1\nnet2: virtio=BC:24:11:00:00:03,bridge=vmbr0,tag=21\n";
+    fs::write(site.dir.path("101.conf"), format!("name: pve\nmemory: 64\nvirtio0: local:vm-101-disk-0\n{nics}"))
+        .unwrap();
+    let notes = host
+        .warnings(&format!("import 101.conf --images {} --network vmbr1=office", site.dir.path("images").display()));
+    assert!(notes.contains("is on network dmz, with its link down") && notes.contains("VLAN tag 21"), "{notes}");
+    let nics = site.spec("pve", "nics");
+    let ports = nics.as_array().unwrap().iter().map(|nic| json!([nic["network"], nic["link_down"]]));
+    assert_eq!(ports.collect::<Vec<_>>(), [json!(["dmz", true]), json!(["office", null])]);
 }

@@ -694,6 +694,24 @@ def networks(g: Guide) -> None:
     g.expect([(it["name"], it["allow"]) for it in g.json("network list")["items"]], [("default", ["192.0.2.20/32"])])
 
 
+def physical_networks(g: Guide) -> None:
+    g.site()
+    # The site is on loopback, which carries no VLAN; `lab show vlan` has one that works.
+    g.run("network create lan20", "created")
+    g.run("vm create web1", swap=BIOS | {" --start": ""})
+    g.run("network show lan20", r"VLAN: +20[^$]*web1 +net0 ")
+    g.sh("quorate vm hotplug web1 --nic id=old,bridge=br0")
+    g.run("network adopt", "NICs moved: 1")
+    g.run("network check", f"{HOST} +0 of 0 +ok")
+    g.run("network profile set")
+    g.run("vm hotplug")
+    g.run("vm link web1 net1 down")
+    g.check("quorate vm show web1", "network office, profile router, link down")
+    g.run("vm link web1 net1 up")
+    g.run("mac-pool set")
+    g.run("mac-pool list", "0 of 65536")
+
+
 def troubleshooting(g: Guide) -> None:
     g.site("web1")
     g.run("simulate start", f"start on {HOST}" if HAS_KVM else "web1")
@@ -766,7 +784,8 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     scenario.__name__.replace("_", "-") + ".md": scenario
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
-        *(monitoring, networks, placement, portal, san, security, sign_in, troubleshooting, webhooks),
+        *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
+        webhooks,
     )
 }
 

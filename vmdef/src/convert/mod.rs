@@ -2,7 +2,10 @@
 //!
 //! The model's structs are destructured without `..`, so a field that the conversion forgets does not compile.
 
+mod networks;
 mod nics;
+
+pub use networks::{NETWORK_PREFIX, SiteNetwork};
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +26,12 @@ const MAX_ID_BYTES: usize = 20;
 pub struct Options {
     /// The VM's new name, for the commands in notices.
     pub name: String,
-    /// Maps source networks to host bridges. `NETWORK.TAG` stands for a VLAN or a port group.
+    /// The physical networks of the site. A NIC without a mapping gets the one with its VLAN, name or bridge.
+    pub networks: Vec<SiteNetwork>,
+    /// Maps source networks to host bridges, or to [`NETWORK_PREFIX`] and a network. `NETWORK.TAG` stands for a VLAN or
+    /// a port group.
     pub bridges: BTreeMap<String, String>,
-    /// Maps NIC IDs to host bridges, whatever restricted the NIC in the source.
+    /// Maps NIC IDs in the same way, whatever restricted the NIC in the source.
     pub nics: BTreeMap<String, String>,
     /// Keep a NIC whose network is not a valid bridge name, instead of leaving it out.
     pub keep_invalid_bridges: bool,

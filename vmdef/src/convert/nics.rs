@@ -1,11 +1,11 @@
-//! Converts NICs. A Quorate NIC is a plain port of a bridge, so a NIC that reached less than that is left out, unless
-//! the user has chosen a bridge that replaces the restriction.
+//! Converts NICs. A NIC that would reach more than in the source is left out, unless a network of the site or a
+//! mapping replaces its restriction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use guest::{MachineType, Nic, NicModel, VmSpec};
 
-use super::{Devices, Options};
+use super::{Devices, NETWORK_PREFIX, Options, networks};
 use crate::error::{Error, Result};
 use crate::model::{Restriction, SourceNic};
 
@@ -31,13 +31,21 @@ pub(super) fn convert(
         }
     }
     check_used("--attach", &options.nics, source.iter().map(|nic| nic.id.clone()))?;
-    check_used("--bridge", &options.bridges, source.iter().flat_map(|nic| [nic.network.clone(), segment(nic)]))?;
+    check_used(
+        bridge_option(options),
+        &options.bridges,
+        source.iter().flat_map(|nic| [nic.network.clone(), segment(nic)]),
+    )?;
     let max = VmSpec::MAX_NICS.min(usize::from(machine.slots()) - disks);
     let mut nics = Nics::default();
     for nic in source {
         let chosen = options.nics.get(&nic.id);
-        let mapped = options.bridges.get(&segment(&nic));
-        let bridge = chosen.or(mapped).unwrap_or(&nic.network).clone();
+        let found = networks::find(&options.networks, &nic).map(|it| format!("{NETWORK_PREFIX}{}", it.name));
+        let mapped = options.bridges.get(&segment(&nic)).or(found.as_ref());
+        let target = chosen.or(mapped);
+        let site_network = target.and_then(|target| target.strip_prefix(NETWORK_PREFIX));
+        let bridge = target.unwrap_or(&nic.network).clone();
+        let is_valid = site_network.is_some() || is_bridge_name(&bridge);
         let SourceNic {
             id,
             alias,
@@ -68,9 +76,12 @@ pub(super) fn convert(
             true => (NicModel::Virtio, "the driver (`virtio_net` on Linux, `NetKVM` on Windows)"),
             false => (NicModel::E1000e, "the driver for the Intel 82574L, which Linux and Windows include"),
         };
-        let nic = Nic { mac: usable, slot: slot.filter(is_free), model, ..Nic::new(&id, &bridge) };
+        let port = site_network.map_or_else(|| Nic::new(&id, &bridge), |name| Nic::on_network(&id, name));
+        // Only a site that has networks can store a link state.
+        let link_down = site_network.is_some() && chosen.is_none() && restrictions.contains(&Restriction::Disconnected);
+        let nic = Nic { mac: usable, slot: slot.filter(is_free), model, link_down, ..port };
 
-        // A mapping of the network replaces its kind and its VLAN, but not a filter or a link state.
+        // A mapping of the network replaces its kind and its VLAN, but not a filter or a trunk.
         let is_replaced = |it: &&Restriction| {
             mapped.is_some()
                 && matches!(
@@ -81,20 +92,27 @@ pub(super) fn convert(
                         | Restriction::PortGroup(_)
                 )
         };
-        let remaining: Vec<String> = restrictions.iter().filter(|it| !is_replaced(it)).map(describe).collect();
+        let definition = options.networks.iter().find(|network| Some(network.name.as_str()) == site_network);
+        let is_kept = |it: &Restriction| match it {
+            Restriction::Disconnected => link_down,
+            Restriction::Filter(filter) => definition.is_some_and(|network| network.replaces(filter)),
+            _ => false,
+        };
+        let remaining: Vec<String> =
+            restrictions.iter().filter(|it| !is_replaced(it) && !is_kept(it)).map(describe).collect();
         let remaining = remaining.join(", and ");
         let cause = if !remaining.is_empty() && chosen.is_none() {
             Some(remaining.clone())
         } else if nics.attached.len() == max {
             Some(format!("the VM has no slot for more than {max} NICs"))
-        } else if !is_bridge_name(&bridge) && !options.keep_invalid_bridges {
+        } else if !is_valid && !options.keep_invalid_bridges {
             Some("that is not a valid bridge name".to_owned())
         } else {
             None
         };
         if let Some(cause) = cause {
             let booted = if boot.is_some() { ", also from the boot order" } else { "" };
-            let command = hotplug_command(&nic, options);
+            let command = hotplug_command(&nic, &restrictions, options);
             notice(format!("{title} on network {network:?} is left out{booted}: {cause}; to add it, run `{command}`"));
             nics.omitted.push(id);
             continue;
@@ -115,11 +133,18 @@ pub(super) fn convert(
         }
         notices.into_iter().for_each(&mut notice);
         if !remaining.is_empty() {
-            notice(format!("{title} is a plain, connected port of {bridge}, although {remaining}"));
+            notice(format!("{title} is a plain, connected port of {}, although {remaining}", nic.attachment()));
+        } else if let Some(name) = site_network {
+            let detail = restrictions.iter().find(is_replaced).map(|it| format!(", where {}", describe(it)));
+            let link = if link_down { ", with its link down" } else { "" };
+            notice(format!(
+                "the network {network:?} of {title}{}: the NIC is on network {name}{link}",
+                detail.unwrap_or_default()
+            ));
         } else if let Some(replaced) = restrictions.iter().find(is_replaced) {
             notice(format!("{title} is an untagged port of {bridge}; in the source {}", describe(replaced)));
         }
-        if !is_bridge_name(&bridge) {
+        if !is_valid {
             nics.invalid_bridges.insert(bridge);
         }
         devices.boot(boot, &id);
@@ -148,11 +173,35 @@ fn describe(restriction: &Restriction) -> String {
     }
 }
 
-fn hotplug_command(nic: &Nic, options: &Options) -> String {
+/// The command that adds a NIC later, after the one that creates its VLAN or its trunk.
+fn hotplug_command(nic: &Nic, restrictions: &[Restriction], options: &Options) -> String {
+    let numbers =
+        |text: &str| text.replace(';', ",").replace(|it: char| !it.is_ascii_digit() && !",-".contains(it), "");
+    let (Nic { id, network, .. }, name) = (nic, &options.name);
+    let setup = restrictions.iter().find_map(|restriction| match restriction {
+        Restriction::Vlan(tag) if network.is_empty() && !options.networks.is_empty() => {
+            let tag = numbers(tag);
+            Some((format!("quorate network create vlan{tag} --vlan {tag} && "), format!("network=vlan{tag}")))
+        }
+        Restriction::Trunk(tags) if !network.is_empty() => {
+            let tags = numbers(tags);
+            let profile = format!("trunk-{}", tags.replace(',', "-"));
+            let create = format!("quorate network profile set {network} {profile} --trunk {tags} && ");
+            Some((create, format!("network={network},profile={profile}")))
+        }
+        _ => None,
+    });
+    let port = if network.is_empty() { "bridge=BRIDGE".to_owned() } else { format!("network={network}") };
+    let (setup, port) = setup.unwrap_or((String::new(), port));
     let mac = nic.mac.filter(|_| !options.new_macs).map(|mac| format!(",mac={mac}")).unwrap_or_default();
     let slot = nic.slot.map(|slot| format!(",slot={slot}")).unwrap_or_default();
     let model = if nic.model == NicModel::Virtio { String::new() } else { format!(",model={}", nic.model.as_str()) };
-    format!("quorate vm hotplug {} --nic id={},bridge=BRIDGE{mac}{model}{slot}", options.name, nic.id)
+    format!("{setup}quorate vm hotplug {name} --nic id={id},{port}{mac}{model}{slot}")
+}
+
+/// The option that the user has typed for the mappings.
+fn bridge_option(options: &Options) -> &'static str {
+    if options.bridges.values().all(|target| target.starts_with(NETWORK_PREFIX)) { "--network" } else { "--bridge" }
 }
 
 /// A mapping that matches nothing is probably mistyped, and would leave its NIC on another network.

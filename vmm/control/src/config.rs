@@ -89,6 +89,9 @@ pub struct NicConfig {
     pub slot: Option<u8>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub model: NicModel,
+    /// The link is down from the start, until `set_link`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub link_down: bool,
 }
 
 fn default_mtu() -> u16 {

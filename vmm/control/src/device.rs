@@ -68,11 +68,11 @@ impl DeviceConfig {
         }
     }
 
-    /// Clears the slot, to compare devices regardless of their address.
+    /// Clears the slot and the link state, to compare devices regardless of them.
     pub fn without_slot(self) -> Self {
         match self {
             Self::Disk(disk) => Self::Disk(DiskConfig { slot: None, ..disk }),
-            Self::Nic(nic) => Self::Nic(NicConfig { slot: None, ..nic }),
+            Self::Nic(nic) => Self::Nic(NicConfig { slot: None, link_down: false, ..nic }),
         }
     }
 }

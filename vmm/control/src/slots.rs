@@ -51,6 +51,7 @@ mod tests {
 
     fn nic(slot: Option<u8>) -> NicConfig {
         NicConfig {
+            link_down: false,
             id: "lan".into(),
             mac: pnet_base::MacAddr::new(2, 0, 0, 0, 0, 1),
             mtu: 1500,

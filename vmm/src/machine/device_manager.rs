@@ -311,6 +311,8 @@ impl DeviceManager {
         let Some(CurrentMachine { bus, .. }) = locked(&self.state).live.clone() else {
             return;
         };
+        // The saved state may predate a request to set a link down.
+        self.handles().into_iter().for_each(|(place, handle)| self.keep_link_down(place, &handle));
         let link_down: Vec<_> = self.nics().into_iter().filter(|nic| !nic.is_link_up()).collect();
         let mut inventory = locked(&self.inventory);
         for nic in link_down {
@@ -362,7 +364,13 @@ impl DeviceManager {
     fn publish_handle(&self, place: Place, handle: Handle) {
         locked(&self.state).handles.insert(place, handle.clone());
         // Check after publishing, so that a concurrent request either finds the NIC or is seen here.
+        self.keep_link_down(place, &handle);
+    }
+
+    /// Sets the link of a new or restored NIC down, if that was requested.
+    fn keep_link_down(&self, place: Place, handle: &Handle) {
         if let Some(nic) = handle.nic()
+            && nic.is_link_up()
             && !locked(&self.inventory).link_is_up(place.slot)
             && let Err(error) = nic.set_link(false)
         {

@@ -161,7 +161,8 @@ impl Inventory {
     fn insert_entry(&mut self, slot: u8, config: DeviceConfig, state: State) -> Place {
         self.tickets += 1;
         let ticket = self.tickets;
-        self.entries.insert(slot, Entry { config, ticket, state, link_up: true });
+        let link_up = !matches!(&config, DeviceConfig::Nic(nic) if nic.link_down);
+        self.entries.insert(slot, Entry { config, ticket, state, link_up });
         Place { slot, ticket }
     }
 

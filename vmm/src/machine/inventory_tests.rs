@@ -36,7 +36,14 @@ pub(super) fn disk(id: &str, slot: Option<u8>) -> DiskConfig {
 }
 
 fn nic(id: &str, last: u8, slot: Option<u8>) -> NicConfig {
-    NicConfig { id: id.into(), mac: MacAddr::new(2, 0, 0, 0, 0, last), mtu: 1500, slot, model: Default::default() }
+    NicConfig {
+        id: id.into(),
+        mac: MacAddr::new(2, 0, 0, 0, 0, last),
+        mtu: 1500,
+        slot,
+        model: Default::default(),
+        link_down: false,
+    }
 }
 
 fn a_disk(id: &str) -> DeviceConfig {

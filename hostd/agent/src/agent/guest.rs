@@ -98,6 +98,8 @@ pub struct Seen {
     /// Progress of the outgoing transfer.
     pub progress: Option<MigrationProgress>,
     pub devices: BTreeMap<String, DeviceState>,
+    /// Whether the link of each NIC is up.
+    pub links: Arc<BTreeMap<String, bool>>,
     /// The disks whose files the VMM needs.
     pub files_wanted: BTreeSet<String>,
     /// The medium last inserted into each CD-ROM drive.
@@ -129,6 +131,7 @@ impl Seen {
         let stands_for = ended.and_then(|saving| saving.migration).map(MigrationId);
         let progress = status.saving.as_ref().map(progress);
         let devices = status.devices.iter().map(|device| (device.id.clone(), device.state)).collect();
+        let links = status.devices.iter().filter_map(|device| Some((device.id.clone(), device.link_up?)));
         let files_wanted = status.files_wanted.iter().cloned().collect();
         Seen {
             status: seen,
@@ -141,6 +144,7 @@ impl Seen {
             stands_for,
             progress,
             devices,
+            links: Arc::new(links.collect()),
             files_wanted,
             media: status.media.clone(),
             ejected: status.ejected.clone(),

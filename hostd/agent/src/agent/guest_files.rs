@@ -280,7 +280,14 @@ fn cpu_config(spec: &VmSpec) -> CpuConfig {
 
 /// The MTU is a default until the tap is created, which reads the bridge's MTU.
 pub fn nic_config(nic: &Nic, vm: VmId) -> NicConfig {
-    NicConfig { id: nic.id.clone(), mac: nic.mac_of(vm), mtu: DEFAULT_MTU, slot: nic.slot, model: nic.model }
+    NicConfig {
+        id: nic.id.clone(),
+        mac: nic.mac_of(vm),
+        mtu: DEFAULT_MTU,
+        slot: nic.slot,
+        model: nic.model,
+        link_down: nic.link_down,
+    }
 }
 
 pub fn disk_config(disk: &Disk, allowed: &[PathBuf]) -> Result<DiskConfig, GuestFilesError> {

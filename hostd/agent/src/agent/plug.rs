@@ -126,6 +126,10 @@ pub fn set_medium(launcher: &Launcher, vm: VmId, epoch: Epoch, drive: &str, imag
     Line::to(launcher, vm, epoch)?.execute(Call::SetMedium { drive, name, bytes }, &files)
 }
 
+pub(super) fn set_link(launcher: &Launcher, vm: VmId, epoch: Epoch, nic: String, up: bool) -> Result<(), PlugError> {
+    Line::to(launcher, vm, epoch)?.execute(Call::SetLink { nic, up }, &[])
+}
+
 /// Requests that the guest release a device. Succeeds if the device is already gone.
 pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Result<(), PlugError> {
     match Line::to(launcher, vm, epoch)?.execute(Call::Unplug { id: device.to_owned(), force: false }, &[]) {

@@ -204,6 +204,7 @@ impl Loop {
                 Action::Plug { vm, epoch, device } => self.plug(vm, epoch, device),
                 Action::Unplug { vm, epoch, device } => self.unplug(vm, epoch, device),
                 Action::SetMedium { vm, epoch, drive, image } => self.set_medium(vm, epoch, drive, image),
+                Action::SetLink { vm, epoch, nic, is_up } => self.set_link(vm, epoch, nic, is_up),
                 Action::HandFiles { vm, epoch, disk } => self.hand_files(fold, vm, epoch, disk),
                 Action::LookInto { vm, permit } => self.inspect(vm, permit),
                 Action::Renounce { vm, permit } => self.renounce(vm, permit),
@@ -358,6 +359,18 @@ impl Loop {
         tasks::spawn_job("vm-change-medium", async move {
             let refusal = changed.await.err();
             let _ = events.send((vm, epoch, guest::GuestEvent::MediumAnswered { drive, image, refusal })).await;
+        });
+    }
+
+    fn set_link(&mut self, vm: VmId, epoch: Epoch, nic: String, is_up: bool) {
+        let now = self.now();
+        let Some(guest) = self.guests.get_mut(&vm) else { return };
+        guest.note_link(&nic, now);
+        let setting = self.own.processes.set_link(vm, epoch, nic.clone(), is_up);
+        tasks::spawn_job("vm-set-link", async move {
+            if let Err(error) = setting.await {
+                tracing::warn!(%vm, %epoch, nic, "cannot set the link of the NIC; retrying: {error}");
+            }
         });
     }
 
@@ -525,6 +538,7 @@ impl Loop {
                     tracing::info!(%vm, %epoch, status = ?seen.status, quiesced = seen.quiesced, "guest status changed");
                 }
                 guest.see_devices(seen.devices.clone());
+                guest.see_links(&seen.links);
                 guest.see_files_wanted(seen.files_wanted.clone());
                 // The media of an incoming guest are known only after it has arrived.
                 if seen.loaded.is_none() {

@@ -138,6 +138,11 @@ pub trait Processes: Send + Sync + 'static {
         image: String,
     ) -> BoxFuture<'static, Result<(), String>>;
 
+    /// Sets the link of a running guest's NIC up or down.
+    fn set_link(&self, _: VmId, _: Epoch, _nic: String, _is_up: bool) -> BoxFuture<'static, Result<(), String>> {
+        async { Err("its NICs have no link state".to_owned()) }.boxed()
+    }
+
     /// Requests that a running guest release a device.
     fn unplug(&self, vm: VmId, epoch: Epoch, device: String) -> BoxFuture<'static, Result<(), String>>;
 
@@ -260,6 +265,13 @@ impl Processes for Launcher {
         let changed = move || plug::set_medium(&launcher, vm, epoch, &drive, &image).map_err(|error| error.to_string());
         let changing = blocking(changed);
         async move { changing.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
+    }
+
+    fn set_link(&self, vm: VmId, epoch: Epoch, nic: String, is_up: bool) -> BoxFuture<'static, Result<(), String>> {
+        let launcher = self.clone();
+        let setting =
+            blocking(move || plug::set_link(&launcher, vm, epoch, nic, is_up).map_err(|error| error.to_string()));
+        async move { setting.await.unwrap_or_else(|| Err("hostd is stopping".to_owned())) }.boxed()
     }
 
     fn unplug(&self, vm: VmId, epoch: Epoch, device: String) -> BoxFuture<'static, Result<(), String>> {

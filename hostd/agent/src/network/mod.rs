@@ -7,11 +7,13 @@
 //! Bridges are managed by the administrator. If a NIC's bridge is missing, the error shows the command to create it.
 //! [`Networks`] runs the networks of the site on this host.
 
+mod check;
 mod flows;
 mod networks;
 pub mod tap;
 mod tasks;
 
+pub use check::{CheckHandler, probe_hosts};
 pub use flows::FlowHandler;
 pub use networks::Networks;
 

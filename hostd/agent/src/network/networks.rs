@@ -143,15 +143,20 @@ impl Shared {
         overlay.update(&fold.state);
         let result = work(&mut overlay);
         *self.warnings.lock().unwrap_or_else(PoisonError::into_inner) = overlay.warnings();
-        let errors = overlay.errors().iter().take(OverlayStatus::MAX_ERRORS);
-        let errors = errors.map(|(name, why)| (name.clone(), text::one_line(why, OverlayStatus::MAX_ERROR_BYTES)));
+        let mut errors: Vec<_> = overlay.errors().into_iter().collect();
+        let has_overlay_error = errors.iter().any(|(name, _)| fold.state.networks.contains(name));
+        // A report has room for only some errors, and that of a required network takes the host out of service.
+        errors.sort_by_key(|(name, _)| !fold.state.physical_networks.get(name).is_some_and(|network| network.required));
+        let errors = errors.into_iter().take(OverlayStatus::MAX_ERRORS);
+        let errors = errors.map(|(name, why)| (name, text::one_line(&why, OverlayStatus::MAX_ERROR_BYTES)));
         let reported = || fold.state.host_overlays.get(&self.host).map(|own| own.status.clone());
         self.status.send_if_modified(|status| {
             // The last report stands until the probes have their own results.
             let known = status.clone().or_else(reported).unwrap_or_default();
             // An error can precede the adoption of a working tunnel, whose peers must not drop this host.
-            let public_key = overlay.public_key().or(known.public_key.filter(|_| !overlay.errors().is_empty()));
-            let new = Some(OverlayStatus { public_key, errors: errors.collect(), ..known });
+            let public_key = overlay.public_key().or(known.public_key.filter(|_| has_overlay_error));
+            let no_link = overlay.without_link().clone();
+            let new = Some(OverlayStatus { public_key, errors: errors.collect(), no_link, ..known });
             std::mem::replace(status, new) != *status
         });
         Some(result)

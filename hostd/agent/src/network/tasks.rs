@@ -42,7 +42,7 @@ pub(super) async fn apply_state(shared: &Arc<Shared>, mut grant: watch::Receiver
     // The first update removes what an earlier process has left.
     let mut had_networks = true;
     loop {
-        let has_networks = !fold.borrow_and_update().state.networks.is_empty();
+        let has_networks = fold.borrow_and_update().state.has_networks();
         if std::mem::replace(&mut had_networks, has_networks) || has_networks {
             shared.run(|_| ()).await;
         }
@@ -122,7 +122,7 @@ pub(super) async fn report(shared: &Arc<Shared>, cluster: &dyn Cluster, boot: Bo
     loop {
         let (applied, own) = (fold.borrow_and_update().clone(), status.borrow_and_update().clone());
         let (state, reported) = (&applied.state, applied.state.host_overlays.get(&host).map(|own| &own.status));
-        let takes_part = state.hosts.get(&host).is_some_and(|host| !host.is_witness()) && !state.networks.is_empty();
+        let takes_part = state.hosts.get(&host).is_some_and(|host| !host.is_witness()) && state.has_networks();
         if let Some(own) = own.filter(|own| (takes_part || reported.is_some()) && reported != Some(own)) {
             propose(cluster, Command::ReportOverlay { host, boot, status: Box::new(own) }).await;
             sleep(REPORT_RETRY_DELAY).await;

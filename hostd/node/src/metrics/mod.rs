@@ -74,7 +74,7 @@ metrics! {
 
     // -- networks
     network_addresses: IntGaugeVec["network", "kind"] = "quorate_network_addresses", "Used and total addresses of a network.";
-    network_failed: IntGaugeVec["network"] = "quorate_network_failed", "Whether this host cannot set up a network (1) or can (0).";
+    network_failed: IntGaugeVec["network"] = "quorate_network_failed", "Whether this host cannot set up a network, or its uplink has no link (1), or the network works (0).";
     network_unreachable_hosts: IntGaugeVec["network"] = "quorate_network_unreachable_hosts", "Hosts that are up, but do not respond to this host over the overlay of a network.";
 
     // -- disk and peers

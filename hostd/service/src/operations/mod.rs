@@ -34,6 +34,7 @@ pub mod migrations;
 pub mod monitoring;
 pub mod networks;
 pub mod people;
+pub mod physical_networks;
 pub mod ports;
 pub mod power;
 pub mod rehearsal;

@@ -8,10 +8,11 @@ use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::write::WriteAnswer;
 use overlay::HostNetwork;
-use statemachine::Rejection;
 use statemachine::command::{Command, NetworkSettings};
+use statemachine::rejection::Noun;
+use statemachine::{Rejection, State};
 
-use super::{FilteredReader, Reader, Writer};
+use super::{FilteredReader, Reader, Writer, physical_networks};
 
 /// The admin of a cluster needs the list to define VMs.
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
@@ -21,8 +22,7 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Net
         let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
         return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
     }
-    let items = state.networks.iter().map(|(name, network)| NetworkView::of(state, name, network)).collect();
-    Ok(List { applied_seq: fold.head.seq, items })
+    Ok(List { applied_seq: fold.head.seq, items: NetworkView::all(state) })
 }
 
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {
@@ -30,8 +30,17 @@ pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item
 }
 
 pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteAnswer, Problem> {
-    let NetworkCreate { name, subnet, mtu, nat, encrypted, allow } = body;
+    let (name, settings) = body.into_parts();
     writer.require_site_admin()?;
+    if settings.has_segment() {
+        let settings = physical_networks::settings(writer, settings).await?;
+        return writer.write(Command::PhysicalNetworkCreate { name, settings }).await;
+    }
+    if settings.has_physical_settings() {
+        let why = "only a physical network can be required; specify a VLAN or an uplink".to_owned();
+        return Err(Rejection::Invalid { field: "network".to_owned(), why }.into());
+    }
+    let NetworkPatch { subnet, mtu, nat, encrypted, allow, .. } = settings;
     let member = &writer.host.member;
     let address = cluster_address(writer);
     let subnet = match subnet {
@@ -60,6 +69,14 @@ pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteAnswer,
 
 pub async fn change(writer: &Writer, name: &str, patch: NetworkPatch) -> Result<WriteAnswer, Problem> {
     writer.require_site_admin()?;
+    let not_found = || Rejection::NotFound { noun: Noun::Network, name: crate::text::one_line(name, 64) };
+    let kind =
+        |state: &State| state.has_network(name).then(|| state.networks.get(name).is_none()).ok_or_else(not_found);
+    // `decide` rejects the settings of the other kind.
+    if patch.has_physical_settings() || !patch.has_overlay_settings() && writer.named(kind).await? {
+        let settings = physical_networks::settings(writer, patch).await?;
+        return writer.write(Command::PhysicalNetworkChange { name: name.to_owned(), settings }).await;
+    }
     let encrypts = patch.encrypted == Some(true);
     if let Some(known) = writer.host.member.fold().state.networks.get(name).filter(|_| encrypts || patch.mtu.is_some())
     {

@@ -28,8 +28,11 @@ pub async fn connect(requester: Requester, name: &str, port: u16) -> Result<Conn
     let (vm, known) = requester.caller.vm(&fold.state, name)?;
     let name = &known.name;
     let Some(ip) = fold.state.current_addresses(vm).map(|(_, address)| address.ip).next() else {
-        let problem = Problem::new(Code::BadRequest, format!("VM {name} has no NIC on a network"));
-        return Err(problem.action(format!("add one with `quorate vm hotplug {name} --nic id=net0,network=NETWORK`")));
+        let problem = Problem::new(Code::BadRequest, format!("VM {name} has no NIC on an overlay network"));
+        return Err(problem.action(format!(
+            "connect to its address on the LAN, or add such a NIC with `quorate vm hotplug {name} --nic \
+             id=ID,network=default`"
+        )));
     };
     let permit = known.permit.ok_or_else(|| {
         Problem::new(Code::NotRunning, format!("VM {name} is not running")).action(format!("`quorate vm start {name}`"))

@@ -8,6 +8,7 @@ mod capture;
 mod faults;
 mod migration;
 mod server;
+pub mod vlan;
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ mod limits;
 mod spec;
 
 pub(in crate::decide) use limits::slots;
-pub(in crate::decide) use spec::{migration_policy, retained_variables, vm_spec};
+pub(in crate::decide) use spec::{interface, migration_policy, retained_variables, vm_spec};
 
 use super::Context;
 use crate::command::Actor;

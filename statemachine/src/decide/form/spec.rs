@@ -37,15 +37,19 @@ pub(in crate::decide) fn vm_spec(
     variables(&mut spec, known.and_then(|known| retained_variables(context, known)))?;
     first_boot(context, name, &mut spec, known)?;
     unattend(&mut spec, known)?;
+    for nic in spec.nics.iter_mut().filter(|nic| nic.profile == Nic::DEFAULT_PROFILE) {
+        nic.profile.clear();
+    }
     check(&spec)?;
-    static_addresses(&spec)?;
+    static_addresses(context, &spec)?;
     Ok(spec)
 }
 
-/// A network drops the packets of a guest that cloud-init has given another address than that of its NIC.
-fn static_addresses(spec: &VmSpec) -> Result<(), Rejection> {
+/// An overlay network drops the packets of a guest that cloud-init has given another address than that of its NIC.
+fn static_addresses(context: &Context<'_>, spec: &VmSpec) -> Result<(), Rejection> {
+    let is_on_overlay = |nic: &Nic| context.state.networks.contains(&nic.network);
     for interface in spec.first_boot.iter().flat_map(|first_boot| &first_boot.interfaces) {
-        let Some(nic) = spec.nics.iter().find(|nic| nic.id == interface.nic && nic.is_on_network()) else { continue };
+        let Some(nic) = spec.nics.iter().find(|nic| nic.id == interface.nic && is_on_overlay(nic)) else { continue };
         let mut addresses = interface.addresses.iter().filter_map(|text| text.parse::<ipnet::IpNet>().ok());
         if let Some(address) = addresses.find(|address| nic.ip.is_none_or(|ip| ip != address.addr())) {
             let (id, network) = (&nic.id, &nic.network);
@@ -428,6 +432,9 @@ fn nics(nics: &[Nic]) -> Result<(), Rejection> {
 
 fn attachment(nic: &Nic) -> Result<(), Rejection> {
     let reject = |why: &str| Err(invalid("NIC", format!("{} {why}", nic.id)));
+    if !nic.profile.is_empty() {
+        crate::names::network(&nic.profile).map_err(|why| invalid("profile name", why))?;
+    }
     match (nic.is_on_network(), nic.bridge.is_empty()) {
         (true, true) => crate::names::network(&nic.network).map_err(|why| invalid("network name", why)),
         (true, false) => reject("has both a network and a bridge; specify only one"),
@@ -435,22 +442,26 @@ fn attachment(nic: &Nic) -> Result<(), Rejection> {
         (false, false) if nic.ip.is_some() => {
             reject("is on a bridge, where no addresses are assigned; set its address in the guest or with cloud-init")
         }
-        (false, false) => bridge(&nic.bridge),
+        (false, false) if !nic.profile.is_empty() => {
+            reject("is on a bridge, which has no profiles; `quorate network adopt` turns the bridge into a network")
+        }
+        (false, false) => interface("NIC bridge", &nic.bridge),
     }
 }
 
 /// Accepts Linux interface names, except for characters that are special in a shell or a path.
-fn bridge(bridge: &str) -> Result<(), Rejection> {
+pub(in crate::decide) fn interface(field: &str, name: &str) -> Result<(), Rejection> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let good = (1..=Nic::MAX_BRIDGE_NAME).contains(&bridge.len())
-        && bridge.chars().all(fits)
-        && bridge.starts_with(|c: char| c.is_ascii_alphanumeric());
+    let good = (1..=Nic::MAX_BRIDGE_NAME).contains(&name.len())
+        && name.chars().all(fits)
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric());
     match good {
         true => Ok(()),
         false => Err(invalid(
-            "NIC bridge",
+            field,
             format!(
-                "{bridge:?} is not a valid bridge name; use 1 to {} letters, digits, -, _ and .",
+                "{name:?} is not a valid {} name; use 1 to {} letters, digits, -, _ and .",
+                if field.ends_with("bridge") { "bridge" } else { "interface" },
                 Nic::MAX_BRIDGE_NAME
             ),
         )),

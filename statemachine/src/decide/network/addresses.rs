@@ -1,11 +1,12 @@
 //! Address management (invariant N1). It runs after every rule, so that no way of creating or changing a VM can miss it.
 //!
-//! A VM holds one address for each NIC on a network, both in its definition and in its running or suspended guest.
+//! A VM holds one address for each NIC on an overlay network, both in its definition and in its running or suspended
+//! guest. The same pass checks that the networks and profiles of all NICs exist.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use super::state_error;
+use super::{profiles, state_error};
 use crate::command::{Actor, Command, StorageCommand};
 use crate::decide::{Context, form};
 use crate::event::{AddressAssigned, AddressReleased, Event};
@@ -44,7 +45,10 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
                 let why = format!("{} is reserved for the gateways of networks; choose another", nic.mac_of(vm));
                 return Err(form::invalid("MAC address", why));
             }
-            if state.address_of(vm, &nic).is_some() {
+            if is_required {
+                profiles::check_nic(&state, &nic)?;
+            }
+            if state.address_of(vm, &nic).is_some() || state.is_on_physical_network(&nic) {
                 continue;
             }
             match choose(&state, vm, &nic) {
@@ -82,7 +86,7 @@ fn affected(state: &State, event: &Event) -> Vec<VmId> {
     if had_nic || spec.is_some_and(|spec| on_network(spec)) { vec![vm] } else { Vec::new() }
 }
 
-/// The NICs that need an address: the guest's first, and fixed addresses before those that could take them away.
+/// The NICs on networks: the guest's first, and fixed addresses before those that could take them away.
 fn nics_of(state: &State, id: VmId) -> Vec<Nic> {
     let Some(vm) = state.vms.get(&id) else { return Vec::new() };
     let held = state.held_spec(&id, vm).filter(|_| !mutant::is_on(Mutant::AddressReleasedUnderGuest));
@@ -98,17 +102,20 @@ fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> boo
     let before = context.state.vms.get(&id);
     let granted = after.vms.get(&id).and_then(|vm| vm.granted_spec.as_ref());
     let starts = before.is_none_or(|vm| vm.permit.is_none()) && granted.is_some_and(|spec| spec.nics.contains(nic));
-    let is_same = |old: &Nic| (&old.id, &old.network, old.ip, old.mac) == (&nic.id, &nic.network, nic.ip, nic.mac);
+    let is_same = |old: &Nic| {
+        (&old.id, &old.network, &old.profile, old.ip, old.mac) == (&nic.id, &nic.network, &nic.profile, nic.ip, nic.mac)
+    };
     let is_new = before.is_none_or(|vm| !context.state.specs_of(&id, vm).flat_map(|spec| &spec.nics).any(is_same));
     let is_import =
         matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
     starts || is_new && !is_import && !matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_))
 }
 
-/// Why a NIC that has no address would not get one at the next start either.
+/// Why a NIC would get no address or no profile at the next start.
 pub fn address_problem(state: &State, vm: VmId, nic: &Nic) -> Option<Rejection> {
-    let lacks_address = nic.is_on_network() && state.address_of(vm, nic).is_none();
-    lacks_address.then(|| choose(state, vm, nic).err())?
+    let needs_address = nic.is_on_network() && !state.is_on_physical_network(nic);
+    let lacks_address = needs_address && state.address_of(vm, nic).is_none();
+    profiles::check_nic(state, nic).err().or_else(|| lacks_address.then(|| choose(state, vm, nic).err())?)
 }
 
 fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {

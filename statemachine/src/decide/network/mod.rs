@@ -1,8 +1,14 @@
-//! Network definitions, and the overlay reports of hosts. [`addresses`] assigns the addresses of NICs.
+//! Overlay networks, what both kinds of network share, and the reports of hosts. The submodules have the rules of
+//! physical networks and of NICs.
 
 pub(super) mod addresses;
+pub(super) mod links;
+pub(super) mod macs;
+pub(super) mod physical;
+pub(super) mod profiles;
 
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use ipnet::Ipv4Net;
 
@@ -14,7 +20,7 @@ use crate::ids::{BootId, HostId};
 use crate::names;
 use crate::network::{Network, OverlayStatus, overlaps};
 use crate::rejection::{Noun, Rejection};
-use crate::state::{State, Vm, VmSpec};
+use crate::state::{Nic, State, Vm, VmSpec};
 
 /// The highest VNI is for probes between hosts.
 const VNI_MAX: u32 = 0xff_fffe;
@@ -28,13 +34,7 @@ const SPECIAL_RANGES: [Ipv4Net; 4] = [
 
 pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettings) -> Result<Decided, Rejection> {
     let state = context.state;
-    names::network(name).map_err(|why| form::invalid("network name", why))?;
-    if state.networks.get(name).is_some() {
-        return Err(Rejection::NameTaken { noun: Noun::Network, name: name.to_owned() });
-    }
-    let vni = next_vni(state).filter(|_| state.networks.len() < Network::MAX);
-    let vni =
-        vni.ok_or_else(|| form::invalid("network", format!("a site can have at most {} networks", Network::MAX)))?;
+    let vni = admit(state, name)?;
     let (Some(subnet), Some(mtu)) = (settings.subnet, settings.mtu) else {
         return Err(form::invalid("network", "specify its subnet and its MTU"));
     };
@@ -58,12 +58,7 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
         }
     }
     if (definition.mtu, definition.encrypted) != (known.mtu, known.encrypted) {
-        let active = state.vms.iter().filter(|(id, vm)| state.held_spec(id, vm).is_some_and(|spec| uses(spec, name)));
-        if let Some(vms) = list(active.map(|(_, vm)| vm)) {
-            let why =
-                format!("its MTU and encryption cannot change under running or suspended guests; first stop {vms}");
-            return Err(state_error(name, why));
-        }
+        check_no_guests(state, name, "its MTU and encryption")?;
     }
     Ok(match definition == *known {
         true => Decided::nothing(),
@@ -72,16 +67,11 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
 }
 
 pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
-    let state = context.state;
-    known(context, name)?;
-    let users = state.vms.iter().filter(|(id, vm)| state.specs_of(id, vm).any(|spec| uses(spec, name)));
-    if let Some(vms) = list(users.map(|(_, vm)| vm)) {
-        let why = format!("it is in use by {vms}; remove these NICs or move them to another network first");
-        return Err(state_error(name, why));
+    if context.state.physical_networks.get(name).is_none() {
+        known(context, name)?;
     }
-    if let Some(template) = state.templates.values().find(|template| uses(&template.spec, name)) {
-        let why = format!("it is in use by template {}@{}; delete the template first", template.name, template.version);
-        return Err(state_error(name, why));
+    if let Some(why) = in_use(context.state, "network", |nic| nic.network == name) {
+        return Err(state_error(name, format!("it is {why}")));
     }
     Ok(Decided::one(NetworkRemoved { name: name.to_owned() }))
 }
@@ -97,10 +87,10 @@ pub(super) fn report_overlay(
         return Err(Rejection::StaleReport);
     }
     let peers = status.unreachable_encrypted.len().max(status.unreachable_plain.len());
-    if status.errors.len() > OverlayStatus::MAX_ERRORS || peers > HOSTS_MAX {
+    if status.errors.len() > OverlayStatus::MAX_ERRORS || status.no_link.len() > Network::MAX || peers > HOSTS_MAX {
         return Err(form::invalid("overlay report", "it lists too many errors or hosts"));
     }
-    for text in status.errors.iter().flat_map(|(network, error)| [network, error]) {
+    for text in status.errors.iter().flat_map(|(network, error)| [network, error]).chain(&status.no_link) {
         form::text("overlay error", text, OverlayStatus::MAX_ERROR_BYTES)?;
     }
     let overlays = &context.state.host_overlays;
@@ -125,11 +115,45 @@ pub(super) fn report_firewall_restored(context: &Context<'_>, host: HostId) -> R
 
 fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
     form::text("network name", name, form::NOTE_MAX)?;
+    if context.state.physical_networks.get(name).is_some() {
+        let why = "it is a physical network, which has no subnet, NAT, encryption or allowed destinations";
+        return Err(state_error(name, why.to_owned()));
+    }
     found(context.state.networks.get(name), Noun::Network, name)
 }
 
-fn uses(spec: &VmSpec, network: &str) -> bool {
-    spec.nics.iter().any(|nic| nic.network == network)
+/// Checks the name of a new network of either kind, and returns its VNI or number.
+fn admit(state: &State, name: &str) -> Result<u32, Rejection> {
+    names::network(name).map_err(|why| form::invalid("network name", why))?;
+    if state.has_network(name) {
+        return Err(Rejection::NameTaken { noun: Noun::Network, name: name.to_owned() });
+    }
+    let vni = next_vni(state).filter(|_| state.networks.len() + state.physical_networks.len() < Network::MAX);
+    vni.ok_or_else(|| form::invalid("network", format!("a site can have at most {} networks", Network::MAX)))
+}
+
+fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Rejection> {
+    let uses = |spec: &VmSpec| spec.nics.iter().any(|nic| nic.network == name);
+    let active = state.vms.iter().filter(|(id, vm)| state.held_spec(id, vm).is_some_and(|spec| uses(spec)));
+    list(active.map(|(_, vm)| vm)).map_or(Ok(()), |vms| {
+        Err(state_error(name, format!("{settings} cannot change under running or suspended guests; first stop {vms}")))
+    })
+}
+
+/// `in use by ...` with the next step, if a VM or a template has such a NIC. `object` is what the NICs refer to.
+fn in_use(state: &State, object: &str, is_user: impl Fn(&Nic) -> bool) -> Option<String> {
+    let uses = |spec: &VmSpec| spec.nics.iter().any(&is_user);
+    let users = state.vms.iter().filter(|(id, vm)| state.specs_of(id, vm).any(uses));
+    if let Some(vms) = list(users.map(|(_, vm)| vm)) {
+        return Some(format!("in use by {vms}; remove these NICs or move them to another {object} first"));
+    }
+    let template = state.templates.values().find(|template| uses(&template.spec))?;
+    Some(format!("in use by template {}@{}; delete the template first", template.name, template.version))
+}
+
+fn check_mtu(mtu: u16, range: RangeInclusive<u16>) -> Result<(), Rejection> {
+    let why = || format!("{mtu} is out of range; use {} to {}", range.start(), range.end());
+    if range.contains(&mtu) { Ok(()) } else { Err(form::invalid("MTU", why())) }
 }
 
 fn state_error(name: &str, why: String) -> Rejection {
@@ -164,10 +188,7 @@ fn with_settings(base: &Network, settings: &NetworkSettings) -> Result<Network, 
         allow: settings.allow.as_ref().unwrap_or(&base.allow).clone(),
         ..*base
     };
-    if !Network::MTUS.contains(&network.mtu) {
-        let (min, max) = Network::MTUS.into_inner();
-        return Err(form::invalid("MTU", format!("{} is out of range; use {min} to {max}", network.mtu)));
-    }
+    check_mtu(network.mtu, Network::MTUS)?;
     if network.allow.len() > Network::MAX_ALLOWED {
         return Err(form::invalid("allowed destinations", format!("at most {} are allowed", Network::MAX_ALLOWED)));
     }

@@ -34,6 +34,8 @@ impl ScopeRules<'_> {
             Command::Considered { placing, .. } => Some(Scope::Vm(placing.vm())),
             Command::VmChange { vm, change } if change.is_of_the_guest_alone() => self.lasting_change(*vm),
             Command::VmChange { vm, change } => self.change(*vm, &change.spec),
+            // The admin of a VM must not reconnect a NIC that the admin of its cluster has disconnected.
+            Command::VmLink { vm, .. } => Some(Scope::Cluster(self.state.vms.get(vm)?.cluster)),
             // Run once needs the same role as setting its values in the definition.
             Command::VmRunOnce { vm, settings, .. } if settings.cdroms.is_none() => self.lasting_change(*vm),
             Command::VmRunOnce { vm, settings, .. } => {

@@ -10,7 +10,7 @@ use crate::ids::VmId;
 use crate::rejection::Noun;
 use crate::state::{Disk, DiskFormat, State, Vm, VmSpec};
 use crate::storage::{
-    Allocation, DISK_PREFIX, DiskContent, DiskId, DiskOwner, DomainId, DomainPhase, JobKind, NewVolume, Source,
+    Allocation, DISK_PREFIX, DiskContent, DiskId, DiskOwner, DomainId, DomainPhase, JobKind, NewVolume, Source, Step,
     StoredDisk, Then, disks_of, own_disks_of, places_of,
 };
 
@@ -237,4 +237,14 @@ pub(in crate::decide) fn cleanup_events(state: &State, vm: VmId, known: &Vm) -> 
     });
     let shared = disks_of(&known.spec).filter(|disk| own_disks_of(&known.spec).all(|own| own != *disk));
     Ok(snapshots.chain(owned).chain(disown(state, shared)).collect())
+}
+
+/// A restore replaces the definition when it ends, and was authorized against the definition at its start. The refresh
+/// of a pool VM has the same job kind, but keeps the definition.
+pub(in crate::decide) fn check_not_restoring(state: &State, id: VmId, vm: &Vm) -> RuleResult {
+    let restores = |step: &Step| matches!(step, Step::Make { then: Then::Restore { .. }, .. });
+    match state.job_of_vm(id, vm).is_some_and(|(_, job)| job.steps.iter().any(restores)) {
+        true => check_idle(state, id, vm),
+        false => Ok(()),
+    }
 }

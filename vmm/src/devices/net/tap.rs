@@ -272,7 +272,14 @@ mod tests {
     fn nics(ids: &[&str]) -> Vec<NicConfig> {
         let mac = MacAddr::new(2, 0, 0, 0, 0, 1);
         ids.iter()
-            .map(|id| NicConfig { id: (*id).to_owned(), mac, mtu: 1500, slot: None, model: Default::default() })
+            .map(|id| NicConfig {
+                id: (*id).to_owned(),
+                mac,
+                mtu: 1500,
+                slot: None,
+                model: Default::default(),
+                link_down: false,
+            })
             .collect()
     }
 

@@ -160,6 +160,24 @@ fn nic_link_state_survives_migration_with_tun() {
     assert_eq!(client.status().devices[0].link_up, Some(true));
 }
 
+/// The status of the second VMM could be that of its configuration alone, so a third one shows the device's own state.
+#[test]
+fn a_link_that_is_configured_down_stays_down_after_a_restore_with_tun() {
+    let with_nic = |mut vm: TestVm, link_down: bool| {
+        let (tap, nic) = (tap(), json!({"id": "lan", "mac": "52:54:00:00:00:01", "link_down": link_down}));
+        vm.set("nics", json!([nic])).add_args(&["--tap-fd", &format!("lan={}", tap.as_raw_fd())]).start();
+        vm
+    };
+    let first = with_nic(source("m"), false);
+    first.wait_console("xyz");
+    let second = with_nic(target("m"), true);
+    load(&second, &save(&first));
+    run(&second, 42);
+    let third = with_nic(target("m"), false);
+    load(&third, &save(&second));
+    assert_eq!(run(&third, 43).status().devices[0].link_up, Some(false));
+}
+
 #[test]
 fn watchdog_pauses_and_resumes_with_a_saved_guest() {
     let watched = |vm: &mut TestVm| {

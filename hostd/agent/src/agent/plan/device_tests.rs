@@ -193,3 +193,23 @@ fn a_memory_target_is_sent_once_and_repeated_after_a_failure() {
     agent.guests.get_mut(&big).unwrap().memory_told = None;
     assert_eq!(agent.orders(), [Order::Memory { mib: 128 }]);
 }
+
+#[test]
+fn a_link_is_set_until_the_vmm_reports_it() {
+    let mut agent = Agent::new();
+    let (vm, _) = agent.running(ReleaseClass::Operator);
+    let plug = Devices { disks: Vec::new(), nics: vec![statemachine::state::Nic::new("lan", "br0")] };
+    change(&mut agent, vm, VmSpecChange { plug, ..VmSpecChange::default() });
+    agent.site.root(Command::VmLink { vm, nic: "lan".to_owned(), is_up: false });
+    agent.catch_up();
+    let requests_after = |agent: &mut Agent, is_up: bool, elapsed_ms: u64| {
+        agent.now = agent.now.plus_ms(elapsed_ms);
+        guest(agent, vm).see_links(&[("lan".to_owned(), is_up)].into());
+        let is_request = |action: &&Action| matches!(action, Action::SetLink { is_up: false, .. });
+        let (requests, now) = (agent.plan().iter().filter(is_request).count(), agent.now);
+        (0..requests).for_each(|_| guest(agent, vm).note_link("lan", now));
+        requests
+    };
+    let statuses = [(true, 0), (true, 100), (true, 2000), (false, 9000), (true, 0)];
+    assert_eq!(statuses.map(|(is_up, elapsed_ms)| requests_after(&mut agent, is_up, elapsed_ms)), [1, 0, 1, 0, 1]);
+}

@@ -1,4 +1,4 @@
-//! Plans hot plug, unplug and the memory balloon target of a running guest.
+//! Plans hot plug, unplug, the links of NICs and the memory balloon target of a running guest.
 //!
 //! Level-triggered: the devices in the log are compared with those of the VMM, and plugs and unplugs are retried with
 //! exponential backoff.
@@ -28,6 +28,12 @@ pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actio
         actions.push(Action::Order { vm, epoch, order: Order::Memory { mib }, desired_at: known.desired_at });
     }
     let due = |id: &str| guest.device_tries.get(id).is_none_or(|tries| tries.is_due(Seq::ZERO, view.now));
+    for nic in known.granted_spec.iter().flat_map(|spec| &spec.nics) {
+        let link = guest.links.get(&nic.id);
+        if link.is_some_and(|(is_up, tries)| *is_up == nic.link_down && tries.is_due(Seq::ZERO, view.now)) {
+            actions.push(Action::SetLink { vm, epoch, nic: nic.id.clone(), is_up: !nic.link_down });
+        }
+    }
     media::follow(view, vm, known, guest, actions);
     let (Some(plugs), Some(present)) = (state.plugs.get(&vm), &guest.devices) else { return };
     let mut report = |id: &str, status: DeviceReport| {

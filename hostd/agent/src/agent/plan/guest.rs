@@ -140,6 +140,8 @@ pub struct Guest {
     pub file_tries: BTreeMap<String, Retry>,
     /// The CD-ROM drives, once the VMM has reported their media.
     pub drives: BTreeMap<String, Drive>,
+    /// Whether the VMM has the link of each NIC up, with the attempts to change that.
+    pub links: BTreeMap<String, (bool, Retry)>,
     /// The balloon target last sent to the VMM, in MiB.
     pub memory_told: Option<u64>,
     /// The incoming migration, until the guest runs here.
@@ -174,6 +176,7 @@ impl Guest {
             handing: BTreeSet::new(),
             file_tries: BTreeMap::new(),
             drives: BTreeMap::new(),
+            links: BTreeMap::new(),
             memory_told: None,
             incoming: None,
             feeding: None,
@@ -210,6 +213,17 @@ impl Guest {
         self.note_device(id, now);
         self.device_words.remove(id);
         self.plugging.insert(id.to_owned());
+    }
+
+    /// Records the link states of the VMM's status.
+    pub(crate) fn see_links(&mut self, seen: &BTreeMap<String, bool>) {
+        self.links.retain(|nic, (is_up, _)| seen.get(nic) == Some(is_up));
+        seen.iter().for_each(|(nic, is_up)| _ = self.links.entry(nic.clone()).or_insert((*is_up, Retry::default())));
+    }
+
+    /// Records that a change of a NIC's link was sent to the VMM.
+    pub(crate) fn note_link(&mut self, nic: &str, now: Boottime) {
+        self.links.get_mut(nic).into_iter().for_each(|(_, tries)| tries.note(Seq::ZERO, now));
     }
 
     /// Records the VMM's response to a hot plug. Earlier device statuses are now stale, and one more may be in flight.

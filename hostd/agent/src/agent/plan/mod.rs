@@ -187,6 +187,13 @@ pub enum Action {
         drive: String,
         image: String,
     },
+    /// Set the link of a NIC up or down.
+    SetLink {
+        vm: VmId,
+        epoch: Epoch,
+        nic: String,
+        is_up: bool,
+    },
     /// Pass the files of a disk to the VMM.
     HandFiles {
         vm: VmId,

@@ -116,15 +116,24 @@ fn parse_number(text: &str) -> Result<u64, String> {
 pub fn parse_nic(text: &str) -> Result<Nic, String> {
     let invalid = |why: String| {
         format!(
-            "{why}; expected id=NAME,network=NETWORK[,ip=ADDRESS] or id=NAME,bridge=BRIDGE, then [,mac=ADDRESS][,model=MODEL][,slot=N]"
+            "{why}; expected id=NAME,network=NETWORK[,ip=ADDRESS][,profile=NAME] or id=NAME,bridge=BRIDGE, then [,link=down][,mac=ADDRESS][,model=MODEL][,slot=N]"
         )
     };
     reject_duplicates(text, &[]).map_err(invalid)?;
     let (mut id, mut bridge, mut mac, mut slot) = (None, None, None, None);
     let (mut model, mut network, mut ip) = (NicModel::default(), None, None);
+    let (mut profile, mut link_down) = (String::new(), false);
     for part in text.split(',') {
         match part.split_once('=') {
             Some(("id", value)) => id = Some(value.to_owned()),
+            Some(("profile", value)) => value.clone_into(&mut profile),
+            Some(("link", value @ ("up" | "down"))) => link_down = value == "down",
+            Some(("link", value)) => return Err(invalid(format!("invalid link state {value:?}: use up or down"))),
+            Some(("vlan" | "tag", value)) => {
+                return Err(format!(
+                    "a VLAN belongs to a network; run `quorate network create NAME --vlan {value}`, and use network=NAME"
+                ));
+            }
             Some(("model", value)) => model = parse_nic_model(value).map_err(invalid)?,
             Some(("network", value)) => network = Some(value.to_owned()),
             Some(("ip", value)) => {
@@ -146,7 +155,8 @@ pub fn parse_nic(text: &str) -> Result<Nic, String> {
     if bridge.is_none() && network.is_none() {
         return Err(invalid("the NIC has no bridge and no network".to_owned()));
     }
-    Ok(Nic { id, bridge: bridge.unwrap_or_default(), mac, slot, model, network: network.unwrap_or_default(), ip })
+    let (bridge, network) = (bridge.unwrap_or_default(), network.unwrap_or_default());
+    Ok(Nic { id, bridge, mac, slot, model, network, ip, profile, link_down })
 }
 
 /// Rejects duplicate options, so that no value is silently dropped.

@@ -25,7 +25,11 @@ pub struct ImportArgs {
     /// Map a source bridge or network, or a VLAN on it (vmbr0.100), to a host bridge; repeatable
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
     pub bridge: Vec<(String, String)>,
-    /// Attach a NIC to a host bridge, even if it was filtered, disconnected or on a VLAN; repeatable
+    /// Map a source bridge or network, or a VLAN on it, to a network; repeatable [default: the physical network with
+    /// the same VLAN or name]
+    #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
+    pub network: Vec<(String, String)>,
+    /// Attach a NIC to a host bridge, or to network:NAME, even if it was filtered, disconnected or on a VLAN; repeatable
     #[arg(long, value_name = "NIC=BRIDGE", value_parser = parse_pair)]
     pub attach: Vec<(String, String)>,
     /// Give the VM new MAC addresses, SMBIOS UUID and serial number, so that it can exist next to the original

@@ -128,6 +128,9 @@ pub enum Command {
     /// Manage guest networks
     #[command(subcommand)]
     Network(NetworkCommand),
+    /// Manage the ranges of MAC addresses for new NICs
+    #[command(subcommand)]
+    MacPool(MacPoolCommand),
     /// Manage storage domains: directories, NFS, LUNs, iSCSI
     #[command(subcommand)]
     Storage(StorageCommand),

@@ -1,17 +1,20 @@
-//! `quorate network ...`.
+//! `quorate network ...` and `quorate mac-pool ...`.
 
 use std::net::Ipv4Addr;
 
-use clap::builder::BoolishValueParser;
+use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use ipnet::Ipv4Net;
+use statemachine::network::{MacRange, NicFilter, VlanRange};
 
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
-    /// Create an overlay network with DHCP, DNS and outbound access
+    /// Create an overlay network with DHCP, DNS and NAT, or a physical network with --vlan or --uplink
     #[command(after_help = "Examples:
   quorate network create default                      the network that `quorate vm create` uses
-  quorate network create backend --subnet 10.50.0.0/24 --nat off")]
+  quorate network create backend --subnet 10.50.0.0/24 --nat off
+  quorate network create lan20 --vlan 20              VLAN 20 of the hosts' cluster interface
+  quorate network create lan --uplink br0             the untagged segment of a bridge")]
     Create {
         /// Name: lowercase letters, digits and -; it cannot be changed
         name: String,
@@ -23,8 +26,9 @@ pub enum NetworkCommand {
         after_help = "Omitted options keep their values; the defaults above apply to `network create`. The subnet changes only while no address is assigned, and the MTU and the encryption only \
 while no guest runs on the network.
 
-Example:
-  quorate network set default --allow 192.0.2.20"
+Examples:
+  quorate network set default --allow 192.0.2.20
+  quorate network set lan20 --uplink bond0 --uplink host3=eno1"
     )]
     #[command(alias = "change")]
     Set {
@@ -38,12 +42,81 @@ Example:
     /// List networks
     #[command(after_help = "Example:\n  quorate network list")]
     List,
-    /// Show a network with its addresses and problems
+    /// Show a network with its NICs and problems
     #[command(after_help = "Example:\n  quorate network show default")]
     Show { name: String },
     /// Delete a network that no VM uses
     #[command(after_help = "Example:\n  quorate network delete backend")]
     Delete { name: String },
+    /// Send probes between all hosts, and name those with a missing VLAN, a wrong native VLAN or a small MTU
+    #[command(after_help = "The exit code is 1 if a host has a problem.\n\nExample:\n  quorate network check lan20")]
+    Check { name: String },
+    /// Create a physical network on an existing bridge, and move the bridge's NICs to it
+    #[command(after_help = "Running guests change at their next start. Their frames stay unfiltered.
+
+Example:
+  quorate network adopt br0 --name lan")]
+    Adopt {
+        bridge: String,
+        /// Name of the network [default: that of the bridge]
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Manage the NIC profiles of a physical network
+    #[command(subcommand)]
+    Profile(ProfileCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ProfileCommand {
+    /// Create or change a profile; it applies to running guests immediately
+    #[command(after_help = "`quorate network show` lists the profiles.
+
+Examples:
+  quorate network profile set lan router --filter vlan --trunk 10,20-29
+  quorate vm set fw1 --nic id=net0,network=lan,profile=router")]
+    Set {
+        network: String,
+        /// Name; NICs without a profile have `default`
+        name: String,
+        /// `mac`: only the NIC's MAC address and the trunk's VLAN tags; `vlan`: any MAC address; `none`: all frames
+        /// [default: mac]
+        #[arg(long, value_parser = PossibleValuesParser::new(["mac", "vlan", "none"]).map(filter))]
+        filter: Option<NicFilter>,
+        /// VLANs whose tagged frames pass, such as 10,20-29, or `none`; only on an untagged network
+        #[arg(long, value_name = "VLANS", value_parser = parse_trunk)]
+        trunk: Option<Trunk>,
+    },
+    /// Delete a profile that no VM uses
+    #[command(after_help = "Example:\n  quorate network profile delete lan router")]
+    Delete { network: String, name: String },
+}
+
+#[derive(Debug, Clone)]
+pub struct Trunk(pub Vec<VlanRange>);
+
+#[derive(Debug, Subcommand)]
+pub enum MacPoolCommand {
+    /// Set the ranges from which new NICs get their MAC addresses; existing NICs keep theirs
+    #[command(after_help = "Example:\n  quorate mac-pool set 56:6f:00:00:00:00-56:6f:00:00:ff:ff")]
+    Set {
+        /// All ranges of the pool
+        #[arg(required = true, value_name = "FIRST-LAST", value_delimiter = ',', value_parser = parse_mac_range)]
+        ranges: Vec<MacRange>,
+        /// Cluster name or ID [default: the first cluster]
+        #[arg(long)]
+        cluster: Option<String>,
+    },
+    /// List the MAC pools of the clusters
+    #[command(alias = "show", after_help = "Example:\n  quorate mac-pool list")]
+    List,
+    /// Delete a pool; new NICs then get addresses that are derived from their IDs
+    #[command(after_help = "Example:\n  quorate mac-pool delete")]
+    Delete {
+        /// Cluster name or ID [default: the first cluster]
+        #[arg(long)]
+        cluster: Option<String>,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -51,7 +124,7 @@ pub struct NetworkArgs {
     /// IPv4 subnet, from /16 to /29; its first address is the gateway [default: a free private /20]
     #[arg(long, value_name = "CIDR", value_parser = parse_subnet)]
     pub subnet: Option<Ipv4Net>,
-    /// MTU of the guests [default: that of this host's cluster interface, less 110]
+    /// MTU of the guests [default: that of this host's cluster interface, less 110; 1500 for a physical network]
     #[arg(long, value_name = "N")]
     pub mtu: Option<u16>,
     /// Outbound access, with the address of the guest's host [default: on]
@@ -63,6 +136,47 @@ pub struct NetworkArgs {
     /// Address or range of hosts, storage servers or fence devices that guests may reach; repeatable, replaces the list
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
     pub allow: Vec<Ipv4Net>,
+    /// VLAN of a physical network, from 1 to 4094, or `none` for untagged [default: none]
+    #[arg(long, value_name = "ID", value_parser = parse_vlan)]
+    pub vlan: Option<u16>,
+    /// NIC, bond or bridge of a physical network, on all hosts or on one; repeatable; an empty name restores the default
+    /// [default: the interface with each host's cluster address]
+    #[arg(long, value_name = "[HOST=]INTERFACE")]
+    pub uplink: Vec<String>,
+    /// Place no guests at all on a host that lacks this physical network [default: off]
+    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    #[arg(num_args = 0..=1, default_missing_value = "on")]
+    pub required: Option<bool>,
+}
+
+fn filter(name: String) -> NicFilter {
+    [NicFilter::Vlan, NicFilter::None].into_iter().find(|filter| filter.as_str() == name).unwrap_or_default()
+}
+
+/// Returns 0 for untagged.
+fn parse_vlan(text: &str) -> Result<u16, String> {
+    match text.trim() {
+        "none" | "untagged" => Ok(0),
+        number => number.parse().map_err(|_| "expected a number from 1 to 4094, or `none`".to_owned()),
+    }
+}
+
+/// Also accepts the semicolons of Proxmox VE, and spaces.
+fn parse_trunk(text: &str) -> Result<Trunk, String> {
+    let parts = text.split([',', ';']).map(str::trim).filter(|_| text != "none");
+    let ranges = parts.map(|part| {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        Some(VlanRange { first: first.trim().parse().ok()?, last: last.trim().parse().ok()? })
+    });
+    ranges.collect::<Option<_>>().map(Trunk).ok_or_else(|| "expected VLANs such as 10,20-29, or `none`".to_owned())
+}
+
+fn parse_mac_range(text: &str) -> Result<MacRange, String> {
+    let parse = || {
+        let (first, last) = text.split_once('-')?;
+        Some(MacRange { first: first.trim().parse().ok()?, last: last.trim().parse().ok()? })
+    };
+    parse().ok_or_else(|| "expected two MAC addresses, such as 56:6f:00:00:00:00-56:6f:00:00:ff:ff".to_owned())
 }
 
 /// Accepts a netmask in place of the prefix length.

@@ -116,6 +116,15 @@ Examples:
         #[command(flatten)]
         wait: Wait,
     },
+    /// Set the link of a NIC up or down, as if its cable were plugged or pulled; kept across restarts
+    #[command(after_help = "Example:\n  quorate vm link web1 net0 down")]
+    Link {
+        vm: String,
+        /// ID of the NIC
+        nic: String,
+        #[arg(value_parser = ["up", "down"])]
+        state: String,
+    },
     /// Set the balloon target of a running VM, up to the memory that it was started with
     #[command(after_help = "Example:\n  quorate vm memory web1 512MiB")]
     Memory {
@@ -382,8 +391,8 @@ pub struct MachineArgs {
     pub disk: Vec<DiskBody>,
     /// NIC: id=NAME,network=NETWORK[,OPTION...] or id=NAME,bridge=BRIDGE[,OPTION...]; repeatable, replaces all NICs
     ///
-    /// Options: ip=ADDRESS, a fixed address on the network [a free one]; mac=ADDRESS; model=virtio|e1000e [virtio];
-    /// slot=N, the device's slot in the guest.
+    /// Options: ip=ADDRESS, a fixed address on an overlay network [a free one]; profile=NAME, on a physical network
+    /// [default]; link=down; mac=ADDRESS; model=virtio|e1000e [virtio]; slot=N, the device's slot in the guest.
     #[arg(long, value_name = "NIC", value_parser = parse_nic)]
     pub nic: Vec<Nic>,
     /// Highly available: restart the VM on another host when its host fails

@@ -118,6 +118,8 @@ fn disk_options(disk: &Disk) -> Vec<String> {
 fn nic_options(nic: &Nic) -> Vec<String> {
     let options = [
         nic.ip.map(|ip| format!("ip={ip}")),
+        (!nic.profile.is_empty()).then(|| format!("profile={}", nic.profile)),
+        nic.link_down.then(|| "link=down".to_owned()),
         nic.mac.map(|mac| format!("mac={mac}")),
         (nic.model != NicModel::default()).then(|| format!("model={}", nic.model.as_str())),
         nic.slot.map(|slot| format!("slot={slot}")),

@@ -1,7 +1,9 @@
-//! `vm hotplug`, `vm hotunplug` and `vm memory`: changes to a running guest.
+//! `vm hotplug`, `vm hotunplug`, `vm link` and `vm memory`: changes to a running guest.
 
+use hostd_api::network::NicLink;
 use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{PlugBody, VmPatch, VmView};
+use hostd_api::write::WriteAnswer;
 use statemachine::state::VmSpec;
 use tools::client::ClientError;
 
@@ -60,6 +62,12 @@ pub async fn unplug(context: &Context, vm: &str, devices: Vec<String>, wait: Wai
     }
     wait_for(context, vm, &response, wait, |vm, _| has_none(vm, &devices)).await?;
     output::done(context.format, &response, &format!("removed {names} from VM {vm} (seq {})", response.seq))
+}
+
+pub async fn link(context: &Context, vm: &str, nic: &str, state: &str) -> Result<(), Failure> {
+    let path = ["v1", "vms", vm, "nics", nic, "link"];
+    let response: WriteAnswer = context.client.put(&path, &NicLink { up: state == "up" }).await?;
+    output::done(context.format, &response, &format!("link of NIC {nic} of VM {vm} set {state} (seq {})", response.seq))
 }
 
 pub async fn memory(context: &Context, vm: &str, mib: u64) -> Result<(), Failure> {

@@ -7,6 +7,8 @@ use hostd_api::storage::DiskCreate;
 use hostd_api::words::printable;
 use hostd_api::write::WriteAnswer;
 use serde::Serialize;
+use statemachine::network::NicFilter;
+use statemachine::state::Nic;
 use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
 
@@ -44,13 +46,17 @@ fn failure(file: &Path, why: impl std::fmt::Display) -> Failure {
 
 pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let directory = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+    let to_networks = args.network.iter().map(|(old, new)| (old.clone(), format!("{}{new}", vmdef::NETWORK_PREFIX)));
+    let mappings = args.bridge.iter().cloned().chain(to_networks).collect();
     let options = ImportOptions {
         name: args.name.clone(),
         images: args.images.clone(),
         source_directory: directory.display().to_string(),
         upload: args.upload,
         conversion: vmdef::Options {
-            bridges: unique_pairs("--bridge", args.bridge.clone()).map_err(Failure::Usage)?,
+            bridges: unique_pairs(if args.network.is_empty() { "--bridge" } else { "--network" }, mappings)
+                .map_err(Failure::Usage)?,
+            networks: physical_networks(context).await,
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
             force_virtio: args.virtio,
@@ -117,6 +123,20 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         output::warn(site::UNIQUE_ADVICE);
     }
     result
+}
+
+/// Empty without a site, which `--show` does not need, and on a site of an earlier release.
+async fn physical_networks(context: &Context) -> Vec<vmdef::SiteNetwork> {
+    let networks = super::network::list(context).await.map(|list| list.items).unwrap_or_default();
+    let physical = networks.iter().filter_map(|network| Some((network.name.clone(), network.physical()?)));
+    physical
+        .map(|(name, it)| vmdef::SiteNetwork {
+            name,
+            uplink: it.uplink.clone(),
+            vlan: it.vlan,
+            filters_macs: it.profiles.get(Nic::DEFAULT_PROFILE).is_some_and(|it| it.filter == NicFilter::Mac),
+        })
+        .collect()
 }
 
 fn warn_list(title: &str, lines: &[String]) {

@@ -29,6 +29,7 @@ mod machine_type;
 mod network;
 mod ovf_package;
 mod people;
+mod physical_network;
 mod power;
 mod provision;
 mod recover;
@@ -124,12 +125,13 @@ fn supports_dry_run(command: &Command) -> bool {
     matches!(
         command,
         Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_) | Fencing(_)
-    ) || matches!(command, User(_) | Role(_) | Directory(_) | Command::FenceDevice(_) | Command::Network(_))
-        || matches!(
-            command,
-            Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
-        )
-        || matches!(command, Command::Disk(command) if !matches!(command, DiskCommand::Download { .. }))
+    ) || matches!(
+        command,
+        User(_) | Role(_) | Directory(_) | Command::FenceDevice(_) | Command::Network(_) | Command::MacPool(_)
+    ) || matches!(
+        command,
+        Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
+    ) || matches!(command, Command::Disk(command) if !matches!(command, DiskCommand::Download { .. }))
 }
 
 /// Whether the command is a read that hosts can serve from a past state.
@@ -166,6 +168,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Vm(command) => vm::run(context, command).await,
         Command::Guest(command) => guest::run(context, command).await,
         Command::Network(command) => network::run(context, command).await,
+        Command::MacPool(command) => physical_network::mac_pool(context, command).await,
         Command::Storage(command) => storage::run(context, command).await,
         Command::Disk(command) => disk::run(context, command).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,

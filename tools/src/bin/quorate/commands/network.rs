@@ -13,7 +13,7 @@ use statemachine::network::Network;
 use statemachine::state::{FirstBoot, FirstUser, Nic, OsKind};
 use tools::client::ClientError;
 
-use super::Context;
+use super::{Context, physical_network};
 use crate::args::{NetworkArgs, NetworkCommand};
 use crate::exit::Failure;
 use crate::output;
@@ -26,46 +26,72 @@ const DEFAULT_KEYS: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"]
 
 pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failure> {
     let (client, format) = (&context.client, context.format);
-    let (name, response, outcome): (_, WriteAnswer, _) = match command {
+    let (name, response, outcome, needs_check): (_, WriteAnswer, _, _) = match command {
         NetworkCommand::List => return output::show(format, &list(context).await?),
         NetworkCommand::Show { name } => return output::show(format, &show(context, &name).await?),
         NetworkCommand::Create { name, settings } => {
-            let NetworkPatch { subnet, mtu, nat, encrypted, allow } = patch(settings);
-            let body = NetworkCreate { name, subnet, mtu, nat, encrypted, allow };
-            let response = client.post(&PATH, &body).await?;
-            (body.name, response, "created")
+            let settings = patch(settings)?;
+            let needs_check = settings.has_segment();
+            let response = client.post(&PATH, &NetworkCreate::new(name.clone(), settings)).await?;
+            (name, response, "created", needs_check)
         }
+        NetworkCommand::Check { name } => return physical_network::check(context, &name).await,
+        NetworkCommand::Adopt { bridge, name } => return physical_network::adopt(context, bridge, name).await,
+        NetworkCommand::Profile(command) => return physical_network::profile(context, command).await,
         NetworkCommand::Set { name, settings, no_allow } => {
-            let mut patch = patch(settings);
+            let mut patch = patch(settings)?;
             patch.allow = patch.allow.or(no_allow.then(Vec::new));
             if patch == NetworkPatch::default() {
                 return Err(Failure::Usage("no change specified; see `quorate network set --help`".to_owned()));
             }
-            let before =
-                if patch.allow.is_some() { show(context, &name).await?.item.network.allow } else { Vec::new() };
+            // If the network cannot be read, the write reports why.
+            let known = show(context, &name).await.ok().map(|shown| shown.item.network);
+            let is_physical = known.as_ref().is_some_and(|known| known.physical().is_some());
+            let before = known
+                .as_ref()
+                .and_then(NetworkView::overlay)
+                .filter(|_| patch.allow.is_some())
+                .map_or(&[][..], |overlay| &overlay.allow);
             let response = client.patch(&["v1", "networks", &name], &patch).await?;
             for range in before.iter().filter(|range| !patch.allow.iter().flatten().any(|new| new.contains(*range))) {
                 output::warn(&format!("{range} is no longer among the allowed destinations of network {name}"));
             }
-            (name, response, "updated")
+            (name, response, "updated", is_physical && (patch.has_segment() || patch.mtu.is_some()))
         }
         NetworkCommand::Delete { name } => {
             let response = client.delete(&["v1", "networks", &name]).await?;
-            (name, response, "deleted")
+            (name, response, "deleted", false)
         }
     };
-    output::done(format, &response, &format!("network {name} {outcome} (seq {})", response.seq))
+    output::done(format, &response, &format!("network {name} {outcome} (seq {})", response.seq))?;
+    if needs_check {
+        physical_network::warn_of_problems(context, &name).await;
+    }
+    Ok(())
 }
 
-fn patch(NetworkArgs { subnet, mtu, nat, encrypt, allow }: NetworkArgs) -> NetworkPatch {
-    NetworkPatch { subnet, mtu, nat, encrypted: encrypt, allow: (!allow.is_empty()).then_some(allow) }
+fn patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
+    let NetworkArgs { subnet, mtu, nat, encrypt: encrypted, allow, vlan, uplink, required } = args;
+    let allow = (!allow.is_empty()).then_some(allow);
+    let mut patch = NetworkPatch { subnet, mtu, nat, encrypted, allow, vlan, required, ..NetworkPatch::default() };
+    for text in uplink {
+        let previous = match text.split_once('=') {
+            Some((host, name)) => patch.host_uplinks.insert(host.to_owned(), name.to_owned()),
+            None => patch.uplink.replace(text.clone()),
+        };
+        if let Some(previous) = previous {
+            let why = format!("--uplink {text} conflicts with {previous}; a host has one uplink, which can be a bond");
+            return Err(Failure::Usage(why));
+        }
+    }
+    Ok(patch)
 }
 
 pub async fn list(context: &Context) -> Result<List<NetworkView>, ClientError> {
     context.client.get(&PATH, &()).await
 }
 
-async fn show(context: &Context, name: &str) -> Result<Item<NetworkDetails>, ClientError> {
+pub async fn show(context: &Context, name: &str) -> Result<Item<NetworkDetails>, ClientError> {
     context.client.get(&["v1", "networks", name], &()).await
 }
 
@@ -77,10 +103,9 @@ pub async fn create_default(context: &Context, site: &Membership) {
         if host.address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback()) {
             return Ok(None);
         }
-        let name = Network::DEFAULT.to_owned();
-        let body = NetworkCreate { name, subnet: None, mtu: None, nat: None, encrypted: None, allow: None };
+        let body = NetworkCreate::new(Network::DEFAULT.to_owned(), NetworkPatch::default());
         context.client.post::<WriteAnswer>(&PATH, &body).await?;
-        Ok::<_, ClientError>(Some(show(context, Network::DEFAULT).await?.item.network))
+        Ok::<_, ClientError>(show(context, Network::DEFAULT).await?.item.network.overlay().cloned())
     };
     match create.await {
         Ok(None) => {}
@@ -102,6 +127,14 @@ pub async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(
         body.spec.nics = Some(vec![Nic::on_network("net0", Network::DEFAULT)]);
     }
     Ok(())
+}
+
+/// Whether `quorate vm ssh` could reach the new VM.
+pub async fn has_overlay_nic(context: &Context, body: &VmCreate) -> bool {
+    let nics = body.spec.nics.as_deref().unwrap_or_default();
+    let is_used =
+        |network: &NetworkView| network.overlay().is_some() && nics.iter().any(|it| it.network == network.name);
+    nics.iter().any(Nic::is_on_network) && list(context).await.is_ok_and(|list| list.items.iter().any(is_used))
 }
 
 /// A cloud image configures neither its NIC nor SSH without a cloud-init disk. Adds one unless the VM has its own

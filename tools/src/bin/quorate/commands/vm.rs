@@ -51,6 +51,7 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
             devices::plug(context, &vm, PlugBody { disks: disk, nics: nic }, wait).await
         }
         VmCommand::Unplug { vm, devices, wait } => devices::unplug(context, &vm, devices, wait).await,
+        VmCommand::Link { vm, nic, state } => devices::link(context, &vm, &nic, &state).await,
         VmCommand::Memory { vm, memory } => devices::memory(context, &vm, memory).await,
         VmCommand::Screen { vm, picture } => screen::run(context, &vm, picture.as_deref()).await,
         VmCommand::Console { vm, for_duration } => console::run(context, &vm, for_duration).await,
@@ -79,12 +80,12 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     if wants_default_nic {
         network::add_default_nic(context, &mut body).await?;
     }
-    let is_on_network = body.spec.nics.iter().flatten().any(|nic| nic.is_on_network());
+    let adds_cloud_init = may_add_cloud_init && network::has_overlay_nic(context, &body).await;
     body.spec.machine = machine_type::for_new_vm(context, &body, firmware, &origin).await;
     if let Some(typed) = cluster {
         body.cluster = Some(cluster::resolve(context, &typed).await?);
     }
-    let created = provision::create(context, body.clone(), origin, is_on_network && may_add_cloud_init).await;
+    let created = provision::create(context, body.clone(), origin, adds_cloud_init).await;
     let response = device_notes::annotate(context, &body.spec, created).await?;
     if start_it {
         // Use the ID, so that a concurrent rename cannot make this start another VM.

@@ -63,8 +63,11 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
         return Err(format!("it has no bridge or NIC {key:?}; correct or remove that option"));
     }
     for nic in spec.nics.iter_mut().flatten() {
-        if let Some(bridge) = attached.get(&nic.id).or(bridges.get(nic.attachment())) {
-            (nic.bridge, nic.network, nic.ip) = (bridge.clone(), String::new(), None);
+        if let Some(target) = attached.get(&nic.id).or(bridges.get(nic.attachment())) {
+            let (bridge, network) =
+                target.strip_prefix(vmdef::NETWORK_PREFIX).map_or((&**target, ""), |name| ("", name));
+            (nic.bridge, nic.network, nic.ip, nic.profile) =
+                (bridge.to_owned(), network.to_owned(), None, String::new());
         }
     }
     if options.conversion.force_virtio {

@@ -86,7 +86,7 @@ impl EventLines {
                     &event.kind,
                     &entities.join(","),
                     &self.names.actor(&event.actor),
-                    &summary(&event.data, &event.entities),
+                    &super::networks::event_summary(event).unwrap_or_else(|| summary(&event.data, &event.entities)),
                 );
                 Ok(self.with_header(line))
             }

@@ -1,22 +1,31 @@
-//! Tables of networks.
+//! Tables of networks and MAC pools.
 
-use hostd_api::network::{NetworkDetails, NetworkView};
+use hostd_api::event::EventView;
+use hostd_api::network::{
+    AddressView, MacPoolView, NetworkCheck, NetworkDetails, NetworkKind, NetworkView, NicView, OverlayView,
+    PhysicalView,
+};
 use hostd_api::read::{Item, List};
+use statemachine::Event;
+use statemachine::network::NicProfile;
 
 use super::table::{or_dash, yes_no};
 use super::{Show, Table};
 
 impl Show for List<NetworkView> {
     fn table(&self) -> String {
-        let mut table = Table::with_header(&["NAME", "SUBNET", "ADDRESSES", "MTU", "NAT", "ENCRYPTED", "PROBLEMS"]);
+        let mut table =
+            Table::with_header(&["NAME", "KIND", "SUBNET", "ADDRESSES", "UPLINK", "VLAN", "MTU", "PROBLEMS"]);
         for network in &self.items {
+            let (overlay, physical) = (network.overlay(), network.physical());
             table.row(vec![
                 network.name.clone(),
-                network.subnet.to_string(),
-                usage(network),
+                kind(network).to_owned(),
+                or_dash(overlay.map(|overlay| overlay.subnet)),
+                or_dash(overlay.map(usage)),
+                or_dash(physical.map(uplink)),
+                or_dash(physical.map(vlan)),
                 network.mtu.to_string(),
-                yes_no(network.nat).to_owned(),
-                yes_no(network.encrypted).to_owned(),
                 or_dash((!network.problems.is_empty()).then_some(network.problems.len())),
             ]);
         }
@@ -26,40 +35,143 @@ impl Show for List<NetworkView> {
 
 impl Show for Item<NetworkDetails> {
     fn table(&self) -> String {
-        let NetworkDetails { network, addresses } = &self.item;
-        let allowed: Vec<String> = network.allow.iter().map(ToString::to_string).collect();
+        let NetworkDetails { network, addresses, nics } = &self.item;
         let mut fields = Table::bare();
         fields.field("name", &network.name);
-        fields.field("subnet", network.subnet);
-        fields.field("gateway and DNS", network.gateway);
-        fields.field("domain", &network.domain);
-        fields.field("addresses", usage(network));
+        fields.field("kind", kind(network));
         fields.field("MTU", network.mtu);
-        fields.field("NAT", yes_no(network.nat));
-        fields.field("allowed", or_dash((!allowed.is_empty()).then(|| allowed.join(", "))));
-        fields.field("encrypted", yes_no(network.encrypted));
-        fields.field("VNI", network.vni);
+        match &network.kind {
+            NetworkKind::Overlay(overlay) => overlay_fields(&mut fields, overlay),
+            NetworkKind::Physical(physical) => physical_fields(&mut fields, physical),
+        }
         for problem in &network.problems {
             fields.field("problem", format!("host {}: {}", problem.host_name, problem.message));
         }
-        if addresses.is_empty() {
-            return fields.render();
-        }
-        let mut table = Table::with_header(&["ADDRESS", "MAC", "VM", "NIC", "DNS NAME", "HOST"]);
-        for address in addresses {
-            table.row(vec![
-                address.ip.to_string(),
-                address.mac.clone(),
-                address.vm_name.clone(),
-                address.nic.clone(),
-                or_dash(address.dns_name.as_ref()),
-                or_dash(address.host_name.as_ref()),
-            ]);
-        }
-        format!("{}\n{}", fields.render(), table.render())
+        let addresses = (!addresses.is_empty()).then(|| address_table(addresses));
+        let nics = (!nics.is_empty()).then(|| nic_table(nics));
+        [fields.render()].into_iter().chain(addresses).chain(nics).collect::<Vec<_>>().join("\n")
     }
 }
 
-fn usage(network: &NetworkView) -> String {
+impl Show for NetworkCheck {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["HOST", "REACHES", "RESULT"]);
+        for host in &self.hosts {
+            let reaches = format!("{} of {}", host.peers, self.hosts.len() - 1);
+            table.row(vec![host.host_name.clone(), reaches, host.problem.clone().unwrap_or_else(|| "ok".to_owned())]);
+        }
+        table.render()
+    }
+}
+
+impl Show for List<MacPoolView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["CLUSTER", "RANGES", "ADDRESSES"]);
+        for pool in &self.items {
+            let usage =
+                (!pool.ranges.is_empty()).then(|| format!("{} of {}", pool.used_addresses, pool.total_addresses));
+            table.row(vec![pool.cluster_name.clone(), joined(&pool.ranges), or_dash(usage)]);
+        }
+        table.render()
+    }
+}
+
+/// Describes the network events whose lists and maps the general summary would omit.
+pub(super) fn event_summary(view: &EventView) -> Option<String> {
+    const KINDS: [&str; 3] = ["HostOverlayChanged", "PhysicalNetworkDefined", "MacPoolChanged"];
+    let parts: Vec<String> = match KINDS.contains(&view.kind.as_str()).then(|| view.event().ok())?? {
+        Event::HostOverlayChanged(event) => {
+            let status = event.status;
+            let failed = status.errors.iter().map(|(network, why)| format!("network {network} failed: {why}"));
+            let no_link = status.no_link.iter().map(|network| format!("network {network} has no link"));
+            let peers = status.unreachable_encrypted.union(&status.unreachable_plain).count();
+            failed.chain(no_link).chain((peers > 0).then(|| format!("unreachable hosts: {peers}"))).collect()
+        }
+        Event::PhysicalNetworkDefined(event) => {
+            let network = event.definition;
+            let settings = format!(
+                "vlan={} uplink={} mtu={} required={}",
+                or_dash(network.vlan),
+                or_dash(network.uplink),
+                network.mtu,
+                network.required
+            );
+            let uplinks = network.host_uplinks.iter().map(|(host, uplink)| format!("uplink {uplink} on host/{host}"));
+            let profiles = network.profiles.iter().map(|(name, it)| format!("profile {}", profile(name, it)));
+            [settings].into_iter().chain(uplinks).chain(profiles).collect()
+        }
+        Event::MacPoolChanged(event) => vec![format!("ranges={}", joined(&event.ranges))],
+        _ => return None,
+    };
+    Some(if parts.is_empty() { "no network has a problem".to_owned() } else { parts.join("; ") })
+}
+
+fn profile(name: &str, profile: &NicProfile) -> String {
+    let trunk = if profile.trunk.is_empty() { String::new() } else { format!(", trunk {}", joined(&profile.trunk)) };
+    format!("{name}: filter {}{trunk}", profile.filter.as_str())
+}
+
+fn overlay_fields(fields: &mut Table, overlay: &OverlayView) {
+    fields.field("subnet", overlay.subnet);
+    fields.field("gateway and DNS", overlay.gateway);
+    fields.field("domain", &overlay.domain);
+    fields.field("addresses", usage(overlay));
+    fields.field("NAT", yes_no(overlay.nat));
+    fields.field("allowed", joined(&overlay.allow));
+    fields.field("encrypted", yes_no(overlay.encrypted));
+    fields.field("VNI", overlay.vni);
+}
+
+fn physical_fields(fields: &mut Table, physical: &PhysicalView) {
+    fields.field("VLAN", vlan(physical));
+    fields.field("uplink", uplink(physical));
+    for (host, uplink) in &physical.host_uplinks {
+        fields.field("uplink", format!("{uplink} on host {host}"));
+    }
+    fields.field("required", yes_no(physical.required));
+    physical.profiles.iter().for_each(|(name, it)| fields.field("profile", profile(name, it)));
+}
+
+fn address_table(addresses: &[AddressView]) -> String {
+    let mut table = Table::with_header(&["ADDRESS", "MAC", "VM", "NIC", "DNS NAME", "HOST"]);
+    for address in addresses {
+        table.row(vec![
+            address.ip.to_string(),
+            address.mac.clone(),
+            address.vm_name.clone(),
+            address.nic.clone(),
+            or_dash(address.dns_name.as_ref()),
+            or_dash(address.host_name.as_ref()),
+        ]);
+    }
+    table.render()
+}
+
+fn nic_table(nics: &[NicView]) -> String {
+    let mut table = Table::with_header(&["VM", "NIC", "MAC", "PROFILE", "LINK", "HOST"]);
+    for nic in nics {
+        let (link, host) = (if nic.link_up { "up" } else { "down" }.to_owned(), or_dash(nic.host_name.as_ref()));
+        table.row(vec![nic.vm_name.clone(), nic.nic.clone(), nic.mac.clone(), nic.profile.clone(), link, host]);
+    }
+    table.render()
+}
+
+fn kind(network: &NetworkView) -> &'static str {
+    if network.physical().is_some() { "physical" } else { "overlay" }
+}
+
+fn usage(network: &OverlayView) -> String {
     format!("{} of {}", network.used_addresses, network.total_addresses)
+}
+
+fn uplink(network: &PhysicalView) -> &str {
+    network.uplink.as_deref().unwrap_or("cluster interface")
+}
+
+fn vlan(network: &PhysicalView) -> String {
+    network.vlan.map_or_else(|| "untagged".to_owned(), |vlan| vlan.to_string())
+}
+
+fn joined(items: &[impl ToString]) -> String {
+    or_dash((!items.is_empty()).then(|| items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")))
 }

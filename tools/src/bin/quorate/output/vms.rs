@@ -44,10 +44,11 @@ impl Show for List<VmView> {
     }
 }
 
-/// The NIC's bridge, or its network and address.
+/// The NIC's bridge, or its network with its address or profile; and its link, if that is down.
 fn attachment(vm: &VmView, nic: &Nic) -> String {
+    let link = if nic.link_down { ", link down" } else { "" };
     if !nic.is_on_network() {
-        return nic.bridge.clone();
+        return format!("{}{link}", nic.bridge);
     }
     let current = vm.addresses.iter().find(|address| address.nic == nic.id);
     let address = match (current, nic.ip) {
@@ -57,9 +58,10 @@ fn attachment(vm: &VmView, nic: &Nic) -> String {
         }
         (Some(current), Some(_)) => format!("{} (fixed)", current.ip),
         (Some(current), None) => current.ip.to_string(),
-        (None, _) => "from the next start".to_owned(),
+        (None, _) if nic.profile.is_empty() => return format!("network {}{link}", nic.network),
+        (None, _) => format!("profile {}", nic.profile),
     };
-    format!("network {}, {address}", nic.network)
+    format!("network {}, {address}{link}", nic.network)
 }
 
 /// Describes a changed release class that the running guest cannot take over.

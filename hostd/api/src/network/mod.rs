@@ -1,5 +1,13 @@
 //! `/v1/networks`: guest networks, their addresses and their problems.
 
+mod physical;
+
+pub use physical::{
+    BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
+    ProfileBody,
+};
+
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -13,8 +21,8 @@ use utoipa::ToSchema;
 /// The most host names in one message.
 const HOSTS_SHOWN: usize = 5;
 
-/// `POST /v1/networks`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// `POST /v1/networks`. With `vlan`, `uplink` or `host_uplinks` the network is physical, and otherwise an overlay.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkCreate {
     /// Lowercase letters, digits and hyphens. It cannot be changed.
@@ -23,7 +31,7 @@ pub struct NetworkCreate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "10.200.0.0/20")]
     pub subnet: Option<Ipv4Net>,
-    /// Default: the MTU of that host's cluster interface, less 110 (130 with IPv6).
+    /// Default: the MTU of that host's cluster interface, less 110 (130 with IPv6); 1500 for a physical network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u16>,
     /// Whether guests have outbound access. Default: true.
@@ -36,6 +44,30 @@ pub struct NetworkCreate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
     pub allow: Option<Vec<Ipv4Net>>,
+    /// The VLAN of a physical network; 0 for untagged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
+    /// The NIC, bond or bridge of a physical network. Empty, the default: the interface with each host's cluster address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uplink: Option<String>,
+    /// The uplinks of single hosts, by host name or id. An empty value removes the host's entry.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_uplinks: BTreeMap<String, String>,
+    /// Whether a host that lacks this physical network gets no guests at all. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub required: Option<bool>,
+}
+
+impl NetworkCreate {
+    pub fn new(name: String, settings: NetworkPatch) -> NetworkCreate {
+        let NetworkPatch { subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required } = settings;
+        NetworkCreate { name, subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required }
+    }
+
+    pub fn into_parts(self) -> (String, NetworkPatch) {
+        let NetworkCreate { name, subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required } = self;
+        (name, NetworkPatch { subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required })
+    }
 }
 
 /// `PATCH /v1/networks/{network}`. Omitted fields are unchanged.
@@ -58,10 +90,37 @@ pub struct NetworkPatch {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
     pub allow: Option<Vec<Ipv4Net>>,
+    /// The VLAN of a physical network; 0 for untagged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vlan: Option<u16>,
+    /// The NIC, bond or bridge of a physical network. Empty, the default: the interface with each host's cluster address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uplink: Option<String>,
+    /// The uplinks of single hosts, by host name or id. An empty value removes the host's entry.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_uplinks: BTreeMap<String, String>,
+    /// Whether a host that lacks this physical network gets no guests at all. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub required: Option<bool>,
+}
+
+impl NetworkPatch {
+    pub fn has_overlay_settings(&self) -> bool {
+        self.subnet.is_some() || self.nat.is_some() || self.encrypted.is_some() || self.allow.is_some()
+    }
+
+    pub fn has_physical_settings(&self) -> bool {
+        self.has_segment() || self.required.is_some()
+    }
+
+    /// Whether it specifies a VLAN or an uplink.
+    pub fn has_segment(&self) -> bool {
+        self.vlan.is_some() || self.uplink.is_some() || !self.host_uplinks.is_empty()
+    }
 }
 
 impl From<NetworkPatch> for NetworkSettings {
-    fn from(NetworkPatch { subnet, mtu, nat, encrypted, allow }: NetworkPatch) -> NetworkSettings {
+    fn from(NetworkPatch { subnet, mtu, nat, encrypted, allow, .. }: NetworkPatch) -> NetworkSettings {
         NetworkSettings { subnet, mtu, nat, encrypted, allow }
     }
 }
@@ -69,6 +128,21 @@ impl From<NetworkPatch> for NetworkSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkView {
     pub name: String,
+    pub mtu: u16,
+    #[serde(flatten)]
+    pub kind: NetworkKind,
+    pub problems: Vec<NetworkProblem>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum NetworkKind {
+    Overlay(OverlayView),
+    Physical(PhysicalView),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OverlayView {
     /// The VXLAN network identifier.
     pub vni: u32,
     #[schema(value_type = String, example = "10.200.0.0/20")]
@@ -77,14 +151,12 @@ pub struct NetworkView {
     #[schema(value_type = String, example = "10.200.0.1")]
     pub gateway: Ipv4Addr,
     pub domain: String,
-    pub mtu: u16,
     pub nat: bool,
     pub encrypted: bool,
     #[schema(value_type = Vec<String>)]
     pub allow: Vec<Ipv4Net>,
     pub used_addresses: u32,
     pub total_addresses: u32,
-    pub problems: Vec<NetworkProblem>,
 }
 
 /// Why a network does not work on a host.
@@ -99,7 +171,10 @@ pub struct NetworkProblem {
 pub struct NetworkDetails {
     #[serde(flatten)]
     pub network: NetworkView,
+    /// Empty for a physical network.
     pub addresses: Vec<AddressView>,
+    /// The NICs of a physical network.
+    pub nics: Vec<NicView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -143,31 +218,51 @@ impl BlockedOverlay {
 }
 
 impl NetworkView {
-    pub fn of(state: &State, name: &str, network: &Network) -> NetworkView {
+    /// The networks of both kinds, by name.
+    pub fn all(state: &State) -> Vec<NetworkView> {
+        let overlays = state.networks.iter().map(|(name, network)| NetworkView::of(state, name, network));
+        let physical = state.physical_networks.iter().map(|(name, network)| physical::view(state, name, network));
+        let mut all: Vec<_> = overlays.chain(physical).collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    }
+
+    pub fn physical(&self) -> Option<&PhysicalView> {
+        if let NetworkKind::Physical(physical) = &self.kind { Some(physical) } else { None }
+    }
+
+    pub fn overlay(&self) -> Option<&OverlayView> {
+        if let NetworkKind::Overlay(overlay) = &self.kind { Some(overlay) } else { None }
+    }
+
+    fn of(state: &State, name: &str, network: &Network) -> NetworkView {
         let problems = state.host_overlays.iter().flat_map(|(host, overlay)| {
             let blocked = BlockedOverlay::of(state, *host, network.encrypted).map(|blocked| blocked.message());
             let messages = overlay.status.errors.get(name).cloned().into_iter().chain(blocked);
             messages.map(|message| NetworkProblem { host_name: host_name(state, *host), message })
         });
-        NetworkView {
-            name: name.to_owned(),
+        let overlay = OverlayView {
             vni: network.vni,
             subnet: network.subnet,
             gateway: network.gateway(),
             domain: Network::domain(name),
-            mtu: network.mtu,
             nat: network.nat,
             encrypted: network.encrypted,
             allow: network.allow.clone(),
             used_addresses: state.addresses_in(network).count() as u32,
             total_addresses: network.pool_size(),
-            problems: problems.collect(),
-        }
+        };
+        let kind = NetworkKind::Overlay(overlay);
+        NetworkView { name: name.to_owned(), mtu: network.mtu, kind, problems: problems.collect() }
     }
 }
 
 impl NetworkDetails {
     pub fn of(state: &State, name: &str) -> Result<NetworkDetails, Rejection> {
+        if let Some(network) = state.physical_networks.get(name) {
+            let (network, nics) = (physical::view(state, name, network), physical::nics(state, name));
+            return Ok(NetworkDetails { network, addresses: Vec::new(), nics });
+        }
         let missing = || Rejection::NotFound { noun: Noun::Network, name: crate::find::shortened(name) };
         let network = state.networks.get(name).ok_or_else(missing)?;
         let held = state.addresses_in(network).filter_map(|(ip, id)| {
@@ -191,10 +286,14 @@ impl NetworkDetails {
                 .map(|label| format!("{label}.{}", Network::domain(name))),
             host_name: vm.permit.filter(|_| is_current).map(|permit| host_name(state, permit.host)),
         });
-        Ok(NetworkDetails { network: NetworkView::of(state, name, network), addresses: addresses.collect() })
+        Ok(NetworkDetails {
+            network: NetworkView::of(state, name, network),
+            addresses: addresses.collect(),
+            nics: Vec::new(),
+        })
     }
 }
 
-fn host_name(state: &State, host: HostId) -> String {
+pub fn host_name(state: &State, host: HostId) -> String {
     state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone())
 }

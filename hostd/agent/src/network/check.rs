@@ -1,0 +1,84 @@
+//! Runs the probes of `network check` on several hosts at the same time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, Refusal};
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use overlay::SegmentReport;
+use serde::{Deserialize, Serialize};
+use statemachine::{HostId, Seq, codec};
+
+use super::networks::{Networks, blocking};
+use crate::cluster::Cluster;
+use crate::peer::kind;
+
+/// Long enough for the probes of all hosts to overlap, although their requests arrive at different times.
+const PROBE_DURATION: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    network: String,
+    /// The caller's state, which has the definition that is checked.
+    seq: Seq,
+    /// `None`: only set the network up. That can take seconds, and would keep the probes from overlapping.
+    nonce: Option<[u8; 16]>,
+}
+
+/// Returns the report of each host, or why it has none.
+pub async fn probe_hosts(
+    cluster: &dyn Cluster,
+    network: &str,
+    seq: Seq,
+    hosts: Vec<HostId>,
+) -> BTreeMap<HostId, Result<SegmentReport, String>> {
+    let call = async |host: HostId, nonce| {
+        let body = Bytes::from(codec::encode(&Request { network: network.to_owned(), seq, nonce }));
+        let response = cluster.peer_call(host, kind::NETWORK_CHECK, body, CALL_TIMEOUT).await;
+        let response = response.map_err(|error| format!("its hostd does not respond; check that it runs ({error})"));
+        (host, response.and_then(|bytes| codec::decode(&bytes).map_err(|error| error.to_string())?))
+    };
+    let mut reports: BTreeMap<_, Result<_, _>> =
+        join_all(hosts.into_iter().map(|host| call(host, None))).await.into_iter().collect();
+    let ready: Vec<HostId> = reports.iter().filter(|(_, report)| report.is_ok()).map(|(host, _)| *host).collect();
+    if ready.len() > 1 {
+        let nonce = Some(rand::random());
+        reports.extend(join_all(ready.into_iter().map(|host| call(host, nonce))).await);
+    }
+    reports
+}
+
+/// Runs this host's probe for another host.
+pub struct CheckHandler(pub Networks);
+
+impl PeerHandler for CheckHandler {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        let shared = self.0.0.clone();
+        async move {
+            let shared = shared.ok_or_else(|| Refusal::new("this host has no networks"))?;
+            let Request { network, seq, nonce } =
+                codec::decode(&body).map_err(|error| Refusal::new(error.to_string()))?;
+            let mut fold = shared.fold.clone();
+            let caught_up = fold.wait_for(|fold| fold.head.seq >= seq).map(|applied| applied.is_ok());
+            let probe = match tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await {
+                Ok(true) => shared.run(move |overlay| overlay.segment_probe(&network)).await,
+                _ => None,
+            };
+            let report = match (probe, nonce) {
+                (None, _) => Err("it has not caught up with the log; try again".to_owned()),
+                (Some(Err(error)), _) => Err(error.to_string()),
+                (Some(Ok(_)), None) => Ok(SegmentReport::default()),
+                (Some(Ok(probe)), Some(nonce)) => {
+                    blocking(move || probe.run(nonce, PROBE_DURATION)).await.map_err(|error| error.to_string())
+                }
+            };
+            Ok(Bytes::from(codec::encode(&report)))
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,231 @@
+//! The physical networks of one host. Each is a namespace with a learning bridge, whose ports are the taps and the
+//! uplink. Unlike an overlay network, it exists on every host at all times, so that hosts report problems before a
+//! guest needs it, and no guest waits for a spanning tree.
+
+mod diagnosis;
+mod probe;
+mod rules;
+mod uplink;
+
+pub use diagnosis::diagnose;
+pub use probe::{SegmentProbe, SegmentReport};
+pub use uplink::bridge_mtu;
+
+use std::collections::btree_map::Entry as MapEntry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use pnet_base::MacAddr;
+use rtnetlink::{LinkBridge, LinkUnspec};
+use statemachine::VmId;
+use statemachine::network::{Entry, HostPlan, PhysicalNetwork};
+use statemachine::state::Nic;
+
+use self::rules::Rules;
+use self::uplink::{BridgePorts, Uplink};
+use crate::error::{During, Error, Result};
+use crate::links::Links;
+use crate::namespace::{Namespace, disable_bridge_netfilter, reset_sysctls};
+use crate::reconcile::Config;
+use crate::rules::{BRIDGE, UPLINK};
+use crate::{nft, tap};
+
+/// The pin of a namespace is named `NETWORK.p` plus the network's number.
+const PIN_MARK: &str = "p";
+
+#[derive(Default)]
+pub(crate) struct PhysicalNetworks {
+    /// By number.
+    networks: BTreeMap<u32, Segment>,
+    /// By network name.
+    pub(crate) errors: BTreeMap<String, String>,
+    /// The networks whose uplink has no link.
+    pub(crate) no_link: BTreeSet<String>,
+}
+
+/// One network on this host.
+struct Segment {
+    namespace: Arc<Namespace>,
+    links: Links,
+    monitor: nft::Monitor,
+    /// `None` unless they are known to be loaded.
+    rules: Option<Rules>,
+}
+
+impl PhysicalNetworks {
+    /// Compares all networks with the kernel. Where they match, it only reads.
+    pub(crate) fn reconcile(&mut self, config: &Config, plan: &HostPlan) {
+        let state = plan.state();
+        let is_member = state.hosts.get(&config.host).is_some_and(|host| !host.is_witness());
+        let wanted: BTreeMap<PathBuf, _> =
+            state.physical_networks.iter().filter(|_| is_member).map(|it| (pin_path(config, it.0, it.1), it)).collect();
+        self.networks.retain(|_, segment| wanted.contains_key(segment.namespace.path()));
+        for pin in fs::read_dir(config.namespaces()).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let is_physical = pin.extension().is_some_and(|it| it.to_string_lossy().starts_with(PIN_MARK));
+            if is_physical && !wanted.contains_key(&pin) {
+                remove(&pin).unwrap_or_else(|error| tracing::warn!("cannot remove a deleted network: {error}"));
+            }
+        }
+        let is_wanted = |name: &String| is_member && state.physical_networks.contains(name);
+        self.errors.retain(|name, _| is_wanted(name));
+        self.no_link.retain(is_wanted);
+        let mut bridges = BridgePorts::default();
+        wanted.into_values().for_each(|(name, network)| self.reconcile_one(config, plan, &mut bridges, name, network));
+    }
+
+    /// Loads the filters of the networks with these numbers, whose NICs on this host have changed.
+    pub(crate) fn update(&mut self, config: &Config, plan: &HostPlan, has_changed: impl Fn(u32) -> bool) {
+        let mut bridges = BridgePorts::default();
+        for (name, network) in plan.state().physical_networks.iter().filter(|(_, it)| has_changed(it.number)) {
+            self.reconcile_one(config, plan, &mut bridges, name, network);
+        }
+    }
+
+    /// Creates the tap of a NIC, after its filter.
+    pub(crate) fn attach(
+        &mut self,
+        config: &Config,
+        plan: &HostPlan,
+        network: &PhysicalNetwork,
+        vm: VmId,
+        nic: &Nic,
+    ) -> Result<OwnedFd> {
+        let (name, mac) = (&nic.network, nic.mac_of(vm));
+        if !plan.contains(network.number, Entry::Port { mac, profile: nic.profile_name().to_owned() }) {
+            return Err(Error::unavailable(name, "the NIC has no permit here"));
+        }
+        self.reconcile_one(config, plan, &mut BridgePorts::default(), name, network);
+        self.ready(name, network)?.attach(mac, network.mtu)
+    }
+
+    /// The probe of a network for `network check`.
+    pub(crate) fn probe(&mut self, config: &Config, plan: &HostPlan, name: &str) -> Result<SegmentProbe> {
+        let missing = || Error::NotReady("it has not applied the network's definition yet; try again".to_owned());
+        let network = plan.state().physical_networks.get(name).ok_or_else(missing)?;
+        self.reconcile_one(config, plan, &mut BridgePorts::default(), name, network);
+        if let Some(why) = self.errors.get(name) {
+            return Err(Error::NotReady(why.clone()));
+        }
+        if self.no_link.contains(name) {
+            return Err(Error::NotReady("its uplink has no link; check the cable and the switch port".to_owned()));
+        }
+        uplink::check_forwarding(network)?;
+        let namespace = self.ready(name, network)?.namespace.clone();
+        Ok(SegmentProbe { namespace, host: config.host, mtu: network.mtu })
+    }
+
+    fn ready(&mut self, name: &str, network: &PhysicalNetwork) -> Result<&mut Segment> {
+        let error = self.errors.get(name);
+        let segment = self.networks.get_mut(&network.number).filter(|_| error.is_none());
+        segment.ok_or_else(|| Error::unavailable(name, error.map_or("it is not set up", String::as_str)))
+    }
+
+    fn reconcile_one(
+        &mut self,
+        config: &Config,
+        plan: &HostPlan,
+        bridges: &mut BridgePorts,
+        name: &str,
+        network: &PhysicalNetwork,
+    ) {
+        let mut synchronize = || {
+            let segment = match self.networks.entry(network.number) {
+                MapEntry::Occupied(known) => known.into_mut(),
+                MapEntry::Vacant(new) => new.insert(Segment::open(&pin_path(config, name, network))?),
+            };
+            segment.synchronize(config, plan, bridges, network)
+        };
+        let result = synchronize();
+        if !matches!(result, Ok(false)) {
+            self.no_link.remove(name);
+        } else if self.no_link.insert(name.to_owned()) {
+            tracing::warn!(network = name, "the uplink of the network has no link");
+        }
+        match result.map_err(|error| error.to_string()) {
+            Ok(_) => drop(self.errors.remove(name)),
+            Err(error) if self.errors.get(name) == Some(&error) => {}
+            Err(error) => {
+                tracing::error!(network = name, "cannot set up the network: {error}");
+                self.errors.insert(name.to_owned(), error);
+            }
+        }
+    }
+}
+
+impl Segment {
+    fn open(pin: &Path) -> Result<Segment> {
+        let namespace = Arc::new(Namespace::pin(pin)?);
+        let (links, monitor) = namespace.run(|| {
+            reset_sysctls()?;
+            Ok((Links::open()?, nft::Monitor::open()?))
+        })?;
+        Ok(Segment { namespace, links, monitor, rules: None })
+    }
+
+    /// Returns whether the uplink has a link. The filters are kept current even if the uplink fails.
+    fn synchronize(
+        &mut self,
+        config: &Config,
+        plan: &HostPlan,
+        bridges: &mut BridgePorts,
+        network: &PhysicalNetwork,
+    ) -> Result<bool> {
+        if self.links.find(BRIDGE)?.is_none() {
+            // LLDP frames bypass all filters, and the bridge would learn a forged source address from them.
+            self.links
+                .create("bridge", LinkBridge::new(BRIDGE).mcast_snooping(false).no_linklocal_learn(true).build())?;
+        }
+        self.load_rules(Rules::new(&network.profiles, plan.entries(network.number)))?;
+        let bridge = self.links.ensure_up(BRIDGE, network.mtu.into(), None)?;
+        let address = plan.state().overlay_address(config.host, true).map_or(config.listen.ip(), |it| it.ip());
+        let mut host = Links::open()?;
+        let settings = uplink::Settings::of(network, config.host, address);
+        // Guests must not stay on the old VLAN, even if the new uplink cannot be used.
+        settings.remove_outdated(&mut self.links)?;
+        let uplink = Uplink::find(&mut host, bridges, settings)?;
+        uplink.connect(&mut host, &self.namespace, &mut self.links, bridge)?;
+        Ok(uplink.has_link)
+    }
+
+    fn load_rules(&mut self, rules: Rules) -> Result {
+        let loaded = self.rules.take().filter(|_| !self.monitor.has_changed());
+        if loaded.as_ref() != Some(&rules) {
+            self.namespace.run(|| {
+                let is_updated =
+                    loaded.and_then(|loaded| rules.update(&loaded)).is_some_and(|it| nft::load(&it).is_ok());
+                if !is_updated {
+                    nft::load(&rules.table(true)).or_else(|_| nft::load(&rules.table(false)))?;
+                }
+                disable_bridge_netfilter()
+            })?;
+            self.monitor.has_changed();
+        }
+        self.rules = Some(rules);
+        Ok(())
+    }
+
+    fn attach(&mut self, mac: MacAddr, mtu: u16) -> Result<OwnedFd> {
+        let (name, bridge) = (tap::name(mac), self.links.index(BRIDGE)?);
+        let (descriptor, _) =
+            self.namespace.run(|| tap::open(&name).during(format!("create tap {name} with /dev/net/tun")))?;
+        let device = self.links.index(&name)?;
+        self.links.change(LinkUnspec::new_with_index(device).mtu(mtu.into()).controller(bridge).up())?;
+        Ok(descriptor)
+    }
+}
+
+fn pin_path(config: &Config, name: &str, network: &PhysicalNetwork) -> PathBuf {
+    config.namespaces().join(format!("{name}.{PIN_MARK}{}", network.number))
+}
+
+/// The devices are deleted first, because the tap of a stale guest keeps the namespace alive.
+fn remove(pin: &Path) -> Result {
+    if let Some(namespace) = Namespace::open(pin) {
+        let mut links = namespace.run(Links::open)?;
+        [UPLINK, uplink::TRUNK, BRIDGE].into_iter().try_for_each(|name| links.delete(name))?;
+    }
+    Namespace::unpin(pin)
+}

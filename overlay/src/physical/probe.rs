@@ -1,0 +1,171 @@
+//! The probes of `network check`. All hosts broadcast frames of several sizes on a physical network at the same time,
+//! and record those of the others. The frames need no IP address, and carry a nonce that only this check has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IoSliceMut};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nix::sys::socket::{ControlMessageOwned, LinkAddr, MsgFlags, recvmsg};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
+use serde::{Deserialize, Serialize};
+use statemachine::HostId;
+
+use crate::error::{During, Result};
+use crate::host::interface_name;
+use crate::namespace::Namespace;
+use crate::rules::UPLINK;
+
+/// IEEE 802's first EtherType for local use.
+pub(super) const ETHER_TYPE: u16 = 0x88b5;
+/// A payload has this, the nonce, the sender's ID and its own size, and then padding.
+pub(super) const MAGIC: [u8; 4] = *b"QRT1";
+const HEADER_BYTES: usize = 4 + 16 + 8 + 2;
+/// Besides the network's MTU and that less a VLAN tag.
+const COMMON_SIZES: [u16; 4] = [1500, 1496, 1280, 64];
+const SEND_INTERVAL: Duration = Duration::from_millis(250);
+/// Enough for one round of 500 hosts.
+const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
+const VLAN_ID_MASK: u16 = 0xfff;
+
+/// What one host has received.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentReport {
+    /// The largest payload from each host that has reached the network's bridge.
+    pub(super) heard: BTreeMap<HostId, u16>,
+    /// Where the frames of other hosts have arrived instead.
+    pub(super) strays: BTreeSet<Stray>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Stray {
+    pub(super) from: HostId,
+    pub(super) interface: String,
+    pub(super) vlan: Option<u16>,
+}
+
+/// One host's part of a check. It holds no lock while it runs.
+pub struct SegmentProbe {
+    pub(super) namespace: Arc<Namespace>,
+    pub(super) host: HostId,
+    pub(super) mtu: u16,
+}
+
+struct Frame {
+    from: HostId,
+    size: u16,
+    device: u32,
+    vlan: Option<u16>,
+}
+
+impl SegmentProbe {
+    pub fn run(self, nonce: [u8; 16], duration: Duration) -> Result<SegmentReport> {
+        let (inside, uplink) = self.namespace.run(|| {
+            let uplink = nix::net::if_::if_nametoindex(UPLINK).during("find the network's uplink")?;
+            Ok((open(uplink).during("open a packet socket")?, uplink))
+        })?;
+        // This socket sees all interfaces of the host, and so the frames that arrive in the wrong VLAN.
+        let outside = open(0).during("open a packet socket")?;
+        let sizes: BTreeSet<u16> =
+            [self.mtu, self.mtu - 4].into_iter().chain(COMMON_SIZES).filter(|size| *size <= self.mtu).collect();
+        let (mut heard, mut seen) = (BTreeMap::new(), BTreeSet::new());
+        let (deadline, mut next_round) = (Instant::now() + duration, Instant::now());
+        while Instant::now() < deadline {
+            if next_round <= Instant::now() {
+                next_round = Instant::now() + SEND_INTERVAL;
+                sizes.iter().for_each(|size| broadcast(&inside, uplink, &payload(nonce, self.host, *size)));
+            }
+            let timeout = Timespec::try_from(next_round - Instant::now()).ok();
+            let _ = poll(&mut [&inside, &outside].map(|socket| PollFd::new(socket, PollFlags::IN)), timeout.as_ref());
+            if let Some(Frame { from, size, vlan: None, .. }) = receive(&inside, nonce) {
+                heard.entry(from).and_modify(|largest| *largest = size.max(*largest)).or_insert(size);
+            }
+            seen.extend(receive(&outside, nonce).map(|frame| (frame.from, frame.device, frame.vlan)));
+        }
+        heard.remove(&self.host);
+        let strays = seen.into_iter().filter(|(from, ..)| *from != self.host && !heard.contains_key(from));
+        let strays =
+            strays.filter_map(|(from, device, vlan)| Some(Stray { from, interface: interface_name(device)?, vlan }));
+        Ok(SegmentReport { strays: strays.collect(), heard })
+    }
+}
+
+fn payload(nonce: [u8; 16], host: HostId, size: u16) -> Vec<u8> {
+    let mut payload = [&MAGIC[..], &nonce, &host.0.to_be_bytes(), &size.to_be_bytes()].concat();
+    payload.resize(size.into(), 0);
+    payload
+}
+
+fn address(device: u32, protocol: u16) -> libc::sockaddr_ll {
+    libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: protocol.to_be(),
+        sll_ifindex: device as i32,
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 6,
+        sll_addr: [0xff; 8],
+    }
+}
+
+/// A socket for the incoming probes of one device, or of all for 0. It binds to all protocols, because a bridge consumes
+/// the frames of its ports before the sockets of one protocol get them.
+fn open(device: u32) -> io::Result<OwnedFd> {
+    let socket =
+        socket_with(AddressFamily::PACKET, SocketType::DGRAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
+    let instruction = |code: u32, jt, jf, k| libc::sock_filter { code: code as u16, jt, jf, k };
+    let load = |field| instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, (libc::SKF_AD_OFF + field) as u32);
+    let (if_equal, accept) = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, libc::BPF_RET | libc::BPF_K);
+    let mut filter = [
+        load(libc::SKF_AD_PROTOCOL),
+        instruction(if_equal, 0, 3, ETHER_TYPE.into()),
+        load(libc::SKF_AD_PKTTYPE),
+        instruction(if_equal, 1, 0, libc::PACKET_OUTGOING.into()),
+        instruction(accept, 0, 0, HEADER_BYTES as u32),
+        instruction(accept, 0, 0, 0),
+    ];
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
+    set_option(&socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)?;
+    set_option(&socket, libc::SOL_PACKET, libc::PACKET_AUXDATA, &1_i32)?;
+    sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES)?;
+    let address = address(device, libc::ETH_P_ALL as u16);
+    // SAFETY: the pointer and the length describe `address`, which outlives the call.
+    let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32) };
+    Ok(nix::errno::Errno::result(result).map(|_| socket)?)
+}
+
+fn set_option<T>(socket: &OwnedFd, level: i32, name: i32, value: &T) -> io::Result<()> {
+    let pointer = std::ptr::from_ref(value).cast();
+    // SAFETY: the pointer and the length describe `value`, which the kernel only reads.
+    let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, pointer, size_of::<T>() as u32) };
+    Ok(nix::errno::Errno::result(result).map(drop)?)
+}
+
+/// A frame that cannot be sent is lost, which is what the check reports.
+fn broadcast(socket: &OwnedFd, device: u32, payload: &[u8]) {
+    let address = address(device, ETHER_TYPE);
+    let (to, to_bytes) = ((&raw const address).cast(), size_of_val(&address) as u32);
+    // SAFETY: the pointers and the lengths describe `payload` and `address`, which the kernel only reads.
+    unsafe { libc::sendto(socket.as_raw_fd(), payload.as_ptr().cast(), payload.len(), 0, to, to_bytes) };
+}
+
+/// The next frame, if there is one and it belongs to this check.
+fn receive(socket: &OwnedFd, nonce: [u8; 16]) -> Option<Frame> {
+    let (mut header, mut control) = ([0; HEADER_BYTES], nix::cmsg_space!(libc::tpacket_auxdata));
+    let mut buffers = [IoSliceMut::new(&mut header)];
+    let message = recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut buffers, Some(&mut control), MsgFlags::empty()).ok()?;
+    let device = message.address?.ifindex() as u32;
+    let Some(ControlMessageOwned::Unknown(details)) = message.cmsgs().ok()?.next() else { return None };
+    // The kernel moves the outer VLAN tag from the frame to `tp_vlan_tci`, which is 0 without one.
+    let tag = details.data_bytes.get(std::mem::offset_of!(libc::tpacket_auxdata, tp_vlan_tci)..)?.first_chunk()?;
+    let vlan = Some(u16::from_ne_bytes(*tag) & VLAN_ID_MASK).filter(|vlan| *vlan != 0);
+    let (from, size) = header.strip_prefix(&MAGIC)?.strip_prefix(&nonce)?.split_first_chunk()?;
+    Some(Frame {
+        from: HostId(u64::from_be_bytes(*from)),
+        size: u16::from_be_bytes(*size.first_chunk()?),
+        device,
+        vlan,
+    })
+}

@@ -1,0 +1,62 @@
+//! The link state of NICs. Unlike other settings of a NIC, it applies to a running or suspended guest immediately.
+
+use std::sync::Arc;
+
+use crate::decide::context::wrong_state;
+use crate::decide::storage::attach;
+use crate::decide::{Context, Decided, form};
+use crate::event::{Event, VmLinkChanged, VmSpecChanged};
+use crate::ids::VmId;
+use crate::network::NicFilter;
+use crate::rejection::Rejection;
+use crate::state::{Nic, State, Vm, VmSpec};
+
+pub(in crate::decide) fn set(context: &Context<'_>, vm: VmId, id: &str, is_up: bool) -> Result<Decided, Rejection> {
+    let known = context.vm(vm)?;
+    form::text("NIC id", id, form::NOTE_MAX)?;
+    if context.state.specs_of(&vm, known).flat_map(|spec| &spec.nics).all(|nic| nic.id != id) {
+        return Err(form::invalid("NIC id", format!("VM {0} has no NIC {id}; see `quorate vm show {0}`", known.name)));
+    }
+    let differs = |nic: &Nic| nic.id == id && nic.link_down == is_up;
+    let mut events: Vec<Event> = Vec::new();
+    if known.spec.nics.iter().any(differs) {
+        attach::check_not_restoring(context.state, vm, known)?;
+        let mut spec = VmSpec::clone(&known.spec);
+        spec.nics.iter_mut().filter(|nic| nic.id == id).for_each(|nic| nic.link_down = !is_up);
+        events.push(VmSpecChanged { vm, spec: Arc::new(spec) }.into());
+    }
+    let held = context.state.held_spec(&vm, known).and_then(|held| held.nics.iter().find(|nic| differs(nic)));
+    if let Some(old) = held {
+        if is_up && known.spec.nics.iter().any(|new| new.id == id && !is_same_port(context.state, old, new)) {
+            let why = format!(
+                "its NIC {id} would come up on {}, because it changes its network or profile only at the next start; \
+                 stop the VM first, or unplug the NIC and add it again",
+                old.attachment()
+            );
+            return Err(wrong_state(known, why));
+        }
+        events.push(VmLinkChanged { vm, nic: id.to_owned(), is_up }.into());
+    }
+    Ok(Decided::many(events))
+}
+
+/// Applies the link states of a new definition to the guest. A NIC whose network also changes stays down until the next
+/// start, because it would come up on its old network.
+pub(in crate::decide) fn follow(context: &Context<'_>, vm: VmId, known: &Vm, wanted: &VmSpec) -> Vec<Event> {
+    let held = context.state.held_spec(&vm, known).into_iter().flat_map(|spec| &spec.nics);
+    let change = |old: &Nic| {
+        let new = wanted.nics.iter().find(|new| new.id == old.id && new.link_down != old.link_down)?;
+        let applies = new.link_down || is_same_port(context.state, old, new);
+        applies.then(|| VmLinkChanged { vm, nic: old.id.clone(), is_up: !new.link_down }.into())
+    };
+    held.filter_map(change).collect()
+}
+
+/// A NIC whose bridge was adopted counts as the same.
+fn is_same_port(state: &State, old: &Nic, new: &Nic) -> bool {
+    let is_adopted = state.physical_networks.get(&new.network).is_some_and(|network| {
+        let is_unfiltered = network.profiles.get(new.profile_name()).is_some_and(|it| it.filter == NicFilter::None);
+        is_unfiltered && state.is_untagged_on(network, &old.bridge)
+    });
+    is_adopted || (&new.bridge, &new.network, &new.profile) == (&old.bridge, &old.network, &old.profile)
+}

@@ -1,0 +1,168 @@
+//! Physical networks, and the adoption of bridges.
+
+use std::sync::Arc;
+
+use super::{admit, check_mtu, check_no_guests, state_error};
+use crate::command::PhysicalSettings;
+use crate::decide::context::found;
+use crate::decide::storage::attach;
+use crate::decide::{Context, Decided, form};
+use crate::event::{Event, PhysicalNetworkDefined, VmSpecChanged};
+use crate::network::{NicFilter, NicProfile, PhysicalNetwork};
+use crate::rejection::{Noun, Rejection};
+use crate::state::{Nic, VmSpec};
+
+/// The profile for the NICs of a bridge, if the network's default profile would filter their frames.
+const ADOPTED_PROFILE: &str = "adopted";
+/// Each event has a whole definition, and a batch must fit one log entry.
+const VMS_PER_ADOPTION: usize = 16;
+
+pub(in crate::decide) fn create(
+    context: &Context<'_>,
+    name: &str,
+    settings: &PhysicalSettings,
+) -> Result<Decided, Rejection> {
+    let definition = new(context, name, settings)?;
+    Ok(Decided::one(PhysicalNetworkDefined { name: name.to_owned(), definition }))
+}
+
+pub(in crate::decide) fn change(
+    context: &Context<'_>,
+    name: &str,
+    settings: &PhysicalSettings,
+) -> Result<Decided, Rejection> {
+    let known = known(context, name, "uplink, VLAN or required setting")?;
+    let definition = with_settings(context, name, known.clone(), settings)?;
+    if definition.mtu != known.mtu {
+        check_no_guests(context.state, name, "its MTU")?;
+    }
+    Ok(Decided::many(redefinition(context, name, definition)))
+}
+
+/// A running guest stays on the bridge until its next start, and reaches the same segment there.
+pub(in crate::decide) fn adopt(
+    context: &Context<'_>,
+    bridge: &str,
+    name: &str,
+    mtu: u16,
+) -> Result<Decided, Rejection> {
+    form::interface("bridge", bridge)?;
+    let state = context.state;
+    let unfiltered = NicProfile { filter: NicFilter::None, trunk: Vec::new() };
+    let mut network = if state.has_network(name) {
+        known(context, name, "bridge to adopt")?.clone()
+    } else {
+        let settings = PhysicalSettings { uplink: Some(bridge.to_owned()), mtu: Some(mtu), ..Default::default() };
+        let profiles = [(Nic::DEFAULT_PROFILE.to_owned(), unfiltered.clone())].into();
+        PhysicalNetwork { profiles, ..new(context, name, &settings)? }
+    };
+    if !state.is_untagged_on(&network, bridge) {
+        return Err(state_error(
+            name,
+            format!("it is not the untagged network on {bridge} on all hosts; choose another name"),
+        ));
+    }
+    let is_on_bridge = |nic: &Nic| nic.bridge == bridge;
+    let vms: Vec<_> =
+        state.vms.iter().filter(|(_, vm)| vm.spec.nics.iter().any(is_on_bridge)).take(VMS_PER_ADOPTION).collect();
+    let is_filtered = network.profiles.get(Nic::DEFAULT_PROFILE).is_some_and(|it| it.filter != NicFilter::None);
+    let profile = if is_filtered && !vms.is_empty() { ADOPTED_PROFILE } else { "" };
+    if !profile.is_empty()
+        && (network.profiles.entry(profile.to_owned()).or_insert(unfiltered).filter != NicFilter::None
+            || network.profiles.len() > PhysicalNetwork::MAX_PROFILES)
+    {
+        let why = format!("the NICs need a profile without a filter; set one named {profile} with `--filter none`");
+        return Err(state_error(name, why));
+    }
+    let mut events = redefinition(context, name, network);
+    for (vm, known) in vms {
+        attach::check_not_restoring(state, *vm, known)?;
+        let mut spec = VmSpec::clone(&known.spec);
+        for nic in spec.nics.iter_mut().filter(|nic| is_on_bridge(nic)) {
+            (nic.bridge, nic.network, nic.profile) = (String::new(), name.to_owned(), profile.to_owned());
+        }
+        events.push(VmSpecChanged { vm: *vm, spec: Arc::new(spec) }.into());
+    }
+    Ok(Decided::many(events))
+}
+
+/// `lacks` is what the command needs, and an overlay network does not have.
+pub(super) fn known<'a>(context: &Context<'a>, name: &str, lacks: &str) -> Result<&'a PhysicalNetwork, Rejection> {
+    form::text("network name", name, form::NOTE_MAX)?;
+    if context.state.networks.get(name).is_some() {
+        return Err(state_error(name, format!("it is an overlay network, which has no {lacks}")));
+    }
+    found(context.state.physical_networks.get(name), Noun::Network, name)
+}
+
+/// The event for `definition`, unless the network already has it.
+pub(super) fn redefinition(context: &Context<'_>, name: &str, definition: PhysicalNetwork) -> Vec<Event> {
+    match context.state.physical_networks.get(name) == Some(&definition) {
+        true => Vec::new(),
+        false => vec![PhysicalNetworkDefined { name: name.to_owned(), definition }.into()],
+    }
+}
+
+pub(super) fn check_vlan(vlan: u16) -> Result<(), Rejection> {
+    let (min, max) = PhysicalNetwork::VLANS.into_inner();
+    let why = || format!("{vlan} is out of range; use {min} to {max}");
+    if PhysicalNetwork::VLANS.contains(&vlan) { Ok(()) } else { Err(form::invalid("VLAN", why())) }
+}
+
+fn new(context: &Context<'_>, name: &str, settings: &PhysicalSettings) -> Result<PhysicalNetwork, Rejection> {
+    let defaults = PhysicalNetwork {
+        number: admit(context.state, name)?,
+        data_center: context.cluster(context.cluster_or_default(None)?)?.data_center,
+        uplink: None,
+        host_uplinks: Vec::new(),
+        vlan: None,
+        mtu: PhysicalNetwork::DEFAULT_MTU,
+        required: false,
+        profiles: [(Nic::DEFAULT_PROFILE.to_owned(), NicProfile::default())].into(),
+    };
+    with_settings(context, name, defaults, settings)
+}
+
+fn with_settings(
+    context: &Context<'_>,
+    name: &str,
+    mut network: PhysicalNetwork,
+    settings: &PhysicalSettings,
+) -> Result<PhysicalNetwork, Rejection> {
+    let uplink = |name: &str| match name {
+        "" => Ok(None),
+        name => form::interface("uplink", name).map(|()| Some(name.to_owned())),
+    };
+    if let Some(name) = &settings.uplink {
+        network.uplink = uplink(name)?;
+    }
+    for (host, name) in &settings.host_uplinks {
+        context.host(*host)?;
+        network.host_uplinks.retain(|(other, _)| other != host);
+        network.host_uplinks.extend(uplink(name)?.map(|name| (*host, name)));
+    }
+    network.host_uplinks.sort();
+    network.vlan = settings.vlan.or(network.vlan).filter(|vlan| *vlan != 0);
+    network.mtu = settings.mtu.unwrap_or(network.mtu);
+    network.required = settings.required.unwrap_or(network.required);
+    network.vlan.map_or(Ok(()), check_vlan)?;
+    check_mtu(network.mtu, PhysicalNetwork::MTUS)?;
+    if let Some((profile, _)) = network.profiles.iter().find(|(_, it)| network.vlan.is_some() && !it.trunk.is_empty()) {
+        let why = format!("its profile {profile} is a trunk, so it must stay untagged; remove the trunk first");
+        return Err(state_error(name, why));
+    }
+    check_segment_is_free(context, name, &network).map(|()| network)
+}
+
+/// Two networks on one segment would not be isolated, and a NIC has only one interface for each VLAN.
+fn check_segment_is_free(context: &Context<'_>, name: &str, network: &PhysicalNetwork) -> Result<(), Rejection> {
+    let state = context.state;
+    let shares_uplink = |other: &PhysicalNetwork| {
+        let mut hosts = state.hosts.iter().filter(|(_, host)| !host.is_witness());
+        hosts.any(|(id, _)| state.uplink_on(*id, other) == state.uplink_on(*id, network))
+    };
+    let mut same_vlan = state.physical_networks.iter().filter(|(other, it)| *other != name && it.vlan == network.vlan);
+    let Some((other, _)) = same_vlan.find(|(_, other)| shares_uplink(other)) else { return Ok(()) };
+    let segment = network.vlan.map_or_else(|| "the untagged segment".to_owned(), |vlan| format!("VLAN {vlan}"));
+    Err(state_error(name, format!("network {other} already has {segment} on this uplink; use that network")))
+}

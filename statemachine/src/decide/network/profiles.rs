@@ -1,0 +1,91 @@
+//! The NIC profiles of physical networks.
+
+use super::physical::{check_vlan, known, redefinition};
+use super::{in_use, state_error};
+use crate::command::ProfileSettings;
+use crate::decide::{Context, Decided, form};
+use crate::names;
+use crate::network::{PhysicalNetwork, VlanRange};
+use crate::rejection::Rejection;
+use crate::state::{Nic, State};
+
+pub(in crate::decide) fn set(
+    context: &Context<'_>,
+    network: &str,
+    name: &str,
+    settings: Option<&ProfileSettings>,
+) -> Result<Decided, Rejection> {
+    let mut definition = known(context, network, "profiles")?.clone();
+    names::network(name).map_err(|why| form::invalid("profile name", why))?;
+    let reject = |why: String| Err(state_error(network, why));
+    let Some(settings) = settings else {
+        if name == Nic::DEFAULT_PROFILE {
+            return reject("its profile default cannot be deleted".to_owned());
+        }
+        if let Some(why) = in_use(context.state, "profile", |nic| nic.network == network && nic.profile == name) {
+            return reject(format!("its profile {name} is {why}"));
+        }
+        return match definition.profiles.remove(name) {
+            Some(_) => Ok(Decided::many(redefinition(context, network, definition))),
+            None => Err(no_profile(network, name)),
+        };
+    };
+    let profile = definition.profiles.entry(name.to_owned()).or_default();
+    profile.filter = settings.filter.unwrap_or(profile.filter);
+    if let Some(trunk) = &settings.trunk {
+        profile.trunk = merged(trunk)?;
+    }
+    if let Some(vlan) = definition.vlan.filter(|_| !profile.trunk.is_empty()) {
+        return reject(format!("it is VLAN {vlan}, and cannot carry a trunk; use an untagged network on its uplink"));
+    }
+    if definition.profiles.len() > PhysicalNetwork::MAX_PROFILES {
+        return reject(format!("it can have at most {} profiles", PhysicalNetwork::MAX_PROFILES));
+    }
+    Ok(Decided::many(redefinition(context, network, definition)))
+}
+
+/// Checks that the NIC's settings fit the kind of its network.
+pub(super) fn check_nic(state: &State, nic: &Nic) -> Result<(), Rejection> {
+    let reject = |why: String| Err(state_error(&nic.network, why));
+    match state.physical_networks.get(&nic.network) {
+        Some(_) if nic.ip.is_some() => reject(format!(
+            "it is a physical network, and assigns no addresses; remove ip= from NIC {}, and set the address in the \
+             guest or with cloud-init",
+            nic.id
+        )),
+        Some(network) if !network.profiles.contains_key(nic.profile_name()) => {
+            Err(no_profile(&nic.network, &nic.profile))
+        }
+        None if state.networks.contains(&nic.network) && !nic.profile.is_empty() => {
+            reject(format!("it is an overlay network, which has no profiles; remove profile= from NIC {}", nic.id))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn no_profile(network: &str, name: &str) -> Rejection {
+    state_error(network, format!("it has no profile {name}; `quorate network show {network}` lists its profiles"))
+}
+
+/// The same VLANs, sorted, and without overlapping or adjacent ranges.
+fn merged(ranges: &[VlanRange]) -> Result<Vec<VlanRange>, Rejection> {
+    let mut sorted = ranges.to_vec();
+    sorted.sort();
+    let mut merged: Vec<VlanRange> = Vec::new();
+    for range in sorted {
+        check_vlan(range.first).and_then(|()| check_vlan(range.last))?;
+        if range.first > range.last {
+            return Err(form::invalid("trunk", format!("{range} is reversed; write {}-{}", range.last, range.first)));
+        }
+        match merged.last_mut().filter(|previous| range.first <= previous.last + 1) {
+            Some(previous) => previous.last = previous.last.max(range.last),
+            None => merged.push(range),
+        }
+    }
+    match merged.len() <= PhysicalNetwork::MAX_TRUNK_RANGES {
+        true => Ok(merged),
+        false => {
+            Err(form::invalid("trunk", format!("it can have at most {} ranges", PhysicalNetwork::MAX_TRUNK_RANGES)))
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The ranges from which the new NICs of a cluster get their MAC addresses.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use pnet_base::MacAddr;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::state::{State, VmSpec};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MacRange {
+    #[schema(value_type = String, example = "56:6f:00:00:00:00")]
+    pub first: MacAddr,
+    #[schema(value_type = String, example = "56:6f:00:00:ff:ff")]
+    pub last: MacAddr,
+}
+
+impl fmt::Display for MacRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.first, self.last)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MacPool {
+    /// Sorted, disjoint and not empty.
+    pub ranges: Vec<MacRange>,
+    pub(crate) last_assigned: Option<MacAddr>,
+}
+
+impl MacPool {
+    pub(crate) const MAX_RANGES: usize = 64;
+
+    pub fn size(&self) -> u64 {
+        self.ranges.iter().map(|range| to_number(range.last) - to_number(range.first) + 1).sum()
+    }
+
+    pub(crate) fn contains(&self, mac: MacAddr) -> bool {
+        self.ranges.iter().any(|range| (range.first..=range.last).contains(&mac))
+    }
+
+    /// The addresses of the pool that VMs have. Those of snapshots count, because a restore needs them.
+    pub fn used(&self, state: &State) -> BTreeSet<MacAddr> {
+        let of_vms = state.vms.iter().flat_map(|(id, vm)| state.specs_of(id, vm));
+        let specs = of_vms.chain(state.snapshots.values().map(|snapshot| -> &VmSpec { &snapshot.spec }));
+        specs.flat_map(|spec| &spec.nics).filter_map(|nic| nic.mac).filter(|mac| self.contains(*mac)).collect()
+    }
+
+    /// All addresses, starting after the last assignment, so that a released one is reused as late as possible.
+    pub(crate) fn candidates(&self) -> impl Iterator<Item = MacAddr> {
+        let next = self.last_assigned.map_or(0, |mac| to_number(mac) + 1);
+        let bounds = || self.ranges.iter().map(|range| (to_number(range.first), to_number(range.last) + 1));
+        let after = bounds().flat_map(move |(start, end)| start.max(next)..end);
+        after.chain(bounds().flat_map(move |(start, end)| start..end.min(next))).map(from_number)
+    }
+}
+
+fn to_number(MacAddr(a, b, c, d, e, f): MacAddr) -> u64 {
+    u64::from_be_bytes([0, 0, a, b, c, d, e, f])
+}
+
+fn from_number(number: u64) -> MacAddr {
+    let [_, _, a, b, c, d, e, f] = number.to_be_bytes();
+    MacAddr(a, b, c, d, e, f)
+}
