@@ -28,21 +28,24 @@ interface OverlayStatus {
   errors?: Record<string, string>;
   unreachable_encrypted?: number[];
   unreachable_plain?: number[];
+  /** The physical networks whose uplink has no link. */
+  no_link?: string[];
 }
 
-/** Returns the failed networks with their errors, and the IDs of the unreachable hosts. */
-export function overlayProblems(data: EventView["data"]): { errors: string[]; unreachable: number[] } {
-  const { errors = {}, unreachable_encrypted = [], unreachable_plain = [] } = (data.status ?? {}) as OverlayStatus;
+/** Returns the failed networks with their errors, the networks without a link, and the IDs of the unreachable hosts. */
+export function overlayProblems(data: EventView["data"]): { errors: string[]; noLink: string[]; unreachable: number[] } {
+  const { errors = {}, no_link = [], unreachable_encrypted = [], unreachable_plain = [] } = (data.status ?? {}) as OverlayStatus;
   return {
     errors: Object.entries(errors).map(([network, why]) => `${network} (${why})`),
+    noLink: no_link,
     unreachable: [...new Set([...unreachable_encrypted, ...unreachable_plain])],
   };
 }
 
 function isWarning({ kind, data }: EventView): boolean {
   if (kind !== "HostOverlayChanged") return WARNING_KINDS.includes(kind);
-  const { errors, unreachable } = overlayProblems(data);
-  return errors.length > 0 || unreachable.length > 0;
+  const { errors, noLink, unreachable } = overlayProblems(data);
+  return errors.length > 0 || noLink.length > 0 || unreachable.length > 0;
 }
 
 /** The highest severity among the events of a command. */

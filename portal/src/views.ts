@@ -19,6 +19,9 @@ export interface Nic {
   network?: string;
   /** The pinned address. `VmView.addresses` has the allocated one. */
   ip?: string;
+  /** The profile on a physical network. Absent for the default profile. */
+  profile?: string;
+  link_down?: boolean;
   mac: string | null;
   model?: string;
 }

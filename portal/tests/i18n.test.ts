@@ -52,9 +52,9 @@ test("VM state and scheduler rejection reasons have Korean translations", () => 
 test("the reasons of the network filter have Korean translations", () => {
   assert.equal(
     reasonInKorean(
-      "n1: it has not reported its overlay endpoint yet; n2: network lab failed: EPERM; n3: most hosts cannot be reached over its overlay",
+      "n1: it has not reported the status of its networks yet; n2: network lab failed: EPERM; n3: most hosts cannot be reached over its overlay",
     ),
-    "n1: 오버레이 엔드포인트를 아직 보고하지 않음; n2: lab 네트워크 구성 실패: EPERM; n3: 오버레이로 대부분의 호스트에 연결할 수 없음",
+    "n1: 네트워크 상태를 아직 보고하지 않음; n2: lab 네트워크 구성 실패: EPERM; n3: 오버레이로 대부분의 호스트에 연결할 수 없음",
   );
 });
 
@@ -68,6 +68,15 @@ function sentencesIn(dir: string, names: string): string[] {
     .map((text) => text.replace(/\{(?:power|quorum)\}/g, "").replace(/\{\w*\}/g, "7"))
     .filter((text) => text.includes(" "));
 }
+
+test("the results of a network check have Korean translations", () => {
+  const sentences = sentencesIn("../overlay/src/physical", "diagnose|cause").map((text) => text.replace("2 guests", "n2"));
+  assert.ok(sentences.length > 8, `too few matches in the sources: ${sentences.join("; ")}`);
+  assert.deepEqual(
+    sentences.map(reasonInKorean).filter((text) => /[a-z]{3}/.test(text)),
+    [],
+  );
+});
 
 test("the fencing summary on the host page has a Korean translation", () => {
   const fencing = "../statemachine/src/fencing";

@@ -3,15 +3,17 @@
 // network namespace, which has room for one host.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
+import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import type { Browser, Locator, Page } from "playwright-core";
-import type { NetworkDetails, NetworkView } from "../src/networks/networks.ts";
+import type { Browser, Locator, Page, Route } from "playwright-core";
+import type { MacPoolView, NetworkCheck, NetworkDetails, NetworkView, OverlayNetwork, PhysicalNetwork } from "../src/networks/networks.ts";
 import type { VmView } from "../src/views.ts";
 import { axeViolations, button, clippedText, type Cookies, launch, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
 import { Sheet } from "./sheet.ts";
-import { Site } from "./site.ts";
+import { Site, until } from "./site.ts";
 
 const PASSWORD = "a long test password";
 
@@ -24,6 +26,9 @@ const quorate = (line: string, ...more: string[]) => site.first.quorate(...line.
 const listNames = (noun: string) =>
   (JSON.parse(quorate(`${noun} list -o json`)) as { items: { name: string }[] }).items.map(({ name }) => name);
 const showNetwork = (name: string) => (JSON.parse(quorate(`network show ${name} -o json`)) as { item: NetworkDetails }).item;
+const showOverlay = (name: string) => showNetwork(name) as OverlayNetwork;
+const showPhysical = (name: string) => showNetwork(name) as PhysicalNetwork;
+const showMacPool = () => (JSON.parse(quorate("mac-pool list -o json")) as { items: MacPoolView[] }).items[0];
 const showVm = (name: string) => (JSON.parse(quorate(`vm show ${name} -o json`)) as { item: VmView }).item;
 const nicsOf = (vm: string) => showVm(vm).spec.nics.map(({ id, bridge, network, ip }) => [id, bridge, network ?? null, ip ?? null]);
 
@@ -35,6 +40,10 @@ const heading = (page: Page, name: string) => page.getByRole("heading", { name, 
 const entry = (page: Page, name: string) => page.locator(".entries > li").filter({ has: link(page, name) });
 
 before(async () => {
+  assert.deepEqual(Object.keys(networkInterfaces()), ["lo"], "run this file with portal/test, which creates a network namespace");
+  // The veth pair gives the bridge a carrier.
+  const links = ["add br7 up type bridge", "add port7 up master br7 type veth peer name switch7", "set switch7 up"];
+  for (const line of links) execFileSync("ip", ["link", ...line.split(" ")]);
   site = await Site.create([], { single: true });
   browser = await launch();
   root = await rootOn(browser, site.first);
@@ -114,7 +123,7 @@ test("without networks, the list is empty and the VM form offers only a bridge",
 test("a network is created and edited, and the list shows other users' networks without a reload", async () => {
   const { page, context, dialog, consoleErrors } = await open("/networks");
   const settings = () => {
-    const { subnet, mtu, nat, encrypted, allow } = showNetwork("lab");
+    const { subnet, mtu, nat, encrypted, allow } = showOverlay("lab");
     return { subnet, mtu, nat, encrypted, allow };
   };
   await button(page, "Create network").click();
@@ -148,7 +157,7 @@ test("a network is created and edited, and the list shows other users' networks 
 
   quorate("network create default --subnet 10.231.2.0/24 --encrypt off");
   await entry(page, "default")
-    .getByText(`0 of ${showNetwork("default").total_addresses} addresses`)
+    .getByText(`0 of ${showOverlay("default").total_addresses} addresses`)
     .waitFor();
   assert.deepEqual(consoleErrors(), []);
   await context.close();
@@ -210,6 +219,120 @@ test("adding a NIC and editing the VM keep its networks and pinned addresses", a
   await context.close();
 });
 
+test("a VLAN network is created and edited, and shows its problem", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/networks");
+  const settings = () => {
+    const { vlan, uplink, host_uplinks, mtu, required } = showPhysical("lan20");
+    return { vlan, uplink, host_uplinks, mtu, required };
+  };
+  await button(page, "Create network").click();
+  await select(dialog, "Kind").selectOption("physical");
+  await textbox(dialog, "VLAN").fill("2o");
+  await textbox(dialog, "Name").fill("lan20");
+  await dialog.getByText("Enter a number from 1 to 4094").waitFor();
+  assert.ok(await dialog.locator("[type=submit]").isDisabled(), "a mistyped VLAN must not become untagged");
+  await textbox(dialog, "VLAN").fill("20");
+  await textbox(dialog, "Uplink").fill("absent0");
+  await textbox(dialog, "Per-host uplinks").fill("n1=absent1");
+  await dialog.getByRole("spinbutton", { name: "MTU" }).fill("9000");
+  await select(dialog, "Required").selectOption("on");
+  await submit(page, "quorate network create lan20 --vlan 20 --uplink absent0 --uplink n1=absent1 --mtu 9000 --required on");
+  assert.deepEqual(settings(), { vlan: 20, uplink: "absent0", host_uplinks: { n1: "absent1" }, mtu: 9000, required: true });
+  await entry(page, "lan20").getByText("Physical · VLAN 20 · absent0 · required").waitFor();
+
+  await link(page, "lan20").click();
+  await page.locator(".network-problem", { hasText: "absent1" }).waitFor();
+  await button(page, "Edit").click();
+  await textbox(dialog, "VLAN").fill("");
+  await textbox(dialog, "Per-host uplinks").fill("");
+  await submit(page, "quorate network set lan20 --vlan none --uplink n1=");
+  assert.deepEqual(settings(), { vlan: null, uplink: "absent0", host_uplinks: {}, mtu: 9000, required: true });
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+  quorate("network delete lan20");
+});
+
+test("a bridge is adopted and checked, and its profiles and the MAC pool are edited", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/networks");
+  const range = { first: "56:6f:00:00:00:00", last: "56:6f:00:00:00:0f" };
+  await button(page, "Edit MAC pool of Default").click();
+  await textbox(dialog, "Address ranges").fill(`${range.first} - ${range.last}`);
+  await submit(page, `quorate mac-pool set ${range.first}-${range.last} --cluster Default`);
+  assert.deepEqual(showMacPool()?.ranges, [range]);
+  await page.getByText("0 of 16 addresses").waitFor();
+
+  await button(page, "Adopt bridge").click();
+  await textbox(dialog, "Network name").fill("office");
+  await textbox(dialog, "Host bridge").fill("br7");
+  await submit(page, "quorate network adopt br7 --name office");
+  assert.deepEqual(nicsOf("bridged"), [["net0", "", "office", null]]);
+  quorate("network profile set office unused");
+  await link(page, "office").click();
+
+  // The request is held until the progress is shown, because a slow machine could otherwise miss it.
+  const held = new Promise<Route>((resolve) => void page.route("**/check", resolve, { times: 1 }));
+  await button(page, "Check").click();
+  await page.getByRole("status").getByText("Sending probes").waitFor();
+  const response = page.waitForResponse("**/check");
+  await (await held).continue();
+  await button(page, "Create profile").click();
+  await textbox(dialog, "Name").fill("default");
+  await dialog.getByText("This profile already exists.").waitFor();
+  await select(dialog, "Filter").selectOption("vlan");
+  await textbox(dialog, "Trunk").fill("10, 20-29");
+  await textbox(dialog, "Name").fill("router");
+  await submit(page, "quorate network profile set office router --filter vlan --trunk 10,20-29");
+  await button(page, "Edit default").click();
+  await select(dialog, "Filter").selectOption("mac");
+  await submit(page, "quorate network profile set office default --filter mac");
+  await button(page, "Delete unused").click();
+  await submit(page, "quorate network profile delete office unused");
+  const trunk = [
+    { first: 10, last: 10 },
+    { first: 20, last: 29 },
+  ];
+  assert.deepEqual(showPhysical("office").profiles, { default: { filter: "mac", trunk: [] }, router: { filter: "vlan", trunk } });
+
+  const results = page.getByLabel("Check results").locator("tbody");
+  const { hosts } = (await (await response).json()) as NetworkCheck;
+  assert.deepEqual(hosts, [{ host_name: "n1", peers: 0, problem: null }]);
+  assert.match(await results.innerText(), /n1\s+0 hosts\s+No problem found/);
+  // The response is mocked, because one host cannot have a switch problem.
+  const problem = "it exchanges no frames with n1: check the cable of its uplink, and the native VLAN of its switch port";
+  await page.route("**/check", (route) => route.fulfill({ json: { hosts: [...hosts, { host_name: "n2", peers: 0, problem }] } }));
+  await button(page, "Check").click();
+  await page.getByText("Hosts with a problem: 1 of 2.").waitFor();
+  assert.match(await results.innerText(), /^n2\s+0 hosts\s+It exchanges no frames/);
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "check");
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a NIC gets a profile, its link is set down and up, and a copy of the VM keeps both", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/vms/isolated");
+  const ports = (vm: string) => showVm(vm).spec.nics.map(({ network, profile, link_down }) => [network, profile, link_down ?? false]);
+  await button(page, "Add NIC").click();
+  await textbox(dialog, "IP address").fill("10.231.2.61");
+  await select(dialog, "Network").selectOption("network:office");
+  await select(dialog, "Profile").selectOption("router");
+  assert.equal(await textbox(dialog, "IP address").count(), 0);
+  await submit(page, "quorate vm hotplug isolated --nic id=net1,network=office,profile=router");
+  await button(page, "Set link down: net1").click();
+  await page.getByText("Link down", { exact: true }).waitFor();
+  assert.deepEqual(ports("isolated"), [["office", "router", true]]);
+
+  await createVm(page, "router2", async () => {
+    await select(page, "Copy settings from").selectOption("isolated");
+    assert.equal(await select(page, "Link").inputValue(), "down");
+  });
+  assert.deepEqual(ports("router2"), [["office", "router", true]]);
+  await button(page, "Set link up: net0").click();
+  await until("the link is up", () => assert.deepEqual(ports("router2"), [["office", "router", false]]));
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
 test("global search finds a network, whose addresses link to their VMs", async () => {
   const { page, context, consoleErrors } = await open("/");
   await heading(page, "Overview").waitFor();
@@ -237,7 +360,8 @@ test("network pages are accessible and fit a phone", async () => {
     for (const [path, loaded] of [
       ["/networks", ".entries li"],
       ["/networks/lab", ".log li"],
-      ["/vms/db1", ".devices code a"],
+      ["/networks/office", ".log li"],
+      ["/vms/isolated", ".nic-link button"],
       ["/new-vm", "option[value='network:lab']"],
     ] as const) {
       await page.goto(site.first.url + path);
@@ -272,6 +396,12 @@ test("a site viewer can read networks but not change them", async () => {
   await link(page, "lab").click();
   await link(page.locator(".addresses"), "db1").waitFor();
   for (const name of ["Edit", "Delete"]) assert.ok(await button(page, name).isDisabled(), name);
+  await link(page.getByRole("navigation"), "Networks").click();
+  await page.getByText("2 of 16 addresses").waitFor();
+  assert.equal(await page.getByRole("button", { name: /^(Adopt bridge|Edit MAC pool.*)$/ }).count(), 0);
+  await link(page, "office").click();
+  await link(page.locator(".addresses"), "isolated").waitFor();
+  assert.equal(await page.getByRole("button", { name: /^(Check|Create profile|(Edit|Delete) router)$/ }).count(), 0);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });
@@ -291,6 +421,7 @@ test("a VM's user sees its address, and the portal does not request the networks
   await page.goto(`${site.first.url}/vms/db1`);
   await page.locator(".devices").getByText("lab, 10.231.1.50").waitFor();
   assert.equal(await link(page, "lab").count(), 0);
+  assert.equal(await button(page, "Set link down: net0").count(), 0);
   await page.keyboard.press("Control+k");
   await page.getByRole("dialog").getByRole("combobox").fill("db");
   await page.getByRole("option", { name: "db1" }).waitFor();
@@ -316,7 +447,7 @@ test("a network can be deleted only after its NICs", async () => {
   await submit(page, "quorate network delete lab");
   await entry(page, "default").waitFor();
   assert.equal(await entry(page, "lab").count(), 0);
-  assert.deepEqual(listNames("network"), ["default"]);
+  assert.deepEqual(listNames("network"), ["default", "office"]);
 
   await page.goto(`${site.first.url}/networks/lab`);
   await page.getByText("Network not found.").waitFor();

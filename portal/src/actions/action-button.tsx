@@ -8,13 +8,20 @@ import { useCatalog } from "../i18n/index.ts";
 import type { Availability } from "./actions.ts";
 import { hint } from "./menu.tsx";
 
-/** `may`: the action's availability according to the cluster. If omitted, the site admin role is required. */
-export function ActionButton({ may, ...props }: ButtonProps & { may?: Availability | undefined }) {
+interface Props extends ButtonProps {
+  /** The action's availability according to the cluster. If omitted, the site admin role is required. */
+  may?: Availability | undefined;
+  /** Omits the button for users without permission, instead of disabling it. */
+  hideIfDenied?: boolean;
+}
+
+export function ActionButton({ may, hideIfDenied = false, ...props }: Props) {
   const catalog = useCatalog();
   const { purpose } = useSession();
   // A historical view is read-only.
   if (pointInTime !== null) return null;
   if (purpose === "admin" || may === "possible") return <Button size="sm" {...props} />;
+  if (hideIfDenied) return null;
   return (
     <Tooltip content={typeof may === "object" ? hint(may.refused, catalog) : catalog.actions.forbidden[purpose]}>
       <Button size="sm" {...props} isAriaDisabled />

@@ -19,6 +19,8 @@ interface Props {
   /** The help text; an error replaces it. */
   means?: string;
   error?: Error | null;
+  /** An error that the form detects without a request. */
+  syntaxError?: string | false;
   type?: "text" | "number" | "password";
   /** The unit of a numeric value. */
   unit?: string;
@@ -36,6 +38,7 @@ export function Field({
   change,
   means,
   error = null,
+  syntaxError = false,
   type = "text",
   unit,
   isRequired = false,
@@ -48,12 +51,13 @@ export function Field({
   const catalog = useCatalog();
   // The validation error also names the field, which the label already shows.
   const why = error instanceof ApiError && error.code === "invalid" ? error.problem.params?.why : undefined;
-  const errorText =
+  const requestError =
     why !== undefined
       ? capitalize(catalog.reason(why))
       : error instanceof ApiError
         ? localizeProblem(error.problem, error.code, catalog)
         : null;
+  const errorText = syntaxError === false ? requestError : syntaxError;
   const help = errorText ?? means;
   return (
     <FormGroup label={label} fieldId={id} isRequired={isRequired} className={type}>

@@ -145,12 +145,17 @@ function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): 
         return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, ...onStorage });
       };
       const overlay = () => {
-        const { errors, unreachable } = overlayProblems(data);
-        return { errors: errors.join(", "), unreachable: unreachable.map((id) => hosts.get(id)?.name ?? id).join(", ") };
+        const { errors, noLink, unreachable } = overlayProblems(data);
+        return {
+          errors: errors.join(", "),
+          noLink: noLink.join(", "),
+          unreachable: unreachable.map((id) => hosts.get(id)?.name ?? id).join(", "),
+        };
       };
       const eventContext = {
         vm: vm(text("vm")),
         host: host(data.host),
+        cluster: clusters.get(Number(data.cluster))?.name ?? text("cluster"),
         hostOf: (field: string) => host(within(data, field)),
         text,
         mib: (field: string) => format.mib(Number(text(field))),

@@ -7,9 +7,11 @@ import { Link } from "wouter";
 import type { Availability } from "../actions/actions.ts";
 import { ActionButton } from "../actions/action-button.tsx";
 import { DeviceDialog, type DeviceRequest } from "../actions/devices.tsx";
+import { runAction } from "../actions/run-action.ts";
 import { isStored, useDisk } from "../disks.ts";
 import { useFormat } from "../format.ts";
 import { networkPage } from "../networks/networks.ts";
+import { LinkState } from "../networks/status.tsx";
 import { shellQuote } from "../sanitize.ts";
 import { useSeesSite } from "../session.ts";
 import type { Nic, VmView } from "../views.ts";
@@ -56,7 +58,7 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       id: nic.id,
       kind: catalog.nic,
       source: <NicSource nic={nic} addresses={view.addresses} />,
-      more: [nic.model, nic.mac, nic.ip && catalog.networks.pinned].filter(Boolean).join(", "),
+      more: <NicDetails vm={view} nic={nic} may={may} />,
       writeRequest: { kind: "remove", id: nic.id } as const,
     })),
   ];
@@ -120,6 +122,27 @@ function NicSource({ nic: { id, bridge, network }, addresses }: { nic: Nic; addr
       {seesSite ? <Link href={networkPage(network)}>{network}</Link> : network}
       {address && `, ${address.ip}`}
     </code>
+  );
+}
+
+/** Shows a NIC's settings and a link that is down, with the button that changes the link. */
+function NicDetails({ vm, nic, may }: { vm: VmView; nic: Nic; may: Availability | undefined }) {
+  const texts = useCatalog().networks;
+  const isDown = nic.link_down === true;
+  const action = isDown ? texts.setLinkUp : texts.setLinkDown;
+  const label = `${action}: ${nic.id}`;
+  const path = `/v1/vms/${vm.id}/nics/${encodeURIComponent(nic.id)}/link`;
+  const toggle = () => void runAction(`vm/${vm.id}`, label, { method: "PUT", path, body: { up: isDown } });
+  return (
+    <>
+      {[nic.model, nic.mac, nic.ip && texts.pinned, nic.profile && texts.profileOf(nic.profile)].filter(Boolean).join(", ")}
+      <span className="nic-link">
+        {isDown && <LinkState isUp={false} />}
+        <ActionButton may={may} hideIfDenied variant="link" isInline aria-label={label} onClick={toggle}>
+          {action}
+        </ActionButton>
+      </span>
+    </>
   );
 }
 

@@ -6,6 +6,8 @@ export interface EventContext {
   /** The VM and the host that the event is about, as links. */
   vm: ReactNode;
   host: ReactNode;
+  /** The name of the cluster that the event is about. */
+  cluster: string;
   hostOf: (field: string) => ReactNode;
   /** An event field as text, or a nested one such as `definition.name`. Empty if the field is absent. */
   text: (field: string) => string;
@@ -15,8 +17,8 @@ export interface EventContext {
   choice: (field: string) => string;
   /** For a role event: the user or group, the role and its scope. */
   binding: () => string;
-  /** For an overlay event: the failed networks and the unreachable hosts. Each is empty if there are none. */
-  overlay: () => { errors: string; unreachable: string };
+  /** For a host's network status: the failed networks, those without a link, and the unreachable hosts. Each may be empty. */
+  overlay: () => { errors: string; noLink: string; unreachable: string };
 }
 
 export type Sentence = (eventContext: EventContext) => ReactNode;
@@ -128,6 +130,10 @@ export type EventKind =
   | "AddressReleased"
   | "HostOverlayChanged"
   | "HostFirewallRestored"
+  | "PhysicalNetworkDefined"
+  | "VmLinkChanged"
+  | "MacPoolChanged"
+  | "MacAssigned"
   | "DomainDefined"
   | "DomainRemoved"
   | "DomainObserved"

@@ -252,15 +252,31 @@ export const eventsInEnglish = sentences({
     </>
   ),
   HostOverlayChanged: ({ host, overlay }) => {
-    const { errors, unreachable } = overlay();
+    const { errors, noLink, unreachable } = overlay();
     return (
       <>
-        Overlay status of host {host} updated{errors && `; failed networks: ${errors}`}
+        Network status of host {host} updated{errors && `; failed networks: ${errors}`}
+        {noLink && `; networks without a link: ${noLink}`}
         {unreachable && `; unreachable hosts: ${unreachable}`}
       </>
     );
   },
   HostFirewallRestored: ({ host }) => <>NAT rules of host {host} reloaded after other software deleted them</>,
+  PhysicalNetworkDefined: ({ text }) => {
+    const segment = text("definition.vlan") ? `VLAN ${text("definition.vlan")}` : "untagged";
+    return `Network ${text("name")} created or updated: ${segment}, MTU ${text("definition.mtu")}`;
+  },
+  VmLinkChanged: ({ vm, text }) => (
+    <>
+      Link of NIC {text("nic")} of VM {vm} set {text("is_up") === "true" ? "up" : "down"}
+    </>
+  ),
+  MacPoolChanged: ({ cluster, text }) => `MAC pool of cluster ${cluster} ${text("ranges") === "[]" ? "deleted" : "created or updated"}`,
+  MacAssigned: ({ vm, text }) => (
+    <>
+      MAC address {text("mac")} assigned to NIC {text("nic")} of VM {vm}
+    </>
+  ),
   DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,
   DomainRemoved: ({ text }) => `Storage domain ${text("name")} deleted`,
   DomainObserved: ({ host, text }) => (

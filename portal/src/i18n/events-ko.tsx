@@ -267,15 +267,31 @@ export const eventsInKorean = sentences({
     </>
   ),
   HostOverlayChanged: ({ host, overlay }) => {
-    const { errors, unreachable } = overlay();
+    const { errors, noLink, unreachable } = overlay();
     return (
       <>
-        {host} 호스트의 오버레이 상태 변경{errors && `; 실패한 네트워크: ${errors}`}
+        {host} 호스트의 네트워크 상태 변경{errors && `; 실패한 네트워크: ${errors}`}
+        {noLink && `; 링크가 없는 네트워크: ${noLink}`}
         {unreachable && `; 연결할 수 없는 호스트: ${unreachable}`}
       </>
     );
   },
   HostFirewallRestored: ({ host }) => <>다른 소프트웨어가 삭제한 {host} 호스트의 NAT 규칙 복원</>,
+  PhysicalNetworkDefined: ({ text }) => {
+    const segment = text("definition.vlan") ? `VLAN ${text("definition.vlan")}` : "태그 없음";
+    return `${text("name")} 네트워크 생성 또는 변경: ${segment}, MTU ${text("definition.mtu")}`;
+  },
+  VmLinkChanged: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC 링크 {text("is_up") === "true" ? "연결" : "끊기"}
+    </>
+  ),
+  MacPoolChanged: ({ cluster, text }) => `${cluster} 클러스터의 MAC 풀 ${text("ranges") === "[]" ? "삭제" : "생성 또는 변경"}`,
+  MacAssigned: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC에 MAC 주소 {text("mac")} 할당
+    </>
+  ),
   DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   DomainObserved: ({ host, text }) => (

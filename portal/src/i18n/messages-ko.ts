@@ -85,10 +85,16 @@ export const messagesInKorean: MessageCatalog = {
   "no-authority-key": () => "이 투표 호스트에 아직 CA 키가 없습니다. 이 호스트가 리더인 동안에는 새 호스트가 참여할 수 없습니다.",
   "network-failed": ({ host, network, why }) =>
     `${host} 호스트가 ${network} 네트워크를 구성하지 못했습니다${detail(why)}: \`quorate network show ${network}\``,
+  "network-no-link": ({ host, network }) =>
+    `${host} 호스트에서 ${network} 네트워크의 업링크에 링크가 없습니다. 케이블과 스위치 포트를 확인하십시오.`,
+  "network-required": ({ host, why }) =>
+    `${host} 호스트에 필수 네트워크가 없어 작동 불가 상태이며 게스트를 받지 않습니다: ${why}`,
+  "mac-pool-full": ({ cluster }) =>
+    `${cluster} 클러스터의 MAC 풀에 할당할 수 있는 주소가 없습니다. 범위를 추가하십시오: \`quorate mac-pool set\``,
   "overlay-unreachable": ({ host, peers, port }) =>
     `${host} 호스트가 다음 호스트에서 오버레이 응답을 받지 못합니다: ${peers}. 호스트 사이의 UDP ${port} 포트를 양방향으로 여십시오.`,
   "nic-without-address": ({ vm, nic, why }) =>
-    `${nic} NIC에 주소가 없어 ${vm} VM을 시작할 수 없습니다${detail(why)}: \`quorate vm set ${vm} --nic\``,
+    `${nic} NIC를 연결할 수 없어 ${vm} VM을 시작할 수 없습니다${detail(why)}: \`quorate vm set ${vm} --nic\``,
   "network-full": ({ network }) =>
     `${network} 네트워크에 할당할 수 있는 주소가 없습니다. 사용하지 않는 NIC를 제거하거나 다른 네트워크를 생성하십시오: \`quorate network show ${network}\``,
   "network-firewall": ({ chain }) =>

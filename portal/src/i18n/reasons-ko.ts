@@ -36,7 +36,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   ],
   [/("[^"]*") must be an absolute path without \. or \.\. components/g, "$1: /로 시작하고 . 또는 ..가 없는 경로를 입력하십시오"],
   // Networks.
-  [/\bit has not reported its overlay endpoint yet/g, "오버레이 엔드포인트를 아직 보고하지 않음"],
+  [/\bit has not reported the status of its networks yet/g, "네트워크 상태를 아직 보고하지 않음"],
   [/\bnetwork (\S+) failed: /g, "$1 네트워크 구성 실패: "],
   [/\bmost hosts cannot be reached over its overlay/g, "오버레이로 대부분의 호스트에 연결할 수 없음"],
   [
@@ -61,6 +61,82 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     "사용 중입니다: $1. 먼저 NIC를 제거하거나 다른 네트워크로 옮기십시오",
   ],
   [/\bit is in use by the template of pool (\S+); delete the pool first/g, "$1 풀의 템플릿에서 사용 중입니다. 먼저 풀을 삭제하십시오"],
+  // Physical networks.
+  [/\bthe uplink of network (\S+) has no link/g, "$1 네트워크의 업링크에 링크가 없음"],
+  [/\bit lacks the required network ([a-z0-9-]+)/g, "필수 네트워크 $1 없음"],
+  [/\bits uplink has no link; check the cable and the switch port/g, "업링크에 링크가 없습니다. 케이블과 스위치 포트를 확인하십시오"],
+  [
+    /\bits MTU cannot change under running or suspended guests; first stop /g,
+    "실행 중이거나 일시 중단된 게스트가 있으면 MTU를 변경할 수 없습니다. 먼저 중지하십시오: ",
+  ],
+  [
+    /\bits profile (\S+) is in use by (.+); remove these NICs or move them to another profile first/g,
+    "$1 프로파일은 사용 중입니다: $2. 먼저 NIC를 제거하거나 다른 프로파일로 옮기십시오",
+  ],
+  [
+    /\bits profile (\S+) is a trunk, so it must stay untagged; remove the trunk first/g,
+    "$1 프로파일이 트렁크이므로 VLAN을 지정할 수 없습니다. 먼저 트렁크를 제거하십시오",
+  ],
+  [/\bit has no profile (\S+); (`[^`]+`) lists its profiles/g, "$1 프로파일이 없습니다. 프로파일 목록: $2"],
+  [
+    /\bnetwork (\S+) already has (VLAN \d+) on this uplink; use that network/g,
+    "$1 네트워크가 이 업링크의 $2 세그먼트를 사용 중입니다. 그 네트워크를 사용하십시오",
+  ],
+  [
+    /\bnetwork (\S+) already has the untagged segment on this uplink; use that network/g,
+    "$1 네트워크가 이 업링크의 태그 없는 세그먼트를 사용 중입니다. 그 네트워크를 사용하십시오",
+  ],
+  [
+    /\bit is not the untagged network on (\S+); choose another name/g,
+    "$1 브리지의 태그 없는 네트워크가 아닙니다. 다른 이름을 입력하십시오",
+  ],
+  [
+    /\bits NIC (\S+) would come up on (\S+), because it changes its network or profile only at the next start; stop the VM first, or unplug the NIC and add it again/g,
+    "네트워크와 프로파일 변경은 다음 시작 때 적용되므로 $1 NIC가 $2에 연결됩니다. 먼저 가상 머신을 중지하거나 NIC를 제거한 뒤 다시 추가하십시오",
+  ],
+  // The results of a connectivity check.
+  [/\bit is down, and was not checked/g, "호스트가 중지되어 점검하지 못했습니다"],
+  [
+    /\bit exchanges no frames with ([^:;]+); check the VLANs between their switches/g,
+    "다음 호스트와 프레임을 주고받지 못합니다: $1. 스위치 사이의 VLAN을 확인하십시오",
+  ],
+  [/\bit exchanges no frames with ([^:;]+): /g, "다음 호스트와 프레임을 주고받지 못합니다: $1. "],
+  [
+    /\bframes of (\d+) bytes are lost, and the largest probe that passes has (\d+); raise the MTU of the host's switch port, or lower the network's/g,
+    "$1바이트 프레임이 손실되며 최대 $2바이트만 통과합니다. 스위치 포트의 MTU를 높이거나 네트워크의 MTU를 낮추십시오",
+  ],
+  [
+    /\bframes of (\d+) bytes to or from (.+) are lost; raise the MTU between their switches/g,
+    "다음 호스트와 주고받는 $1바이트 프레임이 손실됩니다: $2. 스위치 사이의 MTU를 높이십시오",
+  ],
+  [
+    /\bits frames reach other hosts in VLAN (\d+), which is the native VLAN of its switch port; set the native VLAN that the other ports have/g,
+    "프레임이 스위치 포트의 네이티브 VLAN($1)으로 다른 호스트에 도착합니다. 다른 포트와 같은 네이티브 VLAN을 설정하십시오",
+  ],
+  [
+    /\btheir frames arrive on (\S+), but do not reach the network; check that \S+ is the uplink or a port of it, and that a VLAN-aware bridge allows the VLAN on that port/g,
+    "프레임이 $1에 도착하지만 네트워크에 전달되지 않습니다. 이 인터페이스가 업링크이거나 업링크의 포트인지, VLAN 인식 브리지가 이 포트에서 VLAN을 허용하는지 확인하십시오",
+  ],
+  [
+    /\btheir frames arrive untagged on (\S+), so VLAN (\d+) is the native VLAN of its switch port; make it a tagged VLAN there/g,
+    "프레임이 $1에 태그 없이 도착합니다. 스위치 포트의 네이티브 VLAN($2)을 태그 VLAN으로 변경하십시오",
+  ],
+  [
+    /\btheir frames arrive on (\S+) in VLAN (\d+), so the switch ports have different native VLANs; make VLAN \d+ the native VLAN of its port/g,
+    "프레임이 $1에 VLAN $2 태그로 도착하므로 스위치 포트의 네이티브 VLAN이 서로 다릅니다. 이 VLAN을 포트의 네이티브 VLAN으로 설정하십시오",
+  ],
+  [
+    /\btheir frames arrive on (\S+) in VLAN (\d+) instead of (\d+); check the VLANs of its switch port/g,
+    "프레임이 $1에 VLAN $3 대신 VLAN $2 태그로 도착합니다. 스위치 포트의 VLAN을 확인하십시오",
+  ],
+  [
+    /\bVLAN (\d+) is missing on its switch port or behind it; allow it there as a tagged VLAN/g,
+    "스위치 포트 또는 그 뒤 구간에 VLAN $1 설정이 없습니다. 태그 VLAN으로 허용하십시오",
+  ],
+  [
+    /\bcheck the cable of its uplink, and the native VLAN of its switch port/g,
+    "업링크의 케이블과 스위치 포트의 네이티브 VLAN을 확인하십시오",
+  ],
   // Storage.
   [/\bstorage domain (\S+) is not imported/g, "$1 스토리지 도메인을 가져오지 않음"],
   [/\bstorage domain (\S+) is local to another host/g, "$1 스토리지 도메인은 다른 호스트 전용"],

@@ -1,8 +1,7 @@
-// The dialogs that create, edit and delete a network. Each dry-runs its request while it is open.
+// The dialogs that create, edit and delete a network, and adopt a bridge. Each dry-runs its request while it is open.
 
 import { useState } from "react";
 import { type WriteRequest, write } from "../api.ts";
-import { parseInteger } from "../actions/draft.ts";
 import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
 import { Dialog } from "../components/dialog.tsx";
@@ -10,88 +9,166 @@ import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
+import { changesOf, cliOptions, draftOf, type NetworkDraft } from "./network-draft.ts";
 import { networkApiPath, type NetworkView } from "./networks.ts";
-
-type Settings = Partial<Pick<NetworkView, "subnet" | "mtu" | "nat" | "encrypted" | "allow">>;
-
-/** The API's defaults. The host selects the subnet and the MTU. */
-const DEFAULTS: Settings = { nat: true, encrypted: true, allow: [] };
-
-const onOff = (isOn: boolean | undefined) => (isOn ? "on" : "off");
-
-function cliOptions({ subnet, mtu, nat, encrypted, allow }: Settings): string[] {
-  return [
-    ...(subnet === undefined ? [] : [`--subnet ${shellQuote(subnet)}`]),
-    ...(mtu === undefined ? [] : [`--mtu ${mtu}`]),
-    ...(nat === undefined ? [] : [`--nat ${onOff(nat)}`]),
-    ...(encrypted === undefined ? [] : [`--encrypt ${onOff(encrypted)}`]),
-    ...(allow?.length === 0 ? ["--no-allow"] : (allow ?? []).map((cidr) => `--allow ${shellQuote(cidr)}`)),
-  ];
-}
+import { parseHostUplinks, parseVlan } from "./syntax.ts";
 
 /** Creates a network if `network` is `null`. */
 export function NetworkDialog({ network, close }: { network: NetworkView | null; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   // Compare with the values at opening, so that saving does not revert another user's concurrent change.
-  const [initial] = useState<Settings>(network ?? DEFAULTS);
+  const [initial] = useState(draftOf(network));
+  const [draft, setDraft] = useState(initial);
   const [typedName, setName] = useState("");
-  const [subnet, setSubnet] = useState(initial.subnet ?? "");
-  const [mtu, setMtu] = useState(String(initial.mtu ?? ""));
-  const [nat, setNat] = useState(onOff(initial.nat));
-  const [encryption, setEncryption] = useState(onOff(initial.encrypted));
-  const [allowText, setAllowText] = useState((initial.allow ?? []).join(", "));
+  const bind: Bind = (field) => ({ value: draft[field], change: (value) => setDraft({ ...draft, [field]: value }) });
   const name = network?.name ?? typedName.trim();
-  const allow = allowText.split(/[\s,]+/).filter(Boolean);
-  const changes: Settings = {
-    ...(subnet.trim() !== "" && subnet.trim() !== initial.subnet && { subnet: subnet.trim() }),
-    ...(mtu !== "" && parseInteger(mtu) !== initial.mtu && { mtu: parseInteger(mtu) }),
-    ...(nat !== onOff(initial.nat) && { nat: nat === "on" }),
-    ...(encryption !== onOff(initial.encrypted) && { encrypted: encryption === "on" }),
-    ...(allow.join() !== initial.allow?.join() && { allow }),
-  };
+  const changes = changesOf(draft, initial);
   const writeRequest: WriteRequest = network
-    ? { method: "PATCH", path: networkApiPath(name), body: changes }
+    ? { method: "PATCH", path: networkApiPath(name), body: { ...changes } }
     : { method: "POST", path: "/v1/networks", body: { name, ...changes } };
-  const isComplete = network ? Object.keys(changes).length > 0 : name !== "";
+  const isComplete = changes !== null && (network ? Object.keys(changes).length > 0 : name !== "");
   const dryRun = useDryRun(isComplete ? writeRequest : null);
   const does = network ? catalog.actions.save : catalog.actions.create;
-  const switchStates = [
-    ["on", texts.on],
-    ["off", texts.off],
-  ] as const;
+  const Fields = draft.kind === "overlay" ? OverlayFields : PhysicalFields;
   return (
     <Dialog
       title={network ? catalog.actions.changeOf(name) : texts.create}
       does={does}
       isReady={isComplete && !dryRun.error}
-      command={["quorate network", network ? "set" : "create", shellQuote(name || "NAME"), ...cliOptions(changes)].join(" ")}
+      {...(changes && {
+        command: ["quorate network", network ? "set" : "create", shellQuote(name || "NAME"), ...cliOptions(changes)].join(" "),
+      })}
       submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(does, name)))}
       close={close}
     >
       {network ? (
-        <p className="aside">{texts.editLimits}</p>
+        <p className="aside">{texts.editLimits[network.kind]}</p>
       ) : (
-        <Field label={catalog.columns.name} value={typedName} change={setName} autoFocus />
+        <div className="side-by-side">
+          <Field label={catalog.columns.name} value={typedName} change={setName} autoFocus />
+          <Choice
+            label={texts.kind}
+            {...bind("kind")}
+            of={[
+              ["overlay", texts.kinds.overlay],
+              ["physical", texts.kinds.physical],
+            ]}
+          />
+        </div>
       )}
-      <div className="side-by-side">
-        <Field label={texts.subnet} value={subnet} change={setSubnet} placeholder={initial.subnet ?? texts.automatic} />
-        <Field label={texts.mtu} type="number" value={mtu} change={setMtu} placeholder={String(initial.mtu ?? texts.automatic)} />
-      </div>
-      <div className="side-by-side">
-        <Choice label={texts.nat} value={nat} change={setNat} of={switchStates} />
-        <Choice label={texts.encryption} value={encryption} change={setEncryption} of={switchStates} />
-      </div>
-      <Field label={texts.allow} value={allowText} change={setAllowText} means={texts.allowHelp} />
+      <Fields bind={bind} initial={initial} />
       <DryRunPreview {...dryRun} />
     </Dialog>
   );
 }
 
-export function DeleteNetworkDialog({ name, onDeleted, close }: { name: string; onDeleted?: () => void; close: () => void }) {
+/** Returns the props that connect an input to a field of the draft. */
+type Bind = <F extends keyof NetworkDraft>(field: F) => { value: NetworkDraft[F]; change: (value: NetworkDraft[F]) => void };
+
+function useSwitchStates() {
+  const { on, off } = useCatalog().networks;
+  return [
+    ["on", on],
+    ["off", off],
+  ] as const;
+}
+
+function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
+  const texts = useCatalog().networks;
+  const switchStates = useSwitchStates();
+  return (
+    <>
+      <div className="side-by-side">
+        <Field label={texts.subnet} {...bind("subnet")} placeholder={initial.subnet || texts.automatic} />
+        <Field label={texts.mtu} type="number" {...bind("mtu")} placeholder={initial.mtu || texts.automatic} />
+      </div>
+      <div className="side-by-side">
+        <Choice label={texts.nat} {...bind("nat")} of={switchStates} />
+        <Choice label={texts.encryption} {...bind("encryption")} of={switchStates} />
+      </div>
+      <Field label={texts.allow} {...bind("allow")} means={texts.allowHelp} />
+    </>
+  );
+}
+
+function PhysicalFields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
+  const texts = useCatalog().networks;
+  const switchStates = useSwitchStates();
+  const [vlan, hostUplinks] = [bind("vlan"), bind("hostUplinks")];
+  return (
+    <>
+      <div className="side-by-side">
+        <Field label={texts.vlan} {...vlan} placeholder={texts.untagged} syntaxError={parseVlan(vlan.value) === null && texts.vlanSyntax} />
+        <Field label={texts.mtu} type="number" {...bind("mtu")} placeholder={initial.mtu || "1500"} />
+      </div>
+      <Field label={texts.uplink} {...bind("uplink")} placeholder={texts.clusterInterface} means={texts.uplinkHelp} />
+      <Field
+        label={texts.hostUplinks}
+        {...hostUplinks}
+        means={texts.hostUplinksHelp}
+        syntaxError={parseHostUplinks(hostUplinks.value) === null && texts.hostUplinksSyntax}
+      />
+      <Choice label={texts.required} {...bind("required")} of={switchStates} />
+      <p className="aside">{texts.requiredHelp}</p>
+    </>
+  );
+}
+
+export function AdoptBridgeDialog({ close }: { close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const writeRequest: WriteRequest = { method: "DELETE", path: networkApiPath(name) };
+  const [typedBridge, setBridge] = useState("");
+  const [typedName, setName] = useState("");
+  const bridge = typedBridge.trim();
+  const name = typedName.trim() || bridge;
+  const writeRequest: WriteRequest = { method: "POST", path: `${networkApiPath(name)}/adopt`, body: { bridge } };
+  const dryRun = useDryRun(bridge ? writeRequest : null);
+  return (
+    <Dialog
+      title={texts.adoptBridge}
+      does={texts.adopt}
+      isReady={bridge !== "" && !dryRun.error}
+      command={`quorate network adopt ${shellQuote(bridge || "BRIDGE")}${name === bridge ? "" : ` --name ${shellQuote(name)}`}`}
+      submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(texts.adopt, bridge)))}
+      close={close}
+    >
+      <p className="aside">{texts.adoptHelp}</p>
+      <div className="side-by-side">
+        <Field label={texts.hostBridge} value={typedBridge} change={setBridge} placeholder="br0" autoFocus />
+        <Field label={texts.networkName} value={typedName} change={setName} placeholder={bridge} />
+      </div>
+      <DryRunPreview {...dryRun} />
+    </Dialog>
+  );
+}
+
+interface DeleteProps {
+  name: string;
+  path: string;
+  command: string;
+  warning: string;
+  onDeleted?: () => void;
+  close: () => void;
+}
+
+export function DeleteNetworkDialog(props: Pick<DeleteProps, "name" | "onDeleted" | "close">) {
+  const warning = useCatalog().networks.deleteWarning;
+  return (
+    <DeleteDialog
+      {...props}
+      path={networkApiPath(props.name)}
+      command={`quorate network delete ${shellQuote(props.name)}`}
+      warning={warning}
+    />
+  );
+}
+
+/** Deletes a network or a profile. */
+export function DeleteDialog({ name, path, command, warning, onDeleted, close }: DeleteProps) {
+  const catalog = useCatalog();
+  const texts = catalog.networks;
+  const writeRequest: WriteRequest = { method: "DELETE", path };
   const { error } = useDryRun(writeRequest);
   const submit = async () => {
     await write(writeRequest);
@@ -104,11 +181,11 @@ export function DeleteNetworkDialog({ name, onDeleted, close }: { name: string; 
       does={texts.delete}
       isLossy
       isReady={!error}
-      command={`quorate network delete ${shellQuote(name)}`}
+      command={command}
       submit={submit}
       close={close}
     >
-      <p>{texts.deleteWarning}</p>
+      <p>{warning}</p>
       {error && <RequestError error={error} />}
     </Dialog>
   );

@@ -2,7 +2,7 @@
 
 import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import type { NetworkView } from "./networks.ts";
+import { DEFAULT_PROFILE, type NetworkView, segmentOf } from "./networks.ts";
 import { type NicDraft, networkOf, networkSource, type SelectedNic } from "./nic-draft.ts";
 
 interface Props {
@@ -18,22 +18,31 @@ interface Props {
 export function NicForm({ networks, nic, change, isOptional = false, bridgeError = null, autoFocus = false }: Props) {
   const catalog = useCatalog();
   const texts = catalog.networks;
+  const selected = networks.find(({ name }) => name === networkOf(nic.source));
   return (
     <div className="side-by-side">
       {networks.length > 0 && (
         <Choice
           label={texts.network}
           value={nic.source}
-          // A pinned address is valid only in the subnet that it was entered for.
-          change={(source) => change({ ...nic, source, ip: "" })}
+          // A pinned address and a profile are valid only on the network that they were chosen for.
+          change={(source) => change({ ...nic, source, ip: "", profile: DEFAULT_PROFILE })}
           of={[
-            ...networks.map(({ name, subnet }) => [networkSource(name), `${name} (${subnet})`] as const),
+            ...networks.map((network) => [networkSource(network.name), `${network.name} (${segmentOf(network, texts)})`] as const),
             ["bridge", texts.hostBridge],
             ...(isOptional ? [["none", catalog.none] as const] : []),
           ]}
         />
       )}
-      {networkOf(nic.source) !== null && (
+      {selected?.kind === "physical" && (
+        <Choice
+          label={texts.profile}
+          value={nic.profile}
+          change={(profile) => change({ ...nic, profile })}
+          of={Object.keys(selected.profiles).map((name) => [name, name] as const)}
+        />
+      )}
+      {selected?.kind === "overlay" && (
         <Field label={texts.ip} value={nic.ip} change={(ip) => change({ ...nic, ip })} placeholder={texts.automatic} />
       )}
       {nic.source === "bridge" && (
@@ -44,6 +53,17 @@ export function NicForm({ networks, nic, change, isOptional = false, bridgeError
           error={bridgeError}
           placeholder="br0"
           autoFocus={autoFocus && networks.length === 0}
+        />
+      )}
+      {nic.link !== null && nic.source !== "none" && (
+        <Choice
+          label={texts.link}
+          value={nic.link}
+          change={(link) => change({ ...nic, link })}
+          of={[
+            ["up", texts.linkUp],
+            ["down", texts.linkDown],
+          ]}
         />
       )}
     </div>

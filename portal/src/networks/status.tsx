@@ -1,4 +1,4 @@
-// A network's address usage and the problems that hosts report for it.
+// Address usage, the link state of a NIC, and the problems that hosts report for a network.
 
 import { Link } from "wouter";
 import { Sentence } from "../components/command.tsx";
@@ -6,15 +6,25 @@ import { Meter } from "../components/meter.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import type { NetworkView } from "./networks.ts";
+import type { MacPoolView, NetworkView, OverlayNetwork } from "./networks.ts";
 
-export function AddressUsage({ network: { used_addresses, total_addresses } }: { network: NetworkView }) {
+export function AddressUsage({ of: { used_addresses, total_addresses } }: { of: OverlayNetwork | MacPoolView }) {
   const texts = useCatalog().networks;
   const format = useFormat();
   return (
     <span>
       <Meter used={used_addresses} all={total_addresses} label={texts.usage} />{" "}
       {texts.addressesUsed(format.number(used_addresses), format.number(total_addresses))}
+    </span>
+  );
+}
+
+export function LinkState({ isUp }: { isUp: boolean }) {
+  const texts = useCatalog().networks;
+  return (
+    <span className="state">
+      <StatusIcon tone={isUp ? "good" : "idle"} />
+      {isUp ? texts.linkUp : texts.linkDown}
     </span>
   );
 }

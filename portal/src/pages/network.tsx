@@ -1,7 +1,6 @@
-// The network page: settings, problems, allocated addresses and history.
+// The network page: settings, problems and history, with the addresses of an overlay network, or the NICs, profiles and
+// connectivity check of a physical one.
 
-import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
-import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
 import { useState } from "react";
 import { Link, useLocation } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
@@ -12,14 +11,14 @@ import { Facts, Page, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import { ConnectivityCheck } from "../networks/check.tsx";
 import { DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
-import { type AddressView, networkApiPath, type NetworkDetails, type NetworkView } from "../networks/networks.ts";
+import { networkApiPath, type NetworkDetails, type NetworkView, type OverlayNetwork, type PhysicalNetwork } from "../networks/networks.ts";
+import { Profiles } from "../networks/profiles.tsx";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
+import { formatHostUplinks } from "../networks/syntax.ts";
+import { Addresses, Nics } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
-import { SEARCH_ID } from "../shell/shortcuts.ts";
-
-/** A network can have thousands of addresses. The search finds those that are not shown. */
-const ADDRESSES_SHOWN = 100;
 
 export function NetworkPage({ name }: { name: string }) {
   const catalog = useCatalog();
@@ -39,12 +38,18 @@ export function NetworkPage({ name }: { name: string }) {
           <NetworkProblems network={network} />
           <div className="columns">
             <div>
-              <Addresses addresses={network.addresses} />
+              {network.kind === "overlay" ? (
+                <Addresses addresses={network.addresses} />
+              ) : (
+                <>
+                  <Profiles network={network} />
+                  <Nics nics={network.nics} />
+                  <ConnectivityCheck network={network.name} />
+                </>
+              )}
               <History entity={`network/${network.name}`} />
             </div>
-            <div>
-              <Settings network={network} />
-            </div>
+            <div>{network.kind === "overlay" ? <OverlaySettings network={network} /> : <PhysicalSettings network={network} />}</div>
           </div>
         </>
       )}
@@ -61,6 +66,7 @@ function Actions({ network }: { network: NetworkView }) {
   const name = shellQuote(network.name);
   const commands = [
     [texts.show, `quorate network show ${name}`],
+    [texts.check, `quorate network check ${name}`],
     [texts.connectVm, `quorate vm hotplug VM --nic id=net1,network=${name}`],
     [texts.delete, `quorate network delete ${name}`],
   ] as const;
@@ -79,15 +85,16 @@ function Actions({ network }: { network: NetworkView }) {
   );
 }
 
-function Settings({ network }: { network: NetworkView }) {
+function OverlaySettings({ network }: { network: OverlayNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   return (
     <Section title={catalog.machine}>
       <Facts
         of={[
+          [texts.kind, texts.kinds.overlay],
           [texts.subnet, network.subnet],
-          [texts.usage, <AddressUsage key="usage" network={network} />],
+          [texts.usage, <AddressUsage key="usage" of={network} />],
           [texts.gateway, network.gateway],
           [texts.domain, network.domain],
           [texts.mtu, network.mtu],
@@ -101,73 +108,21 @@ function Settings({ network }: { network: NetworkView }) {
   );
 }
 
-function Addresses({ addresses }: { addresses: readonly AddressView[] }) {
+function PhysicalSettings({ network }: { network: PhysicalNetwork }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
-  const [query, setQuery] = useState("");
-  const terms = query.toLowerCase().split(/\s+/);
-  const found = addresses.filter(({ ip, mac, vm_name, dns_name, host_name }) => {
-    const text = [ip, mac, vm_name, dns_name, host_name].join(" ").toLowerCase();
-    return terms.every((term) => text.includes(term));
-  });
   return (
-    <Section title={texts.addresses}>
-      {addresses.length > 0 && (
-        <div className="search">
-          <SearchInput
-            searchInputId={SEARCH_ID}
-            aria-label={texts.searchAddresses}
-            placeholder={texts.searchAddresses}
-            value={query}
-            onChange={(_, value) => setQuery(value)}
-            onClear={() => setQuery("")}
-            resetButtonLabel={catalog.clear}
-          />
-        </div>
-      )}
-      {found.length === 0 ? (
-        <p className="aside">{addresses.length === 0 ? texts.noAddresses : catalog.nothingFound}</p>
-      ) : (
-        <Table variant="compact" aria-label={texts.addresses} className="rows addresses" gridBreakPoint="">
-          <Thead>
-            <Tr>
-              <Th className="col-name">{catalog.vm}</Th>
-              <Th className="col-ip">{texts.ip}</Th>
-              <Th className="col-nic">{catalog.nic}</Th>
-              <Th className="col-dns">{texts.dnsName}</Th>
-              <Th className="col-host">{catalog.host}</Th>
-            </Tr>
-          </Thead>
-          <Tbody>
-            {found.slice(0, ADDRESSES_SHOWN).map((address) => (
-              <AddressRow key={address.ip} address={address} />
-            ))}
-          </Tbody>
-        </Table>
-      )}
-      {found.length > ADDRESSES_SHOWN && <p className="aside">{catalog.more(found.length - ADDRESSES_SHOWN)}</p>}
+    <Section title={catalog.machine}>
+      <Facts
+        of={[
+          [texts.kind, texts.kinds.physical],
+          [texts.vlan, network.vlan ?? texts.untagged],
+          [texts.uplink, network.uplink ?? texts.clusterInterface],
+          [texts.hostUplinks, formatHostUplinks(network.host_uplinks).join(", ") || catalog.none],
+          [texts.mtu, network.mtu],
+          [texts.required, network.required ? texts.on : texts.off],
+        ]}
+      />
     </Section>
-  );
-}
-
-function AddressRow({ address: { ip, mac, vm_name, nic, dns_name, host_name } }: { address: AddressView }) {
-  return (
-    <Tr>
-      <Td tooltip={null} className="col-name">
-        <Link href={`/vms/${encodeURIComponent(vm_name)}`}>{vm_name}</Link>
-      </Td>
-      <Td tooltip={null} className="col-ip">
-        {ip}
-      </Td>
-      <Td tooltip={null} className="col-nic">
-        {`${nic}, ${mac}`}
-      </Td>
-      <Td tooltip={null} className="col-dns">
-        {dns_name}
-      </Td>
-      <Td tooltip={null} className="col-host">
-        {host_name !== null && <Link href={`/hosts/${encodeURIComponent(host_name)}`}>{host_name}</Link>}
-      </Td>
-    </Tr>
   );
 }

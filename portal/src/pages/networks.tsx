@@ -1,6 +1,5 @@
-// The network list, with address usage and problems.
+// The networks of both kinds, with address usage and problems, and the MAC pools.
 
-import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
@@ -10,12 +9,14 @@ import { Commands } from "../components/commands.tsx";
 import { Empty } from "../components/empty.tsx";
 import { Entries } from "../components/entries.tsx";
 import { Page } from "../components/page.tsx";
+import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
-import { DEFAULT_NETWORK, networkPage, type NetworkView } from "../networks/networks.ts";
+import { AdoptBridgeDialog, DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
+import { MacPools } from "../networks/mac-pools.tsx";
+import { DEFAULT_NETWORK, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
-import { SEARCH_ID } from "../shell/shortcuts.ts";
+import { useSeesSite } from "../session.ts";
 
 export function NetworksPage() {
   const catalog = useCatalog();
@@ -23,6 +24,8 @@ export function NetworksPage() {
   const networks = useItem<NetworkView[]>("/v1/networks");
   const [query, setQuery] = useState("");
   const [dialogFor, setDialogFor] = useState<{ set: NetworkView | null } | { remove: string } | null>(null);
+  const [isAdopting, setAdopting] = useState(false);
+  const seesSite = useSeesSite();
   const close = () => setDialogFor(null);
   const commands = [
     [texts.list, "quorate network list"],
@@ -31,35 +34,33 @@ export function NetworksPage() {
   const actions = (
     <>
       <Commands of={commands} />
+      <ActionButton hideIfDenied variant="secondary" onClick={() => setAdopting(true)}>
+        {texts.adoptBridge}
+      </ActionButton>
       <ActionButton onClick={() => setDialogFor({ set: null })}>{texts.create}</ActionButton>
     </>
   );
-  const summaryOf = ({ subnet, nat, encrypted }: NetworkView) =>
-    [subnet, nat && "NAT", encrypted ? texts.encrypted : texts.unencrypted].filter(Boolean).join(" · ");
+  const summaryOf = (network: NetworkView) => {
+    const details =
+      network.kind === "overlay"
+        ? [network.nat && "NAT", network.encrypted ? texts.encrypted : texts.unencrypted]
+        : [network.uplink, network.required && texts.isRequired];
+    return [texts.kinds[network.kind], segmentOf(network, texts), ...details].filter(Boolean).join(" · ");
+  };
   return (
     <Page title={texts.title} actions={actions}>
       {networks.value?.length === 0 ? (
         <Empty title={texts.noNetworks} text={texts.firstNetwork} command={`quorate network create ${DEFAULT_NETWORK}`} />
       ) : (
         <>
-          <div className="search">
-            <SearchInput
-              searchInputId={SEARCH_ID}
-              aria-label={texts.search}
-              placeholder={texts.search}
-              value={query}
-              onChange={(_, value) => setQuery(value)}
-              onClear={() => setQuery("")}
-              resetButtonLabel={catalog.clear}
-            />
-          </div>
+          <SearchBox label={texts.search} query={query} change={setQuery} />
           <div className="panel">
-            <Entries of={networks} query={query} none={texts.noNetworks} text={({ name, subnet }) => `${name} ${subnet}`}>
+            <Entries of={networks} query={query} none={texts.noNetworks} text={(network) => `${network.name} ${summaryOf(network)}`}>
               {(network) => (
                 <li key={network.name}>
                   <Link href={networkPage(network.name)}>{network.name}</Link>
                   <span>{summaryOf(network)}</span>
-                  <AddressUsage network={network} />
+                  {network.kind === "overlay" ? <AddressUsage of={network} /> : <span />}
                   <div>
                     <ActionButton
                       variant="plain"
@@ -81,6 +82,8 @@ export function NetworksPage() {
           </div>
         </>
       )}
+      {seesSite && <MacPools />}
+      {isAdopting && <AdoptBridgeDialog close={() => setAdopting(false)} />}
       {dialogFor &&
         ("set" in dialogFor ? (
           <NetworkDialog network={dialogFor.set} close={close} />

@@ -1,17 +1,16 @@
 // The page for users, roles and directories.
 
-import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
 import { Link } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
 import { RemoveUserDialog, UserDialog } from "../actions/user.tsx";
-import { SEARCH_ID } from "../shell/shortcuts.ts";
 import { useItem } from "../item.ts";
 import { Commands } from "../components/commands.tsx";
 import { Entries } from "../components/entries.tsx";
 import { Page, Section } from "../components/page.tsx";
+import { SearchBox } from "../components/search-box.tsx";
 import { Roles } from "../components/roles.tsx";
 import type { DirectoryView, UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
@@ -30,17 +29,7 @@ export function UsersPage() {
   ] as const;
   return (
     <Page title={texts.title} actions={<Commands of={commands} />}>
-      <div className="search">
-        <SearchInput
-          searchInputId={SEARCH_ID}
-          aria-label={texts.search}
-          placeholder={texts.search}
-          value={query}
-          onChange={(_, value) => setQuery(value)}
-          onClear={() => setQuery("")}
-          resetButtonLabel={catalog.clear}
-        />
-      </div>
+      <SearchBox label={texts.search} query={query} change={setQuery} />
       <div className="columns">
         <div>
           <Users query={query} />

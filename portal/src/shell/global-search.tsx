@@ -3,7 +3,7 @@
 import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type KeyboardEvent, useId, useState } from "react";
 import { useLocation } from "wouter";
-import { networkPage, useNetworkChoices } from "../networks/networks.ts";
+import { networkPage, segmentOf, useNetworkChoices } from "../networks/networks.ts";
 import { find } from "../search.ts";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
@@ -110,9 +110,10 @@ function useSearchResults(query: string): SearchResult[] {
         beside: catalog.hostStatus[host.status],
       })),
     ...networks
-      .filter(({ name, subnet }) => text !== "" && (has(name) || subnet.startsWith(text)))
+      .map((network) => ({ name: network.name, segment: segmentOf(network, catalog.networks) }))
+      .filter(({ name, segment }) => text !== "" && (has(name) || segment.toLowerCase().startsWith(text)))
       .slice(0, NETWORKS_SHOWN)
-      .map(({ name, subnet }) => ({ path: networkPage(name), kind: catalog.networks.network, name, beside: subnet })),
+      .map(({ name, segment }) => ({ path: networkPage(name), kind: catalog.networks.network, name, beside: segment })),
     ...pages.filter(([, name]) => seesSite && has(name)).map(([path, name]) => ({ path, kind: catalog.page, name, beside: "" })),
   ];
 }
