@@ -187,13 +187,6 @@ pub enum Action {
         drive: String,
         image: String,
     },
-    /// Set the link of a NIC up or down.
-    SetLink {
-        vm: VmId,
-        epoch: Epoch,
-        nic: String,
-        is_up: bool,
-    },
     /// Pass the files of a disk to the VMM.
     HandFiles {
         vm: VmId,
@@ -210,6 +203,13 @@ pub enum Action {
     Forget {
         vm: VmId,
         epoch: Epoch,
+    },
+    /// Set the link of a NIC up or down.
+    SetLink {
+        vm: VmId,
+        epoch: Epoch,
+        nic: String,
+        is_up: bool,
     },
 }
 
