@@ -24,7 +24,7 @@ NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run
 # hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model history-model failover-sim fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -63,7 +63,7 @@ test-fast: setup ## Tests that need no emulator
 	$(PORTAL)
 	$(NEXTEST) -E "not ($(SCENARIOS)) and $$(.config/test-filter)"
 
-lint: lint-sources ## Format, clippy, scripts, dependencies, the portal's types and rules
+lint: lint-sources fuzz-lock ## Format, clippy, scripts, dependencies, the portal's types and rules
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo check --manifest-path fuzz/Cargo.toml --target-dir target/fuzz-check
 
@@ -97,13 +97,17 @@ history-model: setup ## Reports and oVirt's views against the record of a script
 	QUORATE_HISTORY_MINUTES=$(or $(MINUTES),60) $(NEXTEST) --profile long --no-capture --run-ignored only \
 		-E 'test(/^history::long::/)'
 
-fuzz: setup ## Every fuzz target for SECONDS (60)
+# The fuzz crate is outside the workspace, and would otherwise resolve other versions than the product has.
+fuzz-lock:
+	cp Cargo.lock fuzz/Cargo.lock
+
+fuzz: setup fuzz-lock ## Every fuzz target for SECONDS (60)
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
 	for target in $$(cargo fuzz list --fuzz-dir fuzz); do \
 		RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz run --fuzz-dir fuzz $$target -- -max_total_time=$(SECONDS) -print_final_stats=1 || exit 1; \
 	done
 
-fuzz-planted: setup ## Check that the VMM's fuzz targets find planted bugs
+fuzz-planted: setup fuzz-lock ## Check that the VMM's fuzz targets find planted bugs
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
 	fuzz/planted/run
 
