@@ -3,9 +3,10 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::os::unix::net::UnixStream;
-use std::process::Stdio;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::{Command, Stdio};
 
+use hostd_api::problem::{Code, Problem};
 use nix::sched::{CloneFlags, unshare};
 use serde_json::json;
 
@@ -243,4 +244,29 @@ fn a_physical_network_reports_its_problems_and_receives_imported_nics_with_tun()
     let nics = site.spec("pve", "nics");
     let ports = nics.as_array().unwrap().iter().map(|nic| json!([nic["network"], nic["link_down"]]));
     assert_eq!(ports.collect::<Vec<_>>(), [json!(["dmz", true]), json!(["office", null])]);
+}
+
+/// Without the list, the NICs would be attached to bridges, or left out.
+#[test]
+fn an_import_fails_if_the_networks_cannot_be_listed() {
+    let dir = TestDir::new();
+    fs::write(dir.path("101.conf"), "name: pve\nmemory: 64\nvirtio0: local:vm-101-disk-0\n").unwrap();
+    let listener = UnixListener::bind(dir.path("mock.sock")).unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let head: Vec<_> =
+                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
+            let problem = Problem::new(Code::Internal, format!("failed: {}", head[0]));
+            let body = serde_json::to_string(&problem).unwrap();
+            let headers = format!(
+                "content-type: application/problem+json\r\ncontent-length: {}\r\nconnection: close",
+                body.len()
+            );
+            let _ = write!(stream, "HTTP/1.1 500 Internal Server Error\r\n{headers}\r\n\r\n{body}");
+        }
+    });
+    let mut import = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    import.current_dir(dir.path("")).args("--socket mock.sock import 101.conf --images /vm".split(' '));
+    let error = String::from_utf8(import.output().unwrap().stderr).unwrap();
+    assert!(error.contains("failed: GET /v1/networks"), "{error}");
 }

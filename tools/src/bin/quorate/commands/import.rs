@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use hostd_api::network::NetworkView;
 use hostd_api::storage::DiskCreate;
 use hostd_api::words::printable;
 use hostd_api::write::WriteAnswer;
@@ -48,6 +49,8 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     let directory = args.file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let to_networks = args.network.iter().map(|(old, new)| (old.clone(), format!("{}{new}", vmdef::NETWORK_PREFIX)));
     let mappings = args.bridge.iter().cloned().chain(to_networks).collect();
+    // `--show` needs no site, and an error in the file is reported first.
+    let networks = super::network::for_new_vm(context).await;
     let options = ImportOptions {
         name: args.name.clone(),
         images: args.images.clone(),
@@ -56,7 +59,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         conversion: vmdef::Options {
             bridges: unique_pairs(if args.network.is_empty() { "--bridge" } else { "--network" }, mappings)
                 .map_err(Failure::Usage)?,
-            networks: physical_networks(context).await,
+            networks: physical_networks(networks.as_deref().unwrap_or_default()),
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
             force_virtio: args.virtio,
@@ -105,6 +108,9 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
             false => return Err(failure(&args.file, why)),
         }
     }
+    if !args.show {
+        networks?;
+    }
     imported.not_imported.iter_mut().for_each(|notice| *notice = printable(notice));
     let result = match args.show {
         true => show(context, &imported),
@@ -125,9 +131,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     result
 }
 
-/// Empty without a site, which `--show` does not need, and on a site of an earlier release.
-async fn physical_networks(context: &Context) -> Vec<vmdef::SiteNetwork> {
-    let networks = super::network::list(context).await.map(|list| list.items).unwrap_or_default();
+fn physical_networks(networks: &[NetworkView]) -> Vec<vmdef::SiteNetwork> {
     let physical = networks.iter().filter_map(|network| Some((network.name.clone(), network.physical()?)));
     physical
         .map(|(name, it)| vmdef::SiteNetwork {

@@ -116,14 +116,18 @@ pub async fn create_default(context: &Context, site: &Membership) {
     }
 }
 
+/// The networks that a new VM can have. An older site has none, and a user who may not list them may not create a VM
+/// either.
+pub async fn for_new_vm(context: &Context) -> Result<Vec<NetworkView>, ClientError> {
+    match list(context).await {
+        Err(ClientError::Problem(problem)) if matches!(problem.status, 403 | 404) => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
+}
+
 /// Gives a new VM a NIC on the network `default`, if the site has that network.
 pub async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(), Failure> {
-    let networks = match list(context).await {
-        // An older site has no networks, and a user who may not list them may not create a VM either.
-        Err(ClientError::Problem(problem)) if matches!(problem.status, 403 | 404) => return Ok(()),
-        listed => listed?.items,
-    };
-    if networks.iter().any(|network| network.name == Network::DEFAULT) {
+    if for_new_vm(context).await?.iter().any(|network| network.name == Network::DEFAULT) {
         body.spec.nics = Some(vec![Nic::on_network("net0", Network::DEFAULT)]);
     }
     Ok(())
