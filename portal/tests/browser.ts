@@ -16,8 +16,9 @@ const FLAGS = [
 ];
 const RULES = ["wcag2a", "wcag2aa", "wcag21aa", "wcag22aa"];
 
-export function launch(): Promise<Browser> {
-  const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
+const findChromium = () => execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
+
+export function launch(executablePath = findChromium()): Promise<Browser> {
   return chromium.launch({ executablePath, args: FLAGS });
 }
 
@@ -63,9 +64,13 @@ export const linkOf = (host: Host) => /https:\S+#signin=\S+/.exec(host.quorate("
 
 /** Returns the cookies of a session that signed in with the link from `quorate web`. */
 export async function rootOn(browser: Browser, host: Host): Promise<Cookies> {
-  const { page, context } = await visit(browser);
+  const { page, context, consoleErrors } = await visit(browser);
   await page.goto(linkOf(host));
-  await page.getByRole("heading", { name: "Overview" }).waitFor();
+  try {
+    await page.getByRole("heading", { name: "Overview" }).waitFor();
+  } catch (cause) {
+    throw new Error(`cannot sign in; the browser's console has: ${consoleErrors().join("; ")}`, { cause });
+  }
   const cookies = await context.cookies();
   await context.close();
   return cookies;

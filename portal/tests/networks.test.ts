@@ -11,7 +11,8 @@ import { after, before, test } from "node:test";
 import type { Browser, Locator, Page, Route } from "playwright-core";
 import type { MacPoolView, NetworkCheck, NetworkDetails, NetworkView, OverlayNetwork, PhysicalNetwork } from "../src/networks/networks.ts";
 import type { VmView } from "../src/views.ts";
-import { axeViolations, button, clippedText, type Cookies, launch, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
+import { axeViolations, button, clippedText, type Cookies, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
+import { HOST_ADDRESS, launchInNamespace } from "./browser-namespace.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 
@@ -44,8 +45,8 @@ before(async () => {
   // The veth pair gives the bridge a carrier.
   const links = ["add br7 up type bridge", "add port7 up master br7 type veth peer name switch7", "set switch7 up"];
   for (const line of links) execFileSync("ip", ["link", ...line.split(" ")]);
-  site = await Site.create([], { single: true });
-  browser = await launch();
+  browser = await launchInNamespace();
+  site = await Site.create([], { single: true, ip: HOST_ADDRESS });
   root = await rootOn(browser, site.first);
 });
 

@@ -47,10 +47,11 @@ export class Host {
     readonly name: string,
     private readonly dir: string,
     readonly port: number,
+    private readonly ip: string,
   ) {}
 
-  static async in(site: string, name: string, settings: string[] = []): Promise<Host> {
-    const host = new Host(name, join(site, name), await newPort());
+  static async in(site: string, name: string, settings: string[] = [], ip = "127.0.0.1"): Promise<Host> {
+    const host = new Host(name, join(site, name), await newPort(), ip);
     const images = join(site, "images");
     mkdirSync(images, { recursive: true });
     mkdirSync(join(host.dir, "run"), { recursive: true });
@@ -58,7 +59,7 @@ export class Host {
       join(host.dir, "hostd.toml"),
       [
         `name = "${name}"`,
-        `address = "127.0.0.1:${host.port}"`,
+        `address = "${ip}:${host.port}"`,
         `data_dir = "${host.dir}/data"`,
         `run_dir = "${host.dir}/run"`,
         `allowed_paths = ["${images}"]`,
@@ -71,7 +72,7 @@ export class Host {
   }
 
   get url(): string {
-    return `https://127.0.0.1:${this.port}`;
+    return `https://${this.ip}:${this.port}`;
   }
 
   get socket(): string {
@@ -129,16 +130,16 @@ export class Site {
   ) {}
 
   /** `settings` are further lines of `hostd.toml`. */
-  static async create(settings: string[] = [], { single = false } = {}): Promise<Site> {
+  static async create(settings: string[] = [], { single = false, ip = "127.0.0.1" } = {}): Promise<Site> {
     const dir = mkdtempSync(join(tmpdir(), "quorate-portal-"));
     // Each guest runs as a separate user, which needs access to its disks.
     chmodSync(dir, 0o755);
-    const first = await Host.in(dir, "n1", settings);
-    const second = single ? null : await Host.in(dir, "n2", settings);
+    const first = await Host.in(dir, "n1", settings, ip);
+    const second = single ? null : await Host.in(dir, "n2", settings, ip);
     const site = new Site(dir, second ? [first, second] : [first]);
     try {
       await Promise.all([first.start(), second?.start()]);
-      first.quorate("init", "--name", "berlin", "--wait");
+      first.quorate("init", "--name", "berlin", "--no-network", "--wait");
       second?.quorate("join", "--wait", first.quorate("token", "create").trim());
     } catch (error) {
       await site.close();
