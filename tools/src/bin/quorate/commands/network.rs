@@ -134,11 +134,11 @@ pub async fn add_default_nic(context: &Context, body: &mut VmCreate) -> Result<(
 }
 
 /// Whether `quorate vm ssh` could reach the new VM.
-pub async fn has_overlay_nic(context: &Context, body: &VmCreate) -> bool {
+pub async fn has_overlay_nic(context: &Context, body: &VmCreate) -> Result<bool, ClientError> {
     let nics = body.spec.nics.as_deref().unwrap_or_default();
     let is_used =
         |network: &NetworkView| network.overlay().is_some() && nics.iter().any(|it| it.network == network.name);
-    nics.iter().any(Nic::is_on_network) && list(context).await.is_ok_and(|list| list.items.iter().any(is_used))
+    Ok(nics.iter().any(Nic::is_on_network) && for_new_vm(context).await?.iter().any(is_used))
 }
 
 /// A cloud image configures neither its NIC nor SSH without a cloud-init disk. Adds one unless the VM has its own

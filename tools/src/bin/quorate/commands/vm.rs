@@ -80,7 +80,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     if wants_default_nic {
         network::add_default_nic(context, &mut body).await?;
     }
-    let adds_cloud_init = may_add_cloud_init && network::has_overlay_nic(context, &body).await;
+    let adds_cloud_init = may_add_cloud_init && network::has_overlay_nic(context, &body).await?;
     body.spec.machine = machine_type::for_new_vm(context, &body, firmware, &origin).await;
     if let Some(typed) = cluster {
         body.cluster = Some(cluster::resolve(context, &typed).await?);
