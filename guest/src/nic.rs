@@ -1,5 +1,6 @@
 //! The definition of a VM's NICs.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use pnet_base::MacAddr;
@@ -65,6 +66,19 @@ pub struct Nic {
     /// The guest sees no link, and no frame passes. Omitted from JSON if false.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub link_down: bool,
+    /// With any, only the traffic passes that a rule of one of these groups allows. Omitted from JSON if empty.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub security_groups: BTreeSet<String>,
+    /// The limit of the traffic to the guest, in kbit/s. Omitted from JSON if there is none (0).
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub rate_in_kbps: u32,
+    /// The limit of the traffic from the guest, in kbit/s. Omitted from JSON if there is none (0).
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub rate_out_kbps: u32,
+    /// The NIC receives a copy of its network's frames on its host, in place of its own traffic. Omitted from JSON if
+    /// false.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub mirror: bool,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub(crate) test_flag: bool,
@@ -79,6 +93,10 @@ tagged_fields! {
     2 => ip: Option<Ipv4Addr>, level 12;
     3 => profile: String, level 12;
     4 => link_down: bool, level 12;
+    5 => security_groups: BTreeSet<String>, level 12;
+    6 => rate_in_kbps: u32, level 12;
+    7 => rate_out_kbps: u32, level 12;
+    8 => mirror: bool, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 106;
 }
 

@@ -25,6 +25,10 @@ pub enum Error {
     NoNft,
     #[error("nft cannot load the rules; check that the kernel has the nftables modules: {0}")]
     Rules(String),
+    #[error("the program tc is not installed; run `apt install iproute2`")]
+    NoTc,
+    #[error("tc cannot set a rate limit; check that the kernel has the module sch_tbf: {0}")]
+    RateLimit(String),
     #[error("{0}")]
     NotReady(String),
 }

@@ -7,7 +7,7 @@ use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::{nft, rules};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,10 +20,8 @@ pub struct UdpFlow {
 
 /// The flows of the guest with this address, in the calling thread's namespace.
 pub(crate) fn list(guest: Ipv4Addr) -> Result<Vec<UdpFlow>> {
-    let listing = nft::list(&["--json", "list", "map", "bridge", "quorate", "udp_flows"])?;
-    let listing: Value = serde_json::from_str(&listing).map_err(|error| Error::Rules(error.to_string()))?;
-    let objects = listing["nftables"].as_array().into_iter().flatten();
-    let elements = objects.filter_map(|object| object["map"]["elem"].as_array()).flatten();
+    let maps = nft::objects("map", &["list", "map", "bridge", "quorate", "udp_flows"])?;
+    let elements = maps.iter().filter_map(|map| map["elem"].as_array()).flatten();
     Ok(elements.filter_map(parse).filter(|flow| *flow.guest.ip() == guest).collect())
 }
 

@@ -13,13 +13,16 @@
 //! | `physical` | physical networks: their uplinks, filters and checks |
 //! | `network` | the namespace of one overlay network, with its bridge, taps, VXLAN device and uplink |
 //! | `forwarding`, `rules`, `flows` | its forwarding entries, its nftables rules, and the flows of migrating guests |
+//! | `policy` | the security groups, rate limits and mirror ports of a network of either kind |
+//! | `traffic`, `capture` | the connections, drop counters and frames of single guests |
 //! | `server` | its DHCP and DNS server process |
 //! | `underlay`, `wireguard`, `probe` | the tunnel between hosts, and its health |
 //! | `firewall`, `host` | NAT and forwarding in the host's namespace; the host's addresses and routes |
-//! | `namespace`, `netlink`, `links`, `nft`, `tap` | kernel interfaces |
+//! | `namespace`, `netlink`, `links`, `nft`, `program`, `packet`, `tap` | kernel interfaces |
 
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
+mod capture;
 mod error;
 mod firewall;
 mod flows;
@@ -30,20 +33,26 @@ mod namespace;
 mod netlink;
 mod network;
 mod nft;
+mod packet;
 mod physical;
+mod policy;
 mod probe;
+mod program;
 mod reconcile;
 mod rules;
 mod server;
 mod tap;
+mod traffic;
 mod underlay;
 mod wireguard;
 
+pub use capture::Capture;
 pub use error::Error;
 pub use flows::UdpFlow;
 pub use host::{HostNetwork, UPLINK_PREFIX, check_support, largest_mtu};
 pub use namespace::Namespace;
 pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
+pub use policy::{DropCount, TrackedConnection};
 pub use probe::{ProbeResult, ProbeRound, Reachability};
 pub use reconcile::{Config, Overlay, Warning};
 pub use tap::open as open_tap;

@@ -113,7 +113,12 @@ impl Links {
         Ok(self.0.dump(request).during("list the ports of a bridge")?.into_iter().filter_map(Link::of).collect())
     }
 
-    fn require(&mut self, name: &str) -> Result<Link> {
+    pub(crate) fn all(&mut self) -> Result<Vec<Link>> {
+        let request = Message::GetLink(LinkMessage::default());
+        Ok(self.0.dump(request).during("list the interfaces")?.into_iter().filter_map(Link::of).collect())
+    }
+
+    pub(crate) fn require(&mut self, name: &str) -> Result<Link> {
         let missing = || Err(io::Error::from_raw_os_error(libc::ENODEV)).during(format!("look up interface {name}"));
         self.find(name)?.map_or_else(missing, Ok)
     }

@@ -18,9 +18,11 @@ use crate::forwarding::{self, Forward};
 use crate::host::UPLINK_PREFIX;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, is_enabled, reset_sysctls, set_sysctl};
+use crate::policy::{Policies, Scope};
 use crate::reconcile::Config;
 use crate::rules::{self, BRIDGE, FORMER_GATEWAYS, FORMER_GATEWAYS_HOP, UPLINK, VXLAN};
 use crate::server::Server;
+use crate::traffic::NetworkParts;
 use crate::underlay::{self, Endpoint, Underlay};
 use crate::{nft, tap};
 
@@ -50,6 +52,7 @@ pub(crate) struct LocalNetwork {
     vxlan: u32,
     /// The settings of the rules, if the rules and their set elements are loaded.
     rules: Option<rules::Settings>,
+    policies: Policies,
 }
 
 /// The file that pins the namespace of a network.
@@ -82,6 +85,7 @@ impl LocalNetwork {
             bridge: 0,
             vxlan: 0,
             rules: None,
+            policies: Policies::default(),
         })
     }
 
@@ -107,9 +111,11 @@ impl LocalNetwork {
         let ports = [(self.vxlan, own.local(self.definition.encrypted).port())].into();
         forwarding::synchronize(&mut self.links, &wanted, &ports)?;
         self.write_table(plan)?;
+        let policies = self.apply_policies(plan);
         rules?;
         self.set_up_uplink(environment.host)?;
         self.ensure_server(environment.config)?;
+        policies?;
         self.is_synchronized = true;
         Ok(())
     }
@@ -136,8 +142,20 @@ impl LocalNetwork {
             self.namespace.run(|| nft::load(&commands))?;
             self.monitor.has_changed();
         }
+        if changes.iter().any(|change| matches!(change.entry, Entry::Policy { .. } | Entry::Member { .. })) {
+            self.apply_policies(plan)?;
+        }
         let has_records = changes.iter().any(|change| matches!(change.entry, Entry::Record { .. }));
         if has_records { self.write_table(plan) } else { Ok(()) }
+    }
+
+    pub(crate) fn apply_policies(&mut self, plan: &HostPlan) -> Result {
+        let scope = Scope { number: self.definition.vni, gateway: Some(self.definition.gateway()) };
+        self.monitor.excluding(|| self.policies.apply(&self.namespace, &mut self.links, plan, scope))
+    }
+
+    pub(crate) fn parts(&self) -> NetworkParts<'_> {
+        NetworkParts { namespace: &self.namespace, monitor: &self.monitor, policies: &self.policies, has_ipv6: false }
     }
 
     /// Whether the network matches the plan, and no other program has changed its rules.
@@ -159,6 +177,7 @@ impl LocalNetwork {
             return self.namespace.run(disable_bridge_netfilter);
         }
         self.rules = None;
+        self.policies.invalidate();
         let elements = rules::elements("add", plan.entries(self.definition.vni));
         self.namespace.run(|| {
             let load = |keep_flows| nft::load(&(rules::tables(settings, keep_flows) + &elements));
@@ -185,6 +204,7 @@ impl LocalNetwork {
         self.links
             .change(LinkUnspec::new_with_index(device).mtu(self.definition.mtu.into()).controller(self.bridge))?;
         self.links.change(LinkBridgePort::new(device).learning(false).flood(false))?;
+        self.apply_policies(plan)?;
         self.links.change(LinkUnspec::new_with_index(device).up())?;
         // The target of a migration gets this entry at the commit.
         if plan.contains(self.definition.vni, Entry::Local { mac }) {
@@ -297,7 +317,9 @@ impl LocalNetwork {
                 | Entry::Record { .. }
                 | Entry::Filter { .. }
                 | Entry::Departed { .. }
-                | Entry::Port { .. } => {}
+                | Entry::Port { .. }
+                | Entry::Policy { .. }
+                | Entry::Member { .. } => {}
             }
         }
         Ok(forwards)

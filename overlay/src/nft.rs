@@ -1,49 +1,49 @@
 //! The program `nft`, and change notifications of nftables. Both act on the calling thread's namespace.
 
-use std::io::{self, Seek, Write};
-use std::process::{Command, Stdio};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rtnetlink::sys::Socket;
 use rtnetlink::sys::protocols::NETLINK_NETFILTER;
-use rustix::fs::{MemfdFlags, memfd_create};
+use serde_json::Value;
 
 use crate::error::{During, Error, Result};
+use crate::program;
 
 /// `NFNLGRP_NFTABLES` in linux/netfilter/nfnetlink.h.
 const NOTIFICATION_GROUP: u32 = 7;
 
 /// Runs the commands as one transaction.
 pub(crate) fn load(commands: &str) -> Result {
-    let write = || -> io::Result<std::fs::File> {
-        let mut file = std::fs::File::from(memfd_create("rules", MemfdFlags::CLOEXEC)?);
-        file.write_all(commands.as_bytes())?;
-        file.rewind().map(|()| file)
-    };
-    run(&["-f", "-"], write().during("write the rules for nft")?.into()).map(drop)
+    run(&["-f", "-"], commands).map(drop)
 }
 
 pub(crate) fn list(arguments: &[&str]) -> Result<String> {
-    run(arguments, Stdio::null())
+    run(arguments, "")
 }
 
-fn run(arguments: &[&str], input: Stdio) -> Result<String> {
-    let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_else(|_| "/usr/bin".to_owned()));
-    let output = match Command::new("nft").args(arguments).env("PATH", path).stdin(input).output() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(Error::NoNft),
-        output => output.during("run nft")?,
-    };
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+/// The objects of one kind, such as `set`, in the JSON output of a command.
+pub(crate) fn objects(kind: &str, arguments: &[&str]) -> Result<Vec<Value>> {
+    let listing = list(&[&["--json"], arguments].concat())?;
+    let mut listing: Value = serde_json::from_str(&listing).map_err(|error| Error::Rules(error.to_string()))?;
+    let objects = listing.get_mut("nftables").and_then(Value::as_array_mut).into_iter().flatten();
+    Ok(objects.filter_map(|object| Some(object.get_mut(kind)?.take())).collect())
+}
+
+fn run(arguments: &[&str], input: &str) -> Result<String> {
+    let output = program::run("nft", arguments, input)?.ok_or(Error::NoNft)?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(Error::Rules(program::first_error(&output))),
     }
-    // nft prints the error, then the line that caused it.
-    let errors = String::from_utf8_lossy(&output.stderr);
-    let lines = errors.lines().take(2).map(|line| line.rsplit("Error: ").next().unwrap_or(line).trim());
-    let message = lines.collect::<Vec<_>>().join(": ");
-    Err(Error::Rules(if message.is_empty() { output.status.to_string() } else { message }))
 }
 
 /// Detects changes of the ruleset without starting a program.
-pub(crate) struct Monitor(Socket);
+pub(crate) struct Monitor {
+    socket: Socket,
+    /// A change that [`Monitor::excluding`] has found, and that is not reported yet.
+    is_pending: AtomicBool,
+}
 
 impl Monitor {
     pub(crate) fn open() -> Result<Monitor> {
@@ -55,17 +55,32 @@ impl Monitor {
         };
         match open() {
             Err(error) if error.raw_os_error() == Some(libc::EPROTONOSUPPORT) => Err(Error::Module("nf_tables")),
-            opened => opened.map(Monitor).during("monitor nftables"),
+            opened => {
+                opened.map(|socket| Monitor { socket, is_pending: AtomicBool::new(false) }).during("monitor nftables")
+            }
         }
     }
 
     /// Whether any program has changed the ruleset since the last call.
     pub(crate) fn has_changed(&self) -> bool {
+        self.is_pending.swap(false, Ordering::Relaxed) | self.drain()
+    }
+
+    fn drain(&self) -> bool {
         // The content is discarded. `ENOBUFS` stands for notifications that did not fit.
-        let receive = || match self.0.recv(&mut &mut [0_u8; 1][..], 0) {
+        let receive = || match self.socket.recv(&mut &mut [0_u8; 1][..], 0) {
             Ok(_) => true,
             Err(error) => error.raw_os_error() == Some(libc::ENOBUFS),
         };
         std::iter::repeat_with(receive).take_while(|is_received| *is_received).count() > 0
+    }
+
+    /// Runs `change`, whose own changes are not reported.
+    pub(crate) fn excluding<T>(&self, change: impl FnOnce() -> T) -> T {
+        let had_changed = self.has_changed();
+        let result = change();
+        self.drain();
+        self.is_pending.store(had_changed, Ordering::Relaxed);
+        result
     }
 }

@@ -22,6 +22,7 @@ use crate::network::{self, Environment, LocalNetwork};
 use crate::physical::{PhysicalNetworks, SegmentProbe};
 use crate::probe::ProbeRound;
 use crate::rules;
+use crate::traffic::NetworkParts;
 use crate::underlay::{Endpoint, Underlay, inner_address};
 
 /// The name of the underlay's namespace. Those of overlay networks end with a dot and their VNI.
@@ -55,13 +56,15 @@ impl Config {
     }
 }
 
-/// A problem of this host that affects only outbound traffic.
+/// A problem of this host that keeps no guest from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
     /// A foreign nftables chain, as `FAMILY TABLE CHAIN`, drops forwarded packets.
     Firewall { chain: String },
     /// The guests of a network cannot reach the destination of a route of this host.
     Overlap { network: String, subnet: Ipv4Net, route: Ipv4Net },
+    /// The rate limits or mirror ports of a network are not in effect.
+    Unlimited { network: String, why: String },
 }
 
 /// How much of the kernel's state is compared with the plan.
@@ -122,7 +125,8 @@ impl Overlay {
         changes.iter().for_each(|change| by_vni.entry(change.vni).or_default().push(change));
         let has_failed = self.apply(&by_vni);
         let is_member = |state: &State| state.hosts.contains(&self.config.host);
-        let is_same = before.physical_networks.digest() == state.physical_networks.digest();
+        let has_same_groups = before.security_groups.digest() == state.security_groups.digest();
+        let is_same = has_same_groups && before.physical_networks.digest() == state.physical_networks.digest();
         match self.has_adopted && is_same && is_member(&before) == is_member(state) {
             true => self.physical.update(&self.config, &self.plan, |number| by_vni.contains_key(&number)),
             false => self.physical.reconcile(&self.config, &self.plan),
@@ -134,7 +138,7 @@ impl Overlay {
             || has_networks && Infrastructure::has_changed(&before, state)
         {
             self.reconcile(Depth::Full);
-        } else if has_failed || changes.iter().any(|change| change.entry == Entry::Needed) {
+        } else if has_failed || !has_same_groups || changes.iter().any(|change| change.entry == Entry::Needed) {
             self.repair();
         }
     }
@@ -208,7 +212,14 @@ impl Overlay {
             let route = *self.host.routes.iter().find(is_hidden)?;
             Some(Warning::Overlap { network: name.clone(), subnet: network.subnet, route })
         });
-        chains.map(|chain| Warning::Firewall { chain: chain.clone() }).chain(overlapping).collect()
+        let state = self.plan.state();
+        let names =
+            state.networks.iter().map(|(name, _)| name).chain(state.physical_networks.iter().map(|(name, _)| name));
+        let unlimited = names.filter_map(|name| {
+            let why = self.parts(state.network_number(name)?)?.policies.warning.clone()?;
+            Some(Warning::Unlimited { network: name.clone(), why })
+        });
+        chains.map(|chain| Warning::Firewall { chain: chain.clone() }).chain(overlapping).chain(unlimited).collect()
     }
 
     /// Whether the host's rules were restored since the last call.
@@ -272,6 +283,22 @@ impl Overlay {
     /// The netlink requests that this process has sent to the namespaces of the current networks.
     pub fn netlink_requests(&self) -> u64 {
         self.networks.values().map(|network| u64::from(network.links.0.requests)).sum()
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        self.plan.state()
+    }
+
+    /// Of the network with this VNI or number.
+    pub(crate) fn parts(&self, number: u32) -> Option<NetworkParts<'_>> {
+        self.networks
+            .get(&number)
+            .map(LocalNetwork::parts)
+            .or_else(|| Some(self.physical.networks.get(&number)?.parts()))
+    }
+
+    pub(crate) fn all_parts(&self) -> impl Iterator<Item = NetworkParts<'_>> {
+        self.networks.keys().chain(self.physical.networks.keys()).filter_map(|number| self.parts(*number))
     }
 
     fn addresses_with_nat(&self, vm: VmId) -> Vec<(Arc<Namespace>, Ipv4Addr)> {
@@ -421,8 +448,8 @@ impl Overlay {
                 if depth == Depth::Full || !network.is_synchronized {
                     return network.synchronize(&mut environment, &settings);
                 }
-                let repaired =
-                    network.load_rules(&self.plan, &settings).and_then(|()| network.ensure_server(&self.config));
+                let rules = network.load_rules(&self.plan, &settings).and(network.apply_policies(&self.plan));
+                let repaired = rules.and_then(|()| network.ensure_server(&self.config));
                 network.is_synchronized = repaired.is_ok();
                 repaired.and_then(|()| network::enable_uplink(vni))
             };

@@ -5,6 +5,7 @@ mod network;
 mod people;
 mod request;
 mod storage;
+mod traffic;
 mod vm_change;
 
 use std::collections::BTreeSet;
@@ -30,6 +31,7 @@ pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
 pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
+pub use traffic::{NicPolicyChange, TrafficCommand};
 pub use vm_change::{LaterChange, MachineChange, VmChange, VmSpecChange};
 
 /// Identifies a host's report by boot id and a counter that increases within that boot; `decide` drops older reports.
@@ -604,6 +606,7 @@ pub enum Command {
         nic: String,
         is_up: bool,
     },
+    Traffic(Box<TrafficCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -714,6 +717,7 @@ impl Command {
             | Command::BridgeAdopt { .. }
             | Command::MacPoolSet { .. }
             | Command::VmLink { .. }
+            | Command::Traffic(_)
             | Command::ReportOverlay { .. }
             | Command::ReportFirewallRestored { .. } => crate::network::Network::FEATURE_LEVEL,
             // Every release can decode these.

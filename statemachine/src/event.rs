@@ -29,7 +29,7 @@ use crate::command::{HostCandidate, HostFacts};
 use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
-use crate::network::{MacRange, Network, OverlayStatus, PhysicalNetwork};
+use crate::network::{MacRange, Network, OverlayStatus, PhysicalNetwork, SecurityGroup};
 use crate::scheduler::Explanation;
 use crate::state::{
     AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DirectoryEntry,
@@ -401,6 +401,13 @@ events! {
     188 MacPoolChanged level 12 { cluster: ClusterId, ranges: Vec<MacRange> }
     /// A new NIC got this address from the pool of the cluster.
     189 MacAssigned level 12 { vm: VmId, nic: String, cluster: ClusterId, #[schema(value_type = String)] mac: MacAddr }
+    /// A security group was created, or its rules were changed.
+    190 SecurityGroupDefined level 12 { name: String, definition: SecurityGroup }
+    191 SecurityGroupRemoved level 12 { name: String }
+    /// The security groups, rate limits or mirroring of a NIC of the running or suspended guest were changed.
+    192 NicPolicyChanged level 12 { vm: VmId, nic: String, policy: crate::state::NicPolicy }
+    /// The actor was authorized to capture the frames of a NIC.
+    193 NicCaptureStarted level 12 { vm: VmId, nic: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -589,6 +596,10 @@ impl Event {
             Event::VmLinkChanged(e) => vec![vm(&e.vm)],
             Event::MacPoolChanged(e) => vec![format!("cluster/{}", e.cluster)],
             Event::MacAssigned(e) => vec![vm(&e.vm)],
+            Event::SecurityGroupDefined(e) => vec![format!("security_group/{}", e.name)],
+            Event::SecurityGroupRemoved(e) => vec![format!("security_group/{}", e.name)],
+            Event::NicPolicyChanged(e) => vec![vm(&e.vm)],
+            Event::NicCaptureStarted(e) => vec![vm(&e.vm)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

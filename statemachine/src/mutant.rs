@@ -66,6 +66,8 @@ pub enum Mutant {
     IncomingTapWithoutFilter,
     /// The target of a migration passes on frames for a guest that it has run before.
     TargetPassesFramesOn,
+    /// The target of a migration loads the security groups of a NIC only at the commit.
+    IncomingTapWithoutPolicy,
 }
 
 impl Mutant {
@@ -74,8 +76,12 @@ impl Mutant {
         [Mutant::TokenNotCompared, Mutant::TakeoverBeforeEvidence, Mutant::FencedVolumesReused];
 
     /// Those that the simulation of networks has to catch.
-    pub const OF_NETWORKS: [Mutant; 3] =
-        [Mutant::AddressReleasedUnderGuest, Mutant::IncomingTapWithoutFilter, Mutant::TargetPassesFramesOn];
+    pub const OF_NETWORKS: [Mutant; 4] = [
+        Mutant::AddressReleasedUnderGuest,
+        Mutant::IncomingTapWithoutFilter,
+        Mutant::TargetPassesFramesOn,
+        Mutant::IncomingTapWithoutPolicy,
+    ];
 
     /// Those that the failover scenarios of the simulation have to catch.
     pub const OF_FAILOVER: [Mutant; 5] = [

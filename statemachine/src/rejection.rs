@@ -26,6 +26,7 @@ pub enum Noun {
     Pool,
     Job,
     Network,
+    SecurityGroup,
 }
 
 impl Noun {
@@ -57,6 +58,7 @@ impl fmt::Display for Noun {
             Noun::Pool => "pool",
             Noun::Job => "job",
             Noun::Network => "network",
+            Noun::SecurityGroup => "security group",
         })
     }
 }
@@ -146,6 +148,8 @@ pub enum Rejection {
     StorageState { noun: Noun, name: String, why: String },
     #[error("network {name}: {why}")]
     NetworkState { name: String, why: String },
+    #[error("security group {name}: {why}")]
+    SecurityGroupState { name: String, why: String },
 }
 
 /// The category of a rejection, for HTTP statuses and exit codes.
@@ -173,6 +177,7 @@ fn list_command(noun: &Noun) -> String {
         // Data centers have no list command, but `quorate spm` shows each of them.
         Noun::DataCenter => "spm".to_owned(),
         Noun::AffinityGroup => "affinity list".to_owned(),
+        Noun::SecurityGroup => "security-group list".to_owned(),
         Noun::Snapshot => "snapshot list VM".to_owned(),
         _ => format!("{noun} list"),
     }
@@ -211,6 +216,7 @@ impl Rejection {
             | Rejection::SpmHeld { .. }
             | Rejection::StorageState { .. }
             | Rejection::NetworkState { .. }
+            | Rejection::SecurityGroupState { .. }
             | Rejection::FeatureLevel { .. } => RejectionClass::Conflict,
         }
     }
@@ -240,6 +246,7 @@ impl Rejection {
             Rejection::FeatureLevel { .. } => "feature-level",
             Rejection::StorageState { .. } => "storage-state",
             Rejection::NetworkState { .. } => "network-state",
+            Rejection::SecurityGroupState { .. } => "security-group-state",
         }
     }
 }

@@ -181,6 +181,8 @@ pub struct SourceNic {
     pub managed_by: Option<String>,
     /// Everything that limits the NIC to less than a plain port of the bridge `network`.
     pub restrictions: Vec<Restriction>,
+    /// The limits of the traffic to and from the guest, in kbit/s; 0 for none.
+    pub rates_kbps: [u32; 2],
     /// The PCI slot, which determines the interface name in the guest, such as `ens18`.
     pub slot: Option<u8>,
     /// The interface name in the guest, if it is known to change.

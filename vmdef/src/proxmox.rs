@@ -337,6 +337,7 @@ fn nic(node: &Node) -> Result<SourceNic> {
         network: node.text("bridge").unwrap_or("user").to_owned(),
         ..SourceNic::default()
     };
+    nic.rates_kbps = [node.take("rate", |text| values::rate_kbps(text, 1 << 20)).unwrap_or(0); 2];
     let restrictions = [
         node.peek("bridge").is_none().then(|| Restriction::NotBridged("user-mode NAT".to_owned())),
         node.text("tag").map(|tag| Restriction::Vlan(tag.to_owned())),

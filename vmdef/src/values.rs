@@ -49,6 +49,12 @@ pub(crate) fn bytes_per_second(bytes: u64) -> Option<u64> {
     (RateLimit::MIN_BYTES_PER_SECOND..=RateLimit::MAX_BYTES_PER_SECOND).contains(&bytes).then_some(bytes)
 }
 
+/// A rate that is given in multiples of `unit_bytes` per second, if a NIC can have it as its limit. 0 is no limit.
+pub(crate) fn rate_kbps(text: &str, unit_bytes: u32) -> Option<u32> {
+    let exact = number::<f64>(text)? * f64::from(unit_bytes) * 8.0 / 1e3;
+    Some(exact.round() as u32).filter(|kbps| exact == 0.0 || guest::NicPolicy::RATES_KBPS.contains(kbps))
+}
+
 pub(crate) fn error_policy(text: &str) -> Option<OnError> {
     match text {
         "stop" => Some(OnError::Stop),

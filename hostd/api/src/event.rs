@@ -305,7 +305,7 @@ pub enum FilterError {
     #[error("unknown event kind {0:?}; `GET /v1/openapi.json` and the manual list the kinds")]
     UnknownKind(String),
     #[error(
-        "{0:?} is not an entity; write `vm/<id>`, `host/<id>`, `user/<name>`, `token/<id>`, `cluster/<id>`, `data_center/<id>` or `site/<id>`"
+        "{0:?} is not an entity; write `vm/<id>`, `host/<id>`, `user/<name>`, `token/<id>`, `network/<name>`, `security_group/<name>`, `cluster/<id>`, `data_center/<id>` or `site/<id>`"
     )]
     NotAnEntity(String),
     #[error(
@@ -340,6 +340,7 @@ impl EventFilter {
             "pool",
             "job",
             "network",
+            "security_group",
         ];
         if let Some(entity) = filter.entities.iter().find(|term| !is_term_of(term, &entities)) {
             return Err(FilterError::NotAnEntity(shortened(entity)));

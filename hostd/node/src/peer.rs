@@ -2,6 +2,7 @@
 //! uses HTTPS over TCP ([`PeerClients`]), so that console traffic never shares a socket with heartbeats.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +15,9 @@ use consensus::causes::in_full;
 use consensus::node::PeerHandler;
 use consensus::pki::{Identity, server_name};
 use consensus::transport::{PeerKind, Refusal};
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use serde::Serialize;
@@ -46,6 +48,8 @@ pub mod kind {
     pub const UDP_FLOWS: PeerKind = PeerKind(0x0209);
     /// The host is to send and receive the probes of a physical network.
     pub const NETWORK_CHECK: PeerKind = PeerKind(0x020a);
+    /// The connections that the security groups of a migrating guest track.
+    pub const CONNECTIONS: PeerKind = PeerKind(0x020b);
     /// The caller runs under another address than the log has for it.
     pub const ADDRESS: PeerKind = PeerKind(0x02ac);
 }
@@ -113,6 +117,22 @@ impl PeerClients {
         let request = client.post(format!("{base}{path}")).json(body).timeout(timeout);
         let response = request.send().await.map_err(|error| unreachable_host(fold, host, &error))?;
         json_of(fold, host, response).await
+    }
+
+    /// Returns the body of the response while it arrives.
+    pub async fn post_streamed(
+        &self,
+        fold: &Fold,
+        host: HostId,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, Problem> {
+        let (client, base) = self.client(fold, host)?;
+        let response = client.post(format!("{base}{path}")).json(body).send().await;
+        match response.map_err(|error| unreachable_host(fold, host, &error))? {
+            response if response.status().is_success() => Ok(response.bytes_stream().map_err(io::Error::other).boxed()),
+            response => Err(problem_of(fold, host, response).await),
+        }
     }
 
     /// Proxies a request to another host, streaming both bodies.

@@ -11,7 +11,7 @@ use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
 use consensus::tasks;
 use consensus::transport::PeerKind;
-use hostd_agent::network::{CheckHandler, FlowHandler, Networks};
+use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
 use hostd_api::chart::HistoryQuestion;
 use hostd_node::address_report::{self, AddressHandler};
 use storage::volumes::Volumes;
@@ -221,6 +221,7 @@ fn router(
         .route(kind::ADDRESS, Arc::new(AddressHandler(weak.clone())))
         .route(kind::MAY_RUN, Arc::new(PreflightHandler(able.clone())))
         .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
+        .route(kind::CONNECTIONS, Arc::new(ConnectionHandler(networks.clone())))
         .route(kind::NETWORK_CHECK, Arc::new(CheckHandler(networks.clone())))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))

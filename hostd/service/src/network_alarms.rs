@@ -3,7 +3,7 @@
 use hostd_api::network::{BlockedOverlay, NO_LINK};
 use hostd_api::rows::Message;
 use overlay::{UPLINK_PREFIX, Warning};
-use statemachine::state::Vm;
+use statemachine::state::{Probe, Vm};
 use statemachine::{State, VmId, decide};
 
 /// The most alarms of one kind.
@@ -68,6 +68,26 @@ pub(crate) fn of_vm(state: &State, id: VmId, vm: &Vm) -> impl Iterator<Item = Me
     })
 }
 
+/// The health probes that security groups block, and that would therefore reset the guest.
+pub(crate) fn blocked_probes(state: &State, id: VmId, vm: &Vm) -> Vec<Message> {
+    let spec = state.held_spec(&id, vm).unwrap_or(&vm.spec);
+    let probes = state.vm_scheduling.get(&id).into_iter().flat_map(|scheduling| &scheduling.probes);
+    let is_on_overlay = |ip: std::net::IpAddr| state.current_addresses(id).any(|(_, own)| ip == own.ip);
+    let ports = probes.filter_map(|probe| match probe {
+        Probe::Tcp { address } | Probe::Http { address, .. } if !is_on_overlay(address.ip()) => Some(address.port()),
+        _ => None,
+    });
+    let warning = |port: u16| {
+        let text = format!(
+            "the security groups of {} block its health probe, which can reset the guest; run `quorate security-group \
+             allow GROUP in tcp {port}`",
+            vm.name
+        );
+        Message::new("probe-blocked", [("vm", vm.name.clone()), ("port", port.to_string())], text)
+    };
+    ports.filter(|port| state.is_closed_to_lan(spec, *port)).map(warning).collect()
+}
+
 fn warning(warning: Warning) -> Message {
     match warning {
         Warning::Firewall { chain } => {
@@ -78,6 +98,11 @@ fn warning(warning: Warning) -> Message {
                  \"{UPLINK_PREFIX}*\" accept'`"
             );
             Message::new("network-firewall", [("chain", chain)], text)
+        }
+        Warning::Unlimited { network, why } => {
+            let text =
+                format!("rate limits or mirror ports of network {network} are not in effect on this host: {why}");
+            Message::new("network-unlimited", [("network", network), ("why", why)], text)
         }
         Warning::Overlap { network, subnet, route } => {
             let text = format!(

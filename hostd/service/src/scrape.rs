@@ -26,6 +26,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_hosts(metrics, member.own(), &fold.state);
     set_services(metrics, host);
     set_networks(metrics, member.own(), &fold.state);
+    set_drops(metrics, host, &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
         set_usage(metrics, sample);
@@ -110,6 +111,25 @@ fn set_storage(metrics: &Metrics, host: &Host, state: &State) {
             host.storage.paths(*id).into_iter().flat_map(|it| [("active", it.active), ("expected", it.expected)])
         {
             metrics.storage_paths.with_label_values(&[name, kind]).set(paths as i64);
+        }
+    }
+}
+
+fn set_drops(metrics: &Metrics, host: &Host, state: &State) {
+    metrics.network_filtered_packets.reset();
+    let drops = host.networks.drops();
+    for (id, vm, _) in state.permits_on(host.member.own()).take_while(|_| !drops.is_empty()) {
+        for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
+            let counts = drops.get(&nic.mac_of(id)).into_iter();
+            for (direction, packets) in counts.flat_map(|count| [("in", count.inbound), ("out", count.outbound)]) {
+                let counter = metrics.network_filtered_packets.with_label_values(&[
+                    &*id.to_string(),
+                    &vm.name,
+                    &nic.id,
+                    direction,
+                ]);
+                counter.inc_by(packets.saturating_sub(counter.get()));
+            }
         }
     }
 }

@@ -88,6 +88,8 @@ pub enum Scenario {
     NetworkDebian,
     /// Physical networks: VLANs on three kinds of uplink, link state, and `network check` behind a faulty switch.
     Vlan,
+    /// Security groups, rate limits, a mirror port and a capture, across migrations.
+    SecurityGroups,
     /// A VNC session survives migrations.
     Screen,
     /// The QEMU guest agent: guest information, command execution, freezing.
@@ -173,6 +175,7 @@ impl Scenario {
             | Scenario::Network
             | Scenario::NetworkDebian
             | Scenario::Vlan
+            | Scenario::SecurityGroups
             | Scenario::Firmware
             | Scenario::Q35
             | Scenario::Agent
@@ -292,6 +295,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Uefi => uefi::run(stage, runs(200)).await,
         Scenario::Import => import::run(stage, options.runs == Some(1)).await,
         Scenario::Netboot => netboot::run(stage).await,
+        Scenario::SecurityGroups => network::groups::run(stage).await,
         Scenario::Vlan => network::vlan::run(stage).await,
         Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
         Scenario::Screen => screen::run(stage, runs(20)).await,

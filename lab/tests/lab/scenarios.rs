@@ -101,6 +101,12 @@ fn guests_on_a_vlan_reach_each_other_and_a_faulty_switch_port_is_named() {
     run_scenario(&["show", "vlan"], "vlan: ok");
 }
 
+#[test]
+#[ignore = "takes minutes: `make test-lab`"]
+fn security_groups_limits_and_mirroring_follow_a_migrating_guest() {
+    run_scenario(&["show", "security-groups"], "security-groups: ok");
+}
+
 /// One migration for each firmware type; `lab show emulated-devices` runs 20.
 #[test]
 #[ignore = "downloads fio and iperf3, and takes minutes: `make test-lab`"]

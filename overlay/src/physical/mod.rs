@@ -29,8 +29,10 @@ use self::uplink::{BridgePorts, Uplink};
 use crate::error::{During, Error, Result};
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, reset_sysctls};
+use crate::policy::{Policies, Scope};
 use crate::reconcile::Config;
 use crate::rules::{BRIDGE, UPLINK};
+use crate::traffic::NetworkParts;
 use crate::{nft, tap};
 
 /// The pin of a namespace is named `NETWORK.p` plus the network's number.
@@ -39,7 +41,7 @@ const PIN_MARK: &str = "p";
 #[derive(Default)]
 pub(crate) struct PhysicalNetworks {
     /// By number.
-    networks: BTreeMap<u32, Segment>,
+    pub(crate) networks: BTreeMap<u32, Segment>,
     /// By network name.
     pub(crate) errors: BTreeMap<String, String>,
     /// The networks whose uplink has no link.
@@ -47,12 +49,13 @@ pub(crate) struct PhysicalNetworks {
 }
 
 /// One network on this host.
-struct Segment {
+pub(crate) struct Segment {
     namespace: Arc<Namespace>,
     links: Links,
     monitor: nft::Monitor,
     /// `None` unless they are known to be loaded.
     rules: Option<Rules>,
+    policies: Policies,
 }
 
 impl PhysicalNetworks {
@@ -98,7 +101,7 @@ impl PhysicalNetworks {
             return Err(Error::unavailable(name, "the NIC has no permit here"));
         }
         self.reconcile_one(config, plan, &mut BridgePorts::default(), name, network);
-        self.ready(name, network)?.attach(mac, network.mtu)
+        self.ready(name, network)?.attach(plan, network, mac)
     }
 
     /// The probe of a network for `network check`.
@@ -162,7 +165,11 @@ impl Segment {
             reset_sysctls()?;
             Ok((Links::open()?, nft::Monitor::open()?))
         })?;
-        Ok(Segment { namespace, links, monitor, rules: None })
+        Ok(Segment { namespace, links, monitor, rules: None, policies: Policies::default() })
+    }
+
+    pub(crate) fn parts(&self) -> NetworkParts<'_> {
+        NetworkParts { namespace: &self.namespace, monitor: &self.monitor, policies: &self.policies, has_ipv6: true }
     }
 
     /// Returns whether the uplink has a link. The filters are kept current even if the uplink fails.
@@ -179,6 +186,7 @@ impl Segment {
                 .create("bridge", LinkBridge::new(BRIDGE).mcast_snooping(false).no_linklocal_learn(true).build())?;
         }
         self.load_rules(Rules::new(&network.profiles, plan.entries(network.number)))?;
+        let policies = self.apply_policies(plan, network);
         let bridge = self.links.ensure_up(BRIDGE, network.mtu.into(), None)?;
         let address = plan.state().overlay_address(config.host, true).map_or(config.listen.ip(), |it| it.ip());
         let mut host = Links::open()?;
@@ -187,11 +195,19 @@ impl Segment {
         settings.remove_outdated(&mut self.links)?;
         let uplink = Uplink::find(&mut host, bridges, settings)?;
         uplink.connect(&mut host, &self.namespace, &mut self.links, bridge)?;
-        Ok(uplink.has_link)
+        policies.map(|()| uplink.has_link)
+    }
+
+    fn apply_policies(&mut self, plan: &HostPlan, network: &PhysicalNetwork) -> Result {
+        let scope = Scope { number: network.number, gateway: None };
+        self.monitor.excluding(|| self.policies.apply(&self.namespace, &mut self.links, plan, scope))
     }
 
     fn load_rules(&mut self, rules: Rules) -> Result {
         let loaded = self.rules.take().filter(|_| !self.monitor.has_changed());
+        if loaded.is_none() {
+            self.policies.invalidate();
+        }
         if loaded.as_ref() != Some(&rules) {
             self.namespace.run(|| {
                 let is_updated =
@@ -207,12 +223,14 @@ impl Segment {
         Ok(())
     }
 
-    fn attach(&mut self, mac: MacAddr, mtu: u16) -> Result<OwnedFd> {
+    fn attach(&mut self, plan: &HostPlan, network: &PhysicalNetwork, mac: MacAddr) -> Result<OwnedFd> {
         let (name, bridge) = (tap::name(mac), self.links.index(BRIDGE)?);
         let (descriptor, _) =
             self.namespace.run(|| tap::open(&name).during(format!("create tap {name} with /dev/net/tun")))?;
         let device = self.links.index(&name)?;
-        self.links.change(LinkUnspec::new_with_index(device).mtu(mtu.into()).controller(bridge).up())?;
+        self.links.change(LinkUnspec::new_with_index(device).mtu(network.mtu.into()).controller(bridge))?;
+        self.apply_policies(plan, network)?;
+        self.links.change(LinkUnspec::new_with_index(device).up())?;
         Ok(descriptor)
     }
 }

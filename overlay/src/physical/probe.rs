@@ -16,6 +16,7 @@ use statemachine::HostId;
 use crate::error::{During, Result};
 use crate::host::interface_name;
 use crate::namespace::Namespace;
+use crate::packet::{self, address, set_option};
 use crate::rules::UPLINK;
 
 /// IEEE 802's first EtherType for local use.
@@ -98,18 +99,6 @@ fn payload(nonce: [u8; 16], host: HostId, size: u16) -> Vec<u8> {
     payload
 }
 
-fn address(device: u32, protocol: u16) -> libc::sockaddr_ll {
-    libc::sockaddr_ll {
-        sll_family: libc::AF_PACKET as u16,
-        sll_protocol: protocol.to_be(),
-        sll_ifindex: device as i32,
-        sll_hatype: 0,
-        sll_pkttype: 0,
-        sll_halen: 6,
-        sll_addr: [0xff; 8],
-    }
-}
-
 /// A socket for the incoming probes of one device, or of all for 0. It binds to all protocols, because a bridge consumes
 /// the frames of its ports before the sockets of one protocol get them.
 fn open(device: u32) -> io::Result<OwnedFd> {
@@ -130,17 +119,7 @@ fn open(device: u32) -> io::Result<OwnedFd> {
     set_option(&socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, &program)?;
     set_option(&socket, libc::SOL_PACKET, libc::PACKET_AUXDATA, &1_i32)?;
     sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER_BYTES)?;
-    let address = address(device, libc::ETH_P_ALL as u16);
-    // SAFETY: the pointer and the length describe `address`, which outlives the call.
-    let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32) };
-    Ok(nix::errno::Errno::result(result).map(|_| socket)?)
-}
-
-fn set_option<T>(socket: &OwnedFd, level: i32, name: i32, value: &T) -> io::Result<()> {
-    let pointer = std::ptr::from_ref(value).cast();
-    // SAFETY: the pointer and the length describe `value`, which the kernel only reads.
-    let result = unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, pointer, size_of::<T>() as u32) };
-    Ok(nix::errno::Errno::result(result).map(drop)?)
+    packet::bind(&socket, device).map(|()| socket)
 }
 
 /// A frame that cannot be sent is lost, which is what the check reports.
@@ -158,9 +137,7 @@ fn receive(socket: &OwnedFd, nonce: [u8; 16]) -> Option<Frame> {
     let message = recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut buffers, Some(&mut control), MsgFlags::empty()).ok()?;
     let device = message.address?.ifindex() as u32;
     let Some(ControlMessageOwned::Unknown(details)) = message.cmsgs().ok()?.next() else { return None };
-    // The kernel moves the outer VLAN tag from the frame to `tp_vlan_tci`, which is 0 without one.
-    let tag = details.data_bytes.get(std::mem::offset_of!(libc::tpacket_auxdata, tp_vlan_tci)..)?.first_chunk()?;
-    let vlan = Some(u16::from_ne_bytes(*tag) & VLAN_ID_MASK).filter(|vlan| *vlan != 0);
+    let vlan = packet::vlan_tag(&details.data_bytes).map(|[_, tag]| tag & VLAN_ID_MASK).filter(|vlan| *vlan != 0);
     let (from, size) = header.strip_prefix(&MAGIC)?.strip_prefix(&nonce)?.split_first_chunk()?;
     Some(Frame {
         from: HostId(u64::from_be_bytes(*from)),

@@ -22,6 +22,11 @@ impl Machine {
         machine
     }
 
+    /// Another handle of the same namespace.
+    pub fn duplicate(&self) -> Machine {
+        Machine(self.0.try_clone().unwrap())
+    }
+
     /// For `ip link ... netns PATH`.
     pub fn path(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())

@@ -12,9 +12,12 @@ mod site;
 #[path = "."]
 mod with_tun {
     mod basics;
+    mod explain;
     mod faults;
     mod isolation;
     mod measure;
     mod migration;
     mod physical;
+    mod security_groups;
+    mod traffic;
 }

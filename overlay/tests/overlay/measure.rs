@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use pnet_base::MacAddr;
+use statemachine::state::Nic;
 
 use crate::guest::Guest;
 use crate::site::{MTU, Site};
@@ -65,6 +66,13 @@ fn round_trip_us(guests: &[Guest; 2]) -> f64 {
     1e6 / rate(guests, echo, |client| client.write_all(&[0]).and_then(|()| client.read_exact(&mut [0])).unwrap())
 }
 
+/// The median of the values of all rounds, and their quartiles.
+fn quartiles(values: impl Iterator<Item = f64>) -> String {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    format!("{:.2} ({:.2} to {:.2})", values[ROUNDS / 2], values[ROUNDS / 4], values[3 * ROUNDS / 4])
+}
+
 #[test]
 #[ignore = "a measurement: docs/reference/measurements.md"]
 fn beside_a_bridge_and_manual_vxlan() {
@@ -89,14 +97,43 @@ fn beside_a_bridge_and_manual_vxlan() {
     for (unit, measure) in [("Gbit/s", gbit_per_second as fn(&[Guest; 2]) -> f64), ("µs per round trip", round_trip_us)]
     {
         let rounds: Vec<[f64; 3]> = (0..ROUNDS).map(|_| variants.map(|(_, guests)| measure(guests))).collect();
-        let median = |value: &dyn Fn(&[f64; 3]) -> f64| {
-            let mut values: Vec<f64> = rounds.iter().map(value).collect();
-            values.sort_by(f64::total_cmp);
-            format!("{:.2} ({:.2} to {:.2})", values[ROUNDS / 2], values[ROUNDS / 4], values[3 * ROUNDS / 4])
-        };
+        let median = |value: &dyn Fn(&[f64; 3]) -> f64| quartiles(rounds.iter().map(value));
         for (index, (name, _)) in variants.iter().enumerate() {
             println!("{name}: {} {unit}", median(&|round| round[index]));
         }
         println!("Quorate / manual VXLAN: {}", median(&|round| round[2] / round[1]));
     }
+}
+
+#[test]
+#[ignore = "a measurement: docs/reference/measurements.md"]
+fn with_and_without_security_groups() {
+    const NICS: usize = 200;
+    let mut sites = [Site::new(), Site::new()];
+    let [plain, filtered] = sites.each_mut().map(|site| [site.boot("client", 0), site.boot("server", 1)]);
+    let site = &mut sites[1];
+    site.create_group("all", &["in tcp 1,2,3,4,5,6,7,8,9,10", "in tcp from group all", "out any"]);
+    ["client", "server"].into_iter().for_each(|vm| site.set_groups(vm, &["all"]));
+    for (unit, measure) in [("throughput", gbit_per_second as fn(&[Guest; 2]) -> f64), ("round trip", round_trip_us)] {
+        println!("{unit}, filtered / plain: {}", quartiles((0..ROUNDS).map(|_| measure(&filtered) / measure(&plain))));
+    }
+    let nic = Nic { security_groups: ["all".to_owned()].into(), ..crate::site::nic() };
+    let nics: Vec<_> = (0..8).map(|number| Nic { id: format!("net{number}"), ..nic.clone() }).collect();
+    (0..NICS / nics.len()).for_each(|number| site.place_with(&format!("vm{number}"), 0, nics.clone()));
+    let mut time = |what: &str, change: &dyn Fn(&mut Site)| {
+        let began = Instant::now();
+        change(site);
+        println!("{NICS} NICs, {what}: {:?}", began.elapsed());
+    };
+    time("first load", &Site::update);
+    time("a changed rule", &|site| site.replace_rules("all", &["in tcp from group all", "out any"]));
+    time("one more NIC", &|site| {
+        site.place("last", 0, nic.clone());
+        site.update();
+    });
+    time("a repair", &|site| site.hosts[0].with(|overlay| overlay.repair()));
+    time("a restart", &|site| {
+        site.hosts[0].restart();
+        site.update();
+    });
 }

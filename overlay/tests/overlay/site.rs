@@ -145,7 +145,11 @@ impl Site {
 
     /// Defines a VM and gives it a permit on a host. No host has applied that yet.
     pub fn place(&mut self, name: &str, host: usize, nic: Nic) {
-        let spec = VmSpec { nics: vec![nic], ..Cluster::spec(1, 64) };
+        self.place_with(name, host, vec![nic]);
+    }
+
+    pub fn place_with(&mut self, name: &str, host: usize, nics: Vec<Nic>) {
+        let spec = VmSpec { nics, ..Cluster::spec(1, 64) };
         self.cluster.root(Cluster::definition(name, spec, RunStrategy::Manual)).unwrap();
         self.cluster.root(Command::VmStart { vm: self.cluster.vm(name), host: Some(self.hosts[host].id) }).unwrap();
         self.report_up(name);
@@ -195,6 +199,7 @@ impl Site {
         let tap = self.attach(name, to).unwrap();
         let flows = self.hosts[from].with(|overlay| overlay.export_flows(vm)()).unwrap();
         self.hosts[to].with(|overlay| overlay.import_flows(vm, flows)()).unwrap();
+        self.copy_connections(vm, from, to, false);
         let paused = guest.unplug();
         let report = self.cluster.report(target);
         self.cluster
@@ -203,7 +208,13 @@ impl Site {
         self.update_hosts(current);
         drop(paused);
         guest.plug(tap);
+        self.copy_connections(vm, from, to, true);
         self.report_up(name);
+    }
+
+    fn copy_connections(&mut self, vm: statemachine::VmId, from: usize, to: usize, is_final: bool) {
+        let connections = self.hosts[from].with(|overlay| overlay.export_connections(vm)()).unwrap();
+        self.hosts[to].with(|overlay| overlay.import_connections(vm, &connections, is_final)).unwrap();
     }
 
     fn report_up(&mut self, name: &str) {

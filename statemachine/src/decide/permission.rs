@@ -185,6 +185,7 @@ impl Role {
             | Command::BridgeAdopt { .. }
             | Command::MacPoolSet { .. }
             | Command::VmLink { .. }
+            | Command::Traffic(_)
             | Command::VmSchedule { .. }
             | Command::VmDefine { .. }
             | Command::VmChange { .. }

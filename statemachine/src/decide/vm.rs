@@ -104,6 +104,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
         events.push(VmSpecChanged { vm, spec: Arc::clone(&spec) }.into());
         events.extend(desired);
         events.extend(network::links::follow(context, vm, known, &spec));
+        events.extend(network::policies::follow(context, vm, known, &spec));
         events.extend(wants_media_again.then(|| VmSpecChanged { vm, spec }.into()));
     } else if wants_media_again {
         events.push(VmSpecChanged { vm, spec: known.spec.clone() }.into());

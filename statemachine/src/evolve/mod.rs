@@ -170,9 +170,13 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostOverlayChanged(e) => network::overlay_changed(state, e),
         Event::HostFirewallRestored(_) => {}
         Event::PhysicalNetworkDefined(e) => network::physical_defined(state, e),
-        Event::VmLinkChanged(e) => network::link_changed(state, e),
+        Event::VmLinkChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| nic.link_down = !e.is_up),
         Event::MacPoolChanged(e) => network::mac_pool_changed(state, e),
         Event::MacAssigned(e) => network::mac_assigned(state, e),
+        Event::SecurityGroupDefined(e) => state.security_groups.insert(e.name.clone(), e.definition.clone()),
+        Event::SecurityGroupRemoved(e) => drop(state.security_groups.remove(&e.name)),
+        Event::NicPolicyChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| nic.set_policy(e.policy.clone())),
+        Event::NicCaptureStarted(_) => {}
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

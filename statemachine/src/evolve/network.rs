@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::event;
-use crate::ids::HostId;
+use crate::ids::{HostId, VmId};
 use crate::network::{HostOverlay, MacPool, NicAddress};
-use crate::state::{State, SuspensionPhase, VmSpec};
+use crate::state::{Nic, State, SuspensionPhase, VmSpec};
 
 /// A connection whose gateway is no longer among a guest's last hosts is lost.
 const FORMER_GATEWAYS_MAX: usize = 16;
@@ -35,13 +35,12 @@ pub(super) fn forget_host(state: &mut State, host: HostId) {
     }
 }
 
-/// A guest that is resuming has both specs, and returns to the saved one if that fails.
-pub(super) fn link_changed(state: &mut State, e: &event::VmLinkChanged) {
-    let set = |spec: &mut Arc<VmSpec>| {
-        Arc::make_mut(spec).nics.iter_mut().filter(|nic| nic.id == e.nic).for_each(|nic| nic.link_down = !e.is_up);
-    };
-    state.vms.update(&e.vm, |vm| vm.granted_spec.iter_mut().for_each(set));
-    state.suspensions.update(&e.vm, |suspension| {
+/// Changes a NIC of the running or suspended guest. One that is resuming has both specs, and returns to the saved one if
+/// that fails.
+pub(super) fn change_nic(state: &mut State, vm: VmId, id: &str, change: impl Fn(&mut Nic)) {
+    let set = |spec: &mut Arc<VmSpec>| Arc::make_mut(spec).nics.iter_mut().filter(|nic| nic.id == id).for_each(&change);
+    state.vms.update(&vm, |vm| vm.granted_spec.iter_mut().for_each(set));
+    state.suspensions.update(&vm, |suspension| {
         if let SuspensionPhase::Suspended(saved) | SuspensionPhase::Resuming { saved, .. } = &mut suspension.phase {
             set(&mut saved.spec);
         }

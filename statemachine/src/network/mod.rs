@@ -5,18 +5,22 @@
 //! destinations that guests may not reach.
 
 mod addresses;
+mod explain;
 mod health;
 mod infrastructure;
 mod mac_pool;
 mod physical;
 mod plan;
+mod security_group;
 
 pub use addresses::{NicAddress, dns_names};
+pub use explain::{Endpoint, TrafficExplanation, TrafficStep, Verdict};
 pub use health::{HostOverlay, OverlayStatus};
 pub use infrastructure::Infrastructure;
 pub use mac_pool::{MacPool, MacRange};
 pub use physical::{NicFilter, NicProfile, PhysicalNetwork, VlanRange};
 pub use plan::{Change, Entry, HostPlan};
+pub use security_group::{IpProtocol, PortRange, Rule, SecurityGroup, TrafficDirection};
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;

@@ -100,6 +100,11 @@ impl State {
         self.networks.get(name).is_some() || self.physical_networks.get(name).is_some()
     }
 
+    /// The VNI of an overlay, or the number of a physical network.
+    pub fn network_number(&self, name: &str) -> Option<u32> {
+        self.networks.get(name).map(|it| it.vni).or_else(|| Some(self.physical_networks.get(name)?.number))
+    }
+
     /// The name of the network's uplink on a host. `None` for the default, until the host has reported its interfaces.
     pub(crate) fn uplink_on<'a>(&'a self, host: HostId, network: &'a PhysicalNetwork) -> Option<&'a str> {
         network.uplink_of(host).or_else(|| {

@@ -10,7 +10,7 @@ use pnet_base::MacAddr;
 
 use crate::ids::{HostId, VmId};
 use crate::mutant::{self, Mutant};
-use crate::state::State;
+use crate::state::{NicPolicy, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entry {
@@ -36,6 +36,10 @@ pub enum Entry {
     /// On a physical network: the tap of `mac` passes the frames that this profile allows. Without this entry it passes
     /// none.
     Port { mac: MacAddr, profile: String },
+    /// The tap of `mac` is filtered, limited or a mirror port. A NIC with the default policy has no such entry.
+    Policy { mac: MacAddr, policy: NicPolicy },
+    /// A running guest on any host has a NIC in this security group.
+    Member { group: String, mac: MacAddr },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +114,23 @@ impl HostPlan {
         self.entries.range(first..=last).map(|((_, entry), _)| entry)
     }
 
+    /// The [`Entry::Policy`]s of one network.
+    pub fn policies(&self, vni: u32) -> impl Iterator<Item = (MacAddr, &NicPolicy)> {
+        let first = (vni, Entry::Policy { mac: MacAddr::zero(), policy: NicPolicy::default() });
+        self.entries.range(first..).map_while(move |(key, _)| match key {
+            (other, Entry::Policy { mac, policy }) if *other == vni => Some((*mac, policy)),
+            _ => None,
+        })
+    }
+
+    /// The [`Entry::Member`]s of one group on one network.
+    pub fn members(&self, vni: u32, group: &str) -> impl Iterator<Item = MacAddr> + use<'_> {
+        let [first, last] =
+            [MacAddr::zero(), MacAddr::broadcast()].map(|mac| (vni, Entry::Member { group: group.to_owned(), mac }));
+        let entries = self.entries.range(first..=last);
+        entries.filter_map(|((_, entry), _)| if let Entry::Member { mac, .. } = entry { Some(*mac) } else { None })
+    }
+
     pub fn contains(&self, vni: u32, entry: Entry) -> bool {
         self.entries.contains_key(&(vni, entry))
     }
@@ -134,6 +155,15 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
         for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
             let port = || Entry::Port { mac: nic.mac_of(id), profile: nic.profile_name().to_owned() };
             entries.extend(state.physical_networks.get(&nic.network).map(|network| (network.number, port())));
+        }
+    }
+    for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
+        let policy = nic.policy();
+        let Some(number) = state.network_number(&nic.network).filter(|_| !policy.is_default()) else { continue };
+        let mac = nic.mac_of(id);
+        entries.extend(nic.security_groups.iter().map(|group| (number, Entry::Member { group: group.clone(), mac })));
+        if runner == Some(host) || is_target && !mutant::is_on(Mutant::IncomingTapWithoutPolicy) {
+            entries.push((number, Entry::Policy { mac, policy }));
         }
     }
     for (nic, address) in state.current_addresses(id) {

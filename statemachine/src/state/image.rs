@@ -16,7 +16,7 @@ use super::{
 };
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
-use crate::network::{HostOverlay, MacPool, Network, NicAddress, PhysicalNetwork};
+use crate::network::{HostOverlay, MacPool, Network, NicAddress, PhysicalNetwork, SecurityGroup};
 use crate::storage::{
     Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
     SnapshotSchedule, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
@@ -229,4 +229,5 @@ maps! {
     FormerGateways: former_gateways as "former_gateways", VmId => Vec<HostId>;
     PhysicalNetwork: physical_networks as "physical_network", String => PhysicalNetwork;
     MacPool: mac_pools as "mac_pool", ClusterId => MacPool;
+    SecurityGroup: security_groups as "security_group", String => SecurityGroup;
 }

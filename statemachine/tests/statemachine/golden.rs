@@ -270,6 +270,28 @@ fn samples() -> Vec<Event> {
         VmLinkChanged { vm, nic: text(), is_up: true }.into(),
         MacPoolChanged { cluster: ClusterId(1), ranges: vec![crate::physical_network_rules::range(1, 9)] }.into(),
         MacAssigned { vm, nic: text(), cluster: ClusterId(1), mac: [0x56, 0x6f, 0, 0, 0, 1].into() }.into(),
+        SecurityGroupDefined {
+            name: text(),
+            definition: statemachine::network::SecurityGroup {
+                rules: crate::security_group_rules::rules("in tcp 80-81 from fd00::/64; out any to group db")
+                    .into_iter()
+                    .collect(),
+            },
+        }
+        .into(),
+        SecurityGroupRemoved { name: text() }.into(),
+        NicPolicyChanged {
+            vm,
+            nic: text(),
+            policy: statemachine::state::NicPolicy {
+                security_groups: [text()].into(),
+                rate_in_kbps: 64,
+                rate_out_kbps: 65,
+                mirror: true,
+            },
+        }
+        .into(),
+        NicCaptureStarted { vm, nic: text() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),

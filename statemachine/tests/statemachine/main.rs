@@ -29,6 +29,7 @@ mod rehearsal;
 mod rights;
 mod rules;
 mod run_once_rules;
+mod security_group_rules;
 mod session_rules;
 mod storage_simulation;
 mod suspension_rules;

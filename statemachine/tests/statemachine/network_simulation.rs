@@ -56,6 +56,7 @@ impl Simulation {
         let mut cluster = Cluster::with_network(HOSTS);
         cluster.create_network("wan", settings("10.8.0.0/29")).unwrap();
         cluster.create_physical("vlan20", 20).unwrap();
+        ["red", "blue"].into_iter().for_each(|group| cluster.create_group(group, "").unwrap());
         let host = |id| (id, Host { plan: HostPlan::new(id), kernel: BTreeSet::new(), applied: 0 });
         let hosts = (0..HOSTS.into()).map(|index| host(cluster.host(index))).collect();
         let (random, history) =
@@ -88,6 +89,10 @@ impl Simulation {
             let nics = self.random_nics();
             return drop(self.cluster.create_vm(&name, nics));
         };
+        if self.below(8) == 0 {
+            let groups = [&["red"][..], &["red", "blue"], &[]][self.below(3)];
+            return drop(self.cluster.set_groups(&name, groups));
+        }
         let (choice, moving) = (self.below(24), self.cluster.fold.state.moving(vm).cloned());
         let mut report = |host, command: &dyn Fn(_) -> Command| {
             let id = self.cluster.report(host);
@@ -161,6 +166,14 @@ impl Simulation {
             if let Some(migration) = state.moving(*id).filter(|_| before.moving(*id).is_none()) {
                 self.apply(migration.from, head)?;
                 self.apply(migration.to, head)?;
+            }
+            let taps: Vec<HostId> = [permit.host].into_iter().chain(state.moving(*id).map(|it| it.to)).collect();
+            for (host, nic) in taps.iter().flat_map(|host| spec.nics.iter().map(move |nic| (host, nic))) {
+                let entry = Entry::Policy { mac: nic.mac_of(*id), policy: nic.policy() };
+                let (host, number) = (&self.hosts[host], state.network_number(&nic.network).unwrap());
+                if host.applied == head && !nic.security_groups.is_empty() && !host.kernel.contains(&(number, entry)) {
+                    return Err(format!("a tap of {} lacks its security groups", vm.name));
+                }
             }
             for nic in &spec.nics {
                 if let Some(network) = state.physical_networks.get(&nic.network) {
@@ -242,12 +255,12 @@ fn run(seed: u8) -> Result<u32, String> {
 #[test]
 fn an_address_has_one_holder_and_every_tap_has_its_filter() {
     let commits: u32 = SEEDS.map(|seed| run(seed).unwrap()).sum();
-    assert!(commits > 500, "only {commits} migrations");
+    assert!(commits > 400, "only {commits} migrations");
 }
 
 #[test]
 fn each_mutant_is_caught() {
-    for (mutant, expected) in Mutant::OF_NETWORKS.into_iter().zip(["N1: ", "N2: ", "circulate"]) {
+    for (mutant, expected) in Mutant::OF_NETWORKS.into_iter().zip(["N1: ", "N2: ", "circulate", "security groups"]) {
         mutant::switch_on(Some(mutant));
         let violation = SEEDS.into_iter().find_map(|seed| run(seed).err());
         assert!(violation.as_ref().is_some_and(|why| why.contains(expected)), "{mutant:?}: {violation:?}");

@@ -143,7 +143,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "SignInFailed",
         "AuditRecordsDropped",
     ];
-    // `network_simulation.rs`, `network_rules.rs` and `physical_network_rules.rs` cover these.
+    // `network_simulation.rs`, and the tests of the rules of networks and security groups, cover these.
     let of_networks = [
         "NetworkDefined",
         "NetworkRemoved",
@@ -155,6 +155,10 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "VmLinkChanged",
         "MacPoolChanged",
         "MacAssigned",
+        "SecurityGroupDefined",
+        "SecurityGroupRemoved",
+        "NicPolicyChanged",
+        "NicCaptureStarted",
     ];
     let all = all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name));
     let missing: Vec<_> = all.filter(|name| !tested_elsewhere.contains(name) && !names.contains_key(name)).collect();

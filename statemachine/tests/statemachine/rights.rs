@@ -162,6 +162,11 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::BridgeAdopt { bridge: text(), network: text(), mtu: 1500 },
         Command::MacPoolSet { cluster: statemachine::ClusterId(1), ranges: Vec::new() },
         Command::VmLink { vm, nic: text(), is_up: true },
+        TrafficCommand::GroupCreate { name: text(), rules: Vec::new() }.into(),
+        TrafficCommand::GroupChange { name: text(), allow: Vec::new(), revoke: Vec::new() }.into(),
+        TrafficCommand::GroupRemove { name: text() }.into(),
+        TrafficCommand::NicChange { vm, nic: text(), change: Default::default() }.into(),
+        TrafficCommand::Capture { vm, nic: text() }.into(),
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
@@ -256,6 +261,7 @@ fn permissions_match_the_golden_table() {
         let name = match command {
             Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
             Command::Storage(command) => format!("Storage {}", variant(command)),
+            Command::Traffic(command) => format!("Traffic {}", variant(command)),
             _ => variant(command),
         };
         let cell = |(_, actor, origin): &(_, _, _)| if may(&cluster, actor, *origin, command) { "yes" } else { "-" };

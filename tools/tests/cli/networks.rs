@@ -270,3 +270,96 @@ fn an_import_fails_if_the_networks_cannot_be_listed() {
     let error = String::from_utf8(import.output().unwrap().stderr).unwrap();
     assert!(error.contains("failed: GET /v1/networks"), "{error}");
 }
+
+#[test]
+fn security_groups_are_managed_and_kept_by_other_changes_with_tun() {
+    let site = Site::new();
+    let host = &site.host;
+    host.ok("network create default --subnet 10.9.0.0/24 --encrypt off");
+    host.ok("security-group create web");
+    host.ok("security-group create db --no-outbound");
+    host.ok("security-group allow db in tcp 5432,6432 from group web");
+    host.ok("security-group revoke db in tcp 6432 from group web");
+    host.ok("--dry-run security-group allow db in any");
+    host.rejects("security-group allow db in tcp 22 from web", "write `group NAME`");
+    let rule = json!({"direction": "in", "protocol": "tcp", "ports": {"first": 5432, "last": 5432}, "cidr": null, "group": "web"});
+    assert_eq!(host.json("security-group show db")["item"]["rules"], json!([rule]));
+    assert!(host.ok("events --entity security_group/db").contains("rules: in tcp 5432 from group web"));
+
+    site.create_vm("web1 --image writer.raw --firmware bios --nic id=net0,network=default,group=web,rate-in=12.5MB/s");
+    site.create_vm("db1 --image writer.raw --firmware bios");
+    host.ok("vm nic db1 net0 --groups db,web --rate-out 1Gbit");
+    assert!(host.warnings("vm nic db1 net0 --groups db").contains("no longer in security group web"));
+    let warnings = host.warnings("vm set web1 --nic id=net0,network=default,ip=10.9.0.9");
+    assert!(warnings.contains("no longer has rate-in=100Mbit"), "{warnings}");
+    host.ok("vm clone db1 db2");
+    let policy = |vm| ["security_groups", "rate_out_kbps"].map(|field| site.spec(vm, "nics")[0][field].take());
+    assert_eq!([policy("web1"), policy("db2")], [[json!(["web"]), json!(null)], [json!(["db"]), json!(1_000_000)]]);
+    host.rejects("security-group show wbe", "see `quorate security-group list`");
+    host.rejects("security-group delete db", "in use by VMs db1, db2");
+    let steps = host.ok("network explain 10.9.0.9 db1:5432");
+    assert!(
+        steps.contains("`in tcp 5432 from group web` of group db matches") && steps.ends_with("result: blocked"),
+        "{steps}"
+    );
+    host.rejects("network explain web1 10.9.0.0/24", "not a single IP address");
+
+    let nics =
+        "net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,rate=12.5\nnet1: virtio=BC:24:11:00:00:02,bridge=vmbr1,rate=1\n";
+    fs::write(site.dir.path("101.conf"), format!("name: pve\nmemory: 64\nvirtio0: local:vm-101-disk-0\n{nics}"))
+        .unwrap();
+    let notes = host
+        .warnings(&format!("import 101.conf --images {} --network vmbr0=default", site.dir.path("images").display()));
+    assert!(notes.contains("rate-in=8389kbit,rate-out=8389kbit of NIC net1"), "{notes}");
+    let nics = site.spec("pve", "nics");
+    assert_eq!(
+        [&nics[0]["rate_in_kbps"], &nics[0]["rate_out_kbps"], &nics[1]["rate_in_kbps"]],
+        [&json!(104_858), &json!(104_858), &json!(null)]
+    );
+}
+
+#[test]
+fn a_running_guest_is_filtered_counted_and_captured_with_tun_with_kvm_with_seabios() {
+    let site = Site::new();
+    let host = &site.host;
+    site.dir.sh("echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6 || true; ip link add br0 up type bridge; ip address add 10.9.0.1/24 dev br0");
+    host.ok("network create office --uplink br0");
+    host.ok("security-group create dns");
+    host.ok("security-group allow dns in udp 53");
+    site.create_vm("web --image writer.raw --firmware bios --nic id=net0,network=office,group=dns --start --wait");
+    let start_capture = |options: &str| {
+        let mut child = host.command(&format!("vm capture web {options}")).stderr(Stdio::piped()).spawn().unwrap();
+        let mut notes = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+        assert!(notes.next().unwrap().starts_with("capturing NIC net0"));
+        (child, notes)
+    };
+    let file = site.dir.path("web.pcapng").display().to_string();
+    let (mut child, notes) = start_capture(&format!("--write {file}"));
+    let socket = std::net::UdpSocket::bind("10.9.0.1:7001").unwrap();
+    socket.set_broadcast(true).unwrap();
+    let send = |port: u16| _ = socket.send_to(b"request", ("10.9.0.255", port)).unwrap();
+    until("an allowed datagram is captured", || {
+        send(53);
+        fs::read(&file).unwrap().windows(7).any(|bytes| bytes == b"request")
+    });
+    [22, 23].into_iter().for_each(send);
+    until("the drops are counted", || {
+        let metrics = site.dir.sh("curl -s --unix-socket n1/run/hostd.sock http://localhost/metrics");
+        let line = metrics
+            .lines()
+            .find(|it| it.starts_with("quorate_network_filtered_packets_total{direction=\"in\",name=\"web\""));
+        line.is_some_and(|line| line.ends_with(" 2"))
+    });
+    host.rejects(&format!("vm capture web --write {file}"), "it exists; delete it");
+    host.ok("vm set web --probe tcp://10.9.0.5:8080");
+    assert!(host.warnings("vm nic web net0 --groups dns").contains("`quorate security-group allow GROUP in tcp 8080`"));
+    host.ok("security-group allow dns in tcp 8000-8099 from 10.9.0.0/24");
+    assert!(!host.warnings("vm show web").contains("health probe"));
+    host.rejects("vm capture web --for 2h", "use 1 to 3600");
+    host.ok("vm stop web --power-off --wait");
+    let notes = notes.collect::<Vec<_>>().join("\n");
+    assert!(!child.wait().unwrap().success() && notes.contains("the VM has stopped or migrated"), "{notes}");
+    let shown = site.dir.sh("tcpdump -tqn -r - udp <web.pcapng 2>/dev/null | sort -u");
+    assert_eq!(shown.trim(), "IP 10.9.0.1.7001 > 10.9.0.255.53: UDP, length 7");
+    assert_eq!(host.ok("events --kind NicCaptureStarted").matches("NicCaptureStarted").count(), 1);
+}

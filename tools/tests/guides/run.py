@@ -712,6 +712,24 @@ def physical_networks(g: Guide) -> None:
     g.run("mac-pool list", "0 of 65536")
 
 
+def security_groups(g: Guide) -> None:
+    g.site("web1", "db1")
+    g.sh("quorate network create default --encrypt off")
+    for vm in ("web1", "db1"):
+        g.sh(f"quorate vm hotplug {vm} --nic id=net0,network=default")
+    for command in ("create web", "create db", "allow web", "allow db"):
+        g.run(f"security-group {command}")
+    g.run("vm nic web1 net0 --groups")
+    g.run("vm nic db1")
+    g.run("network explain", "allowed +inbound rules of db1: `in tcp 5432 from group web` of group db matches")
+    g.run("security-group revoke")
+    g.run("security-group show", r"rule: +in tcp 443\nrule: +out any\n")
+    g.run("vm nic web1 net0 --rate-in")
+    g.check("quorate vm show web1", "group=web, rate-in=100Mbit, rate-out=20Mbit")
+    g.parse("vm capture", "it needs a running guest; the CLI's tests of networks have one")
+    g.run("vm hotplug")
+
+
 def troubleshooting(g: Guide) -> None:
     g.site("web1")
     g.run("simulate start", f"start on {HOST}" if HAS_KVM else "web1")
@@ -785,7 +803,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
-        webhooks,
+        *(security_groups, webhooks),
     )
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guest::{MachineType, Nic, NicModel, VmSpec};
+use guest::{MachineType, Nic, NicModel, NicPolicy, VmSpec};
 
 use super::{Devices, NETWORK_PREFIX, Options, networks};
 use crate::error::{Error, Result};
@@ -54,6 +54,7 @@ pub(super) fn convert(
             network,
             managed_by: _,
             restrictions,
+            rates_kbps: [rate_in_kbps, rate_out_kbps],
             slot,
             old_name,
             boot,
@@ -79,7 +80,13 @@ pub(super) fn convert(
         let port = site_network.map_or_else(|| Nic::new(&id, &bridge), |name| Nic::on_network(&id, name));
         // Only a site that has networks can store a link state.
         let link_down = site_network.is_some() && chosen.is_none() && restrictions.contains(&Restriction::Disconnected);
-        let nic = Nic { mac: usable, slot: slot.filter(is_free), model, link_down, ..port };
+        let mut nic = Nic { mac: usable, slot: slot.filter(is_free), model, link_down, ..port };
+        let limits = NicPolicy { rate_in_kbps, rate_out_kbps, ..NicPolicy::default() };
+        if nic.is_on_network() {
+            nic.set_policy(limits);
+        } else if !limits.is_default() {
+            notice(format!("the limits {limits} of {title}: only a NIC on a network can have them"));
+        }
 
         // A mapping of the network replaces its kind and its VLAN, but not a filter or a trunk.
         let is_replaced = |it: &&Restriction| {
@@ -113,7 +120,15 @@ pub(super) fn convert(
         if let Some(cause) = cause {
             let booted = if boot.is_some() { ", also from the boot order" } else { "" };
             let command = hotplug_command(&nic, &restrictions, options);
-            notice(format!("{title} on network {network:?} is left out{booted}: {cause}; to add it, run `{command}`"));
+            let can_filter = nic.is_on_network() && restrictions.iter().any(|it| matches!(it, Restriction::Filter(_)));
+            let filter = if can_filter {
+                ", with `,group=NAME` appended for a security group that replaces the filter"
+            } else {
+                ""
+            };
+            notice(format!(
+                "{title} on network {network:?} is left out{booted}: {cause}; to add it, run `{command}`{filter}"
+            ));
             nics.omitted.push(id);
             continue;
         }
@@ -196,7 +211,8 @@ fn hotplug_command(nic: &Nic, restrictions: &[Restriction], options: &Options) -
     let mac = nic.mac.filter(|_| !options.new_macs).map(|mac| format!(",mac={mac}")).unwrap_or_default();
     let slot = nic.slot.map(|slot| format!(",slot={slot}")).unwrap_or_default();
     let model = if nic.model == NicModel::Virtio { String::new() } else { format!(",model={}", nic.model.as_str()) };
-    format!("{setup}quorate vm hotplug {name} --nic id={id},{port}{mac}{model}{slot}")
+    let limits: String = nic.policy().options().iter().map(|option| format!(",{option}")).collect();
+    format!("{setup}quorate vm hotplug {name} --nic id={id},{port}{mac}{model}{slot}{limits}")
 }
 
 /// The option that the user has typed for the mappings.

@@ -202,6 +202,8 @@ fn nic(interface: &Node, id: String) -> Result<SourceNic> {
         }
     }
     nic.restrictions.extend(restrictions(interface)?);
+    let rate = |path| interface.take(path, |text| values::rate_kbps(text, 1000)).unwrap_or(0);
+    nic.rates_kbps = ["bandwidth/inbound/@average", "bandwidth/outbound/@average"].map(rate);
     let hex = |path| interface.peek(path).and_then(values::hex);
     if let Some((bus, slot)) = hex("address/@bus").zip(hex("address/@slot")) {
         nic.set_pci_address(bus, slot);

@@ -26,20 +26,23 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const FLOWS_PER_CALL: usize = 1024;
 
-/// Never returns.
+/// Also copies the connections of security groups. Never returns.
 pub(super) async fn send_during_migrations(shared: &Arc<Shared>, cluster: &dyn Cluster) {
     let (mut fold, mut known, mut copies) = (shared.fold.clone(), BTreeSet::new(), FuturesUnordered::new());
     loop {
         let applied = fold.borrow_and_update().clone();
         let state = &applied.state;
-        let outgoing = state.all_moving().filter(|(vm, it)| it.from == shared.host && state.vm_addresses.contains(vm));
+        let outgoing = state.all_moving().filter(|(_, it)| it.from == shared.host && state.has_networks());
         let outgoing: BTreeSet<_> = outgoing.map(|(vm, migration)| (vm, migration.id, migration.to)).collect();
-        copies.extend(outgoing.difference(&known).map(|(vm, id, to)| send_until_end(shared, cluster, *vm, *id, *to)));
+        copies.extend(outgoing.difference(&known).copied().map(|(vm, id, to)| {
+            let connections = super::connections::send_until_end(shared, cluster, vm, id, to);
+            futures::future::join(send_until_end(shared, cluster, vm, id, to), connections)
+        }));
         known = outgoing;
         drop(applied);
         tokio::select! {
             () = changed(&mut fold) => {}
-            Some(()) = copies.next() => {}
+            Some(_) = copies.next() => {}
         }
     }
 }

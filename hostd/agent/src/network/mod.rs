@@ -8,12 +8,14 @@
 //! [`Networks`] runs the networks of the site on this host.
 
 mod check;
+mod connections;
 mod flows;
 mod networks;
 pub mod tap;
 mod tasks;
 
 pub use check::{CheckHandler, probe_hosts};
+pub use connections::ConnectionHandler;
 pub use flows::FlowHandler;
 pub use networks::Networks;
 

@@ -1,5 +1,6 @@
 //! The networks of the site on this host: the [`Overlay`], behind a lock and fed with the applied state.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +9,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use overlay::{Overlay, Warning};
+use overlay::{Capture, DropCount, Overlay, Warning};
+use pnet_base::MacAddr;
 use statemachine::network::OverlayStatus;
 use statemachine::state::Nic;
 use statemachine::{BootId, Fold, HostId, VmId};
@@ -36,6 +38,7 @@ pub(super) struct Shared {
     /// What this host should report. `None` until the overlay has seen a state.
     pub(super) status: watch::Sender<Option<OverlayStatus>>,
     warnings: Mutex<Vec<Warning>>,
+    pub(super) drops: Mutex<BTreeMap<MacAddr, DropCount>>,
 }
 
 impl fmt::Debug for Networks {
@@ -58,6 +61,7 @@ impl Networks {
             has_caught_up: AtomicBool::new(false),
             status: watch::Sender::new(None),
             warnings: Mutex::default(),
+            drops: Mutex::default(),
         })))
     }
 
@@ -76,6 +80,7 @@ impl Networks {
                 tasks::apply_state(&shared, grant),
                 tasks::repair(&shared, &*cluster),
                 tasks::probe(&shared),
+                tasks::count_drops(&shared),
                 tasks::resolve_servers(&shared),
                 tasks::report(&shared, &*cluster, boot),
                 flows::send_during_migrations(&shared, &*cluster),
@@ -90,7 +95,6 @@ impl Networks {
             return Ok((tap.descriptor, u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU)));
         }
         let attached = self.0.as_ref().and_then(|shared| shared.with_overlay(|overlay| overlay.attach(vm, nic)));
-        let behind = || overlay::Error::NotReady("this host has not caught up with the log yet; try again".to_owned());
         Ok(attached.ok_or_else(behind)??)
     }
 
@@ -107,6 +111,24 @@ impl Networks {
         let namespace = namespace.ok_or_else(|| io::Error::other("its network is not set up on this host"))?;
         let socket = tokio::task::spawn_blocking(move || namespace.run(|| Ok(TcpSocket::new_v4()))).await?;
         socket.map_err(io::Error::other)??.connect(address).await
+    }
+
+    /// Starts to capture up to `packets` frames of a local guest's NIC.
+    pub async fn capture(
+        &self,
+        vm: VmId,
+        nic: String,
+        snap_length: u32,
+        packets: u64,
+    ) -> Result<Capture, overlay::Error> {
+        let shared = self.0.as_ref().ok_or_else(behind)?;
+        shared.run(move |overlay| overlay.capture(vm, &nic, snap_length, packets)).await.ok_or_else(behind)?
+    }
+
+    /// The drop counters of the NICs with security groups, as they were last read.
+    pub fn drops(&self) -> BTreeMap<MacAddr, DropCount> {
+        let read = |shared: &Arc<Shared>| shared.drops.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.0.as_ref().map(read).unwrap_or_default()
     }
 
     pub fn warnings(&self) -> Vec<Warning> {
@@ -170,6 +192,10 @@ impl Shared {
         let shared = self.clone();
         blocking(move || shared.with_overlay(work)).await
     }
+}
+
+fn behind() -> overlay::Error {
+    overlay::Error::NotReady("this host has not caught up with the log yet; try again".to_owned())
 }
 
 /// A panic continues in the calling task, which ends hostd.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use overlay::Reachability;
@@ -21,6 +21,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 const REPAIRS_PER_FULL_REPAIR: u64 = 12;
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 const REPORT_RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -92,6 +93,18 @@ pub(super) async fn probe(shared: &Arc<Shared>) {
                 (reachability.unreachable(true), reachability.unreachable(false));
             *status != before
         });
+    }
+}
+
+/// Reads the drop counters in the background, because that starts programs, and a scrape must not wait for them.
+pub(super) async fn count_drops(shared: &Arc<Shared>) {
+    loop {
+        sleep(COUNT_INTERVAL).await;
+        let Some(count) = shared.run(|overlay| overlay.count_drops()).await else { continue };
+        match blocking(count).await {
+            Ok(counts) => *shared.drops.lock().unwrap_or_else(PoisonError::into_inner) = counts.into_iter().collect(),
+            Err(error) => tracing::debug!("cannot read the drop counters of security groups: {error}"),
+        }
     }
 }
 

@@ -1,10 +1,15 @@
 //! `/v1/networks`: guest networks, their addresses and their problems.
 
 mod physical;
+mod traffic;
 
 pub use physical::{
     BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
     ProfileBody,
+};
+pub use traffic::{
+    CaptureBody, ExplainQuery, GroupMember, NicPatch, SecurityGroupCreate, SecurityGroupDetails, SecurityGroupPatch,
+    SecurityGroupView,
 };
 
 use std::collections::BTreeMap;

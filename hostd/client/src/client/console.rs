@@ -1,5 +1,8 @@
 //! A guest's console as a byte stream. Any host of the site proxies it from the host that runs the guest.
 
+use bytes::Bytes;
+use futures::{Stream, TryStreamExt};
+use hostd_api::network::CaptureBody;
 use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, PORT_PROTOCOL, SCREEN_PROTOCOL};
 use reqwest::{Method, StatusCode, Upgraded, header};
 
@@ -23,6 +26,18 @@ impl Client {
     /// A TCP connection to a port of the guest.
     pub async fn port(&self, vm: &str, port: u16) -> Result<Upgraded, ClientError> {
         self.open_upgraded(&["v1", "vms", vm, "ports", &port.to_string()], PORT_PROTOCOL).await
+    }
+
+    /// The frames of a NIC, as a pcapng file.
+    pub async fn capture(
+        &self,
+        vm: &str,
+        nic: &str,
+        limits: CaptureBody,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>>, ClientError> {
+        let path = ["v1", "vms", vm, "nics", nic, "capture"];
+        let (endpoint, response) = self.send(|endpoint| endpoint.request(Method::POST, &path).json(&limits)).await?;
+        Ok(response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error)))
     }
 
     async fn open_upgraded(&self, path: &[&str], protocol: &str) -> Result<Upgraded, ClientError> {

@@ -75,6 +75,7 @@ metrics! {
     // -- networks
     network_addresses: IntGaugeVec["network", "kind"] = "quorate_network_addresses", "Used and total addresses of a network.";
     network_failed: IntGaugeVec["network"] = "quorate_network_failed", "Whether this host cannot set up a network, or its uplink has no link (1), or the network works (0).";
+    network_filtered_packets: IntCounterVec["vm", "name", "nic", "direction"] = "quorate_network_filtered_packets_total", "Packets to (in) and from (out) a guest on this host that its security groups have dropped.";
     network_unreachable_hosts: IntGaugeVec["network"] = "quorate_network_unreachable_hosts", "Hosts that are up, but do not respond to this host over the overlay of a network.";
 
     // -- disk and peers

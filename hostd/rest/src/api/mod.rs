@@ -44,6 +44,7 @@ mod storage_roles;
 mod support;
 mod templates;
 mod tokens;
+mod traffic;
 mod vms;
 mod webhooks;
 mod websocket;
@@ -145,6 +146,7 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(ports::router())
         .merge(guests::router())
         .merge(networks::router())
+        .merge(traffic::router())
         .merge(domains::router())
         .merge(disks::router())
         .merge(content::router())

@@ -30,6 +30,7 @@ pub async fn warnings(reader: &Reader, name: &str, query: &ReadQuery) -> Result<
     let mut ha_warnings = protection::warnings(&fold.state, &host.member.raft().voters, vm);
     ha_warnings.extend(waits_for_operator(vm));
     ha_warnings.extend(network_alarms::of_vm(&fold.state, id, vm));
+    ha_warnings.extend(network_alarms::blocked_probes(&fold.state, id, vm));
     let is_out_of_reach = |domain| fold.state.out_of_reach(domain, own).is_some();
     if vm.permit.is_none()
         && (fold.state.waits_for_storage(id, vm)

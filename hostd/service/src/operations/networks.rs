@@ -14,15 +14,23 @@ use statemachine::{Rejection, State};
 
 use super::{FilteredReader, Reader, Writer, physical_networks};
 
-/// The admin of a cluster needs the list to define VMs.
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
+    list_for_vm_admins(reader, query, NetworkView::all).await
+}
+
+/// A list that the admin of a cluster may read too, because NICs refer to its items.
+pub(super) async fn list_for_vm_admins<T>(
+    reader: &FilteredReader,
+    query: &ReadQuery,
+    view: fn(&State) -> Vec<T>,
+) -> Result<List<T>, Problem> {
     let fold = reader.host.member.read(query).await?;
     let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
     if roles.is_some_and(|roles| roles.first_admin_cluster(state).is_none()) {
         let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
         return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
     }
-    Ok(List { applied_seq: fold.head.seq, items: NetworkView::all(state) })
+    Ok(List { applied_seq: fold.head.seq, items: view(state) })
 }
 
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {

@@ -6,6 +6,7 @@
 
 mod capture;
 mod faults;
+pub mod groups;
 mod migration;
 mod server;
 pub mod vlan;

@@ -435,6 +435,7 @@ fn attachment(nic: &Nic) -> Result<(), Rejection> {
     if !nic.profile.is_empty() {
         crate::names::network(&nic.profile).map_err(|why| invalid("profile name", why))?;
     }
+    crate::decide::network::policies::check_form(nic)?;
     match (nic.is_on_network(), nic.bridge.is_empty()) {
         (true, true) => crate::names::network(&nic.network).map_err(|why| invalid("network name", why)),
         (true, false) => reject("has both a network and a bridge; specify only one"),

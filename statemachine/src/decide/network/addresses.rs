@@ -1,7 +1,7 @@
 //! Address management (invariant N1). It runs after every rule, so that no way of creating or changing a VM can miss it.
 //!
 //! A VM holds one address for each NIC on an overlay network, both in its definition and in its running or suspended
-//! guest. The same pass checks that the networks and profiles of all NICs exist.
+//! guest. The same pass checks that the networks, profiles and security groups of all NICs exist.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -104,6 +104,7 @@ fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> boo
     let starts = before.is_none_or(|vm| vm.permit.is_none()) && granted.is_some_and(|spec| spec.nics.contains(nic));
     let is_same = |old: &Nic| {
         (&old.id, &old.network, &old.profile, old.ip, old.mac) == (&nic.id, &nic.network, &nic.profile, nic.ip, nic.mac)
+            && old.security_groups == nic.security_groups
     };
     let is_new = before.is_none_or(|vm| !context.state.specs_of(&id, vm).flat_map(|spec| &spec.nics).any(is_same));
     let is_import =
@@ -111,7 +112,7 @@ fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> boo
     starts || is_new && !is_import && !matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_))
 }
 
-/// Why a NIC would get no address or no profile at the next start.
+/// Why a NIC would get no address, profile or security group at the next start.
 pub fn address_problem(state: &State, vm: VmId, nic: &Nic) -> Option<Rejection> {
     let needs_address = nic.is_on_network() && !state.is_on_physical_network(nic);
     let lacks_address = needs_address && state.address_of(vm, nic).is_none();

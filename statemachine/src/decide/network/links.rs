@@ -13,10 +13,7 @@ use crate::state::{Nic, State, Vm, VmSpec};
 
 pub(in crate::decide) fn set(context: &Context<'_>, vm: VmId, id: &str, is_up: bool) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
-    form::text("NIC id", id, form::NOTE_MAX)?;
-    if context.state.specs_of(&vm, known).flat_map(|spec| &spec.nics).all(|nic| nic.id != id) {
-        return Err(form::invalid("NIC id", format!("VM {0} has no NIC {id}; see `quorate vm show {0}`", known.name)));
-    }
+    check_nic_exists(context, vm, known, id)?;
     let differs = |nic: &Nic| nic.id == id && nic.link_down == is_up;
     let mut events: Vec<Event> = Vec::new();
     if known.spec.nics.iter().any(differs) {
@@ -38,6 +35,15 @@ pub(in crate::decide) fn set(context: &Context<'_>, vm: VmId, id: &str, is_up: b
         events.push(VmLinkChanged { vm, nic: id.to_owned(), is_up }.into());
     }
     Ok(Decided::many(events))
+}
+
+/// Checks that the definition or the guest has this NIC.
+pub(super) fn check_nic_exists(context: &Context<'_>, vm: VmId, known: &Vm, id: &str) -> Result<(), Rejection> {
+    form::text("NIC id", id, form::NOTE_MAX)?;
+    match context.state.specs_of(&vm, known).flat_map(|spec| &spec.nics).any(|nic| nic.id == id) {
+        true => Ok(()),
+        false => Err(form::invalid("NIC id", format!("VM {0} has no NIC {id}; see `quorate vm show {0}`", known.name))),
+    }
 }
 
 /// Applies the link states of a new definition to the guest. A NIC whose network also changes stays down until the next

@@ -2,9 +2,11 @@
 //! physical networks and of NICs.
 
 pub(super) mod addresses;
+mod groups;
 pub(super) mod links;
 pub(super) mod macs;
 pub(super) mod physical;
+pub(super) mod policies;
 pub(super) mod profiles;
 
 use std::net::Ipv4Addr;
@@ -142,10 +144,15 @@ fn check_no_guests(state: &State, name: &str, settings: &str) -> Result<(), Reje
 
 /// `in use by ...` with the next step, if a VM or a template has such a NIC. `object` is what the NICs refer to.
 fn in_use(state: &State, object: &str, is_user: impl Fn(&Nic) -> bool) -> Option<String> {
+    users(state, &format!("remove these NICs or move them to another {object}"), is_user)
+}
+
+/// Like [`in_use`], with the next step for VMs.
+fn users(state: &State, step: &str, is_user: impl Fn(&Nic) -> bool) -> Option<String> {
     let uses = |spec: &VmSpec| spec.nics.iter().any(&is_user);
     let users = state.vms.iter().filter(|(id, vm)| state.specs_of(id, vm).any(uses));
     if let Some(vms) = list(users.map(|(_, vm)| vm)) {
-        return Some(format!("in use by {vms}; remove these NICs or move them to another {object} first"));
+        return Some(format!("in use by {vms}; {step} first"));
     }
     let template = state.templates.values().find(|template| uses(&template.spec))?;
     Some(format!("in use by template {}@{}; delete the template first", template.name, template.version))

@@ -44,8 +44,9 @@ pub(in crate::decide) fn set(
     Ok(Decided::many(redefinition(context, network, definition)))
 }
 
-/// Checks that the NIC's settings fit the kind of its network.
+/// Checks that the NIC's settings fit the kind of its network, and that its security groups exist.
 pub(super) fn check_nic(state: &State, nic: &Nic) -> Result<(), Rejection> {
+    super::policies::check_groups_exist(state, nic)?;
     let reject = |why: String| Err(state_error(&nic.network, why));
     match state.physical_networks.get(&nic.network) {
         Some(_) if nic.ip.is_some() => reject(format!(

@@ -1,7 +1,7 @@
 //! The scope on which a user needs a role for a command. It follows from the command's effect: restoring or cloning a
 //! definition needs the same role as setting it directly.
 
-use crate::command::{Command, DiskOrigin, Original, StorageCommand, VmSpecChange, VmSubject};
+use crate::command::{Command, DiskOrigin, Original, StorageCommand, TrafficCommand, VmSpecChange, VmSubject};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
 use crate::state::{PoolKey, Roles, Scope, State, VmSpec};
@@ -36,6 +36,12 @@ impl ScopeRules<'_> {
             Command::VmChange { vm, change } => self.change(*vm, &change.spec),
             // The admin of a VM must not reconnect a NIC that the admin of its cluster has disconnected.
             Command::VmLink { vm, .. } => Some(Scope::Cluster(self.state.vms.get(vm)?.cluster)),
+            Command::Traffic(command) => match **command {
+                TrafficCommand::NicChange { vm, .. } | TrafficCommand::Capture { vm, .. } => {
+                    Some(Scope::Cluster(self.state.vms.get(&vm)?.cluster))
+                }
+                _ => None,
+            },
             // Run once needs the same role as setting its values in the definition.
             Command::VmRunOnce { vm, settings, .. } if settings.cdroms.is_none() => self.lasting_change(*vm),
             Command::VmRunOnce { vm, settings, .. } => {

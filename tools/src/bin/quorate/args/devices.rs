@@ -116,10 +116,11 @@ fn parse_number(text: &str) -> Result<u64, String> {
 pub fn parse_nic(text: &str) -> Result<Nic, String> {
     let invalid = |why: String| {
         format!(
-            "{why}; expected id=NAME,network=NETWORK[,ip=ADDRESS][,profile=NAME] or id=NAME,bridge=BRIDGE, then [,link=down][,mac=ADDRESS][,model=MODEL][,slot=N]"
+            "{why}; expected id=NAME,network=NETWORK[,ip=ADDRESS][,profile=NAME][,group=NAME...][,rate-in=RATE][,rate-out=RATE][,mirror=on] or id=NAME,bridge=BRIDGE, then [,link=down][,mac=ADDRESS][,model=MODEL][,slot=N]"
         )
     };
-    reject_duplicates(text, &[]).map_err(invalid)?;
+    reject_duplicates(text, &["group"]).map_err(invalid)?;
+    let mut policy = statemachine::state::NicPolicy::default();
     let (mut id, mut bridge, mut mac, mut slot) = (None, None, None, None);
     let (mut model, mut network, mut ip) = (NicModel::default(), None, None);
     let (mut profile, mut link_down) = (String::new(), false);
@@ -129,6 +130,17 @@ pub fn parse_nic(text: &str) -> Result<Nic, String> {
             Some(("profile", value)) => value.clone_into(&mut profile),
             Some(("link", value @ ("up" | "down"))) => link_down = value == "down",
             Some(("link", value)) => return Err(invalid(format!("invalid link state {value:?}: use up or down"))),
+            Some(("group", "none")) => {
+                return Err("to remove the groups of a NIC, run `quorate vm nic VM NIC --groups none`".to_owned());
+            }
+            Some(("group", value)) => drop(policy.security_groups.insert(value.to_owned())),
+            Some(("rate-in", value)) => {
+                policy.rate_in_kbps = super::parse_rate(value).map_err(|why| format!("rate-in: {why}"))?
+            }
+            Some(("rate-out", value)) => {
+                policy.rate_out_kbps = super::parse_rate(value).map_err(|why| format!("rate-out: {why}"))?
+            }
+            Some(("mirror", value @ ("on" | "off"))) => policy.mirror = value == "on",
             Some(("vlan" | "tag", value)) => {
                 return Err(format!(
                     "a VLAN belongs to a network; run `quorate network create NAME --vlan {value}`, and use network=NAME"
@@ -156,7 +168,9 @@ pub fn parse_nic(text: &str) -> Result<Nic, String> {
         return Err(invalid("the NIC has no bridge and no network".to_owned()));
     }
     let (bridge, network) = (bridge.unwrap_or_default(), network.unwrap_or_default());
-    Ok(Nic { id, bridge, mac, slot, model, network, ip, profile, link_down })
+    let mut nic = Nic { id, bridge, mac, slot, model, network, ip, profile, link_down, ..Nic::default() };
+    nic.set_policy(policy);
+    Ok(nic)
 }
 
 /// Rejects duplicate options, so that no value is silently dropped.

@@ -12,6 +12,7 @@ mod scheduling;
 mod smbios;
 mod snapshots;
 mod storage;
+mod traffic;
 mod values;
 mod vm;
 
@@ -26,6 +27,7 @@ pub use people::*;
 pub use scheduling::*;
 pub use snapshots::*;
 pub use storage::*;
+pub use traffic::*;
 pub use values::*;
 pub use vm::*;
 
@@ -128,6 +130,9 @@ pub enum Command {
     /// Manage guest networks
     #[command(subcommand)]
     Network(NetworkCommand),
+    /// Manage the rules that filter the traffic of NICs
+    #[command(subcommand)]
+    SecurityGroup(SecurityGroupCommand),
     /// Manage the ranges of MAC addresses for new NICs
     #[command(subcommand)]
     MacPool(MacPoolCommand),

@@ -62,6 +62,12 @@ Example:
         #[arg(long)]
         name: Option<String>,
     },
+    /// Show whether a connection would pass, and which rule or setting decides; sends no packet
+    #[command(after_help = "Examples:
+  quorate network explain web1 db1:5432
+  quorate network explain web1 192.0.2.53:53 --protocol udp
+  quorate network explain 192.0.2.7 web1/net1")]
+    Explain(super::ExplainArgs),
     /// Manage the NIC profiles of a physical network
     #[command(subcommand)]
     Profile(ProfileCommand),

@@ -125,6 +125,18 @@ Examples:
         #[arg(value_parser = ["up", "down"])]
         state: String,
     },
+    /// Set the security groups, rate limits or mirroring of a NIC; applies to a running guest immediately
+    #[command(after_help = "Omitted options keep their values.
+
+Examples:
+  quorate vm nic web1 net0 --groups web,admin
+  quorate vm nic web1 net0 --rate-in 100Mbit --rate-out none")]
+    Nic(super::NicArgs),
+    /// Capture the packets of a running VM's NIC, in the pcapng format
+    #[command(after_help = "Examples:
+  quorate vm capture web1 --for 30s --write web1.pcapng
+  quorate vm capture web1 | tcpdump -lnr - port 53")]
+    Capture(super::CaptureArgs),
     /// Set the balloon target of a running VM, up to the memory that it was started with
     #[command(after_help = "Example:\n  quorate vm memory web1 512MiB")]
     Memory {
@@ -393,6 +405,8 @@ pub struct MachineArgs {
     ///
     /// Options: ip=ADDRESS, a fixed address on an overlay network [a free one]; profile=NAME, on a physical network
     /// [default]; link=down; mac=ADDRESS; model=virtio|e1000e [virtio]; slot=N, the device's slot in the guest.
+    /// On a network, as in `vm nic`: group=NAME, repeatable [the NIC keeps its groups]; rate-in=RATE; rate-out=RATE;
+    /// mirror=on.
     #[arg(long, value_name = "NIC", value_parser = parse_nic)]
     pub nic: Vec<Nic>,
     /// Highly available: restart the VM on another host when its host fails

@@ -35,6 +35,10 @@ pub fn keep_identity(before: &VmSpec, change: &mut VmSpecBody, stored_paths: Vec
             let Some(old) = before.nics.iter().find(|old| old.id == nic.id) else { continue };
             nic.slot = nic.slot.or(if_free(old.slot));
             nic.mac = nic.mac.or(old.mac.filter(|mac| !used_macs.contains(mac)));
+            // An omission must not remove the filter of a running guest.
+            if nic.security_groups.is_empty() && nic.is_on_network() {
+                nic.security_groups.clone_from(&old.security_groups);
+            }
         }
         after.nics.clone_from(nics);
     }
@@ -124,5 +128,5 @@ fn nic_options(nic: &Nic) -> Vec<String> {
         (nic.model != NicModel::default()).then(|| format!("model={}", nic.model.as_str())),
         nic.slot.map(|slot| format!("slot={slot}")),
     ];
-    options.into_iter().flatten().collect()
+    options.into_iter().flatten().chain(nic.policy().options()).collect()
 }

@@ -3,6 +3,7 @@
 mod adopt;
 mod affinity;
 mod backup_file;
+mod capture;
 mod checksum;
 mod cluster;
 mod console;
@@ -35,6 +36,7 @@ mod provision;
 mod recover;
 mod rehearse;
 mod screen;
+mod security_group;
 mod site;
 mod snapshot;
 mod ssh;
@@ -58,7 +60,7 @@ use tools::client::{Client, ClientError};
 
 use crate::args::{
     AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, Format, HostCommand, NetworkCommand, RoleCommand,
-    StateCommand, UserCommand, VmCommand,
+    SecurityGroupCommand, StateCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -83,7 +85,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
         let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \
-             groups, networks, users and roles";
+             groups, networks, security groups, users and roles";
         return Err(Failure::Usage(why.to_owned()));
     }
     if matches!(cli.command, Command::Host(HostCommand::Check(_))) && !cli.connection.server.is_empty() {
@@ -119,7 +121,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
 /// Whether hostd can dry-run the command.
 fn supports_dry_run(command: &Command) -> bool {
     use Command::{Affinity, Cluster, Directory, Fencing, Host, Import, Role, Site, Token, User, Vm, Webhook};
-    if matches!(command, Vm(VmCommand::Ssh(_) | VmCommand::Connect { .. })) {
+    if matches!(command, Vm(VmCommand::Ssh(_) | VmCommand::Connect { .. } | VmCommand::Capture(_))) {
         return false;
     }
     matches!(
@@ -127,7 +129,13 @@ fn supports_dry_run(command: &Command) -> bool {
         Import(_) | Webhook(_) | Vm(_) | Host(_) | Cluster(_) | Affinity(_) | Token(_) | Site(_) | Fencing(_)
     ) || matches!(
         command,
-        User(_) | Role(_) | Directory(_) | Command::FenceDevice(_) | Command::Network(_) | Command::MacPool(_)
+        User(_)
+            | Role(_)
+            | Directory(_)
+            | Command::FenceDevice(_)
+            | Command::Network(_)
+            | Command::MacPool(_)
+            | Command::SecurityGroup(_)
     ) || matches!(
         command,
         Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
@@ -142,6 +150,9 @@ fn supports_at(command: &Command) -> bool {
         Command::Cluster(command) => matches!(command, ClusterCommand::List),
         Command::Affinity(command) => matches!(command, AffinityCommand::List | AffinityCommand::Status),
         Command::Network(command) => matches!(command, NetworkCommand::List | NetworkCommand::Show { .. }),
+        Command::SecurityGroup(command) => {
+            matches!(command, SecurityGroupCommand::List | SecurityGroupCommand::Show { .. })
+        }
         Command::Why { .. } | Command::Spm => true,
         Command::User(UserCommand::List) | Command::Role(RoleCommand::List { .. }) => true,
         _ => false,
@@ -168,6 +179,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Vm(command) => vm::run(context, command).await,
         Command::Guest(command) => guest::run(context, command).await,
         Command::Network(command) => network::run(context, command).await,
+        Command::SecurityGroup(command) => security_group::run(context, command).await,
         Command::MacPool(command) => physical_network::mac_pool(context, command).await,
         Command::Storage(command) => storage::run(context, command).await,
         Command::Disk(command) => disk::run(context, command).await,

@@ -52,6 +52,8 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         }
         VmCommand::Unplug { vm, devices, wait } => devices::unplug(context, &vm, devices, wait).await,
         VmCommand::Link { vm, nic, state } => devices::link(context, &vm, &nic, &state).await,
+        VmCommand::Nic(args) => super::security_group::change_nic(context, args).await,
+        VmCommand::Capture(args) => super::capture::run(context, args).await,
         VmCommand::Memory { vm, memory } => devices::memory(context, &vm, memory).await,
         VmCommand::Screen { vm, picture } => screen::run(context, &vm, picture.as_deref()).await,
         VmCommand::Console { vm, for_duration } => console::run(context, &vm, for_duration).await,
@@ -369,7 +371,7 @@ async fn migrate(context: &Context, vm: &str, host: Option<String>, wait: Wait) 
 }
 
 /// Prints boot warnings, for table output only. The command has already succeeded, so a failed query is ignored.
-async fn warn_of_boot(context: &Context, vm: &str, seq: statemachine::Seq) {
+pub(super) async fn warn_of_boot(context: &Context, vm: &str, seq: statemachine::Seq) {
     if context.format == Format::Table
         && let Ok(warnings) = context.client.boot_doubts(vm, seq).await
     {

@@ -12,6 +12,7 @@ mod load;
 mod networks;
 mod people;
 mod rehearsal;
+mod security_groups;
 mod site;
 mod storage;
 mod table;

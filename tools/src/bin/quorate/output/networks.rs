@@ -78,7 +78,8 @@ impl Show for List<MacPoolView> {
 
 /// Describes the network events whose lists and maps the general summary would omit.
 pub(super) fn event_summary(view: &EventView) -> Option<String> {
-    const KINDS: [&str; 3] = ["HostOverlayChanged", "PhysicalNetworkDefined", "MacPoolChanged"];
+    const KINDS: [&str; 5] =
+        ["SecurityGroupDefined", "NicPolicyChanged", "HostOverlayChanged", "PhysicalNetworkDefined", "MacPoolChanged"];
     let parts: Vec<String> = match KINDS.contains(&view.kind.as_str()).then(|| view.event().ok())?? {
         Event::HostOverlayChanged(event) => {
             let status = event.status;
@@ -101,6 +102,10 @@ pub(super) fn event_summary(view: &EventView) -> Option<String> {
             [settings].into_iter().chain(uplinks).chain(profiles).collect()
         }
         Event::MacPoolChanged(event) => vec![format!("ranges={}", joined(&event.ranges))],
+        Event::SecurityGroupDefined(event) => {
+            vec![format!("rules: {}", joined(&Vec::from_iter(event.definition.rules)))]
+        }
+        Event::NicPolicyChanged(event) => vec![format!("NIC {}: {}", event.nic, event.policy)],
         _ => return None,
     };
     Some(if parts.is_empty() { "no network has a problem".to_owned() } else { parts.join("; ") })

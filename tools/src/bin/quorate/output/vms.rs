@@ -44,11 +44,12 @@ impl Show for List<VmView> {
     }
 }
 
-/// The NIC's bridge, or its network with its address or profile; and its link, if that is down.
+/// The NIC's bridge, or its network with its address or profile; then its link if that is down, and its policy.
 fn attachment(vm: &VmView, nic: &Nic) -> String {
-    let link = if nic.link_down { ", link down" } else { "" };
+    let options = nic.link_down.then(|| "link down".to_owned()).into_iter().chain(nic.policy().options());
+    let options: String = options.map(|option| format!(", {option}")).collect();
     if !nic.is_on_network() {
-        return format!("{}{link}", nic.bridge);
+        return format!("{}{options}", nic.bridge);
     }
     let current = vm.addresses.iter().find(|address| address.nic == nic.id);
     let address = match (current, nic.ip) {
@@ -58,10 +59,10 @@ fn attachment(vm: &VmView, nic: &Nic) -> String {
         }
         (Some(current), Some(_)) => format!("{} (fixed)", current.ip),
         (Some(current), None) => current.ip.to_string(),
-        (None, _) if nic.profile.is_empty() => return format!("network {}{link}", nic.network),
+        (None, _) if nic.profile.is_empty() => return format!("network {}{options}", nic.network),
         (None, _) => format!("profile {}", nic.profile),
     };
-    format!("network {}, {address}{link}", nic.network)
+    format!("network {}, {address}{options}", nic.network)
 }
 
 /// Describes a changed release class that the running guest cannot take over.

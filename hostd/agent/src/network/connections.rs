@@ -1,0 +1,84 @@
+//! Copies the connections that the security groups of a migrating guest track, so that the target passes the packets of
+//! their peers. A failed copy does not affect the migration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::node::PeerHandler;
+use consensus::transport::{PeerKind, Refusal};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use overlay::TrackedConnection;
+use statemachine::ids::MigrationId;
+use statemachine::{HostId, VmId, codec};
+use tokio::sync::Semaphore;
+
+use super::networks::{Networks, Shared, blocking};
+use crate::cluster::Cluster;
+use crate::peer::kind;
+
+/// Below the timeout that the target gives to the connections of all but the final copy.
+const COPY_INTERVAL: Duration = Duration::from_secs(30);
+/// The target rejects a copy until it has applied the start of the migration.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// With doubling delays they span 25 seconds. The source keeps the connections for a minute.
+const FINAL_ATTEMPTS: u32 = 8;
+/// nft needs hundreds of MiB to list a full set.
+static EXPORTS: Semaphore = Semaphore::const_new(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECTIONS_PER_CALL: usize = 1024;
+
+pub(super) async fn send_until_end(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, id: MigrationId, to: HostId) {
+    let (mut fold, mut retry_delay) = (shared.fold.clone(), FIRST_RETRY_DELAY);
+    loop {
+        let copy = async {
+            retry_delay = COPY_INTERVAL.min(2 * retry_delay);
+            let is_copied = send(shared, cluster, vm, to, false).await.is_ok();
+            tokio::time::sleep(if is_copied { COPY_INTERVAL } else { retry_delay }).await;
+        };
+        let end = fold.wait_for(|fold| fold.state.moving(vm).is_none_or(|migration| migration.id != id)).map(drop);
+        tokio::select! {
+            () = copy => {}
+            () = end => break,
+        }
+    }
+    let is_on_target =
+        || shared.fold.borrow().state.vms.get(&vm).and_then(|vm| vm.permit).is_some_and(|it| it.host == to);
+    for attempt in (0..FINAL_ATTEMPTS).take_while(|_| is_on_target()) {
+        match send(shared, cluster, vm, to, true).await {
+            Ok(()) => return,
+            Err(error) => tracing::warn!(%vm, "cannot copy the guest's connections to its new host; retrying: {error}"),
+        }
+        tokio::time::sleep(FIRST_RETRY_DELAY * 2_u32.pow(attempt)).await;
+    }
+}
+
+async fn send(shared: &Arc<Shared>, cluster: &dyn Cluster, vm: VmId, to: HostId, is_final: bool) -> Result<(), String> {
+    let Some(export) = shared.run(move |overlay| overlay.export_connections(vm)).await else { return Ok(()) };
+    let turn = EXPORTS.acquire().await;
+    let exported = blocking(move || turn.map_or(Ok(Vec::new()), |_turn| export())).await;
+    for connections in exported.map_err(|error| error.to_string())?.chunks(CONNECTIONS_PER_CALL) {
+        let body = Bytes::from(codec::encode(&(vm, connections, is_final)));
+        cluster.peer_call(to, kind::CONNECTIONS, body, CALL_TIMEOUT).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// Receives the connections of a guest that runs on this host or migrates to it.
+pub struct ConnectionHandler(pub Networks);
+
+impl PeerHandler for ConnectionHandler {
+    fn call(&self, _: HostId, _: PeerKind, body: Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> {
+        let shared = self.0.0.clone();
+        async move {
+            let shared = shared.ok_or_else(|| Refusal::new("this host has no networks"))?;
+            let (vm, connections, is_final): (VmId, Vec<TrackedConnection>, bool) =
+                codec::decode(&body).map_err(|error| Refusal::new(error.to_string()))?;
+            let result = shared.run(move |overlay| overlay.import_connections(vm, &connections, is_final)).await;
+            let result = result.ok_or_else(|| Refusal::new("this host has not caught up with the log"))?;
+            result.map(|()| Bytes::new()).map_err(|error| Refusal::new(error.to_string()))
+        }
+        .boxed()
+    }
+}

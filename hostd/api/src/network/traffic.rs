@@ -1,0 +1,202 @@
+//! Security groups, the policies of NICs, packet captures and the explanation of a connection.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+use statemachine::command::NicPolicyChange;
+use statemachine::network::{Endpoint, IpProtocol, Rule, TrafficExplanation};
+use statemachine::rejection::Noun;
+use statemachine::{Rejection, State, VmId};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::find;
+
+/// `POST /v1/security-groups`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SecurityGroupCreate {
+    /// Lowercase letters, digits and hyphens. It cannot be changed.
+    pub name: String,
+    /// Default: one rule that allows all outbound connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Vec<Rule>>,
+}
+
+/// `PATCH /v1/security-groups/{group}`. Both lists take effect together.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct SecurityGroupPatch {
+    /// The rules to add.
+    pub allow: Vec<Rule>,
+    /// The rules to remove. The request fails if the group lacks one.
+    pub revoke: Vec<Rule>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecurityGroupView {
+    pub name: String,
+    pub rules: Vec<Rule>,
+    /// The number of NICs that have the group.
+    pub nic_count: usize,
+}
+
+/// `GET /v1/security-groups/{group}`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecurityGroupDetails {
+    #[serde(flatten)]
+    pub group: SecurityGroupView,
+    pub nics: Vec<GroupMember>,
+}
+
+/// A NIC of a VM's definition, or of its running or suspended guest.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct GroupMember {
+    pub vm_name: String,
+    #[schema(value_type = String, format = Uuid)]
+    pub vm: VmId,
+    pub nic: String,
+    pub network: String,
+}
+
+/// By group name.
+fn members(state: &State) -> BTreeMap<&str, BTreeSet<GroupMember>> {
+    let mut members: BTreeMap<&str, BTreeSet<GroupMember>> = BTreeMap::new();
+    for (id, vm) in state.vms.iter() {
+        for nic in state.held_spec(id, vm).into_iter().chain([&vm.spec]).flat_map(|spec| &spec.nics) {
+            let member =
+                || GroupMember { vm_name: vm.name.clone(), vm: *id, nic: nic.id.clone(), network: nic.network.clone() };
+            nic.security_groups.iter().for_each(|group| _ = members.entry(group).or_default().insert(member()));
+        }
+    }
+    members
+}
+
+impl SecurityGroupView {
+    pub fn all(state: &State) -> Vec<SecurityGroupView> {
+        let members = members(state);
+        let views = state.security_groups.iter().map(|(name, group)| SecurityGroupView {
+            name: name.clone(),
+            rules: group.rules.iter().cloned().collect(),
+            nic_count: members.get(name.as_str()).map_or(0, BTreeSet::len),
+        });
+        views.collect()
+    }
+}
+
+impl SecurityGroupDetails {
+    pub fn of(state: &State, name: &str) -> Result<SecurityGroupDetails, Rejection> {
+        let missing = || Rejection::NotFound { noun: Noun::SecurityGroup, name: find::shortened(name) };
+        let rules = state.security_groups.get(name).ok_or_else(missing)?.rules.iter().cloned().collect();
+        let nics: Vec<_> = members(state).remove(name).into_iter().flatten().collect();
+        Ok(SecurityGroupDetails {
+            group: SecurityGroupView { name: name.to_owned(), rules, nic_count: nics.len() },
+            nics,
+        })
+    }
+}
+
+/// `PATCH /v1/vms/{vm}/nics/{nic}`. Omitted fields are unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct NicPatch {
+    /// Replaces all groups. Without any, all traffic passes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security_groups: Option<BTreeSet<String>>,
+    /// The limit of the traffic to the guest, in kbit/s; 0 for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_in_kbps: Option<u32>,
+    /// The limit of the traffic from the guest, in kbit/s; 0 for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_out_kbps: Option<u32>,
+    /// Whether the NIC receives a copy of its network's frames on its host, in place of its own traffic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<bool>,
+}
+
+impl From<NicPatch> for NicPolicyChange {
+    fn from(NicPatch { security_groups, rate_in_kbps, rate_out_kbps, mirror }: NicPatch) -> NicPolicyChange {
+        NicPolicyChange { security_groups, rate_in_kbps, rate_out_kbps, mirror }
+    }
+}
+
+/// `POST /v1/vms/{vm}/nics/{nic}/capture`. The capture ends at the first limit that it reaches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct CaptureBody {
+    /// From 1 to 3600. Default: 60.
+    pub seconds: u32,
+    /// Null: any number.
+    pub packets: Option<u32>,
+    /// The bytes that are kept of each frame, from 64 to 262144, the default.
+    pub snap_length: u32,
+}
+
+impl Default for CaptureBody {
+    fn default() -> CaptureBody {
+        CaptureBody { seconds: 60, packets: None, snap_length: *CaptureBody::SNAP_LENGTHS.end() }
+    }
+}
+
+impl CaptureBody {
+    pub const MEDIA_TYPE: &str = "application/x-pcapng";
+    pub const SECONDS: RangeInclusive<u32> = 1..=3600;
+    const SNAP_LENGTHS: RangeInclusive<u32> = 64..=262_144;
+
+    pub fn check(&self) -> Result<(), Rejection> {
+        let limits = [
+            ("duration", self.seconds, CaptureBody::SECONDS, " seconds"),
+            ("packet count", self.packets.unwrap_or(1), 1..=u32::MAX, ""),
+            ("snapshot length", self.snap_length, CaptureBody::SNAP_LENGTHS, " bytes"),
+        ];
+        match limits.into_iter().find(|(_, value, range, _)| !range.contains(value)) {
+            Some((field, value, range, unit)) => {
+                let why = format!("{value} is out of range; use {} to {}{unit}", range.start(), range.end());
+                Err(Rejection::Invalid { field: field.to_owned(), why })
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// `GET /v1/network-explanation`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ExplainQuery {
+    /// The end that opens the connection: `VM`, `VM/NIC`, either with `@ADDRESS`, or an address.
+    pub from: String,
+    /// The other end, in the same form.
+    pub to: String,
+    /// `tcp`, `udp` or `icmp`. Default: `tcp` with a port, and `icmp` without.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub protocol: Option<IpProtocol>,
+    /// The destination port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+}
+
+impl ExplainQuery {
+    pub fn explain(&self, state: &State) -> Result<TrafficExplanation, Rejection> {
+        let protocol = self.protocol.unwrap_or(if self.port.is_some() { IpProtocol::Tcp } else { IpProtocol::Icmp });
+        state.explain((&endpoint(state, &self.from)?, &endpoint(state, &self.to)?), protocol, self.port)
+    }
+}
+
+fn endpoint(state: &State, text: &str) -> Result<Endpoint, Rejection> {
+    let text = text.trim();
+    let address = |text: &str| {
+        let why = || format!("{:?} is not a single IP address", find::shortened(text));
+        text.parse().map(Some).map_err(|_| Rejection::Invalid { field: "address".to_owned(), why: why() })
+    };
+    let (name, ip) = text.split_once('@').map_or(Ok((text, None)), |(name, ip)| address(ip).map(|ip| (name, ip)))?;
+    let (name, nic) = name.split_once('/').map_or((name, None), |(name, nic)| (name, Some(find::shortened(nic))));
+    match find::vm(state, name) {
+        Ok(vm) => Ok(Endpoint { vm: Some(vm), nic, ip }),
+        Err(_) if name.parse::<std::net::IpAddr>().is_ok() => {
+            Ok(Endpoint { ip: address(text)?, ..Endpoint::default() })
+        }
+        Err(missing) => Err(missing),
+    }
+}

@@ -1,0 +1,295 @@
+//! The chains and sets that enforce security groups (ADR 38). No I/O.
+//!
+//! Each NIC records which connections its guest has opened. Every packet is still checked against the current rules, as
+//! a request or as a response, so a revoked rule ends its connections. No rule has an anonymous set, which a packet can
+//! miss while its chain is replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+use pnet_base::MacAddr;
+use statemachine::network::{HostPlan, IpProtocol, Rule, TrafficDirection, gateway_mac};
+use statemachine::state::NicPolicy;
+
+use super::Scope;
+use super::connections::{ConnectionSet, DROP_SETS, SHORT_SECONDS};
+use super::ruleset::{MEMBERS, Ruleset};
+use crate::tap;
+
+/// As for an established connection in the kernel's connection tracking.
+const LONG_TIMEOUT: &str = "5d";
+/// Where Linux and Windows take the source ports of their connections from.
+const CLIENT_PORTS: &str = "32768-65535";
+const IS_SYN: &str = "tcp flags & (syn|ack) == syn";
+const ICMP_ERRORS: [&str; 3] = ["icmp type destination-unreachable", "icmp type 11-12", "icmpv6 type 1-4"];
+const ECHO_REPLIES: [&str; 2] = ["icmp type echo-reply", "icmpv6 type echo-reply"];
+/// Fragments after the first, which have no ports.
+const LATER_FRAGMENTS: [&str; 2] = ["ip frag-off & 0x1fff != 0", "meta protocol ip6 frag frag-off != 0"];
+
+/// The direction of a packet, as seen from the guest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    From,
+    To,
+}
+
+impl Side {
+    fn name(self) -> &'static str {
+        if self == Side::From { "from" } else { "to" }
+    }
+
+    /// The letters of the guest's and the peer's header fields, as in `saddr` and `dport`.
+    fn fields(self) -> (char, char) {
+        if self == Side::From { ('s', 'd') } else { ('d', 's') }
+    }
+
+    /// The direction of the rules that allow this packet as a request.
+    fn direction(self) -> TrafficDirection {
+        if self == Side::From { TrafficDirection::Out } else { TrafficDirection::In }
+    }
+}
+
+/// The whole table. `tracked` are the NICs that have sets of connections, including those that have just left.
+pub(super) fn ruleset(
+    plan: &HostPlan,
+    scope: Scope,
+    policies: &BTreeMap<MacAddr, &NicPolicy>,
+    tracked: impl Iterator<Item = MacAddr>,
+) -> Ruleset {
+    let mut table = Ruleset::default();
+    let families: &[bool] = if scope.gateway.is_some() { &[false] } else { &[false, true] };
+    tracked.for_each(|mac| table.sets.extend(ConnectionSet::declarations(mac, families)));
+    let mut combinations = BTreeMap::new();
+    for (mac, policy) in policies {
+        if policy.mirror {
+            let entries = [Side::From, Side::To].map(|side| format!("{}_{}", side.name(), tap::name(*mac)));
+            table.chains.extend(entries.map(|name| (name, vec!["drop".to_owned()])));
+        } else if !policy.security_groups.is_empty() {
+            let groups = &policy.security_groups;
+            let prefix = combinations.entry(groups).or_insert_with(|| add_groups(&mut table, plan, scope, groups));
+            let nic = NicChains { mac: *mac, groups: prefix, families };
+            table.chains.extend(nic.outgoing().into_iter().chain(nic.incoming()));
+        }
+    }
+    if !table.chains.is_empty() || !table.sets.is_empty() {
+        add_shared(&mut table, scope);
+    }
+    table
+}
+
+/// The hooks, the counters of dropped packets, and the traffic that needs no rule: address resolution, the RARP with
+/// which the VMM announces a migration, DHCP, multicast membership, and the gateway of an overlay.
+fn add_shared(table: &mut Ruleset, scope: Scope) {
+    for (side, interface, counters) in [(Side::From, "iifname", DROP_SETS[0]), (Side::To, "oifname", DROP_SETS[1])] {
+        let (name, (own, peer)) = (side.name(), side.fields());
+        let mut always = ["meta protocol arp", "meta protocol 0x8035", "ip protocol igmp ip daddr 224.0.0.0/4"]
+            .map(str::to_owned)
+            .to_vec();
+        let dhcp = format!("meta protocol ip udp {own}port 68 udp {peer}port 67");
+        // A guest needs a rule to send router advertisements (134) and redirects (137).
+        let ipv6: &[&str] = match side {
+            Side::From => &[
+                "ip6 daddr ff02::1:2 udp sport 546 udp dport 547",
+                "ip6 daddr ff00::/8 icmpv6 type 131-133",
+                "ip6 daddr ff02::16 icmpv6 type 143",
+                "ip6 hoplimit 255 icmpv6 type 135-136",
+            ],
+            Side::To => &[
+                "ip6 saddr fe80::/10 udp sport 547 udp dport 546",
+                "ip6 daddr ff00::/8 icmpv6 type 130-132",
+                "ip6 hoplimit 255 icmpv6 type 133-137",
+            ],
+        };
+        match scope.gateway {
+            Some(gateway) => always.extend([
+                format!("ether {peer}addr & ff:ff:ff:ff:00:00 == {} ip {peer}addr {gateway}", gateway_mac(0)),
+                format!("{dhcp} ip daddr 255.255.255.255"),
+            ]),
+            None => always.extend(ipv6.iter().map(|packets| format!("meta protocol ip6 {packets}")).chain([dhcp])),
+        }
+        let mut rules: Vec<String> = always.into_iter().map(|packets| packets + " accept").collect();
+        rules.push(format!("meta protocol != ip meta protocol != ip6 goto drop_{name}"));
+        table.chains.extend([
+            (format!("{name}_hook"), vec![format!("{interface} vmap @{name}_taps")]),
+            (format!("always_{name}"), rules),
+            (format!("drop_{name}"), vec![format!("update @{counters} {{ {interface} counter }}"), "drop".to_owned()]),
+        ]);
+        table
+            .sets
+            .insert(counters.to_owned(), "type ifname; flags dynamic,timeout; timeout 30d; size 65536;".to_owned());
+    }
+}
+
+/// Adds the chains that the NICs with these groups share, and returns the prefix of their names. For each side:
+///
+/// - `request` and `response` return if a rule allows the packet as that, and otherwise drop it. The guest's `response`
+///   instead accepts or returns, because its packet may still be a request.
+/// - `peer` accepts the packet if any rule has its peer, and otherwise drops it.
+fn add_groups(table: &mut Ruleset, plan: &HostPlan, scope: Scope, groups: &BTreeSet<String>) -> String {
+    let names = crate::rules::list(groups);
+    let prefix = format!("g{}", &blake3::hash(names.as_bytes()).to_hex()[..24]);
+    let known = groups.iter().filter_map(|name| plan.state().security_groups.get(name));
+    let rules: BTreeSet<&Rule> = known.flat_map(|group| &group.rules).collect();
+    for group in rules.iter().filter_map(|rule| rule.group.as_ref()) {
+        let members = || Some(plan.members(scope.number, group).collect());
+        table.members.entry(format!("{MEMBERS}{group}")).or_insert_with(members);
+    }
+    for side in [Side::From, Side::To] {
+        let (requests, responses): (Vec<&Rule>, _) = rules.iter().partition(|rule| rule.direction == side.direction());
+        let matches = |rules: Vec<&Rule>, port: &str| -> BTreeSet<String> {
+            let of_rule = |rule: &Rule| {
+                services(rule, port).into_iter().map(|service| peer_of(rule, side) + &service).collect::<Vec<_>>()
+            };
+            rules.into_iter().flat_map(of_rule).collect()
+        };
+        let dropped = format!("goto drop_{}", side.name());
+        let (found, missing) = if side == Side::From { ("accept", "return") } else { ("return", dropped.as_str()) };
+        for (kind, packets, found, missing) in [
+            ("request", matches(requests, "dport"), "return", dropped.as_str()),
+            ("response", matches(responses, "sport"), found, missing),
+            ("peer", rules.iter().map(|rule| peer_of(rule, side)).collect(), "accept", &dropped),
+        ] {
+            let chain = packets.into_iter().map(|packets| packets + found).chain([missing.to_owned()]);
+            table.chains.insert(format!("{prefix}_{}_{kind}", side.name()), chain.collect());
+        }
+    }
+    prefix
+}
+
+/// The match for the peer of a rule, with a trailing space. Members are known by their MAC addresses, because the site
+/// assigns no IP addresses on physical networks.
+fn peer_of(rule: &Rule, side: Side) -> String {
+    let (_, peer) = side.fields();
+    match (rule.cidr, &rule.group) {
+        (Some(IpNet::V4(cidr)), _) => format!("meta protocol ip ip {peer}addr {cidr} "),
+        (Some(IpNet::V6(cidr)), _) => format!("meta protocol ip6 ip6 {peer}addr {cidr} "),
+        (None, Some(group)) => format!("ether {peer}addr @{MEMBERS}{group} "),
+        (None, None) => String::new(),
+    }
+}
+
+/// The matches for the protocol and the ports of a rule, each with a trailing space.
+fn services(rule: &Rule, port: &str) -> Vec<String> {
+    let ports = rule.ports.map(|ports| format!("th {port} {ports} ")).unwrap_or_default();
+    let numbers: &[u8] = match rule.protocol {
+        IpProtocol::Any => return vec![String::new()],
+        IpProtocol::Tcp => &[6],
+        IpProtocol::Udp => &[17],
+        IpProtocol::Icmp => &[1, 58],
+    };
+    numbers.iter().map(|number| format!("meta l4proto {number} {ports}")).collect()
+}
+
+struct NicChains<'a> {
+    mac: MacAddr,
+    /// The prefix of the chains of its groups.
+    groups: &'a str,
+    /// Whether each IP version of the network is IPv6.
+    families: &'a [bool],
+}
+
+impl NicChains<'_> {
+    /// One rule for each IP version. In `template`, `KEY` stands for the packet's connection, and `@opened`, `@closing`
+    /// and `@accepted` for the NIC's sets.
+    fn per_family(&self, side: Side, template: &str) -> Vec<String> {
+        let rule = |is_ipv6: &bool| {
+            let ((own, peer), ip) = (side.fields(), if *is_ipv6 { "ip6" } else { "ip" });
+            let key = format!("meta l4proto . {ip} {own}addr . th {own}port . {ip} {peer}addr . th {peer}port");
+            let with_set = |text: String, set: ConnectionSet| {
+                text.replace(&format!("@{}", set.label()), &format!("@{}", set.name(self.mac, *is_ipv6)))
+            };
+            let text = format!("meta protocol {ip} {}", template.replace("KEY", &key));
+            [ConnectionSet::Opened, ConnectionSet::Closing, ConnectionSet::Accepted].into_iter().fold(text, with_set)
+        };
+        self.families.iter().map(rule).collect()
+    }
+
+    /// The chains for packets from the guest.
+    ///
+    /// A TCP segment that is neither known nor a response starts to be tracked, so that connections survive the first
+    /// group and a lost copy. That applies only to client ports that have served no request, because a server's
+    /// segment would otherwise reopen a connection that no rule allows. TCP fragments could hide the SYN flag.
+    fn outgoing(&self) -> Vec<(String, Vec<String>)> {
+        let (tap, groups, short) = (tap::name(self.mac), self.groups, format!("timeout {SHORT_SECONDS}s"));
+        let served = format!("meta l4proto . th sport @{}", ConnectionSet::Served.name(self.mac, false));
+        let (each, one) = (|template: &str| self.per_family(Side::From, template), |rule: &str| vec![rule.to_owned()]);
+        let (request, response) = (format!("jump {groups}_from_request"), format!("jump {groups}_from_response"));
+        let without_ports = LATER_FRAGMENTS.iter().chain(&ICMP_ERRORS);
+        let entry = [
+            one("jump always_from"),
+            without_ports.map(|packets| format!("{packets} goto {groups}_from_peer")).collect(),
+            one(&format!("meta l4proto tcp goto {tap}_tcp")),
+            each(&format!("KEY @accepted goto {tap}_udp_response")),
+            one(&format!("{served} {response}")),
+            ECHO_REPLIES.map(|packets| format!("{packets} {response}")).into(),
+            one(&request),
+            each(&format!("meta l4proto udp update @opened {{ KEY {short} }}")),
+            one("accept"),
+        ];
+        let tcp = [
+            one("ip frag-off & 0x2000 != 0 goto drop_from"),
+            one("meta protocol ip6 frag more-fragments 1 goto drop_from"),
+            one(&format!("{IS_SYN} goto {tap}_connect")),
+            each(&format!("KEY @opened goto {tap}_continue")),
+            one(&response),
+            one(&format!("{served} goto drop_from")),
+            one(&format!("tcp sport {CLIENT_PORTS} goto {tap}_continue")),
+            one("goto drop_from"),
+        ];
+        let connect = [
+            one(&request),
+            each("delete @closing { KEY }"),
+            each(&format!("update @opened {{ KEY {short} }}")),
+            one("accept"),
+        ];
+        let established = [
+            one(&request),
+            each(&format!("tcp flags & (fin|rst) != 0 update @closing {{ KEY {short} }}")),
+            each(&format!("KEY @closing update @closing {{ KEY {short} }} update @opened {{ KEY {short} }} accept")),
+            each(&format!("update @opened {{ KEY timeout {LONG_TIMEOUT} }}")),
+            one("accept"),
+        ];
+        vec![
+            (format!("from_{tap}"), entry.concat()),
+            (format!("{tap}_tcp"), tcp.concat()),
+            (format!("{tap}_connect"), connect.concat()),
+            (format!("{tap}_continue"), established.concat()),
+            (format!("{tap}_udp_response"), vec![response.clone(), "goto drop_from".to_owned()]),
+        ]
+    }
+
+    /// The chains for packets to the guest. An inbound TCP connection needs no entry, so a SYN flood fills no set. If a
+    /// UDP flood fills the set of accepted flows, the guest's port is recorded in their place.
+    fn incoming(&self) -> Vec<(String, Vec<String>)> {
+        let (tap, groups, short) = (tap::name(self.mac), self.groups, format!("timeout {SHORT_SECONDS}s"));
+        let serve = format!("update @{} {{ meta l4proto . th dport", ConnectionSet::Served.name(self.mac, false));
+        let (each, one) = (|template: &str| self.per_family(Side::To, template), |rule: &str| vec![rule.to_owned()]);
+        let entry = [
+            one("jump always_to"),
+            LATER_FRAGMENTS.map(|packets| format!("{packets} goto {groups}_to_peer")).into(),
+            ICMP_ERRORS.map(|packets| format!("{packets} accept")).into(),
+            one(&format!("{IS_SYN} goto {tap}_request")),
+            each(&format!("KEY @opened goto {tap}_response")),
+            ECHO_REPLIES.map(|packets| format!("{packets} goto {tap}_response")).into(),
+            one(&format!("goto {tap}_request")),
+        ];
+        let response = [
+            one(&format!("jump {groups}_to_response")),
+            each(&format!("meta l4proto udp update @opened {{ KEY {short} }}")),
+            each(&format!("tcp flags & rst != 0 update @opened {{ KEY {short} }}")),
+            one("accept"),
+        ];
+        let request = [
+            one(&format!("jump {groups}_to_request")),
+            each(&format!("meta l4proto udp update @accepted {{ KEY {short} }} accept")),
+            one(&format!("meta l4proto udp {serve} {short} }}")),
+            one(&format!("tcp dport {CLIENT_PORTS} {serve} timeout {LONG_TIMEOUT} }}")),
+            one("accept"),
+        ];
+        vec![
+            (format!("to_{tap}"), entry.concat()),
+            (format!("{tap}_response"), response.concat()),
+            (format!("{tap}_request"), request.concat()),
+        ]
+    }
+}

@@ -1,0 +1,54 @@
+//! The commands that filter, limit and observe the traffic of NICs.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::Command;
+use crate::ids::VmId;
+use crate::network::Rule;
+
+/// Append-only, like [`Command`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrafficCommand {
+    GroupCreate {
+        name: String,
+        rules: Vec<Rule>,
+    },
+    /// Fails unless the group has each rule of `revoke`.
+    GroupChange {
+        name: String,
+        allow: Vec<Rule>,
+        revoke: Vec<Rule>,
+    },
+    GroupRemove {
+        name: String,
+    },
+    /// Changes a NIC, both in the definition and in the running or suspended guest.
+    NicChange {
+        vm: VmId,
+        nic: String,
+        change: NicPolicyChange,
+    },
+    /// Authorizes a packet capture, and records it.
+    Capture {
+        vm: VmId,
+        nic: String,
+    },
+}
+
+/// A change to a [`crate::state::NicPolicy`]. `None` leaves a field unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NicPolicyChange {
+    /// Replaces all groups.
+    pub security_groups: Option<BTreeSet<String>>,
+    pub rate_in_kbps: Option<u32>,
+    pub rate_out_kbps: Option<u32>,
+    pub mirror: Option<bool>,
+}
+
+impl From<TrafficCommand> for Command {
+    fn from(command: TrafficCommand) -> Command {
+        Command::Traffic(Box::new(command))
+    }
+}

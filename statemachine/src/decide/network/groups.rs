@@ -1,0 +1,105 @@
+//! Security groups and their rules.
+
+use std::collections::BTreeSet;
+
+use super::users;
+use crate::decide::context::found;
+use crate::decide::{Context, Decided, form};
+use crate::event::{SecurityGroupDefined, SecurityGroupRemoved};
+use crate::names;
+use crate::network::{Rule, SecurityGroup};
+use crate::rejection::{Noun, Rejection};
+
+pub(super) fn create(context: &Context<'_>, name: &str, rules: &[Rule]) -> Result<Decided, Rejection> {
+    check_name(name)?;
+    if context.state.security_groups.get(name).is_some() {
+        return Err(Rejection::NameTaken { noun: Noun::SecurityGroup, name: name.to_owned() });
+    }
+    if context.state.security_groups.len() >= SecurityGroup::MAX {
+        return Err(form::invalid("security group", format!("a site can have at most {}", SecurityGroup::MAX)));
+    }
+    define(context, name, BTreeSet::new(), rules)
+}
+
+pub(super) fn change(context: &Context<'_>, name: &str, allow: &[Rule], revoke: &[Rule]) -> Result<Decided, Rejection> {
+    let mut rules = known(context, name)?.rules.clone();
+    for rule in revoke {
+        rule.group.as_deref().map_or(Ok(()), check_name)?;
+        if !rules.contains(rule) {
+            let why = format!("it has no rule `{rule}`; `quorate security-group show {name}` lists its rules");
+            return Err(state_error(name, why));
+        }
+    }
+    rules.retain(|rule| !revoke.contains(rule));
+    define(context, name, rules, allow)
+}
+
+pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
+    known(context, name)?;
+    if let Some(why) =
+        users(context.state, "take it from their NICs with `quorate vm nic`", |nic| nic.security_groups.contains(name))
+    {
+        return Err(state_error(name, format!("it is {why}")));
+    }
+    let others = context.state.security_groups.iter().filter(|(other, _)| *other != name);
+    let mut rules = others.flat_map(|(other, group)| group.rules.iter().map(move |rule| (other, rule)));
+    match rules.find(|(_, rule)| rule.group.as_deref() == Some(name)) {
+        Some((other, rule)) => {
+            Err(state_error(name, format!("the rule `{rule}` of group {other} refers to it; revoke that rule first")))
+        }
+        None => Ok(Decided::one(SecurityGroupRemoved { name: name.to_owned() })),
+    }
+}
+
+/// `none` stands for the empty list in the CLI.
+pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
+    let checked =
+        if name == "none" { Err("none is reserved; choose another".to_owned()) } else { names::network(name) };
+    checked.map_err(|why| form::invalid("security group name", why))
+}
+
+fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a SecurityGroup, Rejection> {
+    form::text("security group name", name, form::NOTE_MAX)?;
+    found(context.state.security_groups.get(name), Noun::SecurityGroup, name)
+}
+
+fn define(context: &Context<'_>, name: &str, mut rules: BTreeSet<Rule>, new: &[Rule]) -> Result<Decided, Rejection> {
+    for rule in new {
+        check_rule(context, name, rule)?;
+        rules.insert(rule.clone());
+        if rules.len() > SecurityGroup::MAX_RULES {
+            let why = format!("it can have at most {} rules; use ranges, or a second group", SecurityGroup::MAX_RULES);
+            return Err(state_error(name, why));
+        }
+    }
+    let definition = SecurityGroup { rules };
+    Ok(match context.state.security_groups.get(name) == Some(&definition) {
+        true => Decided::nothing(),
+        false => Decided::one(SecurityGroupDefined { name: name.to_owned(), definition }),
+    })
+}
+
+fn check_rule(context: &Context<'_>, name: &str, rule: &Rule) -> Result<(), Rejection> {
+    if let Some(group) = rule.group.as_deref().filter(|group| *group != name) {
+        known(context, group)?;
+    }
+    let why = match (rule.ports, rule.cidr) {
+        (Some(_), _) if !rule.protocol.has_ports() => "only tcp and udp have ports".to_owned(),
+        (Some(ports), _) if ports.first == 0 => "ports are from 1 to 65535".to_owned(),
+        (Some(ports), _) if ports.first > ports.last => format!("write the ports as {}-{}", ports.last, ports.first),
+        (_, Some(_)) if rule.group.is_some() => "its peer can be a range or a group, but not both".to_owned(),
+        (_, Some(cidr)) if cidr.trunc() != cidr => {
+            format!(
+                "the range has host bits set; write {} for one address, or {} for the subnet",
+                cidr.addr(),
+                cidr.trunc()
+            )
+        }
+        _ => return Ok(()),
+    };
+    Err(form::invalid("rule", format!("`{rule}`: {why}")))
+}
+
+pub(super) fn state_error(name: &str, why: String) -> Rejection {
+    Rejection::SecurityGroupState { name: name.to_owned(), why }
+}

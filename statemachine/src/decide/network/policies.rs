@@ -1,0 +1,128 @@
+//! The security groups, rate limits and mirroring of NICs, and packet captures. Like the link state, a policy applies
+//! to a running or suspended guest immediately.
+
+use std::sync::Arc;
+
+use super::groups;
+use crate::command::{NicPolicyChange, TrafficCommand};
+use crate::decide::context::wrong_state;
+use crate::decide::storage::attach;
+use crate::decide::{Context, Decided, form};
+use crate::event::{Event, NicCaptureStarted, NicPolicyChanged, VmSpecChanged};
+use crate::ids::VmId;
+use crate::rejection::Rejection;
+use crate::state::{Nic, NicPolicy, State, Vm, VmSpec};
+
+pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &TrafficCommand) -> Result<Decided, Rejection> {
+    match command {
+        TrafficCommand::GroupCreate { name, rules } => groups::create(context, name, rules),
+        TrafficCommand::GroupChange { name, allow, revoke } => groups::change(context, name, allow, revoke),
+        TrafficCommand::GroupRemove { name } => groups::remove(context, name),
+        TrafficCommand::NicChange { vm, nic, change } => set(context, *vm, nic, change),
+        TrafficCommand::Capture { vm, nic } => capture(context, *vm, nic),
+    }
+}
+
+fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> Result<Decided, Rejection> {
+    let (state, known) = (context.state, context.vm(vm)?);
+    super::links::check_nic_exists(context, vm, known, id)?;
+    let changed = |nic: &Nic| {
+        let mut new = nic.clone();
+        new.set_policy(NicPolicy {
+            security_groups: change.security_groups.as_ref().unwrap_or(&nic.security_groups).clone(),
+            rate_in_kbps: change.rate_in_kbps.unwrap_or(nic.rate_in_kbps),
+            rate_out_kbps: change.rate_out_kbps.unwrap_or(nic.rate_out_kbps),
+            mirror: change.mirror.unwrap_or(nic.mirror),
+        });
+        new
+    };
+    let (mut spec, mut events) = (VmSpec::clone(&known.spec), Vec::<Event>::new());
+    for nic in spec.nics.iter_mut().filter(|nic| nic.id == id) {
+        *nic = changed(nic);
+        check_form(nic).and_then(|()| check_groups_exist(state, nic))?;
+    }
+    if spec != *known.spec {
+        attach::check_not_restoring(state, vm, known)?;
+        events.push(VmSpecChanged { vm, spec: Arc::new(spec) }.into());
+    }
+    let held = state.held_spec(&vm, known).and_then(|held| held.nics.iter().find(|nic| nic.id == id));
+    if let Some(new) = held.map(changed).filter(|new| Some(new) != held) {
+        if !new.is_on_network() {
+            let why = format!(
+                "its NIC {id} is on the bridge {} until the next start, where nothing can be filtered, limited or \
+                 mirrored; stop the VM first",
+                new.bridge
+            );
+            return Err(wrong_state(known, why));
+        }
+        check_form(&new).and_then(|()| check_groups_exist(state, &new))?;
+        events.push(NicPolicyChanged { vm, nic: id.to_owned(), policy: new.policy() }.into());
+    }
+    Ok(Decided::many(events))
+}
+
+/// Applies the policies of a new definition to the guest. The policy of a NIC whose network also changes is meant for
+/// that network, and waits for the next start.
+pub(in crate::decide) fn follow(context: &Context<'_>, vm: VmId, known: &Vm, wanted: &VmSpec) -> Vec<Event> {
+    let held = context.state.held_spec(&vm, known).into_iter().flat_map(|spec| &spec.nics);
+    let change = |old: &Nic| {
+        let new = wanted.nics.iter().find(|new| new.id == old.id && new.network == old.network)?;
+        (new.policy() != old.policy())
+            .then(|| NicPolicyChanged { vm, nic: old.id.clone(), policy: new.policy() }.into())
+    };
+    held.filter_map(change).collect()
+}
+
+fn capture(context: &Context<'_>, vm: VmId, id: &str) -> Result<Decided, Rejection> {
+    let known = context.vm(vm)?;
+    super::links::check_nic_exists(context, vm, known, id)?;
+    match known.granted_spec.as_ref().and_then(|spec| spec.nics.iter().find(|nic| nic.id == id)) {
+        Some(nic) if nic.is_on_network() => Ok(Decided::one(NicCaptureStarted { vm, nic: id.to_owned() })),
+        Some(nic) => {
+            let why = format!("its NIC {id} is not on a network; run `tcpdump -ni {}` on its host", nic.bridge);
+            Err(wrong_state(known, why))
+        }
+        None => Err(wrong_state(
+            known,
+            format!("it is not running, or its NIC {id} is not plugged; run `quorate vm start {}`", known.name),
+        )),
+    }
+}
+
+/// The checks that need no state.
+pub(in crate::decide) fn check_form(nic: &Nic) -> Result<(), Rejection> {
+    let reject = |why: String| Err(form::invalid("NIC", format!("{} {why}", nic.id)));
+    let policy = nic.policy();
+    if !policy.is_default() && !nic.is_on_network() {
+        return reject(
+            "is on a bridge, which has no security groups, rate limits or mirroring; `quorate network adopt` turns the \
+             bridge into a network"
+                .to_owned(),
+        );
+    }
+    if policy.security_groups.len() > NicPolicy::MAX_GROUPS {
+        return reject(format!("can have at most {} security groups", NicPolicy::MAX_GROUPS));
+    }
+    if policy.mirror && !policy.security_groups.is_empty() {
+        return reject("cannot have both mirroring and security groups, because a mirror port only listens".to_owned());
+    }
+    let mut rates = [policy.rate_in_kbps, policy.rate_out_kbps].into_iter();
+    if let Some(rate) = rates.find(|rate| *rate != 0 && !NicPolicy::RATES_KBPS.contains(rate)) {
+        let [rate, min, max] =
+            [rate, *NicPolicy::RATES_KBPS.start(), *NicPolicy::RATES_KBPS.end()].map(NicPolicy::rate_text);
+        return reject(format!("cannot be limited to {rate}; use {min} to {max}"));
+    }
+    policy.security_groups.iter().try_for_each(|name| groups::check_name(name))
+}
+
+/// The NIC can come from a snapshot or a file, so the error names it.
+pub(super) fn check_groups_exist(state: &State, nic: &Nic) -> Result<(), Rejection> {
+    nic.security_groups.iter().find(|name| !state.security_groups.contains(name)).map_or(Ok(()), |name| {
+        let why = format!(
+            "it does not exist, but NIC {} has it; run `quorate security-group create {name}`, or choose other groups \
+             with `quorate vm nic`",
+            nic.id
+        );
+        Err(groups::state_error(name, why))
+    })
+}

@@ -1,0 +1,330 @@
+//! Whether a new connection between two endpoints would pass, and why. It knows what the log knows: neither the
+//! firewalls of guests nor the routers of a LAN.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Infrastructure, IpProtocol, Network, Rule, TrafficDirection};
+use crate::ids::VmId;
+use crate::rejection::Rejection;
+use crate::state::{Liveness, Nic, State, Vm};
+
+/// One end of a connection: a VM, an address, or a VM with the address that its guest uses.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Endpoint {
+    pub vm: Option<VmId>,
+    /// Default: the NIC on the other end's network, or else the first.
+    pub nic: Option<String>,
+    pub ip: Option<IpAddr>,
+}
+
+/// From best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = TrafficVerdict)]
+pub enum Verdict {
+    Allowed,
+    /// The result depends on an address that the site does not know, or on a host that does not respond.
+    Unknown,
+    Blocked,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TrafficExplanation {
+    /// The worst verdict of the steps.
+    pub verdict: Verdict,
+    /// From the source to the destination.
+    pub steps: Vec<TrafficStep>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TrafficStep {
+    pub verdict: Verdict,
+    pub text: String,
+}
+
+/// An [`Endpoint`] with its NIC and its address looked up.
+struct End<'a> {
+    guest: Option<(&'a Vm, &'a Nic)>,
+    ip: Option<IpAddr>,
+}
+
+impl End<'_> {
+    fn network(&self) -> Option<&str> {
+        self.guest.map(|(_, nic)| nic.network.as_str()).filter(|name| !name.is_empty())
+    }
+
+    fn is_beside(&self, other: &End<'_>) -> bool {
+        self.network().is_some() && self.network() == other.network()
+    }
+}
+
+struct Connection {
+    protocol: IpProtocol,
+    port: u16,
+    is_ipv6: bool,
+}
+
+fn step(verdict: Verdict, text: String) -> TrafficStep {
+    TrafficStep { verdict, text }
+}
+
+fn invalid(field: &str, why: String) -> Rejection {
+    Rejection::Invalid { field: field.to_owned(), why }
+}
+
+impl State {
+    /// `port` is the destination port of TCP or UDP. ICMP stands for an echo request.
+    pub fn explain(
+        &self,
+        (from, to): (&Endpoint, &Endpoint),
+        protocol: IpProtocol,
+        port: Option<u16>,
+    ) -> Result<TrafficExplanation, Rejection> {
+        if protocol == IpProtocol::Any || protocol.has_ports() != port.is_some_and(|port| port != 0) {
+            let why = "specify tcp or udp with a port from 1 to 65535, or icmp without a port";
+            return Err(invalid("protocol", why.to_owned()));
+        }
+        let families: BTreeSet<bool> = [from.ip, to.ip].iter().flatten().map(IpAddr::is_ipv6).collect();
+        if families.len() > 1 {
+            return Err(invalid("addresses", "one is IPv4 and the other IPv6; use one version".to_owned()));
+        }
+        let connection = Connection { protocol, port: port.unwrap_or(0), is_ipv6: families.contains(&true) };
+        let (from, to) = (self.with_owner(from), self.with_owner(to));
+        let (source, target) = (self.end(&from, &to, &connection)?, self.end(&to, &from, &connection)?);
+        if source.guest.is_none() && target.guest.is_none() {
+            return Err(invalid("endpoints", "neither address belongs to a VM; specify a VM by its name".to_owned()));
+        }
+        if from.vm == to.vm && source.guest.map(|(_, nic)| &nic.id) == target.guest.map(|(_, nic)| &nic.id) {
+            return Err(invalid("endpoints", "both are the same NIC, whose guest handles that traffic".to_owned()));
+        }
+        let mut steps: Vec<TrafficStep> = source.guest.iter().map(|_| nic_step(&source)).collect();
+        steps.extend(self.filter_step(&source, TrafficDirection::Out, &target, &connection));
+        let (path, seen_as) = self.path_step(&source, &target, &connection);
+        steps.push(path);
+        steps.extend(target.guest.map(|_| nic_step(&target)));
+        steps.extend(self.filter_step(&target, TrafficDirection::In, &End { ip: seen_as, ..source }, &connection));
+        let verdict = steps.iter().map(|step| step.verdict).max().unwrap_or(Verdict::Allowed);
+        Ok(TrafficExplanation { verdict, steps })
+    }
+
+    /// The NICs of the running or suspended guest, or else those that the VM will start with.
+    fn current_nics<'a>(&'a self, id: VmId, vm: &'a Vm) -> &'a [Nic] {
+        &self.held_spec(&id, vm).unwrap_or(&vm.spec).nics
+    }
+
+    /// The address that an overlay has assigned, or else those that the guest agent or cloud-init settings list.
+    fn known_addresses(&self, id: VmId, vm: &Vm, nic: &Nic) -> Vec<IpAddr> {
+        if let Some(address) = self.address_of(id, nic) {
+            return vec![address.ip.into()];
+        }
+        let interfaces = self.guests.get(&id).into_iter().flat_map(|facts| &facts.interfaces);
+        let reported = interfaces.filter(|it| it.mac == Some(nic.mac_of(id))).flat_map(|it| it.addresses.clone());
+        let configured = vm.spec.first_boot.iter().flat_map(|it| &it.interfaces).filter(|it| it.nic == nic.id);
+        let configured = configured.flat_map(|it| &it.addresses).filter_map(|text| text.parse().ok());
+        let is_routable = |ip: &IpAddr| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        reported.chain(configured).map(|address| address.addr()).filter(is_routable).collect()
+    }
+
+    /// Adds the VM and the NIC that have the endpoint's address. A guest can report any address, so those of overlays
+    /// count only if they are assigned.
+    fn with_owner(&self, endpoint: &Endpoint) -> Endpoint {
+        let (None, Some(ip)) = (endpoint.vm, endpoint.ip) else { return endpoint.clone() };
+        let is_of_overlay = self.networks.values().any(|network| ipnet::IpNet::from(network.subnet).contains(&ip));
+        let owner = self.vms.iter().find_map(|(id, vm)| {
+            let mut nics = self.current_nics(*id, vm).iter();
+            let has_address = |nic: &&Nic| {
+                self.networks.contains(&nic.network) == is_of_overlay
+                    && self.known_addresses(*id, vm, nic).contains(&ip)
+            };
+            Some((*id, nics.find(has_address)?.id.clone()))
+        });
+        let (vm, nic) = owner.unzip();
+        Endpoint { vm, nic, ip: Some(ip) }
+    }
+
+    fn candidates(&self, endpoint: &Endpoint) -> Vec<&Nic> {
+        let nics = endpoint.vm.and_then(|id| Some(self.current_nics(id, self.vms.get(&id)?))).unwrap_or_default();
+        let has_only_mirrors = nics.iter().all(|nic| nic.mirror);
+        let is_wanted = |nic: &&Nic| endpoint.nic.as_ref().map_or(has_only_mirrors || !nic.mirror, |id| *id == nic.id);
+        nics.iter().filter(is_wanted).collect()
+    }
+
+    fn end(&self, own: &Endpoint, other: &Endpoint, connection: &Connection) -> Result<End<'_>, Rejection> {
+        let Some((id, vm)) = own.vm.and_then(|id| Some((id, self.vms.get(&id)?))) else {
+            return Ok(End { guest: None, ip: own.ip });
+        };
+        let (nics, others) = (self.candidates(own), self.candidates(other));
+        // Both ends must choose the same network if they share several.
+        let shared = nics.iter().filter(|nic| others.iter().any(|it| it.attachment() == nic.attachment()));
+        let nic = *shared.min_by_key(|nic| nic.attachment()).or(nics.first()).ok_or_else(|| {
+            let which = own.nic.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
+            invalid("NIC", format!("VM {0} has no NIC{which}; see `quorate vm show {0}`", vm.name))
+        })?;
+        let known = self.known_addresses(id, vm, nic);
+        if let Some((given, assigned)) = own.ip.zip(self.address_of(id, nic)).filter(|(ip, it)| *ip != it.ip) {
+            let why = format!("NIC {} of VM {} can use only {}, not {given}", nic.id, vm.name, assigned.ip);
+            return Err(invalid("address", why));
+        }
+        let ip = own.ip.or_else(|| known.into_iter().find(|ip| ip.is_ipv6() == connection.is_ipv6));
+        Ok(End { guest: Some((vm, nic)), ip })
+    }
+
+    fn overlay_of<'a>(&'a self, end: &'a End<'_>) -> Option<(&'a str, &'a Network)> {
+        end.network().and_then(|name| Some((name, self.networks.get(name)?)))
+    }
+
+    fn is_gateway_of(&self, gateway: &End<'_>, guest: &End<'_>) -> bool {
+        self.overlay_of(guest).is_some_and(|(_, network)| gateway.ip == Some(network.gateway().into()))
+    }
+
+    /// The security groups of `own`. `None` if it is not a guest.
+    fn filter_step(
+        &self,
+        own: &End<'_>,
+        direction: TrafficDirection,
+        peer: &End<'_>,
+        connection: &Connection,
+    ) -> Option<TrafficStep> {
+        let (vm, nic) = own.guest?;
+        let kind = if direction == TrafficDirection::In { "inbound" } else { "outbound" };
+        let result = |verdict, text: String| Some(step(verdict, format!("{kind} rules of {}: {text}", vm.name)));
+        let host = vm.permit.and_then(|permit| self.hosts.get(&permit.host));
+        if let Some(host) = host.filter(|host| host.liveness != Liveness::Alive) {
+            return result(Verdict::Unknown, format!("host {} does not respond, and may have older rules", host.name));
+        }
+        if nic.security_groups.is_empty() {
+            return result(Verdict::Allowed, "its NIC has no security group, so all traffic passes".to_owned());
+        }
+        if self.is_gateway_of(peer, own) {
+            return result(Verdict::Allowed, "traffic with the network's gateway always passes".to_owned());
+        }
+        let dhcp_port = if direction == TrafficDirection::In { 68 } else { 67 };
+        if (connection.protocol, connection.port) == (IpProtocol::Udp, dhcp_port) {
+            return result(Verdict::Allowed, "a DHCP client needs no rule".to_owned());
+        }
+        let groups = nic.security_groups.iter().filter_map(|name| Some((name, self.security_groups.get(name)?)));
+        let rules = groups.flat_map(|(name, group)| group.rules.iter().map(move |rule| (name, rule)));
+        let rules = rules.filter(|(_, rule)| rule.direction == direction);
+        let best = rules.map(|(name, rule)| (verdict_of(rule, own, peer, connection), name, rule)).min();
+        match best {
+            Some((Verdict::Allowed, name, rule)) => {
+                result(Verdict::Allowed, format!("`{rule}` of group {name} matches"))
+            }
+            Some((Verdict::Unknown, name, rule)) => result(
+                Verdict::Unknown,
+                format!(
+                    "`{rule}` of group {name} may match, but the peer's address is unknown; specify it as VM@ADDRESS"
+                ),
+            ),
+            _ => {
+                let names = nic.security_groups.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
+                result(
+                    Verdict::Blocked,
+                    format!("no rule of {names} matches; add one with `quorate security-group allow`"),
+                )
+            }
+        }
+    }
+
+    /// The way between the two NICs, and the source address that the target sees.
+    fn path_step(&self, source: &End<'_>, target: &End<'_>, connection: &Connection) -> (TrafficStep, Option<IpAddr>) {
+        let direct = |verdict, text: String| (step(verdict, text), source.ip);
+        let overlays = (self.overlay_of(source), self.overlay_of(target));
+        if let Some((name, _)) = overlays.0.or(overlays.1).filter(|_| connection.is_ipv6) {
+            return direct(Verdict::Blocked, format!("network {name} is an overlay, which carries only IPv4"));
+        }
+        let is_dhcp = connection.protocol == IpProtocol::Udp && [67, 68].contains(&connection.port);
+        if let Some((name, _)) = overlays.0.filter(|_| is_dhcp && !self.is_gateway_of(target, source)) {
+            return direct(Verdict::Blocked, format!("network {name} passes DHCP only to and from its gateway"));
+        }
+        if source.is_beside(target) || self.is_gateway_of(source, target) {
+            return direct(Verdict::Allowed, format!("both are on network {}", target.network().unwrap_or_default()));
+        }
+        match overlays {
+            (_, Some((name, _))) => {
+                direct(Verdict::Blocked, format!("network {name} is an overlay, which only its own guests can reach"))
+            }
+            (Some((name, network)), None) => {
+                let (verdict, text) = self.outbound(name, network, target.ip, connection);
+                let host = source.guest.and_then(|(vm, _)| self.overlay_address(vm.permit?.host, true));
+                (step(verdict, text), host.map(|address| address.ip()))
+            }
+            (None, None) => {
+                direct(Verdict::Allowed, "the LAN carries it; its routers and firewalls are not checked".to_owned())
+            }
+        }
+    }
+
+    fn outbound(
+        &self,
+        name: &str,
+        network: &Network,
+        to: Option<IpAddr>,
+        connection: &Connection,
+    ) -> (Verdict, String) {
+        let ip: Option<Ipv4Addr> = to.and_then(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None });
+        if ip == Some(network.gateway()) {
+            let is_served = !connection.protocol.has_ports()
+                || connection.port == 53
+                || (connection.protocol, connection.port) == (IpProtocol::Udp, 67);
+            let verdict = if is_served { Verdict::Allowed } else { Verdict::Blocked };
+            return (verdict, format!("the gateway of network {name} responds to DNS, DHCP and ping only"));
+        }
+        let is_allowed = |ip| network.allow.iter().any(|range| range.contains(&ip));
+        let is_other_overlay = |ip| self.networks.values().any(|other| other.subnet.contains(&ip));
+        match ip {
+            Some(ip) if is_other_overlay(ip) => (Verdict::Blocked, format!("no guest on network {name} has {ip}")),
+            _ if !network.nat => (Verdict::Blocked, format!("network {name} has no outbound NAT")),
+            Some(ip) if !is_allowed(ip) && (ip.is_link_local() || Infrastructure::of(self).addresses.contains(&ip)) => {
+                let why = format!(
+                    "{ip} is a host, a storage server, a fence device or link-local; `quorate network set {name} \
+                     --allow` permits it"
+                );
+                (Verdict::Blocked, why)
+            }
+            _ => {
+                let why = format!(
+                    "it leaves network {name} through NAT, with its host's address; the host also blocks its own file \
+                     servers and other subnets"
+                );
+                (Verdict::Allowed, why)
+            }
+        }
+    }
+}
+
+/// Whether the guest and its NIC can send and receive at all.
+fn nic_step(end: &End<'_>) -> TrafficStep {
+    let Some((vm, nic)) = end.guest else { return step(Verdict::Allowed, String::new()) };
+    let address = end.ip.map(|ip| format!(", {ip}")).unwrap_or_default();
+    let place = if nic.is_on_network() { "network" } else { "bridge" };
+    let subject = format!("{} uses NIC {} on {place} {}{address}", vm.name, nic.id, nic.attachment());
+    let problems = [
+        (vm.permit.is_none(), "the VM is not running"),
+        (nic.link_down, "its link is down"),
+        (nic.mirror, "it only receives mirrored frames"),
+    ];
+    match problems.iter().find(|(applies, _)| *applies) {
+        Some((_, problem)) => step(Verdict::Blocked, format!("{subject}, but {problem}")),
+        None => step(Verdict::Allowed, subject),
+    }
+}
+
+fn verdict_of(rule: &Rule, own: &End<'_>, peer: &End<'_>, connection: &Connection) -> Verdict {
+    let is_member =
+        |group| own.is_beside(peer) && peer.guest.is_some_and(|(_, nic)| nic.security_groups.contains(group));
+    if !rule.has_service(connection.protocol, connection.port) || !rule.group.as_ref().is_none_or(is_member) {
+        return Verdict::Blocked;
+    }
+    match (rule.cidr, peer.ip) {
+        (None, _) => Verdict::Allowed,
+        (Some(cidr), _) if cidr.addr().is_ipv6() != connection.is_ipv6 => Verdict::Blocked,
+        (Some(cidr), Some(ip)) if !cidr.contains(&ip) => Verdict::Blocked,
+        (Some(cidr), None) if cidr.prefix_len() > 0 => Verdict::Unknown,
+        (Some(_), _) => Verdict::Allowed,
+    }
+}
