@@ -96,8 +96,8 @@ export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
   return "item" in result ? result.item : result.items;
 }
 
-function post(path: string, body: object): Promise<Response> {
-  return call(path, { method: "POST", headers: JSON_BODY, body: JSON.stringify(body) });
+export function post(path: string, body: object, signal: AbortSignal | null = null): Promise<Response> {
+  return call(path, { method: "POST", headers: JSON_BODY, body: JSON.stringify(body), signal });
 }
 
 /** Sends an idempotent write. If the cluster is busy or electing a leader, retries with the same key. */

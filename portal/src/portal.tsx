@@ -12,6 +12,8 @@ import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
 import { NotFoundPage } from "./pages/not-found.tsx";
 import { Overview } from "./pages/overview.tsx";
+import { SecurityGroupPage } from "./pages/security-group.tsx";
+import { SecurityGroupsPage } from "./pages/security-groups.tsx";
 import { UsersPage } from "./pages/users.tsx";
 import { SimulatePage } from "./pages/simulate.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
@@ -88,6 +90,8 @@ function Pages() {
       <Route path="/rehearse" component={SimulatePage} />
       <Route path="/networks" component={NetworksPage} />
       <Route path="/networks/:name">{({ name }) => <NetworkPage key={name} name={decodeURIComponent(name)} />}</Route>
+      <Route path="/security-groups" component={SecurityGroupsPage} />
+      <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/storage" component={StoragePage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/people" component={UsersPage} />

@@ -12,7 +12,16 @@ export interface Disk {
   bus?: string;
 }
 
-export interface Nic {
+/** The settings that the host enforces on a NIC on a network. A VM's spec omits the defaults, and a patch what is unchanged. */
+export interface NicPolicy {
+  security_groups?: string[];
+  /** The limit of the traffic to the guest. 0 is none. */
+  rate_in_kbps?: number;
+  rate_out_kbps?: number;
+  mirror?: boolean;
+}
+
+export interface Nic extends NicPolicy {
   id: string;
   /** Empty if the NIC is on a network. */
   bridge: string;

@@ -78,6 +78,20 @@ test("the results of a network check have Korean translations", () => {
   );
 });
 
+test("the steps of the explanation of a connection have Korean translations", () => {
+  const fragments = sentencesIn("../statemachine/src/network", "filter_step|path_step|outbound");
+  const problems = ["the VM is not running", "its link is down", "it only receives mirrored frames"];
+  const steps = [
+    ...fragments.map((text) => text.replace(/^7 rules of/, "inbound rules of")),
+    ...problems.map((problem) => `7 uses NIC 7 on network 7, 192.0.2.7, but ${problem}`),
+  ];
+  assert.ok(fragments.length > 12, `too few matches in the sources: ${fragments.join("; ")}`);
+  assert.deepEqual(
+    steps.map(reasonInKorean).filter((text) => /[a-z]{3}/.test(text.replace(/`[^`]*`/g, ""))),
+    [],
+  );
+});
+
 test("the fencing summary on the host page has a Korean translation", () => {
   const fencing = "../statemachine/src/fencing";
   const sentences = [

@@ -1,22 +1,33 @@
-// Networks and the NICs on them. The tests run in order on one site. No VM is started, and no network is encrypted,
+// Networks, security groups and NICs. The tests run in order on one site. No VM is started, and no network is encrypted,
 // because WireGuard may be unavailable. A network changes its host's firewall, so `portal/test` runs this file in a
 // network namespace, which has room for one host.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Locator, Page, Route } from "playwright-core";
-import type { MacPoolView, NetworkCheck, NetworkDetails, NetworkView, OverlayNetwork, PhysicalNetwork } from "../src/networks/networks.ts";
+import type {
+  MacPoolView,
+  NetworkCheck,
+  NetworkDetails,
+  NetworkView,
+  OverlayNetwork,
+  PhysicalNetwork,
+  TrafficExplanation,
+} from "../src/networks/networks.ts";
+import type { SecurityGroupDetails } from "../src/networks/security-groups.ts";
 import type { VmView } from "../src/views.ts";
 import { axeViolations, button, clippedText, type Cookies, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
 import { HOST_ADDRESS, launchInNamespace } from "./browser-namespace.ts";
+import { HEADER_BLOCKS, PACKET_BLOCK } from "./pcapng.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 
 const PASSWORD = "a long test password";
+const PHONE = { width: 320, height: 640 };
 
 let site: Site;
 let browser: Browser;
@@ -32,10 +43,14 @@ const showPhysical = (name: string) => showNetwork(name) as PhysicalNetwork;
 const showMacPool = () => (JSON.parse(quorate("mac-pool list -o json")) as { items: MacPoolView[] }).items[0];
 const showVm = (name: string) => (JSON.parse(quorate(`vm show ${name} -o json`)) as { item: VmView }).item;
 const nicsOf = (vm: string) => showVm(vm).spec.nics.map(({ id, bridge, network, ip }) => [id, bridge, network ?? null, ip ?? null]);
+const showGroup = (name: string) => (JSON.parse(quorate(`security-group show ${name} -o json`)) as { item: SecurityGroupDetails }).item;
+const policiesOf = (vm: string) =>
+  showVm(vm).spec.nics.map((nic) => [nic.security_groups ?? [], nic.rate_in_kbps ?? 0, nic.rate_out_kbps ?? 0, nic.mirror ?? false]);
 
 // Fields are found by role, because the label of a command's copy button also contains words such as "subnet".
 const textbox = (within: Page | Locator, name: string) => within.getByRole("textbox", { name, exact: true });
 const select = (within: Page | Locator, name: string) => within.getByRole("combobox", { name, exact: true });
+const checkbox = (within: Page | Locator, name: string) => within.getByRole("checkbox", { name, exact: true });
 const link = (within: Page | Locator, name: string) => within.getByRole("link", { name, exact: true });
 const heading = (page: Page, name: string) => page.getByRole("heading", { name, exact: true, level: 1 });
 const entry = (page: Page, name: string) => page.locator(".entries > li").filter({ has: link(page, name) });
@@ -75,6 +90,13 @@ async function submit(page: Page, command: string): Promise<void> {
   await sheet.take(page, command.split(" ").slice(1, 4).join(" "));
   await dialog.locator("[type=submit]").click();
   await dialog.waitFor({ state: "detached" });
+}
+
+async function assertAccessibleAndFits(page: Page, name: string): Promise<void> {
+  await sheet.take(page, name);
+  // On a scrolled page, axe would report the controls that the masthead covers.
+  await page.evaluate(() => scrollTo(0, 0));
+  assert.deepEqual([await axeViolations(page), await clippedText(page), await scrollsHorizontally(page)], [[], [], false], name);
 }
 
 /** Creates a VM without starting it. `fillNic` changes the NIC fields. */
@@ -200,7 +222,8 @@ test("a new VM is on the default network unless the user selects another, a brid
   await context.close();
 });
 
-test("adding a NIC and editing the VM keep its networks and pinned addresses", async () => {
+test("adding a NIC and editing the VM keep its networks, pinned addresses and limits", async () => {
+  quorate("vm nic db1 net0 --rate-out 10Mbit");
   const { page, context, dialog, consoleErrors } = await open("/vms/db1");
   await button(page, "Add NIC").click();
   await textbox(dialog, "IP address").fill("10.231.2.60");
@@ -216,6 +239,7 @@ test("adding a NIC and editing the VM keep its networks and pinned addresses", a
     ["net0", "", "lab", "10.231.1.50"],
     ["net1", "", "default", "10.231.2.60"],
   ]);
+  assert.deepEqual(policiesOf("db1")[0], [[], 0, 10_000, false]);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });
@@ -355,6 +379,179 @@ test("global search finds a network, whose addresses link to their VMs", async (
   await context.close();
 });
 
+test("a security group is created, its rules are added and revoked, and its pages follow other users' changes", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/networks");
+  await link(page, "Security groups").click();
+  await page.getByRole("heading", { name: "No security groups", exact: true }).waitFor();
+  await button(page, "Create security group").click();
+  await select(dialog, "Outbound connections").selectOption("none");
+  await textbox(dialog, "Name").fill("web");
+  await dialog.getByText("Security group web created or updated", { exact: true }).waitFor();
+  assert.deepEqual(listNames("security-group"), [], "the preview is a dry run");
+  await submit(page, "quorate security-group create web --no-outbound");
+  assert.deepEqual(showGroup("web").rules, []);
+  quorate("security-group create db");
+  await entry(page, "db").getByText("1 rule", { exact: true }).waitFor();
+  await assertAccessibleAndFits(page, "security groups");
+
+  await link(page, "web").click();
+  await button(page, "Add rule").click();
+  await textbox(dialog, "Ports").fill("44e");
+  await dialog.getByText("Enter ports from 1 to 65535").waitFor();
+  assert.ok(await dialog.locator("[type=submit]").isDisabled(), "a mistyped port must not become all ports");
+  await textbox(dialog, "Ports").fill("443, 8000-8099");
+  await select(dialog, "Source").selectOption("cidrs");
+  await textbox(dialog, "IP addresses").fill("192.0.2.0/24");
+  await submit(page, "quorate security-group allow web in tcp 443,8000-8099 from 192.0.2.0/24");
+  await button(page, "Add rule").click();
+  await select(dialog, "Direction").selectOption("out");
+  await select(dialog, "Protocol").selectOption("any");
+  await select(dialog, "Destination").selectOption("group:db");
+  await submit(page, "quorate security-group allow web out any to group db");
+  await button(page, "Revoke in tcp 8000-8099 from 192.0.2.0/24").click();
+  await submit(page, "quorate security-group revoke web in tcp 8000-8099 from 192.0.2.0/24");
+  assert.deepEqual(showGroup("web").rules, [
+    { direction: "in", protocol: "tcp", ports: { first: 443, last: 443 }, cidr: "192.0.2.0/24", group: null },
+    { direction: "out", protocol: "any", ports: null, cidr: null, group: "db" },
+  ]);
+
+  quorate("security-group allow web in udp");
+  await button(page, "Revoke in udp").waitFor();
+  const rows = await page.getByLabel("Rules", { exact: true }).locator("tbody tr").allInnerTexts();
+  assert.deepEqual(
+    rows.map((row) => row.replace(/\s+/g, " ").trim()),
+    ["Inbound TCP 443 192.0.2.0/24", "Inbound UDP All ports Any address", "Outbound All protocols Group db"],
+  );
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a NIC gets groups and a limit without reverting a concurrent change, and links to its groups", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/vms/web1");
+  await page.setViewportSize(PHONE);
+  await button(page, "Edit: net0").click();
+  await dialog.getByText("passes only the traffic that one of their rules allows").waitFor();
+  await checkbox(dialog, "web").check();
+  await textbox(dialog, "Inbound limit").fill("100");
+  await dialog.getByText("Enter a rate such as").waitFor();
+  assert.ok(await dialog.locator("[type=submit]").isDisabled(), "a rate needs its unit");
+  await textbox(dialog, "Inbound limit").fill("2.5Gbit");
+  quorate("vm nic web1 net0 --rate-out 64kbit");
+  await page.getByText("Outbound limit: 64kbit", { exact: true }).waitFor();
+  await submit(page, "quorate vm nic web1 net0 --groups web --rate-in 2500Mbit");
+  assert.deepEqual(policiesOf("web1"), [[["web"], 2_500_000, 64, false]]);
+  await page.getByText("Inbound limit: 2500Mbit", { exact: true }).waitFor();
+  await assertAccessibleAndFits(page, "NIC policy");
+
+  await link(page.locator(".devices"), "web").click();
+  await heading(page, "web").waitFor();
+  assert.equal(await link(page.getByLabel("NICs", { exact: true }), "web1").getAttribute("href"), "/vms/web1");
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a NIC becomes a mirror port only after the user has removed its groups", async () => {
+  quorate("vm nic db2 net0 --groups db --rate-in 1Mbit");
+  const { page, context, dialog } = await open("/vms/db2");
+  await button(page, "Edit: net0").click();
+  await dialog.getByText("It has no traffic of its own").waitFor();
+  await select(dialog, "Port mirroring").selectOption("on");
+  await dialog.getByRole("alert").getByText("cannot have both mirroring and security groups").waitFor();
+  // The list is loaded once it has a group that the NIC lacks. Until then, an unchecked group disappears.
+  await checkbox(dialog, "web").waitFor();
+  await checkbox(dialog, "db").uncheck();
+  await textbox(dialog, "Inbound limit").fill("");
+  await submit(page, "quorate vm nic db2 net0 --groups none --rate-in none --mirror on");
+  assert.deepEqual(policiesOf("db2"), [[[], 0, 0, true]]);
+  await page.locator(".devices").getByText("Mirror port", { exact: true }).waitFor();
+  await context.close();
+});
+
+test("a capture is downloaded, and keeps its complete packets if it is stopped or interrupted", async () => {
+  const { page, context, dialog } = await open("/vms/web1");
+  const start = () => dialog.locator("[type=submit]").click();
+  const complete = Buffer.concat([...HEADER_BLOCKS, PACKET_BLOCK, PACKET_BLOCK]);
+  const assertDownloads = async (action: () => Promise<void>) => {
+    const [download] = await Promise.all([page.waitForEvent("download"), action()]);
+    assert.deepEqual([download.suggestedFilename(), readFileSync(await download.path())], ["web1-net0.pcapng", complete]);
+  };
+  await button(page, "Capture: net0").click();
+  await start();
+  await dialog.getByRole("alert").getByText("it is not running, or its NIC net0 is not plugged").waitFor();
+
+  // The responses are mocked, because no VM runs.
+  await page.route("**/capture", (route) => route.fulfill({ contentType: "application/x-pcapng", body: complete }));
+  const seconds = dialog.getByRole("spinbutton", { name: "Seconds", exact: true });
+  await seconds.fill("61");
+  await dialog.getByText("Enter a whole number from 1 to 60.").waitFor();
+  await seconds.fill("60");
+  const command = "quorate vm capture web1 --nic net0 --for 60s --count 1000 --snap-length 1600 --write web1-net0.pcapng";
+  await dialog.getByText(command, { exact: true }).waitFor();
+  const [request] = await Promise.all([page.waitForRequest("**/capture"), assertDownloads(start)]);
+  assert.deepEqual(request.postDataJSON(), { seconds: 60, packets: 1000, snap_length: 1600 });
+  await dialog.waitFor({ state: "detached" });
+
+  // A route cannot stream, so `fetch` is replaced. Each response stalls inside its third packet.
+  const streams = await page.evaluateHandle(
+    (bytes) => {
+      const realFetch = fetch.bind(globalThis);
+      const opened: ReadableStreamDefaultController[] = [];
+      const start = (stream: ReadableStreamDefaultController) => {
+        stream.enqueue(new Uint8Array(bytes));
+        opened.push(stream);
+      };
+      globalThis.fetch = (path, init) =>
+        typeof path === "string" && path.endsWith("/capture")
+          ? Promise.resolve(new Response(new ReadableStream({ start })))
+          : realFetch(path, init);
+      return opened;
+    },
+    [...complete, ...PACKET_BLOCK.subarray(0, 30)],
+  );
+  const progress = dialog.getByText("Packets captured: 2", { exact: true });
+  await button(page, "Capture: net0").click();
+  await start();
+  await progress.waitFor();
+  await assertDownloads(() => streams.evaluate(([first]) => first?.error(new TypeError("network error"))));
+  await dialog.getByText("The capture was interrupted.").waitFor();
+
+  await start();
+  await progress.waitFor();
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "capture");
+  await assertDownloads(() => button(page, "Stop and download").click());
+  await dialog.waitFor({ state: "detached" });
+  await context.close();
+});
+
+test("a connection is explained with the verdict and the steps of the CLI", async () => {
+  const { page, context } = await open("/networks");
+  const result = page.locator(".explanation");
+  await page.setViewportSize(PHONE);
+  await textbox(page, "Source").fill("192.0.2.7");
+  await textbox(page, "Destination").fill("web1");
+  await textbox(page, "Port").fill("443");
+  await page.getByText("quorate network explain 192.0.2.7 'web1:443' --protocol tcp", { exact: true }).waitFor();
+  await button(page, "Explain").click();
+  await result.getByRole("heading", { name: "The connection is blocked", exact: true }).waitFor();
+  const { item } = JSON.parse(quorate("network explain 192.0.2.7 web1:443 --protocol tcp -o json")) as { item: TrafficExplanation };
+  assert.deepEqual([item.verdict, item.steps.at(-1)?.verdict], ["blocked", "allowed"]);
+  const verdicts = await result.locator("li > .state").allTextContents();
+  const texts = await result.locator("li > .state + span").allTextContents();
+  assert.deepEqual(
+    verdicts.map((verdict, index) => [verdict.toLowerCase(), texts[index]]),
+    item.steps.map(({ verdict, text }) => [verdict, text.replaceAll("`", "")]),
+  );
+  await assertAccessibleAndFits(page, "explanation");
+
+  await textbox(page, "Destination").fill("<img src=x>");
+  await result.getByRole("heading").waitFor({ state: "detached" });
+  await button(page, "Explain").click();
+  await page.getByRole("alert").filter({ hasText: "<img src=x>" }).waitFor();
+  assert.equal(await page.locator("img").count(), 0);
+  await context.close();
+});
+
 test("network pages are accessible and fit a phone", async () => {
   for (const options of [{}, { width: 320 }, { theme: "dark", language: "ko", width: 320 }] as const) {
     const { page, context, consoleErrors } = await visit(browser, { ...options, as: root });
@@ -362,13 +559,13 @@ test("network pages are accessible and fit a phone", async () => {
       ["/networks", ".entries li"],
       ["/networks/lab", ".log li"],
       ["/networks/office", ".log li"],
+      ["/security-groups/web", ".log li"],
       ["/vms/isolated", ".nic-link button"],
       ["/new-vm", "option[value='network:lab']"],
     ] as const) {
       await page.goto(site.first.url + path);
       await page.locator(loaded).first().waitFor({ state: "attached" });
-      await sheet.take(page, path);
-      assert.deepEqual([await axeViolations(page), await clippedText(page), await scrollsHorizontally(page)], [[], [], false], path);
+      await assertAccessibleAndFits(page, path);
     }
     assert.deepEqual(consoleErrors(), []);
     await context.close();
@@ -390,7 +587,7 @@ test("a network's problems are listed as plain text", async () => {
   await context.close();
 });
 
-test("a site viewer can read networks but not change them", async () => {
+test("a site viewer can read networks and security groups but not change them", async () => {
   const { page, context, consoleErrors } = await signIn("vera", "viewer");
   await page.goto(`${site.first.url}/networks`);
   for (const name of ["Create network", "Edit lab", "Delete lab"]) assert.ok(await button(page, name).isDisabled(), name);
@@ -403,31 +600,44 @@ test("a site viewer can read networks but not change them", async () => {
   await link(page, "office").click();
   await link(page.locator(".addresses"), "isolated").waitFor();
   assert.equal(await page.getByRole("button", { name: /^(Check|Create profile|(Edit|Delete) router)$/ }).count(), 0);
+  await link(page.getByRole("navigation"), "Networks").click();
+  await link(page, "Security groups").click();
+  for (const name of ["Create security group", "Delete web"]) assert.ok(await button(page, name).isDisabled(), name);
+  await link(page, "web").click();
+  await link(page, "Group db").waitFor();
+  assert.equal(await page.getByRole("button", { name: /^(Add rule|Revoke .*)$/ }).count(), 0);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });
 
-test("a cluster admin can select a network for a new VM", async () => {
+test("a cluster admin can select a network and groups for a new VM, and edit a NIC", async () => {
   const { page, context, consoleErrors } = await signIn("carl", "admin --cluster Default");
   await page.goto(`${site.first.url}/new-vm`);
   assert.equal(await select(page, "Network").inputValue(), "network:default");
+  await checkbox(page, "web").waitFor();
+  await page.goto(`${site.first.url}/vms/web1`);
+  await button(page, "Edit: net0").click();
+  await checkbox(page.getByRole("dialog"), "db").waitFor();
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });
 
-test("a VM's user sees its address, and the portal does not request the networks", async () => {
+test("a VM's user sees its address and groups, and the portal requests neither list", async () => {
+  quorate("vm nic db1 net0 --groups db");
   const { page, context, consoleErrors } = await signIn("uma", "admin --vm db1");
   const requests: string[] = [];
   page.on("request", (request) => requests.push(request.url()));
   await page.goto(`${site.first.url}/vms/db1`);
   await page.locator(".devices").getByText("lab, 10.231.1.50").waitFor();
   assert.equal(await link(page, "lab").count(), 0);
-  assert.equal(await button(page, "Set link down: net0").count(), 0);
+  await page.locator(".devices").getByText("Security groups: db", { exact: true }).waitFor();
+  assert.equal(await link(page, "db").count(), 0);
+  for (const name of ["Set link down: net0", "Edit: net0", "Capture: net0"]) assert.equal(await button(page, name).count(), 0, name);
   await page.keyboard.press("Control+k");
   await page.getByRole("dialog").getByRole("combobox").fill("db");
   await page.getByRole("option", { name: "db1" }).waitFor();
   assert.deepEqual(
-    requests.filter((url) => url.includes("/v1/networks")),
+    requests.filter((url) => /\/v1\/(networks|security-groups)/.test(url)),
     [],
   );
   assert.deepEqual(consoleErrors(), []);
@@ -452,5 +662,43 @@ test("a network can be deleted only after its NICs", async () => {
 
   await page.goto(`${site.first.url}/networks/lab`);
   await page.getByText("Network not found.").waitFor();
+  await context.close();
+});
+
+test("a copy of a VM keeps its groups and limits, and an added NIC gets its own groups", async () => {
+  const { page, context, dialog, consoleErrors } = await open("/");
+  await createVm(page, "web2", async () => {
+    await select(page, "Copy settings from").selectOption("web1");
+    await page.getByText("Inbound limit: 2500Mbit", { exact: true }).waitFor();
+    await select(page, "Network").selectOption("bridge");
+    await page.getByRole("alert").getByText("A host bridge has no security groups").waitFor();
+    await select(page, "Network").selectOption("network:default");
+  });
+  await button(page, "Add NIC").click();
+  for (const name of ["web", "db"]) await checkbox(dialog, name).check();
+  await submit(page, "quorate vm hotplug web2 --nic id=net1,network=default,group=db,group=web");
+  assert.deepEqual(policiesOf("web2"), [
+    [["web"], 2_500_000, 64, false],
+    [["db", "web"], 0, 0, false],
+  ]);
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a security group can be deleted only after its NICs", async () => {
+  const { page, context, dialog } = await open("/security-groups/web");
+  await button(page, "Delete").click();
+  await dialog.getByRole("alert").getByText("in use by VMs web1, web2").waitFor();
+  assert.ok(await dialog.locator("[type=submit]").isDisabled());
+  await button(page, "Cancel").click();
+
+  for (const name of ["web1", "web2"]) quorate(`vm delete ${name}`);
+  await page.getByText("No NIC has this group.").waitFor();
+  await button(page, "Delete").click();
+  await submit(page, "quorate security-group delete web");
+  await entry(page, "db").waitFor();
+  assert.deepEqual(listNames("security-group"), ["db"]);
+  await page.goto(`${site.first.url}/security-groups/web`);
+  await page.getByText("Security group not found.", { exact: true }).waitFor();
   await context.close();
 });

@@ -30,6 +30,7 @@ export function Dialog({ title, does, isLossy = false, isReady = true, command, 
     event.preventDefault();
     if (isBusy || !isReady) return;
     setBusy(true);
+    setError(null);
     submit().then(close, (error: unknown) => {
       setError(error as Error);
       setBusy(false);

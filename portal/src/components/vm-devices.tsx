@@ -10,7 +10,9 @@ import { DeviceDialog, type DeviceRequest } from "../actions/devices.tsx";
 import { runAction } from "../actions/run-action.ts";
 import { isStored, useDisk } from "../disks.ts";
 import { useFormat } from "../format.ts";
-import { networkPage } from "../networks/networks.ts";
+import { CaptureDialog } from "../networks/capture.tsx";
+import { networkPage, nicApiPath } from "../networks/networks.ts";
+import { NicPolicyDialog, PolicySummary } from "../networks/nic-policy.tsx";
 import { LinkState } from "../networks/status.tsx";
 import { shellQuote } from "../sanitize.ts";
 import { useSeesSite } from "../session.ts";
@@ -125,23 +127,33 @@ function NicSource({ nic: { id, bridge, network }, addresses }: { nic: Nic; addr
   );
 }
 
-/** Shows a NIC's settings and a link that is down, with the button that changes the link. */
+/** Shows a NIC's settings and a link that is down, with the buttons for its link, its policy and a packet capture. */
 function NicDetails({ vm, nic, may }: { vm: VmView; nic: Nic; may: Availability | undefined }) {
-  const texts = useCatalog().networks;
+  const catalog = useCatalog();
+  const texts = catalog.networks;
+  const [dialog, setDialog] = useState<"policy" | "capture" | null>(null);
+  const dialogProps = { vm, nic, close: () => setDialog(null) };
   const isDown = nic.link_down === true;
   const action = isDown ? texts.setLinkUp : texts.setLinkDown;
-  const label = `${action}: ${nic.id}`;
-  const path = `/v1/vms/${vm.id}/nics/${encodeURIComponent(nic.id)}/link`;
-  const toggle = () => void runAction(`vm/${vm.id}`, label, { method: "PUT", path, body: { up: isDown } });
+  const path = `${nicApiPath(vm.id, nic.id)}/link`;
+  const toggle = () => void runAction(`vm/${vm.id}`, `${action}: ${nic.id}`, { method: "PUT", path, body: { up: isDown } });
+  const button = (text: string, onClick: () => void) => (
+    <ActionButton may={may} hideIfDenied variant="link" isInline aria-label={`${text}: ${nic.id}`} onClick={onClick}>
+      {text}
+    </ActionButton>
+  );
   return (
     <>
       {[nic.model, nic.mac, nic.ip && texts.pinned, nic.profile && texts.profileOf(nic.profile)].filter(Boolean).join(", ")}
+      <PolicySummary {...nic} />
       <span className="nic-link">
         {isDown && <LinkState isUp={false} />}
-        <ActionButton may={may} hideIfDenied variant="link" isInline aria-label={label} onClick={toggle}>
-          {action}
-        </ActionButton>
+        {button(action, toggle)}
+        {nic.network && button(catalog.actions.change, () => setDialog("policy"))}
+        {nic.network && button(catalog.traffic.capture, () => setDialog("capture"))}
       </span>
+      {dialog === "policy" && <NicPolicyDialog {...dialogProps} />}
+      {dialog === "capture" && <CaptureDialog {...dialogProps} />}
     </>
   );
 }

@@ -7,6 +7,7 @@ import { actionsInEnglish } from "./actions-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { networksInEnglish } from "./networks-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
+import { trafficInEnglish } from "./traffic-en.ts";
 import { usersInEnglish } from "./users-en.ts";
 import type { MessageCatalog } from "./event-text.ts";
 
@@ -328,6 +329,7 @@ export const en = {
   event: eventsInEnglish,
   actions: actionsInEnglish,
   networks: networksInEnglish,
+  traffic: trafficInEnglish,
   storage: storageInEnglish,
   users: usersInEnglish,
 

@@ -277,6 +277,18 @@ export const eventsInEnglish = sentences({
       MAC address {text("mac")} assigned to NIC {text("nic")} of VM {vm}
     </>
   ),
+  SecurityGroupDefined: ({ text }) => `Security group ${text("name")} created or updated`,
+  SecurityGroupRemoved: ({ text }) => `Security group ${text("name")} deleted`,
+  NicPolicyChanged: ({ vm, text }) => (
+    <>
+      Security groups, rate limits or mirroring of NIC {text("nic")} of VM {vm} changed
+    </>
+  ),
+  NicCaptureStarted: ({ vm, text }) => (
+    <>
+      Packet capture started on NIC {text("nic")} of VM {vm}
+    </>
+  ),
   DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,
   DomainRemoved: ({ text }) => `Storage domain ${text("name")} deleted`,
   DomainObserved: ({ host, text }) => (

@@ -292,6 +292,18 @@ export const eventsInKorean = sentences({
       {vm} 가상 머신의 {text("nic")} NIC에 MAC 주소 {text("mac")} 할당
     </>
   ),
+  SecurityGroupDefined: ({ text }) => `${text("name")} 보안 그룹 생성 또는 변경`,
+  SecurityGroupRemoved: ({ text }) => `${text("name")} 보안 그룹 삭제`,
+  NicPolicyChanged: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC 보안 그룹, 속도 제한 또는 미러링 변경
+    </>
+  ),
+  NicCaptureStarted: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC에서 패킷 캡처 시작
+    </>
+  ),
   DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   DomainObserved: ({ host, text }) => (

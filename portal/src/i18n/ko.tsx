@@ -8,6 +8,7 @@ import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
 import { networksInKorean } from "./networks-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
+import { trafficInKorean } from "./traffic-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
 import { reasonInKorean } from "./reasons-ko.ts";
@@ -293,6 +294,7 @@ export const ko: Catalog = {
   },
   event: eventsInKorean,
   networks: networksInKorean,
+  traffic: trafficInKorean,
   storage: storageInKorean,
   users: usersInKorean,
   actions: actionsInKorean,

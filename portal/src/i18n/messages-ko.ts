@@ -94,12 +94,16 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트가 다음 호스트에서 오버레이 응답을 받지 못합니다: ${peers}. 호스트 사이의 UDP ${port} 포트를 양방향으로 여십시오.`,
   "nic-without-address": ({ vm, nic, why }) =>
     `${nic} NIC를 연결할 수 없어 ${vm} VM을 시작할 수 없습니다${detail(why)}: \`quorate vm set ${vm} --nic\``,
+  "probe-blocked": ({ vm, port }) =>
+    `${vm} VM의 보안 그룹이 상태 검사를 차단하므로 게스트가 재설정될 수 있습니다: \`quorate security-group allow GROUP in tcp ${port}\``,
   "network-full": ({ network }) =>
     `${network} 네트워크에 할당할 수 있는 주소가 없습니다. 사용하지 않는 NIC를 제거하거나 다른 네트워크를 생성하십시오: \`quorate network show ${network}\``,
   "network-firewall": ({ chain }) =>
     `다른 소프트웨어의 nftables 체인(${chain})이 포워딩되는 패킷을 차단하여 게스트가 외부에 접근할 수 없습니다. 해당 체인에서 qnat* 인터페이스를 허용하십시오.`,
   "network-overlap": ({ network, subnet, route }) =>
     `${network} 네트워크의 서브넷(${subnet})이 이 호스트의 라우팅 경로(${route})와 겹쳐 게스트가 해당 경로에 접근할 수 없습니다. 겹치지 않는 서브넷을 사용하십시오.`,
+  "network-unlimited": ({ network, why }) =>
+    `이 호스트에서 ${network} 네트워크의 속도 제한 또는 미러 포트가 적용되지 않았습니다${detail(why)}.`,
   "storage-unreached": ({ storage, count, why }) =>
     `호스트 ${count}대가 ${storage} 스토리지 도메인에 접근하지 못합니다${detail(why)}: \`quorate storage show ${storage}\``,
   "storage-low": ({ storage, free, critical }) =>

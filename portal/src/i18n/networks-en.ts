@@ -75,7 +75,7 @@ export const networksInEnglish = {
   profileOf: (name: string) => `profile ${name}`,
   createProfile: "Create profile",
   profileExists: "This profile already exists. Edit it, or enter another name.",
-  profileApplies: "Changes apply to running guests immediately.",
+  appliesImmediately: "Changes apply to running guests immediately.",
   deleteProfileWarning: "A profile can be deleted only while no NIC uses it.",
   filter: "Filter",
   filters: { mac: "MAC and VLAN filter", vlan: "VLAN filter", none: "No filter" },

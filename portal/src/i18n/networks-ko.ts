@@ -78,7 +78,7 @@ export const networksInKorean: typeof networksInEnglish = {
   profileOf: (name) => `${name} 프로파일`,
   createProfile: "프로파일 생성",
   profileExists: "이미 있는 프로파일입니다. 기존 프로파일을 편집하거나 다른 이름을 입력하십시오.",
-  profileApplies: "변경 사항은 실행 중인 게스트에 즉시 적용됩니다.",
+  appliesImmediately: "변경 사항은 실행 중인 게스트에 즉시 적용됩니다.",
   deleteProfileWarning: "프로파일은 사용하는 NIC가 없을 때만 삭제할 수 있습니다.",
   filter: "필터",
   filters: { mac: "MAC 및 VLAN 필터", vlan: "VLAN 필터", none: "필터 없음" },

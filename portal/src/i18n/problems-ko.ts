@@ -13,6 +13,7 @@ const NOUNS: Readonly<Record<string, string>> = {
   DataCenter: "데이터 센터",
   Domain: "스토리지 도메인",
   Network: "네트워크",
+  SecurityGroup: "보안 그룹",
   Disk: "디스크",
   Snapshot: "스냅샷",
   Template: "템플릿",
@@ -35,6 +36,7 @@ export const problemsInKorean: MessageCatalog = {
   "vm-state": ({ name, why }) => `${name} 가상 머신의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
   "host-state": ({ name, why }) => `${name} 호스트의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
   "network-state": ({ name, why }) => `${name} 네트워크의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
+  "security-group-state": ({ name, why }) => `${name} 보안 그룹의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
   "no-host-fits": ({ name, why }) => `${name} 가상 머신을 실행할 수 있는 호스트가 없습니다 (${reasonInKorean(why)}).`,
   "disk-in-use": ({ path, holder }) =>
     `${path} 디스크는 ${holder} 가상 머신에서 사용 중입니다. ${holder} 가상 머신을 중지하거나 디스크를 읽기 전용 또는 공유 가능으로 설정하십시오.`,

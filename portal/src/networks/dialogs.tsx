@@ -66,7 +66,7 @@ export function NetworkDialog({ network, close }: { network: NetworkView | null;
 /** Returns the props that connect an input to a field of the draft. */
 type Bind = <F extends keyof NetworkDraft>(field: F) => { value: NetworkDraft[F]; change: (value: NetworkDraft[F]) => void };
 
-function useSwitchStates() {
+export function useSwitchStates() {
   const { on, off } = useCatalog().networks;
   return [
     ["on", on],
@@ -145,7 +145,9 @@ export function AdoptBridgeDialog({ close }: { close: () => void }) {
 
 interface DeleteProps {
   name: string;
-  path: string;
+  /** The label of the submit button. Default: Delete. */
+  does?: string;
+  writeRequest: WriteRequest;
   command: string;
   warning: string;
   onDeleted?: () => void;
@@ -157,28 +159,27 @@ export function DeleteNetworkDialog(props: Pick<DeleteProps, "name" | "onDeleted
   return (
     <DeleteDialog
       {...props}
-      path={networkApiPath(props.name)}
+      writeRequest={{ method: "DELETE", path: networkApiPath(props.name) }}
       command={`quorate network delete ${shellQuote(props.name)}`}
       warning={warning}
     />
   );
 }
 
-/** Deletes a network or a profile. */
-export function DeleteDialog({ name, path, command, warning, onDeleted, close }: DeleteProps) {
+/** Deletes a network, a profile, a security group or a rule. */
+export function DeleteDialog({ name, does, writeRequest, command, warning, onDeleted, close }: DeleteProps) {
   const catalog = useCatalog();
-  const texts = catalog.networks;
-  const writeRequest: WriteRequest = { method: "DELETE", path };
+  const action = does ?? catalog.networks.delete;
   const { error } = useDryRun(writeRequest);
   const submit = async () => {
     await write(writeRequest);
-    lastCompletedAction.set(catalog.actions.did(texts.delete, name));
+    lastCompletedAction.set(catalog.actions.did(action, name));
     onDeleted?.();
   };
   return (
     <Dialog
-      title={catalog.actions.confirm(texts.delete, name)}
-      does={texts.delete}
+      title={catalog.actions.confirm(action, name)}
+      does={action}
       isLossy
       isReady={!error}
       command={command}

@@ -49,7 +49,7 @@ const DEFAULTS: NetworkDraft = {
   required: "off",
 };
 
-const onOff = (isOn: boolean): Switch => (isOn ? "on" : "off");
+export const onOff = (isOn: boolean): Switch => (isOn ? "on" : "off");
 
 export function draftOf(network: NetworkView | null): NetworkDraft {
   if (!network) return DEFAULTS;

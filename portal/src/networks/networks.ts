@@ -87,6 +87,14 @@ export interface NetworkCheck {
   hosts: HostCheck[];
 }
 
+export type Verdict = "allowed" | "unknown" | "blocked";
+
+export interface TrafficExplanation {
+  /** The worst verdict of the steps. */
+  verdict: Verdict;
+  steps: { verdict: Verdict; text: string }[];
+}
+
 export interface MacPoolView {
   cluster: number;
   cluster_name: string;
@@ -104,6 +112,7 @@ export const DEFAULT_NETWORK = "default";
 
 export const networkPage = (name: string) => `/networks/${encodeURIComponent(name)}`;
 export const networkApiPath = (name: string) => `/v1${networkPage(name)}`;
+export const nicApiPath = (vm: string, nic: string) => `/v1/vms/${vm}/nics/${encodeURIComponent(nic)}`;
 
 /** Returns the subnet of an overlay network or the VLAN of a physical one, to show beside its name. */
 export function segmentOf(network: NetworkView, texts: { untagged: string }): string {

@@ -4,6 +4,7 @@ import { Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { DEFAULT_PROFILE, type NetworkView, segmentOf } from "./networks.ts";
 import { type NicDraft, networkOf, networkSource, type SelectedNic } from "./nic-draft.ts";
+import { GroupChoice, PolicySummary } from "./nic-policy.tsx";
 
 interface Props {
   networks: readonly NetworkView[];
@@ -15,7 +16,29 @@ interface Props {
   autoFocus?: boolean;
 }
 
-export function NicForm({ networks, nic, change, isOptional = false, bridgeError = null, autoFocus = false }: Props) {
+export function NicForm(props: Props) {
+  const texts = useCatalog().traffic;
+  const { nic, change } = props;
+  const hasPolicy = nic.groups.length > 0 || Object.keys(nic.rates).length > 0;
+  return (
+    <>
+      <AttachmentFields {...props} />
+      {networkOf(nic.source) !== null && (
+        <>
+          <GroupChoice selected={nic.groups} change={(groups) => change({ ...nic, groups })} />
+          <PolicySummary {...nic.rates} />
+        </>
+      )}
+      {nic.source === "bridge" && hasPolicy && (
+        <p className="banner" role="alert">
+          {texts.bridgeWarning}
+        </p>
+      )}
+    </>
+  );
+}
+
+function AttachmentFields({ networks, nic, change, isOptional = false, bridgeError = null, autoFocus = false }: Props) {
   const catalog = useCatalog();
   const texts = catalog.networks;
   const selected = networks.find(({ name }) => name === networkOf(nic.source));

@@ -15,7 +15,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
 import { DeleteDialog } from "./dialogs.tsx";
 import { DEFAULT_PROFILE, networkApiPath, NIC_FILTERS, type NicProfile, type PhysicalNetwork } from "./networks.ts";
-import { formatTrunk, parseTrunk } from "./syntax.ts";
+import { formatRanges, parseTrunk } from "./syntax.ts";
 
 /** The API's defaults. */
 const NEW_PROFILE: NicProfile = { filter: "mac", trunk: [] };
@@ -41,7 +41,7 @@ export function Profiles({ network }: { network: PhysicalNetwork }) {
           <li key={name}>
             <strong>{name}</strong>
             <span>{texts.filters[filter]}</span>
-            <span>{trunk.length > 0 && `${texts.trunk}: ${formatTrunk(trunk)}`}</span>
+            <span>{trunk.length > 0 && `${texts.trunk}: ${formatRanges(trunk)}`}</span>
             <div>
               <ActionButton
                 hideIfDenied
@@ -69,7 +69,7 @@ export function Profiles({ network }: { network: PhysicalNetwork }) {
         ) : (
           <DeleteDialog
             name={dialogFor.remove}
-            path={profileApiPath(network.name, dialogFor.remove)}
+            writeRequest={{ method: "DELETE", path: profileApiPath(network.name, dialogFor.remove) }}
             command={`quorate network profile delete ${shellQuote(network.name)} ${shellQuote(dialogFor.remove)}`}
             warning={texts.deleteProfileWarning}
             close={close}
@@ -87,14 +87,14 @@ function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; 
   const initial = profiles.get(profile ?? "") ?? NEW_PROFILE;
   const [typedName, setName] = useState("");
   const [filter, setFilter] = useState(initial.filter);
-  const [trunkText, setTrunkText] = useState(formatTrunk(initial.trunk));
+  const [trunkText, setTrunkText] = useState(formatRanges(initial.trunk));
   const name = profile ?? typedName.trim();
   // The request also edits, so creating a profile with an existing name would change the filter of running guests.
   const isNameTaken = profile === null && profiles.has(name);
   const trunk = parseTrunk(trunkText);
   const body = {
     ...(filter !== initial.filter && { filter }),
-    ...(trunk && formatTrunk(trunk) !== formatTrunk(initial.trunk) && { trunk }),
+    ...(trunk && formatRanges(trunk) !== formatRanges(initial.trunk) && { trunk }),
   };
   const writeRequest: WriteRequest = { method: "PUT", path: profileApiPath(network.name, name), body };
   const isComplete = trunk !== null && (profile === null ? name !== "" && !isNameTaken : Object.keys(body).length > 0);
@@ -103,7 +103,7 @@ function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; 
   const command = [
     `quorate network profile set ${shellQuote(network.name)} ${shellQuote(name || "NAME")}`,
     ...(body.filter ? [`--filter ${body.filter}`] : []),
-    ...(body.trunk ? [`--trunk ${formatTrunk(body.trunk, ",") || "none"}`] : []),
+    ...(body.trunk ? [`--trunk ${formatRanges(body.trunk, ",") || "none"}`] : []),
   ];
   return (
     <Dialog
@@ -117,7 +117,7 @@ function ProfileDialog({ network, profile, close }: { network: PhysicalNetwork; 
       {profile === null ? (
         <Field label={catalog.columns.name} value={typedName} change={setName} syntaxError={isNameTaken && texts.profileExists} autoFocus />
       ) : (
-        <p className="aside">{texts.profileApplies}</p>
+        <p className="aside">{texts.appliesImmediately}</p>
       )}
       <Choice label={texts.filter} value={filter} change={setFilter} of={NIC_FILTERS.map((it) => [it, texts.filters[it]] as const)} />
       <p className="aside">{texts.filterHelp[filter]}</p>

@@ -1,10 +1,20 @@
-// The text forms of VLANs, ranges and per-host uplinks, as the CLI accepts them. Each parser returns `null` for malformed
-// text, and leaves the checks of values to the server.
+// The text forms of VLANs, ports, addresses, rates and per-host uplinks, as the CLI accepts them. Each parser returns `null`
+// for malformed text, and leaves the checks of values to the server.
 
 import type { Range } from "./networks.ts";
 
 const MAC = /^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/i;
 const VLAN = /^\d{1,4}$/;
+const PORT = /^\d{1,5}$/;
+const CIDR = /^(?:\d{1,3}(?:\.\d{1,3}){3}|[0-9a-f]*:[0-9a-f:.]+)(?:\/\d{1,3})?$/i;
+/** The units of a rate with their size in kbit/s, largest first. */
+const RATE_UNITS = [
+  ["Gbit", 1_000_000],
+  ["Mbit", 1000],
+  ["kbit", 1],
+] as const;
+
+export const MAX_PORT = 65_535;
 
 /** Splits a list at commas and spaces, except for the spaces around `-` and `=`. */
 const splitList = (text: string) =>
@@ -26,14 +36,23 @@ function parseRanges(text: string, bound: RegExp): Range<string>[] | null {
 
 export const parseMacRanges = (text: string) => parseRanges(text, MAC);
 
-export function parseTrunk(text: string): Range<number>[] | null {
-  return parseRanges(text, VLAN)?.map(({ first, last }) => ({ first: Number(first), last: Number(last) })) ?? null;
+function parseNumberRanges(text: string, bound: RegExp): Range<number>[] | null {
+  return parseRanges(text, bound)?.map(({ first, last }) => ({ first: Number(first), last: Number(last) })) ?? null;
+}
+
+export const parseTrunk = (text: string) => parseNumberRanges(text, VLAN);
+
+export function parsePorts(text: string): Range<number>[] | null {
+  const ranges = parseNumberRanges(text, PORT);
+  // An empty list means all ports, so it must not result from stray separators.
+  if (ranges?.length === 0 && text.trim() !== "") return null;
+  return ranges?.every(({ first, last }) => Math.max(first, last) <= MAX_PORT) ? ranges : null;
 }
 
 export const formatMacRange = ({ first, last }: Range<string>) => `${first}-${last}`;
 
-export function formatTrunk(trunk: readonly Range<number>[], separator = ", "): string {
-  return trunk.map(({ first, last }) => (first === last ? first : `${first}-${last}`)).join(separator);
+export function formatRanges(ranges: readonly Range<number>[], separator = ", "): string {
+  return ranges.map(({ first, last }) => (first === last ? first : `${first}-${last}`)).join(separator);
 }
 
 export function parseHostUplinks(text: string): Record<string, string> | null {
@@ -44,3 +63,36 @@ export function parseHostUplinks(text: string): Record<string, string> | null {
 }
 
 export const formatHostUplinks = (uplinks: Record<string, string>) => Object.entries(uplinks).map(([host, uplink]) => `${host}=${uplink}`);
+
+/** Adds the prefix length to single addresses, because the API accepts only CIDRs. */
+export function parseCidrs(text: string): string[] | null {
+  const parts = splitList(text);
+  if (!parts.every((part) => CIDR.test(part))) return null;
+  return parts.map((part) => (part.includes("/") ? part : `${part}/${part.includes(":") ? 128 : 32}`));
+}
+
+/** Parses a whole number from 1 to `max`. */
+export function parseCount(text: string, max: number): number | null {
+  const count = /^\d+$/.test(text.trim()) ? Number(text) : 0;
+  return count >= 1 && count <= max ? count : null;
+}
+
+/** Returns kbit/s. Only an empty text gives 0, the API's value for no limit. */
+export function parseRate(text: string): number | null {
+  if (text.trim() === "") return 0;
+  const [, amount, unit = ""] = /^(\d+(?:\.\d+)?) *([a-z]+)(?:\/s)?$/i.exec(text.trim()) ?? [];
+  const [, size = 0] = RATE_UNITS.find(([name]) => name.toLowerCase() === unit.toLowerCase()) ?? [];
+  const kbps = Math.round(Number(amount) * size);
+  return kbps > 0 && kbps < 2 ** 32 ? kbps : null;
+}
+
+/** Uses the largest unit that shows the rate exactly, as the CLI does. No limit gives an empty text. */
+export function formatRate(kbps: number): string {
+  const unit = RATE_UNITS.find(([, size]) => kbps % size === 0);
+  return unit && kbps > 0 ? `${kbps / unit[1]}${unit[0]}` : "";
+}
+
+/** Appends the port to `VM`, `VM@ADDRESS` or `ADDRESS`. An IPv6 address then needs brackets. */
+export function formatEndpoint(endpoint: string, port: number | null): string {
+  return port === null ? endpoint : `${endpoint.replace(/[^@]*:.*/, "[$&]")}:${port}`;
+}

@@ -1,4 +1,4 @@
-// The tables of a network's page: the addresses of an overlay network, and the NICs of a physical one.
+// The tables of the addresses of an overlay network, and of the NICs of a physical network or a security group.
 
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
 import { type ReactNode, useState } from "react";
@@ -6,7 +6,8 @@ import { Link } from "wouter";
 import { Section } from "../components/page.tsx";
 import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import type { AddressView, NicView } from "./networks.ts";
+import { type AddressView, networkPage, type NicView } from "./networks.ts";
+import type { GroupMember } from "./security-groups.ts";
 import { LinkState } from "./status.tsx";
 
 /** A network can have thousands of NICs. The search finds those that are not shown. */
@@ -77,7 +78,7 @@ function SearchableTable<T>({ searchLabel, valuesOf, none, rows, ...table }: Sea
 
 type Row = AddressView | NicView;
 
-const vmCell = ({ vm_name }: Row) => <Link href={`/vms/${encodeURIComponent(vm_name)}`}>{vm_name}</Link>;
+const vmCell = ({ vm_name }: Row | GroupMember) => <Link href={`/vms/${encodeURIComponent(vm_name)}`}>{vm_name}</Link>;
 const nicCell = ({ nic, mac }: Row) => `${nic}, ${mac}`;
 const hostCell = ({ host_name }: Row) => host_name !== null && <Link href={`/hosts/${encodeURIComponent(host_name)}`}>{host_name}</Link>;
 
@@ -120,6 +121,26 @@ export function Nics({ nics }: { nics: readonly NicView[] }) {
         ["col-profile", texts.profile, ({ profile }) => profile],
         ["col-link", texts.link, ({ link_up }) => <LinkState isUp={link_up} />],
         ["col-host", catalog.host, hostCell],
+      ]}
+    />
+  );
+}
+
+export function GroupMembers({ nics }: { nics: readonly GroupMember[] }) {
+  const catalog = useCatalog();
+  return (
+    <SearchableTable
+      label={catalog.networks.nics}
+      searchLabel={catalog.traffic.searchMembers}
+      none={catalog.traffic.noMembers}
+      rows={nics}
+      // A NIC that changes its network at the next start is listed with both networks.
+      keyOf={({ vm, nic, network }) => `${vm} ${nic} ${network}`}
+      valuesOf={({ vm_name, nic, network }) => [vm_name, nic, network]}
+      columns={[
+        ["col-name", catalog.vm, vmCell],
+        ["col-nic", catalog.nic, ({ nic }) => nic],
+        ["col-network", catalog.networks.network, ({ network }) => <Link href={networkPage(network)}>{network}</Link>],
       ]}
     />
   );

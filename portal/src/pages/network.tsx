@@ -2,16 +2,15 @@
 // connectivity check of a physical one.
 
 import { useState } from "react";
-import { Link, useLocation } from "wouter";
+import { useLocation } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
-import { ApiError } from "../api.ts";
 import { Commands } from "../components/commands.tsx";
 import { History } from "../components/log.tsx";
-import { Facts, Page, Section } from "../components/page.tsx";
-import { RequestError } from "../components/request-error.tsx";
+import { Facts, Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { ConnectivityCheck } from "../networks/check.tsx";
+import { DetailsPage } from "../networks/details-page.tsx";
 import { DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
 import { networkApiPath, type NetworkDetails, type NetworkView, type OverlayNetwork, type PhysicalNetwork } from "../networks/networks.ts";
 import { Profiles } from "../networks/profiles.tsx";
@@ -21,19 +20,16 @@ import { Addresses, Nics } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
 
 export function NetworkPage({ name }: { name: string }) {
-  const catalog = useCatalog();
-  const { value: network, error } = useItem<NetworkDetails>(networkApiPath(name));
-  if (error instanceof ApiError && error.code === "not-found") {
-    return (
-      <Page title={name} lead={catalog.networks.notFound}>
-        <Link href="/networks">{catalog.networks.title}</Link>
-      </Page>
-    );
-  }
+  const texts = useCatalog().networks;
   return (
-    <Page title={name} actions={network && <Actions network={network} />}>
-      {error && <RequestError error={error} />}
-      {network && (
+    <DetailsPage
+      name={name}
+      of={useItem<NetworkDetails>(networkApiPath(name))}
+      notFound={texts.notFound}
+      list={["/networks", texts.title]}
+      actions={(network) => <Actions network={network} />}
+    >
+      {(network) => (
         <>
           <NetworkProblems network={network} />
           <div className="columns">
@@ -53,7 +49,7 @@ export function NetworkPage({ name }: { name: string }) {
           </div>
         </>
       )}
-    </Page>
+    </DetailsPage>
   );
 }
 

@@ -1,4 +1,4 @@
-// The networks of both kinds, with address usage and problems, and the MAC pools.
+// The networks of both kinds, with address usage and problems, the MAC pools, and the explanation of a connection.
 
 import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
@@ -13,9 +13,12 @@ import { SearchBox } from "../components/search-box.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { AdoptBridgeDialog, DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
+import { ExplainConnection } from "../networks/explain.tsx";
 import { MacPools } from "../networks/mac-pools.tsx";
 import { DEFAULT_NETWORK, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
+import { GROUPS_PAGE } from "../networks/security-groups.ts";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
+import { pointInTime } from "../point-in-time.ts";
 import { useSeesSite } from "../session.ts";
 
 export function NetworksPage() {
@@ -33,6 +36,7 @@ export function NetworksPage() {
   ] as const;
   const actions = (
     <>
+      <Link href={GROUPS_PAGE}>{catalog.traffic.groups}</Link>
       <Commands of={commands} />
       <ActionButton hideIfDenied variant="secondary" onClick={() => setAdopting(true)}>
         {texts.adoptBridge}
@@ -83,6 +87,7 @@ export function NetworksPage() {
         </>
       )}
       {seesSite && <MacPools />}
+      {pointInTime === null && <ExplainConnection />}
       {isAdopting && <AdoptBridgeDialog close={() => setAdopting(false)} />}
       {dialogFor &&
         ("set" in dialogFor ? (

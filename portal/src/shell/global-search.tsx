@@ -87,6 +87,7 @@ function useSearchResults(query: string): SearchResult[] {
     ["/hosts", catalog.hosts],
     ["/events", catalog.events],
     ["/networks", catalog.networks.title],
+    ["/security-groups", catalog.traffic.groups],
     ["/storage", catalog.storage.title],
     ["/people", catalog.users.title],
   ] as const;

@@ -23,7 +23,7 @@ export function Navigation() {
       <Entry to="/" Icon={TachometerIcon} text={catalog.overview} />
       <Entry to="/vms" Icon={DesktopIcon} text={catalog.vms} count={format.number(vms)} />
       <Entry to="/hosts" Icon={ServerIcon} text={catalog.hosts} count={format.number(hosts)} />
-      <Entry to="/networks" Icon={NetworkIcon} text={catalog.networks.title} />
+      <Entry to="/networks" also="/security-groups" Icon={NetworkIcon} text={catalog.networks.title} />
       <Entry to="/storage" Icon={DatabaseIcon} text={catalog.storage.title} />
       <Entry to="/events" Icon={BellIcon} text={catalog.events} />
       <Entry to="/people" Icon={UsersIcon} text={catalog.users.title} />
@@ -31,9 +31,10 @@ export function Navigation() {
   );
 }
 
-function Entry({ to, Icon, text, count }: { to: string; Icon: ComponentType; text: string; count?: string }) {
+/** `also` is a further path that belongs to this entry. */
+function Entry({ to, also = to, Icon, text, count }: { to: string; also?: string; Icon: ComponentType; text: string; count?: string }) {
   const [path] = useLocation();
-  const isHere = to === "/" ? path === to : path === to || path.startsWith(`${to}/`);
+  const isHere = to === "/" ? path === to : [to, also].some((prefix) => path === prefix || path.startsWith(`${prefix}/`));
   return (
     <Link href={to} aria-current={isHere ? "page" : undefined}>
       <Icon />

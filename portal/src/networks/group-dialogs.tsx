@@ -1,0 +1,156 @@
+// The dialogs that create and delete a security group, and add and revoke its rules.
+
+import { useState } from "react";
+import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
+import { lastCompletedAction } from "../actions/run-action.ts";
+import { type WriteRequest, write } from "../api.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Choice, Field } from "../components/field.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { shellQuote } from "../sanitize.ts";
+import { DeleteDialog } from "./dialogs.tsx";
+import {
+  DIRECTIONS,
+  formatRules,
+  groupApiPath,
+  GROUPS_API_PATH,
+  hasPorts,
+  PROTOCOLS,
+  type Rule,
+  type RuleDraft,
+  rulesOf,
+  type SecurityGroupView,
+} from "./security-groups.ts";
+import { parseCidrs, parsePorts } from "./syntax.ts";
+
+interface GroupProps {
+  group: string;
+  close: () => void;
+}
+
+export function CreateGroupDialog({ close }: { close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.traffic;
+  const [typedName, setName] = useState("");
+  const [outbound, setOutbound] = useState<"all" | "none">("all");
+  const name = typedName.trim();
+  const writeRequest: WriteRequest = { method: "POST", path: GROUPS_API_PATH, body: { name, ...(outbound === "none" && { rules: [] }) } };
+  const dryRun = useDryRun(name ? writeRequest : null);
+  const does = catalog.actions.create;
+  return (
+    <Dialog
+      title={texts.createGroup}
+      does={does}
+      isReady={name !== "" && !dryRun.error}
+      command={`quorate security-group create ${shellQuote(name || "NAME")}${outbound === "none" ? " --no-outbound" : ""}`}
+      submit={() => write(writeRequest).then(() => lastCompletedAction.set(catalog.actions.did(does, name)))}
+      close={close}
+    >
+      <p className="aside">{texts.createGroupHelp}</p>
+      <div className="side-by-side">
+        <Field label={catalog.columns.name} value={typedName} change={setName} autoFocus />
+        <Choice
+          label={texts.outbound}
+          value={outbound}
+          change={setOutbound}
+          of={[
+            ["all", texts.allowAll],
+            ["none", texts.allowNone],
+          ]}
+        />
+      </div>
+      <DryRunPreview {...dryRun} />
+    </Dialog>
+  );
+}
+
+export function DeleteGroupDialog({ group, ...props }: GroupProps & { onDeleted?: () => void }) {
+  const warning = useCatalog().traffic.deleteGroupWarning;
+  return (
+    <DeleteDialog
+      {...props}
+      name={group}
+      writeRequest={{ method: "DELETE", path: groupApiPath(group) }}
+      command={`quorate security-group delete ${shellQuote(group)}`}
+      warning={warning}
+    />
+  );
+}
+
+const NEW_RULE: RuleDraft = { direction: "in", protocol: "tcp", ports: "", peer: "any", cidrs: "" };
+
+export function AddRuleDialog({ group, close }: GroupProps) {
+  const catalog = useCatalog();
+  const texts = catalog.traffic;
+  const groups = useItem<SecurityGroupView[]>(GROUPS_API_PATH).value ?? [];
+  const [draft, setDraft] = useState(NEW_RULE);
+  const bind = <F extends keyof RuleDraft>(field: F) => ({
+    value: draft[field],
+    change: (value: RuleDraft[F]) => setDraft({ ...draft, [field]: value }),
+  });
+  const allow = rulesOf(draft);
+  const [first, ...others] = allow;
+  const writeRequest: WriteRequest = { method: "PATCH", path: groupApiPath(group), body: { allow } };
+  const { error } = useDryRun(first ? writeRequest : null);
+  return (
+    <Dialog
+      title={texts.addRule}
+      does={catalog.actions.devices.add}
+      isReady={first !== undefined && !error}
+      command={`quorate security-group allow ${shellQuote(group)} ${first ? formatRules([first, ...others]) : "RULE"}`}
+      submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${texts.addRule}: ${group}`))}
+      close={close}
+    >
+      <p className="aside">{texts.ruleHelp}</p>
+      <div className="side-by-side">
+        <Choice label={texts.direction} {...bind("direction")} of={DIRECTIONS.map((it) => [it, texts.directions[it]] as const)} />
+        <Choice label={texts.protocol} {...bind("protocol")} of={PROTOCOLS.map((it) => [it, texts.protocols[it]] as const)} />
+      </div>
+      {hasPorts(draft.protocol) && (
+        <Field
+          label={texts.ports}
+          {...bind("ports")}
+          placeholder={texts.allPorts}
+          means={texts.portsHelp}
+          syntaxError={parsePorts(draft.ports) === null && texts.portsSyntax}
+        />
+      )}
+      <Choice
+        label={draft.direction === "in" ? texts.source : texts.destination}
+        {...bind("peer")}
+        of={[
+          ["any", texts.anyAddress],
+          ["cidrs", texts.cidrs],
+          ...groups.map(({ name }) => [`group:${name}`, texts.groupOf(name)] as const),
+        ]}
+      />
+      {draft.peer === "cidrs" && (
+        <Field
+          label={texts.cidrs}
+          {...bind("cidrs")}
+          means={texts.cidrsHelp}
+          syntaxError={parseCidrs(draft.cidrs) === null && texts.cidrsSyntax}
+        />
+      )}
+      {draft.peer.startsWith("group:") && <p className="aside">{texts.peerGroupHelp}</p>}
+      {error && <RequestError error={error} />}
+    </Dialog>
+  );
+}
+
+export function RevokeRuleDialog({ group, rule, close }: GroupProps & { rule: Rule }) {
+  const texts = useCatalog().traffic;
+  const text = formatRules([rule]);
+  return (
+    <DeleteDialog
+      name={text}
+      does={texts.revoke}
+      writeRequest={{ method: "PATCH", path: groupApiPath(group), body: { revoke: [rule] } }}
+      command={`quorate security-group revoke ${shellQuote(group)} ${text}`}
+      warning={texts.revokeWarning}
+      close={close}
+    />
+  );
+}

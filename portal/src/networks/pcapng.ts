@@ -1,0 +1,29 @@
+// Collects a pcapng stream. Only complete blocks are kept, because Wireshark reports a file that ends inside one as damaged.
+
+const ENHANCED_PACKET = 6;
+/** The block type, and the block length before and after the body. */
+const MIN_BLOCK_BYTES = 12;
+
+export class PcapngFile {
+  readonly parts: Uint8Array<ArrayBuffer>[] = [];
+  packets = 0;
+  private incomplete = new Uint8Array();
+
+  /** Throws if the stream is not little-endian pcapng, which all hosts write. */
+  push(chunk: Uint8Array): void {
+    const bytes = new Uint8Array(this.incomplete.length + chunk.length);
+    bytes.set(this.incomplete);
+    bytes.set(chunk, this.incomplete.length);
+    const view = new DataView(bytes.buffer);
+    let offset = 0;
+    while (offset + MIN_BLOCK_BYTES <= bytes.length) {
+      const length = view.getUint32(offset + 4, true);
+      if (length < MIN_BLOCK_BYTES) throw new Error(`cannot read the capture: a pcapng block has the invalid length ${length}`);
+      if (offset + length > bytes.length) break;
+      if (view.getUint32(offset, true) === ENHANCED_PACKET) this.packets += 1;
+      this.parts.push(bytes.subarray(offset, offset + length));
+      offset += length;
+    }
+    this.incomplete = bytes.subarray(offset);
+  }
+}

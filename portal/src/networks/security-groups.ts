@@ -1,0 +1,66 @@
+// Security groups from `/v1/security-groups`, and the form state and text form of their rules.
+
+import type { Range } from "./networks.ts";
+import { formatRanges, parseCidrs, parsePorts } from "./syntax.ts";
+
+export const DIRECTIONS = ["in", "out"] as const;
+export const PROTOCOLS = ["tcp", "udp", "icmp", "any"] as const;
+
+export interface Rule {
+  direction: (typeof DIRECTIONS)[number];
+  protocol: (typeof PROTOCOLS)[number];
+  /** `null` is all ports. */
+  ports: Range<number> | null;
+  /** Without `cidr` and `group`, the peer can be any address. */
+  cidr: string | null;
+  group: string | null;
+}
+
+export interface SecurityGroupView {
+  name: string;
+  rules: Rule[];
+  nic_count: number;
+}
+
+export interface GroupMember {
+  vm: string;
+  vm_name: string;
+  nic: string;
+  network: string;
+}
+
+export interface SecurityGroupDetails extends SecurityGroupView {
+  nics: GroupMember[];
+}
+
+export const GROUPS_PAGE = "/security-groups";
+export const GROUPS_API_PATH = `/v1${GROUPS_PAGE}`;
+export const groupPage = (name: string) => `${GROUPS_PAGE}/${encodeURIComponent(name)}`;
+export const groupApiPath = (name: string) => `/v1${groupPage(name)}`;
+
+export const hasPorts = (protocol: Rule["protocol"]) => protocol === "tcp" || protocol === "udp";
+
+export interface RuleDraft extends Pick<Rule, "direction" | "protocol"> {
+  ports: string;
+  /** The prefix keeps a group named `any` or `cidrs` distinct from those choices. */
+  peer: "any" | "cidrs" | `group:${string}`;
+  cidrs: string;
+}
+
+/** Returns one rule for each combination of a port range and a peer, or none if the form is incomplete or malformed. */
+export function rulesOf({ direction, protocol, peer, ...text }: RuleDraft): Rule[] {
+  const ranges = hasPorts(protocol) ? parsePorts(text.ports) : [];
+  const cidrs = peer === "cidrs" ? parseCidrs(text.cidrs) : [null];
+  if (ranges === null || cidrs === null) return [];
+  const group = /^group:(.*)/.exec(peer)?.[1] ?? null;
+  return (ranges.length > 0 ? ranges : [null]).flatMap((ports) => cidrs.map((cidr) => ({ direction, protocol, ports, cidr, group })));
+}
+
+/** Formats one rule, or the result of `rulesOf`, as the CLI accepts it: `in tcp 80,443 from 192.0.2.0/24`. */
+export function formatRules(rules: readonly [Rule, ...Rule[]]): string {
+  const [{ direction, protocol, group }] = rules;
+  const list = (textOf: (rule: Rule) => string | null) => [...new Set(rules.map(textOf))].join(",");
+  const ports = list((rule) => rule.ports && formatRanges([rule.ports]));
+  const peer = group === null ? list((rule) => rule.cidr) : `group ${group}`;
+  return [direction, protocol, ports, peer && `${direction === "in" ? "from" : "to"} ${peer}`].filter(Boolean).join(" ");
+}
