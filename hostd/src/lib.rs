@@ -24,6 +24,7 @@ pub mod bootstrap;
 pub mod daemon;
 pub mod notify;
 mod portal;
+mod role_listeners;
 pub mod systemd_status;
 #[cfg(test)]
 pub mod test_host;

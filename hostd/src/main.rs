@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, Parser, Subcommand};
 use hostd::config::{Config, DEFAULT_PATH};
 use hostd::journal;
 
@@ -38,6 +38,35 @@ struct Arguments {
     /// Print the manual page and exit.
     #[arg(long, hide = true)]
     manual: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Change this host's own network without the daemon.
+    #[command(subcommand)]
+    Network(NetworkCommand),
+}
+
+/// The hidden ones are the programs of the units `quorate-network-*`.
+#[derive(Subcommand)]
+enum NetworkCommand {
+    /// Give all interfaces back to their former network manager, without checks. For the console of a host that is cut
+    /// off.
+    Release {
+        /// Do it; otherwise, only show what it removes.
+        #[arg(long)]
+        yes: bool,
+    },
+    #[command(hide = true)]
+    Trial,
+    #[command(hide = true)]
+    RollBack,
+    #[command(hide = true)]
+    Boot,
+    #[command(hide = true)]
+    Guard,
 }
 
 fn main() -> ExitCode {
@@ -45,6 +74,9 @@ fn main() -> ExitCode {
     if arguments.manual {
         let written = clap_mangen::Man::new(Arguments::command()).section("8").render(&mut std::io::stdout());
         return written.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
+    }
+    if let Some(Command::Network(command)) = arguments.command {
+        return network(command);
     }
     let mut config = match Config::load(&arguments.config) {
         Ok(config) => config,
@@ -85,6 +117,17 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn network(command: NetworkCommand) -> ExitCode {
+    let result = match command {
+        NetworkCommand::Release { yes } => hostnet::units::release(yes),
+        NetworkCommand::Trial => hostnet::units::trial(),
+        NetworkCommand::RollBack => hostnet::units::roll_back(),
+        NetworkCommand::Boot => hostnet::units::boot(),
+        NetworkCommand::Guard => hostnet::units::guard(),
+    };
+    result.inspect_err(|error| eprintln!("hostd: {error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 fn misspelled_level(path: &Path, config: &Config) -> Option<String> {

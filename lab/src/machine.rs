@@ -81,7 +81,8 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
     add("initrd", initrd.display().to_string());
     add("append", kernel_command_line(host, config.system, config.accelerator));
     if config.system.is_debian() {
-        for credential in credentials(host) {
+        let is_configured = config.system != System::DebianWithNetworkManagers;
+        for credential in credentials(host).into_iter().filter(|it| is_configured || !it.starts_with("network.")) {
             add("smbios", format!("type=11,value=io.systemd.credential.binary:{credential}"));
         }
     }
@@ -97,8 +98,10 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
         add("device", format!("virtserialport,chardev={id},name={name}"));
     }
 
-    add("netdev", format!("tap,id=net,ifname={},script=no,downscript=no", host.tap()));
-    add("device", format!("virtio-net-pci,netdev=net,mac={},romfile=", host.mac()));
+    for (tap, mac) in config.system.nics(host) {
+        add("netdev", format!("tap,id={tap},ifname={tap},script=no,downscript=no"));
+        add("device", format!("virtio-net-pci,netdev={tap},mac={mac},romfile="));
+    }
     for export in std::iter::once(OWN_DISK).chain(SHARED.iter().map(|(name, _)| *name)) {
         let drive = json!({
             "driver": "nbd",
@@ -135,7 +138,7 @@ fn kernel_command_line(host: HostId, system: System, accelerator: Accelerator) -
     let common = format!("console=ttyS0 panic=-1 quiet clocksource=tsc tsc=reliable{tuning}");
     match system {
         // For the kvm parameter see `image/host.rs`. On an emulated host, udev can exceed systemd's 90 s timeout.
-        System::Debian | System::DebianWithStorage => {
+        System::Debian | System::DebianWithStorage | System::DebianWithNetworkManagers => {
             format!("{common} root=/dev/vda rw kvm.min_timer_period_us=100000 systemd.default_device_timeout_sec=400")
         }
         System::Small | System::SmallWithQemu => format!("{common} hid={}", host.0),

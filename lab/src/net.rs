@@ -27,8 +27,7 @@ pub fn create(config: &LabConfig) -> Result<()> {
     ip(&["-n", ns, "link", "add", BRIDGE, "type", "bridge"])?;
     ip(&["-n", ns, "addr", "add", LAB_ADDRESS, "dev", BRIDGE])?;
     ip(&["-n", ns, "link", "set", BRIDGE, "up"])?;
-    for host in config.host_ids() {
-        let tap = host.tap();
+    for (tap, _) in config.host_ids().flat_map(|host| config.system.nics(host)) {
         ip(&["-n", ns, "tuntap", "add", "dev", &tap, "mode", "tap"])?;
         ip(&["-n", ns, "link", "set", &tap, "master", BRIDGE])?;
         ip(&["-n", ns, "link", "set", &tap, "up"])?;

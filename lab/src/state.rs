@@ -70,11 +70,20 @@ pub enum System {
     Debian,
     /// Like debian, plus NFS, iSCSI and LVM clients and servers, and LUNs.
     DebianWithStorage,
+    /// Like debian, plus ifupdown and NetworkManager. The hosts have three NICs, and no address.
+    DebianWithNetworkManagers,
 }
 
 impl System {
     pub fn is_debian(self) -> bool {
-        matches!(self, System::Debian | System::DebianWithStorage)
+        matches!(self, System::Debian | System::DebianWithStorage | System::DebianWithNetworkManagers)
+    }
+
+    /// The tap and the MAC address of each NIC of a host.
+    pub fn nics(self, host: HostId) -> Vec<(String, String)> {
+        let spares = if self == System::DebianWithNetworkManagers { 2 } else { 0 };
+        let spare = |number| (format!("{}-{number}", host.tap()), format!("52:54:00:4d:{number:02x}:{:02x}", host.0));
+        [(host.tap(), host.mac())].into_iter().chain((1..=spares).map(spare)).collect()
     }
 
     /// Additional shared disks and their sizes in GiB. They are plain files that bypass the block server, so they are

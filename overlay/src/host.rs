@@ -1,10 +1,11 @@
 //! The host's own addresses, routes and mounts, and whether it can run a network.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 use nix::sched::{CloneFlags, unshare};
+use pnet_base::MacAddr;
 use rtnetlink::packet_route::RouteNetlinkMessage as Message;
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteType};
 use rtnetlink::{LinkBridge, LinkVeth, LinkVxlan, LinkWireguard, RouteMessageBuilder};
@@ -93,6 +94,11 @@ pub(crate) fn interface_name(index: u32) -> Option<String> {
 pub(crate) fn interface_with(address: IpAddr) -> Option<String> {
     let found = nix::ifaddrs::getifaddrs().ok()?.find(|it| it.address.as_ref().and_then(ip_of) == Some(address))?;
     found.interface_name.split(':').next().map(str::to_owned)
+}
+
+/// The burned-in MAC addresses of the host's NICs, by interface index.
+pub fn permanent_macs() -> Result<BTreeMap<u32, MacAddr>> {
+    Ok(Links::open()?.all()?.into_iter().filter_map(|link| Some((link.index, link.permanent_mac?))).collect())
 }
 
 /// Adds the servers of the network file systems in `mounts`, which has the format of /proc/mounts. A storage domain

@@ -49,7 +49,7 @@ mod wireguard;
 pub use capture::Capture;
 pub use error::Error;
 pub use flows::UdpFlow;
-pub use host::{HostNetwork, UPLINK_PREFIX, check_support, largest_mtu};
+pub use host::{HostNetwork, UPLINK_PREFIX, check_support, largest_mtu, permanent_macs};
 pub use namespace::Namespace;
 pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
 pub use policy::{DropCount, TrackedConnection};

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
+use pnet_base::MacAddr;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use rtnetlink::packet_route::RouteNetlinkMessage as Message;
 use rtnetlink::packet_route::address::AddressAttribute;
@@ -27,6 +28,7 @@ pub(crate) struct Link {
     pub(crate) name: String,
     pub(crate) alias: String,
     pub(crate) mtu: u32,
+    pub(crate) permanent_mac: Option<MacAddr>,
     /// `None` for a NIC.
     pub(crate) kind: Option<InfoKind>,
     pub(crate) is_ethernet: bool,
@@ -56,6 +58,9 @@ impl Link {
             match attribute {
                 LinkAttribute::IfName(name) => link.name = name,
                 LinkAttribute::IfAlias(alias) => link.alias = alias,
+                LinkAttribute::PermAddress(bytes) => {
+                    link.permanent_mac = <[u8; 6]>::try_from(bytes).ok().map(MacAddr::from)
+                }
                 LinkAttribute::Mtu(mtu) => link.mtu = mtu,
                 LinkAttribute::Controller(index) => link.controller = Some(index),
                 LinkAttribute::Link(index) => link.parent = Some(index),

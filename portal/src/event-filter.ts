@@ -14,6 +14,8 @@ export const WARNING_KINDS = [
   "RequestFailed",
   "SignInFailed",
   "HostFirewallRestored",
+  "MigrationNetworkBypassed",
+  "HostNetworkChangeEnded",
   "AuditRecordsDropped",
 ];
 const ORDERLY_EXITS: unknown[] = ["guest_powered_off", "powered_off"];
@@ -43,6 +45,7 @@ export function overlayProblems(data: EventView["data"]): { errors: string[]; no
 }
 
 function isWarning({ kind, data }: EventView): boolean {
+  if (kind === "HostNetworkChangeEnded") return typeof data.failure === "string";
   if (kind !== "HostOverlayChanged") return WARNING_KINDS.includes(kind);
   const { errors, noLink, unreachable } = overlayProblems(data);
   return errors.length > 0 || noLink.length > 0 || unreachable.length > 0;

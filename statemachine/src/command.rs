@@ -1,6 +1,7 @@
 //! Commands: user requests, leader tasks and host reports. One accepted command becomes one batch of events.
 
 mod audit;
+mod host_network;
 mod network;
 mod people;
 mod request;
@@ -27,6 +28,7 @@ use crate::state::{
 };
 
 pub use audit::AuditRecord;
+pub use host_network::HostNetworkCommand;
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
@@ -607,6 +609,7 @@ pub enum Command {
         is_up: bool,
     },
     Traffic(Box<TrafficCommand>),
+    HostNetwork(Box<HostNetworkCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -718,6 +721,7 @@ impl Command {
             | Command::MacPoolSet { .. }
             | Command::VmLink { .. }
             | Command::Traffic(_)
+            | Command::HostNetwork(_)
             | Command::ReportOverlay { .. }
             | Command::ReportFirewallRestored { .. } => crate::network::Network::FEATURE_LEVEL,
             // Every release can decode these.

@@ -29,7 +29,10 @@ use crate::command::{HostCandidate, HostFacts};
 use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
-use crate::network::{MacRange, Network, OverlayStatus, PhysicalNetwork, SecurityGroup};
+use crate::network::{
+    ChangeStep, HostNetworkChange, HostNetworkStatus, MacRange, Network, NetworkRole, OverlayStatus, PhysicalNetwork,
+    SecurityGroup,
+};
 use crate::scheduler::Explanation;
 use crate::state::{
     AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DirectoryEntry,
@@ -408,6 +411,18 @@ events! {
     192 NicPolicyChanged level 12 { vm: VmId, nic: String, policy: crate::state::NicPolicy }
     /// The actor was authorized to capture the frames of a NIC.
     193 NicCaptureStarted level 12 { vm: VmId, nic: String }
+    /// The host is to try this configuration of its own network. The batch's seq identifies the change.
+    194 HostNetworkChangeRequested level 12 { host: HostId, change: HostNetworkChange }
+    /// The host's network change awaits a confirmation, or was confirmed or cancelled.
+    195 HostNetworkChangeAdvanced level 12 { host: HostId, step: ChangeStep }
+    /// After a failure, the host has its former configuration.
+    196 HostNetworkChangeEnded level 12 { host: HostId, order: Seq, failure: Option<String> }
+    /// The network configuration on the host's disk has changed.
+    197 HostNetworkReported level 12 { host: HostId, status: HostNetworkStatus }
+    /// A role of the cluster was assigned to a subnet, or deleted.
+    198 NetworkRoleChanged level 12 { cluster: ClusterId, role: NetworkRole, #[schema(value_type = Option<String>)] subnet: Option<ipnet::IpNet> }
+    /// A migration to `host` uses the management network, although the cluster has a migration network.
+    199 MigrationNetworkBypassed level 12 { vm: VmId, host: HostId, why: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -600,6 +615,12 @@ impl Event {
             Event::SecurityGroupRemoved(e) => vec![format!("security_group/{}", e.name)],
             Event::NicPolicyChanged(e) => vec![vm(&e.vm)],
             Event::NicCaptureStarted(e) => vec![vm(&e.vm)],
+            Event::HostNetworkChangeRequested(e) => vec![host(&e.host)],
+            Event::HostNetworkChangeAdvanced(e) => vec![host(&e.host)],
+            Event::HostNetworkChangeEnded(e) => vec![host(&e.host)],
+            Event::HostNetworkReported(e) => vec![host(&e.host)],
+            Event::NetworkRoleChanged(e) => vec![format!("cluster/{}", e.cluster)],
+            Event::MigrationNetworkBypassed(e) => vec![vm(&e.vm), host(&e.host)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

@@ -70,8 +70,9 @@ pub fn nics() -> BTreeMap<String, NicSample> {
 fn nics_of(sys: &Path) -> BTreeMap<String, NicSample> {
     let entries = fs::read_dir(sys).into_iter().flatten().flatten();
     let named = entries.filter_map(|entry| Some((entry.file_name().into_string().ok()?, entry.path())));
-    // Taps, which have `tun_flags`, and the uplinks of networks belong to guests.
+    // Taps, which have `tun_flags`, and the uplinks of networks belong to guests. The bonding module adds a file here.
     named
+        .filter(|(_, path)| path.is_dir())
         .filter(|(name, path)| {
             name != "lo" && !name.starts_with(overlay::UPLINK_PREFIX) && !path.join("tun_flags").exists()
         })
@@ -174,6 +175,7 @@ mod tests {
         add_link("br0", &[("speed", "-1\n")]);
         add_link("qt1", &[("tun_flags", "0x1002\n")]);
         add_link("lo", &[]);
+        fs::write(sys.path().join("bonding_masters"), "").unwrap();
         let nics = nics_of(sys.path());
         assert_eq!(nics.keys().collect::<Vec<_>>(), ["br0", "eth0"]);
         let eth0 = nics["eth0"];

@@ -8,7 +8,7 @@
 //! - [`guest_agent`]: the client of qemu-guest-agent. [`migration`]: the transfer of a live migration.
 //! - [`agent`]: reconciles running guests with this host's permits.
 //! - [`storage`]: storage domains and jobs. [`samples`]: usage samples. [`drain`]: guests at host shutdown.
-//!   [`bootable`]: why a guest may not boot.
+//!   [`bootable`]: why a guest may not boot. [`host_network`]: changes of the host's own network.
 //!
 //! Start reading at [`agent::plan::plan`].
 
@@ -20,6 +20,7 @@ pub mod agent;
 pub mod bootable;
 pub mod drain;
 pub mod guest_agent;
+pub mod host_network;
 pub mod kernel;
 pub mod migration;
 pub mod network;

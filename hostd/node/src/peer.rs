@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use hostd_api::Problem;
 use hostd_api::problem::Code;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use statemachine::network::NetworkRole;
 use statemachine::{Fold, HostId};
 
 /// The request kinds between hosts. Append-only. Heartbeats use 0x0101, defined in `grants::wire`.
@@ -50,6 +51,8 @@ pub mod kind {
     pub const NETWORK_CHECK: PeerKind = PeerKind(0x020a);
     /// The connections that the security groups of a migrating guest track.
     pub const CONNECTIONS: PeerKind = PeerKind(0x020b);
+    /// Planning and checking a change of a host's own network.
+    pub const HOST_NETWORK: PeerKind = PeerKind(0x020c);
     /// The caller runs under another address than the log has for it.
     pub const ADDRESS: PeerKind = PeerKind(0x02ac);
 }
@@ -90,11 +93,13 @@ const RESPONSE_MAX_BYTES: usize = 4 << 20;
 #[derive(Clone)]
 pub struct PeerClients {
     identity: Identity,
+    /// Replaces the IP address that the log has for the other host.
+    ip: Option<IpAddr>,
 }
 
 impl PeerClients {
     pub fn new(identity: Identity) -> PeerClients {
-        PeerClients { identity }
+        PeerClients { identity, ip: None }
     }
 
     pub async fn get_json<T: DeserializeOwned>(&self, fold: &Fold, host: HostId, path: &str) -> Result<T, Problem> {
@@ -170,10 +175,40 @@ impl PeerClients {
         response.upgrade().await.map_err(failed)
     }
 
+    /// Like [`PeerClients::upgraded`], over the subnet of a role. If that fails, it uses the management network, and
+    /// also returns the cause: an evacuation must not depend on a second network.
+    pub async fn upgraded_over(
+        &self,
+        role: NetworkRole,
+        fold: &Fold,
+        host: HostId,
+        path: &str,
+        protocol: &str,
+    ) -> Result<(reqwest::Upgraded, Option<String>), Problem> {
+        let state = &fold.state;
+        let lacking = [host, self.identity.host()]
+            .into_iter()
+            .find_map(|id| Some((state.hosts.get(&id)?, state.missing_role(id, role)?)));
+        let bypass = match (lacking, state.role_address(host, role)) {
+            (Some((lacking, subnet)), _) => Some(format!("host {} has no address in {subnet}", lacking.name)),
+            (None, None) => None,
+            (None, ip) => match (PeerClients { ip, ..self.clone() }).upgraded(fold, host, path, protocol).await {
+                Err(problem) if problem.code() == Code::HostUnreachable.as_str() => Some(problem.detail),
+                result => return Ok((result?, None)),
+            },
+        };
+        let stream = self.upgraded(fold, host, path, protocol).await?;
+        bypass
+            .iter()
+            .for_each(|why| tracing::warn!("using the management network in place of the {role} network: {why}"));
+        Ok((stream, bypass))
+    }
+
     fn client(&self, fold: &Fold, host: HostId) -> Result<(reqwest::Client, String), Problem> {
         let unknown = || Problem::new(Code::HostUnreachable, format!("the address of host {host} is not known here"));
         let known = fold.state.hosts.get(&host).ok_or_else(unknown)?;
         let address: SocketAddr = known.address.parse().map_err(|_| unknown())?;
+        let address = SocketAddr::new(self.ip.unwrap_or(address.ip()), address.port());
         let broken = |error: String| Problem::new(Code::Internal, format!("cannot create a TLS client: {error}"));
         let tls = self.identity.client_config(&[b"http/1.1"]).map_err(|error| broken(error.to_string()))?;
         let name = server_name(self.identity.site(), host);

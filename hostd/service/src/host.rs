@@ -11,6 +11,7 @@ use consensus::node::PeerHandler;
 use consensus::store::event_store::EventStore;
 use consensus::tasks;
 use consensus::transport::PeerKind;
+use hostd_agent::host_network::{HostNetwork, HostNetworkHandler};
 use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
 use hostd_api::chart::HistoryQuestion;
 use hostd_node::address_report::{self, AddressHandler};
@@ -129,6 +130,7 @@ impl Host {
         let suspending = watchdog::suspension::reconcile(cluster.clone(), lease.grant(), suspension);
         tasks::spawn("watchdog-suspension", shutdown, suspending);
         tasks::spawn("networks", shutdown, networks.start(cluster.clone(), lease.grant(), boot));
+        tasks::spawn("host-network", shutdown, HostNetwork::new(config, member.clone(), networks.clone()).run());
         let dialer = Arc::new(HttpsDialer { member: member.clone(), channels: config.migration.connections });
         let agent = agent::spawn(agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
         let agent = Arc::new(agent.inspect_err(|_| {
@@ -223,6 +225,7 @@ fn router(
         .route(kind::UDP_FLOWS, Arc::new(FlowHandler(networks.clone())))
         .route(kind::CONNECTIONS, Arc::new(ConnectionHandler(networks.clone())))
         .route(kind::NETWORK_CHECK, Arc::new(CheckHandler(networks.clone())))
+        .route(kind::HOST_NETWORK, Arc::new(HostNetworkHandler::new(config, weak.clone())))
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))
         .route(kind::DIRECTORY, Arc::new(DirectoryHandler(weak.clone())))

@@ -3,8 +3,9 @@
 use hostd_api::network::{BlockedOverlay, NO_LINK};
 use hostd_api::rows::Message;
 use overlay::{UPLINK_PREFIX, Warning};
+use statemachine::network::{ChangeStep, HostNetworking, NetworkRole};
 use statemachine::state::{Probe, Vm};
-use statemachine::{State, VmId, decide};
+use statemachine::{Seq, State, VmId, decide};
 
 /// The most alarms of one kind.
 const SHOWN: usize = 10;
@@ -22,10 +23,6 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
             let text = format!("host {host} is cut off from network {network}: {NO_LINK}");
             failed.push(Message::new("network-no-link", [("host", host.clone()), ("network", network.clone())], text));
         }
-        if let Some(why) = state.lacks_required_network(*id) {
-            let text = format!("host {host} is NonOperational, and gets no guests at all: {why}");
-            failed.insert(0, Message::new("network-required", [("host", host.clone()), ("why", why)], text));
-        }
         for encrypted in [true, false] {
             let Some(found) = BlockedOverlay::of(state, *id, encrypted) else { continue };
             let text = format!("host {host}: {}", found.message());
@@ -34,6 +31,12 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
                 state.unreachable_peers(*id, encrypted).len(),
                 Message::new("overlay-unreachable", params, text),
             ));
+        }
+    }
+    for (id, host) in state.hosts.iter() {
+        if let Some(why) = state.lacks_required_network(*id) {
+            let text = format!("host {} is NonOperational, and gets no guests at all: {why}", host.name);
+            failed.insert(0, Message::new("network-required", [("host", host.name.clone()), ("why", why)], text));
         }
     }
     // The host that blocks the port reaches the fewest peers.
@@ -54,6 +57,51 @@ pub(crate) fn of(state: &State, warnings: Vec<Warning>) -> Vec<Message> {
     let blocked = blocked.into_iter().map(|(_, alarm)| alarm).take(SHOWN);
     let own = warnings.into_iter().map(warning).take(SHOWN);
     failed.into_iter().take(SHOWN).chain(blocked).chain(full.take(SHOWN)).chain(own).collect()
+}
+
+/// The alarms of the hosts' own networks. `lost_seq` is an entry that this host's log has lost.
+pub(crate) fn of_hosts(state: &State, lost_seq: Option<Seq>) -> Vec<Message> {
+    let (mut alarms, mut roles) = (Vec::new(), Vec::new());
+    for (id, host) in state.hosts.iter().map(|(id, host)| (*id, &host.name)) {
+        let name = || ("host", host.clone());
+        for (role, subnet) in NetworkRole::ALL.into_iter().filter_map(|it| Some((it, state.missing_role(id, it)?))) {
+            let text = format!(
+                "host {host} has no address in the {role} network {subnet}; see `quorate host network show {host}`"
+            );
+            let params = [name(), ("role", role.to_string()), ("subnet", subnet.to_string())];
+            roles.push(Message::new("network-role-missing", params, text));
+        }
+        let Some(HostNetworking { status, pending, .. }) = state.host_networks.get(&id) else { continue };
+        if pending.as_ref().is_some_and(|pending| pending.step == ChangeStep::AwaitsConfirmation) {
+            let text = format!(
+                "host {host} rolls its network change back unless you run `quorate host network confirm {host}`"
+            );
+            alarms.insert(0, Message::new("host-network-confirm", [name()], text));
+        }
+        if status.is_restored {
+            let text = format!(
+                "host {host} reached no host and no gateway after its reboot, and has restored its former network \
+                 configuration; find the cause in `journalctl -b` there, then repeat the change"
+            );
+            alarms.push(Message::new("host-network-restored", [name()], text));
+        }
+        if !status.edited.is_empty() {
+            let files = status.edited.join(", ");
+            let text = format!(
+                "the network files of host {host} were edited: {files}; undo that, or overwrite them with `quorate \
+                 host network set {host} --discard`"
+            );
+            alarms.push(Message::new("host-network-edited", [name(), ("files", files)], text));
+        }
+    }
+    let older = lost_seq.map(|seq| {
+        let text = format!(
+            "this host's log lacks seq {seq}, which it has applied since its boot, so it changes no network and starts \
+             no guest on one; restore the current data directory, or stop all its guests that use networks"
+        );
+        Message::new("network-log-older", [("seq", seq.to_string())], text)
+    });
+    older.into_iter().chain(alarms.into_iter().take(SHOWN)).chain(roles.into_iter().take(SHOWN)).collect()
 }
 
 /// The NICs that keep a VM from starting. A restored snapshot, a pool or an imported domain can have them.

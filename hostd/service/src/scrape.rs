@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use consensus::node::{NodeMetrics, NodeStatus, Role};
 use hostd_api::sample::Sample;
 use prometheus::{IntCounter, IntGaugeVec};
+use statemachine::network::{HostNetworking, NetworkRole};
 use statemachine::view::{host_status, vm_status};
 use statemachine::{HostId, State};
 
@@ -27,6 +28,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_services(metrics, host);
     set_networks(metrics, member.own(), &fold.state);
     set_drops(metrics, host, &fold.state);
+    set_host_network(metrics, member.own(), &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
         set_usage(metrics, sample);
@@ -131,6 +133,25 @@ fn set_drops(metrics: &Metrics, host: &Host, state: &State) {
                 counter.inc_by(packets.saturating_sub(counter.get()));
             }
         }
+    }
+}
+
+fn set_host_network(metrics: &Metrics, own: HostId, state: &State) {
+    metrics.network_role_missing.reset();
+    for role in NetworkRole::ALL.into_iter().filter(|role| state.role_subnet(own, *role).is_some()) {
+        metrics
+            .network_role_missing
+            .with_label_values(&[role.as_str()])
+            .set(state.missing_role(own, role).is_some().into());
+    }
+    let Some(HostNetworking { status, pending, last }) = state.host_networks.get(&own) else { return };
+    for (name, is_set) in [
+        ("pending", pending.is_some()),
+        ("failed", last.as_ref().is_some_and(|last| last.failure.is_some())),
+        ("restored", status.is_restored),
+        ("edited", !status.edited.is_empty()),
+    ] {
+        metrics.network_host_change.with_label_values(&[name]).set(is_set.into());
     }
 }
 

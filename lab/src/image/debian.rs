@@ -26,6 +26,8 @@ const PACKAGES: &str = "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs
 const STORAGE: &str =
     ",qemu-utils,nfs-common,lvm2,open-iscsi,multipath-tools,nfs-kernel-server,tgt,e2fsprogs,python3,jq,curl";
 
+const NETWORK_MANAGERS: &str = ",ifupdown,ifenslave,network-manager,iputils-ping";
+
 const SETTLE: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/host/settle"));
 
 /// File name prefixes, before the version.
@@ -45,7 +47,12 @@ pub struct DebianHost {
 
 /// Builds the image once (two minutes) and caches it with the lab's downloads.
 pub fn build(dir: &LabDir, system: System, on_progress: &mut dyn FnMut(&str)) -> Result<DebianHost> {
-    let packages = [PACKAGES, if system == System::DebianWithStorage { STORAGE } else { "" }].concat();
+    let more = match system {
+        System::DebianWithStorage => STORAGE,
+        System::DebianWithNetworkManagers => NETWORK_MANAGERS,
+        _ => "",
+    };
+    let packages = [PACKAGES, more].concat();
     let inputs = format!("{RELEASE} {packages} {SETTLE} {LEFT_OUT:?} {OWN_DISK_BYTES}");
     let home = dir.cache().join(format!("debian-host-{}", &blake3::hash(inputs.as_bytes()).to_hex()[..16]));
     if !home.exists() {

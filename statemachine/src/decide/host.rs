@@ -1,6 +1,6 @@
 //! Host commands: join, certificates, maintenance, removal, reports, and the liveness changes that the leader detects.
 
-use super::{Context, Decided, form, migration, session};
+use super::{Context, Decided, form, migration, network, session};
 use crate::command::{HostCandidate, HostChange, HostFacts, ReportId};
 use crate::event::{
     CertificateIssued, Event, HostActivated, HostAddressChanged, HostFailureDomainChanged, HostGuestsCalledBack,
@@ -143,6 +143,7 @@ pub(super) fn maintenance(context: &Context<'_>, host: HostId) -> Result<Decided
 
 /// Also clears a shutdown that the host started but did not complete.
 pub(super) fn activate(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    network::hosts::check_no_change(context.state, Some(host))?;
     let shuts_down = context.state.shutdowns.contains(&host);
     match context.host(host)?.administrative {
         Administrative::Active if !shuts_down => Ok(Decided::nothing()),

@@ -104,6 +104,7 @@ impl Role {
             | Command::ReportOverlay { host, .. }
             | Command::ReportFirewallRestored { host }
             | Command::ReportService { host, .. } => self == Role::Host(*host),
+            Command::HostNetwork(command) => self == command.reporter().map_or(Role::Administrator, Role::Host),
             Command::ReportPower { by, .. } => self == Role::Host(*by),
             Command::ReportUpgrade { host, .. } => self == Role::Host(*host),
             Command::VmUnwell { vm, .. } => {

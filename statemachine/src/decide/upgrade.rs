@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Context, Decided, form};
+use super::{Context, Decided, form, network};
 use crate::event::{HostUpgradeBegan, HostUpgradeEnded, SiteUpgradeOrdered};
 use crate::ids::{HostId, Seq};
 use crate::rejection::Rejection;
@@ -23,6 +23,7 @@ pub(super) fn order(context: &Context<'_>, hosts: &BTreeSet<HostId>, reboot: boo
         let why = "it is queued in a site upgrade; to cancel that, run `quorate site upgrade --stop`";
         return reject(&waits.map(|(id, _)| name(id)).unwrap_or_default(), why.to_owned());
     }
+    network::hosts::check_no_change(state, None)?;
     let is_up = |id: &HostId| view::is_up(state, *id);
     for id in hosts {
         let host = context.host(*id)?;

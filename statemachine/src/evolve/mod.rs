@@ -6,6 +6,7 @@
 mod affinity;
 mod devices;
 mod host;
+mod host_network;
 mod migration;
 mod network;
 mod people;
@@ -176,7 +177,12 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::SecurityGroupDefined(e) => state.security_groups.insert(e.name.clone(), e.definition.clone()),
         Event::SecurityGroupRemoved(e) => drop(state.security_groups.remove(&e.name)),
         Event::NicPolicyChanged(e) => network::change_nic(state, e.vm, &e.nic, |nic| nic.set_policy(e.policy.clone())),
-        Event::NicCaptureStarted(_) => {}
+        Event::NicCaptureStarted(_) | Event::MigrationNetworkBypassed(_) => {}
+        Event::HostNetworkChangeRequested(e) => host_network::requested(state, e, at.seq),
+        Event::HostNetworkChangeAdvanced(e) => host_network::advanced(state, e),
+        Event::HostNetworkChangeEnded(e) => host_network::ended(state, e),
+        Event::HostNetworkReported(e) => host_network::reported(state, e),
+        Event::NetworkRoleChanged(e) => host_network::role_changed(state, e),
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

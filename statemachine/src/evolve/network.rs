@@ -29,6 +29,7 @@ fn note_vni(state: &mut State, vni: u32) {
 
 pub(super) fn forget_host(state: &mut State, host: HostId) {
     state.host_overlays.remove(&host);
+    state.host_networks.remove(&host);
     let names: Vec<String> = state.physical_networks.iter().map(|(name, _)| name.clone()).collect();
     for name in names {
         state.physical_networks.update(&name, |network| network.host_uplinks.retain(|(other, _)| *other != host));

@@ -13,6 +13,7 @@ pub use self::verification::{changes_record, devices_for, no_verified_device, re
 use self::verification::{failing_devices, is_evidence, unverified_devices, verified_devices};
 use crate::event::ReleaseEvidence;
 use crate::ids::{HostId, Seq};
+use crate::network::ChangeStep;
 use crate::state::{FenceDevice, Host, Liveness, Loss, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
 use crate::view::is_up;
 
@@ -81,7 +82,7 @@ fn released_by(state: &State, host: HostId, evidence: ReleaseEvidence) -> usize 
     state.permits_on(host).filter(|(_, _, permit)| evidence.releases(permit.release)).count()
 }
 
-fn manages_storage(state: &State, host: HostId) -> bool {
+pub(crate) fn manages_storage(state: &State, host: HostId) -> bool {
     state.data_centers.values().any(|it| it.spm.is_some_and(|spm| spm.host == host))
         || state.attempts.values().any(|attempt| attempt.host == host && !attempt.fenced)
 }
@@ -151,11 +152,20 @@ fn is_left_to_lease(state: &State, host: HostId) -> bool {
     is_harmful && classes().all(|class| class != ReleaseClass::Power) && obstacle_after_loss(state, host).is_none()
 }
 
+/// Cancelling its network change is how an administrator gives up on a host.
+fn is_in_trial(state: &State, host: HostId) -> bool {
+    state.network_change(host).is_some_and(|pending| pending.step != ChangeStep::Cancelled)
+}
+
 /// The power action that is due for an unreachable host, and its proxy: off while highly available guests wait for
 /// that, and on once they are released.
 pub fn power_due(state: &State, host: HostId) -> Option<(PowerAction, HostId)> {
     let loss = state.losses.get(&host)?;
     if !state.fence_devices.contains(&host) || disarmed(state).is_some() {
+        return None;
+    }
+    // The host had no guests when its network change began, and returns by itself if the change has cut it off.
+    if is_in_trial(state, host) {
         return None;
     }
     // A partitioned host may still run guests that nothing would restart elsewhere.
@@ -230,6 +240,9 @@ fn general_outlook(state: &State, id: HostId) -> String {
         let unverified = unverified.or_else(|| Some(format!("not verified: {}", unverified_devices(state, id)?)));
         let problems = unverified.into_iter().chain(failing_devices(state, id));
         return outlook + &problems.map(|why| format!("; {why}")).collect::<String>();
+    }
+    if is_in_trial(state, id) {
+        return "its network is being changed; if that has cut it off, it rolls back and returns by itself".to_owned();
     }
     let manual_step =
         format!("after verifying that it is powered off, run `quorate host fence {} --confirm-off`", host.name);

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::NetworkRole;
 use crate::ids::HostId;
-use crate::state::{Administrative, Liveness, State, VmSpec};
+use crate::state::{Administrative, Host, Liveness, State, VmSpec};
 
 /// A host's overlay endpoint. A host has one from its first report on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,16 +70,22 @@ impl State {
     /// Why a host is `NonOperational`: it lacks a required network, and another host has them all. Otherwise every host
     /// could be out of service, also for the guests that use none of these networks.
     pub fn lacks_required_network(&self, host: HostId) -> Option<String> {
-        let first_lacking = |HostOverlay { status, .. }: &HostOverlay| {
+        let first_lacking = |host: HostId| {
             let is_required = |name: &&String| self.physical_networks.get(*name).is_some_and(|it| it.required);
-            status.errors.keys().chain(&status.no_link).find(is_required).cloned()
+            let status = self.host_overlays.get(&host).map(|overlay| &overlay.status);
+            let name = status.and_then(|status| status.errors.keys().chain(&status.no_link).find(is_required));
+            name.map(|name| format!("it lacks the required network {name}")).or_else(|| {
+                let subnet = self.missing_role(host, NetworkRole::Storage)?;
+                Some(format!("it has no address in the storage network {subnet}"))
+            })
         };
-        let name = first_lacking(self.host_overlays.get(&host)?)?;
-        let has_all = |(other, overlay): (&HostId, &HostOverlay)| {
-            let is_active = self.hosts.get(other).is_some_and(|it| it.administrative == Administrative::Active);
-            is_active && self.is_alive(*other) && first_lacking(overlay).is_none()
+        let why = first_lacking(host)?;
+        let has_all = |(id, other): (&HostId, &Host)| {
+            let has_reported = self.host_overlays.contains(id) || self.physical_networks.is_empty();
+            let is_active = other.administrative == Administrative::Active && !other.is_witness();
+            has_reported && is_active && self.is_alive(*id) && first_lacking(*id).is_none()
         };
-        self.host_overlays.iter().any(has_all).then(|| format!("it lacks the required network {name}"))
+        self.hosts.iter().any(has_all).then_some(why)
     }
 
     /// Why `host` cannot attach the NICs of `spec` to their networks.

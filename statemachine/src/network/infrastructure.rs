@@ -19,8 +19,14 @@ pub struct Infrastructure {
 
 impl Infrastructure {
     pub fn of(state: &State) -> Infrastructure {
-        let addresses = state.host_subnets().map(|(_, address)| address.addr()).collect();
-        let mut found = Infrastructure { addresses, names: BTreeSet::new() };
+        let mut found = Infrastructure::servers(state);
+        found.addresses.extend(state.host_subnets().map(|(_, address)| address.addr()));
+        found
+    }
+
+    /// Only the storage servers and the fence devices.
+    pub fn servers(state: &State) -> Infrastructure {
+        let mut found = Infrastructure::default();
         for domain in state.domains.values() {
             match &domain.place {
                 DomainPlace::Nfs { export, .. } => {

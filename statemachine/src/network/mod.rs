@@ -2,24 +2,30 @@
 //! (docs/design/networks.md).
 //!
 //! [`HostPlan`] maps the state to the entries that one host programs into its kernel, and [`Infrastructure`] lists the
-//! destinations that guests may not reach.
+//! destinations that guests may not reach. [`HostNetworkConfig`] and [`NetworkRole`] are about the hosts' own traffic.
 
 mod addresses;
 mod explain;
 mod health;
+mod host_change;
+mod host_config;
 mod infrastructure;
 mod mac_pool;
 mod physical;
 mod plan;
+mod roles;
 mod security_group;
 
 pub use addresses::{NicAddress, dns_names};
 pub use explain::{Endpoint, TrafficExplanation, TrafficStep, Verdict};
 pub use health::{HostOverlay, OverlayStatus};
+pub use host_change::{ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkStatus, HostNetworking, PendingChange};
+pub use host_config::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind, StaticRoute};
 pub use infrastructure::Infrastructure;
 pub use mac_pool::{MacPool, MacRange};
 pub use physical::{NicFilter, NicProfile, PhysicalNetwork, VlanRange};
 pub use plan::{Change, Entry, HostPlan};
+pub use roles::NetworkRole;
 pub use security_group::{IpProtocol, PortRange, Rule, SecurityGroup, TrafficDirection};
 
 use std::net::{Ipv4Addr, SocketAddr};

@@ -16,7 +16,9 @@ use super::{
 };
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
-use crate::network::{HostOverlay, MacPool, Network, NicAddress, PhysicalNetwork, SecurityGroup};
+use crate::network::{
+    HostNetworking, HostOverlay, MacPool, Network, NetworkRole, NicAddress, PhysicalNetwork, SecurityGroup,
+};
 use crate::storage::{
     Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
     SnapshotSchedule, StoredDisk, StoredVolume, Template, TemplateId, VmPool, VolumeId,
@@ -230,4 +232,6 @@ maps! {
     PhysicalNetwork: physical_networks as "physical_network", String => PhysicalNetwork;
     MacPool: mac_pools as "mac_pool", ClusterId => MacPool;
     SecurityGroup: security_groups as "security_group", String => SecurityGroup;
+    HostNetwork: host_networks as "host_network", HostId => HostNetworking;
+    NetworkRole: network_roles as "network_role", (ClusterId, NetworkRole) => ipnet::IpNet;
 }

@@ -278,7 +278,7 @@ fn check(cluster: &mut Cluster, host: HostId, device: &FenceDevice, power: Power
     cluster.duty(Command::FenceDeviceCheck { host, device: Box::new(device.clone()), power }).map(|result| result.seq)
 }
 
-fn add_verified(cluster: &mut Cluster, host: HostId, device: &FenceDevice) {
+pub fn add_verified(cluster: &mut Cluster, host: HostId, device: &FenceDevice) {
     add(cluster, host, device);
     check(cluster, host, device, PowerAction::On).expect("the current definition");
 }

@@ -292,6 +292,25 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         NicCaptureStarted { vm, nic: text() }.into(),
+        HostNetworkChangeRequested { host, change: crate::host_network_rules::change() }.into(),
+        HostNetworkChangeAdvanced { host, step: statemachine::network::ChangeStep::Confirmed }.into(),
+        HostNetworkChangeEnded { host, order: Seq(7), failure: Some(text()) }.into(),
+        HostNetworkReported {
+            host,
+            status: statemachine::network::HostNetworkStatus {
+                config: crate::host_network_rules::change().config,
+                edited: vec![text()],
+                is_restored: true,
+            },
+        }
+        .into(),
+        NetworkRoleChanged {
+            cluster: ClusterId(1),
+            role: statemachine::network::NetworkRole::Display,
+            subnet: "10.1.0.0/24".parse().ok(),
+        }
+        .into(),
+        MigrationNetworkBypassed { vm, host, why: text() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),

@@ -15,6 +15,7 @@ mod golden;
 mod growth_rules;
 mod guest_rules;
 mod host_life;
+mod host_network_rules;
 mod identity_rules;
 mod machine_rules;
 mod migration_rules;

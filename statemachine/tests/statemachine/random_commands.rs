@@ -159,6 +159,12 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "SecurityGroupRemoved",
         "NicPolicyChanged",
         "NicCaptureStarted",
+        "HostNetworkChangeRequested",
+        "HostNetworkChangeAdvanced",
+        "HostNetworkChangeEnded",
+        "HostNetworkReported",
+        "NetworkRoleChanged",
+        "MigrationNetworkBypassed",
     ];
     let all = all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name));
     let missing: Vec<_> = all.filter(|name| !tested_elsewhere.contains(name) && !names.contains_key(name)).collect();

@@ -167,6 +167,18 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         TrafficCommand::GroupRemove { name: text() }.into(),
         TrafficCommand::NicChange { vm, nic: text(), change: Default::default() }.into(),
         TrafficCommand::Capture { vm, nic: text() }.into(),
+        HostNetworkCommand::Change { host, change: crate::host_network_rules::change(), expected: None }.into(),
+        HostNetworkCommand::Confirm { host }.into(),
+        HostNetworkCommand::Cancel { host }.into(),
+        HostNetworkCommand::RoleSet {
+            cluster: statemachine::ClusterId(1),
+            role: statemachine::network::NetworkRole::Storage,
+            subnet: None,
+        }
+        .into(),
+        HostNetworkCommand::ReportChecked { host, order: Seq(1) }.into(),
+        HostNetworkCommand::Report { host, status: Default::default(), outcome: None }.into(),
+        HostNetworkCommand::ReportBypass { host, vm, why: text() }.into(),
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
@@ -262,6 +274,7 @@ fn permissions_match_the_golden_table() {
             Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
             Command::Storage(command) => format!("Storage {}", variant(command)),
             Command::Traffic(command) => format!("Traffic {}", variant(command)),
+            Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
             _ => variant(command),
         };
         let cell = |(_, actor, origin): &(_, _, _)| if may(&cluster, actor, *origin, command) { "yes" } else { "-" };

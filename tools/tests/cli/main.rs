@@ -10,6 +10,7 @@ mod guides;
 mod ha_warnings;
 mod history;
 mod host_check;
+mod host_network;
 mod import;
 mod machine_types;
 mod messages;

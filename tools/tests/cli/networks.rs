@@ -363,3 +363,31 @@ fn a_running_guest_is_filtered_counted_and_captured_with_tun_with_kvm_with_seabi
     assert_eq!(shown.trim(), "IP 10.9.0.1.7001 > 10.9.0.255.53: UDP, length 7");
     assert_eq!(host.ok("events --kind NicCaptureStarted").matches("NicCaptureStarted").count(), 1);
 }
+
+#[test]
+fn an_older_data_directory_does_not_remove_the_filter_of_a_running_guest_with_tun_with_kvm_with_seabios() {
+    let mut site = Site::new();
+    site.dir.sh("ip link add br0 up type bridge");
+    site.host.ok("network create office --uplink br0");
+    site.create_vm("web --image writer.raw --firmware bios --nic id=net0,network=office --start --wait");
+    site.host.save_state("older");
+    site.host.ok("security-group create web");
+    site.host.ok("vm nic web net0 --groups web");
+    let is_filtered = |dir: &TestDir| dir.sh("nsenter --net=n1/run/netns/office.p1 nft list tables").contains("groups");
+    until("the guest is filtered", || is_filtered(&site.dir));
+
+    site.host.restore_state("older");
+    let has_alarm =
+        |host: &Host| host.try_to("status").is_ok_and(|status| status.contains("this host's log lacks seq"));
+    // The second time, the older log has grown beyond the lost entries.
+    for _ in 0..2 {
+        site.host.restart();
+        until("the host has noticed, or removed the filter", || has_alarm(&site.host) || !is_filtered(&site.dir));
+        assert!(is_filtered(&site.dir));
+        (0..20).for_each(|_| drop(site.host.ok("token create")));
+    }
+    site.host.ok("vm stop web --power-off --wait");
+    until("the host accepts its log", || !has_alarm(&site.host));
+    site.host.ok("vm start web --wait");
+    site.host.ok("vm stop web --power-off --wait");
+}

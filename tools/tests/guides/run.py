@@ -712,6 +712,19 @@ def physical_networks(g: Guide) -> None:
     g.run("mac-pool list", "0 of 65536")
 
 
+def host_networking(g: Guide) -> None:
+    g.site(domain="")
+    g.run("host maintenance")
+    g.run("host network show", "manages no interface")
+    in_containers = "needs systemd; tools/tests/host_network runs it"
+    g.parse("host network set", in_containers)
+    g.run("host activate")
+    g.parse("host network confirm", in_containers)
+    g.parse("host network release", in_containers)
+    g.parse("network role set", "needs a second subnet; the CLI's tests of host networking have one")
+    g.run("network role list", "SUBNET")
+
+
 def security_groups(g: Guide) -> None:
     g.site("web1", "db1")
     g.sh("quorate network create default --encrypt off")
@@ -803,7 +816,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
-        *(security_groups, webhooks),
+        *(security_groups, host_networking, webhooks),
     )
 }
 

@@ -10,6 +10,7 @@ use futures::FutureExt;
 use statemachine::command::HostFacts;
 use statemachine::fold::Fold;
 use statemachine::ids::{Epoch, MigrationId, VmId};
+use statemachine::network::HostNetworking;
 use statemachine::state::{DeviceReport, GuestStatus, Permit, ReleaseClass};
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -36,6 +37,8 @@ const QUEUE_CAPACITY: usize = 1024;
 const PROGRESS_INTERVAL_MS: u64 = 5_000;
 /// The inventory is refreshed because NICs and their addresses can change.
 const INVENTORY_INTERVAL_MS: u64 = 3_600_000;
+/// The roles of subnets use the addresses of the inventory.
+const INVENTORY_WITH_ROLES_INTERVAL_MS: u64 = 15_000;
 
 pub struct Reconciler {
     pub(super) cluster: Arc<dyn Cluster>,
@@ -76,6 +79,8 @@ struct Loop {
     load: Load,
     /// When this host's inventory was last collected.
     inventory_at: Option<Boottime>,
+    /// This host's entry of `host_networks` at that time.
+    inventory_network: Option<HostNetworking>,
     events: mpsc::Sender<(VmId, Epoch, guest::GuestEvent)>,
     worked: mpsc::Sender<(VmId, Worked)>,
     reported: mpsc::Sender<(Subject, reports::ReportResult)>,
@@ -92,6 +97,7 @@ impl Reconciler {
             reports: Reports::new(self.cluster.host(), boot),
             load: Load::default(),
             inventory_at: None,
+            inventory_network: None,
             guests: BTreeMap::new(),
             marked: discovered.marked,
             suspended: discovered.suspended,
@@ -154,8 +160,14 @@ impl Loop {
 
     fn refresh_inventory(&mut self) {
         let now = self.now();
-        if self.inventory_at.is_none_or(|last| now.ms_since(last) >= INVENTORY_INTERVAL_MS) {
-            self.inventory_at = Some(now);
+        let fold = self.own.cluster.fold();
+        let network = fold.state.host_networks.get(&self.own.cluster.host());
+        let interval_ms =
+            if fold.state.network_roles.is_empty() { INVENTORY_INTERVAL_MS } else { INVENTORY_WITH_ROLES_INTERVAL_MS };
+        let is_due = self.inventory_at.is_none_or(|last| now.ms_since(last) >= interval_ms);
+        // The interfaces of a trial may be rolled back.
+        if (is_due || network != self.inventory_network.as_ref()) && network.is_none_or(|it| it.pending.is_none()) {
+            (self.inventory_at, self.inventory_network) = (Some(now), network.cloned());
             self.reports.machine = self.own.processes.machine();
         }
     }

@@ -6,10 +6,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
+use statemachine::command::{Actor, HostNetworkCommand};
 use statemachine::ids::{HostId, MigrationId, VmId};
+use statemachine::network::NetworkRole;
 
 use super::{Channel, DialError, Dialer, Stream};
 use crate::member::Member;
+use crate::text;
 
 /// The HTTP upgrade protocol of a migration connection.
 pub const MIGRATION_PROTOCOL: &str = "quorate-migration";
@@ -34,10 +37,17 @@ impl Dialer for HttpsDialer {
         let member = self.member.clone();
         async move {
             let path = format!("/v1/vms/{vm}/migrations/{migration}?lane={number}&of={of}");
-            match member.peers().upgraded(&member.fold(), to, &path, MIGRATION_PROTOCOL).await {
-                Ok(stream) => Ok(Box::new(stream) as Box<dyn Stream>),
-                Err(problem) => Err(dial_error(&problem)),
+            let connected = member
+                .peers()
+                .upgraded_over(NetworkRole::Migration, &member.fold(), to, &path, MIGRATION_PROTOCOL)
+                .await;
+            let (stream, bypass) = connected.map_err(|problem| dial_error(&problem))?;
+            if let Some(why) = bypass.filter(|_| number == 0) {
+                let report = HostNetworkCommand::ReportBypass { host: member.own(), vm, why: text::detail(&why) };
+                // The migration must not wait for the event, and the journal has the warning.
+                tokio::spawn(async move { drop(member.propose(Actor::Host(member.own()), None, report.into()).await) });
             }
+            Ok(Box::new(stream) as Box<dyn Stream>)
         }
         .boxed()
     }

@@ -11,6 +11,7 @@ mod check;
 mod connections;
 mod flows;
 mod networks;
+mod older_log;
 pub mod tap;
 mod tasks;
 
@@ -18,6 +19,7 @@ pub use check::{CheckHandler, probe_hosts};
 pub use connections::ConnectionHandler;
 pub use flows::FlowHandler;
 pub use networks::Networks;
+pub(crate) use networks::blocking;
 
 use std::io;
 

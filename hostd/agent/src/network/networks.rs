@@ -3,21 +3,24 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use consensus::store::event_store::EventStore;
+use hostd_api::network::NO_LINK;
 use overlay::{Capture, DropCount, Overlay, Warning};
 use pnet_base::MacAddr;
 use statemachine::network::OverlayStatus;
 use statemachine::state::Nic;
-use statemachine::{BootId, Fold, HostId, VmId};
+use statemachine::{BootId, Fold, HostId, Seq, VmId};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 use vmm_control::config::MAX_MTU;
 
+use super::older_log::LastApplied;
 use super::tap::Tap;
 use super::{NetworkError, flows, tasks};
 use crate::cluster::Cluster;
@@ -32,7 +35,10 @@ pub struct Networks(pub(super) Option<Arc<Shared>>);
 pub(super) struct Shared {
     pub(super) host: HostId,
     pub(super) fold: watch::Receiver<Arc<Fold>>,
-    overlay: Mutex<Overlay>,
+    overlay: Mutex<(Overlay, LastApplied)>,
+    events: OnceLock<Arc<EventStore>>,
+    /// The seq that the log has lost, while that keeps the networks from being changed.
+    lost_seq: Mutex<Option<Seq>>,
     grant: OnceLock<watch::Receiver<Option<ConfirmedGrant>>>,
     has_caught_up: AtomicBool,
     /// What this host should report. `None` until the overlay has seen a state.
@@ -56,7 +62,9 @@ impl Networks {
         Networks(Some(Arc::new(Shared {
             host,
             fold,
-            overlay: Mutex::new(overlay),
+            overlay: Mutex::new((overlay, LastApplied::new(&config.run_dir))),
+            events: OnceLock::new(),
+            lost_seq: Mutex::default(),
             grant: OnceLock::new(),
             has_caught_up: AtomicBool::new(false),
             status: watch::Sender::new(None),
@@ -73,6 +81,7 @@ impl Networks {
         boot: BootId,
     ) -> impl Future<Output = ()> + use<> {
         let shared = self.0.clone();
+        shared.iter().zip(cluster.events()).for_each(|(shared, events)| _ = shared.events.set(events));
         shared.iter().for_each(|shared| _ = shared.grant.set(grant.clone()));
         async move {
             let Some(shared) = shared else { return std::future::pending().await };
@@ -95,7 +104,7 @@ impl Networks {
             return Ok((tap.descriptor, u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU)));
         }
         let attached = self.0.as_ref().and_then(|shared| shared.with_overlay(|overlay| overlay.attach(vm, nic)));
-        Ok(attached.ok_or_else(behind)??)
+        Ok(attached.ok_or_else(|| self.not_ready())??)
     }
 
     /// Connects to `address`: from the gateway of a network if the local guest `vm` has that address there, and
@@ -121,8 +130,42 @@ impl Networks {
         snap_length: u32,
         packets: u64,
     ) -> Result<Capture, overlay::Error> {
-        let shared = self.0.as_ref().ok_or_else(behind)?;
-        shared.run(move |overlay| overlay.capture(vm, &nic, snap_length, packets)).await.ok_or_else(behind)?
+        let shared = self.0.as_ref().ok_or_else(|| self.not_ready())?;
+        shared
+            .run(move |overlay| overlay.capture(vm, &nic, snap_length, packets))
+            .await
+            .ok_or_else(|| self.not_ready())?
+    }
+
+    /// The seq of an entry that this host has applied since its boot and that its log lacks, while it leaves the
+    /// networks unchanged for that reason.
+    pub fn lost_seq(&self) -> Option<Seq> {
+        *self.0.as_ref()?.lost_seq.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn not_ready(&self) -> overlay::Error {
+        overlay::Error::NotReady(match self.lost_seq() {
+            Some(_) => "this host's log is older than its running guests; see `quorate status`".to_owned(),
+            None => "this host has not caught up with the log yet; try again".to_owned(),
+        })
+    }
+
+    /// Repairs the networks, and returns why some do not work with the host's interfaces, by name.
+    pub(crate) async fn failing(&self, cluster_address: IpAddr) -> BTreeMap<String, String> {
+        let Some(shared) = &self.0 else { return BTreeMap::new() };
+        let fold = shared.fold.borrow().clone();
+        let check = move |overlay: &mut Overlay| {
+            overlay.request_full_repair();
+            overlay.repair();
+            let too_large = fold.state.networks.iter().filter_map(|(name, network)| {
+                let fitting = overlay::largest_mtu(cluster_address, network.encrypted);
+                (fitting < network.mtu)
+                    .then(|| (name.clone(), format!("its MTU is {}, but only {fitting} fits", network.mtu)))
+            });
+            let no_link = overlay.without_link().iter().map(|name| (name.clone(), NO_LINK.to_owned()));
+            too_large.chain(no_link).chain(overlay.errors()).collect()
+        };
+        shared.run(check).await.unwrap_or_default()
     }
 
     /// The drop counters of the NICs with security groups, as they were last read.
@@ -157,13 +200,18 @@ impl Shared {
         self.has_caught_up.fetch_or(is_current, Ordering::Relaxed) || is_current
     }
 
-    /// Applies the current state, then runs `work`. `None` until this host has caught up. Blocking.
+    /// Applies the current state, then runs `work`. `None` while that state is not current. Blocking.
     fn with_overlay<T>(&self, work: impl FnOnce(&mut Overlay) -> T) -> Option<T> {
-        let mut overlay = self.overlay.lock().unwrap_or_else(PoisonError::into_inner);
+        let (overlay, last_applied) = &mut *self.overlay.lock().unwrap_or_else(PoisonError::into_inner);
         // The state is read under the lock, so that the overlay never goes back to an older one.
         let fold = self.has_caught_up().then(|| self.fold.borrow().clone())?;
+        let lost_seq = last_applied.lost(&fold, self.host, self.events.get().cloned());
+        *self.lost_seq.lock().unwrap_or_else(PoisonError::into_inner) = lost_seq;
+        if lost_seq.is_some() {
+            return None;
+        }
         overlay.update(&fold.state);
-        let result = work(&mut overlay);
+        let result = work(overlay);
         *self.warnings.lock().unwrap_or_else(PoisonError::into_inner) = overlay.warnings();
         let mut errors: Vec<_> = overlay.errors().into_iter().collect();
         let has_overlay_error = errors.iter().any(|(name, _)| fold.state.networks.contains(name));
@@ -194,12 +242,8 @@ impl Shared {
     }
 }
 
-fn behind() -> overlay::Error {
-    overlay::Error::NotReady("this host has not caught up with the log yet; try again".to_owned())
-}
-
 /// A panic continues in the calling task, which ends hostd.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => result,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),

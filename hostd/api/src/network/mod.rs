@@ -1,8 +1,10 @@
 //! `/v1/networks`: guest networks, their addresses and their problems.
 
+mod hosts;
 mod physical;
 mod traffic;
 
+pub use hosts::{HostNetworkBody, HostNetworkView, HostNicView, NetworkRoleBody, NetworkRoleView};
 pub use physical::{
     BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
     ProfileBody,

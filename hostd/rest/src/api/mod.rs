@@ -20,6 +20,7 @@ pub mod events;
 mod extract;
 mod failure;
 mod guests;
+mod host_networks;
 mod hosts;
 mod jobs;
 mod list;
@@ -147,6 +148,7 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(guests::router())
         .merge(networks::router())
         .merge(traffic::router())
+        .merge(host_networks::router())
         .merge(domains::router())
         .merge(disks::router())
         .merge(content::router())

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use hostd_api::problem::Code;
 use hostd_api::{CONSOLE_PROTOCOL, PICTURE_PROTOCOL, Problem, SCREEN_PROTOCOL};
 use statemachine::ids::{HostId, VmId};
+use statemachine::network::NetworkRole;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
@@ -135,7 +136,9 @@ impl Guest {
             return Ok(Box::new(attach(&socket, call).await?));
         }
         let path = format!("/v1/vms/{vm}/{}{}", line.name, if is_resumed { "?goes_on=true" } else { "" });
-        Ok(Box::new(member.peers().upgraded(&member.fold(), at, &path, line.protocol).await?))
+        let (stream, _) =
+            member.peers().upgraded_over(NetworkRole::Display, &member.fold(), at, &path, line.protocol).await?;
+        Ok(Box::new(stream))
     }
 
     /// Why the guest side of the connection was closed.

@@ -27,6 +27,7 @@ pub mod directories;
 pub mod disks;
 pub mod domains;
 pub mod guests;
+pub mod host_networks;
 pub mod hosts;
 mod image_check;
 mod import_notes;

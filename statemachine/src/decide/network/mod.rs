@@ -3,6 +3,7 @@
 
 pub(super) mod addresses;
 mod groups;
+pub(super) mod hosts;
 pub(super) mod links;
 pub(super) mod macs;
 pub(super) mod physical;

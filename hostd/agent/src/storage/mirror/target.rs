@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use backon::{ConstantBuilder, Retryable};
 use hostd_api::problem::Code;
 use statemachine::command::StorageReport;
+use statemachine::network::NetworkRole;
 use statemachine::storage::{Allocation, DomainId, Progress, VolumeCopy};
 use statemachine::{Seq, State};
 use storage::mirror::{self, Observer, TargetFile};
@@ -78,12 +79,14 @@ pub(in crate::storage) fn receive(storage: &Storage, token: Seq) -> Result {
     let member = storage.member.get().ok_or(Error::Interrupted)?.clone();
     let (source, path) = (migration.from, format!("/v1/vms/{vm}/migrations/{}/disks", migration.id));
     let connected = log.wait(async move {
-        let connect = || async { member.peers().upgraded(&member.fold(), source, &path, MIRROR_PROTOCOL).await };
+        let connect = || async {
+            member.peers().upgraded_over(NetworkRole::Migration, &member.fold(), source, &path, MIRROR_PROTOCOL).await
+        };
         let retries = ConstantBuilder::default().with_delay(RETRY_INTERVAL).with_max_times(CONNECT_RETRIES);
         connect.retry(retries).when(|problem| problem.code() == Code::Retry.as_str()).await
     })?;
     let failed = |why: String| Error::Refused(format!("cannot connect to the source host for the disks: {why}"));
-    let remote = connected.map_err(|problem| failed(problem.detail.clone()))?;
+    let (remote, _) = connected.map_err(|problem| failed(problem.detail.clone()))?;
     let target = Target { storage, token, domain, reported: Cell::new(Instant::now()) };
     let is_wanted = || target.check().is_ok();
     let mut link = Link::new(&log.runtime, remote, is_wanted).map_err(|error| failed(error.to_string()))?;

@@ -4,6 +4,7 @@ mod devices;
 mod disks;
 mod first_boot;
 mod guest;
+mod host_network;
 mod import;
 mod network;
 mod parts;
@@ -20,6 +21,7 @@ pub use devices::*;
 pub use disks::*;
 pub use first_boot::*;
 pub use guest::*;
+pub use host_network::*;
 pub use import::*;
 pub use network::*;
 pub use parts::*;
@@ -502,6 +504,9 @@ pub enum HostCommand {
         #[arg(long, value_name = "LABEL")]
         label: Vec<String>,
     },
+    /// Manage a host's bonds, bridges, VLANs and addresses
+    #[command(subcommand)]
+    Network(HostNetworkCommand),
     /// Put a host into maintenance and evacuate its VMs
     #[command(after_help = "Example:\n  quorate host maintenance n2 --wait --timeout 10m")]
     Maintenance {

@@ -71,6 +71,9 @@ Example:
     /// Manage the NIC profiles of a physical network
     #[command(subcommand)]
     Profile(ProfileCommand),
+    /// Manage the subnets for the hosts' migration, display and storage traffic
+    #[command(subcommand)]
+    Role(super::NetworkRoleCommand),
 }
 
 #[derive(Debug, Subcommand)]

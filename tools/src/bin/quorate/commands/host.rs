@@ -9,7 +9,7 @@ use statemachine::Seq;
 use statemachine::state::{Capacity, Host};
 use statemachine::view::HostStatus;
 
-use super::{Context, host_check, power};
+use super::{Context, host_check, host_network, power};
 use crate::args::{HostCommand, Wait, labels};
 use crate::exit::Failure;
 use crate::output;
@@ -47,6 +47,7 @@ pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure>
             output::done(context.format, &response, &message)
         }
         HostCommand::Power { host, action, wait } => power::power(context, &host, action.into(), wait).await,
+        HostCommand::Network(command) => host_network::run(context, command).await,
         HostCommand::Drain => drain(context).await,
         HostCommand::Log { host } => {
             let lines = client.host_support(&host).await?.log;

@@ -21,6 +21,7 @@ mod frame_io;
 mod guest;
 mod host;
 mod host_check;
+mod host_network;
 mod image_format;
 mod import;
 mod job;
@@ -59,8 +60,8 @@ use hostd_api::difference::DiffQuery;
 use tools::client::{Client, ClientError};
 
 use crate::args::{
-    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, Format, HostCommand, NetworkCommand, RoleCommand,
-    SecurityGroupCommand, StateCommand, UserCommand, VmCommand,
+    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, Format, HostCommand, HostNetworkCommand,
+    NetworkCommand, RoleCommand, SecurityGroupCommand, StateCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -145,7 +146,10 @@ fn supports_dry_run(command: &Command) -> bool {
 /// Whether the command is a read that hosts can serve from a past state.
 fn supports_at(command: &Command) -> bool {
     match command {
-        Command::Host(command) => matches!(command, HostCommand::List | HostCommand::Show { .. }),
+        Command::Host(command) => matches!(
+            command,
+            HostCommand::List | HostCommand::Show { .. } | HostCommand::Network(HostNetworkCommand::Show { .. })
+        ),
         Command::Vm(command) => matches!(command, VmCommand::List | VmCommand::Show { .. }),
         Command::Cluster(command) => matches!(command, ClusterCommand::List),
         Command::Affinity(command) => matches!(command, AffinityCommand::List | AffinityCommand::Status),

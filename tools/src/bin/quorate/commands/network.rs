@@ -38,6 +38,7 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
         NetworkCommand::Check { name } => return physical_network::check(context, &name).await,
         NetworkCommand::Adopt { bridge, name } => return physical_network::adopt(context, bridge, name).await,
         NetworkCommand::Explain(args) => return super::security_group::explain(context, args).await,
+        NetworkCommand::Role(command) => return super::host_network::role(context, command).await,
         NetworkCommand::Profile(command) => return physical_network::profile(context, command).await,
         NetworkCommand::Set { name, settings, no_allow } => {
             let mut patch = patch(settings)?;

@@ -1,0 +1,171 @@
+//! One change of this host's network, from the request in the log to its outcome.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use hostnet::{Checks, Progress, Surroundings, Trial, Verdict};
+use statemachine::command::HostNetworkCommand;
+use statemachine::network::{ChangeStep, Infrastructure, NetworkRole, PendingChange};
+use statemachine::{HostId, State};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{HostNetwork, peers};
+use crate::network::blocking;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+const CANCELLED: &str = "it was cancelled";
+
+/// What has to work after the change, besides the [`Checks`].
+struct Expected {
+    /// The hosts that can connect to this one. Empty on a site without another host that is up.
+    peers: Vec<HostId>,
+    failing_networks: BTreeSet<String>,
+}
+
+impl HostNetwork {
+    /// Returns why the change failed, if it did. `None` if the outcome is not known yet.
+    pub(super) async fn change(&self, pending: &PendingChange) -> Option<Option<String>> {
+        let trial = Trial(format!("{}/{}", self.member.site(), pending.order));
+        let verdict = match progress(&trial).await {
+            Progress::Ended(failure) => return Some(failure),
+            Progress::Switching | Progress::AwaitsVerdict => Err("hostd was restarted during the trial".to_owned()),
+            Progress::NotStarted => {
+                // After a restart, the applied state can have a change that has long ended.
+                let fold = self.member.read_linearizable().await.ok()?;
+                let current = fold.state.network_change(self.member.own()).filter(|it| it.order == pending.order)?;
+                match self.start(&trial, &fold.state, current).await {
+                    Ok((checks, expected)) => self.check(&trial, pending, checks, &expected).await,
+                    Err(why) => return Some(Some(why)),
+                }
+            }
+        };
+        match &verdict {
+            Ok(_) => tracing::info!("the network change has passed its checks"),
+            Err(why) => tracing::warn!("rolling the network change back: {why}"),
+        }
+        let (deciding, verdict) = (trial.clone(), verdict.map_or_else(Verdict::Reject, Verdict::Keep));
+        if let Err(error) = blocking(move || deciding.decide(&verdict)).await {
+            tracing::error!("cannot end the trial of the network change, which therefore times out: {error}");
+        }
+        loop {
+            match progress(&trial).await {
+                Progress::Ended(failure) => return Some(failure),
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn start(&self, trial: &Trial, state: &State, pending: &PendingChange) -> Result<(Checks, Expected), String> {
+        if pending.step == ChangeStep::Cancelled {
+            return Err(CANCELLED.to_owned());
+        }
+        let (own, cluster_address) = (self.member.own(), self.cluster_address);
+        peers::check_quorum(&self.member, state)?;
+        let (peers, hosts) = peers::survey(&self.member, state).await?.into_iter().unzip();
+        let roles = NetworkRole::ALL.into_iter().filter_map(|it| Some((it.to_string(), state.role_subnet(own, it)?)));
+        let surroundings =
+            Surroundings { cluster_address, peers, servers: servers(state).await, roles: roles.collect() };
+        let expected = Expected {
+            peers: hosts,
+            failing_networks: self.networks.failing(cluster_address).await.into_keys().collect(),
+        };
+        let (change, vlans) = (pending.change.clone(), super::guest_vlans(state));
+        let prepare =
+            move || Ok((hostnet::prepare(&change, cluster_address, &vlans)?, Checks::new(change, surroundings)?));
+        let (prepared, checks) = blocking(prepare).await.map_err(|error: hostnet::Error| error.to_string())?;
+        // The site would have no leader until an election.
+        self.member.hand_over().await;
+        tracing::info!(order = %pending.order, "starting the trial of a network change");
+        let trial = trial.clone();
+        blocking(move || trial.start(prepared)).await.map_err(|error| error.to_string())?;
+        Ok((checks, expected))
+    }
+
+    /// Returns the hosts and gateways that respond, if the change is to be kept.
+    async fn check(
+        &self,
+        trial: &Trial,
+        pending: &PendingChange,
+        mut checks: Checks,
+        expected: &Expected,
+    ) -> Result<BTreeSet<IpAddr>, String> {
+        while progress(trial).await == Progress::Switching {
+            sleep(POLL_INTERVAL).await;
+        }
+        let (own, PendingChange { order, change, .. }) = (self.member.own(), pending);
+        let deadline = Instant::now() + Duration::from_secs(change.timeout_s.into());
+        let mut responders = Err(String::new());
+        loop {
+            let fold = self.member.fold();
+            let step = fold.state.network_change(own).filter(|it| it.order == *order).map(|it| it.step);
+            match step {
+                None | Some(ChangeStep::Cancelled) => return Err(CANCELLED.to_owned()),
+                _ if progress(trial).await != Progress::AwaitsVerdict => return Err("the trial has ended".to_owned()),
+                _ if responders.is_err() => {
+                    (checks, responders) = blocking(move || {
+                        let result = checks.run().map_err(|error| error.to_string());
+                        (checks, result)
+                    })
+                    .await;
+                    if responders.is_ok() {
+                        responders = self.check_site(expected, change.skip_checks).await.and(responders);
+                    }
+                    // A cancellation may have arrived with the connection to the site.
+                    if responders.is_ok() {
+                        continue;
+                    }
+                }
+                Some(ChangeStep::Confirmed) => return responders,
+                Some(_) if !expected.peers.is_empty() => return responders,
+                Some(ChangeStep::Trial) => {
+                    self.report(HostNetworkCommand::ReportChecked { host: own, order: *order }).await
+                }
+                Some(ChangeStep::AwaitsConfirmation) => {}
+            }
+            if Instant::now() > deadline {
+                return responders.and(Err(format!("it was not confirmed within {} s", change.timeout_s)));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn check_site(&self, expected: &Expected, skips_networks: bool) -> Result<(), String> {
+        if !timeout(QUORUM_TIMEOUT, self.member.read_linearizable()).await.is_ok_and(|read| read.is_ok()) {
+            return Err("the host no longer reaches the leader of the site".to_owned());
+        }
+        peers::connect_back(&self.member, &expected.peers).await?;
+        let mut failing = self.networks.failing(self.cluster_address).await.into_iter();
+        match failing.find(|(name, _)| !skips_networks && !expected.failing_networks.contains(name)) {
+            Some((name, why)) => Err(format!("network {name} no longer works on the host: {why}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// An error must not end the change, because the unit may still be running.
+async fn progress(trial: &Trial) -> Progress {
+    const ATTEMPTS: u32 = 20;
+    let mut attempt = 1;
+    loop {
+        let trial = trial.clone();
+        match blocking(move || trial.progress()).await {
+            Ok(progress) => return progress,
+            Err(error) if attempt == ATTEMPTS => {
+                return Progress::Ended(Some(format!("its outcome is unknown: {error}")));
+            }
+            Err(_) => sleep(POLL_INTERVAL).await,
+        }
+        attempt += 1;
+    }
+}
+
+/// The addresses of the storage servers and fence devices.
+async fn servers(state: &State) -> BTreeSet<IpAddr> {
+    let Infrastructure { addresses, names } = Infrastructure::servers(state);
+    let resolve = async |name: String| timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((name, 0))).await.ok()?.ok();
+    let resolved = futures::future::join_all(names.into_iter().map(resolve)).await.into_iter().flatten().flatten();
+    addresses.into_iter().map(IpAddr::V4).chain(resolved.map(|address| address.ip())).collect()
+}

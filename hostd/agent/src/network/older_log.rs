@@ -1,0 +1,75 @@
+//! Detects a log that lacks entries which this host has applied since its boot, as after its data directory was
+//! restored. With several hosts the leader supplies them, but a single host would program the old state, and remove the
+//! filters of running guests.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use consensus::store::event_store::EventStore;
+use statemachine::batch::Head;
+use statemachine::{Fold, HostId, Seq, SiteId, codec};
+
+pub(super) struct LastApplied {
+    /// In the run directory, which is empty after a boot, like the networks.
+    path: PathBuf,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Unchecked,
+    /// The log ended at `found` and lacks `lost`.
+    Older {
+        found: Seq,
+        lost: Seq,
+    },
+    /// With the head that is recorded.
+    Current(Option<Head>),
+}
+
+impl LastApplied {
+    pub(super) fn new(run_dir: &Path) -> LastApplied {
+        LastApplied { path: run_dir.join("networks-applied"), phase: Phase::Unchecked }
+    }
+
+    /// Returns the lost seq while `fold` must not be programmed: until all guests on networks that ran at the detection
+    /// have stopped. Blocking.
+    pub(super) fn lost(&mut self, fold: &Fold, host: HostId, events: Option<Arc<EventStore>>) -> Option<Seq> {
+        let site = fold.state.site.as_ref()?.id;
+        if let Phase::Unchecked = self.phase {
+            let recorded = fs::read(&self.path).ok().and_then(|bytes| codec::decode::<(SiteId, Head)>(&bytes).ok());
+            self.phase = match recorded.filter(|(recorded, head)| *recorded == site && !contains(fold, events, *head)) {
+                Some((_, head)) => Phase::Older { found: fold.head.seq, lost: head.seq },
+                None => Phase::Current(None),
+            };
+        }
+        if let Phase::Older { found, lost } = self.phase {
+            let mut guests = fold.state.permits_on(host).filter(|(_, _, permit)| permit.epoch.0 <= found.0);
+            if guests
+                .any(|(_, vm, _)| vm.granted_spec.iter().flat_map(|spec| &spec.nics).any(|nic| nic.is_on_network()))
+            {
+                return Some(lost);
+            }
+            self.phase = Phase::Current(None);
+        }
+        if fold.state.has_networks() && !matches!(self.phase, Phase::Current(Some(head)) if head == fold.head) {
+            self.phase = Phase::Current(Some(fold.head));
+            let temporary = self.path.with_extension("new");
+            let written = fs::write(&temporary, codec::encode(&(site, fold.head)));
+            if let Err(error) = written.and_then(|()| fs::rename(&temporary, &self.path)) {
+                tracing::debug!("cannot write {}: {error}", self.path.display());
+            }
+        }
+        None
+    }
+}
+
+/// An older log can have grown beyond the recorded seq since, so the hash decides where the batch is still stored.
+fn contains(fold: &Fold, events: Option<Arc<EventStore>>, head: Head) -> bool {
+    if fold.head.seq <= head.seq {
+        return fold.head == head;
+    }
+    let next = events.and_then(|events| futures::executor::block_on(events.read(head.seq, 1, 1)).ok());
+    next.and_then(|batches| batches.first()?.sealed.previous().ok()).is_none_or(|previous| previous == head)
+}

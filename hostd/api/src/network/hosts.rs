@@ -1,0 +1,120 @@
+//! `/v1/hosts/{host}/network` and `/v1/network-roles`: the networks of the hosts themselves.
+
+use std::net::SocketAddr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use statemachine::network::{ChangeOutcome, HostNetworkChange, HostNetworkConfig, NetworkRole, PendingChange};
+use statemachine::state::HostNic;
+use statemachine::{ClusterId, HostId, State};
+use utoipa::ToSchema;
+
+use super::host_name;
+
+/// `PUT /v1/hosts/{host}/network`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HostNetworkBody {
+    /// All interfaces that Quorate is to manage. Without any, the former network manager gets them back.
+    pub config: HostNetworkConfig,
+    /// The request fails if the host has another configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<HostNetworkConfig>,
+    /// The host rolls back unless the change works within this time: 10 to 600 seconds, by default 90.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<u16>,
+    /// Accepts the loss of existing settings that the configuration lacks.
+    #[serde(default)]
+    pub discard: bool,
+    /// Checks only the addresses and the connection to the cluster.
+    #[serde(default)]
+    pub skip_checks: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HostNetworkView {
+    pub host_name: String,
+    pub config: HostNetworkConfig,
+    /// All interfaces, as the host last reported them.
+    pub nics: Vec<HostNicView>,
+    pub pending: Option<PendingChange>,
+    pub last: Option<ChangeOutcome>,
+    /// The files of the configuration that somebody has changed on the host.
+    pub edited: Vec<String>,
+    /// Whether the last change failed after a reboot, so that the host restored this configuration.
+    pub is_restored: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HostNicView {
+    #[serde(flatten)]
+    pub nic: HostNic,
+    /// `management`, `migration`, `display` and `storage`.
+    pub roles: Vec<String>,
+}
+
+/// `PUT /v1/clusters/{cluster}/network-roles/{role}`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NetworkRoleBody {
+    #[schema(value_type = String, example = "198.51.100.0/24")]
+    pub subnet: IpNet,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NetworkRoleView {
+    #[schema(value_type = u64)]
+    pub cluster: ClusterId,
+    pub cluster_name: String,
+    pub role: NetworkRole,
+    #[schema(value_type = String)]
+    pub subnet: IpNet,
+    pub hosts_without_address: Vec<String>,
+}
+
+impl HostNetworkBody {
+    pub fn change(&self) -> HostNetworkChange {
+        let timeout_s = self.timeout_s.unwrap_or(HostNetworkChange::DEFAULT_TIMEOUT_S);
+        HostNetworkChange {
+            config: self.config.clone(),
+            timeout_s,
+            discard: self.discard,
+            skip_checks: self.skip_checks,
+        }
+    }
+}
+
+impl HostNetworkView {
+    pub fn of(state: &State, host: HostId) -> HostNetworkView {
+        let known = state.host_networks.get(&host).cloned().unwrap_or_default();
+        let management = state.hosts.get(&host).and_then(|host| host.address.parse::<SocketAddr>().ok());
+        let roles = NetworkRole::ALL.map(|role| (role.as_str(), state.role_address(host, role)));
+        let roles = [("management", management.map(|address| address.ip()))].into_iter().chain(roles);
+        let nics = state.machines.get(&host).into_iter().flat_map(|machine| &machine.nics).map(|nic| {
+            let own = roles.clone().filter(|(_, address)| nic.addresses.iter().any(|it| Some(it.addr()) == *address));
+            HostNicView { nic: nic.clone(), roles: own.map(|(role, _)| role.to_owned()).collect() }
+        });
+        HostNetworkView {
+            host_name: host_name(state, host),
+            config: known.status.config,
+            nics: nics.collect(),
+            pending: known.pending,
+            last: known.last,
+            edited: known.status.edited,
+            is_restored: known.status.is_restored,
+        }
+    }
+}
+
+impl NetworkRoleView {
+    pub fn all(state: &State) -> Vec<NetworkRoleView> {
+        let views = state.network_roles.iter().map(|(&(cluster, role), &subnet)| {
+            let lacking =
+                state.hosts.iter().filter(|(id, it)| it.cluster == cluster && state.missing_role(**id, role).is_some());
+            let cluster_name = state.clusters.get(&cluster).map(|it| it.name.clone()).unwrap_or_default();
+            let hosts_without_address = lacking.map(|(_, host)| host.name.clone()).collect();
+            NetworkRoleView { cluster, cluster_name, role, subnet, hosts_without_address }
+        });
+        views.collect()
+    }
+}

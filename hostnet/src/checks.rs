@@ -1,0 +1,299 @@
+//! Whether the host works with a trial's configuration. The checks compare with what worked before, so that a server
+//! that is down or ignores pings does not block a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::Path;
+
+use ipnet::IpNet;
+use statemachine::network::{BondMode, HostNetworkChange, HostNetworkConfig, InterfaceKind};
+
+use crate::error::{Error, Result, list};
+use crate::kernel::{self, Kernel, Link};
+use crate::{files, networkd, ping, program};
+
+/// Another host of the site.
+#[derive(Debug, Clone)]
+pub struct Peer {
+    pub name: String,
+    pub cluster_address: IpAddr,
+    /// Each with the MTU of its interface.
+    pub addresses: Vec<(IpAddr, u32)>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Surroundings {
+    pub cluster_address: IpAddr,
+    pub peers: Vec<Peer>,
+    /// Storage servers and fence devices.
+    pub servers: BTreeSet<IpAddr>,
+    /// The subnets of the cluster's roles, by role.
+    pub roles: BTreeMap<String, IpNet>,
+}
+
+pub struct Checks {
+    change: HostNetworkChange,
+    /// Only with the servers and roles that the host had before the change.
+    surroundings: Surroundings,
+    /// The peers' cluster addresses that responded to pings before the change.
+    responded: BTreeSet<IpAddr>,
+    /// The peers' addresses in this host's subnets that did not.
+    ignored: BTreeSet<IpAddr>,
+    had_name_server: bool,
+    /// The number of passed rounds. Each round makes another member of an active-backup bond the active one.
+    round: usize,
+    has_selected: bool,
+}
+
+impl Checks {
+    /// Records what works before the change.
+    pub fn new(change: HostNetworkChange, mut surroundings: Surroundings) -> Result<Checks> {
+        let kernel = Kernel::read()?;
+        let peers = surroundings.peers.iter().map(|peer| peer.cluster_address);
+        let own: Vec<IpNet> = kernel.links.iter().flat_map(Link::usable).collect();
+        let others = surroundings.peers.iter().flat_map(|peer| &peer.addresses).map(|(address, _)| *address);
+        let mut ignored: BTreeSet<IpAddr> = others.filter(|it| own.iter().any(|own| own.contains(it))).collect();
+        let targets: BTreeSet<IpAddr> = peers.chain(surroundings.servers.iter().copied()).collect();
+        let probed = || ping::responders(&targets | &ignored);
+        let all = &probed()? | &probed()?;
+        let responded = &all & &targets;
+        ignored.retain(|address| !all.contains(address));
+        surroundings.servers.retain(|server| responded.contains(server) && kernel.holder(*server).is_none());
+        surroundings.roles.retain(|_, subnet| has_address_in(&kernel, *subnet));
+        Ok(Checks {
+            change,
+            surroundings,
+            responded,
+            ignored,
+            had_name_server: has_name_server()?,
+            round: 0,
+            has_selected: false,
+        })
+    }
+
+    /// Returns the hosts and gateways that respond, or the first failed check. Links and switches need time, so the
+    /// caller repeats it until the trial's timeout.
+    pub fn run(&mut self) -> Result<BTreeSet<IpAddr>> {
+        let (kernel, config) = (Kernel::read()?, self.change.config.clone());
+        let address = self.surroundings.cluster_address;
+        check_interfaces(&config, &kernel).map_err(Error::Check)?;
+        if kernel.holder(address).is_none() {
+            let advice = match config.interfaces.is_empty() {
+                true => "put it into the configuration of the former network manager first",
+                false => "make it static, or reserve it for the NIC's MAC address on the DHCP server",
+            };
+            return Err(Error::Check(format!("the host no longer has its cluster address {address}; {advice}")));
+        }
+        for link in kernel.links.iter().filter(|link| config.names().contains(&link.name)) {
+            if let Some(file) = networkd::file_of(link)?.filter(|file| !file.contains("/00-quorate-")) {
+                return Err(Error::Check(format!("{file} takes precedence for {}; give it a later name", link.name)));
+            }
+        }
+        if !self.change.skip_checks {
+            check_links(&config, &kernel).map_err(Error::Check)?;
+            self.check_settings(&kernel)?;
+            self.check_each_member(&config, &kernel)?;
+        }
+        let peers = self.surroundings.peers.iter().map(|peer| peer.cluster_address);
+        // A gateway of another network would hide a dead management network.
+        let routes = kernel.routes.iter().filter(|it| kernel.holder(address).is_some_and(|link| link.name == it.dev));
+        ping::responders(peers.chain(routes.filter_map(|route| route.gateway)))
+    }
+
+    fn check_settings(&self, kernel: &Kernel) -> Result {
+        if let Some((role, subnet)) = self.surroundings.roles.iter().find(|(_, it)| !has_address_in(kernel, **it)) {
+            return Err(Error::Check(format!(
+                "the host no longer has an address in the {role} network {subnet}; if that is intended, add --skip-checks"
+            )));
+        }
+        match self.had_name_server && !has_name_server()? {
+            true => Err(Error::Check(
+                "the host has lost its name servers; with systemd-resolved set `dns=`, and otherwise make \
+                 /etc/resolv.conf a regular file"
+                    .to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// A standby member on the wrong switch port would otherwise be found only when the active one fails.
+    fn check_each_member(&mut self, config: &HostNetworkConfig, kernel: &Kernel) -> Result {
+        let bonds = config.interfaces.iter().filter_map(|(name, interface)| match &interface.kind {
+            InterfaceKind::Bond { mode: BondMode::ActiveBackup, members } => Some((name, members)),
+            _ => None,
+        });
+        let bonds: Vec<_> = bonds.collect();
+        let rounds = bonds.iter().map(|(_, members)| members.len()).max().unwrap_or(1);
+        loop {
+            // The last round has the first members, as a boot does.
+            let position = rounds.saturating_sub(self.round + 1);
+            let active: Vec<_> = bonds.iter().map(|(bond, all)| (bond, all.get(position).unwrap_or(&all[0]))).collect();
+            for (bond, member) in active.iter().filter(|_| !self.has_selected) {
+                program::run(&["ip", "link", "set", "dev", bond, "type", "bond", "active_slave", member])?;
+                // A neighbor that responded through another member proves nothing.
+                program::run(&["ip", "neighbor", "flush", "all"])?;
+            }
+            self.has_selected = true;
+            self.check_paths(config, kernel).map_err(|error| match active.is_empty() {
+                true => error,
+                false => {
+                    Error::Check(format!("with {} active, {error}", list(active.iter().map(|(_, member)| member))))
+                }
+            })?;
+            if position == 0 {
+                return Ok(());
+            }
+            (self.round, self.has_selected) = (self.round + 1, false);
+        }
+    }
+
+    fn check_paths(&self, config: &HostNetworkConfig, kernel: &Kernel) -> Result {
+        let Surroundings { peers, servers, .. } = &self.surroundings;
+        let is_released = config.interfaces.is_empty();
+        let links = kernel.links.iter().filter(|link| is_released || config.interfaces.contains_key(&link.name));
+        let subnets = links.flat_map(|link| link.usable().map(move |own| (link, own)));
+        let subnets: Vec<Subnet<'_>> = subnets.map(|(link, own)| Subnet::new(kernel, link, own, peers)).collect();
+        let mut hops: BTreeSet<IpAddr> =
+            config.interfaces.values().flat_map(|interface| interface.next_hops()).collect();
+        // A probe has no interface, which a link-local address needs.
+        hops.retain(|hop| !matches!(hop, IpAddr::V6(hop) if hop.is_unicast_link_local()));
+        let small = hops.iter().chain(&self.responded).map(|address| (*address, ping::SMALL));
+        let probes = small.chain(subnets.iter().flat_map(Subnet::probes)).collect();
+        let replies = Replies { pings: ping::send(&probes)?, neighbors: kernel::neighbors()? };
+        let ignores_pings = |peer: &Peer, address: &IpAddr| {
+            !self.responded.contains(&peer.cluster_address) || self.ignored.contains(address)
+        };
+        subnets.iter().try_for_each(|subnet| subnet.check(&replies, &ignores_pings)).map_err(Error::Check)?;
+        let is_silent = |address: &IpAddr| !replies.pings.contains(&(*address, ping::SMALL));
+        let lost =
+            peers.iter().filter(|it| self.responded.contains(&it.cluster_address) && is_silent(&it.cluster_address));
+        let lost = lost.map(|peer| format!("host {}", peer.name));
+        let gateways = hops.iter().filter(|hop| is_silent(hop) && !replies.neighbors.contains(hop));
+        let servers =
+            servers.iter().filter(|it| is_silent(it)).map(|it| format!("the storage server or fence device {it}"));
+        let silent: Vec<String> = gateways.map(|hop| format!("the gateway {hop}")).chain(lost).chain(servers).collect();
+        if silent.is_empty() { Ok(()) } else { Err(Error::Check(format!("no response from {}", list(silent)))) }
+    }
+}
+
+struct Replies {
+    pings: BTreeSet<ping::Probe>,
+    neighbors: BTreeSet<IpAddr>,
+}
+
+/// One of the host's subnets, with the peers in it.
+struct Subnet<'a> {
+    link: &'a Link,
+    subnet: IpNet,
+    /// Each with its address, and the largest packet that both ends support. Hosts change their MTU one at a time.
+    peers: Vec<(&'a Peer, IpAddr, u32)>,
+}
+
+impl<'a> Subnet<'a> {
+    fn new(kernel: &Kernel, link: &'a Link, own: IpNet, peers: &'a [Peer]) -> Subnet<'a> {
+        let all =
+            peers.iter().flat_map(|peer| peer.addresses.iter().map(move |(ip, mtu)| (peer, *ip, link.mtu.min(*mtu))));
+        // Every host can have the same address on a local bridge, such as that of Docker.
+        let peers = all.filter(|(_, ip, _)| own.contains(ip) && kernel.holder(*ip).is_none()).collect();
+        Subnet { link, subnet: own.trunc(), peers }
+    }
+
+    fn probes(&self) -> impl Iterator<Item = ping::Probe> {
+        self.peers.iter().flat_map(|(_, address, size)| [(*address, ping::SMALL), (*address, *size)])
+    }
+
+    /// One peer suffices, because a silent one may be the host with the wrong VLAN.
+    fn check(
+        &self,
+        replies: &Replies,
+        ignores_pings: &dyn Fn(&Peer, &IpAddr) -> bool,
+    ) -> std::result::Result<(), String> {
+        let Subnet { link: Link { name, .. }, subnet, peers } = self;
+        let replied = |address: &IpAddr, size: u32| replies.pings.contains(&(*address, size));
+        let is_there = |(peer, address, _): &(&Peer, IpAddr, u32)| {
+            replied(address, ping::SMALL) || ignores_pings(peer, address) && replies.neighbors.contains(address)
+        };
+        if !peers.is_empty() && !peers.iter().any(is_there) {
+            let hosts = list(peers.iter().map(|(peer, address, _)| format!("{} at {address}", peer.name)));
+            return Err(format!(
+                "no host responds in {subnet} on {name} (tried {hosts}); check the VLAN and the cabling"
+            ));
+        }
+        match peers.iter().find(|(_, address, size)| replied(address, ping::SMALL) && !replied(address, *size)) {
+            Some((peer, _, size)) => Err(format!(
+                "packets of {size} bytes between {name} and host {} are lost; check the MTU of the switches, and that the subnet has a VLAN of its own",
+                peer.name
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Whether networkd has done what the configuration says. It only logs what it cannot do.
+fn check_interfaces(config: &HostNetworkConfig, kernel: &Kernel) -> std::result::Result<(), String> {
+    let failed = |why: String| Err(format!("{why}; see `journalctl -u systemd-networkd` on the host"));
+    if let Some(name) = config.names().into_iter().find(|name| kernel.link(name).is_none()) {
+        return failed(match config.kind(name) {
+            InterfaceKind::Nic => format!("{name} has disappeared"),
+            InterfaceKind::Bond { .. } => format!("{name} was not created; it needs the kernel module bonding"),
+            InterfaceKind::Bridge { .. } => format!("{name} was not created; it needs the kernel module bridge"),
+            InterfaceKind::Vlan { .. } => format!("{name} was not created; it needs the kernel module 8021q"),
+        });
+    }
+    for link in kernel.links.iter().filter(|link| config.names().contains(&link.name)) {
+        let (name, mtu) = (&link.name, config.mtu(&link.name));
+        let interface = config.interfaces.get(name).cloned().unwrap_or_default();
+        let has_lease = link.addresses.iter().any(|it| it.dynamic && it.global().is_some_and(|it| it.addr().is_ipv4()));
+        let has_route = |to: Option<IpNet>, via: IpAddr| {
+            kernel.routes.iter().any(|it| it.dev == *name && it.destination() == to && it.gateway == Some(via))
+        };
+        let gateways = interface.gateways.iter().map(|via| (None, *via));
+        let mut routes = gateways.chain(interface.routes.iter().map(|route| (Some(route.to), route.via)));
+        if link.mtu != u32::from(mtu) {
+            return failed(format!("{name} has the MTU {}, and may not support {mtu}", link.mtu));
+        } else if let Some((upper, _)) =
+            config.controller(name).filter(|(upper, _)| link.master.as_ref() != Some(upper))
+        {
+            return failed(format!("{name} was not added to {upper}"));
+        } else if let Some(address) = interface.addresses.iter().find(|it| !link.usable().any(|own| own == **it)) {
+            return failed(format!("{name} did not get the address {address}"));
+        } else if interface.dhcp && !has_lease {
+            return Err(format!("{name} got no address by DHCP"));
+        } else if let Some((_, via)) = routes.find(|(to, via)| !has_route(*to, *via)) {
+            return failed(format!("the route via {via} was not added to {name}"));
+        }
+    }
+    Ok(())
+}
+
+fn check_links(config: &HostNetworkConfig, kernel: &Kernel) -> std::result::Result<(), String> {
+    let links = || kernel.links.iter().filter(|link| config.names().contains(&link.name));
+    if let Some(link) = links().find(|link| link.is_nic() && !link.has_carrier()) {
+        return Err(format!("{} has no link; check its cable and its switch port", link.name));
+    }
+    for link in links() {
+        let InterfaceKind::Bond { mode: BondMode::Lacp, members } = config.kind(&link.name) else { continue };
+        // Without a partner the bond still passes traffic, but through one member only.
+        let aggregator = &link.info.data["ad_info"];
+        let has_partner = aggregator["partner_mac"].as_str().is_some_and(|mac| mac != "00:00:00:00:00:00");
+        if !has_partner || aggregator["num_ports"] != members.len() {
+            return Err(format!(
+                "the switch does not aggregate all members of {}; configure LACP on their ports, or use \
+                 mode=active-backup",
+                link.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn has_address_in(kernel: &Kernel, subnet: IpNet) -> bool {
+    kernel.links.iter().flat_map(Link::usable).any(|own| subnet.contains(&own.addr()))
+}
+
+/// With systemd-resolved, `/etc/resolv.conf` names only its local listener.
+fn has_name_server() -> Result<bool> {
+    let resolved = files::read_text(Path::new("/run/systemd/resolve/resolv.conf"))?;
+    let text = resolved.map_or_else(|| files::read_text(Path::new("/etc/resolv.conf")), |text| Ok(Some(text)))?;
+    Ok(text.unwrap_or_default().lines().any(|line| line.starts_with("nameserver")))
+}

@@ -1,0 +1,253 @@
+//! The stanzas of `/etc/network/interfaces` (interfaces(5)). Those of interfaces that Quorate takes over are commented
+//! out with a marker, so that they can be restored in a file that has been edited since.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, Result};
+use crate::{files, program};
+
+const MAIN_FILE: &str = "/etc/network/interfaces";
+const DISABLED: &str = "#quorate# ";
+const REPLACEMENT: &str = "#quorate: the next line replaces the disabled one after it\n";
+/// The options whose effect is visible in the kernel, or is replaced by the new configuration.
+const KNOWN_OPTIONS: [&str; 13] = [
+    "address",
+    "netmask",
+    "broadcast",
+    "network",
+    "gateway",
+    "metric",
+    "mtu",
+    "accept-ra",
+    "autoconf",
+    "dad-attempts",
+    "privext",
+    "slaves",
+    "vlan-id",
+];
+const KNOWN_PREFIXES: [&str; 4] = ["bond-", "bridge-", "dns-", "vlan-raw-"];
+/// Exceptions to these prefixes, unless they are turned off.
+const UNSUPPORTED: [&str; 7] = [
+    "bridge-vlan-aware",
+    "bridge-vids",
+    "bridge-pvid",
+    "bridge-stp",
+    "bridge-hw",
+    "bond-primary",
+    "bond-arp-ip-target",
+];
+/// The options that name other interfaces of a stack.
+const STACK_OPTIONS: [&str; 5] = ["bridge-ports", "bond-slaves", "slaves", "bond-master", "vlan-raw-device"];
+
+/// One file, with the stanzas that Quorate has disabled restored.
+#[derive(Debug, Clone)]
+pub(crate) struct InterfacesFile {
+    pub(crate) path: PathBuf,
+    /// Latin-1 maps each byte to one character, so a comment in any encoding is written back unchanged.
+    text: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stanza {
+    pub(crate) name: String,
+    /// `FILE:LINE`.
+    pub(crate) location: String,
+    pub(crate) is_manual: bool,
+    /// Without their values, which can be secrets.
+    pub(crate) unknown_options: Vec<String>,
+    /// The interfaces that it is stacked with.
+    related: Vec<String>,
+}
+
+/// A logical line, which backslashes can spread over several physical ones.
+struct Line<'a> {
+    number: usize,
+    text: &'a str,
+    words: Vec<&'a str>,
+}
+
+impl Line<'_> {
+    /// Whether it lists interfaces to bring up.
+    fn is_auto(&self) -> bool {
+        self.words.first().is_some_and(|word| *word == "auto" || word.starts_with("allow-"))
+    }
+
+    fn ends_stanza(&self) -> bool {
+        let keywords =
+            ["iface", "mapping", "rename", "source", "source-directory", "source-dir", "no-auto-down", "no-scripts"];
+        self.is_auto() || self.words.first().is_some_and(|word| keywords.contains(word))
+    }
+}
+
+impl InterfacesFile {
+    pub(crate) fn new(path: PathBuf, bytes: &[u8]) -> InterfacesFile {
+        let stored: String = bytes.iter().copied().map(char::from).collect();
+        let (mut text, mut lines) = (String::new(), stored.split_inclusive('\n'));
+        while let Some(line) = lines.next() {
+            match line.trim_end() == REPLACEMENT.trim_end() {
+                true => drop(lines.next()),
+                false => text += line.strip_prefix(DISABLED).unwrap_or(line),
+            }
+        }
+        InterfacesFile { path, text }
+    }
+
+    /// The content of the file without the stanzas of these interfaces.
+    pub(crate) fn without(&self, names: &BTreeSet<String>) -> Vec<u8> {
+        let (mut text, mut is_in_stanza) = (String::new(), false);
+        for line in self.lines() {
+            let is_named = |word: &&str| names.contains(word.split('=').next().unwrap_or(word));
+            if line.ends_stanza() {
+                is_in_stanza = line.words[0] == "iface" && line.words.get(1).is_some_and(is_named);
+            }
+            let is_listed = line.is_auto() && line.words[1..].iter().any(is_named);
+            if is_listed && !line.words[1..].iter().all(is_named) {
+                let others: Vec<&str> = line.words.iter().copied().filter(|word| !is_named(word)).collect();
+                text += &format!("{REPLACEMENT}{}\n", others.join(" "));
+            }
+            let prefix = if is_listed || is_in_stanza && !line.words.is_empty() { DISABLED } else { "" };
+            text.extend(line.text.split_inclusive('\n').flat_map(|part| [prefix, part]));
+        }
+        text.chars().map(|character| character as u8).collect()
+    }
+
+    pub(crate) fn stanzas(&self) -> Vec<Stanza> {
+        let (mut stanzas, mut is_in_stanza) = (Vec::<Stanza>::new(), false);
+        for line in self.lines() {
+            is_in_stanza &= !line.ends_stanza();
+            match (&line.words[..], stanzas.last_mut().filter(|_| is_in_stanza)) {
+                (["iface", name, rest @ ..], _) => {
+                    let parent = name.rsplit_once([':', '.']).map(|(parent, _)| parent.to_owned());
+                    stanzas.push(Stanza {
+                        name: (*name).to_owned(),
+                        location: format!("{}:{}", self.path.display(), line.number),
+                        is_manual: rest.get(1) == Some(&"manual"),
+                        unknown_options: rest
+                            .iter()
+                            .filter(|it| **it == "inherits")
+                            .map(|it| (*it).to_owned())
+                            .collect(),
+                        related: parent.into_iter().collect(),
+                    });
+                    is_in_stanza = true;
+                }
+                ([option, values @ ..], Some(stanza)) => {
+                    let name = option.replace('_', "-");
+                    if STACK_OPTIONS.contains(&name.as_str()) {
+                        stanza.related.extend(values.iter().map(|value| (*value).to_owned()));
+                    }
+                    let is_known =
+                        KNOWN_OPTIONS.contains(&name.as_str()) || KNOWN_PREFIXES.iter().any(|it| name.starts_with(it));
+                    if !is_known || UNSUPPORTED.contains(&name.as_str()) && !matches!(values, ["off" | "no"]) {
+                        stanza.unknown_options.push((*option).to_owned());
+                    }
+                }
+                _ => {}
+            }
+        }
+        stanzas
+    }
+
+    /// The interfaces that ifupdown brings up by itself.
+    pub(crate) fn automatic(&self) -> Vec<String> {
+        let lines = self.lines().into_iter().filter(Line::is_auto);
+        lines.flat_map(|line| line.words.into_iter().skip(1).map(str::to_owned)).collect()
+    }
+
+    fn lines(&self) -> Vec<Line<'_>> {
+        let (mut lines, mut start, mut end, mut number) = (Vec::new(), 0, 0, 1);
+        for (index, part) in self.text.split_inclusive('\n').enumerate() {
+            end += part.len();
+            let text = &self.text[start..end];
+            let is_comment = text.trim_start().starts_with('#');
+            if is_comment || !part.trim_end().ends_with('\\') || end == self.text.len() {
+                let words = text.split_ascii_whitespace().map(|word| word.trim_end_matches('\\'));
+                lines.push(Line { number, text, words: words.filter(|it| !is_comment && !it.is_empty()).collect() });
+                (start, number) = (end, index + 2);
+            }
+        }
+        lines
+    }
+
+    /// The files that this one includes.
+    fn sources(&self) -> Result<Vec<PathBuf>> {
+        let (base, mut found) = (self.path.parent().unwrap_or(Path::new("/")), Vec::new());
+        for line in self.lines() {
+            let [keyword @ ("source" | "source-directory" | "source-dir"), patterns @ ..] = &line.words[..] else {
+                continue;
+            };
+            for pattern in patterns {
+                let (path, is_directory) = (base.join(pattern), *keyword != "source");
+                let path = if is_directory { path.join("*") } else { path };
+                let (directory, name) = (path.parent().unwrap_or(base), file_name(&path));
+                if pattern.contains(['?', '[', '{', '$', '~', '"', '\''])
+                    || path.to_string_lossy().matches('*').count() > name.contains('*').into()
+                {
+                    return Err(Error::Rejected(format!(
+                        "{}:{} includes {pattern}, which Quorate cannot expand; use at most one * in the file name",
+                        self.path.display(),
+                        line.number
+                    )));
+                }
+                let is_match = |found: &str| match name.split_once('*') {
+                    _ if is_directory => found.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')),
+                    Some((start, end)) => {
+                        !found.starts_with('.') && found.strip_prefix(start).is_some_and(|rest| rest.ends_with(end))
+                    }
+                    None => found == name,
+                };
+                found.extend(files::list(directory)?.into_iter().filter(|it| it.is_file() && is_match(&file_name(it))));
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The main file and all that it includes.
+pub(crate) fn read() -> Result<Vec<InterfacesFile>> {
+    read_from(Path::new(MAIN_FILE))
+}
+
+fn read_from(main: &Path) -> Result<Vec<InterfacesFile>> {
+    let (mut all, mut queue, mut seen) = (Vec::new(), vec![main.to_owned()], BTreeSet::new());
+    while let Some(path) = queue.pop() {
+        let is_new = seen.insert(std::fs::canonicalize(&path).unwrap_or_else(|_| path.clone()));
+        let Some(bytes) = files::read(&path)?.filter(|_| is_new) else { continue };
+        let file = InterfacesFile::new(path, &bytes);
+        queue.extend(file.sources()?.into_iter().rev());
+        all.push(file);
+    }
+    Ok(all)
+}
+
+/// The stanzas of these interfaces, and those that would build on them at the next boot.
+pub(crate) fn affected(files: &[InterfacesFile], names: &BTreeSet<String>) -> Vec<Stanza> {
+    let (mut names, stanzas) = (names.clone(), files.iter().flat_map(InterfacesFile::stanzas).collect::<Vec<_>>());
+    let is_missing = |names: &BTreeSet<String>, stanza: &Stanza| {
+        !names.contains(&stanza.name) && stanza.related.iter().any(|other| names.contains(other))
+    };
+    while let Some(stanza) = stanzas.iter().find(|stanza| is_missing(&names, stanza)) {
+        names.insert(stanza.name.clone());
+    }
+    stanzas.into_iter().filter(|stanza| names.contains(&stanza.name)).collect()
+}
+
+/// The interfaces that udev brings up when they appear.
+pub(crate) fn hotplugged() -> Result<Vec<String>> {
+    Ok(program::run(&["ifquery", "--list", "--allow=hotplug"])?.lines().map(str::to_owned).collect())
+}
+
+/// The interfaces that `ifup` has brought up.
+pub(crate) fn running() -> Result<Vec<String>> {
+    let state = files::read_text(Path::new("/run/network/ifstate"))?.unwrap_or_default();
+    Ok(state.lines().filter_map(|line| Some(line.split_once('=')?.0.to_owned())).collect())
+}
+
+#[cfg(test)]
+#[path = "ifupdown_tests.rs"]
+mod tests;

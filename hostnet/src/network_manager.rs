@@ -1,0 +1,91 @@
+//! Takes interfaces from NetworkManager, and gives them back. Its connection profiles are not changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, Result};
+use crate::networkd::HEADER;
+use crate::program;
+
+const DIRECTORY: &str = "/etc/NetworkManager";
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(crate) fn is_installed() -> bool {
+    Path::new(DIRECTORY).exists()
+}
+
+pub(crate) fn is_running() -> Result<bool> {
+    Ok(is_installed() && program::is_running("NetworkManager.service")?)
+}
+
+/// The file that keeps NetworkManager away from these interfaces. It also needs one for those that it ignores only
+/// because ifupdown has them. Without a connection it would empty `resolv.conf`.
+pub(crate) fn file<'a>(names: &BTreeSet<String>, macs: impl Iterator<Item = &'a String>) -> (PathBuf, String) {
+    let names = names.iter().map(|name| format!("interface-name:={name}"));
+    let devices = names.chain(macs.map(|mac| format!("mac:{mac}"))).collect::<Vec<_>>().join(";");
+    let text = format!("{HEADER}[main]\nrc-manager=unmanaged\n\n[keyfile]\nunmanaged-devices+={devices}\n");
+    (Path::new(DIRECTORY).join("conf.d/zz-quorate.conf"), text)
+}
+
+/// The UUID of the connection on each device that NetworkManager has configured itself.
+pub(crate) fn connections() -> Result<BTreeMap<String, String>> {
+    let is_own = |state: &str| state.starts_with("connect") && !state.contains("externally");
+    Ok(devices()?.into_iter().filter(|[_, state, _]| is_own(state)).map(|[name, _, uuid]| (name, uuid)).collect())
+}
+
+pub(crate) fn reload() -> Result {
+    // Only this makes it read the stanzas of ifupdown again, whose interfaces it must not claim.
+    program::run(&["nmcli", "connection", "reload"])?;
+    program::run(&["nmcli", "general", "reload", "conf"]).map(drop)
+}
+
+/// NetworkManager removes its addresses some time after the reload, and would also remove those of its successor.
+pub(crate) fn wait_until_unmanaged(names: &BTreeSet<String>) -> Result {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        match devices()?.into_iter().find(|[name, state, _]| names.contains(name) && state != "unmanaged") {
+            None => return Ok(()),
+            Some([name, ..]) if Instant::now() > deadline => {
+                return Err(Error::Check(format!("NetworkManager does not give up {name}; see its configuration")));
+            }
+            Some(_) => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+/// An interrupted takeover leaves a connection active, and NetworkManager would not notice the reset of its device.
+pub(crate) fn disconnect(uuid: &str) -> Result {
+    match is_active(uuid)? {
+        true => program::run(&["nmcli", "connection", "down", "uuid", uuid]).map(drop),
+        false => Ok(()),
+    }
+}
+
+fn is_active(uuid: &str) -> Result<bool> {
+    Ok(connections()?.values().any(|active| active == uuid))
+}
+
+/// A profile that does not connect automatically needs this. A device is not available right after the reload.
+pub(crate) fn connect(uuid: &str) -> Result {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        if is_active(uuid)? {
+            return Ok(());
+        }
+        match program::run(&["nmcli", "--wait", "0", "connection", "up", "uuid", uuid]) {
+            Err(_) if Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
+            result => return result.map(drop),
+        }
+    }
+}
+
+/// The name, the state and the connection of each device.
+fn devices() -> Result<Vec<[String; 3]>> {
+    let output = program::run(&["nmcli", "--terse", "--fields", "DEVICE,STATE,CON-UUID", "device", "status"])?;
+    Ok(output
+        .lines()
+        .filter_map(|line| line.split(':').map(str::to_owned).collect::<Vec<_>>().try_into().ok())
+        .collect())
+}

@@ -1,0 +1,122 @@
+//! The files of systemd-networkd for a configuration, and its state.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use statemachine::network::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind};
+
+use crate::error::Result;
+use crate::files;
+use crate::kernel::Link;
+use crate::plan::Taken;
+
+pub(crate) const SERVICE: &str = "systemd-networkd.service";
+pub(crate) const SOCKET: &str = "systemd-networkd.socket";
+/// Starts networkd at boot. Unlike `systemctl enable`, it is Quorate's own file, and waits only for chosen interfaces.
+pub(crate) const BOOT_FILE: &str = "/etc/systemd/system/multi-user.target.d/quorate-network.conf";
+const DIRECTORY: &str = "/etc/systemd/network";
+const SETTINGS_FILE: &str = "/etc/systemd/networkd.conf.d/quorate.conf";
+pub(crate) const HEADER: &str = "# Written by Quorate. Change it with `quorate host network set`.\n";
+
+/// networkd uses the first file that matches an interface, so these shadow those of an administrator or of netplan.
+pub(crate) fn files(config: &HostNetworkConfig, taken: &BTreeMap<String, Taken>) -> BTreeMap<PathBuf, String> {
+    let path = |name: String| Path::new(DIRECTORY).join(name);
+    // networkd would delete the routes and rules of other programs, such as a VPN, when it starts.
+    let settings = "[Network]\nManageForeignRoutingPolicyRules=no\nManageForeignRoutes=no\nManageForeignNextHops=no\n";
+    let mut files = BTreeMap::from([(SETTINGS_FILE.into(), settings.to_owned())]);
+    let names = config.names();
+    for name in &names {
+        files.insert(path(format!("00-quorate-{name}.network")), network(config, taken, name));
+        files.extend(netdev(config, taken, name).map(|text| (path(format!("00-quorate-{name}.netdev")), text)));
+    }
+    for name in taken.keys().filter(|name| !names.contains(name)) {
+        let text = format!("[Match]\nName={name}\n\n[Link]\nUnmanaged=yes\n");
+        files.insert(path(format!("01-quorate-{name}.network")), text);
+    }
+    files.into_iter().map(|(path, text)| (path, format!("{HEADER}{text}"))).collect()
+}
+
+/// The text of [`BOOT_FILE`]. A NIC without a link on another network must not delay hostd.
+pub(crate) fn boot_file(config: &HostNetworkConfig, cluster_address: IpAddr) -> String {
+    let is_needed = |it: &HostInterface| it.dhcp || it.addresses.iter().any(|own| own.addr() == cluster_address);
+    let needed = config.interfaces.iter().filter(|(_, interface)| is_needed(interface));
+    let waits: String = needed.map(|(name, _)| format!(" systemd-networkd-wait-online@{name}.service")).collect();
+    format!("{HEADER}[Unit]\nWants={SERVICE}{waits}\n")
+}
+
+fn netdev(config: &HostNetworkConfig, taken: &BTreeMap<String, Taken>, name: &str) -> Option<String> {
+    let (kind, section) = match config.kind(name) {
+        InterfaceKind::Nic => return None,
+        InterfaceKind::Bond { mode, .. } => {
+            // The hash includes the ports, so that the connections of one migration use several members.
+            let lacp =
+                if *mode == BondMode::Lacp { "LACPTransmitRate=fast\nTransmitHashPolicy=layer3+4\n" } else { "" };
+            ("bond", format!("[Bond]\nMode={}\nMIIMonitorSec=100ms\n{lacp}", mode.as_str()))
+        }
+        // A snooping bridge without a querier can drop the multicast traffic of guests.
+        InterfaceKind::Bridge { .. } => ("bridge", "[Bridge]\nSTP=no\nMulticastSnooping=no\n".to_owned()),
+        InterfaceKind::Vlan { id, .. } => ("vlan", format!("[VLAN]\nId={id}\n")),
+    };
+    let mut nic = name;
+    while let Some(lower) = config.kind(nic).lower().first() {
+        nic = lower;
+    }
+    // networkd would generate a MAC address, which DHCP reservations and port security do not know.
+    let mac = taken.get(nic).map(|nic| format!("MACAddress={}\n", nic.mac)).unwrap_or_default();
+    Some(format!("[NetDev]\nName={name}\nKind={kind}\nMTUBytes={}\n{mac}\n{section}", config.mtu(name)))
+}
+
+fn network(config: &HostNetworkConfig, taken: &BTreeMap<String, Taken>, name: &str) -> String {
+    let interface = config.interfaces.get(name).cloned().unwrap_or_default();
+    let yes = |is_on: bool| if is_on { "yes" } else { "no" };
+    // An upgrade of the kernel or of systemd can rename a NIC.
+    let condition = match taken.get(name).filter(|nic| nic.is_permanent && interface.kind == InterfaceKind::Nic) {
+        Some(nic) => format!("PermanentMACAddress={}", nic.mac),
+        None => format!("Name={name}"),
+    };
+    let has_ipv6 = interface.autoconf || interface.addresses.iter().any(|address| address.addr().is_ipv6());
+    // The addresses stay without a carrier, so that hostd can bind to them.
+    let mut text = format!(
+        "[Match]\n{condition}\n\n[Link]\nMTUBytes={}\nRequiredForOnline={}\n\n[Network]\nConfigureWithoutCarrier=yes\n\
+         LinkLocalAddressing={}\nIPv6AcceptRA={}\n",
+        config.mtu(name),
+        yes(interface.has_addresses()),
+        if has_ipv6 { "ipv6" } else { "no" },
+        yes(interface.autoconf),
+    );
+    for (upper, kind) in config.upper(name) {
+        let key = match kind {
+            InterfaceKind::Bond { .. } => "Bond",
+            InterfaceKind::Bridge { .. } => "Bridge",
+            InterfaceKind::Vlan { .. } | InterfaceKind::Nic => "VLAN",
+        };
+        let _ = writeln!(text, "{key}={upper}");
+    }
+    text.extend(interface.addresses.iter().map(|address| format!("Address={address}\n")));
+    text.extend(interface.gateways.iter().map(|gateway| format!("Gateway={gateway}\n")));
+    text.extend(interface.dns.iter().map(|server| format!("DNS={server}\n")));
+    if interface.dhcp {
+        // The default identifier depends on the interface's name. The lease's MTU would override the configured one.
+        text += "DHCP=ipv4\n\n[DHCPv4]\nClientIdentifier=mac\nUseMTU=no\nUseHostname=no\n";
+    }
+    text.extend(interface.routes.iter().map(|it| format!("\n[Route]\nDestination={}\nGateway={}\n", it.to, it.via)));
+    text
+}
+
+/// The file with which a running networkd configures this link.
+pub(crate) fn file_of(link: &Link) -> Result<Option<String>> {
+    let state = files::read_text(Path::new(&format!("/run/systemd/netif/links/{}", link.index)))?;
+    Ok(state.unwrap_or_default().lines().find_map(|line| line.strip_prefix("NETWORK_FILE=")).map(str::to_owned))
+}
+
+/// The files of others that would take effect if networkd were started.
+pub(crate) fn foreign_files() -> Result<Vec<PathBuf>> {
+    let all = [files::list(Path::new(DIRECTORY))?, files::list(Path::new("/run/systemd/network"))?].concat();
+    let is_foreign = |path: &PathBuf| {
+        let is_own = path.file_name().is_some_and(|name| name.to_string_lossy().contains("-quorate-"));
+        !is_own && path.is_file() && path.extension().is_some_and(|it| it == "network" || it == "netdev")
+    };
+    Ok(all.into_iter().filter(is_foreign).collect())
+}

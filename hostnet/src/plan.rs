@@ -1,0 +1,317 @@
+//! Maps a configuration and the host as it is to the next [`Generation`], or to the reason against it. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use statemachine::network::{HostNetworkChange, HostNetworkConfig, InterfaceKind};
+
+use crate::error::{Error, Result, list};
+use crate::ifupdown::{self, InterfacesFile, Stanza};
+use crate::kernel::{Kernel, Link, Route};
+use crate::{network_manager, networkd};
+
+const DEFAULT_MTU: u32 = 1500;
+
+/// A configuration with all that is needed to switch to it and away from it. The default manages nothing. It is
+/// stored, so a new field needs a default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Generation {
+    pub(crate) config: HostNetworkConfig,
+    /// The NICs, and the bonds, bridges and VLANs of other network managers. They stay taken until the release, because
+    /// the former configuration of one of them usually involves the others.
+    pub(crate) taken: BTreeMap<String, Taken>,
+    pub(crate) files: BTreeMap<PathBuf, String>,
+    pub(crate) boot_file: Option<String>,
+    /// The disabled stanzas of ifupdown, and those of them that were up, in the order of the files.
+    pub(crate) stanzas: BTreeSet<String>,
+    pub(crate) stanzas_up: Vec<String>,
+    /// The UUIDs of NetworkManager's displaced connections.
+    pub(crate) connections: BTreeSet<String>,
+    /// Whether networkd ran before Quorate needed it.
+    pub(crate) had_networkd: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Taken {
+    pub(crate) mac: String,
+    /// Whether `mac` identifies the hardware.
+    pub(crate) is_permanent: bool,
+    /// At the takeover. A network manager without an MTU setting does not reset it.
+    pub(crate) mtu: u32,
+    /// The MAC address in use at the takeover, which a rule of udev can have set.
+    pub(crate) former_mac: String,
+}
+
+/// The host as it is.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    pub(crate) kernel: Kernel,
+    pub(crate) interfaces_files: Vec<InterfacesFile>,
+    /// The interfaces that ifupdown has brought up, or brings up at boot. Empty if it is not installed.
+    pub(crate) ifupdown_up: BTreeSet<String>,
+    pub(crate) has_network_manager: bool,
+    /// By device.
+    pub(crate) connections: BTreeMap<String, String>,
+    /// The links of networkd. `None` if it does not run.
+    pub(crate) networkd_links: Option<BTreeSet<String>>,
+    pub(crate) foreign_networkd_files: Vec<PathBuf>,
+    /// The files of the current generation that differ from it.
+    pub(crate) edited: Vec<PathBuf>,
+}
+
+impl Generation {
+    /// All interfaces that other network managers must leave alone.
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        self.config.names().into_iter().chain(self.taken.keys()).cloned().collect()
+    }
+
+    /// The entry of a link, also if it was renamed since.
+    pub(crate) fn taken(&self, link: &Link) -> Option<&Taken> {
+        let is_same = |taken: &&Taken| taken.is_permanent && link.permanent_mac.as_ref() == Some(&taken.mac);
+        self.taken.values().find(is_same).or_else(|| self.taken.get(&link.name))
+    }
+
+    pub(crate) fn owns(&self, link: &Link) -> bool {
+        self.taken(link).is_some() || self.config.interfaces.contains_key(&link.name)
+    }
+}
+
+pub(crate) fn plan(
+    current: &Generation,
+    host: &Observed,
+    change: &HostNetworkChange,
+    cluster_address: IpAddr,
+) -> Result<Generation> {
+    let (config, kernel) = (&change.config, &host.kernel);
+    let mut losses: Vec<String> = host.edited.iter().map(|path| format!("the edits in {}", path.display())).collect();
+    let mut next = Generation::default();
+    if !config.interfaces.is_empty() {
+        check_names(config, kernel)?;
+        let owned = kernel.links.iter().filter(|link| current.owns(link)).map(|link| &link.name);
+        let stack = kernel.stack(config.names().into_iter().chain(owned).cloned().collect());
+        check_cluster_address(config, kernel, &stack, cluster_address)?;
+        if !change.skip_checks {
+            check_others(config, kernel, &stack)?;
+        }
+        let new: Vec<&Link> = kernel.links.iter().filter(|it| stack.contains(&it.name) && !current.owns(it)).collect();
+        next = take(current, host, config, &new)?;
+        let mut stanzas = ifupdown::affected(&host.interfaces_files, &next.names());
+        stanzas.retain(|stanza| !current.stanzas.contains(&stanza.name));
+        new.iter().try_for_each(|link| check_manager(host, &stanzas, link))?;
+        losses.extend(new.iter().flat_map(|link| losses_of_link(config, kernel, link)));
+        losses.extend(stanzas.iter().flat_map(|stanza| losses_of_stanza(&stack, stanza)));
+        for Stanza { name, .. } in stanzas {
+            if next.stanzas.insert(name.clone()) && host.ifupdown_up.contains(&name) {
+                next.stanzas_up.push(name);
+            }
+        }
+        next.files = networkd::files(config, &next.taken);
+        if host.has_network_manager {
+            let macs = next.taken.values().filter(|taken| taken.is_permanent).map(|taken| &taken.mac);
+            next.files.extend([network_manager::file(&next.names(), macs)]);
+        }
+        next.boot_file = Some(networkd::boot_file(config, cluster_address));
+    }
+    match losses.is_empty() || change.discard {
+        true => Ok(next),
+        false => Err(Error::Rejected(format!(
+            "the change would drop {}; add what you need to the configuration, and accept the rest with --discard",
+            list(losses)
+        ))),
+    }
+}
+
+fn check_names(config: &HostNetworkConfig, kernel: &Kernel) -> Result {
+    for name in config.names() {
+        let (is_nic, link) = (*config.kind(name) == InterfaceKind::Nic, kernel.link(name));
+        let why = match link {
+            None if is_nic => {
+                let nics = kernel.links.iter().filter(|link| link.is_nic()).map(|link| &link.name);
+                format!("the host has no NIC {name}; its NICs are {}", list(nics))
+            }
+            Some(link) if is_nic && link.is_virtual() => {
+                let kind = link.info.kind.as_deref().unwrap_or_default();
+                format!("{name} is a {kind}, which Quorate takes over only as a whole; define it too, with `{kind}=`")
+            }
+            Some(link) if is_nic && !link.is_nic() => format!("{name} is not an Ethernet NIC"),
+            Some(link) if !is_nic && !link.is_virtual() => format!("{name} already exists; choose another name"),
+            _ if name.starts_with("qlan") || name.starts_with("qnat") || name.starts_with("qtap") => {
+                format!("the name {name} is reserved for the ports of guests; choose another")
+            }
+            _ => continue,
+        };
+        return Err(Error::Rejected(why));
+    }
+    Ok(())
+}
+
+fn check_cluster_address(
+    config: &HostNetworkConfig,
+    kernel: &Kernel,
+    stack: &BTreeSet<String>,
+    address: IpAddr,
+) -> Result {
+    let Some(holder) = kernel.holder(address).filter(|link| stack.contains(&link.name)) else { return Ok(()) };
+    if config.addresses().any(|own| own.addr() == address) || is_automatic(config, address.is_ipv6()) {
+        return Ok(());
+    }
+    Err(Error::Rejected(format!(
+        "the configuration lacks the host's cluster address {address}, which is on {} now; add it to an interface",
+        holder.name
+    )))
+}
+
+/// A second interface in a subnet, or a second default route, would pass the checks and get only some of the traffic.
+fn check_others(config: &HostNetworkConfig, kernel: &Kernel, stack: &BTreeSet<String>) -> Result {
+    for link in kernel.links.iter().filter(|link| !stack.contains(&link.name)) {
+        let has_gateway =
+            |is_ipv6| config.interfaces.values().flat_map(|it| &it.gateways).any(|it| it.is_ipv6() == is_ipv6);
+        let mut defaults =
+            kernel.routes.iter().filter(|it| it.dev == link.name && it.table.is_none() && it.destination().is_none());
+        let shared = match link.usable().find(|other| config.addresses().any(|own| own.trunc() == other.trunc())) {
+            Some(address) => format!("an address in {}", address.trunc()),
+            None if defaults.any(|route| has_gateway(route.is_ipv6)) => "the default route".to_owned(),
+            None => continue,
+        };
+        let name = &link.name;
+        return Err(Error::Rejected(format!(
+            "{name} already has {shared}; to move it, define {name} too, with only its name"
+        )));
+    }
+    Ok(())
+}
+
+/// hostd would give the VLAN of the cluster address to a physical network during the trial, in a namespace where the
+/// rollback cannot take it back.
+pub(crate) fn check_freed_vlans(next: &Generation, kernel: &Kernel, address: IpAddr, guest_vlans: &[u16]) -> Result {
+    let Some(holder) = kernel.holder(address).filter(|link| next.owns(link)) else { return Ok(()) };
+    let is_kept = |id: u16| {
+        next.config.interfaces.values().any(|it| matches!(it.kind, InterfaceKind::Vlan { id: kept, .. } if kept == id))
+    };
+    let carriers = kernel.links.iter().filter(|it| it.name == holder.name || it.master.as_ref() == Some(&holder.name));
+    let mut vlans = carriers.filter_map(|link| u16::try_from(link.info.data["id"].as_u64()?).ok());
+    match vlans.find(|id| guest_vlans.contains(id) && !is_kept(*id)) {
+        None => Ok(()),
+        Some(id) => Err(Error::Rejected(format!(
+            "the cluster address is in VLAN {id}, which a physical network would take during the trial; give that \
+             network another VLAN until the change is done"
+        ))),
+    }
+}
+
+/// The next generation, with the links that are new to Quorate.
+fn take(current: &Generation, host: &Observed, config: &HostNetworkConfig, new: &[&Link]) -> Result<Generation> {
+    let had_networkd = if current.files.is_empty() { host.networkd_links.is_some() } else { current.had_networkd };
+    if host.networkd_links.is_none() && !host.foreign_networkd_files.is_empty() {
+        return Err(Error::Rejected(format!(
+            "systemd-networkd does not run, and starting it would also apply {}; move these files away",
+            list(host.foreign_networkd_files.iter().map(|path| path.display()))
+        )));
+    }
+    if let Some(link) = new.iter().find(|link| !link.is_nic() && !link.is_virtual()) {
+        let (name, kind) = (&link.name, link.info.kind.as_deref().unwrap_or("non-Ethernet"));
+        return Err(Error::Rejected(format!(
+            "{name} is stacked with these interfaces, and Quorate cannot restore a {kind} interface; remove it first"
+        )));
+    }
+    let mut next = Generation { config: config.clone(), had_networkd, ..current.clone() };
+    // A known NIC can have been renamed or replaced.
+    let nics = host.kernel.links.iter().filter(|link| link.is_nic() && config.names().contains(&link.name));
+    for link in nics.chain(new.iter().copied()) {
+        let known = current.taken(link);
+        let mac =
+            link.permanent_mac.clone().or(known.map(|known| known.mac.clone())).unwrap_or_else(|| link.mac.clone());
+        let is_permanent = link.permanent_mac.is_some();
+        next.taken.retain(|_, other| !(is_permanent && other.is_permanent && other.mac == mac));
+        // A bond gives its own address to its members.
+        let is_member = link.master.as_ref().and_then(|it| host.kernel.link(it)?.info.kind.as_deref()) == Some("bond");
+        let (mtu, former_mac) = match known.filter(|known| known.mac == mac) {
+            Some(known) => (known.mtu, known.former_mac.clone()),
+            None => (link.mtu, if is_member { mac.clone() } else { link.mac.clone() }),
+        };
+        next.taken.insert(link.name.clone(), Taken { mac, is_permanent, mtu, former_mac });
+    }
+    next.connections.extend(new.iter().filter_map(|link| host.connections.get(&link.name).cloned()));
+    Ok(next)
+}
+
+/// A rollback restores an interface by giving it back to its network manager, so it needs one.
+fn check_manager(host: &Observed, stanzas: &[Stanza], link: &Link) -> Result {
+    let is_own = |stanza: &Stanza| stanza.name.split(':').next() == Some(&link.name);
+    let is_managed = stanzas.iter().any(|it| is_own(it) && !it.is_manual && host.ifupdown_up.contains(&it.name))
+        || host.connections.contains_key(&link.name)
+        || host.networkd_links.as_ref().is_some_and(|links| links.contains(&link.name));
+    match link.usable().next().filter(|_| !is_managed) {
+        None => Ok(()),
+        Some(address) => Err(Error::Rejected(format!(
+            "{} has the address {address}, but not from ifupdown, NetworkManager or systemd-networkd, so a rollback \
+             could not restore it; configure it with one of them, or remove the address",
+            link.name
+        ))),
+    }
+}
+
+fn is_automatic(config: &HostNetworkConfig, is_ipv6: bool) -> bool {
+    config.interfaces.values().any(|interface| if is_ipv6 { interface.autoconf } else { interface.dhcp })
+}
+
+/// What a link has now, and the configuration lacks.
+fn losses_of_link(config: &HostNetworkConfig, kernel: &Kernel, link: &Link) -> Vec<String> {
+    let (name, mut losses) = (&link.name, Vec::new());
+    if !config.names().contains(name) {
+        losses.push(format!("the interface {name}"));
+    } else if link.mtu != DEFAULT_MTU && u32::from(config.mtu(name)) == DEFAULT_MTU {
+        losses.push(format!("the MTU {} of {name}", link.mtu));
+    }
+    for address in &link.addresses {
+        let is_kept = |global: &ipnet::IpNet| {
+            config.addresses().any(|own| own == *global)
+                || address.dynamic && is_automatic(config, global.addr().is_ipv6())
+        };
+        losses.extend(address.global().filter(|it| !is_kept(it)).map(|it| format!("the address {it} of {name}")));
+    }
+    let routes = kernel.routes.iter().filter(|route| route.dev == *name && !keeps_route(config, link, route));
+    losses.extend(routes.map(|route| {
+        let via = route.gateway.map(|gateway| format!(" via {gateway}")).unwrap_or_default();
+        let table = route.table.as_ref().map(|table| format!(" in table {table}")).unwrap_or_default();
+        match route.destination() {
+            None => format!("the default route{via}{table}"),
+            Some(to) => format!("the route to {to}{via}{table}"),
+        }
+    }));
+    losses
+}
+
+fn keeps_route(config: &HostNetworkConfig, link: &Link, route: &Route) -> bool {
+    let is_learned = matches!(route.protocol.as_str(), "dhcp" | "ra");
+    // dhclient does not mark its routes.
+    let has_lease = link.addresses.iter().any(|address| address.dynamic) && route.protocol.is_empty();
+    let mut interfaces = config.interfaces.values();
+    match route.destination() {
+        _ if route.table.is_some() => false,
+        _ if (is_learned || has_lease) && is_automatic(config, route.is_ipv6) => true,
+        None => interfaces.flat_map(|it| &it.gateways).any(|gateway| gateway.is_ipv6() == route.is_ipv6),
+        // DHCP clients add routes to the subnet, the gateway and the name servers.
+        Some(to) if is_learned && (route.gateway.is_none() || to.prefix_len() == to.max_prefix_len()) => true,
+        Some(to) if route.gateway.is_none() => {
+            config.addresses().any(|own| own.contains(&to)) || ["169.254.0.0/16", "fe80::/64"].contains(&&*route.dst)
+        }
+        Some(to) => interfaces.any(|it| it.routes.iter().any(|own| own.to == to)),
+    }
+}
+
+fn losses_of_stanza(stack: &BTreeSet<String>, stanza: &Stanza) -> Vec<String> {
+    let Stanza { name, location, unknown_options, .. } = stanza;
+    match stack.contains(name.split(':').next().unwrap_or(name)) {
+        true => unknown_options.iter().map(|option| format!("the option `{option}` of {name} ({location})")).collect(),
+        false => vec![format!("the stanza of {name} ({location})")],
+    }
+}
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

@@ -1,0 +1,116 @@
+//! What the containers of `tools/tests/host_network` cannot have: NICs with permanent addresses, bonds and VLANs.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const ADDRESS: &str = "192.0.2.11/24";
+
+fn nic(name: &str, last: u8, master: Option<&str>) -> Value {
+    let mac = format!("52:54:00:00:00:{last:02x}");
+    json!({"ifname": name, "link_type": "ether", "mtu": 1500, "address": "02:00:00:00:00:01", "permaddr": mac, "master": master})
+}
+
+fn virtual_link(name: &str, kind: &str, parent: Option<&str>, address: &str) -> Value {
+    let (ip, length) = address.split_once('/').unwrap();
+    let addresses = json!([{"local": ip, "prefixlen": length.parse::<u8>().unwrap(), "scope": "global"}]);
+    json!({"ifname": name, "link_type": "ether", "mtu": 1500, "linkinfo": {"info_kind": kind}, "link": parent, "addr_info": addresses})
+}
+
+/// A bond of networkd with a VLAN, and a spare NIC.
+fn host() -> Observed {
+    let links = json!([
+        nic("eno1", 1, Some("bond0")),
+        nic("eno2", 2, Some("bond0")),
+        nic("eno3", 3, None),
+        virtual_link("bond0", "bond", None, ADDRESS),
+        virtual_link("bond0.30", "vlan", Some("bond0"), "198.51.100.11/24"),
+    ]);
+    let routes = json!([
+        {"dst": "default", "gateway": "192.0.2.1", "dev": "bond0", "protocol": "static"},
+        {"dst": "203.0.113.0/24", "gateway": "198.51.100.1", "dev": "bond0.30"},
+    ]);
+    let kernel =
+        Kernel { links: serde_json::from_value(links).unwrap(), routes: serde_json::from_value(routes).unwrap() };
+    Observed { kernel, networkd_links: Some(["bond0".to_owned(), "bond0.30".to_owned()].into()), ..Observed::default() }
+}
+
+fn planned(
+    current: &Generation,
+    host: &Observed,
+    interfaces: Value,
+    discard: bool,
+) -> std::result::Result<Generation, String> {
+    let config = serde_json::from_value(json!({"interfaces": interfaces})).unwrap();
+    let change = HostNetworkChange { config, timeout_s: 90, discard, skip_checks: false };
+    plan(current, host, &change, "192.0.2.11".parse().unwrap()).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_takeover_names_all_that_it_would_drop_from_the_whole_stack() {
+    let only_eno1 = json!({"eno1": {"addresses": [ADDRESS]}});
+    assert_eq!(
+        planned(&Generation::default(), &host(), only_eno1.clone(), false).unwrap_err().split(';').next().unwrap(),
+        "the change would drop the interface eno2, the interface bond0, the default route via 192.0.2.1, the interface \
+         bond0.30, the address 198.51.100.11/24 of bond0.30, the route to 203.0.113.0/24 via 198.51.100.1"
+    );
+    let next = planned(&Generation::default(), &host(), only_eno1, true).unwrap();
+    assert_eq!(next.taken.keys().collect::<Vec<_>>(), ["bond0", "bond0.30", "eno1", "eno2"]);
+    assert!(next.files[&PathBuf::from("/etc/systemd/network/01-quorate-bond0.network")].contains("Unmanaged=yes"));
+}
+
+#[test]
+fn a_spare_nic_is_configured_without_touching_the_others() {
+    let next =
+        planned(&Generation::default(), &host(), json!({"eno3": {"addresses": ["10.0.0.1/24"]}}), false).unwrap();
+    assert_eq!(next.names(), ["eno3".to_owned()].into());
+    assert!(!next.boot_file.unwrap().contains("wait-online"), "a NIC without a link would delay hostd");
+}
+
+#[test]
+fn mistakes_are_rejected_before_anything_is_touched() {
+    let mut with_macvlan = host();
+    with_macvlan
+        .kernel
+        .links
+        .push(serde_json::from_value(virtual_link("mv0", "macvlan", Some("eno3"), "10.0.0.9/24")).unwrap());
+    let unmanaged = Observed { networkd_links: Some(BTreeSet::new()), ..host() };
+    let dormant = Observed { networkd_links: None, foreign_networkd_files: vec!["old.network".into()], ..host() };
+    for (host, interfaces, expected) in [
+        (host(), json!({"eno9": {}}), "no NIC eno9; its NICs are eno1, eno2, eno3"),
+        (host(), json!({"bond0": {"addresses": [ADDRESS]}}), "bond0 is a bond"),
+        (host(), json!({"eno3": {"kind": {"bridge": {"port": "eno1"}}}}), "eno3 already exists"),
+        (host(), json!({"eno1": {"addresses": ["192.0.2.12/24"]}}), "lacks the host's cluster address 192.0.2.11"),
+        (host(), json!({"eno3": {"addresses": ["192.0.2.12/24"]}}), "bond0 already has an address in 192.0.2.0/24"),
+        (host(), json!({"eno3": {"dhcp": true, "gateways": ["10.0.0.1"]}}), "bond0 already has the default route"),
+        (with_macvlan, json!({"eno3": {}}), "cannot restore a macvlan interface"),
+        (unmanaged, json!({"eno1": {"addresses": [ADDRESS]}}), "a rollback could not restore it"),
+        (dormant, json!({"eno3": {}}), "would also apply old.network"),
+    ] {
+        let error = planned(&Generation::default(), &host, interfaces, true).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn the_vlan_of_the_cluster_address_is_not_freed_for_a_physical_network() {
+    let mut host = host();
+    host.kernel.links[4].info.data = json!({"id": 30});
+    let next = planned(&Generation::default(), &host, json!({"eno1": {"addresses": [ADDRESS]}}), true).unwrap();
+    let is_allowed = |vlan| check_freed_vlans(&next, &host.kernel, "198.51.100.11".parse().unwrap(), &[vlan]).is_ok();
+    assert_eq!([30, 31].map(is_allowed), [false, true]);
+}
+
+#[test]
+fn a_renamed_nic_is_recognized_and_a_replaced_one_gets_its_new_address() {
+    let first =
+        planned(&Generation::default(), &host(), json!({"eno3": {"addresses": ["10.0.0.1/24"]}}), false).unwrap();
+    for (name, last) in [("enp3s0", 3), ("eno3", 9)] {
+        let mut changed = host();
+        changed.kernel.links[2] = serde_json::from_value(nic(name, last, None)).unwrap();
+        let next = planned(&first, &changed, json!({name: {}}), false).unwrap();
+        assert_eq!(next.taken.keys().collect::<Vec<_>>(), [name]);
+        let file = &next.files[&PathBuf::from(format!("/etc/systemd/network/00-quorate-{name}.network"))];
+        assert!(file.contains(&format!("[Match]\nPermanentMACAddress=52:54:00:00:00:0{last}\n")), "{file}");
+    }
+}

@@ -1,0 +1,95 @@
+//! The record of this host's generations. One atomic write begins a trial, and one ends it, so the record is also the
+//! journal from which a boot rolls back.
+//!
+//! It is next to the files that it describes, and not in hostd's data directory: it stays valid when that is restored,
+//! or the host leaves its site, and is readable before the network is up.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::net::IpAddr;
+use std::path::Path;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{During, Result};
+use crate::files;
+use crate::plan::Generation;
+
+const RECORD: &str = "/etc/quorate/network/state.json";
+/// Deleted before a rollback, which must be able to write even if the disk has filled up since.
+const RESERVE: &str = "/etc/quorate/network/reserve";
+const RESERVE_BYTES: usize = 2 << 20;
+const LOCK: &str = "/run/quorate-network/lock";
+/// The messages between hostd and the trial's unit.
+pub(crate) const REQUEST: &str = "/run/quorate-network/request.json";
+pub(crate) const APPLIED: &str = "/run/quorate-network/applied";
+pub(crate) const VERDICT: &str = "/run/quorate-network/verdict.json";
+
+/// A later version must read it, so a new field needs a default.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Record {
+    pub(crate) current: Generation,
+    pub(crate) trial: Option<Journal>,
+    /// The id of the last change that ended, and why it failed.
+    pub(crate) last: Option<(String, Option<String>)>,
+    /// Until `current` has worked after a boot.
+    pub(crate) fallback: Option<Fallback>,
+    /// Whether `current` is a fallback that was restored.
+    pub(crate) is_restored: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Journal {
+    /// `None`: the host has begun the trial by itself.
+    pub(crate) id: Option<String>,
+    /// The current generation, with its files as they were on disk.
+    pub(crate) from: Generation,
+    pub(crate) to: Generation,
+    pub(crate) management: Option<Management>,
+}
+
+/// How the cluster address was configured before a trial.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Management {
+    pub(crate) address: IpNet,
+    /// The interface, and then those below it.
+    pub(crate) interfaces: Vec<String>,
+    pub(crate) gateway: Option<IpAddr>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Fallback {
+    pub(crate) generation: Generation,
+    /// The hosts and gateways that responded to pings when the change was kept.
+    pub(crate) responders: BTreeSet<IpAddr>,
+}
+
+impl Record {
+    pub(crate) fn read() -> Result<Record> {
+        Ok(files::read_json(Path::new(RECORD))?.unwrap_or_default())
+    }
+
+    pub(crate) fn write(&self) -> Result {
+        files::write_json(Path::new(RECORD), self)
+    }
+}
+
+/// Waits until no other process changes the network. hostd never takes it, so a frozen hostd blocks nothing.
+pub(crate) fn lock() -> Result<File> {
+    let file = files::create_parent(Path::new(LOCK)).and_then(|_| File::create(LOCK));
+    file.and_then(|file| file.lock().map(|()| file)).during(format!("lock {LOCK}"))
+}
+
+pub(crate) fn reserve_space() -> Result {
+    // A compressing file system would store zeros in no space at all.
+    let mut bytes = vec![0; RESERVE_BYTES];
+    let filled = File::open("/dev/urandom").and_then(|mut source| std::io::Read::read_exact(&mut source, &mut bytes));
+    filled.during("read /dev/urandom")?;
+    files::write(Path::new(RESERVE), &bytes)
+}
+
+pub(crate) fn free_space() -> Result {
+    files::remove(Path::new(RESERVE))
+}

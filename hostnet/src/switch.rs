@@ -1,0 +1,190 @@
+//! Moves the host from one generation to another. A switch can start from any state between the two, so a rollback is
+//! the same switch in the other direction.
+//!
+//! All interfaces of both generations are reset, and then configured from the files alone. A trial therefore tests
+//! what the next boot will do.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, Result};
+use crate::kernel::Kernel;
+use crate::plan::Generation;
+use crate::program::run;
+use crate::store::Management;
+use crate::{files, ifupdown, network_manager, networkd};
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+/// Enough for a link to come up, and for DHCP.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Collects errors, because a rollback has to do all that it can.
+#[derive(Default)]
+struct Steps(Option<Error>);
+
+impl Steps {
+    fn note<T: Default>(&mut self, result: Result<T>) -> T {
+        result.unwrap_or_else(|error| {
+            eprintln!("{error}");
+            self.0.get_or_insert(error);
+            T::default()
+        })
+    }
+
+    fn finish(self) -> Result {
+        self.0.map_or(Ok(()), Err)
+    }
+}
+
+/// Switches the files and the running network. Returns the first error after all steps.
+pub(crate) fn switch(from: &Generation, to: &Generation) -> Result {
+    let mut steps = Steps::default();
+    let resolver = steps.note(name_servers());
+    // `ifdown` needs the stanza, and stops the DHCP client. It fails if an interrupted switch has left either missing.
+    for name in to.stanzas_up.iter().rev().filter(|name| !from.stanzas.contains(*name)) {
+        Steps::default().note(run(&["ifdown", "--force", name]));
+    }
+    steps.note(write_files(from, to));
+    let has_network_manager = steps.note(network_manager::is_running());
+    let names = to.names();
+    if has_network_manager && !names.is_subset(&from.names()) {
+        steps.note(network_manager::reload().and_then(|()| network_manager::wait_until_unmanaged(&names)));
+    }
+    let returned: Vec<&String> = from.connections.difference(&to.connections).filter(|_| has_network_manager).collect();
+    returned.iter().for_each(|uuid| steps.note(network_manager::disconnect(uuid)));
+    steps.note(run(&["systemctl", "stop", networkd::SOCKET, networkd::SERVICE]));
+    steps.note(reset_links(from, to));
+    steps.note(keep_name_servers(resolver.as_deref()));
+    if !to.files.is_empty() || from.had_networkd {
+        steps.note(run(&["systemctl", "start", networkd::SERVICE]));
+    }
+    // An interrupted `ifdown` leaves an interface marked as up. `--force` would configure a VLAN's parent twice.
+    let marked = steps.note(ifupdown::running());
+    for name in from.stanzas_up.iter().filter(|name| !to.stanzas.contains(*name)) {
+        let force: &[&str] = if marked.contains(name) { &["--force"] } else { &[] };
+        // In its own scope, a DHCP client outlives the unit that runs this.
+        steps.note(run(&[&["systemd-run", "--scope", "--quiet", "ifup", name], force].concat()));
+    }
+    if has_network_manager {
+        steps.note(network_manager::reload());
+        steps.note(keep_name_servers(resolver.as_deref()));
+        returned.iter().for_each(|uuid| steps.note(network_manager::connect(uuid)));
+    }
+    steps.finish()
+}
+
+/// Switches only the files, which is all that a boot needs.
+pub(crate) fn write_files(from: &Generation, to: &Generation) -> Result {
+    let mut steps = Steps::default();
+    from.files.keys().filter(|path| !to.files.contains_key(*path)).for_each(|path| steps.note(files::remove(path)));
+    to.files.iter().for_each(|(path, text)| steps.note(files::write(path, text.as_bytes())));
+    if !from.stanzas.is_empty() || !to.stanzas.is_empty() {
+        for file in steps.note(ifupdown::read()) {
+            steps.note(files::write(&file.path, &file.without(&to.stanzas)));
+        }
+    }
+    steps.finish()
+}
+
+/// udev may have looked for these stanzas at this boot while they were still disabled.
+pub(crate) fn replay_hotplug(from: &Generation, to: &Generation) -> Result {
+    let restored: Vec<&String> = from.stanzas_up.iter().filter(|name| !to.stanzas.contains(*name)).collect();
+    let hotplugged = if restored.is_empty() { Vec::new() } else { ifupdown::hotplugged()? };
+    restored.into_iter().filter(|name| hotplugged.contains(name)).try_for_each(|name| {
+        run(&["systemctl", "start", "--no-block", &format!("ifup@{}.service", name.replace('-', "\\x2d"))]).map(drop)
+    })
+}
+
+/// systemd reads this file before a boot can roll back. It is therefore written just before a commit, and deleted only
+/// after one.
+pub(crate) fn write_boot_file(generation: &Generation) -> Result {
+    let path = Path::new(networkd::BOOT_FILE);
+    generation.boot_file.as_ref().map_or_else(|| files::remove(path), |text| files::write(path, text.as_bytes()))
+}
+
+/// The files that differ from the generation.
+pub(crate) fn edited(generation: &Generation) -> Result<Vec<PathBuf>> {
+    let mut edited = Vec::new();
+    let boot_file = generation.boot_file.as_ref().map(|text| (Path::new(networkd::BOOT_FILE), text));
+    for (path, text) in generation.files.iter().map(|(path, text)| (path.as_path(), text)).chain(boot_file) {
+        edited.extend((files::read(path)?.as_deref() != Some(text.as_bytes())).then(|| path.to_owned()));
+    }
+    for file in if generation.stanzas.is_empty() { Vec::new() } else { ifupdown::read()? } {
+        edited.extend((files::read(&file.path)? != Some(file.without(&generation.stanzas))).then_some(file.path));
+    }
+    Ok(edited)
+}
+
+/// The last resort of a rollback, for a former configuration that no longer gives the host its address and gateway: one that was
+/// edited but never applied, or that was completed by hand.
+pub(crate) fn ensure_address(Management { address, interfaces, gateway }: &Management) -> Result {
+    let deadline = Instant::now() + ADDRESS_TIMEOUT;
+    let has_gateway = |kernel: &Kernel| {
+        gateway.is_none() || kernel.routes.iter().any(|it| it.destination().is_none() && it.gateway == *gateway)
+    };
+    let kernel = loop {
+        match Kernel::read()? {
+            kernel if kernel.holder(address.addr()).is_some() && has_gateway(&kernel) => return Ok(()),
+            kernel if Instant::now() > deadline => break kernel,
+            _ => std::thread::sleep(POLL_INTERVAL),
+        }
+    };
+    let Some(name) = interfaces.iter().find(|name| kernel.link(name).is_some()) else {
+        return Err(Error::Check(format!("the former configuration no longer provides {address}")));
+    };
+    run(&["ip", "link", "set", "dev", name, "up"])?;
+    run(&["ip", "address", "replace", &address.to_string(), "dev", name])?;
+    if let Some(gateway) = gateway {
+        run(&["ip", "route", "replace", "default", "via", &gateway.to_string(), "dev", name])?;
+    }
+    Err(Error::Check(format!(
+        "the former configuration no longer provides {address} or its gateway, which are set only until the next boot"
+    )))
+}
+
+/// The content of `resolv.conf`, if it is a file of its own with a name server.
+fn name_servers() -> Result<Option<Vec<u8>>> {
+    let path = Path::new(RESOLV_CONF);
+    let has_server = |bytes: &Vec<u8>| bytes.split(|byte| *byte == b'\n').any(|line| line.starts_with(b"nameserver"));
+    Ok(if path.is_symlink() { None } else { files::read(path)?.filter(has_server) })
+}
+
+/// DHCP clients remove their name servers when they stop, and NetworkManager removes all if it has no connection.
+fn keep_name_servers(before: Option<&[u8]>) -> Result {
+    before.map_or(Ok(()), |content| files::write(Path::new(RESOLV_CONF), content))
+}
+
+fn reset_links(from: &Generation, to: &Generation) -> Result {
+    let (kernel, mut steps) = (Kernel::read()?, Steps::default());
+    let links: Vec<_> = kernel.links.iter().filter(|link| from.owns(link) || to.owns(link)).collect();
+    let deleted: BTreeSet<&String> = links.iter().filter(|link| link.is_virtual()).map(|link| &link.name).collect();
+    // The kernel deletes a VLAN interface with its parent.
+    for link in links.iter().filter(|it| it.is_virtual() && it.parent().is_none_or(|parent| !deleted.contains(parent)))
+    {
+        steps.note(run(&["ip", "link", "delete", "dev", &link.name]));
+    }
+    for link in links.iter().filter(|link| link.is_nic()) {
+        let Some(taken) = from.taken(link).or(to.taken(link)) else { continue };
+        let name = link.name.as_str();
+        steps.note(run(&["ip", "link", "set", "dev", name, "nomaster", "down", "mtu", &taken.mtu.to_string()]));
+        steps.note(run(&["ip", "address", "flush", "dev", name]));
+        let mac = if to.owns(link) { link.permanent_mac.as_ref().unwrap_or(&taken.mac) } else { &taken.former_mac };
+        if *mac != link.mac {
+            steps.note(run(&["ip", "link", "set", "dev", name, "address", mac]));
+        }
+        reset_ipv6(name);
+    }
+    steps.finish()
+}
+
+/// networkd and NetworkManager turn the kernel's IPv6 configuration off, and ifupdown relies on it. This restores the
+/// values of a boot. Errors are ignored, because the kernel may have no IPv6.
+fn reset_ipv6(name: &str) {
+    for setting in ["disable_ipv6", "accept_ra", "addr_gen_mode"] {
+        let default = std::fs::read(format!("/proc/sys/net/ipv6/conf/default/{setting}"));
+        let _ = default.and_then(|value| std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/{setting}"), value));
+    }
+    let _ = run(&["/lib/systemd/systemd-sysctl", &format!("--prefix=/net/ipv6/conf/{name}")]);
+}

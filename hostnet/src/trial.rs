@@ -1,0 +1,178 @@
+//! hostd's side of a trial: it plans the change, starts the unit, and gives the verdict.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use statemachine::network::{HostNetworkChange, HostNetworkStatus};
+
+use crate::error::{Error, Result};
+use crate::kernel::{Address, Kernel};
+use crate::plan::{self, Generation, Observed};
+use crate::store::{self, Management, Record};
+use crate::{files, ifupdown, network_manager, networkd, ping, program, switch};
+
+const UNIT: &str = "quorate-network-trial.service";
+const NETWORK_FILE_SYSTEMS: [&str; 3] = ["nfs", "nfs4", "cifs"];
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) id: String,
+    pub(crate) generation: Generation,
+    pub(crate) timeout_s: u16,
+    pub(crate) management: Option<Management>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Verdict {
+    /// With the hosts and gateways that respond to pings, for the check after the next boot.
+    Keep(BTreeSet<IpAddr>),
+    Reject(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Progress {
+    NotStarted,
+    /// The unit switches the network, in either direction.
+    Switching,
+    AwaitsVerdict,
+    /// With the reason if it was not kept.
+    Ended(Option<String>),
+}
+
+/// A change that fits this host.
+pub struct Prepared {
+    generation: Generation,
+    timeout_s: u16,
+    management: Option<Management>,
+}
+
+/// One change, by an id that no other change of any site has.
+#[derive(Debug, Clone)]
+pub struct Trial(pub String);
+
+impl Trial {
+    pub fn start(&self, Prepared { generation, timeout_s, management }: Prepared) -> Result {
+        if program::is_running(UNIT)? {
+            return Err(Error::Rejected("the host is still rolling an earlier change back; try again".to_owned()));
+        }
+        [store::APPLIED, store::VERDICT].into_iter().try_for_each(|path| files::remove(Path::new(path)))?;
+        files::write_json(
+            Path::new(store::REQUEST),
+            &Request { id: self.0.clone(), generation, timeout_s, management },
+        )?;
+        program::run(&["systemctl", "start", UNIT]).map(drop)
+    }
+
+    pub fn progress(&self) -> Result<Progress> {
+        let is_requested = files::read_json::<Request>(Path::new(store::REQUEST))?.is_some_and(|it| it.id == self.0);
+        // The unit writes the record before it ends, so it has to be queried first.
+        let is_running = is_requested && program::is_running(UNIT)?;
+        let verdict = files::read_json(Path::new(store::VERDICT))?;
+        let record = Record::read()?;
+        Ok(match (record.last, verdict) {
+            _ if is_running => match Path::new(store::APPLIED).exists() && !Path::new(store::VERDICT).exists() {
+                true => Progress::AwaitsVerdict,
+                false => Progress::Switching,
+            },
+            (Some((id, failure)), _) if id == self.0 => Progress::Ended(failure),
+            _ if !is_requested => Progress::NotStarted,
+            (_, Some(Verdict::Reject(why))) if record.trial.is_none() => Progress::Ended(Some(why)),
+            _ => Progress::Ended(Some(format!("the trial failed; see `journalctl -u {UNIT}` on the host"))),
+        })
+    }
+
+    /// The first verdict stands.
+    pub fn decide(&self, verdict: &Verdict) -> Result {
+        let path = Path::new(store::VERDICT);
+        if path.exists() { Ok(()) } else { files::write_json(path, verdict) }
+    }
+}
+
+/// The configuration on this host's disk. `None` during a trial, whose files are not yet that configuration.
+pub fn status() -> Result<Option<HostNetworkStatus>> {
+    let record = Record::read()?;
+    let edited = switch::edited(&record.current)?.iter().map(|path| path.display().to_string()).collect();
+    let after = Record::read()?;
+    let is_stable = record.trial.is_none() && after.trial.is_none() && after.current == record.current;
+    Ok(is_stable.then_some(HostNetworkStatus {
+        config: record.current.config,
+        edited,
+        is_restored: record.is_restored,
+    }))
+}
+
+/// Plans a change, and touches nothing. `guest_vlans` are those of the site's physical networks.
+pub fn prepare(change: &HostNetworkChange, cluster_address: IpAddr, guest_vlans: &[u16]) -> Result<Prepared> {
+    check_host()?;
+    let Record { current, .. } = Record::read()?;
+    let host = observe(&current)?;
+    let generation = plan::plan(&current, &host, change, cluster_address)?;
+    plan::check_freed_vlans(&generation, &host.kernel, cluster_address, guest_vlans)?;
+    // A duplicate address would pass all checks, and cut off the machine that has it.
+    let own = || host.kernel.links.iter().flat_map(|link| &link.addresses).filter_map(Address::global);
+    let new = change.config.addresses().map(|it| it.addr()).filter(|address| own().all(|own| own.addr() != *address));
+    if let Some(address) = ping::responders(new)?.first().filter(|_| !change.skip_checks) {
+        return Err(Error::Rejected(format!("another machine responds at {address}; choose a free address")));
+    }
+    Ok(Prepared { generation, timeout_s: change.timeout_s, management: management(&host.kernel, cluster_address) })
+}
+
+fn check_host() -> Result {
+    let read = |path: &str| files::read_text(Path::new(path)).map(Option::unwrap_or_default);
+    // Any other hostd may be in another network namespace than the unit, which would then change the wrong network.
+    if !read("/proc/self/cgroup")?.lines().any(|line| line.ends_with("/hostd.service")) {
+        return Err(Error::Rejected(
+            "its hostd does not run as hostd.service; install the package on a host with systemd".to_owned(),
+        ));
+    }
+    let is_remote_root = |line: &str| match line.split(' ').collect::<Vec<_>>()[..] {
+        [source, "/" | "/usr" | "/etc", kind, options, ..] => {
+            NETWORK_FILE_SYSTEMS.contains(&kind) || source.starts_with("/dev/nbd") || options.contains("_netdev")
+        }
+        _ => false,
+    };
+    let has_iscsi_root =
+        ["/etc/iscsi/iscsi.initramfs", "/sys/firmware/ibft/target0"].iter().any(|it| Path::new(it).exists());
+    match has_iscsi_root || read("/proc/self/mounts")?.lines().any(is_remote_root) {
+        true => Err(Error::Rejected("the host boots from the network, so it could not roll a change back".to_owned())),
+        false => Ok(()),
+    }
+}
+
+fn observe(current: &Generation) -> Result<Observed> {
+    let (kernel, interfaces_files) = (Kernel::read()?, ifupdown::read()?);
+    let mut ifupdown_up = BTreeSet::new();
+    if program::is_installed("ifup") {
+        ifupdown_up.extend(interfaces_files.iter().flat_map(|file| file.automatic()).chain(ifupdown::running()?));
+    }
+    let mut networkd_links = program::is_running(networkd::SERVICE)?.then(BTreeSet::new);
+    if let Some(names) = &mut networkd_links {
+        for link in &kernel.links {
+            names.extend(networkd::file_of(link)?.map(|_| link.name.clone()));
+        }
+    }
+    Ok(Observed {
+        connections: if network_manager::is_running()? { network_manager::connections()? } else { Default::default() },
+        has_network_manager: network_manager::is_installed(),
+        foreign_networkd_files: networkd::foreign_files()?,
+        edited: switch::edited(current)?,
+        kernel,
+        interfaces_files,
+        ifupdown_up,
+        networkd_links,
+    })
+}
+
+fn management(kernel: &Kernel, cluster_address: IpAddr) -> Option<Management> {
+    let link = kernel.holder(cluster_address)?;
+    let address = link.usable().find(|own| own.addr() == cluster_address)?;
+    // An address of a VLAN is of no use on its parent.
+    let below = std::iter::successors(Some(link), |upper| {
+        kernel.links.iter().find(|lower| lower.master.as_ref() == Some(&upper.name))
+    });
+    let defaults = kernel.routes.iter().filter(|route| route.destination().is_none() && route.dev == link.name);
+    let gateway = defaults.filter_map(|route| route.gateway).find(|gateway| address.contains(gateway));
+    Some(Management { address, interfaces: below.map(|link| link.name.clone()).collect(), gateway })
+}

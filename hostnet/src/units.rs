@@ -1,0 +1,190 @@
+//! The programs of the systemd units, which `hostd network` runs. They need neither `hostd.toml` nor the site.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, Result, list};
+use crate::plan::Generation;
+use crate::store::{self, Fallback, Journal, Management, Record};
+use crate::trial::{Request, Verdict};
+use crate::{files, ping, program, switch};
+
+/// Lets hostd's own timeout come first, whose verdict names the failed check.
+const VERDICT_MARGIN: Duration = Duration::from_secs(15);
+/// After a power failure, switches can take minutes longer than hosts.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Applies hostd's request, and commits it if hostd's verdict says so in time. In every other case, including a crash,
+/// systemd runs [`roll_back`] next.
+pub fn trial() -> Result {
+    let _lock = store::lock()?;
+    let request = files::read_json::<Request>(Path::new(store::REQUEST))?;
+    let request = request.ok_or_else(|| Error::Rejected("hostd has requested no network change".to_owned()))?;
+    let mut record = recover(Record::read()?)?;
+    if record.last.as_ref().is_some_and(|(id, _)| *id == request.id) {
+        return Ok(());
+    }
+    let mut run = || {
+        begin(&mut record, Some(request.id.clone()), request.generation.clone(), request.management.clone())?;
+        files::write(Path::new(store::APPLIED), b"")?;
+        let responders = wait_for_verdict(Duration::from_secs(request.timeout_s.into()) + VERDICT_MARGIN)?;
+        let generation = record.fallback.take().map_or_else(|| record.current.clone(), |proven| proven.generation);
+        let fallback = (!responders.is_empty()).then_some(Fallback { generation, responders });
+        commit(Record { fallback, last: Some((request.id.clone(), None)), is_restored: false, ..record.clone() })
+    };
+    run().inspect_err(|error| drop(files::write_json(Path::new(store::VERDICT), &Verdict::Reject(error.to_string()))))
+}
+
+/// Rolls back a trial that was not committed.
+pub fn roll_back() -> Result {
+    let _lock = store::lock()?;
+    recover(Record::read()?).map(drop)
+}
+
+/// Restores the files of a trial that a reboot has interrupted. It runs before any network manager.
+pub fn boot() -> Result {
+    let _lock = store::lock()?;
+    let mut record = Record::read()?;
+    let Some(journal) = record.trial.take() else {
+        return if record.current.boot_file.is_none() { switch::write_boot_file(&record.current) } else { Ok(()) };
+    };
+    eprintln!("restoring the network configuration from before the interrupted change");
+    let _ = store::free_space();
+    switch::write_files(&journal.to, &journal.from)?;
+    let replayed = switch::replay_hotplug(&journal.to, &journal.from);
+    end(record, journal, "the host was rebooted during the trial".to_owned()).and(replayed)
+}
+
+/// Tries the fallback if the first boot after a change reaches nobody. If that reaches nobody either, the fault is
+/// outside this host, and the change stays.
+pub fn guard() -> Result {
+    let Record { fallback: Some(Fallback { generation, responders }), current, .. } = Record::read()? else {
+        return Ok(());
+    };
+    let works = reaches_one(&responders)?;
+    let _lock = store::lock()?;
+    let mut record = recover(Record::read()?)?;
+    if record.current != current {
+        return Ok(());
+    }
+    if works {
+        return Record { fallback: None, ..record }.write();
+    }
+    if !program::run(&["systemctl", "list-units", "--plain", "--no-legend", "quorate-vm-*.scope"])?.is_empty() {
+        return Err(Error::Check("no host and no gateway responds, but guests run on this host".to_owned()));
+    }
+    eprintln!("no host and no gateway responds; trying the network configuration from before the last change");
+    begin(&mut record, None, generation.clone(), None)?;
+    if !reaches_one(&responders)? {
+        return Err(Error::Check("nothing responds with the former configuration either".to_owned()));
+    }
+    // The switch may only just have finished its own boot.
+    let mut record = recover(record)?;
+    if reaches_one(&responders)? {
+        return Ok(());
+    }
+    begin(&mut record, None, generation, None)?;
+    commit(Record { fallback: None, is_restored: true, ..record })
+}
+
+/// Gives all interfaces back to their former network manager, without any check. Unless `is_confirmed`, it only says so.
+pub fn release(is_confirmed: bool) -> Result {
+    let _lock = store::lock()?;
+    let mut record = recover(Record::read()?)?;
+    if record.current == Generation::default() {
+        return Err(Error::Rejected("Quorate manages no interface of this host".to_owned()));
+    }
+    if !is_confirmed {
+        return Err(Error::Rejected(format!(
+            "this removes the definitions of {} with their addresses, and restores the configuration from before \
+             Quorate without a check or a rollback; if the host responds, use `quorate host network release`, and \
+             otherwise repeat this with --yes",
+            list(record.current.config.interfaces.keys())
+        )));
+    }
+    // The files are restored even if an interface does not come up, because the administrator is at the console.
+    let switched = begin(&mut record, None, Generation::default(), None);
+    match record.trial.is_some() {
+        true => commit(Record { fallback: None, is_restored: false, ..record }).and(switched),
+        false => switched,
+    }
+}
+
+fn begin(record: &mut Record, id: Option<String>, to: Generation, management: Option<Management>) -> Result {
+    // A rollback restores what ran before, including edits that the change discards.
+    let mut from = Generation { files: Default::default(), ..record.current.clone() };
+    for path in record.current.files.keys() {
+        from.files.extend(files::read_text(path)?.map(|text| (path.clone(), text)));
+    }
+    let journal = Journal { id, from, to, management };
+    let begun = Record { trial: Some(journal.clone()), ..record.clone() };
+    store::reserve_space().and_then(|()| begun.write()).inspect_err(|_| drop(store::free_space()))?;
+    *record = begun;
+    switch::switch(&journal.from, &journal.to)
+}
+
+fn wait_for_verdict(timeout: Duration) -> Result<BTreeSet<IpAddr>> {
+    let deadline = Instant::now() + timeout;
+    while Instant::now() < deadline {
+        match files::read_json(Path::new(store::VERDICT))? {
+            Some(Verdict::Keep(responders)) => return Ok(responders),
+            Some(Verdict::Reject(why)) => return Err(Error::Check(why)),
+            None => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
+    Err(Error::Check("hostd stopped or hung before it had checked the change".to_owned()))
+}
+
+fn commit(mut record: Record) -> Result {
+    let Some(journal) = record.trial.take() else { return Ok(()) };
+    record.current = journal.to;
+    if record.current.boot_file.is_some() {
+        switch::write_boot_file(&record.current)?;
+    }
+    record.write()?;
+    match record.current.config.interfaces.is_empty() {
+        true => eprintln!("the former network managers have all interfaces again"),
+        false => eprintln!("the network configuration is permanent now"),
+    }
+    switch::write_boot_file(&record.current).and(store::free_space())
+}
+
+/// Rolls back the record's trial, if it has one. The caller has the lock, so the trial's process is gone.
+fn recover(mut record: Record) -> Result<Record> {
+    let Some(journal) = record.trial.take() else { return Ok(record) };
+    let mut why = match files::read_json(Path::new(store::VERDICT)) {
+        Ok(Some(Verdict::Reject(why))) => why,
+        _ => "the trial was stopped".to_owned(),
+    };
+    eprintln!("rolling the network change back");
+    let _ = store::free_space();
+    let switched = switch::switch(&journal.to, &journal.from);
+    let has_address = journal.management.as_ref().map_or(Ok(()), switch::ensure_address);
+    if let Err(error) = has_address.and(switched) {
+        why = format!("{why}; the rollback was incomplete: {error}");
+    }
+    // If a file cannot be restored, the journal stays for the next boot.
+    switch::write_files(&journal.to, &journal.from)?;
+    end(record, journal, why)
+}
+
+fn end(mut record: Record, journal: Journal, why: String) -> Result<Record> {
+    switch::write_boot_file(&journal.from)?;
+    record.last = journal.id.map(|id| (id, Some(why))).or(record.last);
+    record.write().map(|()| record)
+}
+
+fn reaches_one(addresses: &BTreeSet<IpAddr>) -> Result<bool> {
+    let deadline = Instant::now() + BOOT_TIMEOUT;
+    while ping::responders(addresses.iter().copied())?.is_empty() {
+        if Instant::now() > deadline {
+            return Ok(false);
+        }
+        std::thread::sleep(PING_INTERVAL);
+    }
+    Ok(true)
+}

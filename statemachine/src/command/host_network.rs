@@ -1,0 +1,66 @@
+//! The commands for the networks of the hosts themselves.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::Command;
+use crate::ids::{ClusterId, HostId, Seq, VmId};
+use crate::network::{ChangeOutcome, HostNetworkChange, HostNetworkConfig, HostNetworkStatus, NetworkRole};
+
+/// Append-only, like [`Command`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HostNetworkCommand {
+    /// Fails if the host's configuration is not the `expected` one.
+    Change {
+        host: HostId,
+        change: HostNetworkChange,
+        expected: Option<HostNetworkConfig>,
+    },
+    Confirm {
+        host: HostId,
+    },
+    Cancel {
+        host: HostId,
+    },
+    /// `None` deletes the role.
+    RoleSet {
+        cluster: ClusterId,
+        role: NetworkRole,
+        subnet: Option<IpNet>,
+    },
+    /// The host's checks have passed, and the change needs a confirmation.
+    ReportChecked {
+        host: HostId,
+        order: Seq,
+    },
+    /// The host's configuration, with the outcome of its pending change.
+    Report {
+        host: HostId,
+        status: HostNetworkStatus,
+        outcome: Option<ChangeOutcome>,
+    },
+    /// `host` has connected to the target of a migration over the management network.
+    ReportBypass {
+        host: HostId,
+        vm: VmId,
+        why: String,
+    },
+}
+
+impl HostNetworkCommand {
+    /// The host that may submit it, if it is a report.
+    pub(crate) fn reporter(&self) -> Option<HostId> {
+        match *self {
+            Self::ReportChecked { host, .. } | Self::Report { host, .. } | Self::ReportBypass { host, .. } => {
+                Some(host)
+            }
+            Self::Change { .. } | Self::Confirm { .. } | Self::Cancel { .. } | Self::RoleSet { .. } => None,
+        }
+    }
+}
+
+impl From<HostNetworkCommand> for Command {
+    fn from(command: HostNetworkCommand) -> Command {
+        Command::HostNetwork(Box::new(command))
+    }
+}

@@ -1,0 +1,212 @@
+//! Changes of a host's own network, and the roles of subnets.
+
+use std::net::SocketAddr;
+
+use ipnet::IpNet;
+
+use crate::command::HostNetworkCommand;
+use crate::decide::{Context, Decided, form};
+use crate::event::{
+    Event, HostNetworkChangeAdvanced, HostNetworkChangeEnded, HostNetworkChangeRequested, HostNetworkReported,
+    MigrationNetworkBypassed, NetworkRoleChanged,
+};
+use crate::ids::{ClusterId, HostId};
+use crate::network::{
+    ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkConfig, HostNetworkStatus, InterfaceKind, NetworkRole,
+    PendingChange, overlaps,
+};
+use crate::rejection::Rejection;
+use crate::state::{Administrative, State};
+use crate::{fencing, upgrade, view};
+
+const FIELD: &str = "host network";
+
+pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &HostNetworkCommand) -> Result<Decided, Rejection> {
+    let advance = |host, step| Ok(Decided::one(HostNetworkChangeAdvanced { host, step }));
+    match *command {
+        HostNetworkCommand::Change { host, ref change, ref expected } => {
+            request(context, host, change, expected.as_ref())
+        }
+        HostNetworkCommand::Confirm { host } => match pending(context, host)?.step {
+            ChangeStep::AwaitsConfirmation => advance(host, ChangeStep::Confirmed),
+            ChangeStep::Confirmed => Ok(Decided::nothing()),
+            ChangeStep::Trial | ChangeStep::Cancelled => {
+                Err(host_error(context.state, host, "its network change does not await a confirmation".to_owned()))
+            }
+        },
+        HostNetworkCommand::Cancel { host } => match pending(context, host)?.step {
+            ChangeStep::Cancelled => Ok(Decided::nothing()),
+            _ => advance(host, ChangeStep::Cancelled),
+        },
+        HostNetworkCommand::RoleSet { cluster, role, subnet } => set_role(context, cluster, role, subnet),
+        HostNetworkCommand::ReportChecked { host, order } => match context.state.network_change(host) {
+            Some(known) if (known.order, known.step) == (order, ChangeStep::Trial) => {
+                advance(host, ChangeStep::AwaitsConfirmation)
+            }
+            _ => Err(Rejection::StaleReport),
+        },
+        HostNetworkCommand::Report { host, ref status, ref outcome } => report(context, host, status, outcome.as_ref()),
+        HostNetworkCommand::ReportBypass { host, vm, ref why } => {
+            form::text("cause", why, form::DETAIL_MAX)?;
+            let migration = context.state.migrations.get(&vm).filter(|it| it.from == host);
+            let target = migration.ok_or(Rejection::StaleReport)?.to;
+            Ok(Decided::one(MigrationNetworkBypassed { vm, host: target, why: why.clone() }))
+        }
+    }
+}
+
+/// Rejects an operation on `subject`, or on the site, that must not overlap with a network change. Only the host ends its
+/// change, so one that never returns blocks the site only until the change is cancelled.
+pub(in crate::decide) fn check_no_change(state: &State, subject: Option<HostId>) -> Result<(), Rejection> {
+    let blocks = |host: &HostId| match (state.network_change(*host), subject) {
+        (None, _) => false,
+        (Some(_), Some(subject)) => subject == *host,
+        (Some(pending), None) => pending.step != ChangeStep::Cancelled || view::is_up(state, *host),
+    };
+    state.host_networks.iter().map(|(host, _)| *host).find(blocks).map_or(Ok(()), |host| {
+        let name = name(state, host);
+        let why =
+            format!("its network is being changed; wait for the result, or see `quorate host network show {name}`");
+        Err(Rejection::HostState { name, why })
+    })
+}
+
+fn request(
+    context: &Context<'_>,
+    host: HostId,
+    change: &HostNetworkChange,
+    expected: Option<&HostNetworkConfig>,
+) -> Result<Decided, Rejection> {
+    let (state, known) = (context.state, context.host(host)?);
+    check_config(&change.config)?;
+    if !HostNetworkChange::TIMEOUTS_S.contains(&change.timeout_s) {
+        let (min, max) = HostNetworkChange::TIMEOUTS_S.into_inner();
+        return Err(form::invalid("timeout", format!("use {min} to {max} seconds")));
+    }
+    check_conflicts(state, host, &change.config).map_err(|why| form::invalid(FIELD, why))?;
+    check_no_change(state, None).and(check_no_change(state, Some(host)))?;
+    let current = state.host_networks.get(&host).map(|it| it.status.config.clone()).unwrap_or_default();
+    let why = if expected.is_some_and(|expected| *expected != current) {
+        "its network was changed in the meantime; read it again".to_owned()
+    } else if current.interfaces.is_empty() && change.config.interfaces.is_empty() {
+        "Quorate manages none of its interfaces, so there is nothing to release".to_owned()
+    } else if !view::is_up(state, host) {
+        "it does not respond; repair its network at its console, where `hostd network release` restores the \
+         configuration from before Quorate"
+            .to_owned()
+    } else if known.administrative != Administrative::Maintenance || known.usage.vms > 0 {
+        format!("a change interrupts its network; first run `quorate host maintenance {} --wait`", known.name)
+    } else if fencing::manages_storage(state, host) {
+        "it is still the SPM or runs a storage job; try again when `quorate spm` and `quorate job list` no longer name it"
+            .to_owned()
+    } else if upgrade::is_under_way(state) {
+        "the site is being upgraded; wait for the upgrade to finish".to_owned()
+    } else {
+        return Ok(Decided::one(HostNetworkChangeRequested { host, change: change.clone() }));
+    };
+    Err(host_error(state, host, why))
+}
+
+fn check_config(config: &HostNetworkConfig) -> Result<(), Rejection> {
+    config.check_size().map_err(|why| form::invalid(FIELD, why))?;
+    config.names().into_iter().try_for_each(|name| form::interface("interface name", name))?;
+    config.check().map_err(|why| form::invalid(FIELD, why))
+}
+
+/// Compares a configuration with the other hosts and the guests' networks.
+fn check_conflicts(state: &State, host: HostId, config: &HostNetworkConfig) -> Result<(), String> {
+    for address in config.addresses() {
+        let ip = address.addr();
+        let mut others = state.hosts.iter().filter(|(id, _)| **id != host);
+        let holder = others.find(|(id, other)| {
+            let configured = state.host_networks.get(*id).into_iter().flat_map(|it| it.status.config.addresses());
+            other.address.parse::<SocketAddr>().is_ok_and(|it| it.ip() == ip)
+                || configured.map(|it| it.addr()).chain(state.host_addresses(**id)).any(|other| other == ip)
+        });
+        if let Some((_, holder)) = holder {
+            return Err(format!("{ip} is an address of host {}", holder.name));
+        }
+        let IpNet::V4(address) = address else { continue };
+        if let Some((name, network)) = state.networks.iter().find(|(_, it)| overlaps(it.subnet, address)) {
+            return Err(format!("{address} overlaps {} of network {name}", network.subnet));
+        }
+    }
+    for (name, network) in state.physical_networks.iter() {
+        let (Some(uplink), Some(vlan)) = (network.uplink_of(host), network.vlan) else { continue };
+        let is_same = |kind: &InterfaceKind| matches!(kind, InterfaceKind::Vlan { id, .. } if *id == vlan);
+        let is_bridge = matches!(config.kind(uplink), InterfaceKind::Bridge { .. });
+        if let Some((interface, _)) = config.upper(uplink).find(|(_, kind)| !is_bridge && is_same(kind)) {
+            return Err(format!(
+                "interface {interface}: network {name} uses VLAN {vlan} of {uplink}; to share it, put both on a bridge"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn report(
+    context: &Context<'_>,
+    host: HostId,
+    status: &HostNetworkStatus,
+    outcome: Option<&ChangeOutcome>,
+) -> Result<Decided, Rejection> {
+    context.host(host)?;
+    check_config(&status.config)?;
+    if status.edited.len() > HostNetworkStatus::MAX_EDITED {
+        return Err(form::invalid(FIELD, "the report lists too many files"));
+    }
+    status.edited.iter().try_for_each(|path| form::text("path", path, HostNetworkStatus::MAX_PATH_BYTES))?;
+    let known = context.state.host_networks.get(&host).cloned().unwrap_or_default();
+    let mut events: Vec<Event> = Vec::new();
+    if known.status != *status {
+        events.push(HostNetworkReported { host, status: status.clone() }.into());
+    }
+    if let Some(ChangeOutcome { order, failure }) = outcome {
+        if known.pending.is_none_or(|pending| pending.order != *order) {
+            return Err(Rejection::StaleReport);
+        }
+        failure.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+        events.push(HostNetworkChangeEnded { host, order: *order, failure: failure.clone() }.into());
+    }
+    Ok(Decided::many(events))
+}
+
+fn set_role(
+    context: &Context<'_>,
+    cluster: ClusterId,
+    role: NetworkRole,
+    subnet: Option<IpNet>,
+) -> Result<Decided, Rejection> {
+    let state = context.state;
+    context.cluster(cluster)?;
+    if state.network_roles.get(&(cluster, role)).copied() == subnet {
+        return Ok(Decided::nothing());
+    }
+    if let Some(subnet) = subnet {
+        if subnet.trunc() != subnet {
+            return Err(form::invalid("subnet", format!("{subnet} has host bits set; write {}", subnet.trunc())));
+        }
+        let mut members = state.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
+        if !members.any(|(id, _)| state.address_in(*id, subnet).is_some()) {
+            let why = format!("no host has reported an address in {subnet}; see `quorate host network show HOST`");
+            return Err(form::invalid("subnet", why));
+        }
+    }
+    Ok(Decided::one(NetworkRoleChanged { cluster, role, subnet }))
+}
+
+fn pending<'a>(context: &Context<'a>, host: HostId) -> Result<&'a PendingChange, Rejection> {
+    let name = &context.host(host)?.name;
+    context.state.network_change(host).ok_or_else(|| {
+        let why = format!("no network change is pending; `quorate host network show {name}` has the last result");
+        host_error(context.state, host, why)
+    })
+}
+
+fn name(state: &State, host: HostId) -> String {
+    state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone())
+}
+
+fn host_error(state: &State, host: HostId, why: String) -> Rejection {
+    Rejection::HostState { name: name(state, host), why }
+}

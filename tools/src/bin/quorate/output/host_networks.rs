@@ -1,0 +1,59 @@
+//! Tables of a host's own network, and of the roles of subnets.
+
+use hostd_api::network::{HostNetworkView, HostNicView, NetworkRoleView};
+use hostd_api::read::{Item, List};
+use statemachine::network::ChangeStep;
+
+use super::{Show, Table};
+use crate::args::format_interface;
+
+pub fn describe_step(step: ChangeStep) -> &'static str {
+    match step {
+        ChangeStep::Trial => "the host applies and checks the change",
+        ChangeStep::AwaitsConfirmation => "waiting for `quorate host network confirm`",
+        ChangeStep::Confirmed => "the change is confirmed",
+        ChangeStep::Cancelled => "the host rolls the change back",
+    }
+}
+
+fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    if items.is_empty() { "-".to_owned() } else { items.join(", ") }
+}
+
+impl Show for Item<HostNetworkView> {
+    fn table(&self) -> String {
+        let HostNetworkView { host_name, config, nics, pending, last, edited, is_restored } = &self.item;
+        let mut fields = Table::bare();
+        fields.field("host", host_name);
+        config.interfaces.iter().for_each(|(name, it)| fields.field("definition", format_interface(name, it)));
+        if config.interfaces.is_empty() {
+            fields.field("definitions", "none, so Quorate manages no interface");
+        }
+        if let Some(pending) = pending {
+            fields.field("pending change", format!("seq {}: {}", pending.order, describe_step(pending.step)));
+        }
+        if let Some(last) = last {
+            let kept = if *is_restored { "undone, because the host reached nobody after its reboot" } else { "kept" };
+            let outcome = last.failure.as_ref().map_or(kept.to_owned(), |why| format!("failed: {why}"));
+            fields.field("last change", format!("seq {}: {outcome}", last.order));
+        }
+        edited.iter().for_each(|path| fields.field("edited on the host", path));
+        let mut table = Table::with_header(&["INTERFACE", "MAC", "MBIT/S", "PART OF", "ADDRESSES", "ROLES"]);
+        for HostNicView { nic, roles } in nics {
+            let (mac, speed, master) = (joined(nic.mac), joined(nic.speed_mbps), joined(&nic.master));
+            table.row(vec![nic.name.clone(), mac, speed, master, joined(&nic.addresses), joined(roles)]);
+        }
+        format!("{}\n{}", fields.render(), table.render())
+    }
+}
+
+impl Show for List<NetworkRoleView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["CLUSTER", "ROLE", "SUBNET", "HOSTS WITHOUT ADDRESS"]);
+        for NetworkRoleView { cluster_name, role, subnet, hosts_without_address, .. } in &self.items {
+            table.row(vec![cluster_name.clone(), role.to_string(), subnet.to_string(), joined(hosts_without_address)]);
+        }
+        table.render()
+    }
+}
