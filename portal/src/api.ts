@@ -29,6 +29,9 @@ export class ApiError extends Error {
 /** No host responded. */
 export class NetworkError extends Error {}
 
+/** Whether the same request may succeed later. */
+export const isTransient = (error: unknown) => error instanceof NetworkError || (error instanceof ApiError && error.problem.status === 503);
+
 export interface Session {
   name: string;
   /** The user's site role. `user` means no site role: the user sees only the VMs on which they have a role. */
@@ -116,8 +119,7 @@ async function send<T>({ method, path, body = {} }: WriteRequest): Promise<T> {
       return result;
     } catch (error) {
       const wait = RETRY_DELAYS_MS[tries];
-      const isTransient = error instanceof NetworkError || (error instanceof ApiError && error.problem.status === 503);
-      if (!isTransient || wait === undefined) throw error;
+      if (!isTransient(error) || wait === undefined) throw error;
       await new Promise((done) => setTimeout(done, wait));
     }
   }

@@ -1,7 +1,7 @@
 // Fetches an entity's details or a list, and refetches when the site changes.
 
 import { useEffect, useState } from "react";
-import { item, lastWriteSeq } from "./api.ts";
+import { isTransient, item, lastWriteSeq } from "./api.ts";
 import { withPointInTime } from "./point-in-time.ts";
 import { isReadable, streamState, site } from "./stream.ts";
 
@@ -33,6 +33,8 @@ export function useItem<T>(path: string | null): Reading<T> {
           setReading({ path, value, error: null });
         })
         .catch((error: unknown) => {
+          // The site may not change again, for example after a host has rolled back its network.
+          if (isTransient(error)) seen = -1;
           if (!stop.signal.aborted)
             setReading((before) => ({ path, value: before.path === path ? before.value : null, error: error as Error }));
         })

@@ -40,7 +40,7 @@ export function HostButtons({ row, children }: { row: HostRow; children?: ReactN
   );
 }
 
-function HostDialog({ row, dialogFor, close }: { row: HostRow; dialogFor: HostAction; close: () => void }) {
+export function HostDialog({ row, dialogFor, close }: { row: HostRow; dialogFor: HostAction; close: () => void }) {
   const catalog = useCatalog();
   const [, go] = useLocation();
   const text = catalog.actions.host[dialogFor];

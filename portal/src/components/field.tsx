@@ -117,3 +117,28 @@ export function Choice<T extends string>({ label, value, change, of }: ChoicePro
     </FormGroup>
   );
 }
+
+interface CheckboxProps {
+  label: string;
+  value: boolean;
+  change: (value: boolean) => void;
+  /** The help text. */
+  means?: string;
+}
+
+export function Checkbox({ label, value, change, means }: CheckboxProps) {
+  const id = useId();
+  return (
+    <div className="checkbox">
+      <label>
+        <input type="checkbox" checked={value} onChange={() => change(!value)} aria-describedby={means && id} />
+        {label}
+      </label>
+      {means && (
+        <p id={id} className="aside">
+          {means}
+        </p>
+      )}
+    </div>
+  );
+}

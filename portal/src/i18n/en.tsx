@@ -5,6 +5,7 @@ import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { actionsInEnglish } from "./actions-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
+import { hostNetworkInEnglish } from "./host-network-en.ts";
 import { networksInEnglish } from "./networks-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
@@ -329,6 +330,7 @@ export const en = {
   event: eventsInEnglish,
   actions: actionsInEnglish,
   networks: networksInEnglish,
+  hostNetwork: hostNetworkInEnglish,
   traffic: trafficInEnglish,
   storage: storageInEnglish,
   users: usersInEnglish,

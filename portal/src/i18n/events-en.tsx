@@ -20,6 +20,13 @@ export const EXITS: Record<string, string> = {
   host_fenced: "the host was fenced",
 };
 
+const NETWORK_STEPS: Record<string, string> = {
+  trial: "started",
+  awaits_confirmation: "awaits confirmation",
+  confirmed: "confirmed",
+  cancelled: "canceled",
+};
+
 const LEVELS: Record<string, string> = { enough: "sufficient", low: "low", critical: "critically low" };
 
 const because = (detail: string) => (detail === "" ? "" : `: ${detail}`);
@@ -287,6 +294,34 @@ export const eventsInEnglish = sentences({
   NicCaptureStarted: ({ vm, text }) => (
     <>
       Packet capture started on NIC {text("nic")} of VM {vm}
+    </>
+  ),
+  HostNetworkChangeRequested: ({ host, text }) => (
+    <>
+      {text("change.config.interfaces") === "{}" ? "Release of the interfaces" : "Network change"} of host {host} requested
+    </>
+  ),
+  HostNetworkChangeAdvanced: ({ host, text }) => (
+    <>
+      Network change of host {host} {NETWORK_STEPS[text("step")] ?? text("step")}
+    </>
+  ),
+  HostNetworkChangeEnded: ({ host, text }) => (
+    <>
+      Network change of host {host} {text("failure") ? `failed: ${text("failure")}` : "succeeded"}
+    </>
+  ),
+  HostNetworkReported: ({ host, text }) => (
+    <>
+      Host {host} reported its network configuration{text("status.is_restored") === "true" && "; restored after a reboot"}
+      {text("status.edited.0") && "; files were modified on the host"}
+    </>
+  ),
+  NetworkRoleChanged: ({ cluster, text }) =>
+    `Network role ${text("role")} of cluster ${cluster} ${text("subnet") ? `set to ${text("subnet")}` : "deleted"}`,
+  MigrationNetworkBypassed: ({ vm, host, text }) => (
+    <>
+      Migration of VM {vm} to {host} used the management network instead of the migration network{because(text("why"))}
     </>
   ),
   DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,

@@ -1,4 +1,5 @@
 import { sentences } from "./event-text.ts";
+import { networkRoleInKorean } from "./host-network-ko.ts";
 
 const STATUSES: Record<string, string> = {
   powering_up: "전원 켜는 중",
@@ -7,6 +8,13 @@ const STATUSES: Record<string, string> = {
   paused_io: "스토리지 I/O 오류로 일시 정지됨",
   paused_user: "일시 정지됨",
   powering_down: "전원 끄는 중",
+};
+
+const NETWORK_STEPS: Record<string, string> = {
+  trial: "시험 적용",
+  awaits_confirmation: "확정 대기",
+  confirmed: "확정",
+  cancelled: "취소",
 };
 
 export const EXITS: Record<string, string> = {
@@ -302,6 +310,34 @@ export const eventsInKorean = sentences({
   NicCaptureStarted: ({ vm, text }) => (
     <>
       {vm} 가상 머신의 {text("nic")} NIC에서 패킷 캡처 시작
+    </>
+  ),
+  HostNetworkChangeRequested: ({ host, text }) => (
+    <>
+      {host} 호스트의 {text("change.config.interfaces") === "{}" ? "인터페이스 관리 해제" : "네트워크 변경"} 요청
+    </>
+  ),
+  HostNetworkChangeAdvanced: ({ host, text }) => (
+    <>
+      {host} 호스트의 네트워크 변경 {NETWORK_STEPS[text("step")] ?? text("step")}
+    </>
+  ),
+  HostNetworkChangeEnded: ({ host, text }) => (
+    <>
+      {host} 호스트의 네트워크 변경 {text("failure") ? `실패: ${text("failure")}` : "완료"}
+    </>
+  ),
+  HostNetworkReported: ({ host, text }) => (
+    <>
+      {host} 호스트의 네트워크 구성 보고{text("status.is_restored") === "true" && "; 재부팅 후 복원됨"}
+      {text("status.edited.0") && "; 호스트에서 파일이 수정됨"}
+    </>
+  ),
+  NetworkRoleChanged: ({ cluster, text }) =>
+    `${cluster} 클러스터의 ${networkRoleInKorean(text("role"))} 네트워크 역할 ${text("subnet") ? `설정: ${text("subnet")}` : "삭제"}`,
+  MigrationNetworkBypassed: ({ vm, host, text }) => (
+    <>
+      {vm} 가상 머신을 {host} 호스트로 마이그레이션할 때 마이그레이션 네트워크 대신 관리 네트워크 사용{because(text("why"))}
     </>
   ),
   DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,

@@ -6,6 +6,7 @@ import type { Catalog } from "./en.tsx";
 import { actionsInKorean } from "./actions-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
+import { hostNetworkInKorean } from "./host-network-ko.ts";
 import { networksInKorean } from "./networks-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
@@ -294,6 +295,7 @@ export const ko: Catalog = {
   },
   event: eventsInKorean,
   networks: networksInKorean,
+  hostNetwork: hostNetworkInKorean,
   traffic: trafficInKorean,
   storage: storageInKorean,
   users: usersInKorean,

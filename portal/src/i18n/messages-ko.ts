@@ -1,6 +1,7 @@
 // Korean translations of host messages, by message code.
 
 import { scaled } from "../units.ts";
+import { networkRoleInKorean } from "./host-network-ko.ts";
 import { reasonInKorean } from "./reasons-ko.ts";
 import type { MessageCatalog } from "./event-text.ts";
 
@@ -104,6 +105,16 @@ export const messagesInKorean: MessageCatalog = {
     `${network} 네트워크의 서브넷(${subnet})이 이 호스트의 라우팅 경로(${route})와 겹쳐 게스트가 해당 경로에 접근할 수 없습니다. 겹치지 않는 서브넷을 사용하십시오.`,
   "network-unlimited": ({ network, why }) =>
     `이 호스트에서 ${network} 네트워크의 속도 제한 또는 미러 포트가 적용되지 않았습니다${detail(why)}.`,
+  "network-role-missing": ({ host, role, subnet }) =>
+    `${host} 호스트에 ${networkRoleInKorean(role)} 네트워크(${subnet})의 주소가 없습니다. 주소를 추가하십시오: \`quorate host network show ${host}\``,
+  "network-log-older": ({ seq }) =>
+    `이 호스트의 로그에 부팅 후 적용했던 seq ${seq}까지의 항목이 없습니다. 게스트의 네트워크를 변경하지 않으며 네트워크를 사용하는 게스트를 시작하지 않습니다. 최신 데이터 디렉터리를 복원하거나 이 호스트에서 네트워크를 사용하는 게스트를 중지하십시오.`,
+  "host-network-confirm": ({ host }) =>
+    `${host} 호스트의 네트워크 변경이 확정을 기다리고 있습니다. 확정하지 않으면 롤백됩니다: \`quorate host network confirm ${host}\``,
+  "host-network-edited": ({ host, files }) =>
+    `${host} 호스트에서 Quorate의 네트워크 파일이 수정되었습니다 (${files}). 수정을 되돌리거나 파일을 덮어쓰십시오: \`quorate host network set ${host} --discard\``,
+  "host-network-restored": ({ host }) =>
+    `${host} 호스트의 마지막 네트워크 변경이 재부팅 후 작동하지 않아 이전 구성을 복원했습니다. 해당 호스트에서 원인을 확인한 뒤 다시 변경하십시오: \`journalctl -b\``,
   "storage-unreached": ({ storage, count, why }) =>
     `호스트 ${count}대가 ${storage} 스토리지 도메인에 접근하지 못합니다${detail(why)}: \`quorate storage show ${storage}\``,
   "storage-low": ({ storage, free, critical }) =>

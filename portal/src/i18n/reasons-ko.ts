@@ -236,6 +236,10 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     "전원을 끄기 전에 kdump 메시지를 $1초, 이어서 덤프를 최대 $2초 기다립니다",
   ],
   [/\bit has no fence device that controls its power; add one with/g, "전원을 제어하는 펜스 장치가 없습니다. 추가하려면:"],
+  [
+    /\bits network is being changed; if that has cut it off, it rolls back and returns by itself/g,
+    "네트워크를 변경하는 중입니다. 변경으로 연결이 끊겼다면 자동으로 롤백하여 복귀합니다",
+  ],
   [/\bits fence devices are not verified/g, "펜스 장치가 검증되지 않았습니다"],
   [/\bits fence devices failed/g, "펜스 장치가 실패했습니다"],
   [/\bfence device ([^;]+) failed its last check/g, "$1 펜스 장치: 마지막 점검 실패"],

@@ -1,6 +1,7 @@
-// The text forms of VLANs, ports, addresses, rates and per-host uplinks, as the CLI accepts them. Each parser returns `null`
-// for malformed text, and leaves the checks of values to the server.
+// The text forms of VLANs, ports, addresses, routes, rates and per-host uplinks, as the CLI accepts them. Each parser returns
+// `null` for malformed text, and leaves the checks of values to the server.
 
+import type { StaticRoute } from "./host-config.ts";
 import type { Range } from "./networks.ts";
 
 const MAC = /^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/i;
@@ -70,6 +71,29 @@ export function parseCidrs(text: string): string[] | null {
   if (!parts.every((part) => CIDR.test(part))) return null;
   return parts.map((part) => (part.includes("/") ? part : `${part}/${part.includes(":") ? 128 : 32}`));
 }
+
+const hasPrefix = (text: string) => CIDR.test(text) && text.includes("/");
+const isIp = (text: string) => CIDR.test(text) && !text.includes("/");
+
+/** Requires the prefix length, because an address with a guessed one could disconnect a host. */
+export function parseHostAddresses(text: string): string[] | null {
+  const parts = splitList(text);
+  return parts.every(hasPrefix) ? parts : null;
+}
+
+export function parseIps(text: string): string[] | null {
+  const parts = splitList(text);
+  return parts.every(isIp) ? parts : null;
+}
+
+/** Parses `CIDR via IP`, as `ip route` prints it, separated by commas. */
+export function parseRoutes(text: string): StaticRoute[] | null {
+  const parts = text.split(",").filter((part) => part.trim() !== "");
+  const routes = parts.map((part) => /^(\S+)\s+via\s+(\S+)$/.exec(part.trim()) ?? []).map(([, to = "", via = ""]) => ({ to, via }));
+  return routes.every(({ to, via }) => hasPrefix(to) && isIp(via)) ? routes : null;
+}
+
+export const formatRoute = ({ to, via }: StaticRoute) => `${to} via ${via}`;
 
 /** Parses a whole number from 1 to `max`. */
 export function parseCount(text: string, max: number): number | null {

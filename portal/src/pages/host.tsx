@@ -1,4 +1,4 @@
-// The host page: status, guests, and what happens to the guests if the host fails.
+// The host page: status, guests, network, and what happens to the guests if the host fails.
 
 import { useMemo, useState } from "react";
 import { Link } from "wouter";
@@ -19,6 +19,7 @@ import { RequestError } from "../components/request-error.tsx";
 import { Simulation } from "../components/simulation.tsx";
 import { HostState, StatusIcon } from "../components/status.tsx";
 import { VmTable } from "../components/vm-table.tsx";
+import { HostNetwork } from "../networks/host-network.tsx";
 import type { HostRow } from "../rows.ts";
 import { firstOf, orderOf, type Sorting } from "../search.ts";
 import { useSignal } from "../signal.ts";
@@ -77,6 +78,7 @@ function HostContent({ row }: { row: HostRow }) {
         <div>
           {view && view.leaving.length > 0 && <Evacuation guests={view.leaving} />}
           <Guests host={row} />
+          <HostNetwork row={row} />
           <History entity={`host/${row.id}`} />
         </div>
         <div>

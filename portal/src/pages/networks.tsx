@@ -1,4 +1,5 @@
-// The networks of both kinds, with address usage and problems, the MAC pools, and the explanation of a connection.
+// The networks of both kinds, with address usage and problems, the MAC pools, the network roles, and the explanation of a
+// connection.
 
 import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
@@ -16,6 +17,7 @@ import { AdoptBridgeDialog, DeleteNetworkDialog, NetworkDialog } from "../networ
 import { ExplainConnection } from "../networks/explain.tsx";
 import { MacPools } from "../networks/mac-pools.tsx";
 import { DEFAULT_NETWORK, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
+import { NetworkRoles } from "../networks/roles.tsx";
 import { GROUPS_PAGE } from "../networks/security-groups.ts";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
 import { pointInTime } from "../point-in-time.ts";
@@ -87,6 +89,7 @@ export function NetworksPage() {
         </>
       )}
       {seesSite && <MacPools />}
+      {seesSite && <NetworkRoles />}
       {pointInTime === null && <ExplainConnection />}
       {isAdopting && <AdoptBridgeDialog close={() => setAdopting(false)} />}
       {dialogFor &&

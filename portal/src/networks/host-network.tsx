@@ -1,0 +1,302 @@
+// The Network section of the host page: the reported interfaces, the managed configuration, and its changes.
+
+import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
+import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
+import { type ReactNode, useState } from "react";
+import { ActionButton } from "../actions/action-button.tsx";
+import { ActionError } from "../actions/action-error.tsx";
+import { HostDialog } from "../actions/host-actions.tsx";
+import { lastCompletedAction, runAction } from "../actions/run-action.ts";
+import { write } from "../api.ts";
+import { Sentence } from "../components/command.tsx";
+import { Dialog } from "../components/dialog.tsx";
+import { Checkbox, Field } from "../components/field.tsx";
+import { Section } from "../components/page.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { StatusIcon } from "../components/status.tsx";
+import { type Catalog, useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { pointInTime } from "../point-in-time.ts";
+import type { HostRow } from "../rows.ts";
+import { useSession } from "../session.ts";
+import {
+  type HostInterface,
+  hostNetworkPath,
+  type HostNetworkView,
+  isManaged,
+  kindName,
+  lowerOf,
+  type PendingChange,
+  type ReportedNic,
+  UNMANAGED,
+} from "./host-config.ts";
+import { compare, type HostDraft, isRemovable, withoutInterface } from "./host-draft.ts";
+import { InterfaceDialog } from "./interface-dialog.tsx";
+import { formatRate, formatRoute, parseCount } from "./syntax.ts";
+import { DetailsTable } from "./tables.tsx";
+
+const TIMEOUT_S = { min: 10, default: 90, max: 600 };
+
+export function HostNetwork({ row }: { row: HostRow }) {
+  const catalog = useCatalog();
+  const texts = catalog.hostNetwork;
+  const isAdmin = useSession().purpose === "admin" && pointInTime === null;
+  const { value: view, error } = useItem<HostNetworkView>(hostNetworkPath(row.id));
+  return (
+    <Section title={catalog.networks.network}>
+      {/* A trial can disconnect the host that serves this page, so failed requests are expected. */}
+      {error && !view?.pending && <RequestError error={error} />}
+      {view && (
+        <div className="host-network">
+          <ActionError about={`host-network/${row.id}`} />
+          {view.edited.length > 0 && <Warning>{texts.edited(view.edited.join(", "))}</Warning>}
+          {view.is_restored && <Warning>{texts.restored}</Warning>}
+          <ReportedNics nics={view.nics} />
+          <h3>{texts.configuration}</h3>
+          <div role="status">{view.pending ? <Pending row={row} pending={view.pending} /> : <LastResult view={view} />}</div>
+          {view.pending && <Interfaces draft={{ base: view.config, config: view.pending.change.config }} />}
+          {isAdmin ? <Editor row={row} view={view} /> : !view.pending && <Interfaces draft={{ base: view.config, config: view.config }} />}
+        </div>
+      )}
+    </Section>
+  );
+}
+
+function Warning({ children }: { children: ReactNode }) {
+  return (
+    <p className="banner network-problem">
+      <StatusIcon tone="bad" />
+      <span>{children}</span>
+    </p>
+  );
+}
+
+function ReportedNics({ nics }: { nics: readonly ReportedNic[] }) {
+  const catalog = useCatalog();
+  const texts = catalog.hostNetwork;
+  if (nics.length === 0) return <p className="aside">{texts.noReport}</p>;
+  const linkOf = ({ mac, speed_mbps, master }: ReportedNic) =>
+    [mac, speed_mbps && `${formatRate(speed_mbps * 1000)}/s`, master && texts.memberOf(master)].filter(Boolean).join(" · ");
+  return (
+    <DetailsTable
+      label={texts.reported}
+      rows={nics}
+      keyOf={({ name }) => name}
+      columns={[
+        ["col-name", texts.interface, ({ name }) => name],
+        ["col-interface-link", catalog.networks.link, linkOf],
+        ["col-dns", catalog.networks.addresses, ({ addresses }) => addresses.join(", ")],
+        ["col-profile", texts.roles, ({ roles }) => roles.map((role) => texts.roleNames[role]).join(", ")],
+      ]}
+    />
+  );
+}
+
+function Pending({ row, pending: { step, change } }: { row: HostRow; pending: PendingChange }) {
+  const texts = useCatalog().hostNetwork;
+  const send = (verb: "confirm" | "cancel") =>
+    void runAction(`host-network/${row.id}`, texts[verb], { method: "POST", path: `${hostNetworkPath(row.id)}/${verb}` });
+  return (
+    <div className="banner">
+      <StatusIcon tone={step === "awaits_confirmation" ? "held" : "busy"} />
+      <div className="host-network">
+        <p>{texts.steps[step](change.timeout_s)}</p>
+        <div className="beside">
+          {step === "awaits_confirmation" && (
+            <ActionButton hideIfDenied onClick={() => send("confirm")}>
+              {texts.confirm}
+            </ActionButton>
+          )}
+          {/* Cancel stays in every step, because it also ends the change of a host that no longer responds. */}
+          <ActionButton hideIfDenied variant="secondary" onClick={() => send("cancel")}>
+            {texts.cancel}
+          </ActionButton>
+        </div>
+      </div>
+    </div>
+  );
+}
+
+function LastResult({ view: { last, is_restored } }: { view: HostNetworkView }) {
+  const catalog = useCatalog();
+  if (!last) return null;
+  if (last.failure === null) return !is_restored && <p className="aside">{catalog.hostNetwork.succeeded}</p>;
+  return (
+    <Warning>
+      {catalog.hostNetwork.failed} <Sentence text={catalog.reason(last.failure)} />
+    </Warning>
+  );
+}
+
+function describeKind({ kind, mtu }: HostInterface, texts: Catalog["hostNetwork"]): string {
+  const detail = kind === "nic" ? "" : "bond" in kind ? ` (${kind.bond.mode})` : "vlan" in kind ? ` ${kind.vlan.id}` : "";
+  const title = texts.kinds[kindName(kind)] + detail;
+  return [kind === "nic" ? title : texts.on(title, lowerOf(kind).join(", ")), mtu && `MTU ${mtu}`].filter(Boolean).join(" · ");
+}
+
+function describeAddresses({ addresses, dhcp, autoconf, gateways, routes, dns }: HostInterface, texts: Catalog["hostNetwork"]): string {
+  const parts = [
+    ...addresses,
+    dhcp && "DHCP",
+    autoconf && "SLAAC",
+    ...gateways.map(texts.gateway),
+    ...routes.map(formatRoute),
+    dns.length > 0 && `DNS ${dns.join(", ")}`,
+  ];
+  return parts.filter(Boolean).join("\n");
+}
+
+/** Lists a configuration, and marks how it differs from the draft's base. */
+function Interfaces({ draft, actions }: { draft: HostDraft; actions?: (name: string) => ReactNode }) {
+  const texts = useCatalog().hostNetwork;
+  const entries = compare(draft);
+  if (entries.length === 0) return <p className="aside">{texts.unmanaged}</p>;
+  return (
+    <ul className="entries interfaces">
+      {entries.map(({ name, definition, difference }) => (
+        <li key={name} className={difference ?? undefined}>
+          <span>
+            <strong>{name}</strong> {difference && <small>{texts.differences[difference]}</small>}
+          </span>
+          <span>{describeKind(definition, texts)}</span>
+          <span className="lines">{describeAddresses(definition, texts)}</span>
+          <div>{difference !== "removed" && actions?.(name)}</div>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+function Editor({ row, view }: { row: HostRow; view: HostNetworkView }) {
+  const catalog = useCatalog();
+  const texts = catalog.hostNetwork;
+  // `order` is set once the edits are submitted. They are kept until the trial succeeds, so that a failure can be corrected.
+  const [edits, setEdits] = useState<{ draft: HostDraft; order?: number } | null>(null);
+  const [dialogFor, setDialogFor] = useState<{ edit: string | null; from: HostDraft } | { apply: HostDraft } | "maintenance" | null>(null);
+  const { config, last, pending } = view;
+  if (pending) return null;
+  // The trial can interrupt the connection before the page has read the pending change.
+  if ((edits?.order ?? 0) > (last?.order ?? 0)) return <p>{texts.submitted}</p>;
+  const isKept = edits && (edits.order === undefined || (edits.order === last?.order && last.failure !== null));
+  const isChanged = isKept === true && compare(edits.draft).some(({ difference }) => difference !== null);
+  const draft = isChanged ? edits.draft : { base: config, config };
+  const isInMaintenance = row.status === "Maintenance";
+  const close = () => setDialogFor(null);
+  const actions = (name: string) => (
+    <>
+      <ActionButton
+        variant="plain"
+        icon={<EditIcon />}
+        aria-label={catalog.actions.changeOf(name)}
+        onClick={() => setDialogFor({ edit: name, from: draft })}
+      />
+      <ActionButton
+        variant="plain"
+        icon={<RemoveIcon />}
+        aria-label={catalog.actions.did(catalog.actions.devices.remove, name)}
+        isDisabled={!isRemovable(draft.config, name)}
+        onClick={() => setEdits({ draft: { ...draft, config: withoutInterface(draft.config, name) } })}
+      />
+    </>
+  );
+  return (
+    <>
+      <Interfaces draft={draft} actions={actions} />
+      {isChanged && <p className="aside">{texts.notApplied}</p>}
+      <div className="beside">
+        {(isChanged || view.edited.length > 0) && (
+          <ActionButton isDisabled={!isInMaintenance} onClick={() => setDialogFor({ apply: draft })}>
+            {texts.review}
+          </ActionButton>
+        )}
+        <ActionButton variant="secondary" onClick={() => setDialogFor({ edit: null, from: draft })}>
+          {texts.add}
+        </ActionButton>
+        {isChanged && (
+          <ActionButton variant="link" onClick={() => setEdits(null)}>
+            {texts.revert}
+          </ActionButton>
+        )}
+        {!isChanged && isManaged(config) && (
+          <ActionButton
+            variant="secondary"
+            isDisabled={!isInMaintenance}
+            onClick={() => setDialogFor({ apply: { base: config, config: UNMANAGED } })}
+          >
+            {texts.release}
+          </ActionButton>
+        )}
+      </div>
+      {!isInMaintenance && (
+        <p className="aside">
+          {texts.needsMaintenance}{" "}
+          {["Up", "NonOperational"].includes(row.status) && (
+            <button type="button" className="plain-link" onClick={() => setDialogFor("maintenance")}>
+              {catalog.does.maintenance}
+            </button>
+          )}
+        </p>
+      )}
+      {dialogFor === "maintenance" ? (
+        <HostDialog row={row} dialogFor="maintenance" close={close} />
+      ) : dialogFor && "apply" in dialogFor ? (
+        <ApplyDialog row={row} draft={dialogFor.apply} onSubmitted={(order) => setEdits({ draft: dialogFor.apply, order })} close={close} />
+      ) : (
+        dialogFor && (
+          <InterfaceDialog
+            draft={dialogFor.from}
+            nics={view.nics}
+            edited={dialogFor.edit}
+            change={(config) => setEdits({ draft: { ...dialogFor.from, config } })}
+            close={close}
+          />
+        )
+      )}
+    </>
+  );
+}
+
+interface ApplyProps {
+  row: HostRow;
+  /** An empty configuration releases the host's interfaces. */
+  draft: HostDraft;
+  onSubmitted: (order: number) => void;
+  close: () => void;
+}
+
+function ApplyDialog({ row, draft, onSubmitted, close }: ApplyProps) {
+  const texts = useCatalog().hostNetwork;
+  const [timeout, setTimeoutText] = useState(String(TIMEOUT_S.default));
+  const [discard, setDiscard] = useState(false);
+  const [skipChecks, setSkipChecks] = useState(false);
+  const seconds = parseCount(timeout, TIMEOUT_S.max) ?? 0;
+  const isRelease = !isManaged(draft.config);
+  const submit = async () => {
+    const body = { config: draft.config, expected: draft.base, timeout_s: seconds, discard, skip_checks: skipChecks };
+    const { seq } = await write({ method: "PUT", path: hostNetworkPath(row.id), body });
+    lastCompletedAction.set(texts.requested(row.name));
+    onSubmitted(seq);
+  };
+  return (
+    <Dialog
+      title={isRelease ? texts.releaseOf(row.name) : texts.applyOf(row.name)}
+      does={isRelease ? texts.release : texts.apply}
+      isLossy={isRelease || discard}
+      isReady={seconds >= TIMEOUT_S.min}
+      submit={submit}
+      close={close}
+    >
+      {isRelease ? <p>{texts.releaseWarning}</p> : <Interfaces draft={draft} />}
+      <Field
+        label={texts.timeout}
+        type="number"
+        value={timeout}
+        change={setTimeoutText}
+        means={texts.timeoutHelp}
+        syntaxError={seconds < TIMEOUT_S.min && texts.timeoutSyntax(TIMEOUT_S.min, TIMEOUT_S.max)}
+      />
+      <Checkbox label={texts.discard} means={texts.discardHelp} value={discard} change={setDiscard} />
+      <Checkbox label={texts.skipChecks} means={texts.skipChecksHelp} value={skipChecks} change={setSkipChecks} />
+    </Dialog>
+  );
+}

@@ -1,0 +1,155 @@
+// The dialog that adds or edits one interface of a host. It changes only the draft, and sends no request.
+
+import { useState } from "react";
+import { Dialog } from "../components/dialog.tsx";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { BOND_MODES, type HostConfig, interfaceOf, KIND_NAMES, type ReportedNic } from "./host-config.ts";
+import {
+  defaultName,
+  type HostDraft,
+  initialSettings,
+  isMtu,
+  type KindForm,
+  kindFormOf,
+  lowerChoices,
+  parseInterface,
+  parseVlanId,
+  type SettingsForm,
+  withInterface,
+} from "./host-draft.ts";
+import { parseHostAddresses, parseIps, parseRoutes } from "./syntax.ts";
+
+/** The kernel allows 15 bytes. */
+const INTERFACE_NAME = /^[\w.-]{1,15}$/;
+
+interface Props {
+  draft: HostDraft;
+  nics: readonly ReportedNic[];
+  /** `null` adds an interface. */
+  edited: string | null;
+  change: (config: HostConfig) => void;
+  close: () => void;
+}
+
+export function InterfaceDialog({ draft, nics, edited, change, close }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.hostNetwork;
+  const [selected, setSelected] = useState(kindFormOf(draft, nics, edited));
+  const [typedName, setName] = useState("");
+  // The other fields follow the selected members or port until the user types in them.
+  const [typed, setTyped] = useState<Partial<SettingsForm>>({});
+  const { kind } = selected;
+  const choices = lowerChoices(draft, nics, kind, edited);
+  const lower = selected.lower.filter((it) => choices.includes(it));
+  const form = { ...selected, lower: kind === "bond" ? lower : lower.slice(0, 1) };
+  const suggestedName = defaultName(draft.config, form);
+  const name = edited ?? ((kind !== "nic" && typedName.trim()) || suggestedName);
+  const isNamed = edited === null && kind !== "nic";
+  const isTaken = interfaceOf(draft.config, name) !== undefined || form.lower.includes(name);
+  const nameError = isNamed && name !== "" && (isTaken ? texts.nameTaken : !INTERFACE_NAME.test(name) && texts.nameSyntax);
+  const initial = initialSettings(draft, nics, name, form);
+  const settings = { ...initial.settings, ...typed };
+  const definition = parseInterface(form, settings);
+  const bind = <F extends keyof SettingsForm>(field: F) => ({
+    value: settings[field],
+    change: (value: SettingsForm[F]) => setTyped({ ...typed, [field]: value }),
+  });
+  const submit = () => {
+    if (definition) change(withInterface(draft.config, name, definition));
+    return Promise.resolve();
+  };
+  return (
+    <Dialog
+      title={edited === null ? texts.add : catalog.actions.changeOf(edited)}
+      does={texts.saveToDraft}
+      isReady={definition !== null && nameError === false}
+      submit={submit}
+      close={close}
+    >
+      {edited === null && (
+        <div className="side-by-side">
+          <Choice
+            label={catalog.networks.kind}
+            value={kind}
+            change={(kind) => setSelected({ ...form, kind })}
+            of={KIND_NAMES.map((it) => [it, texts.kinds[it]])}
+          />
+          {isNamed && (
+            <Field label={catalog.columns.name} value={typedName} change={setName} placeholder={suggestedName} syntaxError={nameError} />
+          )}
+        </div>
+      )}
+      {(edited === null || kind !== "nic") && <KindFields form={form} choices={choices} change={setSelected} />}
+      <Field
+        label={catalog.networks.addresses}
+        {...bind("addresses")}
+        means={initial.movedFrom.length > 0 ? texts.movedFrom(initial.movedFrom.join(", ")) : texts.addressesHelp}
+        syntaxError={parseHostAddresses(settings.addresses) === null && texts.addressesHelp}
+      />
+      {initial.isCopied && <p className="aside">{texts.copiedHelp}</p>}
+      <div className="beside">
+        <Checkbox label="DHCP" {...bind("dhcp")} />
+        <Checkbox label="IPv6 SLAAC" {...bind("autoconf")} />
+      </div>
+      <div className="side-by-side">
+        <Field label={texts.gateways} {...bind("gateways")} syntaxError={parseIps(settings.gateways) === null && texts.ipsSyntax} />
+        <Field label={texts.dns} {...bind("dns")} syntaxError={parseIps(settings.dns) === null && texts.ipsSyntax} />
+        <Field
+          label={catalog.networks.mtu}
+          {...bind("mtu")}
+          placeholder={catalog.networks.automatic}
+          syntaxError={!isMtu(settings.mtu) && texts.mtuSyntax}
+        />
+      </div>
+      <Field
+        label={texts.routes}
+        {...bind("routes")}
+        means={texts.routesHelp}
+        syntaxError={parseRoutes(settings.routes) === null && texts.routesHelp}
+      />
+    </Dialog>
+  );
+}
+
+function KindFields({ form, choices, change }: { form: KindForm; choices: readonly string[]; change: (form: KindForm) => void }) {
+  const texts = useCatalog().hostNetwork;
+  const { kind, lower, mode, vlan } = form;
+  if (kind === "bond") {
+    // The members keep the order of selection, because the bond takes the MAC address of the first.
+    const select = (name: string, isMember: boolean) =>
+      change({ ...form, lower: isMember ? [...lower, name] : lower.filter((it) => it !== name) });
+    return (
+      <div className="side-by-side">
+        <fieldset className="group-choice">
+          <legend>{texts.lower.bond}</legend>
+          <div>
+            {choices.map((name) => (
+              <Checkbox key={name} label={name} value={lower.includes(name)} change={(isMember) => select(name, isMember)} />
+            ))}
+            {choices.length === 0 && <p className="aside">{texts.noFreeNic}</p>}
+          </div>
+        </fieldset>
+        <Choice label={texts.mode} value={mode} change={(mode) => change({ ...form, mode })} of={BOND_MODES.map((it) => [it, it])} />
+      </div>
+    );
+  }
+  return (
+    <div className="side-by-side">
+      <Choice
+        label={texts.lower[kind]}
+        value={lower[0] ?? ""}
+        change={(name) => change({ ...form, lower: [name] })}
+        of={[["", texts.select], ...choices.map((it) => [it, it] as const)]}
+      />
+      {kind === "vlan" && (
+        <Field
+          label="VLAN ID"
+          value={vlan}
+          change={(vlan) => change({ ...form, vlan })}
+          syntaxError={vlan !== "" && parseVlanId(vlan) === null && texts.vlanSyntax}
+        />
+      )}
+    </div>
+  );
+}
