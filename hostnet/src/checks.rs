@@ -229,7 +229,7 @@ impl<'a> Subnet<'a> {
     }
 }
 
-/// Whether networkd has done what the configuration says. It only logs what it cannot do.
+/// Whether networkd has applied the configuration. It only logs its failures.
 fn check_interfaces(config: &HostNetworkConfig, kernel: &Kernel) -> std::result::Result<(), String> {
     let failed = |why: String| Err(format!("{why}; see `journalctl -u systemd-networkd` on the host"));
     if let Some(name) = config.names().into_iter().find(|name| kernel.link(name).is_none()) {

@@ -14,7 +14,7 @@ pub(crate) const SMALL: u32 = 84;
 const TIMEOUT: Duration = Duration::from_millis(1500);
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
-/// Tells the replies to one call from those to an earlier one, which may have taken another path.
+/// Identifies the replies to one call. Those to an earlier one may have taken another path.
 static ROUND: AtomicU16 = AtomicU16::new(0);
 
 /// An address, and the size of the IP packet.

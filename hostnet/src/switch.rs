@@ -117,8 +117,8 @@ pub(crate) fn edited(generation: &Generation) -> Result<Vec<PathBuf>> {
     Ok(edited)
 }
 
-/// The last resort of a rollback, for a former configuration that no longer gives the host its address and gateway: one that was
-/// edited but never applied, or that was completed by hand.
+/// The last resort of a rollback, for a former configuration that does not provide the address and gateway: one that
+/// was edited but never applied, or that was completed by hand.
 pub(crate) fn ensure_address(Management { address, interfaces, gateway }: &Management) -> Result {
     let deadline = Instant::now() + ADDRESS_TIMEOUT;
     let has_gateway = |kernel: &Kernel| {

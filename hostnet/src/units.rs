@@ -18,7 +18,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Applies hostd's request, and commits it if hostd's verdict says so in time. In every other case, including a crash,
+/// Applies hostd's request, and commits it if hostd accepts it in time. In every other case, including a crash,
 /// systemd runs [`roll_back`] next.
 pub fn trial() -> Result {
     let _lock = store::lock()?;
@@ -59,7 +59,7 @@ pub fn boot() -> Result {
     end(record, journal, "the host was rebooted during the trial".to_owned()).and(replayed)
 }
 
-/// Tries the fallback if the first boot after a change reaches nobody. If that reaches nobody either, the fault is
+/// Tries the fallback if the first boot after a change gets no ping reply. If that gets none either, the fault is
 /// outside this host, and the change stays.
 pub fn guard() -> Result {
     let Record { fallback: Some(Fallback { generation, responders }), current, .. } = Record::read()? else {
@@ -91,7 +91,7 @@ pub fn guard() -> Result {
     commit(Record { fallback: None, is_restored: true, ..record })
 }
 
-/// Gives all interfaces back to their former network manager, without any check. Unless `is_confirmed`, it only says so.
+/// Gives all interfaces back to their former network manager, without any check. Fails unless `is_confirmed`.
 pub fn release(is_confirmed: bool) -> Result {
     let _lock = store::lock()?;
     let mut record = recover(Record::read()?)?;
@@ -106,12 +106,12 @@ pub fn release(is_confirmed: bool) -> Result {
             list(record.current.config.interfaces.keys())
         )));
     }
-    // The files are restored even if an interface does not come up, because the administrator is at the console.
+    // An interface that does not come up is left to the administrator at the console.
     let switched = begin(&mut record, None, Generation::default(), None);
-    match record.trial.is_some() {
-        true => commit(Record { fallback: None, is_restored: false, ..record }).and(switched),
-        false => switched,
-    }
+    let Some(journal) = &record.trial else { return switched };
+    // The commit forgets which files have to be restored.
+    switch::write_files(&journal.from, &journal.to)?;
+    commit(Record { fallback: None, is_restored: false, ..record }).and(switched)
 }
 
 fn begin(record: &mut Record, id: Option<String>, to: Generation, management: Option<Management>) -> Result {

@@ -329,7 +329,10 @@ def test_single_host(host, is_long):
         )
     else:
         expect_text(host.attempt("hostd network release").stderr, "removes the definitions of br0")
-        host.sh("hostd network release --yes")
+        # A release that cannot restore a file must stay repeatable.
+        host.sh("mount --bind /etc/network/interfaces.d/lan /etc/network/interfaces.d/lan")
+        expect_text(host.attempt("hostd network release --yes").stderr, "cannot write /etc/network/interfaces.d/lan")
+        host.sh("umount /etc/network/interfaces.d/lan; hostd network release --yes")
         host.sh("systemctl restart hostd")
         until(
             "the log follows the host",

@@ -40,7 +40,7 @@ enum Request {
     ConnectBack,
 }
 
-/// Asks a host whether a change fits it, so that a mistake fails the request and not a trial.
+/// Validates a change on its host, so that a mistake fails the request and not a trial.
 pub async fn check_on_host(member: &Member, host: HostId, change: &HostNetworkChange) -> Result<(), String> {
     call(member, host, &Request::Plan(change.clone()), PLAN_TIMEOUT).await
 }

@@ -164,13 +164,13 @@ async fn finish(
 
 /// Waits for the end of a change, and returns why it failed.
 async fn outcome(context: &Context, host: &str, order: Seq, timeout: Duration) -> Result<Option<String>, Failure> {
-    let has_asked = &Cell::new(false);
+    let has_prompted = &Cell::new(false);
     let poll = || async move {
         let view = show(context, host, Some(order)).await?.item;
         Ok(match (view.pending, view.last) {
             (_, Some(ChangeOutcome { order: ended, failure })) if ended == order => PollResult::Done(failure),
             (Some(PendingChange { order: pending, step, .. }), _) if pending == order => {
-                if step == ChangeStep::AwaitsConfirmation && !has_asked.replace(true) {
+                if step == ChangeStep::AwaitsConfirmation && !has_prompted.replace(true) {
                     output::warn(&format!(
                         "no other host can test the change; open a new session to host {host}, and run `quorate host \
                          network confirm {host}` there, or it rolls back"

@@ -34,7 +34,8 @@ impl Show for Item<HostNetworkView> {
             fields.field("pending change", format!("seq {}: {}", pending.order, describe_step(pending.step)));
         }
         if let Some(last) = last {
-            let kept = if *is_restored { "undone, because the host reached nobody after its reboot" } else { "kept" };
+            let kept =
+                if *is_restored { "undone, because the host had no connection after its reboot" } else { "kept" };
             let outcome = last.failure.as_ref().map_or(kept.to_owned(), |why| format!("failed: {why}"));
             fields.field("last change", format!("seq {}: {outcome}", last.order));
         }
