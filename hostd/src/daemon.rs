@@ -35,7 +35,7 @@ use crate::config::Config;
 use crate::host::Host;
 use crate::member::Member;
 use crate::metrics::Metrics;
-use crate::{facts, notify, portal, power, role_listeners, serve, systemd_status};
+use crate::{facts, listeners, notify, portal, power, serve, systemd_status};
 
 /// Upper bound for the shutdown. The guests' leases keep running, and hostd must be back before they expire.
 const STOP_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -324,7 +324,12 @@ impl Daemon {
         tasks::spawn(
             "role-listeners",
             &cancel,
-            role_listeners::run(config.clone(), member.clone(), tls.clone(), self.router()),
+            listeners::serve_roles(config.clone(), member.clone(), tls.clone(), self.router()),
+        );
+        tasks::spawn(
+            "api-address",
+            &cancel,
+            listeners::serve_api_address(config.clone(), &host, tls.clone(), self.router()),
         );
         let server = serve::tls(listener, tls, member.site(), self.router(), cancel.clone());
         tasks::spawn_graceful("tls-listener", &cancel, server);

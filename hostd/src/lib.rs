@@ -22,9 +22,9 @@
 
 pub mod bootstrap;
 pub mod daemon;
+mod listeners;
 pub mod notify;
 mod portal;
-mod role_listeners;
 pub mod systemd_status;
 #[cfg(test)]
 pub mod test_host;

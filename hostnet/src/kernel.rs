@@ -82,7 +82,8 @@ impl Kernel {
     pub(crate) fn read() -> Result<Kernel> {
         let mut links: Vec<Link> = ip(&["-details", "address", "show"])?;
         links.retain(|link| !GUEST_PORTS.iter().any(|prefix| link.name.starts_with(prefix)));
-        let macs = overlay::permanent_macs()?;
+        let (macs, of_site) = (overlay::permanent_macs()?, overlay::site_addresses());
+        links.iter_mut().for_each(|link| link.addresses.retain(|it| it.local.is_none_or(|ip| !of_site.contains(&ip))));
         links.iter_mut().for_each(|link| link.permanent_mac = macs.get(&link.index).map(ToString::to_string));
         let mut routes = Vec::new();
         for (family, is_ipv6) in [("-4", false), ("-6", true)] {

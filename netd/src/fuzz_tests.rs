@@ -8,8 +8,9 @@ use proptest::test_runner::RngSeed;
 use crate::dhcp::tests::request;
 use crate::dns::tests::{query, with_edns};
 use crate::dns::{Decision, Transport};
-use crate::index::example;
-use crate::{dhcp, dns};
+use crate::index::{dual_stack_example, example};
+use crate::ipv6::tests::{CLIENT_ID, SERVER_ID, dhcp_frame, ia, option, solicitation};
+use crate::{dhcp, dns, ipv6};
 
 /// Generates random bytes, or a valid message with some bytes overwritten that may also be cut short.
 fn damaged(valid: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
@@ -31,8 +32,20 @@ fn dhcp_request() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
+fn ipv6_frame() -> impl Strategy<Value = Vec<u8>> {
+    let leases = vec(select(&["fd00:1:2:3::a01:1004", "fd00:1:2:3::9", "fd99::1"][..]), 0..4);
+    let valid = (select(&[3, 4, 25][..]), any::<u8>(), leases).prop_map(|(code, id, leases)| ia(code, id, &leases));
+    let random = (0..27_u8, vec(any::<u8>(), 0..30)).prop_map(|(code, data)| option(code, &data));
+    let dhcp = (1..12_u8, 1..3_usize, vec(prop_oneof![7 => valid, 1 => random], 0..16));
+    let dhcp = dhcp.prop_map(|(kind, ids, options)| {
+        dhcp_frame(kind, &[&[CLIENT_ID, SERVER_ID][..ids].concat(), &options.concat()])
+    });
+    prop_oneof![7 => dhcp, 1 => Just(solicitation(&[1, 1, 0x52, 0x54, 0, 0, 0, 4]))]
+}
+
 fn dns_query() -> impl Strategy<Value = Vec<u8>> {
-    let names = select(&["web", "db.prod.default.internal", "4.16.1.10.in-addr.arpa", "example.org"][..]);
+    const REVERSE: &str = "4.0.0.1.1.0.a.0.0.0.0.0.0.0.0.0.3.0.0.0.2.0.0.0.1.0.0.0.0.0.d.f.ip6.arpa";
+    let names = select(&["web", "db.prod.default.internal", "4.16.1.10.in-addr.arpa", REVERSE, "example.org"][..]);
     (names, any::<u8>(), any::<u16>()).prop_map(|(name, kind, size)| with_edns(query(name, kind), size, 0))
 }
 
@@ -52,8 +65,16 @@ proptest! {
     }
 
     #[test]
+    fn any_ipv6_response_goes_to_the_sender_and_fits_the_minimum_mtu(bytes in damaged(ipv6_frame())) {
+        if let Some(response) = ipv6::respond(&bytes, &dual_stack_example()) {
+            prop_assert_eq!(&response[..6], &bytes[6..12]);
+            prop_assert!(response.len() <= 14 + 1280);
+        }
+    }
+
+    #[test]
     fn any_dns_response_has_the_id_of_the_query(bytes in damaged(dns_query())) {
-        if let Decision::Respond(response) = dns::decide(&bytes, Transport::Udp, &example(|_| {})) {
+        if let Decision::Respond(response) = dns::decide(&bytes, Transport::Udp, &dual_stack_example()) {
             prop_assert_eq!(&response[..2], &bytes[..2]);
         }
     }

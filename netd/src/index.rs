@@ -1,11 +1,11 @@
 //! A [`Table`] with lookups by MAC address, name and IP address.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use anyhow::{Context, Result};
 use hickory_proto::rr::Name;
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
 
 use crate::{Record, Table};
@@ -52,6 +52,11 @@ impl Index {
         self.by_mac.get(&mac).map(|&position| &self.table.records[position])
     }
 
+    /// Returns the IPv6 address of the NIC that has `ip`, or `None` if the network has no IPv6.
+    pub(crate) fn ipv6_address(&self, ip: Ipv4Addr) -> Option<Ipv6Addr> {
+        Some(self.table.ipv6_subnet?.network() | ip.to_ipv6_compatible())
+    }
+
     /// Looks up a lowercase name relative to the domain. An empty non-terminal exists, but has no addresses.
     pub(crate) fn addresses(&self, name: &str) -> Option<&[Ipv4Addr]> {
         self.by_name.get(name).map(Vec::as_slice)
@@ -61,6 +66,15 @@ impl Index {
     pub(crate) fn first_name_in(&self, range: Ipv4Net) -> Option<&str> {
         let (_, &position) = self.by_ip.range(range.network()..=range.broadcast()).next()?;
         self.table.records[position].name.as_deref()
+    }
+
+    /// Returns the relative name of the lowest IPv6 address in `range` that has one.
+    pub(crate) fn first_name_in_ipv6(&self, range: Ipv6Net) -> Option<&str> {
+        let last_32_bits = Ipv4Addr::from_bits(range.network().to_bits() as u32);
+        if !range.contains(&self.ipv6_address(last_32_bits)?) {
+            return None;
+        }
+        self.first_name_in(Ipv4Net::new(last_32_bits, range.prefix_len().saturating_sub(96)).ok()?)
     }
 }
 
@@ -82,10 +96,18 @@ pub(crate) fn example(change: impl FnOnce(&mut Table)) -> Index {
         domain: "default.internal".into(),
         subnet: "10.1.16.0/20".parse().unwrap(),
         gateway: Ipv4Addr::new(10, 1, 16, 1),
+        ipv6_subnet: None,
+        gateway_mac: MacAddr(2, 0, 0, 0, 0, 1),
         mtu: 1390,
         has_nat: true,
         records: names.map(record).into(),
     };
     change(&mut table);
     Index::new(table).unwrap()
+}
+
+/// The network of [`example`] with IPv6. The NIC N has the address fd00:1:2:3::a01:100N.
+#[cfg(test)]
+pub(crate) fn dual_stack_example() -> Index {
+    example(|table| table.ipv6_subnet = Some("fd00:1:2:3::/64".parse().unwrap()))
 }

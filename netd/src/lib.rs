@@ -1,16 +1,17 @@
 //! The DHCP and DNS server of one guest network on one host (`quorate-netd`).
 //!
 //! hostd creates the sockets in the guest network's namespace and starts this process in the host's namespace, from
-//! which it forwards DNS queries. Both protocols are stateless functions of the [`Table`] in `table.json`, so the
+//! which it forwards DNS queries. All protocols are stateless functions of the [`Table`] in `table.json`, so the
 //! server keeps working while hostd is down. It exits when that file is removed.
 //!
-//! Start reading at `server`. `dhcp::respond` and `dns::decide` are the pure parts.
+//! Start reading at `server`. `dhcp::respond`, `ipv6::respond` and `dns::decide` are the pure parts.
 
 mod dhcp;
 mod dns;
 #[cfg(test)]
 mod fuzz_tests;
 mod index;
+mod ipv6;
 mod sandbox;
 mod server;
 mod table;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use clap::{CommandFactory, Parser, value_parser};
 
-/// Serve DHCP and DNS on one guest network; hostd starts this program
+/// Serve DHCP, DNS and IPv6 router advertisements on one guest network; hostd starts this program
 #[derive(Parser)]
 #[command(name = "quorate-netd", version, max_term_width = 110)]
 struct Args {
@@ -17,6 +17,9 @@ struct Args {
     /// Inherited UDP socket on port 67, bound to the network's bridge
     #[arg(long, value_name = "N", required_unless_present = "manual")]
     dhcp_fd: Option<RawFd>,
+    /// Inherited raw packet socket for IPv6 frames, bound to the network's bridge
+    #[arg(long, value_name = "N", required_unless_present = "manual")]
+    ipv6_fd: Option<RawFd>,
     /// Inherited UDP socket on port 53 of the gateway address
     #[arg(long, value_name = "N", required_unless_present = "manual")]
     dns_udp_fd: Option<RawFd>,
@@ -47,6 +50,7 @@ fn main() -> Result<ExitCode> {
     let mut taken = Vec::new();
     netd::run(netd::Config {
         dhcp: take_descriptor("--dhcp-fd", args.dhcp_fd, &mut taken)?.into(),
+        ipv6: take_descriptor("--ipv6-fd", args.ipv6_fd, &mut taken)?,
         dns_udp: take_descriptor("--dns-udp-fd", args.dns_udp_fd, &mut taken)?.into(),
         dns_tcp: take_descriptor("--dns-tcp-fd", args.dns_tcp_fd, &mut taken)?.into(),
         lock: take_descriptor("--lock-fd", args.lock_fd, &mut taken)?.into(),

@@ -2,17 +2,19 @@
 
 use std::fs::File;
 use std::net::{TcpListener, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use tokio::io::unix::AsyncFd;
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::index::Index;
 use crate::watched_file::WatchedFile;
-use crate::{dhcp, dns, sandbox};
+use crate::{dhcp, dns, ipv6, sandbox};
 
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -21,6 +23,8 @@ pub struct Config {
     /// The directory that contains `table.json`.
     pub directory: PathBuf,
     pub dhcp: UdpSocket,
+    /// An `AF_PACKET` socket of type `SOCK_RAW`, bound to the bridge with the protocol `ETH_P_IPV6`.
+    pub ipv6: OwnedFd,
     pub dns_udp: UdpSocket,
     pub dns_tcp: TcpListener,
     /// A locked file, from which hostd learns that the server is running and its process id.
@@ -32,7 +36,7 @@ pub struct Config {
 
 /// Drops privileges and serves until `table.json` is removed. The process must be single-threaded and run as root.
 pub fn run(config: Config) -> Result<()> {
-    let Config { directory, dhcp, dns_udp, dns_tcp, lock, user, resolv_conf } = config;
+    let Config { directory, dhcp, ipv6, dns_udp, dns_tcp, lock, user, resolv_conf } = config;
     let directory = std::path::absolute(directory).context("cannot resolve --directory")?;
     let resolv_conf = std::path::absolute(resolv_conf).context("cannot resolve --resolv-conf")?;
     lock.set_len(0)
@@ -53,6 +57,10 @@ pub fn run(config: Config) -> Result<()> {
         let udp = |socket: UdpSocket| socket.set_nonblocking(true).and_then(|()| socket.try_into());
         let dns_tcp = dns_tcp.set_nonblocking(true).and_then(|()| dns_tcp.try_into());
         let mut tasks = JoinSet::new();
+        // SAFETY: an `OwnedFd` keeps its descriptor open and unchanged until it is dropped.
+        let ipv6 = Rc::new(unsafe { AsyncFd::register(ipv6) }.context("cannot use the socket of --ipv6-fd")?);
+        tasks.spawn_local(ipv6::serve(ipv6.clone(), table.clone()));
+        tasks.spawn_local(ipv6::advertise(ipv6, table.clone()));
         tasks.spawn_local(dhcp::serve(udp(dhcp).context("cannot use the socket of --dhcp-fd")?, table));
         tasks.spawn_local(service.clone().serve_udp(udp(dns_udp).context("cannot use the socket of --dns-udp-fd")?));
         tasks.spawn_local(service.serve_tcp(dns_tcp.context("cannot use the socket of --dns-tcp-fd")?));

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,13 @@ pub struct Table {
     pub subnet: Ipv4Net,
     /// The address of the DHCP server, the name server and the router.
     pub gateway: Ipv4Addr,
+    /// A unique local /64, or `None` if the network has no IPv6. A record's IPv6 address is the network address with
+    /// the record's IPv4 address as its last 32 bits.
+    #[serde(default)]
+    pub ipv6_subnet: Option<Ipv6Net>,
+    /// The source of IPv6 frames. The DHCPv6 server identifier derives from it, so it must be the same on all hosts.
+    #[serde(default)]
+    pub gateway_mac: MacAddr,
     pub mtu: u16,
     /// Whether guests have outbound access. Without it they get no default route, and no DNS query is forwarded.
     pub has_nat: bool,

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
+use statemachine::network::HostPort;
 
 use crate::error::{During, Result};
 use crate::host::{HostNetwork, UPLINK_PREFIX};
@@ -25,6 +26,8 @@ pub(crate) struct Settings {
     pub(crate) uplinks: BTreeMap<u32, Vec<Ipv4Net>>,
     /// The port of plain VXLAN, and the hosts that may send to it.
     pub(crate) plain: Option<(u16, BTreeSet<IpAddr>)>,
+    /// The forwarded ports, each with the transit address of its network.
+    pub(crate) forwards: BTreeMap<HostPort, Ipv4Addr>,
 }
 
 pub(crate) struct Firewall {
@@ -150,6 +153,11 @@ fn table<'a>(settings: &Settings, guarded: impl Iterator<Item = &'a str>) -> Str
     for (vni, allowed) in &settings.uplinks {
         input.extend(allowed.iter().map(|range| format!("iifname \"{UPLINK_PREFIX}{vni}\" ip daddr {range} accept\n")));
     }
+    let forwards = settings.forwards.iter().map(|(it, target)| format!("{} . {} : {target}", it.protocol, it.port));
+    let forwarding = match rules::list(forwards) {
+        elements if elements.is_empty() => String::new(),
+        elements => port_forward_chains(&uplinks, &elements),
+    };
     for name in guarded {
         let _ = writeln!(forward, "meta nfproto ipv4 iifname \"{name}\" oifname != \"{name}\" drop");
     }
@@ -166,11 +174,13 @@ fn table<'a>(settings: &Settings, guarded: impl Iterator<Item = &'a str>) -> Str
     chain input {{
         type filter hook input priority filter; policy accept;
         {input}
+        iifname {uplinks} ct direction reply ct status dnat accept
         iifname {uplinks} drop
     }}
     chain forward {{
         type filter hook forward priority filter; policy accept;
         oifname {uplinks} ct state established,related accept
+        oifname {uplinks} ct status dnat accept
         oifname {uplinks} drop
         iifname {uplinks} ct state invalid drop
         {forward}
@@ -179,7 +189,32 @@ fn table<'a>(settings: &Settings, guarded: impl Iterator<Item = &'a str>) -> Str
         type nat hook postrouting priority srcnat; policy accept;
         iifname {uplinks} ip saddr {TRANSIT} oifname != {uplinks} masquerade
     }}
-}}
+{forwarding}}}
+"
+    )
+}
+
+/// The host changes only the destination address, and the network's namespace then selects the guest.
+fn port_forward_chains(uplinks: &str, elements: &str) -> String {
+    let limit = rules::CONNECTION_LIMIT;
+    format!(
+        "    map forwards {{ type inet_proto . inet_service : ipv4_addr; elements = {{ {elements} }}; }}
+    set connections {{ type inet_proto . inet_service; flags dynamic; size 65536; }}
+    chain admit {{
+        type filter hook forward priority -1; policy accept;
+        oifname {uplinks} ct state new ct status ! confirmed add @connections {{ meta l4proto . th dport ct count over {limit} }} drop
+    }}
+    chain forward_port {{
+        ip daddr != 127.0.0.0/8 fib daddr type local dnat ip to meta l4proto . th dport map @forwards
+    }}
+    chain from_outside {{
+        type nat hook prerouting priority dstnat; policy accept;
+        iifname != {uplinks} goto forward_port
+    }}
+    chain from_host {{
+        type nat hook output priority -100; policy accept;
+        goto forward_port
+    }}
 "
     )
 }

@@ -14,17 +14,26 @@
 //! | `network` | the namespace of one overlay network, with its bridge, taps, VXLAN device and uplink |
 //! | `forwarding`, `rules`, `flows` | its forwarding entries, its nftables rules, and the flows of migrating guests |
 //! | `policy` | the security groups, rate limits and mirror ports of a network of either kind |
+//! | `ports`, `floating`, `api_address` | port forwards, floating IP addresses and the site's API address |
+//! | `claim` | the probes, lifetimes and announcements of addresses that move between hosts |
 //! | `traffic`, `capture` | the connections, drop counters and frames of single guests |
 //! | `server` | its DHCP and DNS server process |
 //! | `underlay`, `wireguard`, `probe` | the tunnel between hosts, and its health |
+//! | `denied` | the hosts and servers that guests may not reach |
 //! | `firewall`, `host` | NAT and forwarding in the host's namespace; the host's addresses and routes |
-//! | `namespace`, `netlink`, `links`, `nft`, `program`, `packet`, `tap` | kernel interfaces |
+//! | `namespace`, `netlink`, `links`, `addresses`, `conntrack`, `nft`, `program`, `packet`, `tap` | kernel interfaces |
 
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
+mod addresses;
+mod api_address;
 mod capture;
+mod claim;
+mod conntrack;
+mod denied;
 mod error;
 mod firewall;
+mod floating;
 mod flows;
 mod forwarding;
 mod host;
@@ -36,6 +45,7 @@ mod nft;
 mod packet;
 mod physical;
 mod policy;
+mod ports;
 mod probe;
 mod program;
 mod reconcile;
@@ -46,6 +56,7 @@ mod traffic;
 mod underlay;
 mod wireguard;
 
+pub use api_address::{SiteAddress, check_unused, site_addresses};
 pub use capture::Capture;
 pub use error::Error;
 pub use flows::UdpFlow;

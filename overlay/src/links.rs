@@ -28,6 +28,7 @@ pub(crate) struct Link {
     pub(crate) name: String,
     pub(crate) alias: String,
     pub(crate) mtu: u32,
+    pub(crate) mac: MacAddr,
     pub(crate) permanent_mac: Option<MacAddr>,
     /// `None` for a NIC.
     pub(crate) kind: Option<InfoKind>,
@@ -61,6 +62,7 @@ impl Link {
                 LinkAttribute::PermAddress(bytes) => {
                     link.permanent_mac = <[u8; 6]>::try_from(bytes).ok().map(MacAddr::from)
                 }
+                LinkAttribute::Address(bytes) => link.mac = <[u8; 6]>::try_from(bytes).unwrap_or_default().into(),
                 LinkAttribute::Mtu(mtu) => link.mtu = mtu,
                 LinkAttribute::Controller(index) => link.controller = Some(index),
                 LinkAttribute::Link(index) => link.parent = Some(index),

@@ -11,20 +11,21 @@ use ipnet::Ipv4Net;
 use pnet_base::MacAddr;
 use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, LinkVeth};
 use statemachine::HostId;
-use statemachine::network::{Change, Entry, HostPlan, Network, gateway_mac};
+use statemachine::network::{Change, Entry, HostPlan, Network, floating_mac, gateway_mac};
 
 use crate::error::{During, Result};
+use crate::floating::{self, Side};
 use crate::forwarding::{self, Forward};
 use crate::host::UPLINK_PREFIX;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, is_enabled, reset_sysctls, set_sysctl};
 use crate::policy::{Policies, Scope};
 use crate::reconcile::Config;
-use crate::rules::{self, BRIDGE, FORMER_GATEWAYS, FORMER_GATEWAYS_HOP, UPLINK, VXLAN};
+use crate::rules::{self, ALL_GATEWAYS, ALL_GATEWAYS_HOP, BRIDGE, FORMER_GATEWAYS, FORMER_GATEWAYS_HOP, UPLINK, VXLAN};
 use crate::server::Server;
 use crate::traffic::NetworkParts;
 use crate::underlay::{self, Endpoint, Underlay};
-use crate::{nft, tap};
+use crate::{nft, ports, tap};
 
 /// The addresses of the veth pairs: one /31 for each of [`Network::TRANSIT_SLOTS`].
 pub(crate) const TRANSIT: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18);
@@ -108,6 +109,18 @@ impl LocalNetwork {
         let hop = Forward::Neighbor { device: self.bridge, ip: FORMER_GATEWAYS_HOP, mac: FORMER_GATEWAYS };
         let mut wanted = self.forwards(plan, own, plan.entries(self.definition.vni))?;
         wanted.insert(hop);
+        if !settings.forwards.is_empty() {
+            let others = plan.state().host_overlays.iter().map(|(host, _)| *host).filter(|host| *host != own.host);
+            for host in others {
+                wanted.extend(self.to_gateway(plan, own, host).into_iter().chain(self.tunnel(
+                    plan,
+                    own,
+                    ALL_GATEWAYS,
+                    host,
+                )));
+            }
+            wanted.insert(Forward::Neighbor { device: self.bridge, ip: ALL_GATEWAYS_HOP, mac: ALL_GATEWAYS });
+        }
         let ports = [(self.vxlan, own.local(self.definition.encrypted).port())].into();
         forwarding::synchronize(&mut self.links, &wanted, &ports)?;
         self.write_table(plan)?;
@@ -150,12 +163,18 @@ impl LocalNetwork {
     }
 
     pub(crate) fn apply_policies(&mut self, plan: &HostPlan) -> Result {
-        let scope = Scope { number: self.definition.vni, gateway: Some(self.definition.gateway()) };
+        let (number, gateway) = (self.definition.vni, Some(self.definition.gateway()));
+        let scope = Scope { number, gateway, has_ipv6: self.definition.ipv6_subnet.is_some() };
         self.monitor.excluding(|| self.policies.apply(&self.namespace, &mut self.links, plan, scope))
     }
 
     pub(crate) fn parts(&self) -> NetworkParts<'_> {
-        NetworkParts { namespace: &self.namespace, monitor: &self.monitor, policies: &self.policies, has_ipv6: false }
+        let has_ipv6 = self.definition.ipv6_subnet.is_some();
+        NetworkParts { namespace: &self.namespace, monitor: &self.monitor, policies: &self.policies, has_ipv6 }
+    }
+
+    pub(crate) fn side(&mut self) -> Side<'_> {
+        Side { namespace: &self.namespace, links: &mut self.links, mtu: self.definition.mtu }
     }
 
     /// Whether the network matches the plan, and no other program has changed its rules.
@@ -184,6 +203,7 @@ impl LocalNetwork {
             load(true).or_else(|_| load(false))?;
             // A segment of a connection that began on another host must be invalid here. The rules load the module.
             set_sysctl("netfilter/nf_conntrack_tcp_loose", false)?;
+            ports::delete_stale_guest_flows(&settings.forwards);
             disable_bridge_netfilter()
         })?;
         self.monitor.has_changed();
@@ -237,7 +257,9 @@ impl LocalNetwork {
         self.links.add_address(self.bridge, Ipv4Net::new_assert(network.gateway(), network.subnet.prefix_len()))?;
         self.links.change(LinkUnspec::new_with_index(self.bridge).up())?;
         // Without a route, `dup` would look up the neighbor of the packet's destination instead of this hop.
-        self.links.set_link_route(self.bridge, FORMER_GATEWAYS_HOP)
+        [FORMER_GATEWAYS_HOP, ALL_GATEWAYS_HOP]
+            .into_iter()
+            .try_for_each(|hop| self.links.set_link_route(self.bridge, hop))
     }
 
     fn set_up_vxlan(&mut self, environment: &mut Environment<'_>) -> Result {
@@ -269,8 +291,7 @@ impl LocalNetwork {
             host.delete(&name)?;
             host.create("veth", LinkVeth::new(UPLINK, &name).setns_by_fd(self.namespace.descriptor()).build())?;
         }
-        let first = TRANSIT.network().to_bits() + 2 * (vni % Network::TRANSIT_SLOTS);
-        let [outer, inner] = [first, first + 1].map(Ipv4Addr::from_bits);
+        let [outer, inner] = transit_addresses(vni);
         for (links, name, address) in [(host, name.as_str(), outer), (&mut self.links, UPLINK, inner)] {
             let device = links.index(name)?;
             links.add_address(device, Ipv4Net::new_assert(address, 31))?;
@@ -287,11 +308,9 @@ impl LocalNetwork {
         own: Endpoint,
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Result<BTreeSet<Forward>> {
-        let (state, device, encrypted) = (plan.state(), self.vxlan, self.definition.encrypted);
-        let tunnel = |mac: MacAddr, host: HostId| {
-            let remote = underlay::remote(state, host, encrypted).filter(|remote| own.can_reach(*remote, encrypted));
-            remote.map(|remote| Forward::Tunnel { device, mac, remote })
-        };
+        let device = self.vxlan;
+        // With a port forward, `synchronize` has added the gateways of all hosts.
+        let has_all_gateways = plan.port_forwards(self.definition.vni).next().is_some();
         let mut forwards = BTreeSet::new();
         for entry in entries {
             match *entry {
@@ -302,18 +321,20 @@ impl LocalNetwork {
                     forwards
                         .extend(self.links.find(&tap::name(mac))?.map(|tap| Forward::Port { device: tap.index, mac }));
                 }
-                Entry::Remote { mac, host } => {
-                    forwards.extend(tunnel(mac, host).into_iter().chain([Forward::Port { device, mac }]))
-                }
-                Entry::Flood { host } => forwards.extend(tunnel(MacAddr::zero(), host)),
+                Entry::Remote { mac, host } => forwards
+                    .extend(self.tunnel(plan, own, mac, host).into_iter().chain([Forward::Port { device, mac }])),
+                Entry::Flood { host } => forwards.extend(self.tunnel(plan, own, MacAddr::zero(), host)),
                 Entry::FormerGateway { host } => {
-                    let Some(mac) = state.host_overlays.get(&host).map(|overlay| gateway_mac(overlay.index)) else {
-                        continue;
-                    };
-                    forwards.extend(tunnel(mac, host).into_iter().chain(tunnel(FORMER_GATEWAYS, host)));
-                    forwards.insert(Forward::Port { device, mac });
+                    forwards.extend(self.tunnel(plan, own, FORMER_GATEWAYS, host));
+                    forwards.extend(self.to_gateway(plan, own, host).into_iter().filter(|_| !has_all_gateways));
+                }
+                Entry::Floating { ip, .. } => {
+                    let port = self.links.find(&floating::port_name(ip))?;
+                    forwards.extend(port.map(|port| Forward::Port { device: port.index, mac: floating_mac(ip) }));
                 }
                 Entry::Needed
+                | Entry::PortForward { .. }
+                | Entry::FloatingHeld { .. }
                 | Entry::Record { .. }
                 | Entry::Filter { .. }
                 | Entry::Departed { .. }
@@ -324,6 +345,26 @@ impl LocalNetwork {
         }
         Ok(forwards)
     }
+
+    fn tunnel(&self, plan: &HostPlan, own: Endpoint, mac: MacAddr, host: HostId) -> Option<Forward> {
+        let encrypted = self.definition.encrypted;
+        let remote = underlay::remote(plan.state(), host, encrypted).filter(|it| own.can_reach(*it, encrypted))?;
+        Some(Forward::Tunnel { device: self.vxlan, mac, remote })
+    }
+
+    /// The entries with which local guests reach the gateway of another host.
+    fn to_gateway(&self, plan: &HostPlan, own: Endpoint, host: HostId) -> Vec<Forward> {
+        let Some(mac) = plan.state().host_overlays.get(&host).map(|it| gateway_mac(it.index)) else {
+            return Vec::new();
+        };
+        self.tunnel(plan, own, mac, host).into_iter().chain([Forward::Port { device: self.vxlan, mac }]).collect()
+    }
+}
+
+/// The addresses of a network's veth pair: that of the host, then that of the network's namespace.
+pub(crate) fn transit_addresses(vni: u32) -> [Ipv4Addr; 2] {
+    let first = TRANSIT.network().to_bits() + 2 * (vni % Network::TRANSIT_SLOTS);
+    [first, first + 1].map(Ipv4Addr::from_bits)
 }
 
 /// `sysctl --system` resets this flag if the host's configuration sets `ip_forward`.

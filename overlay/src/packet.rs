@@ -3,6 +3,8 @@
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+
 pub(crate) fn address(device: u32, protocol: u16) -> libc::sockaddr_ll {
     libc::sockaddr_ll {
         sll_family: libc::AF_PACKET as u16,
@@ -17,7 +19,18 @@ pub(crate) fn address(device: u32, protocol: u16) -> libc::sockaddr_ll {
 
 /// Starts receiving the frames of all protocols on one device, or on all for 0.
 pub(crate) fn bind(socket: &OwnedFd, device: u32) -> io::Result<()> {
-    let address = address(device, libc::ETH_P_ALL as u16);
+    bind_protocol(socket, device, libc::ETH_P_ALL as u16)
+}
+
+/// A non-blocking socket for the frames with one EtherType on one device.
+pub(crate) fn open(device: u32, protocol: u16) -> io::Result<OwnedFd> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
+    bind_protocol(&socket, device, protocol).map(|()| socket)
+}
+
+fn bind_protocol(socket: &OwnedFd, device: u32, protocol: u16) -> io::Result<()> {
+    let address = address(device, protocol);
     // SAFETY: the pointer and the length describe `address`, which outlives the call.
     let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32) };
     Ok(nix::errno::Errno::result(result).map(drop)?)

@@ -6,20 +6,23 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use ipnet::Ipv4Net;
 use statemachine::network::{Change, Entry, HostPlan, Infrastructure, Network, overlaps, overlay_port};
 use statemachine::state::{Liveness, Nic};
 use statemachine::{HostId, State, VmId};
 
+use crate::denied::{self, ServerAddresses};
 use crate::error::{During, Error, Result};
 use crate::firewall::{self, Firewall};
-use crate::flows::{self, UdpFlow};
-use crate::host::{HostNetwork, add_file_servers, check_support};
+use crate::floating::{self, FloatingIps};
+use crate::host::{HostNetwork, check_support};
 use crate::links::Links;
 use crate::namespace::Namespace;
 use crate::network::{self, Environment, LocalNetwork};
 use crate::physical::{PhysicalNetworks, SegmentProbe};
+use crate::ports::ForwardedPorts;
 use crate::probe::ProbeRound;
 use crate::rules;
 use crate::traffic::NetworkParts;
@@ -27,8 +30,6 @@ use crate::underlay::{Endpoint, Underlay, inner_address};
 
 /// The name of the underlay's namespace. Those of overlay networks end with a dot and their VNI.
 const UNDERLAY: &str = "underlay";
-/// Contains the transit addresses, and the metadata services of clouds.
-const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16);
 
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -48,11 +49,6 @@ impl Config {
 
     pub(crate) fn servers(&self) -> PathBuf {
         self.run_dir.join("netd")
-    }
-
-    /// Keeps [`Overlay::resolved`] for the next process, which must not open these addresses while DNS is down.
-    fn resolved(&self) -> PathBuf {
-        self.run_dir.join("server-addresses.json")
     }
 }
 
@@ -86,10 +82,11 @@ pub struct Overlay {
     /// By VNI.
     networks: BTreeMap<u32, LocalNetwork>,
     physical: PhysicalNetworks,
+    floating: FloatingIps,
+    ports: ForwardedPorts,
     firewall: Firewall,
     host: HostNetwork,
-    /// The last known addresses of [`Overlay::server_names`].
-    resolved: BTreeMap<String, BTreeSet<Ipv4Addr>>,
+    servers: ServerAddresses,
     /// By network name.
     errors: BTreeMap<String, String>,
     needs_full_repair: bool,
@@ -99,16 +96,17 @@ pub struct Overlay {
 impl Overlay {
     /// Changes nothing before the first [`Overlay::update`].
     pub fn new(config: Config) -> Overlay {
-        let resolved = fs::read(config.resolved()).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Overlay {
             plan: HostPlan::new(config.host),
             has_adopted: false,
             underlay: None,
             networks: BTreeMap::new(),
             physical: PhysicalNetworks::default(),
+            floating: FloatingIps::default(),
+            ports: ForwardedPorts::default(),
             firewall: Firewall::new(config.run_dir.join("forwarding")),
             host: HostNetwork::default(),
-            resolved: resolved.unwrap_or_default(),
+            servers: ServerAddresses::load(&config.run_dir),
             errors: BTreeMap::new(),
             needs_full_repair: false,
             is_supported: false,
@@ -123,6 +121,10 @@ impl Overlay {
         let changes = self.plan.update(state);
         let mut by_vni: BTreeMap<u32, Vec<&Change>> = BTreeMap::new();
         changes.iter().for_each(|change| by_vni.entry(change.vni).or_default().push(change));
+        // A migrated guest waits for its floating address.
+        if changes.iter().any(|change| matches!(change.entry, Entry::FloatingHeld { .. })) {
+            self.floating.hold(&self.plan);
+        }
         let has_failed = self.apply(&by_vni);
         let is_member = |state: &State| state.hosts.contains(&self.config.host);
         let has_same_groups = before.security_groups.digest() == state.security_groups.digest();
@@ -138,8 +140,13 @@ impl Overlay {
             || has_networks && Infrastructure::has_changed(&before, state)
         {
             self.reconcile(Depth::Full);
+            self.reconcile_floating();
         } else if has_failed || !has_same_groups || changes.iter().any(|change| change.entry == Entry::Needed) {
             self.repair();
+        } else if before.floating_ranges.digest() != state.floating_ranges.digest()
+            || changes.iter().any(|change| matches!(change.entry, Entry::Floating { .. }))
+        {
+            self.reconcile_floating();
         }
     }
 
@@ -148,7 +155,23 @@ impl Overlay {
         if self.has_adopted {
             self.reconcile(if self.needs_full_repair { Depth::Full } else { Depth::Quick });
             self.physical.reconcile(&self.config, &self.plan);
+            self.reconcile_floating();
         }
+    }
+
+    /// Sets the end of the host's lease, which must come from a grant that the next state is not older than.
+    pub fn set_lease(&mut self, end: Instant) {
+        self.floating.lease = Some(end);
+    }
+
+    /// Probes for, renews and announces the floating addresses. Call it several times a second.
+    pub fn hold_floating_addresses(&mut self) {
+        self.floating.hold(&self.plan);
+    }
+
+    /// Why forwarded ports and floating addresses are not served, by their names.
+    pub fn inbound_errors(&self) -> BTreeMap<String, String> {
+        self.ports.errors().chain(self.floating.errors()).collect()
     }
 
     /// Makes the next [`Overlay::repair`] also compare all devices and forwarding entries.
@@ -229,19 +252,12 @@ impl Overlay {
 
     /// The DNS names of storage servers and fence devices. The caller resolves them, because that can hang.
     pub fn server_names(&self) -> BTreeSet<String> {
-        if self.underlay.is_some() { self.infrastructure().names } else { BTreeSet::new() }
+        if self.underlay.is_some() { denied::infrastructure(self.state()).names } else { BTreeSet::new() }
     }
 
     /// Guests are denied these addresses from the next [`Overlay::repair`] on.
     pub fn set_server_addresses(&mut self, name: String, addresses: BTreeSet<Ipv4Addr>) {
-        if self.resolved.insert(name, addresses.clone()) == Some(addresses) {
-            return;
-        }
-        let (path, temporary) = (self.config.resolved(), self.config.resolved().with_extension("new"));
-        let bytes = serde_json::to_vec(&self.resolved).unwrap_or_default();
-        if let Err(error) = fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, &path)) {
-            tracing::warn!("cannot write {}: {error}", path.display());
-        }
+        self.servers.set(name, addresses);
     }
 
     /// The probes for the hosts that are up, over each type of overlay that works on both ends.
@@ -265,21 +281,6 @@ impl Overlay {
         Some(ProbeRound { namespace: self.underlay.as_ref()?.namespace.clone(), targets })
     }
 
-    /// A call that lists the UDP flows of a local guest. It starts a program, so it runs without the `Overlay`.
-    pub fn export_flows(&self, vm: VmId) -> impl FnOnce() -> Result<Vec<UdpFlow>> + Send + use<> {
-        let addresses = self.addresses_with_nat(vm);
-        move || {
-            let lists = addresses.iter().map(|(namespace, ip)| namespace.run(|| flows::list(*ip)));
-            Ok(lists.collect::<Result<Vec<_>>>()?.concat())
-        }
-    }
-
-    /// A call that makes the gateways of these flows known for a guest that migrates to this host.
-    pub fn import_flows(&self, vm: VmId, all: Vec<UdpFlow>) -> impl FnOnce() -> Result + Send + use<> {
-        let addresses = self.addresses_with_nat(vm);
-        move || addresses.iter().try_for_each(|(namespace, ip)| namespace.run(|| flows::add(*ip, &all)))
-    }
-
     /// The netlink requests that this process has sent to the namespaces of the current networks.
     pub fn netlink_requests(&self) -> u64 {
         self.networks.values().map(|network| u64::from(network.links.0.requests)).sum()
@@ -299,14 +300,6 @@ impl Overlay {
 
     pub(crate) fn all_parts(&self) -> impl Iterator<Item = NetworkParts<'_>> {
         self.networks.keys().chain(self.physical.networks.keys()).filter_map(|number| self.parts(*number))
-    }
-
-    fn addresses_with_nat(&self, vm: VmId) -> Vec<(Arc<Namespace>, Ipv4Addr)> {
-        let addresses = self.plan.state().current_addresses(vm).filter_map(|(_, address)| {
-            let network = self.networks.values().find(|it| it.name == address.network && it.definition.nat)?;
-            Some((network.namespace.clone(), address.ip))
-        });
-        addresses.collect()
     }
 
     fn endpoint(&self) -> Option<Endpoint> {
@@ -335,6 +328,10 @@ impl Overlay {
                 };
                 if let Err(error) = result {
                     tracing::info!(network = network.name, "cannot apply a change; comparing all entries: {error}");
+                    network.invalidate();
+                }
+                // The forwards are part of the rules, and decide which gateways have forwarding entries.
+                if !is_first_pass && changes.iter().any(|change| matches!(change.entry, Entry::PortForward { .. })) {
                     network.invalidate();
                 }
                 has_failed |= !network.is_synchronized;
@@ -366,6 +363,16 @@ impl Overlay {
         self.errors = errors;
     }
 
+    fn reconcile_floating(&mut self) {
+        let denied = if self.state().floating_attachments.is_empty() {
+            BTreeSet::new()
+        } else {
+            self.servers.denied(self.state(), &self.host)
+        };
+        let Overlay { config, plan, networks: overlays, physical, floating, .. } = self;
+        floating.reconcile(floating::Environment { config, plan, overlays, physical, denied: &denied });
+    }
+
     /// An error of one network or one type of tunnel goes to `errors`, and does not affect the others.
     fn set_up(&mut self, state: &State, depth: Depth, errors: &mut BTreeMap<String, String>) -> Result {
         let (mut host_links, own) = (Links::open()?, self.endpoint());
@@ -390,7 +397,9 @@ impl Overlay {
         let uses = |encrypted| state.networks.values().any(|network| network.encrypted == encrypted);
         let hosts = state.host_overlays.iter().filter_map(|(host, _)| state.overlay_address(*host, false));
         let hosts: Vec<SocketAddr> = hosts.collect();
+        self.ports.update(&self.plan, needed.iter().filter(|(_, (_, it))| it.nat).map(|(vni, _)| *vni));
         let settings = firewall::Settings {
+            forwards: self.ports.targets.clone(),
             uplinks: needed
                 .iter()
                 .filter(|(_, (_, it))| it.nat)
@@ -403,8 +412,11 @@ impl Overlay {
         let firewall = self.firewall.apply(&settings, &self.host);
         // Plain VXLAN must not listen without its source filter.
         let may_listen = firewall.is_ok();
+        if firewall.is_ok() {
+            self.ports.delete_stale_flows(&self.host);
+        }
         firewall.unwrap_or_else(|error| fail(&|network| network.nat || !network.encrypted, error));
-        let denied = self.denied();
+        let denied = self.servers.denied(self.state(), &self.host);
         let underlay = match &mut self.underlay {
             Some(underlay) => underlay,
             none => none.insert(Underlay::open(&self.config.namespaces().join(UNDERLAY))?),
@@ -435,6 +447,8 @@ impl Overlay {
                 denied: denied.clone(),
                 allowed,
                 tunnel_ports: tunnel_ports.clone(),
+                forwards: self.plan.port_forwards(vni).collect(),
+                ipv6_subnet: definition.ipv6_subnet,
             };
             let mut set_up = || {
                 let network = match self.networks.entry(vni) {
@@ -477,26 +491,12 @@ impl Overlay {
     fn tear_down(&mut self) -> Result {
         self.remove_networks(|_, _| false)?;
         let path = self.config.namespaces().join(UNDERLAY);
-        self.underlay = None;
+        (self.underlay, self.ports) = (None, ForwardedPorts::default());
         if path.exists() {
             let mut underlay = Underlay::open(&path)?;
             underlay.remove_tunnel().and_then(|()| underlay.remove_probe())?;
             Namespace::unpin(&path)?;
         }
         self.firewall.apply(&firewall::Settings::default(), &self.host)
-    }
-
-    fn infrastructure(&self) -> Infrastructure {
-        let mut infrastructure = Infrastructure::of(self.plan.state());
-        let mounts = fs::read("/proc/self/mounts").unwrap_or_default();
-        add_file_servers(&String::from_utf8_lossy(&mounts), &mut infrastructure);
-        infrastructure
-    }
-
-    /// The destinations that guests may not reach unless their network allows them.
-    fn denied(&self) -> BTreeSet<Ipv4Net> {
-        let Infrastructure { addresses, names } = self.infrastructure();
-        let resolved = names.iter().filter_map(|name| self.resolved.get(name)).flatten().copied();
-        addresses.into_iter().chain(resolved).map(Ipv4Net::from).chain(self.host.denied()).chain([LINK_LOCAL]).collect()
     }
 }

@@ -3,14 +3,15 @@
 //! The `bridge` table has the anti-spoofing filter, and steers a migrated guest's connections to the host whose gateway
 //! has their NAT state. The `ip` table protects the gateway and the infrastructure, and masquerades.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
-use statemachine::network::{Entry, gateway_mac};
+use statemachine::network::{Entry, HostPort, IpProtocol, floating_mac, gateway_mac};
 
+use crate::floating::PORT_PREFIX;
 use crate::tap;
 
 pub(crate) const BRIDGE: &str = "br0";
@@ -20,12 +21,17 @@ pub(crate) const UPLINK: &str = "quplink";
 pub(crate) const FORMER_GATEWAYS_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 1);
 /// The multicast address at which the VXLAN device sends a copy to each former gateway of the local guests.
 pub(crate) const FORMER_GATEWAYS: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 0);
-/// Each also takes an entry in the host's connection tracking table, which the cluster's own traffic needs.
-const CONNECTIONS_PER_NIC: u32 = 8192;
+/// Like [`FORMER_GATEWAYS_HOP`] and [`FORMER_GATEWAYS`], for the gateways of all hosts on a network with port forwards.
+pub(crate) const ALL_GATEWAYS_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 0, 2);
+pub(crate) const ALL_GATEWAYS: MacAddr = MacAddr(0x0f, 0x71, 0, 0, 0, 1);
+/// For each NIC's outbound connections, and for each forwarded port on a host. They take entries in the host's
+/// connection tracking table, which the cluster's own traffic needs.
+pub(crate) const CONNECTION_LIMIT: u32 = 8192;
 /// Packets per second that one NIC may send to many receivers at once, and as ARP or DHCP.
 const FLOOD_RATE: u32 = 1000;
 /// The sets whose elements come from the plan.
-const PLAN_SETS: [&str; 4] = ["senders", "taps", "dhcp_clients", "departed"];
+const PLAN_SETS: [&str; 5] = ["senders", "ipv6_senders", "taps", "dhcp_clients", "departed"];
+const IS_MULTICAST: &str = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -36,6 +42,8 @@ pub(crate) struct Settings {
     pub(crate) allowed: Vec<Ipv4Net>,
     /// The UDP ports of plain VXLAN, which accepts every packet from a host's address.
     pub(crate) tunnel_ports: BTreeSet<u16>,
+    pub(crate) forwards: BTreeMap<HostPort, SocketAddrV4>,
+    pub(crate) ipv6_subnet: Option<Ipv6Net>,
 }
 
 /// One transaction that replaces all rules and empties the sets for [`elements`]. With `keep_flows`, it keeps what the
@@ -51,6 +59,17 @@ pub(crate) fn tables(settings: &Settings, keep_flows: bool) -> String {
     for set in PLAN_SETS {
         let _ = writeln!(text, "flush set bridge quorate {set}");
     }
+    text += "flush map bridge quorate floating\nflush map ip quorate forwards\n";
+    for (HostPort { protocol, port }, target) in &settings.forwards {
+        let (ip, target_port) = (target.ip(), target.port());
+        let _ = writeln!(text, "add element ip quorate forwards {{ {protocol} . {port} : {ip} . {target_port} }}");
+    }
+    for (protocol, set) in
+        [(IpProtocol::Udp, "bridge quorate udp_targets"), (IpProtocol::Tcp, "ip quorate tcp_targets")]
+    {
+        let targets = settings.forwards.iter().filter(|(port, _)| port.protocol == protocol);
+        text += &fill(set, targets.map(|(_, it)| format!("{} . {}", it.ip(), it.port())).collect::<BTreeSet<_>>());
+    }
     text += &fill("ip quorate denied", &settings.denied);
     text += &fill("ip quorate allowed", &settings.allowed);
     text + &fill("ip quorate tunnel_ports", &settings.tunnel_ports)
@@ -65,10 +84,12 @@ pub(crate) fn elements<'a>(verb: &str, entries: impl Iterator<Item = &'a Entry>)
             Entry::Filter { mac, ip } => {
                 let tap = tap::name(*mac);
                 command("senders", format!("\"{tap}\" . {mac} . {ip}"));
+                command("ipv6_senders", format!("\"{tap}\" . {:#x}", ip.to_bits()));
                 command("taps", format!("\"{tap}\" . {mac}"));
                 command("dhcp_clients", format!("\"{tap}\" . 0x{}", &tap[1..]));
             }
             Entry::Departed { mac } => command("departed", mac.to_string()),
+            Entry::Floating { ip, mac, .. } => command("floating", format!("{mac} : {}", floating_mac(*ip))),
             _ => {}
         }
     }
@@ -98,18 +119,24 @@ fn bridge_table(settings: &Settings) -> String {
     let (any, own, subnet) = (gateway_mac(0), gateway_mac(settings.index), settings.subnet);
     let flood_limit = flood_limit();
     let is_gateway = format!("& ff:ff:ff:ff:00:00 == {any}");
-    let is_multicast = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00";
+    let ipv6 = settings.ipv6_subnet.map_or_else(|| "chain from_ipv6 { drop; }".to_owned(), ipv6_chains);
+    let (gateway_change, is_copy) = (gateway_change(), format!("& ff:ff:ff:ff:ff:fe == {FORMER_GATEWAYS}"));
     let flows = "type ipv4_addr . inet_service . ipv4_addr . inet_service : ether_addr; flags dynamic,timeout; timeout 2m; size 262144";
     format!(
         r#"table bridge quorate {{
     set senders {{ type ifname . ether_addr . ipv4_addr; }}
+    set ipv6_senders {{ typeof iifname . @nh,160,32; }}
     set taps {{ type ifname . ether_addr; }}
     set dhcp_clients {{ typeof iifname . @th,288,48; }}
     set departed {{ type ether_addr; }}
     set flooders {{ type ipv4_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
     set configurers {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    set udp_targets {{ type ipv4_addr . inet_service; }}
+    set udp_gateways {{ type ipv4_addr . inet_service . ipv4_addr . inet_service . ether_addr; flags dynamic,timeout; timeout 2s; size 262144; }}
+    map floating {{ type ether_addr : ether_addr; }}
     map tcp_flows {{ {flows}; }}
     map udp_flows {{ {flows}; }}
+    {ipv6}
     chain dhcp {{
         update @configurers {{ ether saddr {flood_limit} }} drop
         iifname . @th,288,48 @dhcp_clients accept
@@ -117,6 +144,7 @@ fn bridge_table(settings: &Settings) -> String {
     }}
     chain to_gateway {{
         ether daddr != {any} drop
+        ip daddr != {subnet} ether daddr set ether saddr map @floating accept
         ether daddr set ip saddr . tcp sport . ip daddr . tcp dport map @tcp_flows
         ether daddr set ip saddr . udp sport . ip daddr . udp dport map @udp_flows
         ether daddr {own} ether daddr set {any}
@@ -126,17 +154,18 @@ fn bridge_table(settings: &Settings) -> String {
         udp dport 67 goto dhcp
         udp dport 68 drop
         ether daddr {is_gateway} goto to_gateway
-        ether daddr {FORMER_GATEWAYS} drop
-        {is_multicast} update @flooders {{ ip saddr {flood_limit} }} drop
+        ether daddr {is_copy} drop
+        {IS_MULTICAST} update @flooders {{ ip saddr {flood_limit} }} drop
         accept
     }}
     chain from_gateway {{
+        {gateway_change}
         update @tcp_flows {{ ip daddr . tcp dport . ip saddr . tcp sport : ether saddr }}
         update @udp_flows {{ ip daddr . udp dport . ip saddr . udp sport : ether saddr }}
         accept
     }}
     chain from_overlay {{
-        ether daddr {{ {own}, {FORMER_GATEWAYS} }} ether daddr set {any} meta pkttype set host meta mark set 1 accept
+        ether daddr {{ {own}, {FORMER_GATEWAYS}, {ALL_GATEWAYS} }} ether daddr set {any} meta pkttype set host meta mark set 1 accept
         ether saddr {is_gateway} goto from_gateway
         accept
     }}
@@ -153,18 +182,31 @@ fn bridge_table(settings: &Settings) -> String {
         ether type ip iifname . ether saddr . ip saddr @senders goto from_guest
         ether type arp goto from_arp
         ether type ip ip saddr 0.0.0.0 udp dport 67 iifname . ether saddr @taps goto dhcp
+        ether type ip6 iifname . ether saddr @taps goto from_ipv6
+        iifname "{PORT_PREFIX}*" ether type ip accept
+    }}
+    chain input {{
+        type filter hook input priority filter; policy accept;
+        meta protocol != ip6 accept
+        icmpv6 type nd-router-solicit accept
+        udp dport 547 accept
+        drop
     }}
     chain forward {{
         type filter hook forward priority filter; policy accept;
         iifname "{VXLAN}" oifname "{VXLAN}" ether daddr != @departed drop
         ether type arp oifname "{VXLAN}" drop
         udp dport 67 drop
+        meta protocol ip6 udp dport 547 drop
+        meta protocol ip6 icmpv6 type nd-router-solicit drop
     }}
     chain output {{
         type filter hook output priority filter; policy accept;
         oifname "{VXLAN}" ether daddr ff:ff:ff:ff:ff:ff drop
+        oifname "{VXLAN}" ether type ip6 drop
         oifname "{VXLAN}" ether saddr set {own} accept
-        ether daddr {FORMER_GATEWAYS} drop
+        ether daddr {is_copy} drop
+        {gateway_change}
         ip saddr != {subnet} update @udp_flows {{ ip daddr . udp dport . ip saddr . udp sport : {own} }}
     }}
 }}
@@ -172,8 +214,51 @@ fn bridge_table(settings: &Settings) -> String {
     )
 }
 
+/// The rules for a packet from a gateway to a guest. An update never changes the value of a flow map, so they delete the
+/// entry if the client may have changed to another host's forwarded port: at a SYN, and for UDP every two seconds.
+fn gateway_change() -> String {
+    let [tcp, udp] = ["tcp", "udp"].map(|name| format!("ip daddr . {name} dport . ip saddr . {name} sport"));
+    let seen = format!("{udp} . ether saddr");
+    format!(
+        "tcp flags & (syn|ack) == syn delete @tcp_flows {{ {tcp} : ether saddr }}
+        ip daddr . udp dport @udp_targets {seen} != @udp_gateways add @udp_gateways {{ {seen} }} delete @udp_flows {{ {udp} : ether saddr }}"
+    )
+}
+
+/// A NIC's IPv6 address ends with its IPv4 address, which is at bit 160 both in the source address and in the target of
+/// a neighbor message. Link-local addresses are the guests' choice, except that of the gateway. Their duplicate
+/// address detection is dropped, because any guest could make it fail. A fragment could hide a neighbor message, which
+/// has the hop limit 255. A multicast listener query would make all other guests send.
+fn ipv6_chains(subnet: Ipv6Net) -> String {
+    let (network, flood_limit, gateways) = (subnet.network(), flood_limit(), gateway_mac(0));
+    let prefix = network.to_bits() >> 32;
+    format!(
+        r#"set ipv6_flooders {{ type ether_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    chain own_target {{
+        @th,64,96 {prefix:#x} iifname . @th,160,32 @ipv6_senders return
+        ip6 daddr != ff00::/8 @th,64,64 0xfe80000000000000 @th,128,64 != 1 return
+        drop
+    }}
+    chain from_ipv6 {{
+        ether daddr & ff:ff:ff:ff:00:00 == {gateways} drop
+        {IS_MULTICAST} ether daddr & ff:ff:00:00:00:00 != 33:33:00:00:00:00 drop
+        {IS_MULTICAST} update @ipv6_flooders {{ ether saddr {flood_limit} }} drop
+        ip6 hoplimit 255 exthdr frag exists drop
+        icmpv6 type mld-listener-query drop
+        icmpv6 type nd-router-advert drop
+        icmpv6 type nd-redirect drop
+        udp dport 546 drop
+        icmpv6 type nd-neighbor-advert jump own_target
+        ip6 saddr {network}/96 iifname . @nh,160,32 @ipv6_senders accept
+        ip6 saddr fe80::/64 ip6 saddr != fe80::1 accept
+        ip6 saddr :: icmpv6 type {{ 131, 133, 143 }} accept
+        drop
+    }}"#
+    )
+}
+
 /// A TCP segment that belongs to no connection here may belong to one that began before a migration, so `prerouting`
-/// copies it to the former gateways. The one that knows it forwards it, and the response fills the flow map. The mark
+/// copies it to the former gateways, or from a forwarded port to all. The one that knows it forwards it, and the response fills the flow map. The mark
 /// identifies packets from other hosts, which are not copied again.
 ///
 /// Frames to link-local MAC addresses bypass the bridge with its filter, and arrive on the tap; `raw_in` drops them
@@ -186,12 +271,15 @@ fn ip_table(settings: &Settings) -> String {
         r#"table ip quorate {{
     set denied {{ type ipv4_addr; flags interval; auto-merge; }}
     set allowed {{ type ipv4_addr; flags interval; auto-merge; }}
+    set tcp_targets {{ type ipv4_addr . inet_service; }}
     set tunnel_ports {{ type inet_service; }}
     set connections {{ type ipv4_addr; flags dynamic; size 65536; }}
     set flooders {{ type ipv4_addr; flags dynamic,timeout; timeout 10s; size 65536; }}
+    map forwards {{ type inet_proto . inet_service : ipv4_addr . inet_service; }}
     chain unknown_connection {{
         meta mark != 0 drop
         update @flooders {{ ip saddr {flood_limit} }} drop
+        ip saddr . tcp sport @tcp_targets dup to {ALL_GATEWAYS_HOP} device "{BRIDGE}" drop
         dup to {FORMER_GATEWAYS_HOP} device "{BRIDGE}"
         drop
     }}
@@ -210,8 +298,12 @@ fn ip_table(settings: &Settings) -> String {
         ct state invalid iifname "{BRIDGE}" ip protocol tcp goto unknown_connection
         ct state invalid drop
     }}
+    chain forward_port {{
+        type nat hook prerouting priority dstnat; policy accept;
+        iifname "{UPLINK}" meta l4proto {{ tcp, udp }} dnat ip to meta l4proto . th dport map @forwards
+    }}
     chain admit {{
-        ct state new ct status ! confirmed add @connections {{ ip saddr ct count over {CONNECTIONS_PER_NIC} }} {reject}
+        ct state new ct status ! confirmed add @connections {{ ip saddr ct count over {CONNECTION_LIMIT} }} {reject}
         accept
     }}
     chain input {{
@@ -226,6 +318,7 @@ fn ip_table(settings: &Settings) -> String {
     }}
     chain outbound {{
         ip daddr @denied udp dport @tunnel_ports {reject}
+        ct status dnat accept
         ip daddr @allowed goto admit
         ip daddr @denied {reject}
         goto admit
@@ -234,6 +327,7 @@ fn ip_table(settings: &Settings) -> String {
         type filter hook forward priority filter; policy drop;
         tcp flags & syn == syn tcp option maxseg size set rt mtu
         iifname "{UPLINK}" ct state established,related accept
+        iifname "{UPLINK}" ct status dnat ip saddr != {subnet} accept
         iifname "{BRIDGE}" oifname "{UPLINK}" goto outbound
     }}
     chain postrouting {{

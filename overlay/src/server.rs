@@ -15,10 +15,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::process::{Pid, Signal, kill_process};
-use statemachine::network::{Entry, Network, dns_names};
+use statemachine::network::{Entry, Network, dns_names, gateway_mac};
 
 use crate::error::{During, Error, Result, unless};
 use crate::namespace::Namespace;
+use crate::packet;
 use crate::rules::BRIDGE;
 
 /// Each network's server has this uid plus its VNI. The range below it belongs to VMMs.
@@ -60,6 +61,8 @@ impl Server {
             gateway: network.gateway(),
             mtu: network.mtu,
             has_nat: network.nat,
+            ipv6_subnet: network.ipv6_subnet,
+            gateway_mac: gateway_mac(0),
             records: records
                 .iter()
                 .map(|&(ip, mac, vm)| netd::Record { mac, ip, name: names.get(vm).cloned() })
@@ -132,7 +135,7 @@ impl Server {
         Ok(())
     }
 
-    fn spawn(&self, program: &Path, name: &str, sockets: &[OwnedFd; 3], lock: &File) -> io::Result<Child> {
+    fn spawn(&self, program: &Path, name: &str, sockets: &[OwnedFd; 4], lock: &File) -> io::Result<Child> {
         fs::metadata(program)?;
         let mut command = Command::new(program);
         if Path::new("/run/systemd/system").is_dir() {
@@ -143,7 +146,9 @@ impl Server {
             command.arg(format!("--description=Quorate DHCP and DNS of network {name}")).arg("--").arg(program);
         }
         let inherited: Vec<RawFd> = sockets.iter().map(AsRawFd::as_raw_fd).chain([lock.as_raw_fd()]).collect();
-        for (option, descriptor) in ["--dhcp-fd", "--dns-udp-fd", "--dns-tcp-fd", "--lock-fd"].iter().zip(&inherited) {
+        for (option, descriptor) in
+            ["--dhcp-fd", "--dns-udp-fd", "--dns-tcp-fd", "--ipv6-fd", "--lock-fd"].iter().zip(&inherited)
+        {
             command.arg(option).arg(descriptor.to_string());
         }
         command.arg("--directory").arg(&self.directory).arg("--user").arg(self.uid.to_string());
@@ -204,8 +209,8 @@ impl Server {
     }
 }
 
-/// DHCP, DNS by UDP and DNS by TCP.
-fn sockets(gateway: Ipv4Addr) -> io::Result<[OwnedFd; 3]> {
+/// DHCP, DNS by UDP, DNS by TCP, and the IPv6 frames of the bridge.
+fn sockets(gateway: Ipv4Addr) -> io::Result<[OwnedFd; 4]> {
     let dhcp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 67))?;
     dhcp.set_broadcast(true)?;
     setsockopt(&dhcp, sockopt::BindToDevice, &BRIDGE.into())?;
@@ -222,5 +227,6 @@ fn sockets(gateway: Ipv4Addr) -> io::Result<[OwnedFd; 3]> {
         )
     };
     nix::errno::Errno::result(result)?;
-    Ok([dhcp.into(), UdpSocket::bind((gateway, 53))?.into(), TcpListener::bind((gateway, 53))?.into()])
+    let ipv6 = packet::open(nix::net::if_::if_nametoindex(BRIDGE)?, libc::ETH_P_IPV6 as u16)?;
+    Ok([dhcp.into(), UdpSocket::bind((gateway, 53))?.into(), TcpListener::bind((gateway, 53))?.into(), ipv6])
 }

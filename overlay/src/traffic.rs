@@ -1,5 +1,6 @@
 //! The operations of [`Overlay`] on the traffic of single guests: their connections, drop counters and captures.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use pnet_base::MacAddr;
@@ -8,6 +9,7 @@ use statemachine::state::Nic;
 
 use crate::capture::Capture;
 use crate::error::{Error, Result};
+use crate::flows::{self, UdpFlow};
 use crate::namespace::Namespace;
 use crate::nft;
 use crate::policy::{self, DropCount, Policies, TrackedConnection};
@@ -27,6 +29,29 @@ impl Overlay {
         let state = self.state();
         let nics = state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()).into_iter().flat_map(|spec| &spec.nics);
         nics.filter_map(move |nic| Some((nic, nic.mac_of(vm), self.parts(state.network_number(&nic.network)?)?)))
+    }
+
+    /// A call that lists the UDP flows of a local guest. It starts a program, so it runs without the `Overlay`.
+    pub fn export_flows(&self, vm: VmId) -> impl FnOnce() -> Result<Vec<UdpFlow>> + Send + use<> {
+        let addresses = self.addresses_with_nat(vm);
+        move || {
+            let lists = addresses.iter().map(|(namespace, ip)| namespace.run(|| flows::list(*ip)));
+            Ok(lists.collect::<Result<Vec<_>>>()?.concat())
+        }
+    }
+
+    /// A call that makes the gateways of these flows known for a guest that migrates to this host.
+    pub fn import_flows(&self, vm: VmId, all: Vec<UdpFlow>) -> impl FnOnce() -> Result + Send + use<> {
+        let addresses = self.addresses_with_nat(vm);
+        move || addresses.iter().try_for_each(|(namespace, ip)| namespace.run(|| flows::add(*ip, &all)))
+    }
+
+    fn addresses_with_nat(&self, vm: VmId) -> Vec<(Arc<Namespace>, Ipv4Addr)> {
+        let addresses = self.state().current_addresses(vm).filter_map(|(_, address)| {
+            self.state().networks.get(&address.network).filter(|network| network.nat)?;
+            Some((self.namespace(&address.network)?, address.ip))
+        });
+        addresses.collect()
     }
 
     /// A call that lists the connections that the security groups of a guest track, also for a minute after it has

@@ -2,6 +2,7 @@
 
 mod audit;
 mod host_network;
+mod inbound;
 mod network;
 mod people;
 mod request;
@@ -29,6 +30,7 @@ use crate::state::{
 
 pub use audit::AuditRecord;
 pub use host_network::HostNetworkCommand;
+pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
@@ -610,6 +612,7 @@ pub enum Command {
     },
     Traffic(Box<TrafficCommand>),
     HostNetwork(Box<HostNetworkCommand>),
+    Inbound(Box<InboundCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -722,6 +725,7 @@ impl Command {
             | Command::VmLink { .. }
             | Command::Traffic(_)
             | Command::HostNetwork(_)
+            | Command::Inbound(_)
             | Command::ReportOverlay { .. }
             | Command::ReportFirewallRestored { .. } => crate::network::Network::FEATURE_LEVEL,
             // Every release can decode these.

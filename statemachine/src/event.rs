@@ -30,8 +30,8 @@ use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
 use crate::network::{
-    ChangeStep, HostNetworkChange, HostNetworkStatus, MacRange, Network, NetworkRole, OverlayStatus, PhysicalNetwork,
-    SecurityGroup,
+    ChangeStep, FloatingRange, HostNetworkChange, HostNetworkStatus, IpProtocol, MacRange, Network, NetworkRole,
+    OverlayStatus, PhysicalNetwork, SecurityGroup,
 };
 use crate::scheduler::Explanation;
 use crate::state::{
@@ -423,6 +423,30 @@ events! {
     198 NetworkRoleChanged level 12 { cluster: ClusterId, role: NetworkRole, #[schema(value_type = Option<String>)] subnet: Option<ipnet::IpNet> }
     /// A migration to `host` uses the management network, although the cluster has a migration network.
     199 MigrationNetworkBypassed level 12 { vm: VmId, host: HostId, why: String }
+    /// Every host forwards `port` to `target_port` of the NIC.
+    200 PortForwardCreated level 12 { vm: VmId, protocol: IpProtocol, port: u16, nic: String, target_port: u16 }
+    /// The forward was deleted, or its NIC was.
+    201 PortForwardRemoved level 12 { vm: VmId, protocol: IpProtocol, port: u16 }
+    /// The range of a physical network's floating IP addresses was set or deleted.
+    202 FloatingRangeChanged level 12 { network: String, range: Option<FloatingRange> }
+    /// A floating IP address was allocated from the range of a physical network.
+    203 FloatingIpCreated level 12 { #[schema(value_type = String)] ip: Ipv4Addr, network: String }
+    /// The floating IP address now leads to this NIC.
+    204 FloatingIpAttached level 12 { #[schema(value_type = String)] ip: Ipv4Addr, vm: VmId, nic: String }
+    /// The floating IP address was detached, or its NIC was deleted. It stays allocated.
+    205 FloatingIpDetached level 12 { #[schema(value_type = String)] ip: Ipv4Addr, vm: VmId }
+    /// The floating IP address is free again.
+    206 FloatingIpRemoved level 12 { #[schema(value_type = String)] ip: Ipv4Addr, network: String }
+    /// The site's API address was set or deleted.
+    207 ApiAddressChanged level 12 { site: SiteId, #[schema(value_type = Option<String>)] address: Option<std::net::SocketAddr> }
+    /// The host takes the API address over, once no other host can have it.
+    208 ApiAddressAssigned level 12 { host: HostId }
+    /// The former holder has removed the API address.
+    209 ApiAddressReleased level 12 { host: HostId }
+    /// The host serves the API address.
+    210 ApiAddressActivated level 12 { host: HostId }
+    /// The host cannot serve the API address. It keeps trying unless another host gets it.
+    211 ApiAddressFailed level 12 { host: HostId, why: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -621,6 +645,18 @@ impl Event {
             Event::HostNetworkReported(e) => vec![host(&e.host)],
             Event::NetworkRoleChanged(e) => vec![format!("cluster/{}", e.cluster)],
             Event::MigrationNetworkBypassed(e) => vec![vm(&e.vm), host(&e.host)],
+            Event::PortForwardCreated(e) => vec![vm(&e.vm)],
+            Event::PortForwardRemoved(e) => vec![vm(&e.vm)],
+            Event::FloatingRangeChanged(e) => vec![format!("network/{}", e.network)],
+            Event::FloatingIpCreated(e) => vec![format!("network/{}", e.network)],
+            Event::FloatingIpAttached(e) => vec![vm(&e.vm)],
+            Event::FloatingIpDetached(e) => vec![vm(&e.vm)],
+            Event::FloatingIpRemoved(e) => vec![format!("network/{}", e.network)],
+            Event::ApiAddressChanged(e) => vec![format!("site/{}", e.site)],
+            Event::ApiAddressAssigned(e) => vec![host(&e.host)],
+            Event::ApiAddressReleased(e) => vec![host(&e.host)],
+            Event::ApiAddressActivated(e) => vec![host(&e.host)],
+            Event::ApiAddressFailed(e) => vec![host(&e.host)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use crate::command::Command;
+use crate::command::{Command, InboundCommand};
 use crate::evacuation::{self, Departure};
 use crate::fencing;
 use crate::ids::{HostId, Seq, VmId};
@@ -17,6 +17,7 @@ pub fn due(state: &State, leader: HostId) -> Vec<Command> {
         .into_iter()
         .chain(leader_change(state, leader))
         .chain(power(state))
+        .chain(state.next_api_holder(leader).map(|host| InboundCommand::ApiAssign { host }.into()))
         .chain(upgrade::next(state, leader).map(|host| Command::HostUpgrade { host }))
         .chain(spm_grants(state, leader))
         .chain(placements(state))

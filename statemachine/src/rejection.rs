@@ -27,6 +27,8 @@ pub enum Noun {
     Job,
     Network,
     SecurityGroup,
+    PortForward,
+    FloatingIp,
 }
 
 impl Noun {
@@ -59,6 +61,8 @@ impl fmt::Display for Noun {
             Noun::Job => "job",
             Noun::Network => "network",
             Noun::SecurityGroup => "security group",
+            Noun::PortForward => "port forward",
+            Noun::FloatingIp => "floating address",
         })
     }
 }
@@ -178,6 +182,8 @@ fn list_command(noun: &Noun) -> String {
         Noun::DataCenter => "spm".to_owned(),
         Noun::AffinityGroup => "affinity list".to_owned(),
         Noun::SecurityGroup => "security-group list".to_owned(),
+        Noun::PortForward => "network forward list".to_owned(),
+        Noun::FloatingIp => "network floating list".to_owned(),
         Noun::Snapshot => "snapshot list VM".to_owned(),
         _ => format!("{noun} list"),
     }

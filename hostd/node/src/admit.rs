@@ -82,8 +82,9 @@ async fn admit(member: &Arc<Member>, request: HostJoinRequest) -> Result<HostJoi
         return Err(Problem::new(Code::Internal, "the join was committed but returned no host id"));
     };
     let address = request.candidate.address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
+    let addresses: Vec<_> = address.into_iter().chain(fold.state.api_address().map(|api| api.address.ip())).collect();
     let issued = ca
-        .sign_request(&request.csr, host, address.as_slice(), member.now_ms())
+        .sign_request(&request.csr, host, &addresses, member.now_ms())
         .map_err(|error| Problem::new(Code::BadRequest, in_full(&error)))?;
     let command = Command::CertificateIssue {
         host,

@@ -55,6 +55,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(network_alarms::of(&fold.state, host.networks.warnings()));
     alarms.extend(network_alarms::of_hosts(&fold.state, host.networks.lost_seq()));
+    alarms.extend(network_alarms::of_inbound(&fold.state));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(reservations(&fold));

@@ -1,6 +1,6 @@
 //! The alarms of networks: those of all hosts from the log, and this host's own warnings.
 
-use hostd_api::network::{BlockedOverlay, NO_LINK};
+use hostd_api::network::{ApiAddressView, BlockedOverlay, NO_LINK, host_name};
 use hostd_api::rows::Message;
 use overlay::{UPLINK_PREFIX, Warning};
 use statemachine::network::{ChangeStep, HostNetworking, NetworkRole};
@@ -102,6 +102,23 @@ pub(crate) fn of_hosts(state: &State, lost_seq: Option<Seq>) -> Vec<Message> {
         Message::new("network-log-older", [("seq", seq.to_string())], text)
     });
     older.into_iter().chain(alarms.into_iter().take(SHOWN)).chain(roles.into_iter().take(SHOWN)).collect()
+}
+
+/// The alarms of the API address, of port forwards and of floating addresses.
+pub(crate) fn of_inbound(state: &State) -> impl Iterator<Item = Message> {
+    let api = ApiAddressView::of(state).and_then(|api| {
+        let (address, why) = (api.ip.to_string(), api.problem?);
+        let text = format!("the API address {address} is not available: {why}");
+        Some(Message::new("api-address-down", [("address", address), ("why", why)], text))
+    });
+    let errors =
+        state.host_overlays.iter().flat_map(|(id, it)| it.status.inbound_errors.iter().map(|error| (*id, error)));
+    let failed = errors.map(|(host, (subject, why))| {
+        let host = host_name(state, host);
+        let text = format!("host {host} cannot serve {subject}: {why}");
+        Message::new("inbound-failed", [("host", host), ("subject", subject.clone()), ("why", why.clone())], text)
+    });
+    api.into_iter().chain(failed.take(SHOWN))
 }
 
 /// The NICs that keep a VM from starting. A restored snapshot, a pool or an imported domain can have them.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use consensus::node::{NodeMetrics, NodeStatus, Role};
 use hostd_api::sample::Sample;
 use prometheus::{IntCounter, IntGaugeVec};
-use statemachine::network::{HostNetworking, NetworkRole};
+use statemachine::network::{ApiPhase, HostNetworking, NetworkRole};
 use statemachine::view::{host_status, vm_status};
 use statemachine::{HostId, State};
 
@@ -29,6 +29,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_networks(metrics, member.own(), &fold.state);
     set_drops(metrics, host, &fold.state);
     set_host_network(metrics, member.own(), &fold.state);
+    set_inbound(metrics, member.own(), &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
         set_usage(metrics, sample);
@@ -152,6 +153,19 @@ fn set_host_network(metrics: &Metrics, own: HostId, state: &State) {
         ("edited", !status.edited.is_empty()),
     ] {
         metrics.network_host_change.with_label_values(&[name]).set(is_set.into());
+    }
+}
+
+fn set_inbound(metrics: &Metrics, own: HostId, state: &State) {
+    let failed = state.host_overlays.get(&own).map_or(0, |overlay| overlay.status.inbound_errors.len());
+    let (forwards, floating) = (state.port_forwards.len(), state.floating_ips.len());
+    for (kind, count) in [("port_forward", forwards), ("floating_ip", floating), ("failed", failed)] {
+        metrics.network_inbound.with_label_values(&[kind]).set(count as i64);
+    }
+    metrics.network_api_address.reset();
+    if let Some(api) = state.api_address() {
+        let is_holder = api.holder == Some(own) && api.phase == ApiPhase::Active;
+        metrics.network_api_address.with_label_values(&[api.address.to_string()]).set(is_holder.into());
     }
 }
 

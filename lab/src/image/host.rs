@@ -48,6 +48,8 @@ const NETWORK_MODULES: &[&str] = &[
     "nft_masq",
     "nft_nat",
     "nft_ct",
+    "nft_fib_inet",
+    "nf_conntrack_netlink",
     "nft_limit",
     "nft_connlimit",
     "nft_reject_ipv4",

@@ -90,6 +90,8 @@ pub enum Scenario {
     Vlan,
     /// Security groups, rate limits, a mirror port and a capture, across migrations.
     SecurityGroups,
+    /// Connections through port forwards and a floating address, across a migration and the loss of the former host.
+    Inbound,
     /// A VNC session survives migrations.
     Screen,
     /// The QEMU guest agent: guest information, command execution, freezing.
@@ -176,6 +178,7 @@ impl Scenario {
             | Scenario::NetworkDebian
             | Scenario::Vlan
             | Scenario::SecurityGroups
+            | Scenario::Inbound
             | Scenario::Firmware
             | Scenario::Q35
             | Scenario::Agent
@@ -296,6 +299,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Import => import::run(stage, options.runs == Some(1)).await,
         Scenario::Netboot => netboot::run(stage).await,
         Scenario::SecurityGroups => network::groups::run(stage).await,
+        Scenario::Inbound => network::inbound::run(stage).await,
         Scenario::Vlan => network::vlan::run(stage).await,
         Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
         Scenario::Screen => screen::run(stage, runs(20)).await,

@@ -107,6 +107,12 @@ fn security_groups_limits_and_mirroring_follow_a_migrating_guest() {
     run_scenario(&["show", "security-groups"], "security-groups: ok");
 }
 
+#[test]
+#[ignore = "takes minutes: `make test-lab`"]
+fn connections_from_outside_follow_a_migrating_guest() {
+    run_scenario(&["show", "inbound"], "inbound: ok");
+}
+
 /// One migration for each firmware type; `lab show emulated-devices` runs 20.
 #[test]
 #[ignore = "downloads fio and iperf3, and takes minutes: `make test-lab`"]

@@ -13,6 +13,9 @@ use tokio::net::UdpSocket;
 use crate::index::Index;
 use crate::watched_file::WatchedFile;
 
+pub(crate) const LEASE_SECONDS: u32 = 24 * 60 * 60;
+pub(crate) const RENEWAL_SECONDS: u32 = LEASE_SECONDS / 2;
+pub(crate) const REBINDING_SECONDS: u32 = LEASE_SECONDS / 8 * 7;
 const MAX_REQUEST_BYTES: usize = 1500;
 
 /// Serves forever. Socket errors are not logged, because a guest can cause them and clients retransmit.

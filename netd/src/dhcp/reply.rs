@@ -6,10 +6,10 @@ use dhcproto::Encodable;
 use dhcproto::v4::{CLIENT_PORT, DhcpOption, Message, MessageType, Opcode};
 
 use super::request::Request;
+use super::{LEASE_SECONDS, REBINDING_SECONDS, RENEWAL_SECONDS};
 use crate::Record;
 use crate::index::Index;
 
-const LEASE_SECONDS: u32 = 24 * 60 * 60;
 /// The size of a BOOTP message (RFC 1542, section 2.1). Some clients drop shorter replies.
 const MIN_REPLY_BYTES: usize = 300;
 
@@ -41,8 +41,8 @@ pub(crate) fn respond(request: &[u8], index: &Index) -> Option<Reply> {
         reply.set_yiaddr(record.ip);
         options.extend([
             DhcpOption::AddressLeaseTime(LEASE_SECONDS),
-            DhcpOption::Renewal(LEASE_SECONDS / 2),
-            DhcpOption::Rebinding(LEASE_SECONDS / 8 * 7),
+            DhcpOption::Renewal(RENEWAL_SECONDS),
+            DhcpOption::Rebinding(REBINDING_SECONDS),
         ]);
     }
     reply.set_opts(options.into_iter().collect());

@@ -1,10 +1,11 @@
-//! The DNS server: authoritative for the network's domain and subnet, and a forwarder for all other names.
+//! The DNS server: authoritative for the network's domain and subnets, and a forwarder for all other names.
 
 mod decision;
 mod forward;
 mod limiter;
 mod request;
 mod resolv_conf;
+mod reverse;
 mod service;
 mod tcp;
 #[cfg(test)]

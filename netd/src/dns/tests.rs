@@ -10,7 +10,7 @@ use tokio::net::UdpSocket;
 use super::forward::forward;
 use super::{Decision, Transport, decide};
 use crate::Record;
-use crate::index::{Index, example};
+use crate::index::{Index, dual_stack_example, example};
 
 const A: u8 = 1;
 const NS: u8 = 2;
@@ -105,6 +105,34 @@ fn local_names_are_answered_and_others_are_forwarded_only_with_nat() {
         assert_eq!(outcome(&query(name, kind), &with_nat), expected, "{name} type {kind}");
         assert_eq!(outcome(&query(name, kind), &isolated), expected.replace("forward", "Refused"), "{name}");
     }
+}
+
+#[test]
+fn aaaa_and_ip6_arpa_records_exist_only_with_an_ipv6_subnet() {
+    let apex = "3.0.0.0.2.0.0.0.1.0.0.0.0.0.d.f.ip6.arpa";
+    let reverse = |nibbles: &str| format!("{nibbles}.0.0.0.0.0.0.0.0.{apex}");
+    let (no_data, no_name) = (&*format!("NoError SOA {apex}."), &*format!("NXDomain SOA {apex}."));
+    for (name, kind, expected) in [
+        ("web.default.internal".into(), AAAA, "NoError fd00:1:2:3::a01:1002 fd00:1:2:3::a01:1003"),
+        ("web.default.internal".into(), A, "NoError 10.1.16.2 10.1.16.3"),
+        ("web".into(), AAAA, "NoError fd00:1:2:3::a01:1002 fd00:1:2:3::a01:1003"),
+        ("prod.default.internal".into(), AAAA, "NoError SOA default.internal."),
+        (reverse("4.0.0.1.1.0.a.0").to_uppercase(), PTR, "NoError db.prod.default.internal."),
+        (reverse("4.0.0.1.1.0.a.0"), AAAA, no_data),
+        (reverse("0.0.1.1.0.a.0"), PTR, no_data),
+        (format!("0.{apex}"), PTR, no_data),
+        (apex.into(), PTR, no_data),
+        (reverse("5.0.0.1.1.0.a.0"), PTR, no_name),
+        (reverse("1.0.1.1.0.a.0"), PTR, no_name),
+        (reverse("04.0.0.1.1.0.a.0"), PTR, no_name),
+        (reverse("0.4.0.0.1.1.0.a.0"), PTR, no_name),
+        (format!("4.0.0.1.1.0.a.0.1.0.0.0.0.0.0.0.{apex}"), PTR, no_name),
+        (apex.replace('3', "4"), PTR, "forward"),
+        (apex[2..].into(), PTR, "forward"),
+    ] {
+        assert_eq!(outcome(&query(&name, kind), &dual_stack_example()), expected, "{name} type {kind}");
+    }
+    assert_eq!(outcome(&query(&reverse("4.0.0.1.1.0.a.0"), PTR), &example(|_| {})), "forward");
 }
 
 #[test]

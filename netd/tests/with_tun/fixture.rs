@@ -3,17 +3,23 @@
 use std::fs::{self, File, Permissions};
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use netd::{Record, Table};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use tempfile::TempDir;
+
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+const GATEWAY_MAC: &str = "02:00:00:00:00:01";
 
 pub struct Namespace(File);
 
@@ -60,6 +66,8 @@ pub fn table() -> Table {
         domain: "default.internal".into(),
         subnet: "10.1.16.0/20".parse().unwrap(),
         gateway: [10, 1, 16, 1].into(),
+        ipv6_subnet: None,
+        gateway_mac: GATEWAY_MAC.parse().unwrap(),
         mtu: 1390,
         has_nat: true,
         records: vec![Record { mac, ip: [10, 1, 16, 2].into(), name: Some("web".into()) }],
@@ -71,6 +79,9 @@ impl Fixture {
         let (host, network, guest) = (Namespace::new(), Namespace::new(), Namespace::new());
         let peer = format!("/proc/{}/fd/{}", std::process::id(), guest.0.as_raw_fd());
         network.ip(&format!("link add gateway type veth peer name eth0 address 52:54:00:00:00:02 netns {peer}"));
+        network.ip(&format!("link set gateway address {GATEWAY_MAC}"));
+        // The file is missing if the kernel has no IPv6.
+        let _ = network.enter(|| fs::write("/proc/sys/net/ipv6/conf/gateway/disable_ipv6", "1"));
         guest.ip("link set eth0 up");
         network.ip("address add 10.1.16.1/20 dev gateway");
         network.ip("link set gateway up");
@@ -78,6 +89,7 @@ impl Fixture {
         let (dhcp, dns_udp, dns_tcp) = network.enter(|| {
             (dhcp_socket(), UdpSocket::bind("10.1.16.1:53").unwrap(), TcpListener::bind("10.1.16.1:53").unwrap())
         });
+        let ipv6 = network.enter(ipv6_socket);
 
         let directory = tempfile::tempdir().unwrap();
         let path = |name| directory.path().join(name);
@@ -91,8 +103,9 @@ impl Fixture {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-netd"));
         command.arg("--directory").arg(directory.path()).arg("--resolv-conf").arg(path("resolv.conf"));
         command.args(["--user", "65534"]).stderr(File::create(path("log")).unwrap());
-        let descriptors = [dhcp.as_fd(), dns_udp.as_fd(), dns_tcp.as_fd(), lock.as_fd()];
-        for (flag, fd) in ["--dhcp-fd", "--dns-udp-fd", "--dns-tcp-fd", "--lock-fd"].into_iter().zip(descriptors) {
+        let descriptors = [dhcp.as_fd(), ipv6.as_fd(), dns_udp.as_fd(), dns_tcp.as_fd(), lock.as_fd()];
+        let flags = ["--dhcp-fd", "--ipv6-fd", "--dns-udp-fd", "--dns-tcp-fd", "--lock-fd"];
+        for (flag, fd) in flags.into_iter().zip(descriptors) {
             fcntl_setfd(fd, FdFlags::empty()).unwrap();
             command.arg(flag).arg(fd.as_raw_fd().to_string());
         }
@@ -149,6 +162,32 @@ fn dhcp_socket() -> UdpSocket {
         unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_NO_CHECK, (&raw const on).cast(), 4) };
     assert_eq!(result, 0);
     socket
+}
+
+fn ipv6_socket() -> OwnedFd {
+    let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, SocketFlags::CLOEXEC, None).unwrap();
+    let address = libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: (libc::ETH_P_IPV6 as u16).to_be(),
+        sll_ifindex: nix::net::if_::if_nametoindex("gateway").unwrap() as i32,
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 0,
+        sll_addr: [0; 8],
+    };
+    // SAFETY: the pointer and the length describe `address`.
+    let result = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size_of_val(&address) as u32) };
+    assert_eq!(result, 0);
+    socket
+}
+
+#[track_caller]
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
 }
 
 pub fn replace(path: PathBuf, content: &str) {

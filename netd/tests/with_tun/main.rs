@@ -1,15 +1,14 @@
 //! Tests of the binary against BusyBox's DHCP and DNS clients. They need root and network namespaces.
 
 mod fixture;
+mod ipv6;
 
 use std::fs::{self, File};
 use std::io::Read;
 use std::net::{TcpStream, UdpSocket};
-use std::time::{Duration, Instant};
 
-use fixture::{Fixture, read_message, replace, table, write_message};
+use fixture::{Fixture, TIMEOUT, read_message, replace, table, wait_until, write_message};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 const SERVFAIL: u8 = 2;
 
 fn configured_guest() -> Fixture {
@@ -142,11 +141,7 @@ fn the_server_is_unprivileged_and_exits_when_the_table_is_removed_with_tun() {
     assert_eq!(["Groups:", "CapPrm:", "NoNewPrivs:", "Threads:"].map(field), ["", "0000000000000000", "1", "1"]);
 
     fs::remove_file(fixture.path("table.json")).unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    while fixture.server.try_wait().unwrap().is_none() {
-        assert!(Instant::now() < deadline, "the server is still running");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the server exits", || fixture.server.try_wait().unwrap().is_some());
     assert_eq!(fixture.server.wait().unwrap().code(), Some(0));
     assert_eq!(fs::read_to_string(fixture.path("log")).unwrap(), "");
 }

@@ -27,6 +27,7 @@ use statemachine::state::Nic;
 use self::rules::Rules;
 use self::uplink::{BridgePorts, Uplink};
 use crate::error::{During, Error, Result};
+use crate::floating::Side;
 use crate::links::Links;
 use crate::namespace::{Namespace, disable_bridge_netfilter, reset_sysctls};
 use crate::policy::{Policies, Scope};
@@ -120,6 +121,20 @@ impl PhysicalNetworks {
         Ok(SegmentProbe { namespace, host: config.host, mtu: network.mtu })
     }
 
+    /// The namespace of a network, for the router of a floating address.
+    pub(crate) fn side(&mut self, plan: &HostPlan, name: &str) -> Result<Side<'_>> {
+        let network = plan.state().physical_networks.get(name);
+        let found = network.and_then(|network| Some((self.networks.get_mut(&network.number)?, network.mtu)));
+        let (segment, mtu) = found.ok_or_else(|| Error::unavailable(name, "it is not set up"))?;
+        Ok(Side { namespace: &segment.namespace, links: &mut segment.links, mtu })
+    }
+
+    /// Fails if the network does not reach its LAN.
+    pub(crate) fn check(&self, name: &str) -> Result {
+        let no_link = self.no_link.contains(name).then_some("its uplink has no link");
+        self.errors.get(name).map(String::as_str).or(no_link).map_or(Ok(()), |why| Err(Error::unavailable(name, why)))
+    }
+
     fn ready(&mut self, name: &str, network: &PhysicalNetwork) -> Result<&mut Segment> {
         let error = self.errors.get(name);
         let segment = self.networks.get_mut(&network.number).filter(|_| error.is_none());
@@ -199,7 +214,7 @@ impl Segment {
     }
 
     fn apply_policies(&mut self, plan: &HostPlan, network: &PhysicalNetwork) -> Result {
-        let scope = Scope { number: network.number, gateway: None };
+        let scope = Scope { number: network.number, gateway: None, has_ipv6: true };
         self.monitor.excluding(|| self.policies.apply(&self.namespace, &mut self.links, plan, scope))
     }
 

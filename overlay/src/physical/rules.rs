@@ -6,6 +6,7 @@ use pnet_base::MacAddr;
 use statemachine::network::{Entry, NicFilter, NicProfile};
 
 use super::probe::{ETHER_TYPE, MAGIC};
+use crate::floating::PORT_PREFIX;
 use crate::rules::{UPLINK, list};
 use crate::tap;
 
@@ -57,11 +58,13 @@ table bridge quorate {{
         type filter hook prerouting priority filter; policy drop;
         ether type {ETHER_TYPE:#x} @nh,0,32 {magic:#x} drop
         iifname "{UPLINK}" accept
+        iifname "{PORT_PREFIX}*" accept
         iifname vmap @from_taps
     }}
     chain forward {{
         type filter hook forward priority filter; policy drop;
         oifname "{UPLINK}" accept
+        oifname "{PORT_PREFIX}*" accept
         oifname vmap @to_taps
     }}
     chain input {{

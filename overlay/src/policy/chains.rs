@@ -57,7 +57,7 @@ pub(super) fn ruleset(
     tracked: impl Iterator<Item = MacAddr>,
 ) -> Ruleset {
     let mut table = Ruleset::default();
-    let families: &[bool] = if scope.gateway.is_some() { &[false] } else { &[false, true] };
+    let families: &[bool] = if scope.has_ipv6 { &[false, true] } else { &[false] };
     tracked.for_each(|mac| table.sets.extend(ConnectionSet::declarations(mac, families)));
     let mut combinations = BTreeMap::new();
     for (mac, policy) in policies {
@@ -105,8 +105,9 @@ fn add_shared(table: &mut Ruleset, scope: Scope) {
                 format!("ether {peer}addr & ff:ff:ff:ff:00:00 == {} ip {peer}addr {gateway}", gateway_mac(0)),
                 format!("{dhcp} ip daddr 255.255.255.255"),
             ]),
-            None => always.extend(ipv6.iter().map(|packets| format!("meta protocol ip6 {packets}")).chain([dhcp])),
+            None => always.push(dhcp),
         }
+        always.extend(ipv6.iter().filter(|_| scope.has_ipv6).map(|packets| format!("meta protocol ip6 {packets}")));
         let mut rules: Vec<String> = always.into_iter().map(|packets| packets + " accept").collect();
         rules.push(format!("meta protocol != ip meta protocol != ip6 goto drop_{name}"));
         table.chains.extend([

@@ -32,8 +32,9 @@ const RETENTION: Duration = Duration::from_secs(60);
 pub(crate) struct Scope {
     /// The VNI, or the number of a physical network.
     pub(crate) number: u32,
-    /// The gateway of an overlay, which carries only IPv4.
+    /// The gateway of an overlay.
     pub(crate) gateway: Option<Ipv4Addr>,
+    pub(crate) has_ipv6: bool,
 }
 
 #[derive(Default)]

@@ -14,6 +14,9 @@ mod with_tun {
     mod basics;
     mod explain;
     mod faults;
+    mod floating;
+    mod forwards;
+    mod ipv6;
     mod isolation;
     mod measure;
     mod migration;

@@ -56,14 +56,14 @@ pub fn flush(from: &Machine, to: &Machine, ip: IpAddr) {
 }
 
 /// Connects from a fixed port.
-fn connect_from(machine: &Machine, port: u16, target: &str) -> TcpStream {
+pub fn connect_from(machine: &Machine, port: u16, target: &str) -> TcpStream {
     let socket = machine.run(|| rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)).unwrap();
     rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))).unwrap();
     rustix::net::connect(&socket, &target.parse::<SocketAddr>().unwrap()).unwrap();
     socket.into()
 }
 
-fn has_data(socket: impl std::os::fd::AsFd) -> bool {
+pub fn has_data(socket: impl std::os::fd::AsFd) -> bool {
     rustix::net::recv(socket, &mut [0; 1], RecvFlags::DONTWAIT | RecvFlags::PEEK).is_ok()
 }
 

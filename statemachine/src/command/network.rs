@@ -16,6 +16,7 @@ pub struct NetworkSettings {
     pub encrypted: Option<bool>,
     /// Replaces the whole list.
     pub allow: Option<Vec<Ipv4Net>>,
+    pub ipv6: Option<bool>,
 }
 
 /// The settings of a [`crate::network::PhysicalNetwork`]. `None` leaves a field unchanged, or at its default.

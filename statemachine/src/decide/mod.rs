@@ -250,6 +250,7 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::MacPoolSet { cluster, ranges } => network::macs::set_pool(context, *cluster, ranges),
         Command::VmLink { vm, nic, is_up } => network::links::set(context, *vm, nic, *is_up),
         Command::HostNetwork(command) => network::hosts::dispatch(context, command),
+        Command::Inbound(command) => network::inbound::dispatch(context, command),
         Command::Traffic(command) => network::policies::dispatch(context, command),
 
         Command::Storage(command) => storage::dispatch(context, command),

@@ -9,7 +9,7 @@ mod scope;
 mod storage;
 
 use super::Context;
-use crate::command::{Actor, Command, Placing, Request, StorageCommand};
+use crate::command::{Actor, Command, InboundCommand, Placing, Request, StorageCommand};
 use crate::ids::{HostId, TokenId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
@@ -105,6 +105,11 @@ impl Role {
             | Command::ReportFirewallRestored { host }
             | Command::ReportService { host, .. } => self == Role::Host(*host),
             Command::HostNetwork(command) => self == command.reporter().map_or(Role::Administrator, Role::Host),
+            Command::Inbound(command) => match **command {
+                InboundCommand::ApiReport { host, .. } => self == Role::Host(host),
+                InboundCommand::ApiAssign { .. } => self == Role::Duty,
+                _ => self == Role::Administrator,
+            },
             Command::ReportPower { by, .. } => self == Role::Host(*by),
             Command::ReportUpgrade { host, .. } => self == Role::Host(*host),
             Command::VmUnwell { vm, .. } => {

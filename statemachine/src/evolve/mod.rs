@@ -7,6 +7,7 @@ mod affinity;
 mod devices;
 mod host;
 mod host_network;
+mod inbound;
 mod migration;
 mod network;
 mod people;
@@ -18,6 +19,7 @@ mod vm;
 
 use crate::event::Event;
 use crate::ids::Seq;
+use crate::network::ApiPhase;
 use crate::state::{Liveness, Pause, SpmPermit, State, TokenStatus, UpgradeStep, VmScheduling};
 
 /// The position of an event in the log.
@@ -183,6 +185,18 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostNetworkChangeEnded(e) => host_network::ended(state, e),
         Event::HostNetworkReported(e) => host_network::reported(state, e),
         Event::NetworkRoleChanged(e) => host_network::role_changed(state, e),
+        Event::PortForwardCreated(e) => inbound::forward_created(state, e),
+        Event::PortForwardRemoved(e) => inbound::forward_removed(state, e),
+        Event::FloatingRangeChanged(e) => inbound::range_changed(state, e),
+        Event::FloatingIpCreated(e) => inbound::floating_created(state, e, at.seq),
+        Event::FloatingIpAttached(e) => inbound::attached(state, e),
+        Event::FloatingIpDetached(e) => inbound::detached(state, e),
+        Event::FloatingIpRemoved(e) => drop(state.floating_ips.remove(&e.ip)),
+        Event::ApiAddressChanged(e) => inbound::api_changed(state, e, at.seq),
+        Event::ApiAddressAssigned(e) => inbound::api_assigned(state, Some(e.host), at.seq),
+        Event::ApiAddressReleased(_) => inbound::api_phase(state, ApiPhase::Released),
+        Event::ApiAddressActivated(_) => inbound::api_phase(state, ApiPhase::Active),
+        Event::ApiAddressFailed(e) => inbound::api_phase(state, ApiPhase::Failed(e.why.clone())),
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

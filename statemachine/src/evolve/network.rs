@@ -30,6 +30,7 @@ fn note_vni(state: &mut State, vni: u32) {
 pub(super) fn forget_host(state: &mut State, host: HostId) {
     state.host_overlays.remove(&host);
     state.host_networks.remove(&host);
+    super::inbound::forget_host(state, host);
     let names: Vec<String> = state.physical_networks.iter().map(|(name, _)| name.clone()).collect();
     for name in names {
         state.physical_networks.update(&name, |network| network.host_uplinks.retain(|(other, _)| *other != host));
@@ -61,6 +62,7 @@ pub(super) fn mac_assigned(state: &mut State, e: &event::MacAssigned) {
 
 pub(super) fn removed(state: &mut State, e: &event::NetworkRemoved) {
     state.physical_networks.remove(&e.name);
+    state.floating_ranges.remove(&e.name);
     if let Some(network) = state.networks.remove(&e.name) {
         state.address_cursors.remove(&network.vni);
     }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Infrastructure, IpProtocol, Network, Rule, TrafficDirection};
+use super::{ForwardTarget, HostPort, Infrastructure, IpProtocol, Network, Rule, TrafficDirection};
 use crate::ids::VmId;
 use crate::rejection::Rejection;
 use crate::state::{Liveness, Nic, State, Vm};
@@ -50,6 +50,9 @@ pub struct TrafficStep {
 struct End<'a> {
     guest: Option<(&'a Vm, &'a Nic)>,
     ip: Option<IpAddr>,
+    floating: Option<Ipv4Addr>,
+    /// The ports of the hosts that lead to the connection's port of this NIC.
+    forwards: Vec<HostPort>,
 }
 
 impl End<'_> {
@@ -92,8 +95,10 @@ impl State {
         if families.len() > 1 {
             return Err(invalid("addresses", "one is IPv4 and the other IPv6; use one version".to_owned()));
         }
-        let connection = Connection { protocol, port: port.unwrap_or(0), is_ipv6: families.contains(&true) };
-        let (from, to) = (self.with_owner(from), self.with_owner(to));
+        let (from, port) = (self.with_owner(from), port.unwrap_or(0));
+        let forwarded = self.forward_at(to, HostPort { protocol, port }).filter(|_| from.vm.is_none());
+        let (to, port) = forwarded.unwrap_or_else(|| (self.with_owner(to), port));
+        let connection = Connection { protocol, port, is_ipv6: families.contains(&true) };
         let (source, target) = (self.end(&from, &to, &connection)?, self.end(&to, &from, &connection)?);
         if source.guest.is_none() && target.guest.is_none() {
             return Err(invalid("endpoints", "neither address belongs to a VM; specify a VM by its name".to_owned()));
@@ -111,6 +116,15 @@ impl State {
         Ok(TrafficExplanation { verdict, steps })
     }
 
+    /// The guest and its port that a port of a host, or of the API address, is forwarded to.
+    fn forward_at(&self, endpoint: &Endpoint, port: HostPort) -> Option<(Endpoint, u16)> {
+        let ip = endpoint.ip.filter(|_| endpoint.vm.is_none())?;
+        let is_api = self.api_address().is_some_and(|api| api.address.ip() == ip);
+        let vm = self.forwarded_to(port).filter(|_| is_api || self.host_subnets().any(|(_, own)| ip == own.addr()))?;
+        let target = self.port_forwards.get(&(vm, port))?;
+        Some((Endpoint { vm: Some(vm), nic: Some(target.nic.clone()), ip: None }, target.port))
+    }
+
     /// The NICs of the running or suspended guest, or else those that the VM will start with.
     fn current_nics<'a>(&'a self, id: VmId, vm: &'a Vm) -> &'a [Nic] {
         &self.held_spec(&id, vm).unwrap_or(&vm.spec).nics
@@ -119,7 +133,8 @@ impl State {
     /// The address that an overlay has assigned, or else those that the guest agent or cloud-init settings list.
     fn known_addresses(&self, id: VmId, vm: &Vm, nic: &Nic) -> Vec<IpAddr> {
         if let Some(address) = self.address_of(id, nic) {
-            return vec![address.ip.into()];
+            let ipv6 = self.networks.get(&address.network).and_then(|network| network.ipv6_address(address.ip));
+            return [address.ip.into()].into_iter().chain(ipv6.map(IpAddr::from)).collect();
         }
         let interfaces = self.guests.get(&id).into_iter().flat_map(|facts| &facts.interfaces);
         let reported = interfaces.filter(|it| it.mac == Some(nic.mac_of(id))).flat_map(|it| it.addresses.clone());
@@ -133,7 +148,13 @@ impl State {
     /// count only if they are assigned.
     fn with_owner(&self, endpoint: &Endpoint) -> Endpoint {
         let (None, Some(ip)) = (endpoint.vm, endpoint.ip) else { return endpoint.clone() };
-        let is_of_overlay = self.networks.values().any(|network| ipnet::IpNet::from(network.subnet).contains(&ip));
+        if let Some(((vm, _), nic)) = self.floating_attachments.iter().find(|((_, floating), _)| ip == *floating) {
+            return Endpoint { vm: Some(*vm), nic: Some(nic.clone()), ip: None };
+        }
+        let is_of_overlay = self.networks.values().any(|network| match ip {
+            IpAddr::V4(ip) => network.subnet.contains(&ip),
+            IpAddr::V6(ip) => network.ipv6_subnet.is_some_and(|subnet| subnet.contains(&ip)),
+        });
         let owner = self.vms.iter().find_map(|(id, vm)| {
             let mut nics = self.current_nics(*id, vm).iter();
             let has_address = |nic: &&Nic| {
@@ -155,7 +176,7 @@ impl State {
 
     fn end(&self, own: &Endpoint, other: &Endpoint, connection: &Connection) -> Result<End<'_>, Rejection> {
         let Some((id, vm)) = own.vm.and_then(|id| Some((id, self.vms.get(&id)?))) else {
-            return Ok(End { guest: None, ip: own.ip });
+            return Ok(End { guest: None, ip: own.ip, floating: None, forwards: Vec::new() });
         };
         let (nics, others) = (self.candidates(own), self.candidates(other));
         // Both ends must choose the same network if they share several.
@@ -165,12 +186,15 @@ impl State {
             invalid("NIC", format!("VM {0} has no NIC{which}; see `quorate vm show {0}`", vm.name))
         })?;
         let known = self.known_addresses(id, vm, nic);
-        if let Some((given, assigned)) = own.ip.zip(self.address_of(id, nic)).filter(|(ip, it)| *ip != it.ip) {
+        if let Some((given, assigned)) = own.ip.zip(self.address_of(id, nic)).filter(|(ip, _)| !known.contains(ip)) {
             let why = format!("NIC {} of VM {} can use only {}, not {given}", nic.id, vm.name, assigned.ip);
             return Err(invalid("address", why));
         }
         let ip = own.ip.or_else(|| known.into_iter().find(|ip| ip.is_ipv6() == connection.is_ipv6));
-        Ok(End { guest: Some((vm, nic)), ip })
+        let is_target = |to: &ForwardTarget| to.nic == nic.id && to.port == connection.port;
+        let forwards = self.forwards_of(id).filter(|(port, to)| port.protocol == connection.protocol && is_target(to));
+        let (floating, forwards) = (self.floating_ip_of(id, &nic.id), forwards.map(|(port, _)| port).collect());
+        Ok(End { guest: Some((vm, nic)), ip, floating, forwards })
     }
 
     fn overlay_of<'a>(&'a self, end: &'a End<'_>) -> Option<(&'a str, &'a Network)> {
@@ -203,7 +227,7 @@ impl State {
             return result(Verdict::Allowed, "traffic with the network's gateway always passes".to_owned());
         }
         let dhcp_port = if direction == TrafficDirection::In { 68 } else { 67 };
-        if (connection.protocol, connection.port) == (IpProtocol::Udp, dhcp_port) {
+        if (connection.protocol, connection.port) == (IpProtocol::Udp, dhcp_port) && !connection.is_ipv6 {
             return result(Verdict::Allowed, "a DHCP client needs no rule".to_owned());
         }
         let groups = nic.security_groups.iter().filter_map(|name| Some((name, self.security_groups.get(name)?)));
@@ -234,24 +258,48 @@ impl State {
     fn path_step(&self, source: &End<'_>, target: &End<'_>, connection: &Connection) -> (TrafficStep, Option<IpAddr>) {
         let direct = |verdict, text: String| (step(verdict, text), source.ip);
         let overlays = (self.overlay_of(source), self.overlay_of(target));
-        if let Some((name, _)) = overlays.0.or(overlays.1).filter(|_| connection.is_ipv6) {
-            return direct(Verdict::Blocked, format!("network {name} is an overlay, which carries only IPv4"));
+        if let Some((name, network)) = overlays.0.or(overlays.1).filter(|_| connection.is_ipv6) {
+            if network.ipv6_subnet.is_none() {
+                return direct(Verdict::Blocked, format!("network {name} carries only IPv4"));
+            }
+            if !source.is_beside(target) {
+                return direct(Verdict::Blocked, format!("network {name} carries IPv6 only between its guests"));
+            }
         }
-        let is_dhcp = connection.protocol == IpProtocol::Udp && [67, 68].contains(&connection.port);
+        let dhcp_ports = if connection.is_ipv6 { [546, 547] } else { [67, 68] };
+        let is_dhcp = connection.protocol == IpProtocol::Udp && dhcp_ports.contains(&connection.port);
         if let Some((name, _)) = overlays.0.filter(|_| is_dhcp && !self.is_gateway_of(target, source)) {
             return direct(Verdict::Blocked, format!("network {name} passes DHCP only to and from its gateway"));
         }
         if source.is_beside(target) || self.is_gateway_of(source, target) {
             return direct(Verdict::Allowed, format!("both are on network {}", target.network().unwrap_or_default()));
         }
+        let floating = target.floating.or(source.floating).map(|ip| ip.to_string());
+        if let Some(why) =
+            floating.and_then(|ip| self.host_overlays.values().find_map(|it| it.status.inbound_errors.get(&ip)))
+        {
+            return direct(Verdict::Blocked, format!("the floating address is not served: {why}"));
+        }
         match overlays {
-            (_, Some((name, _))) => {
-                direct(Verdict::Blocked, format!("network {name} is an overlay, which only its own guests can reach"))
-            }
-            (Some((name, network)), None) => {
-                let (verdict, text) = self.outbound(name, network, target.ip, connection);
+            (None, Some((name, _))) => match (target.floating, target.forwards.first()) {
+                (Some(ip), _) => direct(Verdict::Allowed, format!("it enters network {name} at floating address {ip}")),
+                (_, Some(port)) => direct(Verdict::Allowed, format!("it enters network {name} at {port} of any host")),
+                _ => direct(
+                    Verdict::Blocked,
+                    format!("network {name} is an overlay, and no port forward or floating address leads to this port"),
+                ),
+            },
+            (_, Some((name, _))) if target.floating.is_none() => direct(
+                Verdict::Blocked,
+                format!(
+                    "network {name} is an overlay, which guests of other overlays reach only at floating addresses"
+                ),
+            ),
+            (Some((name, network)), _) => {
+                let to = target.floating.map(IpAddr::from).or(target.ip);
+                let (verdict, text) = self.outbound(name, network, (source.floating, to), connection);
                 let host = source.guest.and_then(|(vm, _)| self.overlay_address(vm.permit?.host, true));
-                (step(verdict, text), host.map(|address| address.ip()))
+                (step(verdict, text), source.floating.map(IpAddr::from).or(host.map(|address| address.ip())))
             }
             (None, None) => {
                 direct(Verdict::Allowed, "the LAN carries it; its routers and firewalls are not checked".to_owned())
@@ -263,7 +311,7 @@ impl State {
         &self,
         name: &str,
         network: &Network,
-        to: Option<IpAddr>,
+        (floating, to): (Option<Ipv4Addr>, Option<IpAddr>),
         connection: &Connection,
     ) -> (Verdict, String) {
         let ip: Option<Ipv4Addr> = to.and_then(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None });
@@ -287,9 +335,10 @@ impl State {
                 (Verdict::Blocked, why)
             }
             _ => {
+                let source = floating.map_or_else(|| "its host's address".to_owned(), |ip| ip.to_string());
                 let why = format!(
-                    "it leaves network {name} through NAT, with its host's address; the host also blocks its own file \
-                     servers and other subnets"
+                    "it leaves network {name} through NAT, with {source}; the host also blocks its own file servers \
+                     and other subnets"
                 );
                 (Verdict::Allowed, why)
             }

@@ -30,6 +30,9 @@ pub struct OverlayStatus {
     pub unreachable_plain: BTreeSet<HostId>,
     /// The physical networks whose uplink has no link.
     pub no_link: BTreeSet<String>,
+    /// Why the host does not serve a forwarded port, such as `tcp/80`, or a floating IP address.
+    #[serde(default)]
+    pub inbound_errors: BTreeMap<String, String>,
 }
 
 impl OverlayStatus {

@@ -20,7 +20,7 @@ pub struct HostNetworking {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostNetworkStatus {
     pub config: HostNetworkConfig,
-    /// The files of the configuration that somebody has changed on the host.
+    /// The files of the configuration that were edited on the host.
     pub edited: Vec<String>,
     /// Whether the last change failed after a reboot, so that the host restored this configuration.
     pub is_restored: bool,

@@ -21,6 +21,9 @@ impl Infrastructure {
     pub fn of(state: &State) -> Infrastructure {
         let mut found = Infrastructure::servers(state);
         found.addresses.extend(state.host_subnets().map(|(_, address)| address.addr()));
+        if let Some(IpAddr::V4(ip)) = state.api_address().map(|api| api.address.ip()) {
+            found.addresses.insert(ip);
+        }
         found
     }
 
@@ -51,6 +54,7 @@ impl Infrastructure {
         let endpoint = |state: &State, id| state.host_overlays.get(id).map(|it| (it.index, it.status.public_key));
         before.hosts.changed(&after.hosts).any(|id| address(before, id) != address(after, id))
             || before.host_overlays.changed(&after.host_overlays).any(|id| endpoint(before, id) != endpoint(after, id))
+            || before.api_address().map(|api| api.address) != after.api_address().map(|api| api.address)
             || before.machines.digest() != after.machines.digest()
             || before.domains.digest() != after.domains.digest()
             || before.fence_devices.digest() != after.fence_devices.digest()

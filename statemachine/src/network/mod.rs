@@ -5,10 +5,12 @@
 //! destinations that guests may not reach. [`HostNetworkConfig`] and [`NetworkRole`] are about the hosts' own traffic.
 
 mod addresses;
+mod api_address;
 mod explain;
 mod health;
 mod host_change;
 mod host_config;
+mod inbound;
 mod infrastructure;
 mod mac_pool;
 mod physical;
@@ -17,10 +19,12 @@ mod roles;
 mod security_group;
 
 pub use addresses::{NicAddress, dns_names};
+pub use api_address::{ApiAddress, ApiPhase};
 pub use explain::{Endpoint, TrafficExplanation, TrafficStep, Verdict};
 pub use health::{HostOverlay, OverlayStatus};
 pub use host_change::{ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkStatus, HostNetworking, PendingChange};
 pub use host_config::{BondMode, HostInterface, HostNetworkConfig, InterfaceKind, StaticRoute};
+pub use inbound::{FloatingIp, FloatingRange, ForwardTarget, HostPort, floating_mac};
 pub use infrastructure::Infrastructure;
 pub use mac_pool::{MacPool, MacRange};
 pub use physical::{NicFilter, NicProfile, PhysicalNetwork, VlanRange};
@@ -28,10 +32,10 @@ pub use plan::{Change, Entry, HostPlan};
 pub use roles::NetworkRole;
 pub use security_group::{IpProtocol, PortRange, Rule, SecurityGroup, TrafficDirection};
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use ipnet::{IpNet, Ipv4Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -55,6 +59,10 @@ pub struct Network {
     /// Destinations that guests may reach although they belong to the [`Infrastructure`].
     #[schema(value_type = Vec<String>)]
     pub allow: Vec<Ipv4Net>,
+    /// A unique local /64, for traffic between guests.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, example = "fd12:3456:789a:1::/64")]
+    pub ipv6_subnet: Option<Ipv6Net>,
 }
 
 impl Network {
@@ -71,6 +79,11 @@ impl Network {
     /// The first address of the subnet, which every host has.
     pub fn gateway(&self) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.subnet.network().to_bits().saturating_add(1))
+    }
+
+    /// The IPv6 address of the NIC with this IPv4 address, which is its last 32 bits. So it has one holder too (N1).
+    pub fn ipv6_address(&self, ip: Ipv4Addr) -> Option<Ipv6Addr> {
+        Some(Ipv6Addr::from_bits(self.ipv6_subnet?.network().to_bits() | u128::from(ip.to_bits())))
     }
 
     /// The addresses that NICs can have, as numbers.
@@ -94,8 +107,9 @@ pub fn gateway_mac(index: u16) -> MacAddr {
     MacAddr(0x0e, 0x71, 0, 0, high, low)
 }
 
+/// Whether a gateway or a floating IP address can have this MAC address.
 pub(crate) fn is_gateway_mac(mac: MacAddr) -> bool {
-    mac == gateway_mac(u16::from_be_bytes([mac.4, mac.5]))
+    mac == gateway_mac(u16::from_be_bytes([mac.4, mac.5])) || mac == floating_mac([mac.2, mac.3, mac.4, mac.5].into())
 }
 
 pub fn overlaps(one: Ipv4Net, other: Ipv4Net) -> bool {
@@ -135,7 +149,7 @@ impl State {
             ["10.200.0.0/13", "10.208.0.0/12", "10.160.0.0/11", "172.16.0.0/16", "192.168.128.0/17"];
         let of_hosts = self.host_subnets().map(|(_, subnet)| subnet);
         let mut used: Vec<Ipv4Net> = self.networks.values().map(|network| network.subnet).chain(of_hosts).collect();
-        used.extend(routes);
+        used.extend(routes.iter().chain(self.floating_ranges.values().map(|range| &range.subnet)));
         let ranges = RANGES.iter().filter_map(|range| range.parse::<Ipv4Net>().ok()?.subnets(20).ok());
         ranges.flatten().find(|subnet| used.iter().all(|other| !overlaps(*subnet, *other)))
     }

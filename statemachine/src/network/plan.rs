@@ -4,13 +4,14 @@
 //! therefore evaluates only the VMs that changed, and a migration costs the same on a site of any size.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use pnet_base::MacAddr;
 
+use super::{HostPort, IpProtocol};
 use crate::ids::{HostId, VmId};
 use crate::mutant::{self, Mutant};
-use crate::state::{NicPolicy, State};
+use crate::state::{NicPolicy, ReleaseClass, State};
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Entry {
@@ -40,6 +41,13 @@ pub enum Entry {
     Policy { mac: MacAddr, policy: NicPolicy },
     /// A running guest on any host has a NIC in this security group.
     Member { group: String, mac: MacAddr },
+    /// Every host forwards this port, so any of them can be the gateway of a guest's connection.
+    PortForward { port: HostPort, target: SocketAddrV4 },
+    /// The local or incoming NIC with `mac` and `guest_ip` has the floating address `ip`.
+    Floating { ip: Ipv4Addr, mac: MacAddr, guest_ip: Ipv4Addr },
+    /// The guest of this floating address runs here. If it can lose its permit without this host's knowledge, the
+    /// address expires with the host's lease.
+    FloatingHeld { ip: Ipv4Addr, is_leased: bool },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +88,8 @@ impl HostPlan {
             changed.extend(before.migrations.changed(&state.migrations));
             changed.extend(before.suspensions.changed(&state.suspensions));
             changed.extend(before.former_gateways.changed(&state.former_gateways));
+            changed.extend(before.port_forwards.changed(&state.port_forwards).map(|(vm, _)| vm));
+            changed.extend(before.floating_attachments.changed(&state.floating_attachments).map(|(vm, _)| vm));
         }
         let mut differences: BTreeMap<(u32, Entry), i32> = BTreeMap::new();
         for vm in changed {
@@ -131,6 +141,26 @@ impl HostPlan {
         entries.filter_map(|((_, entry), _)| if let Entry::Member { mac, .. } = entry { Some(*mac) } else { None })
     }
 
+    /// The [`Entry::PortForward`]s of one network.
+    pub fn port_forwards(&self, vni: u32) -> impl Iterator<Item = (HostPort, SocketAddrV4)> {
+        let (port, target) =
+            (HostPort { protocol: IpProtocol::Tcp, port: 0 }, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0));
+        self.entries.range((vni, Entry::PortForward { port, target })..).map_while(move |(key, _)| match key {
+            (other, Entry::PortForward { port, target }) if *other == vni => Some((*port, *target)),
+            _ => None,
+        })
+    }
+
+    /// The [`Entry::Floating`]s of one network: each floating address, with the MAC and IP address of its NIC.
+    pub fn floating(&self, vni: u32) -> impl Iterator<Item = (Ipv4Addr, MacAddr, Ipv4Addr)> {
+        let none = Ipv4Addr::UNSPECIFIED;
+        let first = (vni, Entry::Floating { ip: none, mac: MacAddr::zero(), guest_ip: none });
+        self.entries.range(first..).map_while(move |(key, _)| match key {
+            (other, Entry::Floating { ip, mac, guest_ip }) if *other == vni => Some((*ip, *mac, *guest_ip)),
+            _ => None,
+        })
+    }
+
     pub fn contains(&self, vni: u32, entry: Entry) -> bool {
         self.entries.contains_key(&(vni, entry))
     }
@@ -150,6 +180,7 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
     let mut gateways = state.former_gateways.get(&id).cloned().unwrap_or_default();
     // A migration is prepared at its start, so that the commit changes only forwarding entries.
     gateways.extend(migration.map(|migration| migration.from));
+    let is_leased = migration.is_some() || vm.permit.is_some_and(|permit| permit.release == ReleaseClass::Lease);
     let mut entries = Vec::new();
     if runner == Some(host) || is_target && !mutant::is_on(Mutant::IncomingTapWithoutFilter) {
         for nic in vm.granted_spec.iter().flat_map(|spec| &spec.nics) {
@@ -171,6 +202,10 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
         let (mac, ip) = (nic.mac_of(id), address.ip);
         let mut add = |entry| entries.push((network.vni, entry));
         add(Entry::Record { ip, mac, vm_name: vm.name.clone() });
+        for (port, target) in state.forwards_of(id).filter(|(_, target)| target.nic == nic.id) {
+            add(Entry::Needed);
+            add(Entry::PortForward { port, target: SocketAddrV4::new(ip, target.port) });
+        }
         let Some(runner) = runner else { continue };
         add(Entry::Neighbor { ip, mac });
         if runner == host {
@@ -185,6 +220,12 @@ fn entries_of(state: &State, host: HostId, id: VmId) -> Vec<(u32, Entry)> {
                 add(Entry::Filter { mac, ip });
             }
             gateways.iter().filter(|it| **it != host).for_each(|it| add(Entry::FormerGateway { host: *it }));
+            if let Some(floating) = state.floating_ip_of(id, &nic.id) {
+                add(Entry::Floating { ip: floating, mac, guest_ip: ip });
+                if runner == host {
+                    add(Entry::FloatingHeld { ip: floating, is_leased });
+                }
+            }
         }
         // A target that has not applied the commit yet would send the frames back to the source, in a loop.
         if gateways.contains(&host) && (!is_target || mutant::is_on(Mutant::TargetPassesFramesOn)) {

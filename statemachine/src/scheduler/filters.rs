@@ -8,6 +8,7 @@ use utoipa::ToSchema;
 
 use super::affinity::RuleKind;
 use super::{Candidate, PlacementQuery};
+use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
 use crate::state::{Administrative, Host, Liveness, Migration, PolicyName, SchedulingPolicy};
 use crate::storage::disks_of;
@@ -121,7 +122,7 @@ pub(super) fn leave_out_isolated<'a>(
     query: &PlacementQuery<'_>,
     passed: &mut Vec<Candidate<'a>>,
 ) -> Vec<Candidate<'a>> {
-    leave_out_unless_all(passed, |candidate| query.state.isolation(candidate.id, query.spec()).is_some())
+    leave_out_unless_all(passed, |candidate| isolation(query, candidate.id).is_some())
 }
 
 fn leave_out_unless_all<'a>(
@@ -185,9 +186,14 @@ fn storage(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailu
 /// A migration to an isolated host would disconnect a guest that is connected now.
 fn network(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let (state, spec) = (query.state, query.spec());
-    let is_connected_now = || query.vm.permit.is_some_and(|permit| state.isolation(permit.host, spec).is_none());
+    let is_connected_now = || query.vm.permit.is_some_and(|permit| isolation(query, permit.host).is_none());
     let lacking = state.lacks_network(candidate.id, spec).or_else(|| state.lacks_required_network(candidate.id));
-    lacking.or_else(|| state.isolation(candidate.id, spec).filter(|_| is_connected_now()))
+    lacking.or_else(|| isolation(query, candidate.id).filter(|_| is_connected_now()))
+}
+
+/// Why the guest would run on `host`, but be cut off from its network or lose a floating address.
+pub(super) fn isolation(query: &PlacementQuery<'_>, host: HostId) -> Option<String> {
+    query.state.isolation(host, query.spec()).or_else(|| query.state.lacks_floating_network(host, query.id))
 }
 
 fn labels(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {

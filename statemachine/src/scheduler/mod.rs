@@ -117,7 +117,7 @@ pub fn rank_among(
         filtered.count(FilterName::StartFailed, &candidate.host.name, "the VM failed to start there".to_owned());
     }
     for candidate in filters::leave_out_isolated(&query, &mut passed) {
-        let why = query.state.isolation(candidate.id, query.spec()).unwrap_or_default();
+        let why = filters::isolation(&query, candidate.id).unwrap_or_default();
         filtered.count(FilterName::Network, &candidate.host.name, why);
     }
     for candidate in filters::leave_out_busy(&query, &mut passed) {

@@ -17,7 +17,8 @@ use super::{
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
 use crate::network::{
-    HostNetworking, HostOverlay, MacPool, Network, NetworkRole, NicAddress, PhysicalNetwork, SecurityGroup,
+    ApiAddress, FloatingIp, FloatingRange, ForwardTarget, HostNetworking, HostOverlay, HostPort, MacPool, Network,
+    NetworkRole, NicAddress, PhysicalNetwork, SecurityGroup,
 };
 use crate::storage::{
     Attempt, DiskId, Domain, DomainFacts, DomainId, EndedJob, Job, JobId, PoolMember, Snapshot, SnapshotId,
@@ -234,4 +235,11 @@ maps! {
     SecurityGroup: security_groups as "security_group", String => SecurityGroup;
     HostNetwork: host_networks as "host_network", HostId => HostNetworking;
     NetworkRole: network_roles as "network_role", (ClusterId, NetworkRole) => ipnet::IpNet;
+    PortForward: port_forwards as "port_forward", (VmId, HostPort) => ForwardTarget;
+    /// By the name of the physical network.
+    FloatingRange: floating_ranges as "floating_range", String => FloatingRange;
+    FloatingIp: floating_ips as "floating_ip", Ipv4Addr => FloatingIp;
+    /// The id of the NIC that each attached floating address leads to.
+    FloatingAttachment: floating_attachments as "floating_attachment", (VmId, Ipv4Addr) => String;
+    ApiAddress: api_addresses as "api_address", SiteId => ApiAddress;
 }

@@ -245,6 +245,7 @@ fn samples() -> Vec<Event> {
                 nat: true,
                 encrypted: true,
                 allow: vec!["192.0.2.9/32".parse().unwrap()],
+                ipv6_subnet: "fd00:1:2:7::/64".parse().ok(),
             },
         }
         .into(),
@@ -311,6 +312,25 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         MigrationNetworkBypassed { vm, host, why: text() }.into(),
+        PortForwardCreated {
+            vm,
+            protocol: statemachine::network::IpProtocol::Udp,
+            port: 8053,
+            nic: text(),
+            target_port: 53,
+        }
+        .into(),
+        PortForwardRemoved { vm, protocol: statemachine::network::IpProtocol::Udp, port: 8053 }.into(),
+        FloatingRangeChanged { network: text(), range: Some(crate::inbound_rules::range()) }.into(),
+        FloatingIpCreated { ip: [192, 0, 2, 100].into(), network: text() }.into(),
+        FloatingIpAttached { ip: [192, 0, 2, 100].into(), vm, nic: text() }.into(),
+        FloatingIpDetached { ip: [192, 0, 2, 100].into(), vm }.into(),
+        FloatingIpRemoved { ip: [192, 0, 2, 100].into(), network: text() }.into(),
+        ApiAddressChanged { site: Default::default(), address: "192.0.2.10:443".parse().ok() }.into(),
+        ApiAddressAssigned { host }.into(),
+        ApiAddressReleased { host }.into(),
+        ApiAddressActivated { host }.into(),
+        ApiAddressFailed { host, why: text() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),

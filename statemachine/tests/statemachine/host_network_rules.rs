@@ -52,7 +52,7 @@ impl Cluster {
         self.submit(Actor::Host(host), host, HostNetworkCommand::Report { host, status, outcome }.into()).map(drop)
     }
 
-    fn report_address(&mut self, host: HostId, address: &str) {
+    pub fn report_address(&mut self, host: HostId, address: &str) {
         let nic = HostNic { name: "a".to_owned(), addresses: [address.parse().unwrap()].into(), ..Default::default() };
         let (report, machine) = (self.report(host), HostMachine { nics: [nic].into(), ..Default::default() }.into());
         self.submit(Actor::Host(host), host, Command::ReportMachine { report, machine }).unwrap();

@@ -17,6 +17,7 @@ mod guest_rules;
 mod host_life;
 mod host_network_rules;
 mod identity_rules;
+mod inbound_rules;
 mod machine_rules;
 mod migration_rules;
 mod network_rules;

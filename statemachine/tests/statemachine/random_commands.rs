@@ -165,6 +165,18 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "HostNetworkReported",
         "NetworkRoleChanged",
         "MigrationNetworkBypassed",
+        "PortForwardCreated",
+        "PortForwardRemoved",
+        "FloatingRangeChanged",
+        "FloatingIpCreated",
+        "FloatingIpAttached",
+        "FloatingIpDetached",
+        "FloatingIpRemoved",
+        "ApiAddressChanged",
+        "ApiAddressAssigned",
+        "ApiAddressReleased",
+        "ApiAddressActivated",
+        "ApiAddressFailed",
     ];
     let all = all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name));
     let missing: Vec<_> = all.filter(|name| !tested_elsewhere.contains(name) && !names.contains_key(name)).collect();

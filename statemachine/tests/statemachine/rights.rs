@@ -16,6 +16,7 @@ use statemachine::rejection::Rejection;
 use statemachine::state::*;
 
 use crate::cluster::Cluster;
+use crate::inbound_rules::{range, tcp};
 use crate::world;
 use crate::world::people::{account, directory};
 
@@ -179,6 +180,15 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         HostNetworkCommand::ReportChecked { host, order: Seq(1) }.into(),
         HostNetworkCommand::Report { host, status: Default::default(), outcome: None }.into(),
         HostNetworkCommand::ReportBypass { host, vm, why: text() }.into(),
+        InboundCommand::ForwardCreate { port: tcp(80), to: NicChoice { vm, nic: None }, target_port: 80 }.into(),
+        InboundCommand::ForwardRemove { port: tcp(80) }.into(),
+        InboundCommand::RangeSet { network: text(), range: Some(range()) }.into(),
+        InboundCommand::FloatingCreate { network: None, ip: None, to: None }.into(),
+        InboundCommand::FloatingAttach { ip: range().first, to: Some(NicChoice { vm, nic: Some(text()) }) }.into(),
+        InboundCommand::FloatingRemove { ip: range().first }.into(),
+        InboundCommand::ApiSet { address: None }.into(),
+        InboundCommand::ApiAssign { host }.into(),
+        InboundCommand::ApiReport { host, since: Seq(1), report: ApiReport::Active }.into(),
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
@@ -274,6 +284,7 @@ fn permissions_match_the_golden_table() {
             Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
             Command::Storage(command) => format!("Storage {}", variant(command)),
             Command::Traffic(command) => format!("Traffic {}", variant(command)),
+            Command::Inbound(command) => format!("Inbound {}", variant(command)),
             Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
             _ => variant(command),
         };

@@ -12,6 +12,7 @@ mod history;
 mod host_check;
 mod host_network;
 mod import;
+mod inbound;
 mod machine_types;
 mod messages;
 mod networks;

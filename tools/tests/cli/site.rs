@@ -72,12 +72,17 @@ impl TestDir {
 
     /// Starts a host that belongs to no site.
     pub fn host(&self, name: &str) -> Host {
-        let (home, port) = (self.path(name), reserve_port());
+        self.host_at(name, &format!("127.0.0.1:{}", reserve_port()))
+    }
+
+    /// The host runs in the calling thread's network namespace.
+    pub fn host_at(&self, name: &str, address: &str) -> Host {
+        let home = self.path(name);
         let (data, run, images, vmm) =
             (home.join("data"), home.join("run"), self.path("images"), Path::new(QUORATE).with_file_name("vmm"));
         fs::create_dir_all(&run).unwrap();
         let lines = format!(
-            "name = {name:?}\naddress = '127.0.0.1:{port}'\ndata_dir = {data:?}\nrun_dir = {run:?}\nallowed_paths = [{images:?}]\nvmm = {vmm:?}\n\
+            "name = {name:?}\naddress = '{address}'\ndata_dir = {data:?}\nrun_dir = {run:?}\nallowed_paths = [{images:?}]\nvmm = {vmm:?}\n\
              reserved_memory_mib = 256"
         );
         fs::write(home.join("hostd.toml"), lines).unwrap();
@@ -286,6 +291,10 @@ impl Host {
         let warnings = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{line}: {warnings}");
         warnings
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process), signal).unwrap();
     }
 
     pub fn kill(&mut self) {

@@ -690,7 +690,9 @@ def networks(g: Guide) -> None:
     g.check("quorate vm show web1", r"10\.50\.0\.2")
     g.run("vm hotunplug")
     g.run("network delete")
-    g.run("network set")
+    g.run("network set default --ipv6")
+    g.check("quorate network show default", r"10\.200\.0\.10, fd[0-9a-f:]+::ac8:a ")
+    g.run("network set default --allow")
     g.expect([(it["name"], it["allow"]) for it in g.json("network list")["items"]], [("default", ["192.0.2.20/32"])])
 
 
@@ -710,6 +712,28 @@ def physical_networks(g: Guide) -> None:
     g.run("vm link web1 net1 up")
     g.run("mac-pool set")
     g.run("mac-pool list", "0 of 65536")
+
+
+def inbound_access(g: Guide) -> None:
+    g.site("web1", "web2")
+    g.sh("quorate network create default --encrypt off")
+    for vm in ("web1", "web2"):
+        g.sh(f"quorate vm set {vm} --nic id=net0,network=default")
+    g.run("network forward create 8080")
+    g.run("network forward create udp")
+    g.run("network forward list", r"tcp/8080 +web1 +net0 +10\.200\.0\.2:80 ")
+    g.run("network forward delete 8080")
+    g.run("network forward delete udp")
+    g.run("network create office", "created")
+    g.run("network floating range set")
+    g.run("network floating create", r"192\.0\.2\.100 created for web1")
+    g.run("network floating list", r"192\.0\.2\.100 +office +web1 ")
+    g.run("network floating attach", "attached to web2")
+    g.run("network floating detach")
+    g.run("network floating delete")
+    g.parse("site address set", "needs a LAN; the CLI's tests of inbound access have one")
+    g.run("site address show", "no API address")
+    g.run("site address delete")
 
 
 def host_networking(g: Guide) -> None:
@@ -816,7 +840,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
-        *(security_groups, host_networking, webhooks),
+        *(security_groups, host_networking, inbound_access, webhooks),
     )
 }
 

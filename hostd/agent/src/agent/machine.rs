@@ -72,15 +72,18 @@ fn nics() -> BTreeSet<HostNic> {
     nics.take(HostMachine::MAX_NICS).collect()
 }
 
-/// The IP addresses of each NIC, except IPv6 link-local ones, which every NIC has.
+/// The IP addresses of each NIC, except IPv6 link-local ones, which every NIC has, and the site's API address.
 fn addresses() -> BTreeMap<String, BTreeSet<IpNet>> {
     let ip = |address: &SockaddrStorage| {
         let four = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
         four.or_else(|| address.as_sockaddr_in6().map(|it| IpAddr::from(it.ip())))
     };
     let mut addresses: BTreeMap<String, BTreeSet<IpNet>> = BTreeMap::new();
-    for known in getifaddrs().into_iter().flatten() {
+    // The API address can come and go between the calls.
+    let (before, all, after) = (overlay::site_addresses(), getifaddrs(), overlay::site_addresses());
+    for known in all.into_iter().flatten() {
         let (address, mask) = (known.address.as_ref().and_then(ip), known.netmask.as_ref().and_then(ip));
+        let address = address.filter(|ip| !before.contains(ip) && !after.contains(ip));
         let net = address.zip(mask).and_then(|(address, mask)| IpNet::with_netmask(address, mask).ok());
         let of_nic = addresses.entry(known.interface_name).or_default();
         let is_link_local = |net: &IpNet| matches!(net.addr(), IpAddr::V6(six) if six.is_unicast_link_local());

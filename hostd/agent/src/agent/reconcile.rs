@@ -162,8 +162,11 @@ impl Loop {
         let now = self.now();
         let fold = self.own.cluster.fold();
         let network = fold.state.host_networks.get(&self.own.cluster.host());
-        let interval_ms =
-            if fold.state.network_roles.is_empty() { INVENTORY_INTERVAL_MS } else { INVENTORY_WITH_ROLES_INTERVAL_MS };
+        let interval_ms = if fold.state.network_roles.is_empty() && fold.state.api_address().is_none() {
+            INVENTORY_INTERVAL_MS
+        } else {
+            INVENTORY_WITH_ROLES_INTERVAL_MS
+        };
         let is_due = self.inventory_at.is_none_or(|last| now.ms_since(last) >= interval_ms);
         // The interfaces of a trial may be rolled back.
         if (is_due || network != self.inventory_network.as_ref()) && network.is_none_or(|it| it.pending.is_none()) {

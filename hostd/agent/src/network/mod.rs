@@ -7,6 +7,7 @@
 //! Bridges are managed by the administrator. If a NIC's bridge is missing, the error shows the command to create it.
 //! [`Networks`] runs the networks of the site on this host.
 
+mod api_address;
 mod check;
 mod connections;
 mod flows;
@@ -15,6 +16,7 @@ mod older_log;
 pub mod tap;
 mod tasks;
 
+pub use api_address::hold_api_address;
 pub use check::{CheckHandler, probe_hosts};
 pub use connections::ConnectionHandler;
 pub use flows::FlowHandler;

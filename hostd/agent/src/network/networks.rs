@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use consensus::store::event_store::EventStore;
 use hostd_api::network::NO_LINK;
@@ -25,6 +26,7 @@ use super::tap::Tap;
 use super::{NetworkError, flows, tasks};
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::lease::clock::Boottime;
 use crate::lease::record::ConfirmedGrant;
 use crate::text;
 
@@ -88,6 +90,7 @@ impl Networks {
             tokio::join!(
                 tasks::apply_state(&shared, grant),
                 tasks::repair(&shared, &*cluster),
+                tasks::hold_floating_addresses(&shared),
                 tasks::probe(&shared),
                 tasks::count_drops(&shared),
                 tasks::resolve_servers(&shared),
@@ -210,6 +213,9 @@ impl Shared {
         if lost_seq.is_some() {
             return None;
         }
+        if let Some(end) = self.grant.get().and_then(|grant| lease_end(grant, &fold)) {
+            overlay.set_lease(end);
+        }
         overlay.update(&fold.state);
         let result = work(overlay);
         *self.warnings.lock().unwrap_or_else(PoisonError::into_inner) = overlay.warnings();
@@ -217,8 +223,8 @@ impl Shared {
         let has_overlay_error = errors.iter().any(|(name, _)| fold.state.networks.contains(name));
         // A report has room for only some errors, and that of a required network takes the host out of service.
         errors.sort_by_key(|(name, _)| !fold.state.physical_networks.get(name).is_some_and(|network| network.required));
-        let errors = errors.into_iter().take(OverlayStatus::MAX_ERRORS);
-        let errors = errors.map(|(name, why)| (name, text::one_line(&why, OverlayStatus::MAX_ERROR_BYTES)));
+        let shorten = |(name, why): (String, String)| (name, text::one_line(&why, OverlayStatus::MAX_ERROR_BYTES));
+        let errors = errors.into_iter().take(OverlayStatus::MAX_ERRORS).map(shorten);
         let reported = || fold.state.host_overlays.get(&self.host).map(|own| own.status.clone());
         self.status.send_if_modified(|status| {
             // The last report stands until the probes have their own results.
@@ -226,7 +232,9 @@ impl Shared {
             // An error can precede the adoption of a working tunnel, whose peers must not drop this host.
             let public_key = overlay.public_key().or(known.public_key.filter(|_| has_overlay_error));
             let no_link = overlay.without_link().clone();
-            let new = Some(OverlayStatus { public_key, errors: errors.collect(), no_link, ..known });
+            let inbound = overlay.inbound_errors().into_iter().take(OverlayStatus::MAX_ERRORS);
+            let inbound_errors = inbound.map(shorten).collect();
+            let new = Some(OverlayStatus { public_key, errors: errors.collect(), no_link, inbound_errors, ..known });
             std::mem::replace(status, new) != *status
         });
         Some(result)
@@ -240,6 +248,14 @@ impl Shared {
         let shared = self.clone();
         blocking(move || shared.with_overlay(work)).await
     }
+}
+
+/// The end of this host's lease, unless `fold` is older than the grant: then it may still assign an address to this host
+/// that another has taken over. Never late, because the lease clock is read last.
+pub(super) fn lease_end(grant: &watch::Receiver<Option<ConfirmedGrant>>, fold: &Fold) -> Option<Instant> {
+    let deadline = grant.borrow().as_ref().filter(|grant| fold.head.seq >= grant.applied)?.deadline;
+    let now = Instant::now();
+    Some(now + Duration::from_millis(deadline.ms_since(Boottime::now())))
 }
 
 /// A panic continues in the calling task, which ends hostd.

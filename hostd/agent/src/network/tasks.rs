@@ -19,6 +19,7 @@ use crate::lease::record::ConfirmedGrant;
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// Every so many repairs also compare the devices and forwarding entries.
 const REPAIRS_PER_FULL_REPAIR: u64 = 12;
+const FLOATING_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
@@ -69,6 +70,17 @@ pub(super) async fn repair(shared: &Arc<Shared>, cluster: &dyn Cluster) {
             )
             .await;
         }
+    }
+}
+
+pub(super) async fn hold_floating_addresses(shared: &Arc<Shared>) {
+    let mut fold = shared.fold.clone();
+    loop {
+        while fold.borrow_and_update().state.floating_attachments.is_empty() {
+            changed(&mut fold).await;
+        }
+        shared.run(|overlay| overlay.hold_floating_addresses()).await;
+        sleep(FLOATING_INTERVAL).await;
     }
 }
 

@@ -39,7 +39,7 @@ pub struct HostNetworkView {
     pub nics: Vec<HostNicView>,
     pub pending: Option<PendingChange>,
     pub last: Option<ChangeOutcome>,
-    /// The files of the configuration that somebody has changed on the host.
+    /// The files of the configuration that were edited on the host.
     pub edited: Vec<String>,
     /// Whether the last change failed after a reboot, so that the host restored this configuration.
     pub is_restored: bool,

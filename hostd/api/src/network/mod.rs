@@ -1,10 +1,15 @@
 //! `/v1/networks`: guest networks, their addresses and their problems.
 
 mod hosts;
+mod inbound;
 mod physical;
 mod traffic;
 
 pub use hosts::{HostNetworkBody, HostNetworkView, HostNicView, NetworkRoleBody, NetworkRoleView};
+pub use inbound::{
+    ApiAddressBody, ApiAddressStatus, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView,
+    FloatingRangeView, PortForwardCreate, PortForwardView,
+};
 pub use physical::{
     BridgeAdopt, HostCheck, MacPoolBody, MacPoolView, NO_LINK, NetworkCheck, NicLink, NicView, PhysicalView,
     ProfileBody,
@@ -15,9 +20,9 @@ pub use traffic::{
 };
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use statemachine::command::NetworkSettings;
 use statemachine::network::{Network, NicAddress, dns_names};
@@ -51,6 +56,9 @@ pub struct NetworkCreate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
     pub allow: Option<Vec<Ipv4Net>>,
+    /// Whether guests also get IPv6 addresses, for traffic between them. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<bool>,
     /// The VLAN of a physical network; 0 for untagged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vlan: Option<u16>,
@@ -67,13 +75,14 @@ pub struct NetworkCreate {
 
 impl NetworkCreate {
     pub fn new(name: String, settings: NetworkPatch) -> NetworkCreate {
-        let NetworkPatch { subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required } = settings;
-        NetworkCreate { name, subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required }
+        let NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required } = settings;
+        NetworkCreate { name, subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required }
     }
 
     pub fn into_parts(self) -> (String, NetworkPatch) {
-        let NetworkCreate { name, subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required } = self;
-        (name, NetworkPatch { subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks, required })
+        let NetworkCreate { name, subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required } =
+            self;
+        (name, NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, uplink, host_uplinks, required })
     }
 }
 
@@ -97,6 +106,9 @@ pub struct NetworkPatch {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["192.0.2.20/32"]))]
     pub allow: Option<Vec<Ipv4Net>>,
+    /// It can be switched off only while no guest runs or is suspended on the network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<bool>,
     /// The VLAN of a physical network; 0 for untagged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vlan: Option<u16>,
@@ -113,7 +125,7 @@ pub struct NetworkPatch {
 
 impl NetworkPatch {
     pub fn has_overlay_settings(&self) -> bool {
-        self.subnet.is_some() || self.nat.is_some() || self.encrypted.is_some() || self.allow.is_some()
+        self.subnet.is_some() || self.allow.is_some() || [self.nat, self.encrypted, self.ipv6] != [None; 3]
     }
 
     pub fn has_physical_settings(&self) -> bool {
@@ -127,8 +139,8 @@ impl NetworkPatch {
 }
 
 impl From<NetworkPatch> for NetworkSettings {
-    fn from(NetworkPatch { subnet, mtu, nat, encrypted, allow, .. }: NetworkPatch) -> NetworkSettings {
-        NetworkSettings { subnet, mtu, nat, encrypted, allow }
+    fn from(NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, .. }: NetworkPatch) -> NetworkSettings {
+        NetworkSettings { subnet, mtu, nat, encrypted, allow, ipv6 }
     }
 }
 
@@ -157,6 +169,8 @@ pub struct OverlayView {
     /// The router, the DHCP server and the name server.
     #[schema(value_type = String, example = "10.200.0.1")]
     pub gateway: Ipv4Addr,
+    #[schema(value_type = Option<String>, example = "fd12:3456:789a:1::/64")]
+    pub ipv6_subnet: Option<Ipv6Net>,
     pub domain: String,
     pub nat: bool,
     pub encrypted: bool,
@@ -188,6 +202,8 @@ pub struct NetworkDetails {
 pub struct AddressView {
     #[schema(value_type = String, example = "10.200.0.2")]
     pub ip: Ipv4Addr,
+    #[schema(value_type = Option<String>)]
+    pub ipv6: Option<Ipv6Addr>,
     pub mac: String,
     #[schema(value_type = String, format = Uuid)]
     pub vm: VmId,
@@ -252,6 +268,7 @@ impl NetworkView {
             vni: network.vni,
             subnet: network.subnet,
             gateway: network.gateway(),
+            ipv6_subnet: network.ipv6_subnet,
             domain: Network::domain(name),
             nat: network.nat,
             encrypted: network.encrypted,
@@ -283,6 +300,7 @@ impl NetworkDetails {
             dns_names(held.iter().filter(|(.., is_current)| *is_current).map(|(_, _, vm, ..)| vm.name.as_str()));
         let addresses = held.iter().map(|&(ip, id, vm, nic, is_current)| AddressView {
             ip,
+            ipv6: network.ipv6_address(ip),
             mac: nic.mac_of(id).to_string(),
             vm: id,
             vm_name: vm.name.clone(),

@@ -76,6 +76,8 @@ metrics! {
     network_addresses: IntGaugeVec["network", "kind"] = "quorate_network_addresses", "Used and total addresses of a network.";
     network_failed: IntGaugeVec["network"] = "quorate_network_failed", "Whether this host cannot set up a network, or its uplink has no link (1), or the network works (0).";
     network_filtered_packets: IntCounterVec["vm", "name", "nic", "direction"] = "quorate_network_filtered_packets_total", "Packets to (in) and from (out) a guest on this host that its security groups have dropped.";
+    network_inbound: IntGaugeVec["kind"] = "quorate_network_inbound", "The site's port forwards (port_forward) and floating addresses (floating_ip), and those that this host cannot serve (failed).";
+    network_api_address: IntGaugeVec["address"] = "quorate_network_api_address", "Whether the log shows this host as the active holder of the site's API address (1) or not (0).";
     network_role_missing: IntGaugeVec["role"] = "quorate_network_role_missing", "Whether this host lacks an address in the subnet of a role (1) or has one (0).";
     network_host_change: IntGaugeVec["state"] = "quorate_network_host_change", "Whether a change of this host's own network is pending, the last one has failed or was undone after a reboot (restored), or its files were edited (1).";
     network_unreachable_hosts: IntGaugeVec["network"] = "quorate_network_unreachable_hosts", "Hosts that are up, but do not respond to this host over the overlay of a network.";

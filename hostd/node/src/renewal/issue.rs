@@ -74,15 +74,14 @@ async fn certify(
         let message = format!("the certificate signing request does not match the key that {} joined with", known.name);
         return Err(Problem::new(Code::Forbidden, message));
     }
-    let (now_ms, address) = (member.now_ms(), own_address(&fold, host));
+    let (now_ms, addresses) = (member.now_ms(), addresses(&fold, host));
     let has_newest =
         known.certificate.as_ref().is_some_and(|newest| fingerprint(current_pem) == Some(newest.fingerprint));
     // A host whose certificate is older than the one in the log missed the previous response, so it gets another.
-    if has_newest && !is_due(current_pem, address, now_ms).map_err(internal)? {
+    if has_newest && !is_due(current_pem, &addresses, now_ms).map_err(internal)? {
         return Err(Problem::new(Code::Forbidden, format!("the certificate of {} is not due for renewal", known.name)));
     }
-    let issued =
-        admit::authority(member).await?.sign_request(csr, host, address.as_slice(), now_ms).map_err(internal)?;
+    let issued = admit::authority(member).await?.sign_request(csr, host, &addresses, now_ms).map_err(internal)?;
     let command = Command::CertificateIssue {
         host,
         serial: issued.serial,
@@ -98,15 +97,16 @@ pub(super) fn own_clock_is_off(grants: &Grants) -> bool {
     grants.clock_error_ms().is_some_and(|error_ms| error_ms.unsigned_abs() > DAY_MS)
 }
 
-/// The host's IP address in the log.
-pub(super) fn own_address(fold: &Fold, host: HostId) -> Option<IpAddr> {
-    fold.state.hosts.get(&host)?.address.parse::<SocketAddr>().ok().map(|address| address.ip())
+/// The IP addresses that the host's certificate must name: its own in the log, and the site's API address.
+pub(super) fn addresses(fold: &Fold, host: HostId) -> Vec<IpAddr> {
+    let own = fold.state.hosts.get(&host).and_then(|host| host.address.parse::<SocketAddr>().ok());
+    own.into_iter().chain(fold.state.api_address().map(|api| api.address)).map(|address| address.ip()).collect()
 }
 
-/// Whether the certificate needs renewal: it is in the last third of its lifetime, is not currently valid, or lacks the
-/// host's address.
-pub(super) fn is_due(pem: &str, address: Option<IpAddr>, now_ms: u64) -> Result<bool, PkiError> {
-    let names = address.is_none_or(|address| names_address(pem, address));
+/// Whether the certificate needs renewal: it is in the last third of its lifetime, is not currently valid, or lacks one
+/// of the addresses.
+pub(super) fn is_due(pem: &str, addresses: &[IpAddr], now_ms: u64) -> Result<bool, PkiError> {
+    let names = addresses.iter().all(|address| names_address(pem, *address));
     Ok(!names || Validity::of_pem(pem)?.is_renewal_due(HOST_LIFETIME_MS, now_ms))
 }
 

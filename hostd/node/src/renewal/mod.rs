@@ -19,7 +19,7 @@ use bytes::Bytes;
 use consensus::pki::{CA_LIFETIME_MS, Validity};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use statemachine::HostId;
+use statemachine::{Fold, HostId};
 
 use self::clock::Clocks;
 use self::issue::{Answer, RenewalRequest};
@@ -37,13 +37,20 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 pub async fn keep(member: Weak<Member>, grants: Arc<Grants>) {
     loop {
         let Some(member) = member.upgrade() else { return };
-        let cancel = member.cancel().clone();
+        let (cancel, mut fold) = (member.cancel().clone(), member.node().watch_fold());
+        let api_address = |fold: &Fold| fold.state.api_address().map(|api| api.address.ip());
+        let checked = api_address(&member.fold());
         if let Some(Err(problem)) = cancel.run_until_cancelled(look(&member, &grants)).await {
             tracing::debug!("certificate renewal check failed: {}", problem.sentence());
         }
         drop(member);
-        if cancel.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_none() {
-            return;
+        // A new API address must be in the certificate before a host serves it.
+        let has_changed = fold.wait_for(|fold| api_address(fold) != checked);
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => return,
+            true = async { has_changed.await.is_ok() } => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     }
 }
@@ -68,8 +75,8 @@ async fn check_and_renew(member: &Arc<Member>, grants: &Grants) -> Result<(), Pr
     let agree = compare_clocks(member, leader, response.now_ms);
     certificates.take_authority(&response.ca_certificate).map_err(internal)?;
 
-    let address = issue::own_address(&member.fold(), member.own());
-    if !issue::is_due(identity.certificate_pem(), address, response.now_ms).map_err(internal)? {
+    let addresses = issue::addresses(&member.fold(), member.own());
+    if !issue::is_due(identity.certificate_pem(), &addresses, response.now_ms).map_err(internal)? {
         return Ok(());
     }
     if !agree {

@@ -22,6 +22,7 @@ mod failure;
 mod guests;
 mod host_networks;
 mod hosts;
+mod inbound;
 mod jobs;
 mod list;
 mod migrations;
@@ -149,6 +150,7 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(networks::router())
         .merge(traffic::router())
         .merge(host_networks::router())
+        .merge(inbound::router())
         .merge(domains::router())
         .merge(disks::router())
         .merge(content::router())

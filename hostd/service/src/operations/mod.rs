@@ -31,6 +31,7 @@ pub mod host_networks;
 pub mod hosts;
 mod image_check;
 mod import_notes;
+pub mod inbound;
 pub mod jobs;
 pub mod migrations;
 pub mod monitoring;

@@ -48,7 +48,7 @@ pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteAnswer,
         let why = "only a physical network can be required; specify a VLAN or an uplink".to_owned();
         return Err(Rejection::Invalid { field: "network".to_owned(), why }.into());
     }
-    let NetworkPatch { subnet, mtu, nat, encrypted, allow, .. } = settings;
+    let NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, .. } = settings;
     let member = &writer.host.member;
     let address = cluster_address(writer);
     let subnet = match subnet {
@@ -65,7 +65,7 @@ pub async fn create(writer: &Writer, body: NetworkCreate) -> Result<WriteAnswer,
     // The default leaves room for WireGuard in any case, so that encryption can be enabled later.
     let mtu = mtu.unwrap_or_else(|| overlay::largest_mtu(address, true));
     check_mtu(writer, mtu, encrypted.unwrap_or(true))?;
-    let settings = NetworkSettings { subnet: Some(subnet), mtu: Some(mtu), nat, encrypted, allow };
+    let settings = NetworkSettings { subnet: Some(subnet), mtu: Some(mtu), nat, encrypted, allow, ipv6 };
     write_if_supported(
         writer,
         &name,

@@ -21,7 +21,7 @@ const HOST_IS_DOWN: &str = "it is down, and was not checked";
 
 pub(super) async fn settings(writer: &Writer, patch: NetworkPatch) -> Result<PhysicalSettings, Problem> {
     if patch.has_overlay_settings() {
-        let why = "a network with a VLAN or an uplink is physical, and has no subnet, NAT, encryption or allowed \
+        let why = "a network with a VLAN or an uplink is physical, and has no subnet, NAT, IPv6, encryption or allowed \
                    destinations; its guests get their addresses from the LAN";
         return Err(Rejection::Invalid { field: "network".to_owned(), why: why.to_owned() }.into());
     }

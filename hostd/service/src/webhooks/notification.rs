@@ -57,7 +57,7 @@ impl<'a> Notification<'a> {
             ("VmObservedExit", _) => Severity::Error,
             ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmObservedUnwell", _) => Severity::Warning,
             ("RequestFailed" | "SignInFailed" | "AuditRecordsDropped", _) => Severity::Warning,
-            ("HostFirewallRestored" | "MigrationNetworkBypassed", _) => Severity::Warning,
+            ("HostFirewallRestored" | "MigrationNetworkBypassed" | "ApiAddressFailed", _) => Severity::Warning,
             ("HostNetworkChangeEnded", _) if self.event.data["failure"].is_null() => Severity::Normal,
             ("HostNetworkChangeEnded", _) => Severity::Warning,
             _ => Severity::Normal,

@@ -7,6 +7,7 @@
 mod capture;
 mod faults;
 pub mod groups;
+pub mod inbound;
 mod migration;
 mod server;
 pub mod vlan;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use super::{profiles, state_error};
+use super::{inbound, profiles, state_error};
 use crate::command::{Actor, Command, StorageCommand};
 use crate::decide::{Context, form};
 use crate::event::{AddressAssigned, AddressReleased, Event};
@@ -38,6 +38,9 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
         let held = state.vm_addresses.get(&vm).cloned().unwrap_or_default();
         for address in held.into_iter().filter(|address| !used.contains(address)) {
             emit(&mut state, AddressReleased { vm, nic: address.nic, network: address.network, ip: address.ip }.into());
+        }
+        for event in inbound::orphans(&state, vm, &nics) {
+            emit(&mut state, event);
         }
         for nic in nics {
             let is_required = is_required(context, &state, vm, &nic);

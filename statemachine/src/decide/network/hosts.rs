@@ -126,7 +126,13 @@ fn check_conflicts(state: &State, host: HostId, config: &HostNetworkConfig) -> R
         if let Some((_, holder)) = holder {
             return Err(format!("{ip} is an address of host {}", holder.name));
         }
+        if state.api_address().is_some_and(|api| api.address.ip() == ip) {
+            return Err(format!("{ip} is the site's API address"));
+        }
         let IpNet::V4(address) = address else { continue };
+        if state.floating_ips.contains(&address.addr()) {
+            return Err(format!("{ip} is a floating address"));
+        }
         if let Some((name, network)) = state.networks.iter().find(|(_, it)| overlaps(it.subnet, address)) {
             return Err(format!("{address} overlaps {} of network {name}", network.subnet));
         }

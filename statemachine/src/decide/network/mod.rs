@@ -2,18 +2,21 @@
 //! physical networks and of NICs.
 
 pub(super) mod addresses;
+mod api_address;
+mod floating_ranges;
 mod groups;
 pub(super) mod hosts;
+pub(super) mod inbound;
 pub(super) mod links;
 pub(super) mod macs;
 pub(super) mod physical;
 pub(super) mod policies;
 pub(super) mod profiles;
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 
 use super::context::found;
 use super::{Context, Decided, HOSTS_MAX, form};
@@ -27,6 +30,7 @@ use crate::state::{Nic, State, Vm, VmSpec};
 
 /// The highest VNI is for probes between hosts.
 const VNI_MAX: u32 = 0xff_fffe;
+const IPV6_MIN_MTU: u16 = 1280;
 /// "This network", loopback, link-local, and multicast with the reserved range above it.
 const SPECIAL_RANGES: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(0, 0, 0, 0), 8),
@@ -43,13 +47,14 @@ pub(super) fn create(context: &Context<'_>, name: &str, settings: &NetworkSettin
     };
     check_subnet(state, name, subnet)?;
     let data_center = context.cluster(context.cluster_or_default(None)?)?.data_center;
-    let defaults = Network { data_center, vni, subnet, mtu, nat: true, encrypted: true, allow: Vec::new() };
-    Ok(Decided::one(NetworkDefined { name: name.to_owned(), definition: with_settings(&defaults, settings)? }))
+    let (allow, ipv6_subnet) = (Vec::new(), None);
+    let defaults = Network { data_center, vni, subnet, mtu, nat: true, encrypted: true, allow, ipv6_subnet };
+    Ok(Decided::one(NetworkDefined { name: name.to_owned(), definition: with_settings(state, &defaults, settings)? }))
 }
 
 pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettings) -> Result<Decided, Rejection> {
     let (state, known) = (context.state, known(context, name)?);
-    let definition = with_settings(known, settings)?;
+    let definition = with_settings(state, known, settings)?;
     if definition.subnet != known.subnet {
         check_subnet(state, name, definition.subnet)?;
         if let Some(vms) = list(state.addresses_in(known).filter_map(|(_, vm)| state.vms.get(&vm))) {
@@ -63,6 +68,16 @@ pub(super) fn change(context: &Context<'_>, name: &str, settings: &NetworkSettin
     if (definition.mtu, definition.encrypted) != (known.mtu, known.encrypted) {
         check_no_guests(state, name, "its MTU and encryption")?;
     }
+    if known.ipv6_subnet.is_some() && definition.ipv6_subnet.is_none() {
+        check_no_guests(state, name, "its IPv6 addresses")?;
+    }
+    if known.nat
+        && !definition.nat
+        && let Some(vms) = list(inbound::exposed(state, name).filter_map(|vm| state.vms.get(&vm)))
+    {
+        let why = format!("the port forwards or floating addresses of {vms} need its NAT; first delete or detach them");
+        return Err(state_error(name, why));
+    }
     Ok(match definition == *known {
         true => Decided::nothing(),
         false => Decided::one(NetworkDefined { name: name.to_owned(), definition }),
@@ -75,6 +90,10 @@ pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejec
     }
     if let Some(why) = in_use(context.state, "network", |nic| nic.network == name) {
         return Err(state_error(name, format!("it is {why}")));
+    }
+    if let Some(ip) = context.state.floating_ips_in(name).next() {
+        let why = format!("it has floating addresses, such as {ip}; first detach and delete them");
+        return Err(state_error(name, why));
     }
     Ok(Decided::one(NetworkRemoved { name: name.to_owned() }))
 }
@@ -90,10 +109,12 @@ pub(super) fn report_overlay(
         return Err(Rejection::StaleReport);
     }
     let peers = status.unreachable_encrypted.len().max(status.unreachable_plain.len());
-    if status.errors.len() > OverlayStatus::MAX_ERRORS || status.no_link.len() > Network::MAX || peers > HOSTS_MAX {
+    let errors = status.errors.len().max(status.inbound_errors.len());
+    if errors > OverlayStatus::MAX_ERRORS || status.no_link.len() > Network::MAX || peers > HOSTS_MAX {
         return Err(form::invalid("overlay report", "it lists too many errors or hosts"));
     }
-    for text in status.errors.iter().flat_map(|(network, error)| [network, error]).chain(&status.no_link) {
+    let errors = status.errors.iter().chain(&status.inbound_errors);
+    for text in errors.flat_map(|(subject, error)| [subject, error]).chain(&status.no_link) {
         form::text("overlay error", text, OverlayStatus::MAX_ERROR_BYTES)?;
     }
     let overlays = &context.state.host_overlays;
@@ -119,7 +140,7 @@ pub(super) fn report_firewall_restored(context: &Context<'_>, host: HostId) -> R
 fn known<'a>(context: &Context<'a>, name: &str) -> Result<&'a Network, Rejection> {
     form::text("network name", name, form::NOTE_MAX)?;
     if context.state.physical_networks.get(name).is_some() {
-        let why = "it is a physical network, which has no subnet, NAT, encryption or allowed destinations";
+        let why = "it is a physical network, which has no subnet, NAT, IPv6, encryption or allowed destinations";
         return Err(state_error(name, why.to_owned()));
     }
     found(context.state.networks.get(name), Noun::Network, name)
@@ -187,16 +208,29 @@ fn next_vni(state: &State) -> Option<u32> {
     (last + 1..=VNI_MAX).find(|vni| state.networks.values().all(|network| slot(network.vni) != slot(*vni)))
 }
 
-fn with_settings(base: &Network, settings: &NetworkSettings) -> Result<Network, Rejection> {
+/// A unique local prefix (RFC 4193). Its global ID comes from the site's random id, and its subnet ID is the network's
+/// transit slot, which no other network has.
+fn ipv6_subnet(state: &State, vni: u32) -> Ipv6Net {
+    let site = state.site.as_ref().map(|site| site.id).unwrap_or_default();
+    let global_id = site.0.as_u128() & 0xff_ffff_ffff;
+    let prefix = 0xfd << 120 | global_id << 80 | u128::from(vni % Network::TRANSIT_SLOTS) << 64;
+    Ipv6Net::new_assert(Ipv6Addr::from_bits(prefix), 64)
+}
+
+fn with_settings(state: &State, base: &Network, settings: &NetworkSettings) -> Result<Network, Rejection> {
     let mut network = Network {
         subnet: settings.subnet.unwrap_or(base.subnet),
         mtu: settings.mtu.unwrap_or(base.mtu),
         nat: settings.nat.unwrap_or(base.nat),
         encrypted: settings.encrypted.unwrap_or(base.encrypted),
         allow: settings.allow.as_ref().unwrap_or(&base.allow).clone(),
+        ipv6_subnet: settings.ipv6.map_or(base.ipv6_subnet, |is_on| is_on.then(|| ipv6_subnet(state, base.vni))),
         ..*base
     };
     check_mtu(network.mtu, Network::MTUS)?;
+    if network.ipv6_subnet.is_some() && network.mtu < IPV6_MIN_MTU {
+        return Err(form::invalid("MTU", format!("IPv6 needs at least {IPV6_MIN_MTU}, not {}", network.mtu)));
+    }
     if network.allow.len() > Network::MAX_ALLOWED {
         return Err(form::invalid("allowed destinations", format!("at most {} are allowed", Network::MAX_ALLOWED)));
     }
@@ -225,6 +259,9 @@ fn check_subnet(state: &State, name: &str, subnet: Ipv4Net) -> Result<(), Reject
     let mut others = state.networks.iter().filter(|(other, _)| *other != name);
     if let Some((other, network)) = others.find(|(_, network)| overlaps(network.subnet, subnet)) {
         return reject(format!("{subnet} overlaps {} of network {other}; choose another", network.subnet));
+    }
+    if let Some((other, range)) = state.floating_ranges.iter().find(|(_, range)| overlaps(range.subnet, subnet)) {
+        return reject(format!("{subnet} overlaps {} of network {other}; choose another", range.subnet));
     }
     match state.host_subnets().find(|(_, used)| overlaps(*used, subnet)) {
         Some((host, used)) => reject(format!("{subnet} overlaps {used} of host {host}; choose another")),

@@ -6,6 +6,7 @@ mod first_boot;
 mod guest;
 mod host_network;
 mod import;
+mod inbound;
 mod network;
 mod parts;
 mod people;
@@ -23,6 +24,7 @@ pub use first_boot::*;
 pub use guest::*;
 pub use host_network::*;
 pub use import::*;
+pub use inbound::*;
 pub use network::*;
 pub use parts::*;
 pub use people::*;
@@ -304,6 +306,9 @@ pub enum SiteCommand {
         #[arg(long, value_name = "N")]
         voters: u8,
     },
+    /// Manage the one address of the API and the portal, which moves between hosts
+    #[command(subcommand)]
+    Address(SiteAddressCommand),
     /// Run a rolling upgrade of the hosts while guests keep running
     #[command(after_help = "Examples:\n  \
          quorate site upgrade --wait\n  \

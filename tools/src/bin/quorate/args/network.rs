@@ -68,6 +68,12 @@ Example:
   quorate network explain web1 192.0.2.53:53 --protocol udp
   quorate network explain 192.0.2.7 web1/net1")]
     Explain(super::ExplainArgs),
+    /// Manage the ports of the hosts that lead to guests on overlay networks
+    #[command(subcommand)]
+    Forward(super::ForwardCommand),
+    /// Manage the LAN addresses of guests on overlay networks
+    #[command(subcommand)]
+    Floating(super::FloatingCommand),
     /// Manage the NIC profiles of a physical network
     #[command(subcommand)]
     Profile(ProfileCommand),
@@ -145,6 +151,9 @@ pub struct NetworkArgs {
     /// Address or range of hosts, storage servers or fence devices that guests may reach; repeatable, replaces the list
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
     pub allow: Vec<Ipv4Net>,
+    /// Also give guests IPv6 addresses, for traffic between them [default: off]
+    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    pub ipv6: Option<bool>,
     /// VLAN of a physical network, from 1 to 4094, or `none` for untagged [default: none]
     #[arg(long, value_name = "ID", value_parser = parse_vlan)]
     pub vlan: Option<u16>,
@@ -189,7 +198,7 @@ fn parse_mac_range(text: &str) -> Result<MacRange, String> {
 }
 
 /// Accepts a netmask in place of the prefix length.
-fn parse_subnet(text: &str) -> Result<Ipv4Net, String> {
+pub(super) fn parse_subnet(text: &str) -> Result<Ipv4Net, String> {
     let parsed = text.trim().split_once('/').and_then(|(address, length)| {
         let address = address.parse().ok()?;
         match length.parse::<Ipv4Addr>() {

@@ -24,6 +24,7 @@ mod host_check;
 mod host_network;
 mod image_format;
 mod import;
+mod inbound;
 mod job;
 mod lookup;
 mod loopback;
@@ -60,8 +61,8 @@ use hostd_api::difference::DiffQuery;
 use tools::client::{Client, ClientError};
 
 use crate::args::{
-    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, Format, HostCommand, HostNetworkCommand,
-    NetworkCommand, RoleCommand, SecurityGroupCommand, StateCommand, UserCommand, VmCommand,
+    AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, FloatingCommand, Format, ForwardCommand, HostCommand,
+    HostNetworkCommand, NetworkCommand, RoleCommand, SecurityGroupCommand, StateCommand, UserCommand, VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -153,7 +154,13 @@ fn supports_at(command: &Command) -> bool {
         Command::Vm(command) => matches!(command, VmCommand::List | VmCommand::Show { .. }),
         Command::Cluster(command) => matches!(command, ClusterCommand::List),
         Command::Affinity(command) => matches!(command, AffinityCommand::List | AffinityCommand::Status),
-        Command::Network(command) => matches!(command, NetworkCommand::List | NetworkCommand::Show { .. }),
+        Command::Network(command) => matches!(
+            command,
+            NetworkCommand::List
+                | NetworkCommand::Show { .. }
+                | NetworkCommand::Forward(ForwardCommand::List)
+                | NetworkCommand::Floating(FloatingCommand::List)
+        ),
         Command::SecurityGroup(command) => {
             matches!(command, SecurityGroupCommand::List | SecurityGroupCommand::Show { .. })
         }

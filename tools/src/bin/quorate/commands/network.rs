@@ -39,6 +39,8 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
         NetworkCommand::Adopt { bridge, name } => return physical_network::adopt(context, bridge, name).await,
         NetworkCommand::Explain(args) => return super::security_group::explain(context, args).await,
         NetworkCommand::Role(command) => return super::host_network::role(context, command).await,
+        NetworkCommand::Forward(command) => return super::inbound::forward(context, command).await,
+        NetworkCommand::Floating(command) => return super::inbound::floating(context, command).await,
         NetworkCommand::Profile(command) => return physical_network::profile(context, command).await,
         NetworkCommand::Set { name, settings, no_allow } => {
             let mut patch = patch(settings)?;
@@ -73,9 +75,10 @@ pub async fn run(context: &Context, command: NetworkCommand) -> Result<(), Failu
 }
 
 fn patch(args: NetworkArgs) -> Result<NetworkPatch, Failure> {
-    let NetworkArgs { subnet, mtu, nat, encrypt: encrypted, allow, vlan, uplink, required } = args;
+    let NetworkArgs { subnet, mtu, nat, encrypt: encrypted, allow, ipv6, vlan, uplink, required } = args;
     let allow = (!allow.is_empty()).then_some(allow);
-    let mut patch = NetworkPatch { subnet, mtu, nat, encrypted, allow, vlan, required, ..NetworkPatch::default() };
+    let mut patch =
+        NetworkPatch { subnet, mtu, nat, encrypted, allow, ipv6, vlan, required, ..NetworkPatch::default() };
     for text in uplink {
         let previous = match text.split_once('=') {
             Some((host, name)) => patch.host_uplinks.insert(host.to_owned(), name.to_owned()),

@@ -14,6 +14,7 @@ use crate::args::{ExplainArgs, NicArgs, RuleArgs, SecurityGroupCommand};
 use crate::exit::Failure;
 use crate::output;
 
+const OLD_RULES: &str = "its guests keep their old rules";
 const PATH: [&str; 2] = ["v1", "security-groups"];
 
 pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(), Failure> {
@@ -49,17 +50,17 @@ pub async fn run(context: &Context, command: SecurityGroupCommand) -> Result<(),
         }
     };
     if changes_rules {
-        warn_of_silent_hosts(context, |_| true).await;
+        warn_of_silent_hosts(context, OLD_RULES, |_| true).await;
     }
     output::done(format, &response, &format!("{outcome} (seq {})", response.seq))
 }
 
 /// The change is committed, so an error here does not fail the command. A cluster admin may not list the hosts.
-async fn warn_of_silent_hosts(context: &Context, is_affected: impl Fn(&HostView) -> bool) {
+pub(super) async fn warn_of_silent_hosts(context: &Context, effect: &str, is_affected: impl Fn(&HostView) -> bool) {
     let hosts = context.client.hosts().await.map(|list| list.items).unwrap_or_default();
     let is_silent = |host: &&HostView| matches!(host.status, HostStatus::Connecting | HostStatus::NonResponsive);
     for host in hosts.iter().filter(is_silent).filter(|host| is_affected(host)) {
-        output::warn(&format!("host {} does not respond; its guests keep their old rules until it does", host.name));
+        output::warn(&format!("host {} does not respond; {effect} until it does", host.name));
     }
 }
 
@@ -92,7 +93,7 @@ pub async fn change_nic(context: &Context, args: NicArgs) -> Result<(), Failure>
         output::warn(&format!("NIC {nic} of VM {vm} is no longer in security group {group}"));
     }
     let runner = before.and_then(|vm| vm.host);
-    warn_of_silent_hosts(context, |host| Some(host.id) == runner).await;
+    warn_of_silent_hosts(context, OLD_RULES, |host| Some(host.id) == runner).await;
     super::vm::warn_of_boot(context, &vm, response.seq).await;
     output::done(context.format, &response, &format!("NIC {nic} of VM {vm} updated (seq {})", response.seq))
 }

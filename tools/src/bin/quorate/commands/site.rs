@@ -31,6 +31,7 @@ pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure>
                 &format!("the site now has up to {voters} voters (seq {})", response.seq),
             )
         }
+        SiteCommand::Address(command) => super::inbound::api_address(context, command).await,
         SiteCommand::Upgrade { stop: true, .. } => {
             let response = client.site_upgrade_stop().await?;
             output::done(

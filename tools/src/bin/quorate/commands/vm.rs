@@ -407,7 +407,9 @@ async fn show(context: &Context, vm: &str) -> Result<(), Failure> {
     if spec.machine.has_firmware() || spec.highly_available || is_held {
         warn_of_boot(context, vm, shown.applied_seq).await;
     }
-    blockers.iter().for_each(|note| output::advise(context.format, note));
+    let has_overlay = context.format == Format::Table && !shown.item.addresses.is_empty();
+    let inbound = if has_overlay { super::inbound::notes_for(context, shown.item.id).await } else { Vec::new() };
+    inbound.iter().chain(&blockers).for_each(|note| output::advise(context.format, note));
     // This query reaches the hosts, so it is skipped for JSON and YAML output, which scripts poll.
     if is_waiting && let Some(waiting) = context.client.why(vm).await?.item.waiting {
         output::advise(context.format, &format!("no host can run it now: {}", waiting.message()));

@@ -9,6 +9,7 @@ mod fields;
 mod guest;
 mod host_networks;
 mod hosts;
+mod inbound;
 mod load;
 mod networks;
 mod people;

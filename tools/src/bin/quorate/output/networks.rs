@@ -78,15 +78,26 @@ impl Show for List<MacPoolView> {
 
 /// Describes the network events whose lists and maps the general summary would omit.
 pub(super) fn event_summary(view: &EventView) -> Option<String> {
-    const KINDS: [&str; 5] =
-        ["SecurityGroupDefined", "NicPolicyChanged", "HostOverlayChanged", "PhysicalNetworkDefined", "MacPoolChanged"];
+    const KINDS: [&str; 6] = [
+        "SecurityGroupDefined",
+        "NicPolicyChanged",
+        "HostOverlayChanged",
+        "PhysicalNetworkDefined",
+        "MacPoolChanged",
+        "FloatingRangeChanged",
+    ];
     let parts: Vec<String> = match KINDS.contains(&view.kind.as_str()).then(|| view.event().ok())?? {
         Event::HostOverlayChanged(event) => {
             let status = event.status;
             let failed = status.errors.iter().map(|(network, why)| format!("network {network} failed: {why}"));
             let no_link = status.no_link.iter().map(|network| format!("network {network} has no link"));
             let peers = status.unreachable_encrypted.union(&status.unreachable_plain).count();
-            failed.chain(no_link).chain((peers > 0).then(|| format!("unreachable hosts: {peers}"))).collect()
+            let inbound = status.inbound_errors.iter().map(|(subject, why)| format!("{subject} is not served: {why}"));
+            failed
+                .chain(no_link)
+                .chain(inbound)
+                .chain((peers > 0).then(|| format!("unreachable hosts: {peers}")))
+                .collect()
         }
         Event::PhysicalNetworkDefined(event) => {
             let network = event.definition;
@@ -101,6 +112,10 @@ pub(super) fn event_summary(view: &EventView) -> Option<String> {
             let profiles = network.profiles.iter().map(|(name, it)| format!("profile {}", profile(name, it)));
             [settings].into_iter().chain(uplinks).chain(profiles).collect()
         }
+        Event::FloatingRangeChanged(event) => vec![event.range.map_or_else(
+            || "no range".to_owned(),
+            |it| format!("range={}-{} subnet={} gateway={}", it.first, it.last, it.subnet, or_dash(it.gateway)),
+        )],
         Event::MacPoolChanged(event) => vec![format!("ranges={}", joined(&event.ranges))],
         Event::SecurityGroupDefined(event) => {
             vec![format!("rules: {}", joined(&Vec::from_iter(event.definition.rules)))]
@@ -119,6 +134,7 @@ fn profile(name: &str, profile: &NicProfile) -> String {
 fn overlay_fields(fields: &mut Table, overlay: &OverlayView) {
     fields.field("subnet", overlay.subnet);
     fields.field("gateway and DNS", overlay.gateway);
+    fields.field("IPv6 subnet", or_dash(overlay.ipv6_subnet));
     fields.field("domain", &overlay.domain);
     fields.field("addresses", usage(overlay));
     fields.field("NAT", yes_no(overlay.nat));
@@ -141,7 +157,7 @@ fn address_table(addresses: &[AddressView]) -> String {
     let mut table = Table::with_header(&["ADDRESS", "MAC", "VM", "NIC", "DNS NAME", "HOST"]);
     for address in addresses {
         table.row(vec![
-            address.ip.to_string(),
+            address.ip.to_string() + &address.ipv6.map(|ip| format!(", {ip}")).unwrap_or_default(),
             address.mac.clone(),
             address.vm_name.clone(),
             address.nic.clone(),

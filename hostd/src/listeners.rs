@@ -1,22 +1,25 @@
-//! Serves the API also on this host's addresses in the migration and display networks, for the other hosts.
+//! The API's listeners beside the main one: in the migration and display networks, and on the site's API address.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use statemachine::network::NetworkRole;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::DropGuard;
 
 use crate::config::Config;
+use crate::host::Host;
 use crate::member::Member;
 use crate::serve;
 
 /// Addresses come and go without a notification, and the inventory that names them can be outdated.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Never returns.
-pub(crate) async fn run(
+/// For the other hosts. Never returns.
+pub(crate) async fn serve_roles(
     config: Arc<Config>,
     member: Arc<Member>,
     tls: Arc<rustls::ServerConfig>,
@@ -47,6 +50,35 @@ pub(crate) async fn run(
         }
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// Never returns.
+pub(crate) fn serve_api_address(
+    config: Arc<Config>,
+    host: &Host,
+    tls: Arc<rustls::ServerConfig>,
+    router: axum::Router,
+) -> impl Future<Output = ()> + use<> {
+    let (member, lease) = (host.member.clone(), config.timers.lease());
+    let (site, cancel) = (member.site(), member.cancel().clone());
+    hostd_agent::network::hold_api_address(member, host.lease.grant(), lease, move |address| {
+        let stop = cancel.child_token();
+        if !covers(config.listen(), address) {
+            let listener = bind_early(address).map_err(|error| format!("cannot listen on {address}: {error}"))?;
+            tokio::spawn(serve::tls(listener, tls.clone(), site, router.clone(), stop.clone()));
+        }
+        Ok(stop.drop_guard())
+    })
+}
+
+/// Listens before the host has the address, so that no client is refused in between.
+fn bind_early(address: SocketAddr) -> io::Result<TcpListener> {
+    const BACKLOG: u32 = 1024;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    rustix::net::sockopt::set_ip_freebind(&socket, true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 fn covers(listen: SocketAddr, address: SocketAddr) -> bool {

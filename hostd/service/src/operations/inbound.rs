@@ -1,0 +1,107 @@
+//! Port forwards, floating IP addresses and the site's API address.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use hostd_api::Problem;
+use hostd_api::network::{
+    ApiAddressBody, ApiAddressView, FloatingAttachment, FloatingIpCreate, FloatingIpView, FloatingRangeView,
+    PortForwardCreate, PortForwardView,
+};
+use hostd_api::problem::Code;
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::write::WriteAnswer;
+use statemachine::Rejection;
+use statemachine::command::{Command, InboundCommand, NicChoice};
+use statemachine::network::{FloatingRange, HostPort};
+
+use super::{Reader, Writer};
+
+pub async fn forwards(reader: &Reader, query: &ReadQuery) -> Result<List<PortForwardView>, Problem> {
+    reader.list(query, PortForwardView::all).await
+}
+
+pub async fn create_forward(writer: &Writer, body: PortForwardCreate) -> Result<WriteAnswer, Problem> {
+    let PortForwardCreate { protocol, port, vm, nic, target_port } = body;
+    let (to, target_port) = (choose(writer, &vm, nic).await?, target_port.unwrap_or(port));
+    writer.write(InboundCommand::ForwardCreate { port: HostPort { protocol, port }, to, target_port }.into()).await
+}
+
+pub async fn remove_forward(writer: &Writer, protocol: &str, port: &str) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    let (protocol, port) = protocol.parse().ok().zip(port.parse().ok()).ok_or_else(|| invalid("port", "tcp/8080"))?;
+    writer.write(InboundCommand::ForwardRemove { port: HostPort { protocol, port } }.into()).await
+}
+
+pub async fn ranges(reader: &Reader, query: &ReadQuery) -> Result<List<FloatingRangeView>, Problem> {
+    reader.list(query, FloatingRangeView::all).await
+}
+
+pub async fn set_range(writer: &Writer, network: String, range: Option<FloatingRange>) -> Result<WriteAnswer, Problem> {
+    writer.write(InboundCommand::RangeSet { network, range }.into()).await
+}
+
+pub async fn floating_ips(reader: &Reader, query: &ReadQuery) -> Result<List<FloatingIpView>, Problem> {
+    reader.list(query, FloatingIpView::all).await
+}
+
+pub async fn create_floating(writer: &Writer, body: FloatingIpCreate) -> Result<WriteAnswer, Problem> {
+    let FloatingIpCreate { network, ip, vm, nic } = body;
+    let to = match (vm, nic) {
+        (Some(vm), nic) => Some(choose(writer, &vm, nic).await?),
+        (None, None) => None,
+        (None, Some(_)) => {
+            return Err(Rejection::Invalid { field: "nic".to_owned(), why: "specify its VM too".to_owned() }.into());
+        }
+    };
+    writer.write(InboundCommand::FloatingCreate { network, ip, to }.into()).await
+}
+
+/// Without a body, it detaches the address.
+pub async fn attach(writer: &Writer, ip: &str, body: Option<FloatingAttachment>) -> Result<WriteAnswer, Problem> {
+    let ip = floating_ip(writer, ip)?;
+    let to = match body {
+        Some(FloatingAttachment { vm, nic }) => Some(choose(writer, &vm, nic).await?),
+        None => None,
+    };
+    writer.write(InboundCommand::FloatingAttach { ip, to }.into()).await
+}
+
+pub async fn remove_floating(writer: &Writer, ip: &str) -> Result<WriteAnswer, Problem> {
+    writer.write(InboundCommand::FloatingRemove { ip: floating_ip(writer, ip)? }.into()).await
+}
+
+pub async fn api_address(reader: &Reader, query: &ReadQuery) -> Result<Item<Option<ApiAddressView>>, Problem> {
+    reader.item(query, |state| Ok(ApiAddressView::of(state))).await
+}
+
+/// Without a body, it deletes the address.
+pub async fn set_api_address(writer: &Writer, body: Option<ApiAddressBody>) -> Result<WriteAnswer, Problem> {
+    let own_port = writer.host.member.configured().1.parse().map_or(0, |own: SocketAddr| own.port());
+    let address = body.map(|body| SocketAddr::new(body.ip.to_canonical(), body.port.unwrap_or(own_port)));
+    let (member, command) = (&writer.host.member, Command::from(InboundCommand::ApiSet { address }));
+    writer.require_site_admin()?;
+    let current = member.read_linearizable().await?.state.api_address().map(|api| api.address.ip());
+    // The holder probes too, but by then the site has given up its working address.
+    if let Some(ip) = address.map(|address| address.ip()).filter(|ip| Some(*ip) != current) {
+        member.rehearse(writer.actor(), command.clone()).await?;
+        let checked = tokio::task::spawn_blocking(move || overlay::check_unused(ip)).await;
+        let checked = checked.map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+        checked.map_err(|error| Rejection::Invalid { field: "API address".to_owned(), why: error.to_string() })?;
+    }
+    writer.write(command).await
+}
+
+/// The permission is checked first, because the error would show which VMs exist.
+async fn choose(writer: &Writer, vm: &str, nic: Option<String>) -> Result<NicChoice, Problem> {
+    writer.require_site_admin()?;
+    Ok(NicChoice { vm: writer.vm(vm).await?, nic })
+}
+
+fn floating_ip(writer: &Writer, text: &str) -> Result<Ipv4Addr, Problem> {
+    writer.require_site_admin()?;
+    Ok(text.parse().map_err(|_| invalid("floating address", "192.0.2.100"))?)
+}
+
+fn invalid(field: &str, example: &str) -> Rejection {
+    Rejection::Invalid { field: field.to_owned(), why: format!("write it like {example}") }
+}

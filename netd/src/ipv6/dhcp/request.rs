@@ -1,0 +1,106 @@
+//! Decodes and validates the fields of a DHCPv6 request that the server uses.
+
+use std::net::Ipv6Addr;
+use std::ops::RangeInclusive;
+
+use ipnet::Ipv6Net;
+
+use super::options::{self, CLIENT_ID, IA_ADDRESS, IA_NA, IA_PD, IA_PREFIX, IA_TA, RAPID_COMMIT, SERVER_ID};
+
+/// RFC 8415, section 11.1.
+const DUID_BYTES: RangeInclusive<usize> = 3..=130;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Solicit,
+    Request,
+    Confirm,
+    Renew,
+    Rebind,
+    Release,
+    Decline,
+    InformationRequest,
+}
+
+pub(super) struct Request<'a> {
+    pub(super) kind: Kind,
+    pub(super) transaction_id: [u8; 3],
+    pub(super) is_unicast: bool,
+    pub(super) client_id: Option<&'a [u8]>,
+    server_id: Option<&'a [u8]>,
+    pub(super) rapid_commit: bool,
+    pub(super) associations: Vec<Association>,
+}
+
+/// An identity association (IA) with the leases that the client has or wants.
+pub(super) struct Association {
+    /// `IA_NA`, `IA_TA` or `IA_PD`.
+    pub(super) code: u16,
+    pub(super) id: [u8; 4],
+    pub(super) addresses: Vec<Ipv6Addr>,
+    pub(super) prefixes: Vec<Ipv6Net>,
+}
+
+impl<'a> Request<'a> {
+    /// Returns `None` for anything but a well-formed message that came directly from a client.
+    pub(super) fn decode(bytes: &'a [u8], is_unicast: bool) -> Option<Self> {
+        let (&[kind, transaction_id @ ..], rest) = bytes.split_first_chunk::<4>()?;
+        let kind = match kind {
+            1 => Kind::Solicit,
+            3 => Kind::Request,
+            4 => Kind::Confirm,
+            5 => Kind::Renew,
+            6 => Kind::Rebind,
+            8 => Kind::Release,
+            9 => Kind::Decline,
+            11 => Kind::InformationRequest,
+            _ => return None,
+        };
+        let (mut client_id, mut server_id, mut rapid_commit, mut associations) = (None, None, false, Vec::new());
+        for (code, data) in options::decode(rest)? {
+            match code {
+                CLIENT_ID if !DUID_BYTES.contains(&data.len()) => return None,
+                CLIENT_ID => client_id = Some(data),
+                SERVER_ID => server_id = Some(data),
+                RAPID_COMMIT => rapid_commit = true,
+                IA_NA | IA_TA | IA_PD => associations.push(Association::decode(code, data)?),
+                _ => {}
+            }
+        }
+        Some(Self { kind, transaction_id, is_unicast, client_id, server_id, rapid_commit, associations })
+    }
+
+    /// Implements RFC 8415, section 16.
+    pub(super) fn is_valid_for(&self, server_id: &[u8]) -> bool {
+        match self.kind {
+            Kind::Solicit | Kind::Confirm | Kind::Rebind => {
+                !self.is_unicast && self.client_id.is_some() && self.server_id.is_none()
+            }
+            Kind::Request | Kind::Renew | Kind::Release | Kind::Decline => {
+                self.client_id.is_some() && self.server_id == Some(server_id)
+            }
+            Kind::InformationRequest => {
+                !self.is_unicast && self.associations.is_empty() && self.server_id.is_none_or(|id| id == server_id)
+            }
+        }
+    }
+}
+
+impl Association {
+    fn decode(code: u16, data: &[u8]) -> Option<Self> {
+        let mut association = Self { code, id: *data.first_chunk()?, addresses: Vec::new(), prefixes: Vec::new() };
+        // IA_TA has no T1 and T2.
+        for (option, data) in options::decode(data.get(if code == IA_TA { 4 } else { 12 }..)?)? {
+            let address_at = |offset: usize| Some(Ipv6Addr::from(*data.get(offset..)?.first_chunk::<16>()?));
+            match (code, option) {
+                (IA_NA | IA_TA, IA_ADDRESS) => association.addresses.push(address_at(0)?),
+                (IA_PD, IA_PREFIX) => association.prefixes.push(Ipv6Net::new(address_at(9)?, *data.get(8)?).ok()?),
+                _ => {}
+            }
+        }
+        // The unspecified address is not a lease. It only carries a hint, such as the length of a prefix.
+        association.addresses.retain(|address| !address.is_unspecified());
+        association.prefixes.retain(|prefix| !prefix.addr().is_unspecified());
+        Some(association)
+    }
+}

@@ -1,0 +1,87 @@
+//! Computes router advertisements and when they are due, without I/O.
+
+use std::net::Ipv6Addr;
+use std::time::{Duration, Instant};
+
+use etherparse::icmpv6::RouterAdvertisementHeader;
+use etherparse::{Icmpv6Slice, Icmpv6Type};
+use ipnet::Ipv6Net;
+use pnet_base::MacAddr;
+
+use super::frame::{HOP_LIMIT, Packet, SERVER_ADDRESS, headers};
+use crate::Table;
+use crate::dhcp::LEASE_SECONDS;
+
+const ADVERTISEMENT_INTERVAL: Duration = Duration::from_secs(200);
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+const ALL_NODES_MAC: MacAddr = MacAddr(0x33, 0x33, 0, 0, 0, 1);
+const ALL_ROUTERS: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 2);
+
+const OPTION_SOURCE_MAC: u8 = 1;
+const OPTION_PREFIX: u8 = 3;
+const OPTION_MTU: u8 = 5;
+const PREFIX_ON_LINK: u8 = 0x80;
+
+/// The subnet and the time of the last unsolicited advertisement.
+#[derive(Default)]
+pub(super) struct Schedule(Option<(Ipv6Net, Instant)>);
+
+impl Schedule {
+    /// `send` returns whether it succeeded. After a failure the advertisement stays due.
+    pub(super) fn send_if_due(&mut self, now: Instant, table: &Table, send: impl FnOnce(&[u8]) -> bool) {
+        self.0.take_if(|(subnet, sent)| table.ipv6_subnet != Some(*subnet) || now >= *sent + ADVERTISEMENT_INTERVAL);
+        if self.0.is_none() && advertisement(table, ALL_NODES_MAC, ALL_NODES).is_some_and(|frame| send(&frame)) {
+            self.0 = table.ipv6_subnet.map(|subnet| (subnet, now));
+        }
+    }
+}
+
+/// The response always goes to the sender's MAC address (RFC 6085), so that a guest cannot make the server flood.
+pub(super) fn respond(packet: &Packet<'_>, table: &Table) -> Option<Vec<u8>> {
+    let address = if packet.source.is_unspecified() { ALL_NODES } else { packet.source };
+    if is_valid_solicitation(packet) { advertisement(table, packet.mac, address) } else { None }
+}
+
+/// Implements RFC 4861, section 6.1.1.
+fn is_valid_solicitation(packet: &Packet<'_>) -> bool {
+    let Ok(message) = Icmpv6Slice::from_slice(packet.payload) else { return false };
+    let mut options = message.payload();
+    while let [kind, units @ 1..=u8::MAX, ..] = *options
+        && let Some(rest) = options.get(8 * usize::from(units)..)
+    {
+        if kind == OPTION_SOURCE_MAC && packet.source.is_unspecified() {
+            return false;
+        }
+        options = rest;
+    }
+    options.is_empty()
+        && message.icmp_type() == Icmpv6Type::RouterSolicitation
+        && packet.hop_limit == HOP_LIMIT
+        && [ALL_ROUTERS, SERVER_ADDRESS].contains(&packet.destination)
+}
+
+/// The router lifetime is 0, because guests have no outbound access by IPv6. The prefix is not autonomous, because a
+/// NIC has only its address from DHCPv6.
+fn advertisement(table: &Table, mac: MacAddr, address: Ipv6Addr) -> Option<Vec<u8>> {
+    let subnet = table.ipv6_subnet?;
+    let header = RouterAdvertisementHeader {
+        cur_hop_limit: 0,
+        managed_address_config: true,
+        other_config: false,
+        router_lifetime: 0,
+    };
+    // The reachable time and the retransmission timer are unspecified.
+    let mut body = vec![0; 8];
+    body.extend([OPTION_SOURCE_MAC, 1]);
+    body.extend(table.gateway_mac.octets());
+    body.extend([OPTION_MTU, 1, 0, 0]);
+    body.extend(u32::from(table.mtu).to_be_bytes());
+    body.extend([OPTION_PREFIX, 4, subnet.prefix_len(), PREFIX_ON_LINK]);
+    // The valid lifetime, the preferred lifetime and a reserved field.
+    body.extend([LEASE_SECONDS, LEASE_SECONDS, 0].map(u32::to_be_bytes).as_flattened());
+    body.extend(subnet.network().octets());
+
+    let mut frame = Vec::new();
+    headers(table, mac, address).icmpv6(Icmpv6Type::RouterAdvertisement(header)).write(&mut frame, &body).ok()?;
+    Some(frame)
+}

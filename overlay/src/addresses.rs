@@ -1,0 +1,62 @@
+//! The addresses that Quorate moves between hosts, in the kernel.
+
+use std::collections::BTreeSet;
+
+use ipnet::IpNet;
+use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
+use rtnetlink::packet_route::address::{
+    AddressAttribute as Attribute, AddressFlags, AddressMessage, AddressProtocol, CacheInfo,
+};
+use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage as Message};
+
+use crate::error::{During, Result, unless};
+use crate::links::Links;
+
+/// Marks these addresses, so that a later process finds them. `ip -details address` shows it as `proto`.
+const PROTOCOL: AddressProtocol = AddressProtocol::Other(0x71);
+
+impl Links {
+    /// All addresses, each with the index of its interface and with whether [`Links::claim`] has added it.
+    pub(crate) fn addresses(&mut self) -> Result<Vec<(u32, IpNet, bool)>> {
+        let responses = self.0.dump(Message::GetAddress(AddressMessage::default())).during("list the addresses")?;
+        let parse = |response| {
+            let Message::NewAddress(AddressMessage { header, attributes, .. }) = response else { return None };
+            let ip = attributes.iter().find_map(|it| if let Attribute::Address(ip) = it { Some(*ip) } else { None })?;
+            let is_claimed = attributes.contains(&Attribute::Protocol(PROTOCOL));
+            Some((header.index, IpNet::new(ip, header.prefix_len).ok()?, is_claimed))
+        };
+        Ok(responses.into_iter().filter_map(parse).collect())
+    }
+
+    pub(crate) fn claimed(&mut self) -> Result<BTreeSet<(u32, IpNet)>> {
+        let claimed = self.addresses()?.into_iter().filter(|(.., is_claimed)| *is_claimed);
+        Ok(claimed.map(|(device, address, _)| (device, address)).collect())
+    }
+
+    /// Adds an address that the kernel removes after `seconds`, or renews it. An IPv6 address is deprecated, so that the
+    /// host's own connections do not use it.
+    pub(crate) fn claim(&mut self, device: u32, address: IpNet, seconds: u32) -> Result {
+        let (mut message, mut lifetimes, is_ipv4) =
+            (message(device, address), CacheInfo::default(), address.addr().is_ipv4());
+        (lifetimes.ifa_valid, lifetimes.ifa_preferred) = (seconds, if is_ipv4 { seconds } else { 0 });
+        message.attributes.extend([Attribute::CacheInfo(lifetimes), Attribute::Protocol(PROTOCOL)]);
+        message
+            .attributes
+            .extend((!is_ipv4).then_some(Attribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute)));
+        let added = self.0.request(Message::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE);
+        added.map(drop).during(format!("add address {address}"))
+    }
+
+    pub(crate) fn delete_address(&mut self, device: u32, address: IpNet) -> Result {
+        let deleted = self.0.request(Message::DelAddress(message(device, address)), 0).map(drop);
+        unless(&[libc::EADDRNOTAVAIL, libc::ENODEV], deleted).during(format!("delete address {address}"))
+    }
+}
+
+fn message(device: u32, address: IpNet) -> AddressMessage {
+    let (mut message, ip) = (AddressMessage::default(), address.addr());
+    message.header.family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    (message.header.index, message.header.prefix_len) = (device, address.prefix_len());
+    message.attributes = vec![Attribute::Local(ip), Attribute::Address(ip)];
+    message
+}

@@ -1,0 +1,77 @@
+//! The site's API address on an interface of this host.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use crate::claim::{Claim, Holding, Lifetime, Place};
+use crate::error::{Error, Result};
+use crate::links::Links;
+
+/// Dropping it leaves the address until its lifetime ends.
+#[derive(Default)]
+pub struct SiteAddress(Option<Claim>);
+
+impl SiteAddress {
+    /// Takes the next step towards having `ip` until `end`, and returns whether the host has it. The first step after a
+    /// handover needs no probe. Call it several times a second.
+    pub fn hold(&mut self, ip: IpAddr, end: Instant, is_handed_over: bool) -> Result<bool> {
+        let mut links = Links::open()?;
+        let place = find_place(&mut links, ip);
+        let wanted = place.as_ref().ok().map(|place| (place.device, place.address));
+        for (device, address) in links.claimed()?.into_iter().filter(|claimed| Some(*claimed) != wanted) {
+            links.delete_address(device, address)?;
+        }
+        let identity = |place: &Place| (place.device, place.address, place.mac);
+        let (known, place) = (self.0.take(), place?);
+        let claim = known.filter(|claim| identity(&claim.place) == identity(&place)).unwrap_or_else(|| {
+            let mut claim = Claim::new(place);
+            claim.is_handed_over = is_handed_over;
+            claim
+        });
+        Ok(self.0.insert(claim).hold(&mut links, Lifetime::Until(end))? != Holding::NotYet)
+    }
+
+    /// Also removes an address that an earlier process has added.
+    pub fn release(&mut self) -> Result {
+        self.0 = None;
+        let mut links = Links::open()?;
+        links.claimed()?.into_iter().try_for_each(|(device, address)| links.delete_address(device, address))
+    }
+}
+
+/// Fails if a machine responds for `ip`. It takes half a second, and finds nothing from a host outside that subnet.
+pub fn check_unused(ip: IpAddr) -> Result {
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
+    let Ok(place) = find_place(&mut Links::open()?, ip) else { return Ok(()) };
+    let mut claim = Claim::new(place);
+    while !claim.is_free()? {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// The addresses that this host has only for the site, and that are no part of its own configuration.
+pub fn site_addresses() -> BTreeSet<IpAddr> {
+    let claimed = Links::open().and_then(|mut links| links.claimed()).unwrap_or_default();
+    claimed.into_iter().map(|(_, address)| address.addr()).collect()
+}
+
+/// The address gets the longest prefix, so it adds no route and is never the source of the host's own connections.
+fn find_place(links: &mut Links, ip: IpAddr) -> Result<Place> {
+    let reject = |why: String| Err(Error::NotReady(why));
+    let own = links.addresses()?.into_iter().filter(|(_, address, is_claimed)| !is_claimed && address.contains(&ip));
+    let own: Vec<_> = own.collect();
+    if own.iter().any(|(_, address, _)| address.addr() == ip) {
+        return reject(format!("{ip} is in this host's own network configuration; remove it there"));
+    }
+    let device = own.into_iter().max_by_key(|(_, address, _)| address.prefix_len()).map(|(device, ..)| device);
+    match device.map(|device| links.find_index(device)).transpose()?.flatten() {
+        None => reject(format!("no interface is in the subnet of {ip}")),
+        Some(link) if !link.is_ethernet => reject(format!("{} is not an Ethernet interface", link.name)),
+        Some(link) if !link.has_carrier => reject(format!("{} has no link", link.name)),
+        Some(link) => {
+            Ok(Place { namespace: None, device: link.index, address: ip.into(), mac: link.mac, probe_mac: link.mac })
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The frames with which a host probes for an address and announces it: ARP (RFC 5227), and neighbor discovery (RFC 4862
+//! and RFC 4861). No I/O.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use etherparse::{Icmpv6Type, PacketBuilder};
+use pnet_base::MacAddr;
+
+const ETHERNET_HEADER_BYTES: usize = 14;
+const IPV6_HEADER_BYTES: usize = 40;
+/// The EtherType, the types and lengths of Ethernet and IPv4 addresses, and the operation "request".
+const ARP_REQUEST: [u8; 10] = [8, 6, 0, 1, 8, 0, 6, 4, 0, 1];
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0);
+const SOLICITATION: u8 = 135;
+const ADVERTISEMENT: u8 = 136;
+const OVERRIDE_FLAG: u8 = 0x20;
+/// The type and length of the option "target link-layer address".
+const TARGET_MAC_OPTION: [u8; 2] = [2, 1];
+
+/// The EtherType of the responses to a probe.
+pub(super) fn ether_type(ip: IpAddr) -> u16 {
+    (if ip.is_ipv4() { libc::ETH_P_ARP } else { libc::ETH_P_IPV6 }) as u16
+}
+
+/// A request to which a machine that has `ip` responds. It changes no neighbor cache.
+pub(super) fn probe(ip: IpAddr, from: MacAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => arp_request(from, Ipv4Addr::UNSPECIFIED, ip),
+        IpAddr::V6(ip) => {
+            let group = Ipv6Addr::from_bits(SOLICITED_NODES.to_bits() | ip.to_bits() & 0xff_ffff);
+            neighbor_message(from, [Ipv6Addr::UNSPECIFIED, group], [SOLICITATION, 0], &ip.octets())
+        }
+    }
+}
+
+/// A gratuitous ARP request or an unsolicited neighbor advertisement.
+pub(super) fn announcement(ip: IpAddr, from: MacAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => arp_request(from, ip, ip),
+        IpAddr::V6(ip) => {
+            let body = [&ip.octets()[..], &TARGET_MAC_OPTION, &from.octets()].concat();
+            neighbor_message(from, [ip, ALL_NODES], [ADVERTISEMENT, OVERRIDE_FLAG], &body)
+        }
+    }
+}
+
+/// The sender of a frame of [`ether_type`], if the frame shows that it has `ip`.
+pub(super) fn owner(frame: &[u8], ip: IpAddr) -> Option<MacAddr> {
+    let (header, packet) = frame.split_at_checked(ETHERNET_HEADER_BYTES)?;
+    let has_it = match ip {
+        IpAddr::V4(ip) => packet.get(14..18)? == ip.octets(),
+        IpAddr::V6(ip) => {
+            let message = packet.get(IPV6_HEADER_BYTES..)?;
+            i32::from(packet[6]) == libc::IPPROTO_ICMPV6
+                && message.get(8..24)? == ip.octets()
+                && message[0] == ADVERTISEMENT
+        }
+    };
+    has_it.then(|| <[u8; 6]>::try_from(&header[6..12]).ok().map(MacAddr::from))?
+}
+
+fn arp_request(from: MacAddr, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
+    let (to, from) = (MacAddr::broadcast().octets(), from.octets());
+    [&to[..], &from, &ARP_REQUEST, &from, &sender.octets(), &[0; 6], &target.octets()].concat()
+}
+
+fn neighbor_message(from: MacAddr, [source, group]: [Ipv6Addr; 2], [kind, flags]: [u8; 2], body: &[u8]) -> Vec<u8> {
+    let [.., a, b, c, d] = group.octets();
+    let builder = PacketBuilder::ethernet2(from.octets(), [0x33, 0x33, a, b, c, d])
+        .ipv6(source.octets(), group.octets(), u8::MAX)
+        .icmpv6(Icmpv6Type::Unknown { type_u8: kind, code_u8: 0, bytes5to8: [flags, 0, 0, 0] });
+    let mut frame = Vec::new();
+    // The builder fails only for a payload that exceeds a packet.
+    let _ = builder.write(&mut frame, body);
+    frame
+}

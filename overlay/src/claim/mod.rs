@@ -1,0 +1,182 @@
+//! An address that moves between hosts. A host adds it only if no other machine responds for it, announces it, and can
+//! give it a lifetime, so that the kernel removes it when hostd hangs.
+
+mod frames;
+
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ipnet::IpNet;
+use pnet_base::MacAddr;
+use rustix::net::{RecvFlags, SendFlags};
+
+use crate::error::{During, Error, Result};
+use crate::links::Links;
+use crate::namespace::Namespace;
+use crate::packet;
+
+/// So many probes in a row must get no response.
+const PROBES: u8 = 2;
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval of announcements, and of probes while another machine has the address.
+const SLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// Longer than a lease: until that ends, a former host's frames can move the MAC address back in the switches.
+const ANNOUNCE_FOR: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    Forever,
+    Until(Instant),
+}
+
+impl Lifetime {
+    /// The end of one lease varies a little, because callers convert it from another clock.
+    fn differs_from(self, other: Lifetime) -> bool {
+        match (self, other) {
+            (Lifetime::Until(one), Lifetime::Until(other)) => one.max(other) - one.min(other) > PROBE_INTERVAL,
+            _ => self != other,
+        }
+    }
+
+    /// As the kernel counts it, rounded down.
+    fn seconds(self) -> u32 {
+        match self {
+            Lifetime::Forever => u32::MAX,
+            Lifetime::Until(end) => end.saturating_duration_since(Instant::now()).as_secs() as u32,
+        }
+    }
+}
+
+/// Where an address belongs.
+#[derive(Clone)]
+pub(crate) struct Place {
+    /// `None`: that of the calling thread.
+    pub(crate) namespace: Option<Arc<Namespace>>,
+    pub(crate) device: u32,
+    pub(crate) address: IpNet,
+    pub(crate) mac: MacAddr,
+    /// The source of probes. A switch would drop the response of a former holder with the same MAC address.
+    pub(crate) probe_mac: MacAddr,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Holding {
+    NotYet,
+    /// This call has added the address.
+    Added,
+    Kept,
+}
+
+pub(crate) struct Claim {
+    pub(crate) place: Place,
+    /// Skips the next probe, because the former holder has handed the address over.
+    pub(crate) is_handed_over: bool,
+    /// Postpones the probes, which would reach no other machine.
+    pub(crate) is_cut_off: bool,
+    probe: Option<Probe>,
+    lifetime: Option<Lifetime>,
+    /// When the next announcement is due, and when they end.
+    announcements: Option<(Instant, Instant)>,
+}
+
+struct Probe {
+    socket: OwnedFd,
+    unanswered: u8,
+    next: Instant,
+    owner: Option<MacAddr>,
+}
+
+impl Claim {
+    pub(crate) fn new(place: Place) -> Claim {
+        Claim { place, is_handed_over: false, is_cut_off: false, probe: None, lifetime: None, announcements: None }
+    }
+
+    /// Takes the next step, and never waits. Call it several times a second.
+    pub(crate) fn hold(&mut self, links: &mut Links, lifetime: Lifetime) -> Result<Holding> {
+        let Place { device, address, mac, .. } = self.place;
+        let is_present = links.claimed()?.contains(&(device, address));
+        if self.is_cut_off && !is_present {
+            (self.is_handed_over, self.probe) = (false, None);
+            return Ok(Holding::NotYet);
+        }
+        if lifetime.seconds() > 0 && !is_present && !std::mem::take(&mut self.is_handed_over) && !self.is_free()? {
+            return Ok(Holding::NotYet);
+        }
+        if let seconds @ 1.. = lifetime.seconds()
+            && (!is_present || self.lifetime.is_none_or(|known| known.differs_from(lifetime)))
+        {
+            links.claim(device, address, seconds)?;
+            (self.lifetime, self.probe) = (Some(lifetime), None);
+        }
+        // This follows the request, because the process may have been stopped for any time before that.
+        if lifetime.seconds() == 0 {
+            return self.release(links).map(|()| Holding::NotYet);
+        }
+        let now = Instant::now();
+        if !is_present {
+            self.announcements = Some((now, now + ANNOUNCE_FOR));
+        }
+        if let Some((_, end)) = self.announcements.filter(|(next, _)| *next <= now) {
+            self.announcements = (now < end).then_some((now + SLOW_INTERVAL, end));
+            send(&self.open_socket()?, &frames::announcement(address.addr(), mac));
+        }
+        Ok(if is_present { Holding::Kept } else { Holding::Added })
+    }
+
+    pub(crate) fn release(&mut self, links: &mut Links) -> Result {
+        (self.probe, self.lifetime, self.announcements) = (None, None, None);
+        links.delete_address(self.place.device, self.place.address)
+    }
+
+    /// Fails while another machine has the address.
+    pub(crate) fn is_free(&mut self) -> Result<bool> {
+        let (ip, now) = (self.place.address.addr(), Instant::now());
+        let mut probe = match self.probe.take() {
+            Some(probe) => probe,
+            None => Probe { socket: self.open_socket()?, unanswered: 0, next: now, owner: None },
+        };
+        if let Some(owner) = received_owner(&probe.socket, ip) {
+            (probe.owner, probe.unanswered, probe.next) = (Some(owner), 0, now + SLOW_INTERVAL);
+        }
+        if probe.next <= now && probe.unanswered == PROBES {
+            return Ok(true);
+        }
+        if probe.next <= now {
+            send(&probe.socket, &frames::probe(ip, self.place.probe_mac));
+            (probe.unanswered, probe.next) = (probe.unanswered + 1, now + PROBE_INTERVAL);
+        }
+        match self.probe.insert(probe).owner {
+            None => Ok(false),
+            Some(owner) if owner == self.place.mac => Err(Error::NotReady(format!(
+                "its former host still has {ip}; start hostd there, or power that host off"
+            ))),
+            Some(owner) => Err(Error::NotReady(format!(
+                "the machine with the MAC address {owner} has {ip}; remove the address there, or use another"
+            ))),
+        }
+    }
+
+    fn open_socket(&self) -> Result<OwnedFd> {
+        let Place { device, address, .. } = self.place;
+        let open = || packet::open(device, frames::ether_type(address.addr())).during("open a packet socket");
+        self.place.namespace.as_ref().map_or_else(open, |namespace| namespace.run(open))
+    }
+}
+
+/// A frame that the interface rejects is lost like any other, and is repeated.
+fn send(socket: &OwnedFd, frame: &[u8]) {
+    let _ = rustix::net::send(socket, frame, SendFlags::empty());
+}
+
+/// Reads the waiting frames. A flood cannot keep it reading.
+fn received_owner(socket: &OwnedFd, ip: IpAddr) -> Option<MacAddr> {
+    const MAX_FRAMES: usize = 4096;
+    let mut frame = [0; 128];
+    let receive = || {
+        let (length, _) = rustix::net::recv(socket, &mut frame[..], RecvFlags::empty()).ok()?;
+        Some(frames::owner(&frame[..length], ip))
+    };
+    std::iter::from_fn(receive).take(MAX_FRAMES).flatten().last()
+}

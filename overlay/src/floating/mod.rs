@@ -1,0 +1,127 @@
+//! The floating IP addresses of this host's guests (docs/design/inbound.md).
+
+mod router;
+mod rules;
+
+pub(crate) use router::Side;
+
+use std::collections::btree_map::Entry as MapEntry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use ipnet::Ipv4Net;
+use statemachine::network::{Entry, HostPlan};
+
+use self::router::{Identity, Router};
+use crate::claim::Lifetime;
+use crate::error::{Error, Result};
+use crate::network::LocalNetwork;
+use crate::physical::PhysicalNetworks;
+use crate::reconcile::Config;
+
+/// A router's ports on both bridges are named this plus its address in hexadecimal.
+pub(crate) const PORT_PREFIX: &str = "qip";
+const PIN_EXTENSION: &str = "floating";
+
+pub(crate) fn port_name(ip: Ipv4Addr) -> String {
+    format!("{PORT_PREFIX}{:08x}", ip.to_bits())
+}
+
+/// What the routers are connected to.
+pub(crate) struct Environment<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) plan: &'a HostPlan,
+    pub(crate) overlays: &'a mut BTreeMap<u32, LocalNetwork>,
+    pub(crate) physical: &'a mut PhysicalNetworks,
+    pub(crate) denied: &'a BTreeSet<Ipv4Net>,
+}
+
+#[derive(Default)]
+pub(crate) struct FloatingIps {
+    routers: BTreeMap<Ipv4Addr, Router>,
+    /// The end of the host's lease. `None` until this process knows it.
+    pub(crate) lease: Option<Instant>,
+    setup_errors: BTreeMap<Ipv4Addr, String>,
+    claim_errors: BTreeMap<Ipv4Addr, String>,
+}
+
+impl FloatingIps {
+    /// Creates, repairs and removes the routers.
+    pub(crate) fn reconcile(&mut self, mut environment: Environment<'_>) {
+        let Environment { config, plan, .. } = environment;
+        let state = plan.state();
+        let nics = state.networks.values().flat_map(|it| plan.floating(it.vni).map(|nic| (it.vni, nic)));
+        let wanted: BTreeMap<Ipv4Addr, Identity> = nics
+            .filter_map(|(vni, nic)| {
+                let range = state.floating_ranges.get(&state.floating_ips.get(&nic.0)?.network)?;
+                Some((nic.0, Identity::new(vni, nic, range)))
+            })
+            .collect();
+        self.routers.retain(|ip, router| wanted.get(ip) == Some(&router.identity));
+        for pin in fs::read_dir(config.namespaces()).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let ip = pin.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+            if pin.extension().is_some_and(|it| it == PIN_EXTENSION) && ip.is_none_or(|ip| !wanted.contains_key(&ip)) {
+                router::remove(&pin)
+                    .unwrap_or_else(|error| tracing::warn!("cannot remove a floating address: {error}"));
+            }
+        }
+        let failed = wanted.into_iter().filter_map(|(ip, identity)| {
+            self.set_up(&mut environment, identity).err().map(|error| (ip, error.to_string()))
+        });
+        self.setup_errors = failed.collect();
+        self.hold(plan);
+    }
+
+    /// Adds, renews and removes the addresses. It starts no program, and never waits.
+    pub(crate) fn hold(&mut self, plan: &HostPlan) {
+        self.claim_errors.clear();
+        for (&ip, router) in &mut self.routers {
+            let is_held = |is_leased| plan.contains(router.identity.vni, Entry::FloatingHeld { ip, is_leased });
+            let lifetime = match (is_held(false), is_held(true), self.lease) {
+                (true, ..) => Some(Lifetime::Forever),
+                (_, true, Some(end)) => Some(Lifetime::Until(end)),
+                (_, true, None) => continue,
+                (false, false, _) => None,
+            };
+            // The source of a migration has the address until the commit, unless it has found another machine with it.
+            if let Some(claim) = router.claim.as_mut().filter(|_| lifetime.is_none()) {
+                let mut others = plan.state().host_overlays.values();
+                claim.is_handed_over = others.all(|other| !other.status.inbound_errors.contains_key(&ip.to_string()));
+            }
+            self.claim_errors.extend(router.hold(lifetime).err().map(|error| (ip, error.to_string())));
+        }
+    }
+
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (String, String)> {
+        self.claim_errors.iter().chain(&self.setup_errors).map(|(ip, why)| (ip.to_string(), why.clone()))
+    }
+
+    fn set_up(&mut self, environment: &mut Environment<'_>, identity: Identity) -> Result {
+        let Environment { config, plan, denied, .. } = *environment;
+        let (state, ip) = (plan.state(), identity.ip);
+        let router = match self.routers.entry(ip) {
+            MapEntry::Occupied(known) => known.into_mut(),
+            MapEntry::Vacant(new) => new.insert(Router::open(&pin_path(config, ip), identity)?),
+        };
+        let name = state.floating_ips.get(&ip).map_or("", |floating| &floating.network);
+        let lan = environment.physical.side(plan, name)?;
+        let overlay = environment.overlays.get_mut(&identity.vni);
+        let overlay = overlay.ok_or_else(|| Error::NotReady("the guest's network is not set up".to_owned()))?;
+        let (guest, subnet, allowed) = (identity.guest_ip, overlay.definition.subnet, &overlay.definition.allow);
+        let rules = rules::table(&rules::Settings { ip, guest, subnet, denied, allowed });
+        // Mirror ports need a hook on the new port.
+        if router.synchronize(rules, overlay.side(), lan)? {
+            overlay.apply_policies(plan)?;
+        }
+        let connected = environment.physical.check(name);
+        router.claim.iter_mut().for_each(|claim| claim.is_cut_off = connected.is_err());
+        connected
+    }
+}
+
+fn pin_path(config: &Config, ip: Ipv4Addr) -> PathBuf {
+    config.namespaces().join(format!("{ip}.{PIN_EXTENSION}"))
+}

@@ -1,0 +1,83 @@
+//! The site's API address: its setting, its holder, and the reports of hosts about it.
+
+use std::net::{IpAddr, SocketAddr};
+
+use crate::command::ApiReport;
+use crate::decide::{Context, Decided, form};
+use crate::event::{ApiAddressActivated, ApiAddressAssigned, ApiAddressChanged, ApiAddressFailed, ApiAddressReleased};
+use crate::ids::{HostId, Seq};
+use crate::network::{ApiPhase, HostPort, Infrastructure, IpProtocol};
+use crate::rejection::Rejection;
+use crate::state::State;
+
+pub(super) fn set(context: &Context<'_>, address: Option<SocketAddr>) -> Result<Decided, Rejection> {
+    let state = context.state;
+    let Some(site) = state.site.as_ref().map(|site| site.id) else { return Err(Rejection::NotInitialised) };
+    if state.api_address().map(|api| api.address) == address {
+        return Ok(Decided::nothing());
+    }
+    address.iter().try_for_each(|address| check(state, *address)).map_err(|why| form::invalid("API address", why))?;
+    Ok(Decided::one(ApiAddressChanged { site, address }))
+}
+
+pub(super) fn assign(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    match context.state.next_api_holder(host) == Some(host) {
+        true => Ok(Decided::one(ApiAddressAssigned { host })),
+        false => Ok(Decided::nothing()),
+    }
+}
+
+pub(super) fn report(
+    context: &Context<'_>,
+    host: HostId,
+    since: Seq,
+    report: &ApiReport,
+) -> Result<Decided, Rejection> {
+    let api = context.state.api_address().filter(|api| api.since == since).ok_or(Rejection::StaleReport)?;
+    match (report, &api.phase) {
+        (ApiReport::Released, ApiPhase::Waiting { former }) if *former == Some(host) => {
+            Ok(Decided::one(ApiAddressReleased { host }))
+        }
+        (ApiReport::Released, _) => Err(Rejection::StaleReport),
+        _ if api.holder != Some(host) => Err(Rejection::StaleReport),
+        (ApiReport::Active, ApiPhase::Active) => Ok(Decided::nothing()),
+        (ApiReport::Active, _) => Ok(Decided::one(ApiAddressActivated { host })),
+        (ApiReport::Failed(why), ApiPhase::Failed(known)) if why == known => Ok(Decided::nothing()),
+        (ApiReport::Failed(why), _) => {
+            form::text("cause", why, form::DETAIL_MAX)?;
+            Ok(Decided::one(ApiAddressFailed { host, why: why.clone() }))
+        }
+    }
+}
+
+fn check(state: &State, address: SocketAddr) -> Result<(), String> {
+    let (ip, port) = (address.ip(), HostPort { protocol: IpProtocol::Tcp, port: address.port() });
+    if port.port == 0 || port == super::inbound::SSH {
+        return Err("use a port from 1 to 65535, except SSH's 22".to_owned());
+    }
+    if state.forwarded_to(port).is_some() {
+        return Err(format!("{port} is forwarded to a guest; see `quorate network forward list`"));
+    }
+    let has_it = |id: HostId, cluster_address: &str| {
+        cluster_address.parse::<SocketAddr>().is_ok_and(|own| own.ip() == ip)
+            || state.host_addresses(id).any(|it| it == ip)
+    };
+    if let Some((_, host)) = state.hosts.iter().find(|(id, host)| has_it(**id, &host.address)) {
+        return Err(format!("{ip} belongs to host {}; choose an unused address of the hosts' subnet", host.name));
+    }
+    let mut members = state.hosts.iter().filter(|(_, host)| !host.is_witness());
+    let Some(subnet) = members.find_map(|(id, _)| state.subnet_around(*id, ip)) else {
+        return Err(format!("no host is in a subnet that contains {ip}; see `quorate host network show HOST`"));
+    };
+    if ip == subnet.network() || ip == subnet.broadcast() {
+        return Err(format!("{ip} is not a host address of {}", subnet.trunc()));
+    }
+    let IpAddr::V4(ip) = ip else { return Ok(()) };
+    if Infrastructure::servers(state).addresses.contains(&ip) {
+        return Err(format!("{ip} belongs to a storage server or a fence device; choose an unused address"));
+    }
+    match state.floating_ranges.iter().find(|(_, range)| range.addresses().contains(&ip)) {
+        Some((name, _)) => Err(format!("{ip} is in the floating range of network {name}; choose another")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,200 @@
+//! Port forwards and floating IP addresses.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use super::{api_address, floating_ranges, state_error};
+use crate::command::{InboundCommand, NicChoice};
+use crate::decide::{Context, Decided, form};
+use crate::event::{
+    Event, FloatingIpAttached, FloatingIpCreated, FloatingIpDetached, FloatingIpRemoved, PortForwardCreated,
+    PortForwardRemoved,
+};
+use crate::ids::VmId;
+use crate::network::{FloatingIp, ForwardTarget, HostPort, IpProtocol, overlay_port};
+use crate::rejection::{Noun, Rejection};
+use crate::state::{Host, Liveness, Nic, ReleaseClass, State};
+
+const MAX_FORWARDS: usize = 4096;
+const MAX_FLOATING_IPS: usize = 4096;
+pub(super) const SSH: HostPort = HostPort { protocol: IpProtocol::Tcp, port: 22 };
+/// The anti-spoofing rules of a network drop these UDP ports.
+const DHCP_PORTS: [u16; 2] = [67, 68];
+
+pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &InboundCommand) -> Result<Decided, Rejection> {
+    match command {
+        InboundCommand::ForwardCreate { port, to, target_port } => create_forward(context, *port, to, *target_port),
+        InboundCommand::ForwardRemove { port } => {
+            let udp = HostPort { protocol: IpProtocol::Udp, ..*port };
+            let vm = context.state.forwarded_to(*port).ok_or_else(|| match context.state.forwarded_to(udp) {
+                Some(_) => form::invalid("port forward", format!("only {udp} is forwarded; specify that")),
+                None => not_found(Noun::PortForward, port),
+            })?;
+            Ok(Decided::one(forward_removed(vm, *port)))
+        }
+        InboundCommand::RangeSet { network, range } => floating_ranges::set(context, network, *range),
+        InboundCommand::FloatingCreate { network, ip, to } => {
+            if context.state.floating_ips.len() >= MAX_FLOATING_IPS {
+                return Err(form::invalid("floating address", format!("a site can have at most {MAX_FLOATING_IPS}")));
+            }
+            let (network, ip) = floating_ranges::allocate(context.state, network.as_deref(), *ip)?;
+            let attached = to.as_ref().map(|to| attachment(context, ip, to)).transpose()?.map(Event::from);
+            Ok(Decided::many([FloatingIpCreated { ip, network }.into()].into_iter().chain(attached).collect()))
+        }
+        InboundCommand::FloatingAttach { ip, to } => {
+            let detached = known(context, *ip)?.vm.map(|vm| FloatingIpDetached { ip: *ip, vm }.into());
+            let attached = to.as_ref().map(|to| attachment(context, *ip, to)).transpose()?;
+            if attached.as_ref().is_some_and(|new| context.state.floating_ip_of(new.vm, &new.nic) == Some(*ip)) {
+                return Ok(Decided::nothing());
+            }
+            check_releasable(context.state, *ip, known(context, *ip)?)?;
+            Ok(Decided::many(detached.into_iter().chain(attached.map(Event::from)).collect()))
+        }
+        InboundCommand::FloatingRemove { ip } => {
+            let (ip, known) = (*ip, known(context, *ip)?);
+            if let Some(vm) = known.vm.and_then(|vm| context.state.vms.get(&vm)) {
+                let why = format!("{ip} is in use by VM {}; first run `quorate network floating detach {ip}`", vm.name);
+                return Err(state_error(&known.network, why));
+            }
+            Ok(Decided::one(FloatingIpRemoved { ip, network: known.network.clone() }))
+        }
+        InboundCommand::ApiSet { address } => api_address::set(context, *address),
+        InboundCommand::ApiAssign { host } => api_address::assign(context, *host),
+        InboundCommand::ApiReport { host, since, report } => api_address::report(context, *host, *since, report),
+    }
+}
+
+/// Removes the forwards and detaches the floating addresses of NICs that are not among the VM's `nics` on overlays.
+pub(super) fn orphans(state: &State, vm: VmId, nics: &[Nic]) -> Vec<Event> {
+    let is_gone = |id: &str| !nics.iter().any(|nic| nic.id == id && state.networks.contains(&nic.network));
+    let forwards = state.forwards_of(vm).filter(|(_, target)| is_gone(&target.nic));
+    let floating = state.floating_ips_of(vm).filter(|(_, nic)| is_gone(nic));
+    let detached = floating.map(|(ip, _)| FloatingIpDetached { ip, vm }.into());
+    forwards.map(|(port, _)| forward_removed(vm, port).into()).chain(detached).collect()
+}
+
+/// The VMs that are reached from outside through a network.
+pub(super) fn exposed<'a>(state: &'a State, network: &'a str) -> impl Iterator<Item = VmId> {
+    let forwarded = state.port_forwards.iter().map(|((vm, _), target)| (*vm, &target.nic));
+    let floating = state.floating_attachments.iter().map(|((vm, _), nic)| (*vm, nic));
+    forwarded.chain(floating).filter_map(move |(vm, nic)| {
+        state.vm_addresses.get(&vm)?.iter().any(|it| it.nic == *nic && it.network == network).then_some(vm)
+    })
+}
+
+fn create_forward(
+    context: &Context<'_>,
+    port: HostPort,
+    to: &NicChoice,
+    target_port: u16,
+) -> Result<Decided, Rejection> {
+    let (state, vm) = (context.state, to.vm);
+    let reject = |why: String| Err(form::invalid("port forward", why));
+    if !port.protocol.has_ports() || port.port == 0 || target_port == 0 {
+        return reject("specify tcp or udp, and ports from 1 to 65535".to_owned());
+    }
+    if port.protocol == IpProtocol::Udp && [port.port, target_port].iter().any(|it| DHCP_PORTS.contains(it)) {
+        return reject("the UDP ports 67 and 68 are reserved for DHCP".to_owned());
+    }
+    if let Some(user) = host_service(state, port) {
+        return reject(format!("the hosts use {port} for {user}; choose another port of the hosts"));
+    }
+    let nic = overlay_nic(context, to)?;
+    if state.port_forwards.get(&(vm, port)) == Some(&ForwardTarget { nic: nic.clone(), port: target_port }) {
+        return Ok(Decided::nothing());
+    }
+    if let Some(other) = state.forwarded_to(port).and_then(|vm| state.vms.get(&vm)) {
+        return reject(format!(
+            "{port} already leads to VM {}; delete that forward, or choose another port",
+            other.name
+        ));
+    }
+    if let Some(ip) = state.floating_ip_of(vm, &nic) {
+        return reject(format!("NIC {nic} has the floating address {ip}, which reaches all its ports; use that"));
+    }
+    if state.port_forwards.len() >= MAX_FORWARDS {
+        return reject(format!("a site can have at most {MAX_FORWARDS}"));
+    }
+    Ok(Decided::one(PortForwardCreated { vm, protocol: port.protocol, port: port.port, nic, target_port }))
+}
+
+/// What the site needs a port of the hosts for.
+fn host_service(state: &State, port: HostPort) -> Option<&'static str> {
+    let own = state.hosts.values().filter_map(|host| host.address.parse::<SocketAddr>().ok()).map(|it| it.port());
+    let is_tunnel = |own| [true, false].into_iter().any(|encrypted| overlay_port(own, encrypted) == port.port);
+    let is_tcp = port.protocol == IpProtocol::Tcp;
+    if port == SSH {
+        Some("SSH")
+    } else if is_tcp && state.api_address().is_some_and(|api| api.address.port() == port.port) {
+        Some("the API address")
+    } else {
+        own.into_iter().any(|own| own == port.port || !is_tcp && is_tunnel(own)).then_some("the cluster")
+    }
+}
+
+fn attachment(context: &Context<'_>, ip: Ipv4Addr, to: &NicChoice) -> Result<FloatingIpAttached, Rejection> {
+    let (state, vm, nic) = (context.state, to.vm, overlay_nic(context, to)?);
+    let reject = |why: String| Err(form::invalid("floating address", why));
+    if let Some(other) = state.floating_ip_of(vm, &nic).filter(|other| *other != ip) {
+        return reject(format!("NIC {nic} already has {other}; first run `quorate network floating detach {other}`"));
+    }
+    let forwards = state.forwards_of(vm).filter(|(_, target)| target.nic == nic);
+    if let ports @ [_, ..] = &forwards.map(|(port, _)| port.to_string()).take(10).collect::<Vec<_>>()[..] {
+        return reject(format!(
+            "a NIC has either port forwards or a floating address; first delete {} with `quorate network forward delete`",
+            ports.join(", ")
+        ));
+    }
+    Ok(FloatingIpAttached { ip, vm, nic })
+}
+
+/// A permanent address stays on a host until that has applied the log, and a partition would hide it from the probes of
+/// the next host.
+fn check_releasable(state: &State, ip: Ipv4Addr, floating: &FloatingIp) -> Result<(), Rejection> {
+    let permit = floating.vm.and_then(|vm| state.vms.get(&vm)?.permit).filter(|it| it.release != ReleaseClass::Lease);
+    let host = permit.and_then(|permit| state.hosts.get(&permit.host)).filter(|host| host.liveness != Liveness::Alive);
+    host.map_or(Ok(()), |Host { name, .. }| {
+        let why = format!(
+            "it does not respond, and may still serve {ip}; repair it, or power it off and run `quorate host \
+             fence {name} --confirm-off`"
+        );
+        Err(Rejection::HostState { name: name.clone(), why })
+    })
+}
+
+/// The id of the chosen NIC in the VM's definition.
+fn overlay_nic(context: &Context<'_>, choice: &NicChoice) -> Result<String, Rejection> {
+    choice.nic.iter().try_for_each(|id| form::text("NIC", id, form::NOTE_MAX))?;
+    let vm = context.vm(choice.vm)?;
+    let chosen = vm.spec.nics.iter().filter(|nic| choice.nic.as_ref().is_none_or(|id| *id == nic.id));
+    let nics: Vec<_> = chosen.filter_map(|nic| Some((nic, context.state.networks.get(&nic.network)?))).collect();
+    let why = match nics[..] {
+        [(nic, network)] if network.nat => return Ok(nic.id.clone()),
+        [(nic, _)] => {
+            let name = &nic.network;
+            let why =
+                format!("its guests have no route for responses; first run `quorate network set {name} --nat on`");
+            return Err(state_error(name, why));
+        }
+        [] => {
+            let which = choice.nic.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
+            format!("VM {0} has no NIC{which} on an overlay network; see `quorate vm show {0}`", vm.name)
+        }
+        _ => {
+            let ids = nics.iter().map(|(nic, _)| nic.id.as_str()).collect::<Vec<_>>().join(", ");
+            format!("VM {0} has several NICs on overlay networks; specify one of {ids}, as in {0}/NIC", vm.name)
+        }
+    };
+    Err(form::invalid("NIC", why))
+}
+
+fn forward_removed(vm: VmId, HostPort { protocol, port }: HostPort) -> PortForwardRemoved {
+    PortForwardRemoved { vm, protocol, port }
+}
+
+fn known<'a>(context: &Context<'a>, ip: Ipv4Addr) -> Result<&'a FloatingIp, Rejection> {
+    context.state.floating_ips.get(&ip).ok_or_else(|| not_found(Noun::FloatingIp, ip))
+}
+
+fn not_found(noun: Noun, name: impl ToString) -> Rejection {
+    Rejection::NotFound { noun, name: name.to_string() }
+}

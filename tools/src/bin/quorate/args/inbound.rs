@@ -1,0 +1,169 @@
+//! `quorate network forward ...`, `quorate network floating ...` and `quorate site address ...`.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use clap::Subcommand;
+use ipnet::Ipv4Net;
+use statemachine::network::{HostPort, IpProtocol};
+
+use super::network::parse_subnet;
+
+#[derive(Debug, Subcommand)]
+pub enum ForwardCommand {
+    /// Forward a port of every host to a guest on an overlay network
+    #[command(
+        alias = "add",
+        after_help = "Examples:
+  quorate network forward create 8080 web1:80
+  quorate network forward create udp/51820 vpn1/net1"
+    )]
+    Create {
+        /// Port of the hosts, such as 8080 or udp/53; the default protocol is TCP
+        #[arg(value_name = "[PROTOCOL/]PORT", value_parser = parse_host_port)]
+        port: HostPort,
+        /// The guest, with its NIC if it has several, and its port if that differs
+        #[arg(value_name = "VM[/NIC][:PORT]", value_parser = parse_target)]
+        target: (NicName, Option<u16>),
+    },
+    /// List the port forwards
+    #[command(after_help = "Example:\n  quorate network forward list")]
+    List,
+    /// Delete a port forward, and end its connections
+    #[command(after_help = "Example:\n  quorate network forward delete 8080")]
+    Delete {
+        #[arg(value_name = "[PROTOCOL/]PORT", value_parser = parse_host_port)]
+        port: HostPort,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum FloatingCommand {
+    /// Allocate a floating IP address, and attach it to a guest on an overlay network
+    #[command(after_help = "Examples:
+  quorate network floating create web1
+  quorate network floating create --ip 192.0.2.110     only reserve it")]
+    Create {
+        /// The guest, with its NIC if it has several [default: none]
+        #[arg(value_name = "VM[/NIC]", value_parser = parse_nic)]
+        target: Option<NicName>,
+        /// The address [default: the lowest free one]
+        #[arg(long)]
+        ip: Option<Ipv4Addr>,
+        /// The physical network [default: the only one with a range]
+        #[arg(long)]
+        network: Option<String>,
+    },
+    /// List the floating IP addresses
+    #[command(after_help = "Example:\n  quorate network floating list")]
+    List,
+    /// Attach an address to a guest, or move it there
+    #[command(after_help = "Example:\n  quorate network floating attach 192.0.2.100 web2")]
+    Attach {
+        ip: Ipv4Addr,
+        #[arg(value_name = "VM[/NIC]", value_parser = parse_nic)]
+        target: NicName,
+    },
+    /// Detach an address from its guest; it stays allocated
+    #[command(after_help = "Example:\n  quorate network floating detach 192.0.2.100")]
+    Detach { ip: Ipv4Addr },
+    /// Return a detached address to its range
+    #[command(after_help = "Example:\n  quorate network floating delete 192.0.2.100")]
+    Delete { ip: Ipv4Addr },
+    /// Manage the ranges that floating IP addresses come from
+    #[command(subcommand)]
+    Range(FloatingRangeCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub enum FloatingRangeCommand {
+    /// Set the range of a physical network; no other machine or DHCP server may use it
+    #[command(after_help = "Example:
+  quorate network floating range set lan 192.0.2.100-192.0.2.119 --subnet 192.0.2.0/24 --gateway 192.0.2.1")]
+    Set {
+        network: String,
+        #[arg(value_name = "FIRST-LAST", value_parser = parse_addresses)]
+        range: (Ipv4Addr, Ipv4Addr),
+        /// Subnet of the LAN
+        #[arg(long, value_name = "CIDR", value_parser = parse_subnet)]
+        subnet: Ipv4Net,
+        /// Router of the LAN, or `none` if guests with these addresses need only the subnet
+        #[arg(long, value_name = "IP", value_parser = parse_gateway)]
+        gateway: Gateway,
+    },
+    /// List the ranges
+    #[command(after_help = "Example:\n  quorate network floating range list")]
+    List,
+    /// Delete a range that has no floating IP address
+    #[command(after_help = "Example:\n  quorate network floating range delete lan")]
+    Delete { network: String },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SiteAddressCommand {
+    /// Set the address, and wait until a host serves it
+    #[command(after_help = "Examples:
+  quorate site address set 192.0.2.10
+  quorate site address set 192.0.2.10:443")]
+    Set {
+        /// An unused address in a subnet of the hosts [default port: that of the cluster]
+        #[arg(value_name = "IP[:PORT]", value_parser = parse_api_address)]
+        address: (IpAddr, Option<u16>),
+    },
+    /// Show the address and its host
+    #[command(after_help = "Example:\n  quorate site address show")]
+    Show,
+    /// Delete the address
+    #[command(after_help = "Example:\n  quorate site address delete")]
+    Delete,
+}
+
+#[derive(Debug, Clone)]
+pub struct NicName {
+    pub vm: String,
+    pub nic: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Gateway(pub Option<Ipv4Addr>);
+
+/// Also accepts `53/udp`, as Docker and firewalld write it.
+fn parse_host_port(text: &str) -> Result<HostPort, String> {
+    let (one, other) = text.trim().split_once('/').unwrap_or(("tcp", text.trim()));
+    let read = |protocol: &str, port: &str| {
+        let protocol = protocol.parse().ok().filter(|protocol: &IpProtocol| protocol.has_ports())?;
+        Some(HostPort { protocol, port: port.parse().ok()? })
+    };
+    read(one, other).or_else(|| read(other, one)).ok_or_else(|| "expected one port, such as 8080 or udp/53".to_owned())
+}
+
+fn parse_nic(text: &str) -> Result<NicName, String> {
+    if text.parse::<IpAddr>().is_ok() {
+        return Err("expected the name of a VM, not an address".to_owned());
+    }
+    let (vm, nic) = text.split_once('/').map_or((text, None), |(vm, nic)| (vm, Some(nic.to_owned())));
+    Ok(NicName { vm: vm.to_owned(), nic })
+}
+
+fn parse_target(text: &str) -> Result<(NicName, Option<u16>), String> {
+    let Some((nic, port)) = text.rsplit_once(':') else { return Ok((parse_nic(text)?, None)) };
+    Ok((parse_nic(nic)?, Some(port.parse().map_err(|_| "expected one port after the colon, as in web1:80")?)))
+}
+
+fn parse_addresses(text: &str) -> Result<(Ipv4Addr, Ipv4Addr), String> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let range = first.trim().parse().ok().zip(last.trim().parse().ok());
+    range.ok_or_else(|| "expected two IPv4 addresses, such as 192.0.2.100-192.0.2.119".to_owned())
+}
+
+fn parse_gateway(text: &str) -> Result<Gateway, String> {
+    let ip = (text != "none").then(|| text.trim().parse()).transpose();
+    ip.map(Gateway).map_err(|_| "expected an IPv4 address, or `none`".to_owned())
+}
+
+fn parse_api_address(text: &str) -> Result<(IpAddr, Option<u16>), String> {
+    let with_port = || text.trim().parse().map(|address: SocketAddr| (address.ip(), Some(address.port())));
+    text.trim().parse().map(|ip| (ip, None)).or_else(|_| with_port()).map_err(|_| {
+        "expected an IP address without a prefix length, such as 192.0.2.10, 192.0.2.10:443 or [fd00::10]:443"
+            .to_owned()
+    })
+}

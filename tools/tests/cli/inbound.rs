@@ -1,0 +1,154 @@
+//! Port forwards, floating addresses and the API address through the CLI. The test's network namespace is the LAN, and
+//! each host has its own.
+
+use std::fs::File;
+use std::net::{TcpListener, UdpSocket};
+use std::time::Instant;
+
+use nix::sched::{CloneFlags, setns, unshare};
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::site::{Host, TestDir, until};
+
+const API: &str = "10.0.0.10";
+
+/// Runs `work` on a thread in the network namespace of a host.
+fn inside<T: Send>(host: &str, work: impl FnOnce() -> T + Send) -> T {
+    let enter = || setns(File::open(format!("/run/netns/{host}")).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
+    std::thread::scope(|scope| scope.spawn(|| (enter(), work()).1).join().unwrap())
+}
+
+/// Hosts at 10.0.0.1 and up, each with its address on the bridge `br0`.
+fn site<const N: usize>() -> ([Host; N], TestDir) {
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
+    let dir = TestDir::new();
+    dir.sh("mount --make-rprivate /; mkdir -p /run/netns; mount -t tmpfs none /run/netns; ip link set lo up
+        ip link add lan address 02:00:00:00:00:99 up type bridge; ip address add 10.0.0.254/24 dev lan");
+    let hosts: [Host; N] = std::array::from_fn(|index| {
+        let (name, ip) = (format!("n{}", index + 1), format!("10.0.0.{}", index + 1));
+        dir.sh(&format!(
+            "ip netns add {name}; ip link add {name} up master lan type veth peer eth0 netns {name}
+             ip netns exec {name} sh -ec 'ip link set lo up; ip link add br0 up type bridge
+                 ip link set eth0 up master br0; ip address add {ip}/24 dev br0'"
+        ));
+        inside(&name, || {
+            unshare(CloneFlags::CLONE_NEWNS).unwrap();
+            dir.sh("mount -t sysfs none /sys");
+            dir.host_at(&name, &format!("{ip}:7443"))
+        })
+    });
+    hosts[0].ok("init --no-network --wait");
+    hosts[1..].iter().for_each(|host| _ = host.ok(&format!("join --wait {}", hosts[0].ok("token create"))));
+    until("all hosts have reported their addresses", || {
+        (1..=N).all(|number| hosts[0].ok(&format!("host network show n{number}")).contains("10.0.0."))
+    });
+    (hosts, dir)
+}
+
+/// The host whose kernel has the API address. Reading all twice distinguishes two at once from a move in between.
+fn holder(dir: &TestDir) -> Option<usize> {
+    let script = format!("for n in 1 2 3 1 2 3; do ip -n n$n -br address show to {API} | wc -l; done");
+    let counts: Vec<bool> = dir.sh(&script).lines().map(|count| count != "0").collect();
+    let steady: Vec<usize> = (0..3).filter(|host| counts[*host] && counts[host + 3]).collect();
+    assert!(steady.len() <= 1, "the hosts {steady:?} have the address at once");
+    steady.first().copied()
+}
+
+/// curl checks that the certificate names the address.
+fn responds(dir: &TestDir) -> bool {
+    let curl = format!(
+        "curl -so /dev/null -m1 --noproxy '*' -w '%{{http_code}}' --cacert n1/data/identity/ca.pem https://{API}/v1/vms"
+    );
+    dir.sh(&format!("{curl} || true")).trim() == "401"
+}
+
+#[test]
+fn the_api_address_has_one_holder_through_a_freeze_and_a_handover_with_tun() {
+    let (hosts, dir) = site::<3>();
+    hosts[0].rejects("site address set 10.0.0.2", "belongs to host n2");
+    dir.sh(&format!("ip address add {API}/32 dev lan"));
+    hosts[1].rejects(&format!("site address set {API}:443"), "the MAC address 02:00:00:00:00:99 has 10.0.0.10");
+    assert_eq!(hosts[1].json("site address show")["item"], json!(null));
+    dir.sh(&format!("ip address delete {API}/32 dev lan"));
+    let blockers = ["n1", "n2", "n3"].map(|name| inside(name, || TcpListener::bind("0.0.0.0:443").unwrap()));
+    hosts[1].rejects(&format!("site address set {API}:443"), "cannot listen on 10.0.0.10:443");
+    assert!(hosts[1].ok("status").contains("the API address 10.0.0.10 is not available"));
+    assert_eq!(hosts[1].ok("events --kind ApiAddressFailed").matches("ApiAddressFailed").count(), 3);
+    drop(blockers);
+    until("the address responds", || holder(&dir).is_some() && responds(&dir));
+    until("all hosts vote", || hosts[0].json("status")["member"]["voters"].as_array().map_or(0, Vec::len) == 3);
+
+    let (frozen, began) = (holder(&dir).unwrap(), Instant::now());
+    hosts[frozen].signal(Signal::STOP);
+    until("the kernel has removed the address", || holder(&dir) != Some(frozen));
+    until("another host responds", || holder(&dir).is_some() && responds(&dir));
+    println!("the API is back {:.1?} after its holder froze", began.elapsed());
+    let second = holder(&dir).unwrap();
+    hosts[frozen].signal(Signal::CONT);
+    until("the frozen host is back", || {
+        assert_eq!(holder(&dir), Some(second));
+        hosts[frozen].json("site address show")["item"]["eligible_hosts"] == json!(["n1", "n2", "n3"])
+            && hosts[frozen].json("site address show")["item"]["host_name"] == format!("n{}", second + 1)
+    });
+
+    let releases = || hosts[second].ok("events --kind ApiAddressReleased").matches("ApiAddressReleased").count();
+    let (before, began) = (releases(), Instant::now());
+    hosts[frozen].ok(&format!("host maintenance n{}", second + 1));
+    until("the address is handed over", || holder(&dir).is_some_and(|host| host != second) && responds(&dir));
+    println!("the handover took {:.1?}", began.elapsed());
+    assert_eq!(releases(), before + 1, "a handover does not wait for the address to expire");
+    assert!(!hosts[0].ok("events --kind HostMachineReported -o json").contains(API));
+    std::fs::write(dir.path("token"), hosts[0].ok("token create --purpose admin")).unwrap();
+    let quorate = env!("CARGO_BIN_EXE_quorate");
+    let through_it = format!("--server https://{API}:443 --ca n1/data/identity/ca.pem --token-file token");
+    let changed = dir.sh(&format!("chmod 600 token; timeout 60 {quorate} {through_it} site address set 10.0.0.11"));
+    assert!(changed.contains("https://10.0.0.10:443 ends"), "{changed}");
+    until("no host has the address", || holder(&dir).is_none());
+}
+
+#[test]
+fn a_running_guest_gets_its_forward_and_its_floating_address_with_tun_with_kvm_with_seabios() {
+    let ([host], dir) = site::<1>();
+    host.ok("network create default --encrypt off --subnet 10.9.0.0/24 --ipv6 on");
+    host.ok("network create office --uplink br0");
+    until("the host has an endpoint", || host.ok("events --kind HostOverlayChanged").contains("HostOverlayChanged"));
+    host.ok("vm create web --image writer.raw --firmware bios --memory 64MiB --no-cloud-init --start --wait");
+    let shown = host.json("network show default")["item"].take();
+    let prefix = shown["ipv6_subnet"].as_str().unwrap().trim_end_matches("/64");
+    assert_eq!(shown["addresses"][0]["ipv6"], format!("{prefix}a09:2"));
+    // The guest is a boot sector without an IP stack, so the packets are captured at its NIC.
+    let arrives = |target: &str| {
+        let (client, file) = (UdpSocket::bind("10.0.0.254:4000").unwrap(), format!("{target}.pcapng"));
+        let mut capture = host.command(&format!("vm capture web --write {file}")).spawn().unwrap();
+        until(target, || {
+            let _ = client.send_to(b"request", target);
+            std::fs::read(dir.path(&file)).is_ok_and(|bytes| bytes.windows(7).any(|text| text == b"request"))
+        });
+        capture.kill().and_then(|()| capture.wait()).unwrap();
+        let shown = dir.sh(&format!("tcpdump -tqn -r - udp <{file} 2>/dev/null | sort -u"));
+        assert_eq!(shown.trim(), "IP 10.0.0.254.4000 > 10.9.0.2.53: UDP, length 7");
+    };
+
+    host.rejects("network forward create 22 web", "for SSH");
+    host.ok("network forward create 8053/udp web:53");
+    arrives("10.0.0.1:8053");
+    assert!(host.warnings("vm show web").contains("udp/8053 of every host leads to port 53 of NIC net0"));
+    assert_eq!(host.json("network forward list")["items"][0]["target_ip"], "10.9.0.2");
+    host.ok("network forward delete udp/8053");
+    host.rejects("network forward delete 8053", "network forward list");
+
+    host.rejects("network floating create web", "network floating range set");
+    host.ok("network floating range set office 10.0.0.100-10.0.0.109 --subnet 10.0.0.0/24 --gateway 10.0.0.254");
+    dir.sh("ip address add 10.0.0.100/32 dev lan");
+    assert_eq!(host.json("network floating create web")["item"]["ip"], "10.0.0.100");
+    until("the conflict is reported", || host.ok("network floating list").contains("02:00:00:00:00:99 has 10.0.0.100"));
+    assert!(host.ok("status").contains("host n1 cannot serve 10.0.0.100"));
+    dir.sh("ip address delete 10.0.0.100/32 dev lan");
+    arrives("10.0.0.100:53");
+    host.ok("vm stop web --power-off --wait");
+    host.ok("vm delete web");
+    host.ok("network floating delete 10.0.0.100");
+    assert!(host.ok("network floating range list").contains("0 of 10"));
+    host.ok("network delete default");
+}
