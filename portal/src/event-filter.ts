@@ -17,6 +17,7 @@ export const WARNING_KINDS = [
   "MigrationNetworkBypassed",
   "HostNetworkChangeEnded",
   "AuditRecordsDropped",
+  "ApiAddressFailed",
 ];
 const ORDERLY_EXITS: unknown[] = ["guest_powered_off", "powered_off"];
 

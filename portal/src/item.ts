@@ -8,8 +8,12 @@ import { isReadable, streamState, site } from "./stream.ts";
 interface Reading<T> {
   path: string | null;
   value: T | null;
+  /** Distinguishes a `null` item from one that is still loading. */
+  isLoaded: boolean;
   error: Error | null;
 }
+
+const LOADING = { value: null, isLoaded: false, error: null };
 
 /** The minimum interval between reads on a busy site. */
 const READ_INTERVAL_MS = 1_000;
@@ -18,7 +22,7 @@ const DELAY_PER_ENTRY_MS = 0.5;
 
 /** Without a `path` nothing is read. */
 export function useItem<T>(path: string | null): Reading<T> {
-  const [reading, setReading] = useState<Reading<T>>({ path, value: null, error: null });
+  const [reading, setReading] = useState<Reading<T>>({ path, ...LOADING });
   useEffect(() => {
     if (path === null) return undefined;
     const stop = new AbortController();
@@ -30,13 +34,12 @@ export function useItem<T>(path: string | null): Reading<T> {
       item<T>(withPointInTime(path), stop.signal)
         .then((value) => {
           if (Array.isArray(value)) rest = Math.max(READ_INTERVAL_MS, value.length * DELAY_PER_ENTRY_MS);
-          setReading({ path, value, error: null });
+          setReading({ path, value, isLoaded: true, error: null });
         })
         .catch((error: unknown) => {
           // The site may not change again, for example after a host has rolled back its network.
           if (isTransient(error)) seen = -1;
-          if (!stop.signal.aborted)
-            setReading((before) => ({ path, value: before.path === path ? before.value : null, error: error as Error }));
+          if (!stop.signal.aborted) setReading((before) => ({ ...(before.path === path ? before : LOADING), path, error: error as Error }));
         })
         .finally(() =>
           setTimeout(() => {
@@ -52,5 +55,5 @@ export function useItem<T>(path: string | null): Reading<T> {
       for (const end of ends) end();
     };
   }, [path]);
-  return reading.path === path ? reading : { path, value: null, error: null };
+  return reading.path === path ? reading : { path, ...LOADING };
 }

@@ -7,6 +7,7 @@ import { CreatePage } from "./pages/create.tsx";
 import { EventsPage } from "./pages/events.tsx";
 import { HostPage } from "./pages/host.tsx";
 import { HostsPage } from "./pages/hosts.tsx";
+import { InboundAccessPage } from "./pages/inbound-access.tsx";
 import { MyVmsPage } from "./pages/my-vms.tsx";
 import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
@@ -92,6 +93,7 @@ function Pages() {
       <Route path="/networks/:name">{({ name }) => <NetworkPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/security-groups" component={SecurityGroupsPage} />
       <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
+      <Route path="/inbound-access" component={InboundAccessPage} />
       <Route path="/storage" component={StoragePage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/people" component={UsersPage} />

@@ -11,6 +11,8 @@ import { until } from "./site.ts";
 
 /** The address of this process's namespace on the link to the browser. */
 export const HOST_ADDRESS = "203.0.113.1";
+/** An unused address on that link. */
+export const SPARE_ADDRESS = "203.0.113.3";
 
 /** The caller must have network and mount namespaces of its own. */
 export async function launchInNamespace(): Promise<Browser> {
@@ -20,10 +22,10 @@ export async function launchInNamespace(): Promise<Browser> {
   writeFileSync(pin, "");
   execFileSync("unshare", [`--net=${pin}`, "true"]);
   execFileSync("ip", ["link", "add", "browser", "up", "type", "veth", "peer", "name", "eth0", "netns", pin]);
-  execFileSync("ip", ["address", "add", `${HOST_ADDRESS}/30`, "dev", "browser"]);
+  execFileSync("ip", ["address", "add", `${HOST_ADDRESS}/29`, "dev", "browser"]);
   // An IPv6 link-local address would appear only after duplicate address detection.
   inside(`[ ! -d /proc/sys/net/ipv6 ] || echo 1 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6
-          ip address add 203.0.113.2/30 dev eth0; ip link set lo up; ip link set eth0 up`);
+          ip address add 203.0.113.2/29 dev eth0; ip link set lo up; ip link set eth0 up`);
   await until("the browser's interface is up", () => assert.match(inside("ip link show eth0"), /state UP/));
   writeFileSync(wrapper, '#!/bin/sh\nexec nsenter --net="${0%.sh}" chromium "$@"\n', { mode: 0o755 });
   return launch(wrapper);

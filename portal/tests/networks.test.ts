@@ -1,6 +1,6 @@
-// Networks, security groups and NICs. The tests run in order on one site. No VM is started, and no network is encrypted,
-// because WireGuard may be unavailable. A network changes its host's firewall, so `portal/test` runs this file in a
-// network namespace, which has room for one host.
+// Networks, security groups, NICs and inbound access. The tests run in order on one site. No VM is started, and no network
+// is encrypted, because WireGuard may be unavailable. A network changes its host's firewall, so `portal/test` runs this
+// file in a network namespace, which has room for one host.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Browser, Locator, Page, Route } from "playwright-core";
 import type { HostConfig, HostNetworkView, NetworkRoleView, PendingChange } from "../src/networks/host-config.ts";
+import type { ApiAddress, FloatingIp, PortForward } from "../src/networks/inbound.ts";
 import type {
   MacPoolView,
   NetworkCheck,
@@ -21,8 +22,8 @@ import type {
 } from "../src/networks/networks.ts";
 import type { SecurityGroupDetails } from "../src/networks/security-groups.ts";
 import type { VmView } from "../src/views.ts";
-import { axeViolations, button, clippedText, type Cookies, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
-import { HOST_ADDRESS, launchInNamespace } from "./browser-namespace.ts";
+import { axeViolations, button, clippedText, type Cookies, linkOf, rootOn, scrollsHorizontally, visit, type Visitor } from "./browser.ts";
+import { HOST_ADDRESS, launchInNamespace, SPARE_ADDRESS } from "./browser-namespace.ts";
 import { definition, NICS } from "./host-network.ts";
 import { HEADER_BLOCKS, PACKET_BLOCK } from "./pcapng.ts";
 import { Sheet } from "./sheet.ts";
@@ -37,8 +38,8 @@ let root: Cookies;
 const sheet = new Sheet();
 
 const quorate = (line: string, ...more: string[]) => site.first.quorate(...line.split(" "), ...more);
-const listNames = (noun: string) =>
-  (JSON.parse(quorate(`${noun} list -o json`)) as { items: { name: string }[] }).items.map(({ name }) => name);
+const listItems = <T>(noun: string) => (JSON.parse(quorate(`${noun} list -o json`)) as { items: T[] }).items;
+const listNames = (noun: string) => listItems<{ name: string }>(noun).map(({ name }) => name);
 const showNetwork = (name: string) => (JSON.parse(quorate(`network show ${name} -o json`)) as { item: NetworkDetails }).item;
 const showOverlay = (name: string) => showNetwork(name) as OverlayNetwork;
 const showPhysical = (name: string) => showNetwork(name) as PhysicalNetwork;
@@ -48,6 +49,10 @@ const nicsOf = (vm: string) => showVm(vm).spec.nics.map(({ id, bridge, network, 
 const showGroup = (name: string) => (JSON.parse(quorate(`security-group show ${name} -o json`)) as { item: SecurityGroupDetails }).item;
 const policiesOf = (vm: string) =>
   showVm(vm).spec.nics.map((nic) => [nic.security_groups ?? [], nic.rate_in_kbps ?? 0, nic.rate_out_kbps ?? 0, nic.mirror ?? false]);
+const listForwards = () =>
+  listItems<PortForward>("network forward").map((it) => [it.protocol, it.port, it.vm_name, it.nic, it.target_port]);
+const listFloatingIps = () => listItems<FloatingIp>("network floating").map(({ ip, vm_name, nic }) => [ip, vm_name, nic]);
+const showApiAddress = () => (JSON.parse(quorate("site address show -o json")) as { item: ApiAddress | null }).item;
 
 // Fields are found by role, because the label of a command's copy button also contains words such as "subnet".
 const textbox = (within: Page | Locator, name: string) => within.getByRole("textbox", { name, exact: true });
@@ -71,6 +76,7 @@ after(async () => {
   try {
     await sheet.print(browser, "../target/portal-networks-sheet.png");
     for (const name of listNames("vm")) quorate(`vm delete ${name}`);
+    for (const { ip } of listItems<FloatingIp>("network floating")) quorate(`network floating delete ${ip}`);
     for (const name of listNames("network")) quorate(`network delete ${name}`);
   } finally {
     await browser.close();
@@ -90,6 +96,13 @@ async function submit(page: Page, command: string): Promise<void> {
   await dialog.getByText(command, { exact: true }).waitFor();
   assert.deepEqual(await axeViolations(page), [], command);
   await sheet.take(page, command.split(" ").slice(1, 4).join(" "));
+  await confirm(page, command);
+}
+
+/** Like `submit`, but without the slow accessibility check. */
+async function confirm(page: Page, command: string): Promise<void> {
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText(command, { exact: true }).waitFor();
   await dialog.locator("[type=submit]").click();
   await dialog.waitFor({ state: "detached" });
 }
@@ -175,10 +188,11 @@ test("a network is created and edited, and the list shows other users' networks 
   await button(page, "Edit lab").click();
   assert.ok(await dialog.locator("[type=submit]").isDisabled(), "an unchanged form cannot be saved");
   await select(dialog, "Outbound NAT").selectOption("off");
+  await select(dialog, "IPv6").selectOption("on");
   await textbox(dialog, "Allowed destinations").fill("");
-  await submit(page, "quorate network set lab --nat off --no-allow");
+  await submit(page, "quorate network set lab --nat off --ipv6 on --no-allow");
   assert.deepEqual(settings(), { subnet: "10.231.1.0/24", mtu: 1400, nat: false, encrypted: false, allow: [] });
-  await entry(page, "lab").getByText("10.231.1.0/24 · not encrypted").waitFor();
+  await entry(page, "lab").getByText("10.231.1.0/24 · IPv6 · not encrypted").waitFor();
 
   quorate("network create default --subnet 10.231.2.0/24 --encrypt off");
   await entry(page, "default")
@@ -369,10 +383,11 @@ test("global search finds a network, whose addresses link to their VMs", async (
   await heading(page, "lab").waitFor();
   const rows = page.locator(".addresses tbody tr");
   await link(rows, "db2").waitFor();
+  await page.getByText(showOverlay("lab").ipv6_subnet ?? assert.fail("IPv6 is off"), { exact: true }).waitFor();
   await page.getByText("Address 10.231.1.50 on network lab assigned to NIC net0 of VM db1").waitFor();
   await page.getByLabel("VM, IP address, MAC address, host").fill("10.231.1.50");
   await link(rows, "db2").waitFor({ state: "detached" });
-  assert.match(await rows.innerText(), /db1\s+10\.231\.1\.50\s+net0, (?:[0-9a-f]{2}:){5}[0-9a-f]{2}\s+db1\.lab\.internal/);
+  assert.match(await rows.innerText(), /db1\s+10\.231\.1\.50\s+fd[0-9a-f:]+\s+net0, (?:[0-9a-f]{2}:){5}[0-9a-f]{2}\s+db1\.lab\.internal/);
   await link(rows, "db1").click();
   await heading(page, "db1").waitFor();
   await link(page.locator(".devices"), "default").click();
@@ -554,6 +569,51 @@ test("a connection is explained with the verdict and the steps of the CLI", asyn
   await context.close();
 });
 
+test("the API address is set, a floating IP address is allocated and moved, and a port is forwarded", async () => {
+  const { page, context, dialog } = await open("/networks");
+  await link(page, "Inbound access").click();
+  await button(page, "Set API address").click();
+  await textbox(dialog, "IP address").fill(SPARE_ADDRESS);
+  await submit(page, `quorate site address set ${SPARE_ADDRESS}`);
+
+  await button(page, "Add floating IP range").click();
+  await textbox(dialog, "Subnet").fill("192.0.2.0/24");
+  await textbox(dialog, "First address").fill("192.0.2.100");
+  await textbox(dialog, "Last address").fill("192.0.2.109");
+  await textbox(dialog, "Gateway").fill("192.0.2");
+  assert.ok(await dialog.locator("[type=submit]").isDisabled(), "a mistyped gateway must not become none");
+  await textbox(dialog, "Gateway").fill("192.0.2.1");
+  await submit(page, "quorate network floating range set office 192.0.2.100-192.0.2.109 --subnet 192.0.2.0/24 --gateway 192.0.2.1");
+
+  await button(page, "Allocate floating IP").click();
+  await select(dialog, "VM").selectOption("db1");
+  await select(dialog, "NIC").selectOption("net1");
+  await submit(page, "quorate network floating create db1/net1 --network office");
+  await button(page, "Move 192.0.2.100").click();
+  await select(dialog, "VM").selectOption("web1");
+  await confirm(page, "quorate network floating attach 192.0.2.100 web1/net0");
+  assert.deepEqual(listFloatingIps(), [["192.0.2.100", "web1", "net0"]]);
+
+  await button(page, "Add port forward").click();
+  await select(dialog, "VM").selectOption("bridged");
+  await dialog.getByRole("alert").getByText("This VM has no NIC on an overlay network.").waitFor();
+  await select(dialog, "VM").selectOption("db1");
+  await select(dialog, "NIC").selectOption("net1");
+  await select(dialog, "Protocol").selectOption("udp");
+  await textbox(dialog, "Guest port").fill("53");
+  await textbox(dialog, "Host port").fill("5300");
+  await dialog.getByText("Port udp/5300 forwarded to port 53 of NIC net1 of VM db1").waitFor();
+  assert.deepEqual(listForwards(), [], "the preview is a dry run");
+  await submit(page, "quorate network forward create udp/5300 db1/net1:53");
+  assert.deepEqual(listForwards(), [["udp", 5300, "db1", "net1", 53]]);
+
+  await link(page.getByLabel("Port forwards", { exact: true }), "db1").click();
+  await heading(page, "db1").waitFor();
+  await page.getByText("10.231.2.60:53", { exact: true }).waitFor();
+  assert.equal(await page.getByLabel("Floating IP addresses").count(), 0, "the page omits the addresses of other VMs");
+  await context.close();
+});
+
 test("network pages are accessible and fit a phone", async () => {
   for (const options of [{}, { width: 320 }, { theme: "dark", language: "ko", width: 320 }] as const) {
     const { page, context, consoleErrors } = await visit(browser, { ...options, as: root });
@@ -562,6 +622,7 @@ test("network pages are accessible and fit a phone", async () => {
       ["/networks/lab", ".log li"],
       ["/networks/office", ".log li"],
       ["/security-groups/web", ".log li"],
+      ["/inbound-access", ".row-actions"],
       ["/vms/isolated", ".nic-link button"],
       ["/new-vm", "option[value='network:lab']"],
     ] as const) {
@@ -602,6 +663,10 @@ test("a site viewer can read networks and security groups but not change them", 
   await link(page, "office").click();
   await link(page.locator(".addresses"), "isolated").waitFor();
   assert.equal(await page.getByRole("button", { name: /^(Check|Create profile|(Edit|Delete) router)$/ }).count(), 0);
+  await link(page, "Floating IP addresses").click();
+  for (const text of ["udp/5300", "192.0.2.100", "1 of 10 addresses", "Eligible hosts"])
+    await page.getByText(text, { exact: true }).waitFor();
+  assert.equal(await page.locator(".inbound-access button").count(), 0);
   await link(page.getByRole("navigation"), "Networks").click();
   await link(page, "Security groups").click();
   for (const name of ["Create security group", "Delete web"]) assert.ok(await button(page, name).isDisabled(), name);
@@ -624,7 +689,7 @@ test("a cluster admin can select a network and groups for a new VM, and edit a N
   await context.close();
 });
 
-test("a VM's user sees its address and groups, and the portal requests neither list", async () => {
+test("a VM's user sees its address and groups, and the portal requests no list of the site", async () => {
   quorate("vm nic db1 net0 --groups db");
   const { page, context, consoleErrors } = await signIn("uma", "admin --vm db1");
   const requests: string[] = [];
@@ -639,9 +704,45 @@ test("a VM's user sees its address and groups, and the portal requests neither l
   await page.getByRole("dialog").getByRole("combobox").fill("db");
   await page.getByRole("option", { name: "db1" }).waitFor();
   assert.deepEqual(
-    requests.filter((url) => /\/v1\/(networks|security-groups)/.test(url)),
+    requests.filter((url) => /\/v1\/(networks|security-groups|port-forwards|floating-)/.test(url)),
     [],
   );
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("inbound access is deleted, with a warning on a page that uses the API address", async () => {
+  const { url } = await until("the API address is active", () => {
+    const address = showApiAddress();
+    assert.equal(address?.status, "active");
+    return address;
+  });
+  const { page, context, consoleErrors } = await visit(browser);
+  const dialog = page.getByRole("dialog");
+  const warning = dialog.getByRole("alert").filter({ hasText: "This page was loaded through the API address" });
+  await page.goto(`${url}/inbound-access${new URL(linkOf(site.first)).hash}`);
+  await button(page, "Delete port forward udp/5300").click();
+  await confirm(page, "quorate network forward delete udp/5300");
+  await button(page, "Detach 192.0.2.100").click();
+  await confirm(page, "quorate network floating detach 192.0.2.100");
+  await button(page, "Delete 192.0.2.100").click();
+  await confirm(page, "quorate network floating delete 192.0.2.100");
+  await button(page, "Delete floating IP range of office").click();
+  await confirm(page, "quorate network floating range delete office");
+  assert.deepEqual([listForwards(), listFloatingIps(), listItems("network floating range")], [[], [], []]);
+
+  await button(page, "Edit API address").click();
+  await warning.waitFor();
+  await page.keyboard.press("Escape");
+  await button(page, "Delete API address").click();
+  await context.addCookies(root);
+  await link(warning, "n1").click();
+  await page.waitForURL(`${site.first.url}/inbound-access`);
+  await button(page, "Delete API address").click();
+  await dialog.getByText(`Clients and browsers that use ${url}`).waitFor();
+  assert.equal(await warning.count(), 0);
+  await confirm(page, "quorate site address delete");
+  assert.equal(showApiAddress(), null);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });

@@ -6,6 +6,7 @@ import type { Column } from "../search.ts";
 import { actionsInEnglish } from "./actions-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { hostNetworkInEnglish } from "./host-network-en.ts";
+import { inboundInEnglish } from "./inbound-en.ts";
 import { networksInEnglish } from "./networks-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
@@ -332,6 +333,7 @@ export const en = {
   networks: networksInEnglish,
   hostNetwork: hostNetworkInEnglish,
   traffic: trafficInEnglish,
+  inbound: inboundInEnglish,
   storage: storageInEnglish,
   users: usersInEnglish,
 

@@ -324,6 +324,40 @@ export const eventsInEnglish = sentences({
       Migration of VM {vm} to {host} used the management network instead of the migration network{because(text("why"))}
     </>
   ),
+  PortForwardCreated: ({ vm, text }) => (
+    <>
+      Port {text("protocol")}/{text("port")} forwarded to port {text("target_port")} of NIC {text("nic")} of VM {vm}
+    </>
+  ),
+  PortForwardRemoved: ({ vm, text }) => (
+    <>
+      Port forward {text("protocol")}/{text("port")} of VM {vm} deleted
+    </>
+  ),
+  FloatingRangeChanged: ({ text }) =>
+    `Floating IP range of network ${text("network")} ${text("range") ? `set to ${text("range.first")}-${text("range.last")}` : "deleted"}`,
+  FloatingIpCreated: ({ text }) => `Floating IP ${text("ip")} allocated on network ${text("network")}`,
+  FloatingIpAttached: ({ vm, text }) => (
+    <>
+      Floating IP {text("ip")} attached to NIC {text("nic")} of VM {vm}
+    </>
+  ),
+  FloatingIpDetached: ({ vm, text }) => (
+    <>
+      Floating IP {text("ip")} detached from VM {vm}
+    </>
+  ),
+  FloatingIpRemoved: ({ text }) => `Floating IP ${text("ip")} on network ${text("network")} deleted`,
+  ApiAddressChanged: ({ text }) => (text("address") ? `API address set to ${text("address")}` : "API address deleted"),
+  ApiAddressAssigned: ({ host }) => <>API address assigned to host {host}</>,
+  ApiAddressReleased: ({ host }) => <>API address released from host {host}</>,
+  ApiAddressActivated: ({ host }) => <>API address activated on host {host}</>,
+  ApiAddressFailed: ({ host, text }) => (
+    <>
+      API address failed on host {host}
+      {because(text("why"))}
+    </>
+  ),
   DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,
   DomainRemoved: ({ text }) => `Storage domain ${text("name")} deleted`,
   DomainObserved: ({ host, text }) => (

@@ -340,6 +340,39 @@ export const eventsInKorean = sentences({
       {vm} 가상 머신을 {host} 호스트로 마이그레이션할 때 마이그레이션 네트워크 대신 관리 네트워크 사용{because(text("why"))}
     </>
   ),
+  PortForwardCreated: ({ vm, text }) => (
+    <>
+      {text("protocol")}/{text("port")} 포트를 {vm} 가상 머신 {text("nic")} NIC의 {text("target_port")} 포트로 포워딩
+    </>
+  ),
+  PortForwardRemoved: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("protocol")}/{text("port")} 포트 포워딩 삭제
+    </>
+  ),
+  FloatingRangeChanged: ({ text }) =>
+    `${text("network")} 네트워크의 플로팅 IP 범위 ${text("range") ? `설정: ${text("range.first")}-${text("range.last")}` : "삭제"}`,
+  FloatingIpCreated: ({ text }) => `${text("network")} 네트워크의 플로팅 IP ${text("ip")} 할당`,
+  FloatingIpAttached: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신의 {text("nic")} NIC에 플로팅 IP {text("ip")} 연결
+    </>
+  ),
+  FloatingIpDetached: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신에서 플로팅 IP {text("ip")} 분리
+    </>
+  ),
+  FloatingIpRemoved: ({ text }) => `${text("network")} 네트워크의 플로팅 IP ${text("ip")} 삭제`,
+  ApiAddressChanged: ({ text }) => (text("address") ? `API 주소 설정: ${text("address")}` : "API 주소 삭제"),
+  ApiAddressAssigned: ({ host }) => <>{host} 호스트에 API 주소 할당</>,
+  ApiAddressReleased: ({ host }) => <>{host} 호스트에서 API 주소 해제</>,
+  ApiAddressActivated: ({ host }) => <>{host} 호스트에서 API 주소 활성화</>,
+  ApiAddressFailed: ({ host, text }) => (
+    <>
+      {host} 호스트에서 API 주소 활성화 실패{because(text("why"))}
+    </>
+  ),
   DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   DomainObserved: ({ host, text }) => (

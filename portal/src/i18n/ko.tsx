@@ -7,6 +7,7 @@ import { actionsInKorean } from "./actions-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
 import { hostNetworkInKorean } from "./host-network-ko.ts";
+import { inboundInKorean } from "./inbound-ko.ts";
 import { networksInKorean } from "./networks-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
@@ -297,6 +298,7 @@ export const ko: Catalog = {
   networks: networksInKorean,
   hostNetwork: hostNetworkInKorean,
   traffic: trafficInKorean,
+  inbound: inboundInKorean,
   storage: storageInKorean,
   users: usersInKorean,
   actions: actionsInKorean,

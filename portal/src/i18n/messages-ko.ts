@@ -115,6 +115,8 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트에서 Quorate의 네트워크 파일이 수정되었습니다 (${files}). 수정을 되돌리거나 파일을 덮어쓰십시오: \`quorate host network set ${host} --discard\``,
   "host-network-restored": ({ host }) =>
     `${host} 호스트의 마지막 네트워크 변경이 재부팅 후 작동하지 않아 이전 구성을 복원했습니다. 해당 호스트에서 원인을 확인한 뒤 다시 변경하십시오: \`journalctl -b\``,
+  "api-address-down": ({ address, why }) => `API 주소(${address})를 사용할 수 없습니다${detail(why)}.`,
+  "inbound-failed": ({ host, subject, why }) => `${host} 호스트가 ${subject} 인바운드 접속을 처리하지 못합니다${detail(why)}.`,
   "storage-unreached": ({ storage, count, why }) =>
     `호스트 ${count}대가 ${storage} 스토리지 도메인에 접근하지 못합니다${detail(why)}: \`quorate storage show ${storage}\``,
   "storage-low": ({ storage, free, critical }) =>

@@ -21,6 +21,9 @@ export const networksInEnglish = {
       "The MTU can change only while no guest is running or suspended on the network. Running guests move to a new VLAN or uplink immediately.",
   },
   subnet: "Subnet",
+  ipv6Subnet: "IPv6 subnet",
+  ipv6Help:
+    "IPv6 is for traffic between guests only. It can be turned on at any time, and off only while no guest is running on the network.",
   gateway: "Gateway",
   domain: "DNS domain",
   mtu: "MTU",

@@ -23,6 +23,8 @@ export const networksInKorean: typeof networksInEnglish = {
       "MTU는 이 네트워크에서 실행 중이거나 일시 중단된 게스트가 없을 때만 변경할 수 있습니다. VLAN과 업링크 변경은 실행 중인 게스트에 즉시 적용됩니다.",
   },
   subnet: "서브넷",
+  ipv6Subnet: "IPv6 서브넷",
+  ipv6Help: "IPv6는 게스트 사이의 통신에만 사용됩니다. 언제든지 켤 수 있으며, 이 네트워크에서 실행 중인 게스트가 없을 때만 끌 수 있습니다.",
   gateway: "게이트웨이",
   domain: "DNS 도메인",
   mtu: "MTU",

@@ -14,6 +14,8 @@ const NOUNS: Readonly<Record<string, string>> = {
   Domain: "스토리지 도메인",
   Network: "네트워크",
   SecurityGroup: "보안 그룹",
+  PortForward: "포트 포워딩",
+  FloatingIp: "플로팅 IP",
   Disk: "디스크",
   Snapshot: "스냅샷",
   Template: "템플릿",

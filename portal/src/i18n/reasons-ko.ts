@@ -175,10 +175,17 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   ],
   [/\bno rule of (.+) matches; add one with/g, "$1 그룹에 일치하는 규칙이 없습니다. 추가하려면:"],
   [/\bnetwork (\S+) passes DHCP only to and from its gateway/g, "$1 네트워크는 게이트웨이와 주고받는 DHCP만 전달합니다"],
-  [/\bnetwork (\S+) is an overlay, which carries only IPv4/g, "$1 네트워크는 오버레이이므로 IPv4만 전달합니다"],
+  [/\bnetwork (\S+) carries only IPv4/g, "$1 네트워크는 IPv4만 전달합니다"],
+  [/\bnetwork (\S+) carries IPv6 only between its guests/g, "$1 네트워크는 게스트 사이에서만 IPv6를 전달합니다"],
+  [/\bit enters network (\S+) at floating address (\S+)/g, "플로팅 IP $2 주소를 통해 $1 네트워크로 들어갑니다"],
+  [/\bit enters network (\S+) at (\S+) of any host/g, "각 호스트의 $2 포트를 통해 $1 네트워크로 들어갑니다"],
   [
-    /\bnetwork (\S+) is an overlay, which only its own guests can reach/g,
-    "$1 네트워크는 오버레이이므로 이 네트워크의 게스트만 접근할 수 있습니다",
+    /\bnetwork (\S+) is an overlay, and no port forward or floating address leads to this port/g,
+    "$1 네트워크는 오버레이이며 이 포트로 연결되는 포트 포워딩이나 플로팅 IP가 없습니다",
+  ],
+  [
+    /\bnetwork (\S+) is an overlay, which guests of other overlays reach only at floating addresses/g,
+    "$1 네트워크는 오버레이이므로 다른 오버레이의 게스트는 플로팅 IP로만 접근할 수 있습니다",
   ],
   [/\bboth are on network (\S+)/g, "둘 다 $1 네트워크에 있습니다"],
   [/\bthe LAN carries it; its routers and firewalls are not checked/g, "LAN을 통해 전달됩니다. LAN의 라우터와 방화벽은 점검하지 않습니다"],
@@ -189,9 +196,43 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     / is a host, a storage server, a fence device or link-local; (`[^`]+`) permits it/g,
     " 주소는 호스트, 스토리지 서버, 펜스 장치 또는 링크 로컬 주소입니다. 허용하려면: $1",
   ],
+  [/\bits host's address/g, "호스트"],
   [
-    /\bit leaves network (\S+) through NAT, with its host's address; the host also blocks its own file servers and other subnets/g,
-    "NAT를 통해 호스트의 주소로 $1 네트워크를 나갑니다. 호스트는 자신의 파일 서버와 다른 서브넷도 차단합니다",
+    /\bit leaves network (\S+) through NAT, with (\S+); the host also blocks its own file servers and other subnets/g,
+    "NAT를 통해 $2 주소로 $1 네트워크를 나갑니다. 호스트는 자신의 파일 서버와 다른 서브넷도 차단합니다",
+  ],
+  // Inbound access.
+  [/^host ([^\s:]+): /g, "호스트 $1: "],
+  [
+    /\bNIC (\S+) has no address on an overlay network until the VM's next start/g,
+    "가상 머신을 다음에 시작할 때까지 $1 NIC에 오버레이 네트워크 주소가 없습니다",
+  ],
+  [/\bnetwork (\S+) has no NAT/g, "$1 네트워크에 NAT가 없습니다"],
+  [
+    /\ba program of the host uses that port, so it is not forwarded there; (`[^`]+`) shows the program/g,
+    "호스트의 프로그램이 이 포트를 사용하므로 이 호스트에서는 포워딩하지 않습니다. 프로그램을 확인하려면: $1",
+  ],
+  [/\bit lacks network (\S+) for the floating address ([\d.]+)/g, "플로팅 IP $2 주소에 필요한 $1 네트워크 없음"],
+  [/\bno host that is up has an interface in its subnet/g, "실행 중인 호스트 중 이 서브넷에 인터페이스가 있는 호스트가 없습니다"],
+  [/\bno interface is in the subnet of (\S+)/g, "$1 주소의 서브넷에 인터페이스가 없습니다"],
+  [/ is in this host's own network configuration; remove it there/g, " 주소가 호스트의 네트워크 구성에 있습니다. 구성에서 제거하십시오"],
+  [/\bits guests have no route for responses; first run/g, "게스트에 응답을 보낼 경로가 없습니다. 먼저 실행하십시오:"],
+  [
+    /\bit has floating addresses, such as (\S+); first detach and delete them/g,
+    "$1 등의 플로팅 IP 주소가 있습니다. 먼저 분리하고 삭제하십시오",
+  ],
+  [/ would be outside its range; first run/g, " 주소가 범위를 벗어나게 됩니다. 먼저 실행하십시오:"],
+  [
+    /\ball (\d+) floating addresses are in use; delete one, or extend the range/g,
+    "플로팅 IP 주소 $1개가 모두 사용 중입니다. 주소를 삭제하거나 범위를 늘리십시오",
+  ],
+  [
+    /\bthe port forwards or floating addresses of (.+) need its NAT; first delete or detach them/g,
+    "$1의 포트 포워딩 또는 플로팅 IP에 NAT가 필요합니다. 먼저 삭제하거나 분리하십시오",
+  ],
+  [
+    /\bits IPv6 addresses cannot change under running or suspended guests; first stop /g,
+    "실행 중이거나 일시 중단된 게스트가 있어 IPv6 주소를 변경할 수 없습니다. 먼저 중지하십시오: ",
   ],
   // Storage.
   [/\bstorage domain (\S+) is not imported/g, "$1 스토리지 도메인을 가져오지 않음"],

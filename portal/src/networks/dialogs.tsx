@@ -1,6 +1,6 @@
 // The dialogs that create, edit and delete a network, and adopt a bridge. Each dry-runs its request while it is open.
 
-import { useState } from "react";
+import { type ReactNode, useState } from "react";
 import { type WriteRequest, write } from "../api.ts";
 import { DryRunPreview, useDryRun } from "../actions/dry-run.tsx";
 import { lastCompletedAction } from "../actions/run-action.ts";
@@ -87,6 +87,8 @@ function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft })
         <Choice label={texts.nat} {...bind("nat")} of={switchStates} />
         <Choice label={texts.encryption} {...bind("encryption")} of={switchStates} />
       </div>
+      <Choice label="IPv6" {...bind("ipv6")} of={switchStates} />
+      <p className="aside">{texts.ipv6Help}</p>
       <Field label={texts.allow} {...bind("allow")} means={texts.allowHelp} />
     </>
   );
@@ -152,6 +154,8 @@ interface DeleteProps {
   warning: string;
   onDeleted?: () => void;
   close: () => void;
+  /** Shown below the warning. */
+  children?: ReactNode;
 }
 
 export function DeleteNetworkDialog(props: Pick<DeleteProps, "name" | "onDeleted" | "close">) {
@@ -166,8 +170,8 @@ export function DeleteNetworkDialog(props: Pick<DeleteProps, "name" | "onDeleted
   );
 }
 
-/** Deletes a network, a profile, a security group or a rule. */
-export function DeleteDialog({ name, does, writeRequest, command, warning, onDeleted, close }: DeleteProps) {
+/** Confirms a deletion. A dry run shows in advance why it would be rejected. */
+export function DeleteDialog({ name, does, writeRequest, command, warning, onDeleted, close, children }: DeleteProps) {
   const catalog = useCatalog();
   const action = does ?? catalog.networks.delete;
   const { error } = useDryRun(writeRequest);
@@ -187,6 +191,7 @@ export function DeleteDialog({ name, does, writeRequest, command, warning, onDel
       close={close}
     >
       <p>{warning}</p>
+      {children}
       {error && <RequestError error={error} />}
     </Dialog>
   );

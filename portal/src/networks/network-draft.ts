@@ -13,6 +13,7 @@ export interface NetworkDraft {
   subnet: string;
   nat: Switch;
   encryption: Switch;
+  ipv6: Switch;
   allow: string;
   vlan: string;
   uplink: string;
@@ -26,6 +27,7 @@ interface NetworkPatch {
   subnet?: string;
   nat?: boolean;
   encrypted?: boolean;
+  ipv6?: boolean;
   allow?: string[];
   /** 0 is untagged. */
   vlan?: number;
@@ -42,6 +44,7 @@ const DEFAULTS: NetworkDraft = {
   subnet: "",
   nat: "on",
   encryption: "on",
+  ipv6: "off",
   allow: "",
   vlan: "",
   uplink: "",
@@ -55,8 +58,8 @@ export function draftOf(network: NetworkView | null): NetworkDraft {
   if (!network) return DEFAULTS;
   const common = { ...DEFAULTS, kind: network.kind, mtu: String(network.mtu) };
   if (network.kind === "overlay") {
-    const { subnet, nat, encrypted, allow } = network;
-    return { ...common, subnet, nat: onOff(nat), encryption: onOff(encrypted), allow: allow.join(", ") };
+    const { subnet, nat, encrypted, ipv6_subnet, allow } = network;
+    return { ...common, subnet, nat: onOff(nat), encryption: onOff(encrypted), ipv6: onOff(Boolean(ipv6_subnet)), allow: allow.join(", ") };
   }
   const { vlan, uplink, host_uplinks, required } = network;
   return {
@@ -82,6 +85,7 @@ function overlayChanges(draft: NetworkDraft, initial: NetworkDraft): NetworkPatc
     ...(subnet !== "" && subnet !== initial.subnet && { subnet }),
     ...(draft.nat !== initial.nat && { nat: draft.nat === "on" }),
     ...(draft.encryption !== initial.encryption && { encrypted: draft.encryption === "on" }),
+    ...(draft.ipv6 !== initial.ipv6 && { ipv6: draft.ipv6 === "on" }),
     ...(allow.join(", ") !== initial.allow && { allow }),
   };
 }
@@ -103,7 +107,8 @@ function physicalChanges(draft: NetworkDraft, initial: NetworkDraft): NetworkPat
   };
 }
 
-export function cliOptions({ subnet, mtu, nat, encrypted, allow, vlan, uplink, host_uplinks = {}, required }: NetworkPatch): string[] {
+export function cliOptions(patch: NetworkPatch): string[] {
+  const { subnet, mtu, nat, encrypted, ipv6, allow, vlan, uplink, host_uplinks = {}, required } = patch;
   return [
     ...(subnet === undefined ? [] : [`--subnet ${shellQuote(subnet)}`]),
     ...(vlan === undefined ? [] : [`--vlan ${vlan || "none"}`]),
@@ -112,6 +117,7 @@ export function cliOptions({ subnet, mtu, nat, encrypted, allow, vlan, uplink, h
     ...(mtu === undefined ? [] : [`--mtu ${mtu}`]),
     ...(nat === undefined ? [] : [`--nat ${onOff(nat)}`]),
     ...(encrypted === undefined ? [] : [`--encrypt ${onOff(encrypted)}`]),
+    ...(ipv6 === undefined ? [] : [`--ipv6 ${onOff(ipv6)}`]),
     ...(allow?.length === 0 ? ["--no-allow"] : (allow ?? []).map((cidr) => `--allow ${shellQuote(cidr)}`)),
     ...(required === undefined ? [] : [`--required ${onOff(required)}`]),
   ];

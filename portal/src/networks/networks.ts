@@ -15,6 +15,8 @@ export interface OverlayNetwork extends NetworkBase {
   kind: "overlay";
   vni: number;
   subnet: string;
+  /** `null` while IPv6 is off. */
+  ipv6_subnet: string | null;
   gateway: string;
   domain: string;
   nat: boolean;
@@ -55,6 +57,7 @@ export interface NicProfile {
 
 export interface AddressView {
   ip: string;
+  ipv6: string | null;
   mac: string;
   vm: string;
   vm_name: string;

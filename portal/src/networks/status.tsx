@@ -1,14 +1,16 @@
-// Address usage, the link state of a NIC, and the problems that hosts report for a network.
+// Address usage, the link state of a NIC, and the problems of networks, port forwards and floating IP addresses.
 
 import { Link } from "wouter";
-import { Sentence } from "../components/command.tsx";
+import { capitalize, Sentence } from "../components/command.tsx";
 import { Meter } from "../components/meter.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
-import type { MacPoolView, NetworkView, OverlayNetwork } from "./networks.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import type { NetworkView } from "./networks.ts";
 
-export function AddressUsage({ of: { used_addresses, total_addresses } }: { of: OverlayNetwork | MacPoolView }) {
+export function AddressUsage({ of: { used_addresses, total_addresses } }: { of: { used_addresses: number; total_addresses: number } }) {
   const texts = useCatalog().networks;
   const format = useFormat();
   return (
@@ -27,6 +29,29 @@ export function LinkState({ isUp }: { isUp: boolean }) {
       {isUp ? texts.linkUp : texts.linkDown}
     </span>
   );
+}
+
+/** The status of a port forward or a floating IP address. */
+export function InboundStatus({ of: { vm, problems } }: { of: { vm: string | null; problems: readonly string[] } }) {
+  const catalog = useCatalog();
+  const texts = catalog.inbound;
+  const hasHost = useSignal(site, (it) => typeof it.vms.get(vm ?? "")?.host === "number");
+  if (problems.length === 0) {
+    return (
+      <span className="state">
+        <StatusIcon tone={hasHost ? "good" : "idle"} />
+        {vm === null ? texts.notAttached : hasHost ? texts.noProblem : texts.vmNotRunning}
+      </span>
+    );
+  }
+  return problems.map((problem, index) => (
+    <span key={index} className="inbound-problem">
+      <StatusIcon tone="bad" />
+      <span>
+        <Sentence text={capitalize(catalog.reason(problem))} />
+      </span>
+    </span>
+  ));
 }
 
 export function NetworkProblems({ network }: { network: NetworkView }) {

@@ -7,6 +7,8 @@ import type { Range } from "./networks.ts";
 const MAC = /^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/i;
 const VLAN = /^\d{1,4}$/;
 const PORT = /^\d{1,5}$/;
+const IPV4 = /^\d{1,3}(?:\.\d{1,3}){3}$/;
+const IPV4_SUBNET = /^\d{1,3}(?:\.\d{1,3}){3}\/\d{1,2}$/;
 const CIDR = /^(?:\d{1,3}(?:\.\d{1,3}){3}|[0-9a-f]*:[0-9a-f:.]+)(?:\/\d{1,3})?$/i;
 /** The units of a rate with their size in kbit/s, largest first. */
 const RATE_UNITS = [
@@ -85,6 +87,9 @@ export function parseIps(text: string): string[] | null {
   const parts = splitList(text);
   return parts.every(isIp) ? parts : null;
 }
+
+export const parseIpv4 = (text: string) => IPV4.exec(text.trim())?.[0] ?? null;
+export const parseIpv4Subnet = (text: string) => IPV4_SUBNET.exec(text.trim())?.[0] ?? null;
 
 /** Parses `CIDR via IP`, as `ip route` prints it, separated by commas. */
 export function parseRoutes(text: string): StaticRoute[] | null {

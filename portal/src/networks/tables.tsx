@@ -47,6 +47,27 @@ export function DetailsTable<T>({ label, rows, keyOf, columns }: TableProps<T>) 
   );
 }
 
+/** Shows the first rows and the number of remaining ones, or nothing if there are no rows. */
+export function LimitedTable<T>({ rows, ...table }: TableProps<T>) {
+  const catalog = useCatalog();
+  if (rows.length === 0) return null;
+  return (
+    <>
+      <DetailsTable {...table} rows={rows.slice(0, ROWS_SHOWN)} />
+      {rows.length > ROWS_SHOWN && <p className="aside">{catalog.more(rows.length - ROWS_SHOWN)}</p>}
+    </>
+  );
+}
+
+/** Returns the rows whose values contain every term of `query`. */
+export function searchRows<T>(rows: readonly T[], query: string, valuesOf: (row: T) => (string | null)[]): T[] {
+  const terms = query.toLowerCase().split(/\s+/);
+  return rows.filter((row) => {
+    const text = valuesOf(row).join(" ").toLowerCase();
+    return terms.every((term) => text.includes(term));
+  });
+}
+
 interface SearchableProps<T> extends TableProps<T> {
   searchLabel: string;
   /** Returns the searchable values of a row. */
@@ -58,33 +79,26 @@ interface SearchableProps<T> extends TableProps<T> {
 function SearchableTable<T>({ searchLabel, valuesOf, none, rows, ...table }: SearchableProps<T>) {
   const catalog = useCatalog();
   const [query, setQuery] = useState("");
-  const terms = query.toLowerCase().split(/\s+/);
-  const found = rows.filter((row) => {
-    const text = valuesOf(row).join(" ").toLowerCase();
-    return terms.every((term) => text.includes(term));
-  });
+  const found = searchRows(rows, query, valuesOf);
   return (
     <Section title={table.label}>
       {rows.length > 0 && <SearchBox label={searchLabel} query={query} change={setQuery} />}
-      {found.length === 0 ? (
-        <p className="aside">{rows.length === 0 ? none : catalog.nothingFound}</p>
-      ) : (
-        <DetailsTable {...table} rows={found.slice(0, ROWS_SHOWN)} />
-      )}
-      {found.length > ROWS_SHOWN && <p className="aside">{catalog.more(found.length - ROWS_SHOWN)}</p>}
+      {found.length === 0 && <p className="aside">{rows.length === 0 ? none : catalog.nothingFound}</p>}
+      <LimitedTable {...table} rows={found} />
     </Section>
   );
 }
 
-type Row = AddressView | NicView;
-
-const vmCell = ({ vm_name }: Row | GroupMember) => <Link href={`/vms/${encodeURIComponent(vm_name)}`}>{vm_name}</Link>;
-const nicCell = ({ nic, mac }: Row) => `${nic}, ${mac}`;
-const hostCell = ({ host_name }: Row) => host_name !== null && <Link href={`/hosts/${encodeURIComponent(host_name)}`}>{host_name}</Link>;
+export const vmCell = ({ vm_name }: { vm_name: string | null }) =>
+  vm_name !== null && <Link href={`/vms/${encodeURIComponent(vm_name)}`}>{vm_name}</Link>;
+const nicCell = ({ nic, mac }: AddressView | NicView) => `${nic}, ${mac}`;
+export const hostCell = ({ host_name }: { host_name: string | null }) =>
+  host_name !== null && <Link href={`/hosts/${encodeURIComponent(host_name)}`}>{host_name}</Link>;
 
 export function Addresses({ addresses }: { addresses: readonly AddressView[] }) {
   const catalog = useCatalog();
   const texts = catalog.networks;
+  const hasIpv6 = addresses.some(({ ipv6 }) => ipv6);
   return (
     <SearchableTable
       label={texts.addresses}
@@ -92,10 +106,10 @@ export function Addresses({ addresses }: { addresses: readonly AddressView[] }) 
       none={texts.noAddresses}
       rows={addresses}
       keyOf={({ ip }) => ip}
-      valuesOf={({ ip, mac, vm_name, dns_name, host_name }) => [ip, mac, vm_name, dns_name, host_name]}
+      valuesOf={({ ip, ipv6, mac, vm_name, dns_name, host_name }) => [ip, ipv6, mac, vm_name, dns_name, host_name]}
       columns={[
         ["col-name", catalog.vm, vmCell],
-        ["col-ip", texts.ip, ({ ip }) => ip],
+        [hasIpv6 ? "col-dual-stack" : "col-ip", texts.ip, ({ ip, ipv6 }) => [ip, ipv6].filter(Boolean).join("\n")],
         ["col-nic", catalog.nic, nicCell],
         ["col-dns", texts.dnsName, ({ dns_name }) => dns_name],
         ["col-host", catalog.host, hostCell],

@@ -1,5 +1,5 @@
-// The network page: settings, problems and history, with the addresses of an overlay network, or the NICs, profiles and
-// connectivity check of a physical one.
+// The network page: settings, problems and history, with the addresses of an overlay network, or the NICs, profiles,
+// floating IP range and connectivity check of a physical one.
 
 import { useState } from "react";
 import { useLocation } from "wouter";
@@ -12,6 +12,7 @@ import { useItem } from "../item.ts";
 import { ConnectivityCheck } from "../networks/check.tsx";
 import { DetailsPage } from "../networks/details-page.tsx";
 import { DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
+import { NetworkFloatingRange } from "../networks/floating-ranges.tsx";
 import { networkApiPath, type NetworkDetails, type NetworkView, type OverlayNetwork, type PhysicalNetwork } from "../networks/networks.ts";
 import { Profiles } from "../networks/profiles.tsx";
 import { AddressUsage, NetworkProblems } from "../networks/status.tsx";
@@ -40,6 +41,7 @@ export function NetworkPage({ name }: { name: string }) {
                 <>
                   <Profiles network={network} />
                   <Nics nics={network.nics} />
+                  <NetworkFloatingRange network={network.name} />
                   <ConnectivityCheck network={network.name} />
                 </>
               )}
@@ -90,6 +92,7 @@ function OverlaySettings({ network }: { network: OverlayNetwork }) {
         of={[
           [texts.kind, texts.kinds.overlay],
           [texts.subnet, network.subnet],
+          [texts.ipv6Subnet, network.ipv6_subnet ?? texts.off],
           [texts.usage, <AddressUsage key="usage" of={network} />],
           [texts.gateway, network.gateway],
           [texts.domain, network.domain],

@@ -15,6 +15,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { AdoptBridgeDialog, DeleteNetworkDialog, NetworkDialog } from "../networks/dialogs.tsx";
 import { ExplainConnection } from "../networks/explain.tsx";
+import { INBOUND_PAGE } from "../networks/inbound.ts";
 import { MacPools } from "../networks/mac-pools.tsx";
 import { DEFAULT_NETWORK, networkPage, type NetworkView, segmentOf } from "../networks/networks.ts";
 import { NetworkRoles } from "../networks/roles.tsx";
@@ -39,6 +40,7 @@ export function NetworksPage() {
   const actions = (
     <>
       <Link href={GROUPS_PAGE}>{catalog.traffic.groups}</Link>
+      <Link href={INBOUND_PAGE}>{catalog.inbound.title}</Link>
       <Commands of={commands} />
       <ActionButton hideIfDenied variant="secondary" onClick={() => setAdopting(true)}>
         {texts.adoptBridge}
@@ -49,7 +51,7 @@ export function NetworksPage() {
   const summaryOf = (network: NetworkView) => {
     const details =
       network.kind === "overlay"
-        ? [network.nat && "NAT", network.encrypted ? texts.encrypted : texts.unencrypted]
+        ? [network.ipv6_subnet && "IPv6", network.nat && "NAT", network.encrypted ? texts.encrypted : texts.unencrypted]
         : [network.uplink, network.required && texts.isRequired];
     return [texts.kinds[network.kind], segmentOf(network, texts), ...details].filter(Boolean).join(" · ");
   };

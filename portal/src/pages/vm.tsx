@@ -24,6 +24,7 @@ import { StatusIcon, toneOf } from "../components/status.tsx";
 import { Devices } from "../components/vm-devices.tsx";
 import { Guest, Machine } from "../components/vm-details.tsx";
 import { Placement } from "../components/placement.tsx";
+import { VmInboundAccess } from "../networks/vm-inbound.tsx";
 import type { VmRow } from "../rows.ts";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
@@ -70,6 +71,7 @@ function VmContent({ row }: { row: VmRow }) {
         <div>
           <Machine row={row} view={view} />
           {view && <Devices view={view} may={may?.plug} />}
+          {view && seesSite && <VmInboundAccess view={view} />}
           {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} may={may?.change} />}
           {seesSite && <Roles vm={row} />}
           {seesSite && <History entity={`vm/${row.id}`} />}

@@ -81,16 +81,18 @@ function useSearchResults(query: string): SearchResult[] {
   const seesSite = useSeesSite();
   const networks = useNetworkChoices(seesSite) ?? [];
   const text = query.trim().toLowerCase();
-  const pages = [
+  const { forwards, floatingIps, apiAddress } = catalog.inbound;
+  const pages: [path: string, name: string, sections?: string][] = [
     ["/", catalog.overview],
     ["/vms", catalog.vms],
     ["/hosts", catalog.hosts],
     ["/events", catalog.events],
     ["/networks", catalog.networks.title],
     ["/security-groups", catalog.traffic.groups],
+    ["/inbound-access", catalog.inbound.title, [forwards, floatingIps, apiAddress].join(", ")],
     ["/storage", catalog.storage.title],
     ["/people", catalog.users.title],
-  ] as const;
+  ];
   const has = (name: string) => name.toLowerCase().includes(text);
   const names = { hosts, status: (row: { status: keyof typeof catalog.vmStatus }) => catalog.vmStatus[row.status] };
   const found = text === "" ? [] : find(vms.values(), query, names, (a, b) => a.name.length - b.name.length, VMS_SHOWN).rows;
@@ -115,6 +117,8 @@ function useSearchResults(query: string): SearchResult[] {
       .filter(({ name, segment }) => text !== "" && (has(name) || segment.toLowerCase().startsWith(text)))
       .slice(0, NETWORKS_SHOWN)
       .map(({ name, segment }) => ({ path: networkPage(name), kind: catalog.networks.network, name, beside: segment })),
-    ...pages.filter(([, name]) => seesSite && has(name)).map(([path, name]) => ({ path, kind: catalog.page, name, beside: "" })),
+    ...pages
+      .filter(([, name, sections = ""]) => seesSite && (has(name) || has(sections)))
+      .map(([path, name, sections = ""]) => ({ path, kind: catalog.page, name, beside: sections })),
   ];
 }

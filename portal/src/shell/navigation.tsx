@@ -23,7 +23,7 @@ export function Navigation() {
       <Entry to="/" Icon={TachometerIcon} text={catalog.overview} />
       <Entry to="/vms" Icon={DesktopIcon} text={catalog.vms} count={format.number(vms)} />
       <Entry to="/hosts" Icon={ServerIcon} text={catalog.hosts} count={format.number(hosts)} />
-      <Entry to="/networks" also="/security-groups" Icon={NetworkIcon} text={catalog.networks.title} />
+      <Entry to="/networks" also={["/security-groups", "/inbound-access"]} Icon={NetworkIcon} text={catalog.networks.title} />
       <Entry to="/storage" Icon={DatabaseIcon} text={catalog.storage.title} />
       <Entry to="/events" Icon={BellIcon} text={catalog.events} />
       <Entry to="/people" Icon={UsersIcon} text={catalog.users.title} />
@@ -31,10 +31,18 @@ export function Navigation() {
   );
 }
 
-/** `also` is a further path that belongs to this entry. */
-function Entry({ to, also = to, Icon, text, count }: { to: string; also?: string; Icon: ComponentType; text: string; count?: string }) {
+interface EntryProps {
+  to: string;
+  /** Further paths that belong to this entry. */
+  also?: readonly string[];
+  Icon: ComponentType;
+  text: string;
+  count?: string;
+}
+
+function Entry({ to, also = [], Icon, text, count }: EntryProps) {
   const [path] = useLocation();
-  const isHere = to === "/" ? path === to : [to, also].some((prefix) => path === prefix || path.startsWith(`${prefix}/`));
+  const isHere = to === "/" ? path === to : [to, ...also].some((prefix) => path === prefix || path.startsWith(`${prefix}/`));
   return (
     <Link href={to} aria-current={isHere ? "page" : undefined}>
       <Icon />
