@@ -158,14 +158,15 @@ fn with_dependencies(wanted: &[&str]) -> Result<Vec<String>> {
     Ok(packages)
 }
 
-/// Parses package names from lines like `Inst bash (5.2 Debian:12 [amd64])`.
+/// Parses lines like `Inst bash (5.2 Debian:12 [amd64])` to `bash=5.2`. Without the version, apt would download the one
+/// that this machine has, such as a backport with other dependencies.
 fn installed_by(simulated: &str) -> Vec<String> {
-    let is_left_out = |name: &&str| name.contains("perl") || LEFT_OUT.iter().any(|left| name.starts_with(left));
+    let is_left_out = |name: &str| name.contains("perl") || LEFT_OUT.iter().any(|left| name.starts_with(left));
     simulated
         .lines()
-        .filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next())
-        .filter(|name| !is_left_out(name))
-        .map(str::to_owned)
+        .filter_map(|line| line.strip_prefix("Inst ")?.split_once(" ("))
+        .filter(|(name, _)| !is_left_out(name))
+        .filter_map(|(name, rest)| Some(format!("{name}={}", rest.split(' ').next()?)))
         .collect()
 }
 
@@ -232,6 +233,6 @@ mod tests {
         let simulated = "NOTE: This is only a simulation!\nReading package lists...\n\
             Inst libc6 (2.36-9 Debian:12.0/stable [amd64]) []\nInst perl-base (5.36 Debian:12 [amd64])\n\
             Inst libperl5.36 (5.36 x)\nInst dpkg (1.21 x)\nInst libdb5.3 (5.3 x)\nInst jq (1.6 x [amd64])\nConf libc6 (2.36-9 x)\n";
-        assert_eq!(installed_by(simulated), ["libc6", "jq"]);
+        assert_eq!(installed_by(simulated), ["libc6=2.36-9", "jq=1.6"]);
     }
 }
