@@ -178,6 +178,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/\bnetwork (\S+) carries only IPv4/g, "$1 네트워크는 IPv4만 전달합니다"],
   [/\bnetwork (\S+) carries IPv6 only between its guests/g, "$1 네트워크는 게스트 사이에서만 IPv6를 전달합니다"],
   [/\bit enters network (\S+) at floating address (\S+)/g, "플로팅 IP $2 주소를 통해 $1 네트워크로 들어갑니다"],
+  [/^the floating address is not served: /g, "플로팅 IP 주소가 제공되지 않습니다: "],
   [/\bit enters network (\S+) at (\S+) of any host/g, "각 호스트의 $2 포트를 통해 $1 네트워크로 들어갑니다"],
   [
     /\bnetwork (\S+) is an overlay, and no port forward or floating address leads to this port/g,
