@@ -5,7 +5,7 @@ import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
 import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootOn, visit, type Visitor } from "./browser.ts";
-import { noKvm, powerOffAll, start, typewriter } from "./guest.ts";
+import { noKvm, powerOffAndClose, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 
@@ -26,8 +26,7 @@ before(async () => {
 after(async () => {
   await sheet.print(browser, "../target/portal-doing-sheet.png");
   await browser.close();
-  powerOffAll(site.first);
-  await site.close();
+  await powerOffAndClose(site);
 });
 
 /** Opens a page in a signed-in session. */

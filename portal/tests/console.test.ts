@@ -6,7 +6,7 @@ import type { Browser, Page } from "playwright-core";
 import { Replay } from "../src/console/replay.ts";
 import { keysOf } from "../src/console/keymap.ts";
 import { clippedText, axeViolations, scrollsHorizontally, launch, visit, type Visitor } from "./browser.ts";
-import { noKvm, powerOffAll, serialEcho, start, typewriter } from "./guest.ts";
+import { noKvm, powerOffAndClose, serialEcho, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { type Host, Site, until } from "./site.ts";
 
@@ -36,8 +36,7 @@ after(async () => {
   if (skip) return;
   await sheet.print(browser, "../target/portal-console-sheet.png");
   await browser.close();
-  powerOffAll(site.first);
-  await site.close();
+  await powerOffAndClose(site);
 });
 
 function tokenOf(purpose: "admin" | "viewer"): string {
@@ -243,8 +242,11 @@ test("any host serves the console, and the page reconnects after that host resta
   const second = site.hosts[1];
   assert.ok(second);
   const { page, context } = await visit(browser, { as: await signIn(second, "admin") });
+  // The page requests the other hosts after it has connected, so the greeting can arrive before that list does.
+  const hostList = page.waitForResponse(`${second.url}/v1/hosts`);
   await page.goto(consoleOf("말하는-서버", second));
   await shown(page).getByText(GREETING).waitFor();
+  await (await hostList).finished();
   await second.stop();
   await page.getByText("Connection lost. Reconnecting").waitFor();
   assert.equal(await page.getByRole("link", { name: "n1" }).getAttribute("href"), consoleOf("말하는-서버"));

@@ -5,7 +5,7 @@ import { truncateSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { button, type Cookies, axeViolations, launch, rootOn, visit } from "./browser.ts";
-import { noKvm, powerOffAll, serialEcho } from "./guest.ts";
+import { noKvm, powerOffAndClose, serialEcho } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { noMigration, Site } from "./site.ts";
 
@@ -27,8 +27,7 @@ before(async () => {
 after(async () => {
   await sheet.print(browser, "../target/portal-flows-sheet.png");
   await browser.close();
-  powerOffAll(site.first);
-  await site.close();
+  await powerOffAndClose(site);
 });
 
 /** Typing or selecting in a field does not count as a click. */

@@ -62,8 +62,14 @@ export function start(site: Site, host: Host, name: string, disk: Buffer): void 
   host.quorate("vm", "start", name, "--host", host.name, "--wait");
 }
 
-/** Powers off all VMs, because guests outlive their hostd. */
-export function powerOffAll(host: Host): void {
-  const { items } = JSON.parse(host.quorate("vm", "list", "-o", "json")) as { items: { name: string; status: string }[] };
-  for (const { name, status } of items) if (status !== "Down") host.quorate("vm", "stop", name, "--power-off", "--wait");
+/** Powers off all VMs, because guests outlive their hostd, and closes the site. */
+export async function powerOffAndClose(site: Site): Promise<void> {
+  const host = site.first;
+  try {
+    const { items } = JSON.parse(host.quorate("vm", "list", "-o", "json")) as { items: { name: string; status: string }[] };
+    for (const { name, status } of items) if (status !== "Down") host.quorate("vm", "stop", name, "--power-off", "--wait");
+  } finally {
+    // A hostd that keeps running keeps the test process alive, and the test's failure would never be reported.
+    await site.close();
+  }
 }

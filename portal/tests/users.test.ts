@@ -8,7 +8,7 @@ import { after, before, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
 import { button, type Cookies, clippedText, axeViolations, scrollsHorizontally, launch, rootOn, visit, type Visitor } from "./browser.ts";
 import { BASE, certify, CLIENT, HOSTILE_NAME, type TokenOverrides, newKeys, Provider, READER, Slapd } from "./directories.ts";
-import { noKvm, powerOffAll, serialEcho, start } from "./guest.ts";
+import { noKvm, powerOffAndClose, serialEcho, start } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { type ApiResponse, Site } from "./site.ts";
 
@@ -56,8 +56,7 @@ after(async () => {
   await browser.close();
   provider.stop();
   for (const server of servers) await server.stop();
-  powerOffAll(site.first);
-  await site.close();
+  await powerOffAndClose(site);
 });
 
 /** Signs in with the keyboard only. */
