@@ -18,13 +18,15 @@ use crate::state::{HostState, LabConfig};
 
 pub const BRIDGE: &str = "br0";
 const LAB_ADDRESS: &str = "10.77.0.254/24";
+/// A bridge without an address of its own takes the lowest of its ports, which changes when a test disconnects one.
+const LAB_MAC: &str = "52:54:00:4d:00:fe";
 
 /// Creates the namespace, the bridge and the taps.
 pub fn create(config: &LabConfig) -> Result<()> {
     let ns = &config.netns;
     ip(&["netns", "add", ns]).context("creating the lab's network namespace requires root")?;
     ip(&["-n", ns, "link", "set", "lo", "up"])?;
-    ip(&["-n", ns, "link", "add", BRIDGE, "type", "bridge"])?;
+    ip(&["-n", ns, "link", "add", BRIDGE, "address", LAB_MAC, "type", "bridge"])?;
     ip(&["-n", ns, "addr", "add", LAB_ADDRESS, "dev", BRIDGE])?;
     ip(&["-n", ns, "link", "set", BRIDGE, "up"])?;
     for (tap, _) in config.host_ids().flat_map(|host| config.system.nics(host)) {

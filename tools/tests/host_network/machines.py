@@ -73,7 +73,10 @@ class Containers:
         run("chroot", self.root, "sh", "-ec", SETTLE)
         self.lower = f"{directory}/installed/upper:{root}"
         run("umount", self.root)
-        self.switch(f"ip link set lo up; ip link add br0 up type bridge; ip address add {GATEWAY}/24 dev br0")
+        # Without an address of its own, the bridge takes the lowest of its ports. A power cut in one site would then
+        # change the gateway's MAC address, and the other sites would lose the gateway for several seconds.
+        self.switch(f"ip link set lo up; ip link add br0 up address {mac(254, 0)} type bridge")
+        self.switch(f"ip address add {GATEWAY}/24 dev br0")
 
     @staticmethod
     def base_root(programs):
