@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vmm_control::{ExitReason, Notice};
+use vmm_control::{ExitReason, Notice, PauseReason};
 
 use super::{Outcome, Prepared, write_start_marker};
 use crate::cpu::gate::Stop;
@@ -30,6 +30,8 @@ pub(super) fn receive(prepared: &Prepared, incoming: &Arc<Incoming>) -> Result<M
     let _ = context.given_cpuid.set(given);
     tracing::info!("guest state loaded; waiting for the permit");
     incoming.is_loaded();
+    // The guest is paused on both hosts now, so hostd must not learn this from its next poll.
+    prepared.control.notify(Notice::Paused { reason: PauseReason::Incoming, quiesced: false });
     let Some(order) = incoming.wait_order() else {
         return Err(canceled());
     };

@@ -30,6 +30,8 @@ use crate::text;
 /// Capacity of a guest's order queue.
 pub const ORDERS_MAX: usize = 16;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// While a guest is paused for the end of its transfer. After an abort, it resumes only once that end is seen.
+const SWITCHOVER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Identifies a guest whose VMM is alive.
@@ -181,6 +183,9 @@ pub struct GuestTask {
     /// The protocol version of its VMM; 0 until the first `hello`.
     protocol: u32,
     warned_of_old_vmm: bool,
+    /// Whether the last status had the guest paused for a transfer in progress.
+    is_sending: bool,
+    logged_transfer: Option<u64>,
     launcher: Launcher,
     orders: mpsc::Receiver<Order>,
     events: mpsc::Sender<(VmId, Epoch, GuestEvent)>,
@@ -256,6 +261,8 @@ impl GuestTask {
             lease_watch: LeaseWatch::default(),
             protocol: 0,
             warned_of_old_vmm: false,
+            is_sending: false,
+            logged_transfer: None,
             launcher,
             orders,
             events,
@@ -320,6 +327,9 @@ impl GuestTask {
                     Err(error) => Err(error),
                 },
                 _ = ticker.tick() => self.poll_status(client, agent_link).await?,
+                () = tokio::time::sleep(SWITCHOVER_POLL_INTERVAL), if self.is_sending => {
+                    self.poll_status(client, agent_link).await?
+                }
                 Some(facts) = agent_link.facts.recv() => {
                     self.send_event(GuestEvent::Facts(Arc::new(facts))).await?;
                     Ok(())
@@ -385,6 +395,7 @@ impl GuestTask {
                     self.is_config_stale = true;
                     self.send_event(GuestEvent::LeaseArmed).await?;
                 }
+                self.log_transfer(&status);
                 self.settle(&status).await;
                 let recorded = status.deadline_ns.filter(|_| !self.is_config_stale).map(Boottime::from_ns);
                 if recorded.is_some_and(|deadline| self.lease_watch.becomes_watched(deadline, Boottime::now())) {
@@ -398,6 +409,26 @@ impl GuestTask {
         }
     }
 
+    /// Logs the figures of a migration or a suspend once its state is sent.
+    fn log_transfer(&mut self, status: &Status) {
+        self.is_sending = status.run == RunState::Paused { reason: PauseReason::Saved }
+            && status.saving.as_ref().is_some_and(|saving| saving.state == SaveState::Saving);
+        let Some(saving) = &status.saving else { return };
+        if saving.state == SaveState::Saved && self.logged_transfer != saving.migration {
+            self.logged_transfer = saving.migration;
+            tracing::info!(
+                vm = %self.vm,
+                migration = saving.migration,
+                rounds = saving.round,
+                throttle_percent = saving.throttle_percent,
+                sent_mib = saving.bytes_sent >> 20,
+                settled_us = saving.settled_us,
+                stood_us = saving.downtime_us,
+                "sent the whole guest state"
+            );
+        }
+    }
+
     async fn execute(
         &mut self,
         client: &mut VmmClient,
@@ -405,6 +436,13 @@ impl GuestTask {
         process: Option<&OwnedFd>,
         agent_link: &mut GuestAgentLink,
     ) -> Result<Result<(), ClientError>, AgentGone> {
+        // The commit of a migration can come before the next poll, and its figures end with the VMM.
+        if order == Order::PowerOff
+            && self.is_sending
+            && let Ok(status) = client.status().await
+        {
+            self.log_transfer(&status);
+        }
         let call = match order {
             Order::Confirm { deadline } => Call::Confirm { epoch: self.epoch.0, deadline_ns: deadline.as_ns() },
             Order::ArmLease { .. } if self.protocol < ARM_LEASE_VERSION => {

@@ -79,25 +79,13 @@ pub async fn send(dialer: Arc<dyn Dialer>, socket: &Path, transfer: Transfer) ->
     drop(vmm_stream);
     // The VMM knows whether everything was sent. The target decides whether it arrived, and requests the commit or
     // reports a failure.
-    let saved = match (sent_whole(socket).await, &sent) {
+    match (sent_whole(socket).await, &sent) {
         // Add the connection error, because the VMM does not know why the stream closed.
         (Err(error), Err(broken)) => {
             return Err(TransferError::NotSent(format!("{error} (connection error: {broken})")));
         }
         (saved, _) => saved?,
     };
-    let SaveStatus { round, throttle_percent, bytes_sent, settled_us, downtime_us, .. } = saved;
-    tracing::info!(
-        %vm,
-        %migration,
-        channels = of,
-        rounds = round,
-        throttle_percent,
-        sent_mib = bytes_sent >> 20,
-        settled_us,
-        stood_us = downtime_us,
-        "sent the whole guest state"
-    );
     if let Err(error) = sent {
         tracing::info!(%vm, %migration, "the stream failed after the whole guest state was sent: {error}");
     }

@@ -22,9 +22,9 @@ use statemachine::command::Command;
 use statemachine::event::ReleaseEvidence;
 use statemachine::fencing;
 use statemachine::fold::Fold;
-use statemachine::ids::{HostId, Seq};
+use statemachine::ids::{Epoch, HostId, Seq};
 use statemachine::mutant::{self, Mutant};
-use statemachine::state::{Host, Liveness};
+use statemachine::state::{Host, Liveness, MigrationPhase};
 use vmm_control::{MAX_LEASE_NS, QUIET_WITHIN_NS};
 
 use super::wire::{Grant, Heartbeat, Refusal};
@@ -124,6 +124,8 @@ struct HostState {
     not_before: Mono,
     /// The host's wall clock minus the leader's, at the last heartbeat.
     clock_offset_ms: i64,
+    /// The latest epoch for which a round started early.
+    hurried: Option<Epoch>,
 }
 
 #[derive(Debug, Clone)]
@@ -156,6 +158,14 @@ pub struct HostLease {
     /// Time since the last grant, or since the election, before which another leader may have issued one.
     pub last_possible_grant: Duration,
     pub may_be_granted: bool,
+}
+
+/// The committed migrations whose guests are not known to run yet, as their targets and epochs.
+pub(crate) fn switchovers(fold: &Fold) -> impl Iterator<Item = (HostId, Epoch)> {
+    fold.state.migrations.iter().filter_map(|(_, migration)| match migration.phase {
+        MigrationPhase::Committed { epoch } => Some((migration.to, epoch)),
+        MigrationPhase::Moving => None,
+    })
 }
 
 impl LeaseManager {
@@ -211,6 +221,18 @@ impl LeaseManager {
         }
         let replaced = session.waiting.insert(waiting.heartbeat.host, waiting);
         (ticket, replaced.iter().map(|older| reject(older, Refusal::Superseded)).collect())
+    }
+
+    /// Lets the next round start immediately if a migrated guest is paused until a waiting heartbeat gets its grant.
+    /// That happens once for each migration.
+    pub(crate) fn hurry(&mut self, fold: &Fold) {
+        let Some(session) = &mut self.session else { return };
+        for (host, epoch) in switchovers(fold).filter(|(host, _)| session.waiting.contains_key(host)) {
+            let known = session.hosts.entry(host).or_default();
+            if known.hurried < Some(epoch) {
+                (known.hurried, session.last_round) = (Some(epoch), None);
+            }
+        }
     }
 
     /// When the next round may start. `None` while no heartbeat is waiting or a round is in progress.

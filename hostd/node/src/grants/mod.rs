@@ -186,11 +186,17 @@ impl Task {
         mut proposals: mpsc::Receiver<ProposalResult>,
     ) {
         let mut leadership = self.cluster.leadership();
+        let mut fold = self.cluster.watch_fold();
         let mut ticker = tokio::time::interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let led = *leadership.borrow_and_update();
             self.follow_leadership(led);
+            let is_migrating = {
+                let applied = fold.borrow_and_update().clone();
+                lock(&self.manager).hurry(&applied);
+                !applied.state.migrations.is_empty()
+            };
             self.begin_round();
             let next_round = lock(&self.manager).next_round_at().map(|at| self.started + at);
             // The fixed order keeps a flood of heartbeats from starving the other branches, and makes simulations
@@ -202,6 +208,8 @@ impl Task {
                 Some((round, read)) = rounds.recv() => self.end_round(round, read),
                 Some((host, change, outcome)) = proposals.recv() => self.settle(host, change, outcome),
                 () = sleep_until(next_round) => {}
+                // A heartbeat that waits for its round may be that of a migration's target.
+                Ok(()) = fold.changed(), if is_migrating && next_round.is_some() => {}
                 arrival = inbox.recv() => match arrival {
                     Some(arrival) => self.arrive(arrival),
                     None => return,

@@ -2,8 +2,9 @@ use super::*;
 use crate::grants::Grants;
 use crate::grants::lease_manager::Timers;
 use crate::test_site::{Site, TestCluster, boot, facts, spec};
+use statemachine::command::{Actor, Command};
 use statemachine::ids::Epoch;
-use statemachine::state::ReleaseClass;
+use statemachine::state::{GuestStatus, ReleaseClass};
 
 struct Host {
     cluster: Arc<TestCluster>,
@@ -19,7 +20,10 @@ fn host() -> Host {
 }
 
 fn host_with_heartbeat(heartbeat: Duration) -> Host {
-    let site = Arc::new(Site::with_hosts(1));
+    first_host_of(Arc::new(Site::with_hosts(1)), heartbeat)
+}
+
+fn first_host_of(site: Arc<Site>, heartbeat: Duration) -> Host {
     let own = site.hosts[0];
     let epoch = site.start(site.define("web", spec(ReleaseClass::Lease)), own);
     let cluster = TestCluster::of(&site, own);
@@ -80,4 +84,28 @@ async fn a_new_permit_does_not_wait_for_the_next_regular_heartbeat() {
     let site = host.cluster.site.clone();
     let epoch = site.start(site.define("db", spec(ReleaseClass::Operator)), site.hosts[0]);
     assert!(next_grant(&mut host).await.epochs.contains(&epoch));
+}
+
+/// The guest is paused until its target has the grant. The clock advances only while all tasks wait for a timer.
+#[tokio::test(start_paused = true)]
+async fn the_target_of_a_migration_waits_for_no_rate_limit() {
+    let site = Arc::new(Site::with_hosts(2));
+    let [own, source] = site.hosts[..] else { panic!("two hosts") };
+    let vm = site.define("db", spec(ReleaseClass::Operator));
+    site.start(vm, source);
+    site.status(vm, source, GuestStatus::Up);
+    let migration = site.root(Command::VmMigrate { vm, host: Some(own) }).seq.into();
+    let mut host = first_host_of(site.clone(), Duration::from_secs(3_600));
+    host.cluster.lead(1);
+    next_grant(&mut host).await;
+
+    let (began, report) = (Instant::now(), site.report_id(own, boot(1)));
+    let epoch = site.must(Actor::Host(own), Command::ReportMigrationLoaded { report, vm, migration }).seq.into();
+    assert!(next_grant(&mut host).await.epochs.contains(&epoch));
+    assert_eq!(began.elapsed(), Duration::ZERO);
+
+    // Other permits can come in thousands, so they keep the limits.
+    let epoch = site.start(site.define("mail", spec(ReleaseClass::Operator)), own);
+    assert!(next_grant(&mut host).await.epochs.contains(&epoch));
+    assert_eq!(began.elapsed(), RETRY_DELAY);
 }

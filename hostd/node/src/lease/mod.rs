@@ -27,6 +27,7 @@ use self::record::{ConfirmedGrant, GrantFault, LeaseRecord};
 use self::view::GuestView;
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::grants::lease_manager::switchovers;
 use crate::grants::wire::{GrantAnswer, HEARTBEAT, Heartbeat, Nonce};
 
 /// Delay after a heartbeat that got no grant, instead of the full interval.
@@ -128,6 +129,7 @@ impl Sender {
     async fn run(mut self) {
         let mut leadership = self.cluster.leadership();
         let own = self.cluster.host();
+        let mut hurried = None;
         loop {
             let started = Instant::now();
             let leader = leader(*leadership.borrow_and_update(), own);
@@ -144,16 +146,36 @@ impl Sender {
                 },
             };
             let wait = if granted { self.config.heartbeat } else { RETRY_DELAY };
+            let early = async {
+                let live = self.early_heartbeat_due(&mut leadership).await;
+                // Send early, but rate-limited.
+                tokio::time::sleep_until(started + RETRY_DELAY.min(wait)).await;
+                live
+            };
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(started + wait) => {}
-                live = self.early_heartbeat_due(&mut leadership) => {
-                    if !live { return }
-                    // Send early, but rate-limited.
-                    tokio::time::sleep_until(started + RETRY_DELAY.min(wait)).await;
-                }
+                Some(epoch) = self.switchover_after(hurried) => hurried = Some(epoch),
+                live = early => if !live { return },
             }
         }
+    }
+
+    /// Returns the epoch of a migrated guest that is paused until this host has a grant for it. Each epoch skips the
+    /// rate limit once, so only those after `hurried` count.
+    async fn switchover_after(&self, hurried: Option<Epoch>) -> Option<Epoch> {
+        let mut fold = self.cluster.watch_fold();
+        loop {
+            let own = switchovers(&fold.borrow_and_update()).filter(|(host, _)| *host == self.cluster.host()).max();
+            if let Some((_, epoch)) = own.filter(|(_, epoch)| Some(*epoch) > hurried && !self.is_granted(*epoch)) {
+                return Some(epoch);
+            }
+            fold.changed().await.ok()?;
+        }
+    }
+
+    fn is_granted(&self, epoch: Epoch) -> bool {
+        self.record.grant().is_some_and(|grant| grant.epochs.contains(&epoch))
     }
 
     /// Returns when a heartbeat should be sent early: the leader has changed, or this host has a permit that its grant
@@ -174,9 +196,8 @@ impl Sender {
     }
 
     fn waits_for_a_grant(&self, fold: &Fold) -> bool {
-        let named = |epoch: Epoch| self.record.grant().is_some_and(|grant| grant.epochs.contains(&epoch));
         let mut permits = fold.state.permits_on(self.cluster.host());
-        permits.any(|(_, _, permit)| permit.boot == self.config.boot() && !named(permit.epoch))
+        permits.any(|(_, _, permit)| permit.boot == self.config.boot() && !self.is_granted(permit.epoch))
     }
 
     /// Sends one heartbeat and returns whether it got a grant.

@@ -66,10 +66,14 @@ pub fn send_saved(vm: &TestVm, saved: &[u8]) -> Vec<(FrameKind, String)> {
 }
 
 pub fn load(vm: &TestVm, saved: &[u8]) {
+    let mut client = vm.client();
+    // The response proves that the VMM has accepted this client, which therefore gets the notice.
+    client.status();
     let responses = send_saved(vm, saved);
     let kinds: Vec<_> = responses.iter().map(|(kind, _)| *kind).collect();
     assert_eq!(kinds, [FrameKind::Accepted, FrameKind::Loaded], "{responses:?}");
-    let status = vm.client().status();
+    client.wait_notice(|notice| *notice == Notice::Paused { reason: PauseReason::Incoming, quiesced: false });
+    let status = client.status();
     assert_eq!(status.run, RunState::Paused { reason: PauseReason::Incoming });
     assert_eq!(status.incoming.unwrap().state, IncomingState::Loaded);
     assert_eq!(status.incoming.unwrap().bytes_received, saved.len() as u64);
