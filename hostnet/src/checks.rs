@@ -125,7 +125,7 @@ impl Checks {
         let bonds: Vec<_> = bonds.collect();
         let rounds = bonds.iter().map(|(_, members)| members.len()).max().unwrap_or(1);
         loop {
-            // The last round has the first members, as a boot does.
+            // The last round leaves the first members active.
             let position = rounds.saturating_sub(self.round + 1);
             let active: Vec<_> = bonds.iter().map(|(bond, all)| (bond, all.get(position).unwrap_or(&all[0]))).collect();
             for (bond, member) in active.iter().filter(|_| !self.has_selected) {
@@ -276,7 +276,8 @@ fn check_links(config: &HostNetworkConfig, kernel: &Kernel) -> std::result::Resu
         // Without a partner the bond still passes traffic, but through one member only.
         let aggregator = &link.info.data["ad_info"];
         let has_partner = aggregator["partner_mac"].as_str().is_some_and(|mac| mac != "00:00:00:00:00:00");
-        if !has_partner || aggregator["num_ports"] != members.len() {
+        let carries_traffic = |member: &String| kernel.link(member).is_some_and(is_distributing);
+        if !has_partner || aggregator["num_ports"] != members.len() || !members.iter().all(carries_traffic) {
             return Err(format!(
                 "the switch does not aggregate all members of {}; configure LACP on their ports, or use \
                  mode=active-backup",
@@ -285,6 +286,15 @@ fn check_links(config: &HostNetworkConfig, kernel: &Kernel) -> std::result::Resu
         }
     }
     Ok(())
+}
+
+/// Whether both ends of an LACP member use it. The kernel also counts one that the switch keeps in standby.
+fn is_distributing(member: &Link) -> bool {
+    const COLLECTING_AND_DISTRIBUTING: u64 = 0x30;
+    ["ad_actor_oper_port_state", "ad_partner_oper_port_state"].iter().all(|end| {
+        let state = member.info.member_data[end].as_u64().unwrap_or_default();
+        state & COLLECTING_AND_DISTRIBUTING == COLLECTING_AND_DISTRIBUTING
+    })
 }
 
 fn has_address_in(kernel: &Kernel, subnet: IpNet) -> bool {
@@ -296,4 +306,36 @@ fn has_name_server() -> Result<bool> {
     let resolved = files::read_text(Path::new("/run/systemd/resolve/resolv.conf"))?;
     let text = resolved.map_or_else(|| files::read_text(Path::new("/etc/resolv.conf")), |text| Ok(Some(text)))?;
     Ok(text.unwrap_or_default().lines().any(|line| line.starts_with("nameserver")))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use statemachine::network::HostInterface;
+
+    use super::*;
+
+    /// The values are those of `ip -json -details address` on Linux 6.12, with another bond as the switch.
+    fn check_lacp(actor_state: u8, partner_state: u8) -> std::result::Result<(), String> {
+        let member = |name: &str, actor: u8, partner: u8| {
+            let data = json!({"ad_actor_oper_port_state": actor, "ad_partner_oper_port_state": partner});
+            json!({"ifname": name, "master": "bond0", "linkinfo": {"info_slave_data": data}})
+        };
+        let data = json!({"ad_info": {"num_ports": 2, "partner_mac": "0a:36:94:8c:75:2b"}});
+        let bond = json!({"ifname": "bond0", "linkinfo": {"info_kind": "bond", "info_data": data}});
+        let links = json!([bond, member("eth0", 63, 63), member("eth1", actor_state, partner_state)]);
+        let kind = InterfaceKind::Bond { mode: BondMode::Lacp, members: vec!["eth0".to_owned(), "eth1".to_owned()] };
+        let mut config = HostNetworkConfig::default();
+        config.interfaces.insert("bond0".to_owned(), HostInterface { kind, ..HostInterface::default() });
+        check_links(&config, &Kernel { links: serde_json::from_value(links).unwrap(), routes: Vec::new() })
+    }
+
+    #[test]
+    fn each_member_of_an_lacp_bond_must_carry_traffic() {
+        assert_eq!(check_lacp(63, 63), Ok(()));
+        let (standby, expired) = (check_lacp(15, 7), check_lacp(143, 55));
+        for result in [standby, expired] {
+            assert!(result.unwrap_err().contains("does not aggregate all members of bond0"));
+        }
+    }
 }

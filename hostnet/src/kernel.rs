@@ -50,6 +50,9 @@ pub(crate) struct LinkInfo {
     pub(crate) kind: Option<String>,
     #[serde(rename = "info_data")]
     pub(crate) data: serde_json::Value,
+    /// For a member of a bond or a bridge.
+    #[serde(rename = "info_slave_data")]
+    pub(crate) member_data: serde_json::Value,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
