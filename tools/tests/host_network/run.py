@@ -327,6 +327,11 @@ def test_single_host(host, is_long):
             lambda: "has restored its former network" in host.attempt("quorate status").stdout,
             600,
         )
+        # A guest that started in between would have lost its bridge.
+        ended = host.sh("journalctl -b -o short-monotonic -u quorate-network-guard | grep 'all interfaces again'")
+        started_us = host.sh("systemctl show --value -p ExecMainStartTimestampMonotonic hostd")
+        if int(started_us) / 1e6 < float(ended[1 : ended.index("]")]):
+            raise Failure(f"hostd started at {started_us} µs, before the guard had ended: {ended}")
     else:
         expect_text(host.attempt("hostd network release").stderr, "removes the definitions of br0")
         # A release that cannot restore a file must stay repeatable.
