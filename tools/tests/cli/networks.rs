@@ -175,6 +175,12 @@ fn a_guest_is_reachable_through_the_api_with_tun_with_kvm_with_seabios() {
         site.host.ok("events --kind HostFirewallRestored").contains("HostFirewallRestored")
     });
     assert!(site.dir.sh("nft list table inet quorate").contains("masquerade"));
+
+    site.host.ok("network create other --encrypt off --subnet 10.8.0.0/24");
+    site.host.ok("vm set web --nic id=net0,network=other,rate-in=1Mbit");
+    let shown = site.host.ok("vm show web");
+    let expected = "rate-in=1Mbit from the next start (now 10.9.0.2 on default, with its former groups and limits)";
+    assert!(shown.contains(expected), "{shown}");
 }
 
 #[test]

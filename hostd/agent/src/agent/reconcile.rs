@@ -37,8 +37,8 @@ const QUEUE_CAPACITY: usize = 1024;
 const PROGRESS_INTERVAL_MS: u64 = 5_000;
 /// The inventory is refreshed because NICs and their addresses can change.
 const INVENTORY_INTERVAL_MS: u64 = 3_600_000;
-/// The roles of subnets use the addresses of the inventory.
-const INVENTORY_WITH_ROLES_INTERVAL_MS: u64 = 15_000;
+/// For a site with roles of subnets or an API address, which depend on the addresses in the inventory.
+const INVENTORY_SHORT_INTERVAL_MS: u64 = 15_000;
 
 pub struct Reconciler {
     pub(super) cluster: Arc<dyn Cluster>,
@@ -165,7 +165,7 @@ impl Loop {
         let interval_ms = if fold.state.network_roles.is_empty() && fold.state.api_address().is_none() {
             INVENTORY_INTERVAL_MS
         } else {
-            INVENTORY_WITH_ROLES_INTERVAL_MS
+            INVENTORY_SHORT_INTERVAL_MS
         };
         let is_due = self.inventory_at.is_none_or(|last| now.ms_since(last) >= interval_ms);
         // The interfaces of a trial may be rolled back.

@@ -151,7 +151,7 @@ pub struct NetworkArgs {
     /// Address or range of hosts, storage servers or fence devices that guests may reach; repeatable, replaces the list
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
     pub allow: Vec<Ipv4Net>,
-    /// Also give guests IPv6 addresses, for traffic between them [default: off]
+    /// Also give guests IPv6 addresses, for traffic between them; turning it off needs all guests stopped [default: off]
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     pub ipv6: Option<bool>,
     /// VLAN of a physical network, from 1 to 4094, or `none` for untagged [default: none]

@@ -313,7 +313,10 @@ async fn report_start(
 ) -> Result<(), Failure> {
     warn_of_boot(context, vm, response.seq).await;
     let mut outcome = "is being started";
-    match current_view(context, vm, response.seq).await {
+    let view = current_view(context, vm, response.seq).await;
+    // After `vm create`, `vm` is the new ID.
+    let name = view.as_ref().map_or_else(|| vm.to_owned(), |view| view.name.clone());
+    match view {
         Some(view) if view.status == VmStatus::Up => outcome = "is Up",
         Some(view) if view.host.is_none() => {
             for note in start_blockers::describe(context, &view, Some(response.seq)).await {
@@ -324,7 +327,7 @@ async fn report_start(
         _ => {}
     }
     if !wait.wait {
-        return output::done(context.format, &response, &format!("VM {vm} {outcome} (seq {})", response.seq));
+        return output::done(context.format, &response, &format!("VM {name} {outcome} (seq {})", response.seq));
     }
     let running = wait_for(context, vm, &response, wait, check).await?;
     let host = running.host_name.as_deref().unwrap_or("-");

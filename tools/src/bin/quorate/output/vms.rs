@@ -53,9 +53,13 @@ fn attachment(vm: &VmView, nic: &Nic) -> String {
     }
     let current = vm.addresses.iter().find(|address| address.nic == nic.id);
     let address = match (current, nic.ip) {
-        (Some(current), fixed) if current.network != nic.network || fixed.is_some_and(|ip| ip != current.ip) => {
-            let next = fixed.map(|ip| format!("{ip} ")).unwrap_or_default();
-            format!("{next}from the next start (now {} on {})", current.ip, current.network)
+        (Some(current), fixed) if current.network != nic.network => {
+            let next = fixed.map(|ip| format!(", {ip}")).unwrap_or_default();
+            let now = format!("now {} on {}, with its former groups and limits", current.ip, current.network);
+            return format!("network {}{next}{options} from the next start ({now})", nic.network);
+        }
+        (Some(current), Some(ip)) if ip != current.ip => {
+            format!("{ip} from the next start (now {} on {})", current.ip, current.network)
         }
         (Some(current), Some(_)) => format!("{} (fixed)", current.ip),
         (Some(current), None) => current.ip.to_string(),
