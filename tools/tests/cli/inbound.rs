@@ -1,50 +1,15 @@
-//! Port forwards, floating addresses and the API address through the CLI. The test's network namespace is the LAN, and
-//! each host has its own.
+//! Port forwards, floating addresses and the API address through the CLI.
 
-use std::fs::File;
 use std::net::{TcpListener, UdpSocket};
 use std::time::Instant;
 
-use nix::sched::{CloneFlags, setns, unshare};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::site::{Host, TestDir, until};
+use crate::lan::{inside, site};
+use crate::site::{TestDir, until};
 
 const API: &str = "10.0.0.10";
-
-/// Runs `work` on a thread in the network namespace of a host.
-fn inside<T: Send>(host: &str, work: impl FnOnce() -> T + Send) -> T {
-    let enter = || setns(File::open(format!("/run/netns/{host}")).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
-    std::thread::scope(|scope| scope.spawn(|| (enter(), work()).1).join().unwrap())
-}
-
-/// Hosts at 10.0.0.1 and up, each with its address on the bridge `br0`.
-fn site<const N: usize>() -> ([Host; N], TestDir) {
-    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).unwrap();
-    let dir = TestDir::new();
-    dir.sh("mount --make-rprivate /; mkdir -p /run/netns; mount -t tmpfs none /run/netns; ip link set lo up
-        ip link add lan address 02:00:00:00:00:99 up type bridge; ip address add 10.0.0.254/24 dev lan");
-    let hosts: [Host; N] = std::array::from_fn(|index| {
-        let (name, ip) = (format!("n{}", index + 1), format!("10.0.0.{}", index + 1));
-        dir.sh(&format!(
-            "ip netns add {name}; ip link add {name} up master lan type veth peer eth0 netns {name}
-             ip netns exec {name} sh -ec 'ip link set lo up; ip link add br0 up type bridge
-                 ip link set eth0 up master br0; ip address add {ip}/24 dev br0'"
-        ));
-        inside(&name, || {
-            unshare(CloneFlags::CLONE_NEWNS).unwrap();
-            dir.sh("mount -t sysfs none /sys");
-            dir.host_at(&name, &format!("{ip}:7443"))
-        })
-    });
-    hosts[0].ok("init --no-network --wait");
-    hosts[1..].iter().for_each(|host| _ = host.ok(&format!("join --wait {}", hosts[0].ok("token create"))));
-    until("all hosts have reported their addresses", || {
-        (1..=N).all(|number| hosts[0].ok(&format!("host network show n{number}")).contains("10.0.0."))
-    });
-    (hosts, dir)
-}
 
 /// The host whose kernel has the API address. Reading all twice distinguishes two at once from a move in between.
 fn holder(dir: &TestDir) -> Option<usize> {
@@ -64,7 +29,7 @@ fn responds(dir: &TestDir) -> bool {
 }
 
 #[test]
-fn the_api_address_has_one_holder_through_a_freeze_and_a_handover_with_tun() {
+fn the_api_address_has_one_holder_through_a_freeze_a_handover_and_a_lost_quorum_with_tun() {
     let (hosts, dir) = site::<3>();
     hosts[0].rejects("site address set 10.0.0.2", "belongs to host n2");
     dir.sh(&format!("ip address add {API}/32 dev lan"));
@@ -98,6 +63,14 @@ fn the_api_address_has_one_holder_through_a_freeze_and_a_handover_with_tun() {
     until("the address is handed over", || holder(&dir).is_some_and(|host| host != second) && responds(&dir));
     println!("the handover took {:.1?}", began.elapsed());
     assert_eq!(releases(), before + 1, "a handover does not wait for the address to expire");
+
+    let last = holder(&dir).unwrap();
+    let others = || hosts.iter().enumerate().filter(|(index, _)| *index != last).map(|(_, host)| host);
+    others().for_each(|host| host.signal(Signal::STOP));
+    until("the address has ended with the quorum", || holder(&dir).is_none());
+    others().for_each(|host| host.signal(Signal::CONT));
+    until("the address is back with the quorum", || holder(&dir).is_some() && responds(&dir));
+    until("the site accepts requests", || hosts.iter().all(|host| host.try_to("vm list").is_ok()));
     assert!(!hosts[0].ok("events --kind HostMachineReported -o json").contains(API));
     std::fs::write(dir.path("token"), hosts[0].ok("token create --purpose admin")).unwrap();
     let quorate = env!("CARGO_BIN_EXE_quorate");
