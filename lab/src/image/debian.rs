@@ -22,9 +22,9 @@ const RELEASE: &str = "trixie";
 const PACKAGES: &str = "systemd-sysv,udev,dbus,linux-image-cloud-amd64,initramfs-tools,iproute2,qemu-guest-agent,\
                         nftables,seabios,ovmf,swtpm";
 
-/// The storage clients that apt would install, their servers, and the tools that the scripts in `lab/domains` need.
-const STORAGE: &str =
-    ",qemu-utils,nfs-common,lvm2,open-iscsi,multipath-tools,nfs-kernel-server,tgt,e2fsprogs,python3,jq,curl";
+/// The storage clients that apt would install, their servers, and the tools that the scenarios on these hosts need.
+const STORAGE: &str = ",qemu-utils,nfs-common,lvm2,open-iscsi,multipath-tools,nfs-kernel-server,tgt,e2fsprogs,python3,jq,\
+                       curl,openssh-client";
 
 const NETWORK_MANAGERS: &str = ",ifupdown,ifenslave,network-manager,iputils-ping";
 

@@ -32,6 +32,22 @@ pub enum Extra {
 
 /// Installs the package and runs the README's first cluster. Returns the path of the package on the hosts.
 pub async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
+    let there = copy_package(stage, extra).await?;
+    // With the default timers, the README's migration starves three emulated hosts into repeated elections.
+    let settings = if extra == Extra::SharedStorage { domains::SLOW_TIMERS } else { "" };
+    stage.log_step("run the README's commands");
+    readme::run_while(stage, SECTION, settings, |_| true).await?;
+    Ok(there)
+}
+
+/// Like [`first_cluster`] on hosts with storage, but stops before the README's first guest.
+pub async fn empty_cluster(stage: &Stage) -> Result<()> {
+    copy_package(stage, Extra::SharedStorage).await?;
+    stage.log_step("run the README's commands that form the cluster");
+    readme::run_while(stage, SECTION, "", |command| !command.contains("/boot/")).await
+}
+
+async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {
     // The host's agent responds before the boot has finished.
     for host in stage.hosts() {
         stage.sh(host, "systemctl is-system-running --wait || systemctl --failed").await?;
@@ -47,9 +63,6 @@ pub async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
     } else {
         try_join_all(stage.hosts().map(|host| stage.push(host, &package, &there))).await?;
     }
-
-    stage.log_step("run the README's commands");
-    readme::run(stage, SECTION).await?;
     Ok(there)
 }
 
@@ -80,9 +93,8 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
         true => format!("apt-get install -qy --reinstall {there}"),
         false => "systemctl restart hostd".to_owned(),
     };
-    let timers = if extra == Extra::SharedStorage { domains::SLOW_TIMERS } else { "" };
     try_join_all(stage.hosts().map(async |host| {
-        let lines = format!("[upgrade]\\ncommand = \"{}\"\\n{timers}", upgrade(host));
+        let lines = format!("[upgrade]\\ncommand = \"{}\"\\n", upgrade(host));
         stage.sh(host, &format!("printf '{lines}' >>/etc/quorate/hostd.toml && systemctl restart hostd")).await?;
         stage.hostd_answers(host).await
     }))

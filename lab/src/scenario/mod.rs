@@ -48,6 +48,8 @@ mod table;
 mod uefi;
 mod viewer;
 
+use std::path::PathBuf;
+
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use clap::builder::PossibleValuesParser;
@@ -86,6 +88,8 @@ pub enum Scenario {
     Network,
     /// Like `network`, on the README's first cluster of Debian hosts.
     NetworkDebian,
+    /// A cloud image on the README's cluster: `vm ssh`, and an HTTP download across migrations.
+    CloudImage,
     /// Physical networks: VLANs on three kinds of uplink, link state, and `network check` behind a faulty switch.
     Vlan,
     /// Security groups, rate limits, a mirror port and a capture, across migrations.
@@ -155,7 +159,9 @@ impl Scenario {
         match self {
             Scenario::Beside | Scenario::Firmware | Scenario::Q35 => System::SmallWithQemu,
             Scenario::Install | Scenario::Reboot | Scenario::NetworkDebian => System::Debian,
-            Scenario::Domains | Scenario::Outage | Scenario::InstallStorage => System::DebianWithStorage,
+            Scenario::Domains | Scenario::Outage | Scenario::InstallStorage | Scenario::CloudImage => {
+                System::DebianWithStorage
+            }
             _ => System::Small,
         }
     }
@@ -176,6 +182,7 @@ impl Scenario {
             | Scenario::Netboot
             | Scenario::Network
             | Scenario::NetworkDebian
+            | Scenario::CloudImage
             | Scenario::Vlan
             | Scenario::SecurityGroups
             | Scenario::Inbound
@@ -227,6 +234,9 @@ pub struct ScenarioOptions {
     /// Make disks acknowledge FLUSH without persisting data. Power-loss scenarios must then fail.
     #[arg(long)]
     pub ignore_flush: bool,
+    /// A qcow2 image of up to 1 GiB with cloud-init and curl (scenario `cloud-image`) [default: built by lab/cloud-image]
+    #[arg(long, value_name = "FILE")]
+    pub image: Option<PathBuf>,
     /// Leave the lab running afterwards.
     #[arg(long)]
     pub keep: bool,
@@ -302,6 +312,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::Inbound => network::inbound::run(stage).await,
         Scenario::Vlan => network::vlan::run(stage).await,
         Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
+        Scenario::CloudImage => network::cloud_image::run(stage, options.image.as_deref(), runs(20)).await,
         Scenario::Screen => screen::run(stage, runs(20)).await,
         Scenario::Agent => agent::run(stage).await,
         Scenario::Migrate => migrate::run(stage, runs(10)).await,

@@ -22,8 +22,14 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Types the lines of a section, in order.
 pub async fn run(stage: &Stage, section: &str) -> Result<()> {
+    run_while(stage, section, "", |_| true).await
+}
+
+/// Types the lines of a section up to the first whose command `is_wanted` rejects. `settings` are appended
+/// to each file that a line edits.
+pub async fn run_while(stage: &Stage, section: &str, settings: &str, is_wanted: impl Fn(&str) -> bool) -> Result<()> {
     let mut token = String::new();
-    let lines = lines(README, section);
+    let lines: Vec<Line> = lines(README, section).into_iter().take_while(|line| is_wanted(&line.command)).collect();
     ensure!(lines.len() > 2, "the README has no command lines under {section:?} any more");
     for line in &lines {
         let hosts: Vec<HostId> = line.host.map_or_else(|| stage.hosts().collect(), |host| vec![host]);
@@ -32,10 +38,12 @@ pub async fn run(stage: &Stage, section: &str) -> Result<()> {
             answers(stage, hosts[0], 1).await?;
             continue;
         }
+        let file = line.command.strip_prefix("editor ").filter(|_| !settings.is_empty());
+        let append = file.map(|file| format!(" && printf '{settings}' >>{file}")).unwrap_or_default();
         // Runs on all of the line's hosts concurrently.
-        let typed = hosts
-            .iter()
-            .map(async |host| stage.sh(*host, &format!("cd /root && {}", typed(&line.command, *host, &token))).await);
+        let typed = hosts.iter().map(async |host| {
+            stage.sh(*host, &format!("cd /root && {}{append}", typed(&line.command, *host, &token))).await
+        });
         for (host, output) in hosts.iter().zip(try_join_all(typed).await?) {
             println!("{host}# {}", line.command);
             output.lines().for_each(|line| println!("  {line}"));
@@ -88,6 +96,10 @@ fn typed(command: &str, host: HostId, token: &str) -> String {
     }
     if command.contains(" --follow") {
         return format!("timeout 5 {command}; test $? = 124");
+    }
+    // Three emulated hosts on two cores copy about 1 MiB/s.
+    if command.contains(" vm migrate ") {
+        return format!("{command} --timeout 230s");
     }
     // UEFI occasionally crashes the emulator (docs/development/lab.md). `lab show first-boot` and `uefi` cover it.
     command.replace(TOKEN, token).replace(" --cdrom ", " --firmware bios --cdrom ")

@@ -1,30 +1,18 @@
 //! Live-migrates a guest over all hosts while it has a busy and an idle TCP connection to the lab.
 
-use std::process::Command;
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
-use rand::RngCore;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
 
+use super::download::Download;
 use super::server::{OutputLog, PING_REPLY, Server};
 use super::{NetworkGuest, TIMEOUT};
-use crate::image;
 use crate::scenario::migrate::{migrate_to, seq_of, value_of};
 use crate::scenario::stage::Stage;
 use crate::scenario::table::{Table, spread};
 use crate::state::HostId;
 
 const PING_INTERVAL_S: f64 = 0.05;
-const CHUNK_BYTES: usize = 8 << 10;
-const CHUNK_INTERVAL: Duration = Duration::from_millis(100);
-/// Linux doubles this value.
-const SEND_BUFFER_BYTES: usize = 16 << 10;
-/// More than the send buffer holds, so the server can write this much only if the guest acknowledges data.
-const PROGRESS_BYTES: usize = 8 * SEND_BUFFER_BYTES;
 /// The guest's side of the idle connection, which sends nothing until the lab writes to the FIFO.
 const IDLE_CLIENT: &str = r#"read -r line </run/wake; echo "$line"; read -r line; echo "got $line""#;
 
@@ -62,13 +50,9 @@ pub async fn run(stage: &Stage, guest: &NetworkGuest, peer: &NetworkGuest, runs:
     table.row(&format!("  longest gap of a ping every {PING_INTERVAL_S} s"), spread(&mut gaps_s), "");
 
     stage.log_step("end the download, and use the idle connection");
-    let (data, guest_checksum) = download.finish().await?;
-    let checksum = sha256(&data)?;
-    ensure!(guest_checksum == checksum, "the guest's checksum is {guest_checksum:?}, the server's {checksum}");
-    let connections = 1 + download_server.pending_connections();
-    ensure!(connections == 1, "the download used {connections} connections");
-    table.row("download: connections", connections.to_string(), "1");
-    table.row(&format!("  SHA-256 of {} bytes in the guest", data.len()), &guest_checksum[..16], &checksum[..16]);
+    let (sent, connection) = download.finish().await?;
+    let received = read_line(&mut BufReader::new(connection)).await.context("the guest's checksum")?;
+    sent.verify(&received, &download_server, table)?;
 
     guest.sh(stage, "echo hello >/run/wake").await?;
     let mut idle = BufReader::new(idle);
@@ -81,69 +65,14 @@ pub async fn run(stage: &Stage, guest: &NetworkGuest, peer: &NetworkGuest, runs:
     Ok(())
 }
 
-/// The server's side of a paced download of random data. The guest responds to EOF with the data's checksum.
-struct Download {
-    written_bytes: watch::Receiver<usize>,
-    /// Dropping the sender ends the download.
-    running: oneshot::Sender<()>,
-    task: JoinHandle<Result<(Vec<u8>, String)>>,
-}
-
-impl Download {
-    fn start(mut connection: TcpStream) -> Result<Download> {
-        rustix::net::sockopt::set_socket_send_buffer_size(&connection, SEND_BUFFER_BYTES).context("set SO_SNDBUF")?;
-        let (progress, written_bytes) = watch::channel(0);
-        let (running, mut stop_signal) = oneshot::channel();
-        let task = tokio::spawn(async move {
-            let (mut data, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
-            while tokio::time::timeout(CHUNK_INTERVAL, &mut stop_signal).await.is_err() {
-                rand::rng().fill_bytes(&mut chunk);
-                connection.write_all(&chunk).await.context("write to the download's connection")?;
-                data.extend_from_slice(&chunk);
-                progress.send_replace(data.len());
-            }
-            connection.shutdown().await.context("close the download's connection")?;
-            let line = read_line(&mut BufReader::new(connection)).await.context("the guest's checksum")?;
-            Ok((data, first_word(&line)))
-        });
-        Ok(Download { written_bytes, running, task })
-    }
-
-    async fn wait_for_progress(&mut self) -> Result<()> {
-        let goal = *self.written_bytes.borrow() + PROGRESS_BYTES;
-        let progress = tokio::time::timeout(TIMEOUT, self.written_bytes.wait_for(|written| *written >= goal));
-        if progress.await.context("the connection stalled")?.is_err() {
-            // The task has failed, and its error has the cause.
-            (&mut self.task).await??;
-        }
-        Ok(())
-    }
-
-    /// Returns the data and the guest's checksum of it.
-    async fn finish(self) -> Result<(Vec<u8>, String)> {
-        drop(self.running);
-        tokio::time::timeout(TIMEOUT, self.task).await.context("the download stalled at its end")??
-    }
-}
-
 async fn read_line(connection: &mut BufReader<TcpStream>) -> Result<String> {
     let mut line = String::new();
     tokio::time::timeout(TIMEOUT, connection.read_line(&mut line)).await.context("the read timed out")??;
     Ok(line.trim().to_owned())
 }
 
-fn sha256(data: &[u8]) -> Result<String> {
-    let file = tempfile::NamedTempFile::new().context("create a file for the download's data")?;
-    std::fs::write(&file, data).context("save the download's data")?;
-    Ok(first_word(&image::run(Command::new("sha256sum").arg(file.path()))?))
-}
-
-fn first_word(line: &str) -> String {
-    line.split_whitespace().next().unwrap_or_default().to_owned()
-}
-
 /// The time from the pause until the source had sent the guest's state, from the source's log file or journal.
-async fn pause_s(stage: &Stage, source: HostId, migration: u64) -> Result<f64> {
+pub async fn pause_s(stage: &Stage, source: HostId, migration: u64) -> Result<f64> {
     let find = format!(
         "{{ cat /var/log/hostd.log 2>/dev/null || journalctl -o cat -u hostd; }} \
          | grep 'sent the whole guest state' | grep -w 'migration={migration}'"

@@ -5,6 +5,8 @@
 //! [`server`] and [`capture`] observe from the lab's side.
 
 mod capture;
+pub mod cloud_image;
+mod download;
 mod faults;
 pub mod groups;
 pub mod inbound;
@@ -104,11 +106,19 @@ async fn prepare_debian(stage: &Stage, table: &mut Table) -> Result<()> {
     install::first_cluster(stage, Extra::None).await?;
     table.row("address of the README's VM", listed_address(stage, readme::VM).await?, "any");
     stage.clear().await?;
-    stage.log_step("copy the lab's guest to each host, and lengthen the election timeout for emulated hosts");
+    stage.log_step("copy the lab's guest to each host");
     let images = Images::current(&stage.dir)?;
     try_join_all(stage.hosts().map(async |host| {
         stage.push(host, &images.guest_kernel, DEBIAN_KERNEL).await?;
-        stage.push(host, &images.guest_agent_initrd, DEBIAN_INITRD).await?;
+        stage.push(host, &images.guest_agent_initrd, DEBIAN_INITRD).await
+    }))
+    .await?;
+    lengthen_election_timeout(stage).await
+}
+
+async fn lengthen_election_timeout(stage: &Stage) -> Result<()> {
+    stage.log_step("lengthen the election timeout for emulated hosts");
+    try_join_all(stage.hosts().map(async |host| {
         stage.sh(host, &format!("echo '{SLOW_TIMERS}' >>/etc/quorate/hostd.toml && systemctl restart hostd")).await?;
         stage.hostd_answers(host).await
     }))

@@ -1,0 +1,86 @@
+//! The server's side of a paced download of random data, which lasts until the scenario ends it.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use rand::RngCore;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+
+use super::TIMEOUT;
+use super::server::Server;
+use crate::image;
+use crate::scenario::table::Table;
+
+const CHUNK_BYTES: usize = 8 << 10;
+const CHUNK_INTERVAL: Duration = Duration::from_millis(100);
+/// Linux doubles this value.
+const SEND_BUFFER_BYTES: usize = 16 << 10;
+/// More than the send buffer holds, so the server can write this much only if the guest acknowledges data.
+const PROGRESS_BYTES: usize = 8 * SEND_BUFFER_BYTES;
+
+pub struct Download {
+    written_bytes: watch::Receiver<usize>,
+    /// Dropping the sender ends the download.
+    running: oneshot::Sender<()>,
+    task: JoinHandle<Result<(Sent, TcpStream)>>,
+}
+
+/// The data of a finished download.
+pub struct Sent(Vec<u8>);
+
+impl Download {
+    pub fn start(mut connection: TcpStream) -> Result<Download> {
+        rustix::net::sockopt::set_socket_send_buffer_size(&connection, SEND_BUFFER_BYTES).context("set SO_SNDBUF")?;
+        let (progress, written_bytes) = watch::channel(0);
+        let (running, mut stop_signal) = oneshot::channel();
+        let task = tokio::spawn(async move {
+            let (mut data, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
+            while tokio::time::timeout(CHUNK_INTERVAL, &mut stop_signal).await.is_err() {
+                rand::rng().fill_bytes(&mut chunk);
+                connection.write_all(&chunk).await.context("write to the download's connection")?;
+                data.extend_from_slice(&chunk);
+                progress.send_replace(data.len());
+            }
+            connection.shutdown().await.context("close the download's connection")?;
+            Ok((Sent(data), connection))
+        });
+        Ok(Download { written_bytes, running, task })
+    }
+
+    pub async fn wait_for_progress(&mut self) -> Result<()> {
+        let goal = *self.written_bytes.borrow() + PROGRESS_BYTES;
+        let progress = tokio::time::timeout(TIMEOUT, self.written_bytes.wait_for(|written| *written >= goal));
+        if progress.await.context("the connection stalled")?.is_err() {
+            // The task has failed, and its error has the cause.
+            (&mut self.task).await??;
+        }
+        Ok(())
+    }
+
+    /// Sends EOF. The connection can still receive.
+    pub async fn finish(self) -> Result<(Sent, TcpStream)> {
+        drop(self.running);
+        tokio::time::timeout(TIMEOUT, self.task).await.context("the download stalled at its end")??
+    }
+}
+
+impl Sent {
+    /// Requires that the guest got all data, through the server's only connection. `received` is the output of
+    /// `sha256sum` in the guest.
+    pub fn verify(&self, received: &str, server: &Server, table: &mut Table) -> Result<()> {
+        let file = tempfile::NamedTempFile::new().context("create a file for the download's data")?;
+        std::fs::write(&file, &self.0).context("save the download's data")?;
+        let sent = image::run(Command::new("sha256sum").arg(file.path()))?;
+        let [in_guest, on_server] = [received, &sent].map(|line| line.split_whitespace().next().unwrap_or_default());
+        ensure!(in_guest == on_server, "the guest's checksum is {received:?}, the server's {on_server}");
+        let connections = 1 + server.pending_connections();
+        ensure!(connections == 1, "the download used {connections} connections");
+        table.row("download: connections", connections.to_string(), "1");
+        table.row(&format!("  SHA-256 of {} bytes in the guest", self.0.len()), &in_guest[..16], &on_server[..16]);
+        Ok(())
+    }
+}
