@@ -413,8 +413,10 @@ impl GuestTask {
     fn log_transfer(&mut self, status: &Status) {
         self.is_sending = status.run == RunState::Paused { reason: PauseReason::Saved }
             && status.saving.as_ref().is_some_and(|saving| saving.state == SaveState::Saving);
-        let Some(saving) = &status.saving else { return };
-        if saving.state == SaveState::Saved && self.logged_transfer != saving.migration {
+        let Some(saving) = status.saving.as_ref().filter(|saving| saving.migration.is_some()) else { return };
+        // The VMM sets the downtime at the end of the stream, but stays in `Saving` while it turns dirty logging off.
+        let is_sent = saving.state == SaveState::Saved || saving.state == SaveState::Saving && saving.downtime_us > 0;
+        if is_sent && self.logged_transfer != saving.migration {
             self.logged_transfer = saving.migration;
             tracing::info!(
                 vm = %self.vm,
