@@ -1,7 +1,7 @@
 # Two commands do everything on a fresh Debian machine with Rust:
 #
 #   make demo   three emulated hosts form a cluster, run a Linux guest, lose their leader
-#   make test   the tests, with three lab scenarios
+#   make test   the tests, with two lab scenarios
 #
 # Both install their dependencies (`make setup`): Debian packages and cargo-nextest.
 
@@ -51,11 +51,11 @@ demo: setup ## Run a failover demo on three emulated hosts
 	cargo build --workspace --exclude jepsen --exclude jepsen-bench --features statemachine/mutants --bins
 	$(SUDO) $(LAB) demo
 
-test: setup ## Clippy and the tests of each commit; three run in emulated hosts
+test: setup ## Clippy and the tests of each commit; two run in emulated hosts
 	$(PORTAL)
 	$(NEXTEST) -E "$$(.config/test-filter)"
 
-test-lab: setup ## The other lab tests: import, migration, hot plug, suspend, networks
+test-lab: setup ## The other lab tests: the package, import, migration, hot plug, suspend, networks
 	$(PORTAL)
 	$(NEXTEST) --run-ignored only -E '$(SCENARIOS)'
 

@@ -52,6 +52,7 @@ fn three_hosts_form_a_cluster_run_a_guest_and_lose_their_leader() {
 }
 
 #[test]
+#[ignore = "`make test-lab`"]
 fn the_package_makes_the_readme_cluster_and_a_guest_migrates_on_nfs_and_a_lun() {
     run_scenario(&["show", "install-storage"], "install-storage: ok");
 }
