@@ -6,7 +6,7 @@ use hostd_api::event::EventView;
 use hostd_api::snapshot::Entries;
 use serde::{Deserialize, Serialize};
 use statemachine::evolve::{At, evolve};
-use statemachine::state::{Host, NicModel, RunStrategy, Vm, common_model};
+use statemachine::state::{CpuModel, Host, NicModel, RunStrategy, Vm, common_model};
 use statemachine::view::{host_status, vm_status};
 use statemachine::{ClusterId, HostId, Seq, SiteId, State, VmId};
 use thiserror::Error;
@@ -217,7 +217,10 @@ impl Changes<'_> {
         // A cluster's CPU model depends on its hosts.
         let of_host = |host: &HostId| self.after.hosts.get(host).map(|host| host.cluster);
         let by_hosts = self.before.processors.changed(&self.after.processors).filter_map(of_host);
-        for id in own.chain(by_hosts).collect::<BTreeSet<ClusterId>>() {
+        let own = own.chain(self.before.cluster_settings.changed(&self.after.cluster_settings).copied());
+        let clusters = |host: &HostId| Some([self.before.hosts.get(host)?.cluster, of_host(host)?]);
+        let moves = self.before.hosts.changed(&self.after.hosts).filter_map(clusters).filter(|[from, to]| from != to);
+        for id in own.chain(by_hosts).chain(moves.flatten()).collect::<BTreeSet<ClusterId>>() {
             let (before, after) = (self.cluster(self.before, id), self.cluster(self.after, id));
             differ(&mut self.rows.clusters, before, after, |row| row.removed = 1);
             self.rows.entities.push(entity::cluster_row(self.site, id.0));
@@ -228,7 +231,8 @@ impl Changes<'_> {
         let cluster = state.clusters.get(&id)?;
         let members = state.hosts.iter().filter(|(_, host)| host.cluster == id);
         let cpus: Vec<_> = members.filter_map(|(host, _)| state.processors.get(host)).collect();
-        let model = common_model(cpus.iter().copied());
+        let chosen = Some(state.settings_of_cluster(id).cpu_model).filter(|model| *model != CpuModel::Cluster);
+        let model = chosen.or_else(|| common_model(cpus.iter().copied()));
         Some(ClusterRow {
             cluster: signed(id.0),
             seq: self.seq,

@@ -3,6 +3,7 @@
 mod audit;
 mod host_network;
 mod inbound;
+mod inventory;
 mod network;
 mod people;
 mod request;
@@ -31,6 +32,7 @@ use crate::state::{
 pub use audit::AuditRecord;
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
+pub use inventory::{InventoryCommand, VmMetadataChange};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
@@ -613,6 +615,7 @@ pub enum Command {
     Traffic(Box<TrafficCommand>),
     HostNetwork(Box<HostNetworkCommand>),
     Inbound(Box<InboundCommand>),
+    Inventory(Box<InventoryCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -711,6 +714,7 @@ impl Command {
             Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
             Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
             Command::UserAdd { .. } => 12,
+            Command::Inventory(command) => command.feature_level(),
             Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
             Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,
             Command::VmRunOnce { .. } => crate::state::RunOnce::FEATURE_LEVEL,

@@ -447,6 +447,22 @@ events! {
     210 ApiAddressActivated level 12 { host: HostId }
     /// The host cannot serve the API address. It keeps trying unless another host gets it.
     211 ApiAddressFailed level 12 { host: HostId, why: String }
+
+    /// The cluster's name, description or CPU model changed.
+    220 ClusterChanged level 12 { cluster: ClusterId, name: String, settings: crate::state::ClusterSettings }
+    /// The cluster was deleted with its roles and policies.
+    221 ClusterRemoved level 12 { cluster: ClusterId, name: String }
+    /// Without any limit, the cluster has no quota.
+    222 QuotaChanged level 12 { cluster: ClusterId, quota: crate::quota::Quota }
+    223 HostClusterChanged level 12 { host: HostId, from: ClusterId, to: ClusterId }
+    /// The VM was moved to another cluster with its disks.
+    224 VmClusterChanged level 12 { vm: VmId, from: ClusterId, to: ClusterId }
+    /// The VM's description, comment, tags or delete protection changed.
+    225 VmMetadataChanged level 12 { vm: VmId, metadata: crate::state::VmMetadata }
+    /// The guest starts again after the shutdown that this batch requests.
+    226 VmRebootRequested level 12 { vm: VmId }
+    /// An admin of the cluster has created the disk.
+    227 DiskClusterAssigned level 12 { disk: DiskId, cluster: ClusterId }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -488,6 +504,7 @@ impl Event {
     pub fn entities(&self) -> Vec<String> {
         let host = |id: &HostId| format!("host/{id}");
         let vm = |id: &VmId| format!("vm/{id}");
+        let cluster = |id: &ClusterId| format!("cluster/{id}");
         let domain = |id: &DomainId| format!("domain/{id}");
         let job = |id: &JobId| format!("job/{id}");
         let network = |name: &str| format!("network/{name}");
@@ -657,6 +674,14 @@ impl Event {
             Event::ApiAddressReleased(e) => vec![host(&e.host)],
             Event::ApiAddressActivated(e) => vec![host(&e.host)],
             Event::ApiAddressFailed(e) => vec![host(&e.host)],
+            Event::ClusterChanged(e) => vec![cluster(&e.cluster)],
+            Event::ClusterRemoved(e) => vec![cluster(&e.cluster)],
+            Event::QuotaChanged(e) => vec![cluster(&e.cluster)],
+            Event::HostClusterChanged(e) => vec![host(&e.host), cluster(&e.from), cluster(&e.to)],
+            Event::VmClusterChanged(e) => vec![vm(&e.vm), cluster(&e.from), cluster(&e.to)],
+            Event::VmMetadataChanged(e) => vec![vm(&e.vm)],
+            Event::VmRebootRequested(e) => vec![vm(&e.vm)],
+            Event::DiskClusterAssigned(e) => vec![format!("disk/{}", e.disk), cluster(&e.cluster)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

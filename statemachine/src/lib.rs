@@ -19,6 +19,7 @@
 //! - [`evacuation`]: how guests leave a host in maintenance, and what blocks them.
 //! - [`storage`]: domains, disks, snapshots, templates, and storage jobs.
 //! - [`network`]: guest networks, addresses, and the entries that each host programs for them.
+//! - [`quota`]: the limits of clusters, and their usage.
 //! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
 //! - [`rehearsal`]: simulates a host failure or maintenance with the same rules.
 //! - [`invariants`]: R2, R3, S1, S2, N1, E2 as functions, shared by tests, fuzzing and the simulation.
@@ -44,6 +45,7 @@ pub mod mutant;
 pub mod names;
 pub mod network;
 pub mod planner;
+pub mod quota;
 pub mod rehearsal;
 pub mod rejection;
 pub mod scheduler;

@@ -154,6 +154,13 @@ pub enum Rejection {
     NetworkState { name: String, why: String },
     #[error("security group {name}: {why}")]
     SecurityGroupState { name: String, why: String },
+    #[error("cluster {name}: {why}")]
+    ClusterState { name: String, why: String },
+    #[error(
+        "the request would exceed the {resource} quota of cluster {name}: {used} in use, {requested} more requested, \
+         and the limit is {limit}; free some, or ask a site admin to raise the quota"
+    )]
+    QuotaExceeded { name: String, resource: String, used: String, requested: String, limit: String },
 }
 
 /// The category of a rejection, for HTTP statuses and exit codes.
@@ -223,6 +230,8 @@ impl Rejection {
             | Rejection::StorageState { .. }
             | Rejection::NetworkState { .. }
             | Rejection::SecurityGroupState { .. }
+            | Rejection::ClusterState { .. }
+            | Rejection::QuotaExceeded { .. }
             | Rejection::FeatureLevel { .. } => RejectionClass::Conflict,
         }
     }
@@ -253,6 +262,8 @@ impl Rejection {
             Rejection::StorageState { .. } => "storage-state",
             Rejection::NetworkState { .. } => "network-state",
             Rejection::SecurityGroupState { .. } => "security-group-state",
+            Rejection::ClusterState { .. } => "cluster-state",
+            Rejection::QuotaExceeded { .. } => "quota-exceeded",
         }
     }
 }

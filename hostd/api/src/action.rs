@@ -50,6 +50,10 @@ pub struct VmActions {
     /// Change disks, NICs and media.
     #[schema(inline)]
     pub plug: Possibility,
+    /// Shut down and start again. Absent from hosts of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(inline)]
+    pub reboot: Option<Possibility>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::ClusterSchedulingChange;
-use statemachine::state::{Cluster, CpuModel, MigrationPolicy, PolicyName};
+use statemachine::state::{Cluster, ClusterSettings, CpuModel, MigrationPolicy, PolicyName};
 use statemachine::{ClusterId, State};
 use utoipa::ToSchema;
 
@@ -22,6 +22,9 @@ pub struct ClusterView {
     pub migration: MigrationPolicy,
     #[serde(default)]
     pub scheduling: ClusterSchedulingView,
+    /// The description, and the CPU model that an admin has chosen.
+    #[serde(default)]
+    pub settings: ClusterSettings,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -50,6 +53,7 @@ impl ClusterView {
                 balance: options.balance,
                 ha_reservation: options.ha_reservation,
             },
+            settings: state.settings_of_cluster(id),
         }
     }
 }

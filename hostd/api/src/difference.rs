@@ -145,6 +145,7 @@ fn changed_vms(before: &State, after: &State) -> BTreeSet<VmId> {
     changed.extend(before.pauses.changed(&after.pauses));
     changed.extend(before.memory_targets.changed(&after.memory_targets));
     changed.extend(before.vm_scheduling.changed(&after.vm_scheduling));
+    changed.extend(before.vm_metadata.changed(&after.vm_metadata));
     changed
 }
 

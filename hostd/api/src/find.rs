@@ -42,13 +42,19 @@ pub fn directory(state: &State, text: &str) -> Result<Arc<Directory>, Rejection>
 }
 
 pub fn cluster(state: &State, text: &str) -> Result<ClusterId, Rejection> {
-    if let Some((id, _)) = state.clusters.iter().find(|(_, cluster)| cluster.name == text) {
+    let name = names::normal(&text.to_lowercase());
+    if let Some((id, _)) = state.clusters.iter().find(|(_, cluster)| cluster.name.to_lowercase() == name) {
         return Ok(*id);
     }
     match text.parse().map(ClusterId) {
         Ok(id) if state.clusters.contains(&id) => Ok(id),
-        _ => Err(Rejection::NotFound { noun: Noun::Cluster, name: shortened(text) }),
+        _ => Err(no_cluster(text)),
     }
+}
+
+/// The not-found error, which is also returned for a cluster that the caller may not see.
+pub fn no_cluster(text: &str) -> Rejection {
+    Rejection::NotFound { noun: Noun::Cluster, name: shortened(text) }
 }
 
 pub fn affinity_group(state: &State, text: &str) -> Result<AffinityGroupId, Rejection> {

@@ -9,6 +9,7 @@
 //!   states.
 //! - [`action`]: which actions a VM or host allows now, and why the others are unavailable.
 //! - [`storage`]: domains, disks, snapshots, templates, pools, jobs. [`network`]: networks and their addresses.
+//! - [`inventory`]: new clusters, quotas, and the metadata of VMs. [`search`]: the search language of lists.
 //! - [`guest`]: guest agent requests.
 //! - [`support`]: host diagnostics.
 //! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
@@ -33,6 +34,7 @@ mod event_schema;
 pub mod find;
 pub mod guest;
 pub mod host;
+pub mod inventory;
 pub mod network;
 pub mod people;
 pub mod problem;
@@ -41,6 +43,7 @@ mod redact;
 pub mod rehearsal;
 pub mod rows;
 pub mod sample;
+pub mod search;
 pub mod secret;
 pub mod session;
 pub mod site;

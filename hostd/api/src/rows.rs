@@ -85,6 +85,10 @@ pub struct VmRow {
     /// Absent for the default priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub highly_available: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
     /// IP addresses reported by the guest agent, without prefix lengths and link-local addresses.
     pub addresses: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

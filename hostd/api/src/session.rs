@@ -120,7 +120,7 @@ pub struct SessionView {
     /// True for a local user with a password.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_change_password: bool,
-    /// True for a user who administers the default cluster.
+    /// True for a user who administers a cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_create_vms: bool,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use statemachine::command::{VmChange, VmSchedulingChange, VmSpecChange};
 use statemachine::ids::{JobId, MigrationId};
@@ -11,20 +12,21 @@ use statemachine::scheduler::Explanation;
 use statemachine::state::{
     Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, GuestFacts, GuestStatus, Migration,
     MigrationProgress, Nic, Plugs, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode, Suspension, SuspensionPhase,
-    Vm, VmScheduling, VmSpec,
+    Vm, VmMetadata, VmScheduling, VmSpec,
 };
 use statemachine::view::{VmStatus, vm_status};
 use statemachine::{ClusterId, Epoch, HostId, Seq, State, VmId};
 use utoipa::ToSchema;
 
 use crate::spec::{DiskBody, VmSpecBody, normalize_path};
+use crate::time;
 
 /// `POST /v1/vms`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VmCreate {
     pub name: String,
-    /// Default: the `Default` cluster.
+    /// Default: the first cluster that the caller administers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub cluster: Option<ClusterId>,
@@ -263,6 +265,20 @@ pub struct VmView {
     #[schema(inline)]
     #[serde(default)]
     pub scheduling: VmScheduling,
+    /// Absent if the VM has no description, comment, tags or delete protection.
+    #[serde(default, skip_serializing_if = "VmMetadata::is_empty")]
+    pub metadata: VmMetadata,
+    /// Absent for a VM that was created below feature level 12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub created: Option<Timestamp>,
+    /// The last start. A migration or a resume is not a start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub started: Option<Timestamp>,
+    /// The guest is shutting down, and starts again afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rebooting: bool,
 }
 
 /// Restart backoff after unexpected exits in quick succession.
@@ -357,6 +373,7 @@ pub struct ExitView {
 impl VmView {
     pub fn of(state: &State, id: VmId, vm: &Vm) -> VmView {
         let host = vm.permit.map(|permit| permit.host);
+        let times = state.vm_times.get(&id).copied().unwrap_or_default();
         VmView {
             id,
             name: vm.name.clone(),
@@ -396,6 +413,10 @@ impl VmView {
             addresses: state.current_addresses(id).map(|(_, address)| address.clone()).collect(),
             memory_target_mib: state.memory_targets.get(&id).copied(),
             scheduling: state.vm_scheduling.get(&id).cloned().unwrap_or_default(),
+            metadata: state.vm_metadata.get(&id).cloned().unwrap_or_default(),
+            created: times.created_ms.map(time::of_ms),
+            started: times.started_ms.map(time::of_ms),
+            rebooting: state.reboots.contains(&id),
         }
     }
 }

@@ -30,6 +30,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_drops(metrics, host, &fold.state);
     set_host_network(metrics, member.own(), &fold.state);
     set_inbound(metrics, member.own(), &fold.state);
+    set_quotas(metrics, &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
         set_usage(metrics, sample);
@@ -166,6 +167,24 @@ fn set_inbound(metrics: &Metrics, own: HostId, state: &State) {
     if let Some(api) = state.api_address() {
         let is_holder = api.holder == Some(own) && api.phase == ApiPhase::Active;
         metrics.network_api_address.with_label_values(&[api.address.to_string()]).set(is_holder.into());
+    }
+}
+
+fn set_quotas(metrics: &Metrics, state: &State) {
+    metrics.cluster_quota.reset();
+    for view in hostd_api::inventory::QuotaView::of(state, state.quotas.iter().map(|(cluster, _)| *cluster)) {
+        for (resource, limit, used) in [
+            ("vcpus", view.limits.vcpus, view.usage.vcpus),
+            ("memory_mib", view.limits.memory_mib, view.usage.memory_mib),
+            ("storage_bytes", view.limits.storage_bytes, view.usage.storage_bytes),
+        ] {
+            for (kind, value) in limit.into_iter().flat_map(|limit| [("limit", limit), ("used", used)]) {
+                metrics
+                    .cluster_quota
+                    .with_label_values(&[view.cluster_name.as_str(), resource, kind])
+                    .set(value as f64);
+            }
+        }
     }
 }
 

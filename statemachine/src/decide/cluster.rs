@@ -1,11 +1,148 @@
-//! The scheduling policy of a cluster.
+//! Clusters: their creation, settings and scheduling policy, and moving hosts and VMs between them.
 
-use super::{Context, Decided, form};
+use super::context::wrong_state;
+use super::storage::attach;
+use super::{Context, Decided, HOSTS_MAX, form, metadata};
 use crate::command::ClusterSchedulingChange;
-use crate::event::ClusterSchedulingChanged;
-use crate::ids::ClusterId;
-use crate::rejection::Rejection;
-use crate::state::{ClusterOptions, SchedulingPolicy};
+use crate::event::{
+    ClusterChanged, ClusterCreated, ClusterRemoved, ClusterSchedulingChanged, HostClusterChanged, VmClusterChanged,
+};
+use crate::ids::{ClusterId, HostId, VmId};
+use crate::names;
+use crate::rejection::{Noun, Rejection};
+use crate::state::{ClusterOptions, ClusterSettings, CpuModel, Created, SchedulingPolicy};
+
+pub(super) fn create(context: &Context<'_>, name: &str, settings: &ClusterSettings) -> Result<Decided, Rejection> {
+    if context.state.clusters.len() >= HOSTS_MAX {
+        return Err(form::invalid("cluster", format!("a site can have at most {HOSTS_MAX} clusters")));
+    }
+    let cluster = ClusterId(context.seq.0);
+    let name = checked_name(context, cluster, name)?;
+    check_settings(settings)?;
+    let data_center = context.cluster(context.cluster_or_default(None)?)?.data_center;
+    let created = ClusterCreated { cluster, data_center, name: name.clone(), scheduling: SchedulingPolicy::default() };
+    // Older hosts assume one cluster. The second event has the feature level that keeps them from getting another.
+    let events = vec![created.into(), ClusterChanged { cluster, name, settings: settings.clone() }.into()];
+    Ok(Decided::many(events).creating(Created::Cluster(cluster)))
+}
+
+pub(super) fn change(
+    context: &Context<'_>,
+    cluster: ClusterId,
+    name: Option<&str>,
+    description: Option<&str>,
+    cpu_model: Option<CpuModel>,
+) -> Result<Decided, Rejection> {
+    let (known, before) = (context.cluster(cluster)?, context.state.settings_of_cluster(cluster));
+    let name = checked_name(context, cluster, name.unwrap_or(&known.name))?;
+    let description = description.unwrap_or(&before.description).to_owned();
+    let settings = ClusterSettings { description, cpu_model: cpu_model.unwrap_or(before.cpu_model) };
+    check_settings(&settings)?;
+    if settings.cpu_model != before.cpu_model {
+        let mut members = context.state.hosts.iter().filter(|(_, host)| host.cluster == cluster);
+        members.try_for_each(|(host, _)| check_cpu(context, *host, &name, settings.cpu_model))?;
+    }
+    match (&name, &settings) == (&known.name, &before) {
+        true => Ok(Decided::nothing()),
+        false => Ok(Decided::one(ClusterChanged { cluster, name, settings })),
+    }
+}
+
+/// Commands take a name or an id, so a name is never a number.
+fn checked_name(context: &Context<'_>, cluster: ClusterId, typed: &str) -> Result<String, Rejection> {
+    let name = names::vm(typed).map_err(|why| form::invalid("cluster name", why))?;
+    if name.parse::<u64>().is_ok() {
+        return Err(form::invalid("cluster name", "must not have the format of an id"));
+    }
+    let mut others = context.state.clusters.iter().filter(|(id, _)| **id != cluster);
+    match others.find(|(_, other)| other.name.to_lowercase() == name.to_lowercase()) {
+        Some((_, other)) => Err(Rejection::NameTaken { noun: Noun::Cluster, name: other.name.clone() }),
+        None => Ok(name),
+    }
+}
+
+fn check_settings(settings: &ClusterSettings) -> Result<(), Rejection> {
+    if settings.cpu_model == CpuModel::HostNested {
+        return Err(form::invalid("CPU model", "host-nested prevents migration; set it on the VMs that need it"));
+    }
+    form::text("description", &settings.description, metadata::DESCRIPTION_MAX)
+}
+
+/// A host that has not reported its CPU yet is accepted, and the scheduler checks it later.
+fn check_cpu(context: &Context<'_>, host: HostId, cluster: &str, model: CpuModel) -> Result<(), Rejection> {
+    if context.state.processors.get(&host).is_none_or(|cpu| cpu.runs(model)) {
+        return Ok(());
+    }
+    let (host, model) = (&context.host(host)?.name, model.name());
+    let why = format!(
+        "host {host} does not support the CPU model {model}; choose an older model, or another cluster for that host"
+    );
+    Err(Rejection::ClusterState { name: cluster.to_owned(), why })
+}
+
+pub(super) fn remove(context: &Context<'_>, cluster: ClusterId) -> Result<Decided, Rejection> {
+    let (state, name) = (context.state, context.cluster(cluster)?.name.clone());
+    // Without its cluster, a disk would be available to a user who administers all the others.
+    let mut disks = state.disk_clusters.iter().filter(|(_, owner)| **owner == cluster);
+    let why = if state.default_cluster() == Some(cluster) {
+        "it is the default cluster, which new hosts join; rename it instead".to_owned()
+    } else if let Some(vm) = state.vms.values().find(|vm| vm.cluster == cluster) {
+        format!("it still has VM {0}; delete the VM, or run `quorate vm set {0} --cluster NAME`", vm.name)
+    } else if let Some(host) = state.hosts.values().find(|host| host.cluster == cluster) {
+        format!("it still has host {0}; run `quorate host set {0} --cluster NAME`", host.name)
+    } else if let Some(group) = state.affinity_groups.values().find(|group| group.cluster == cluster) {
+        format!("it still has affinity group {0}; run `quorate affinity delete {0}`", group.name)
+    } else if let Some(disk) = disks.find_map(|(disk, _)| state.disks.get(disk)) {
+        format!("it still has disk {}; delete the disk, or attach it to a VM of another cluster", disk.name)
+    } else {
+        return Ok(Decided::one(ClusterRemoved { cluster, name }));
+    };
+    Err(Rejection::ClusterState { name, why })
+}
+
+pub(super) fn move_host(context: &Context<'_>, host: HostId, to: ClusterId) -> Result<Decided, Rejection> {
+    let (state, known, target) = (context.state, context.host(host)?, context.cluster(to)?);
+    if known.cluster == to {
+        return Ok(Decided::nothing());
+    }
+    check_cpu(context, host, &target.name, state.settings_of_cluster(to).cpu_model)?;
+    let mut suspended = state.suspensions.iter().filter(|(_, suspension)| suspension.host == host);
+    let why = if known.usage.vms > 0 || state.migrations.values().any(|it| it.from == host || it.to == host) {
+        format!("it cannot change its cluster while it runs VMs; run `quorate host maintenance {} --wait`", known.name)
+    } else if let Some(vm) = suspended.find_map(|(vm, _)| state.vms.get(vm)) {
+        format!("it cannot change its cluster while VM {} is suspended on it; start or power off that VM", vm.name)
+    } else if let Some((job, _)) = state.jobs.iter().find(|(_, job)| job.host == Some(host) && job.vm.is_some()) {
+        format!("it cannot change its cluster while it runs a job of a VM; run `quorate job wait {job}`")
+    } else if let Some(group) = state.affinity_groups.values().find(|group| group.has_host(host)) {
+        in_affinity_group(&group.name)
+    } else {
+        return Ok(Decided::one(HostClusterChanged { host, from: known.cluster, to }));
+    };
+    Err(Rejection::HostState { name: known.name.clone(), why })
+}
+
+pub(super) fn move_vm(context: &Context<'_>, vm: VmId, to: ClusterId) -> Result<Decided, Rejection> {
+    let (state, known) = (context.state, context.vm(vm)?);
+    context.cluster(to)?;
+    if known.cluster == to {
+        return Ok(Decided::nothing());
+    }
+    attach::check_idle(state, vm, known)?;
+    let why = if state.held_spec(&vm, known).is_some() {
+        format!("it must be stopped to change its cluster; run `quorate vm stop {}`", known.name)
+    } else if let Some(member) = state.pool_members.get(&vm) {
+        format!("it belongs to pool {}, whose VMs stay in the default cluster; clone it instead", member.pool)
+    } else if let Some(group) = state.affinity_groups.values().find(|group| group.has_vm(vm)) {
+        in_affinity_group(&group.name)
+    } else {
+        return Ok(Decided::one(VmClusterChanged { vm, from: known.cluster, to }));
+    };
+    Err(wrong_state(known, why))
+}
+
+fn in_affinity_group(group: &str) -> String {
+    format!("it is in affinity group {group} of its cluster; remove it with `quorate affinity set {group}`")
+}
 
 pub(super) fn schedule(
     context: &Context<'_>,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::site;
-use crate::command::{Objection, ReportId, Request};
+use crate::command::{Actor, Objection, ReportId, Request};
 use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, VmId};
 use crate::mutant::{self, Mutant};
 use crate::rejection::{Noun, Rejection};
 use crate::scheduler::{self, Explanation};
 use crate::stamp::Stamp;
-use crate::state::{Cluster, DataCenter, Desired, Host, Permit, State, Vm};
+use crate::state::{Cluster, DataCenter, Desired, Host, Permit, Roles, Scope, State, UserRole, Vm};
 
 pub(super) struct Context<'a> {
     pub(super) state: &'a State,
@@ -41,11 +41,18 @@ impl<'a> Context<'a> {
         found(self.state.clusters.get(&id), Noun::Cluster, id)
     }
 
-    /// Validates `id`, or returns the first cluster if there is none.
+    /// Validates `id`. The default is the first cluster that the requesting user administers, or else the site's first.
     pub(super) fn cluster_or_default(&self, id: Option<ClusterId>) -> Result<ClusterId, Rejection> {
-        let default = || self.state.clusters.iter().next().map(|(id, _)| *id);
+        let default =
+            || self.narrow_roles().and_then(|it| it.first_admin_cluster(self.state)).or(self.state.default_cluster());
         let id = id.or_else(default).ok_or(Rejection::NotInitialised)?;
         self.cluster(id).map(|_| id)
+    }
+
+    /// The roles of the requesting user, unless they are a site admin. `None` for other actors too.
+    pub(super) fn narrow_roles(&self) -> Option<Roles> {
+        let Actor::User { token: Some(token), .. } = self.request.actor else { return None };
+        Some(self.state.roles_of(token)).filter(|roles| roles.on(self.state, Scope::Site) < Some(UserRole::Admin))
     }
 
     pub(super) fn vm(&self, id: VmId) -> Result<&'a Vm, Rejection> {
@@ -87,6 +94,14 @@ impl<'a> Context<'a> {
         vm: &Vm,
         pinned: Option<HostId>,
     ) -> Result<(HostId, BootId, Arc<Explanation>), Rejection> {
+        if pinned.and_then(|host| self.state.hosts.get(&host)).is_some_and(|host| host.cluster != vm.cluster) {
+            let why = format!(
+                "the requested host is in another cluster; to move the stopped VM there, run `quorate vm set {} \
+                 --cluster NAME`",
+                vm.name
+            );
+            return Err(wrong_state(vm, why));
+        }
         let no_host_fits =
             |explanation| Rejection::NoHostFits { name: vm.name.clone(), explanation: Box::new(explanation) };
         let decided_on = Seq(self.seq.0 - 1);

@@ -13,11 +13,14 @@ mod directory_sync;
 mod fencing;
 mod form;
 mod host;
+mod metadata;
 mod migration;
 mod network;
 mod people;
 mod permission;
 mod power;
+mod quota;
+mod reboot;
 mod recover;
 mod release;
 mod run_once;
@@ -33,12 +36,13 @@ mod webhook;
 
 pub use self::affinity::check_scheduling;
 pub use self::host::HOSTS_MAX;
+pub use self::metadata::changed_metadata;
 pub use self::network::addresses::address_problem;
 pub use self::permission::{Right, Role};
 pub use self::site::FEATURE_LEVEL;
 
 use self::context::Context;
-use crate::command::{Command, IdempotencyKey, Objection, Placing, Request};
+use crate::command::{Command, IdempotencyKey, InventoryCommand, Objection, Placing, Request};
 use crate::event::Event;
 use crate::ids::Seq;
 use crate::rejection::Rejection;
@@ -84,6 +88,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
     storage::mirror::end_together(&context, &mut decided.events);
     network::addresses::reconcile(&context, &mut decided.events)?;
     size_limit::check(state, &decided.events)?;
+    quota::check(&context, &decided.events)?;
     let activated = decided.events.iter().filter_map(|event| match event {
         Event::FeatureLevelActivated(activated) => Some(activated.level),
         _ => None,
@@ -253,9 +258,30 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::Inbound(command) => network::inbound::dispatch(context, command),
         Command::Traffic(command) => network::policies::dispatch(context, command),
 
+        Command::Inventory(command) => dispatch_inventory(context, command),
+
         Command::Storage(command) => storage::dispatch(context, command),
         Command::SpmGrant { data_center, host } => spm::grant(context, *data_center, *host),
         Command::SpmRelease { data_center } => spm::release(context, *data_center),
+    }
+}
+
+fn dispatch_inventory(context: &Context<'_>, command: &InventoryCommand) -> Result<Decided, Rejection> {
+    use InventoryCommand::*;
+    match command {
+        ClusterCreate { name, settings } => cluster::create(context, name, settings),
+        ClusterChange { cluster, name, description, cpu_model } => {
+            cluster::change(context, *cluster, name.as_deref(), description.as_deref(), *cpu_model)
+        }
+        ClusterRemove { cluster } => cluster::remove(context, *cluster),
+        QuotaSet { cluster, quota } => quota::set(context, *cluster, *quota),
+        HostClusterSet { host, cluster } => cluster::move_host(context, *host, *cluster),
+        VmClusterSet { vm, cluster } => cluster::move_vm(context, *vm, *cluster),
+        VmMetadataSet { vm, change } => metadata::set(context, *vm, change),
+        VmReboot { vm } => reboot::request(context, *vm),
+        VmClone { cluster, name, from, full, domain, change } => {
+            storage::clone_into(context, *cluster, name, *from, *full, *domain, change)
+        }
     }
 }
 

@@ -9,7 +9,7 @@ mod scope;
 mod storage;
 
 use super::Context;
-use crate::command::{Actor, Command, InboundCommand, Placing, Request, StorageCommand};
+use crate::command::{Actor, Command, InboundCommand, InventoryCommand, Placing, Request, StorageCommand};
 use crate::ids::{HostId, TokenId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
@@ -108,6 +108,10 @@ impl Role {
             Command::Inbound(command) => match **command {
                 InboundCommand::ApiReport { host, .. } => self == Role::Host(host),
                 InboundCommand::ApiAssign { .. } => self == Role::Duty,
+                _ => self == Role::Administrator,
+            },
+            Command::Inventory(command) => match **command {
+                InventoryCommand::VmReboot { .. } => self.has(Right::Operate),
                 _ => self == Role::Administrator,
             },
             Command::ReportPower { by, .. } => self == Role::Host(*by),

@@ -34,6 +34,11 @@ impl Context<'_> {
         if self.state.vms.get(&vm).is_some_and(is_over) {
             events.push(VmDesiredChanged { vm, desired: Desired::Stopped(stopped) }.into());
         }
+        // If the host fails during a reboot, the VM restarts only if it would have done so while running.
+        let restarts = |known: &Vm| evidence == ReleaseEvidence::Host || known.restarts_after(reason);
+        if self.state.reboots.contains(&vm) && self.state.vms.get(&vm).is_some_and(restarts) {
+            events.push(VmDesiredChanged { vm, desired: Desired::Running }.into());
+        }
         events
     }
 }

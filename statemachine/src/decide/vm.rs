@@ -46,6 +46,7 @@ pub(super) fn define(
         return Err(Rejection::NameTaken { noun: Noun::Vm, name: name.to_owned() });
     }
     let cluster = context.cluster_or_default(cluster)?;
+    attach::check_in_cluster(context.state, cluster, &spec)?;
     let assigned_macs = network::macs::assign(context, vm, cluster, &[], &mut spec)?;
     check_can_define(context, vm, &spec)?;
     events.push(VmDefined { vm, name: name.to_owned(), cluster, spec: Arc::new(spec), run_strategy }.into());
@@ -117,7 +118,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
             RunStrategy::Halted => Some(Desired::Stopped(StopMode::Shutdown)),
             RunStrategy::Manual => None,
         };
-        if let Some(desired) = desired.filter(|desired| changes_desired(known, *desired)) {
+        if let Some(desired) = desired.filter(|desired| changes_desired(context.state, vm, known, *desired)) {
             if matches!(desired, Desired::Stopped(_)) {
                 events.extend(migration::abort(context.state, vm, AbortReason::Cancelled));
                 events.extend(suspension::abort(context.state, vm, AbortReason::Cancelled));
@@ -198,18 +199,25 @@ pub(super) fn other_vm_with_uuid(state: &State, vm: VmId, uuid: Uuid) -> Option<
     state.vms.iter().find(|(id, other)| **id != vm && has_uuid(id, other)).map(|(_, other)| other)
 }
 
-/// Whether `desired` changes the desired state. A shutdown request does not override a power-off.
-fn changes_desired(vm: &Vm, desired: Desired) -> bool {
+/// Whether `desired` changes the desired state. A shutdown request does not override a power-off, but ends a reboot.
+fn changes_desired(state: &State, id: VmId, vm: &Vm, desired: Desired) -> bool {
     let settled = match (vm.desired, desired) {
         (Desired::Running, Desired::Running) => true,
         (Desired::Stopped(_), Desired::Stopped(StopMode::Shutdown)) => true,
         (before, now) => before == now,
     };
-    !settled
+    !settled || state.reboots.contains(&id)
 }
 
 pub(super) fn delete(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
     let known = context.vm(vm)?;
+    if context.state.vm_metadata.get(&vm).is_some_and(|metadata| metadata.delete_protected) {
+        let why = format!(
+            "it has delete protection; turn that off first: `quorate vm set {} --delete-protection false`",
+            known.name
+        );
+        return Err(wrong_state(known, why));
+    }
     if known.permit.is_some() {
         let why = format!("it is running, or may be running; stop it first: `quorate vm stop {}`", known.name);
         return Err(wrong_state(known, why));
@@ -241,6 +249,7 @@ pub(super) fn want_running(context: &Context<'_>, vm: VmId) -> Result<Decided, R
     }
     match (known.permit, known.desired) {
         (Some(_), Desired::Running) => return Ok(Decided::nothing()),
+        (Some(_), Desired::Stopped(_)) if context.state.reboots.contains(&vm) => return Ok(Decided::nothing()),
         (Some(_), Desired::Stopped(_)) => {
             return Err(wrong_state(known, "it is powering down; start it when it is down"));
         }
@@ -320,7 +329,7 @@ pub(super) fn stop(context: &Context<'_>, vm: VmId, mode: StopMode) -> Result<De
     }
     let desired = Desired::Stopped(mode);
     let down_already = known.permit.is_none() && matches!(known.desired, Desired::Stopped(_));
-    if changes_desired(known, desired) && !down_already {
+    if changes_desired(context.state, vm, known, desired) && !down_already {
         events.extend(migration::abort(context.state, vm, AbortReason::Cancelled));
         events.push(VmDesiredChanged { vm, desired }.into());
     }

@@ -8,6 +8,7 @@ mod devices;
 mod host;
 mod host_network;
 mod inbound;
+mod inventory;
 mod migration;
 mod network;
 mod people;
@@ -36,6 +37,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
             site::update(state, |site| site.feature_level = e.level);
             usage::recompute(state);
             host::note_losses(state, at);
+            inventory::claim_all_disks(state);
         }
         Event::VoterCountChanged(e) => site::update(state, |site| site.voters = e.voters),
         Event::SiteRecovered(e) => site::recovered(state, e, at),
@@ -197,6 +199,15 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::ApiAddressReleased(_) => inbound::api_phase(state, ApiPhase::Released),
         Event::ApiAddressActivated(_) => inbound::api_phase(state, ApiPhase::Active),
         Event::ApiAddressFailed(e) => inbound::api_phase(state, ApiPhase::Failed(e.why.clone())),
+
+        Event::ClusterChanged(e) => inventory::cluster_changed(state, e),
+        Event::ClusterRemoved(e) => inventory::cluster_removed(state, e),
+        Event::QuotaChanged(e) => inventory::quota_changed(state, e),
+        Event::HostClusterChanged(e) => inventory::host_moved(state, e),
+        Event::VmClusterChanged(e) => inventory::vm_moved(state, e),
+        Event::VmMetadataChanged(e) => inventory::metadata_changed(state, e),
+        Event::VmRebootRequested(e) => state.reboots.insert(e.vm, ()),
+        Event::DiskClusterAssigned(e) => state.disk_clusters.insert(e.disk, e.cluster),
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

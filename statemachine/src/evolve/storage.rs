@@ -11,6 +11,7 @@ pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
         state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
     }
     state.domains.insert(e.domain, e.definition.clone());
+    super::inventory::claim_all_disks(state);
 }
 
 pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
@@ -23,6 +24,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     let left: std::collections::BTreeSet<_> = state.volumes.values().map(|volume| volume.disk).collect();
     state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
+    state.disk_clusters.retain(|disk, _| state.disks.contains(disk));
 }
 
 /// Roles end with the last version, so that a later template of the same name inherits none.
@@ -58,6 +60,7 @@ pub(super) fn disk_defined(state: &mut State, e: &event::DiskDefined) {
 pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
     if let Some(disk) = state.disks.remove(&e.disk) {
         state.disk_names.remove(&disk.name);
+        state.disk_clusters.remove(&e.disk);
     }
 }
 

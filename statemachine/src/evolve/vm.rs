@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{At, affinity, devices, host, suspension, usage};
+use super::{At, affinity, devices, host, inventory, suspension, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{
@@ -30,6 +30,8 @@ pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
     };
     state.vm_names.insert(e.name.clone(), e.vm);
     state.vms.insert(e.vm, vm);
+    inventory::record_creation(state, e.vm, at);
+    inventory::claim_disks(state, e.vm, None);
 }
 
 pub(super) fn renamed(state: &mut State, e: &event::VmRenamed) {
@@ -45,7 +47,9 @@ pub(super) fn spec_changed(state: &mut State, e: &event::VmSpecChanged) {
     if state.vms.get(&e.vm).is_some_and(|vm| vm.spec == e.spec) {
         devices::reinsert_media(state, e.vm);
     }
+    let former = state.vms.get(&e.vm).map(|vm| vm.spec.clone());
     state.vms.update(&e.vm, |vm| vm.spec = e.spec.clone());
+    inventory::claim_disks(state, e.vm, former.as_deref());
     change_media(state, e.vm);
 }
 
@@ -103,12 +107,15 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.run_once.remove(&e.vm);
         state.snapshot_schedules.remove(&e.vm);
         state.pool_members.remove(&e.vm);
+        state.vm_metadata.remove(&e.vm);
+        state.vm_times.remove(&e.vm);
         state.roles.retain(|(_, scope), _| *scope != Scope::Vm(e.vm));
         affinity::forget_vm(state, e.vm);
     }
 }
 
 pub(super) fn desired_changed(state: &mut State, e: &event::VmDesiredChanged, at: At) {
+    state.reboots.remove(&e.vm);
     state.setbacks.remove(&e.vm);
     state.vms.update(&e.vm, |vm| {
         vm.desired = e.desired;
@@ -121,7 +128,11 @@ pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: 
     // A new placement supersedes any failback.
     state.evacuees.remove(&e.vm);
     let resumed = suspension::start_resume(state, e.vm, epoch);
+    let is_resume = resumed.is_some();
     let Some(spec) = resumed.or_else(|| settled_spec(state, e.vm)) else { return };
+    if !is_resume {
+        inventory::record_start(state, e.vm, at);
+    }
     state.reopen(e.vm, Some(&spec));
     state.vms.update(&e.vm, |vm| {
         vm.permit = Some(Permit { epoch, host: e.host, boot: e.boot, release: e.release });
@@ -179,6 +190,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
     state.plugs.remove(&e.vm);
     state.memory_targets.remove(&e.vm);
     state.former_gateways.remove(&e.vm);
+    state.reboots.remove(&e.vm);
     if state.suspensions.get(&e.vm).is_some_and(|it| it.epoch() == Some(e.epoch)) {
         state.suspensions.remove(&e.vm);
     }

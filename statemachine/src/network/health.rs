@@ -70,8 +70,8 @@ impl State {
         })
     }
 
-    /// Why a host is `NonOperational`: it lacks a required network, and another host has them all. Otherwise every host
-    /// could be out of service, also for the guests that use none of these networks.
+    /// Why a host is `NonOperational`: it lacks a required network, and another host of its cluster has them all.
+    /// Otherwise every host could be out of service, also for the guests that use none of these networks.
     pub fn lacks_required_network(&self, host: HostId) -> Option<String> {
         let first_lacking = |host: HostId| {
             let is_required = |name: &&String| self.physical_networks.get(*name).is_some_and(|it| it.required);
@@ -83,10 +83,11 @@ impl State {
             })
         };
         let why = first_lacking(host)?;
+        let cluster = self.hosts.get(&host)?.cluster;
         let has_all = |(id, other): (&HostId, &Host)| {
             let has_reported = self.host_overlays.contains(id) || self.physical_networks.is_empty();
             let is_active = other.administrative == Administrative::Active && !other.is_witness();
-            has_reported && is_active && self.is_alive(*id) && first_lacking(*id).is_none()
+            other.cluster == cluster && has_reported && is_active && self.is_alive(*id) && first_lacking(*id).is_none()
         };
         self.hosts.iter().any(has_all).then_some(why)
     }

@@ -242,4 +242,14 @@ maps! {
     /// The id of the NIC that each attached floating address leads to.
     FloatingAttachment: floating_attachments as "floating_attachment", (VmId, Ipv4Addr) => String;
     ApiAddress: api_addresses as "api_address", SiteId => ApiAddress;
+    /// The settings of clusters that have any. Level 12, like the maps below.
+    ClusterSettings: cluster_settings as "cluster_settings", ClusterId => super::ClusterSettings;
+    Quota: quotas as "quota", ClusterId => crate::quota::Quota;
+    /// The cluster that has last used a disk, or whose admin has created it. ISO images and templates have none.
+    DiskCluster: disk_clusters as "disk_cluster", DiskId => ClusterId;
+    /// The metadata of VMs that have any.
+    VmMetadata: vm_metadata as "vm_metadata", VmId => super::VmMetadata;
+    VmTimes: vm_times as "vm_times", VmId => super::VmTimes;
+    /// Guests that are shutting down, and start again afterwards.
+    Reboot: reboots as "reboot", VmId => ();
 }

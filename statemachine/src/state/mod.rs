@@ -12,6 +12,7 @@ pub mod history;
 mod host;
 mod host_machine;
 mod image;
+mod inventory;
 mod loss;
 mod migration;
 mod people;
@@ -40,6 +41,7 @@ pub use guest_facts::*;
 pub use host::*;
 pub use host_machine::*;
 pub use image::*;
+pub use inventory::*;
 pub use loss::*;
 pub use migration::*;
 pub use people::*;
@@ -171,6 +173,8 @@ impl State {
     /// Resolves a CPU model for a guest that starts now. If no host of the cluster has reported its CPU, the model is
     /// unchanged, and a guest with `cluster` gets its host's CPU.
     pub fn settled_model(&self, cluster: ClusterId, model: CpuModel) -> CpuModel {
+        let chosen = self.cluster_settings.get(&cluster).filter(|_| model == CpuModel::Cluster);
+        let model = chosen.map_or(model, |settings| settings.cpu_model);
         let members = self.hosts.iter().filter(|(_, host)| host.cluster == cluster && !host.is_witness());
         let known: Vec<_> = members.filter_map(|(id, _)| self.processors.get(id)).collect();
         settled(model, known.iter().copied())

@@ -300,7 +300,7 @@ impl Roles {
 }
 
 impl State {
-    /// The cluster of clones, of pool VMs, and of VMs that name none.
+    /// The cluster that hosts join, and that of pool VMs.
     pub(crate) fn default_cluster(&self) -> Option<ClusterId> {
         self.clusters.iter().next().map(|(id, _)| *id)
     }

@@ -44,6 +44,8 @@ impl Vm {
             // The model was resolved at the start.
             wanted.cpu.model = granted.cpu.model;
         }
+        // A migration reads its limits from the definition.
+        wanted.migration = granted.migration;
         wanted != **granted
     }
 

@@ -10,7 +10,7 @@ use super::{
     TemplateId, VolumeId, disks_of,
 };
 use crate::ids::VmId;
-use crate::state::{State, VmSpec};
+use crate::state::{INVENTORY_LEVEL, State, VmMetadata, VmSpec};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Description {
@@ -28,6 +28,7 @@ pub enum Described {
     Template(TemplateId, Template),
     Vm { id: VmId, name: String, spec: Arc<VmSpec> },
     Snapshot(VmId, SnapshotId, Snapshot),
+    VmMetadata(VmId, VmMetadata),
 }
 
 impl Described {
@@ -35,6 +36,7 @@ impl Described {
     pub(crate) fn feature_level(&self) -> u32 {
         match self {
             Described::Volume(..) | Described::Disk(..) => super::FEATURE_LEVEL,
+            Described::VmMetadata(..) => INVENTORY_LEVEL,
             Described::Template(_, Template { spec, .. })
             | Described::Vm { spec, .. }
             | Described::Snapshot(_, _, Snapshot { spec, .. }) => spec.feature_level().max(super::FEATURE_LEVEL),
@@ -58,7 +60,7 @@ impl Description {
                     named.extend(disk.top);
                 }
                 Described::Snapshot(_, _, snapshot) => named.extend(snapshot.all_volumes()),
-                Described::Template(..) | Described::Vm { .. } => {}
+                Described::Template(..) | Described::Vm { .. } | Described::VmMetadata(..) => {}
             }
         }
         let disks: BTreeSet<_> = under.difference(&named).filter_map(|volume| owners.get(volume)).collect();
@@ -85,6 +87,7 @@ impl Description {
             let snapshots = state.snapshots_of(*id);
             if is_here(&vm.spec) || snapshots.iter().any(|(_, snapshot)| is_here(&snapshot.spec)) {
                 items.push(Described::Vm { id: *id, name: vm.name.clone(), spec: vm.spec.clone() });
+                items.extend(state.vm_metadata.get(id).map(|metadata| Described::VmMetadata(*id, metadata.clone())));
                 items
                     .extend(snapshots.into_iter().map(|(snapshot, it)| Described::Snapshot(*id, snapshot, it.clone())));
             }

@@ -331,6 +331,32 @@ fn samples() -> Vec<Event> {
         ApiAddressReleased { host }.into(),
         ApiAddressActivated { host }.into(),
         ApiAddressFailed { host, why: text() }.into(),
+        ClusterChanged {
+            cluster: ClusterId(2),
+            name: text(),
+            settings: ClusterSettings { description: text(), cpu_model: CpuModel::V3 },
+        }
+        .into(),
+        ClusterRemoved { cluster: ClusterId(2), name: text() }.into(),
+        QuotaChanged {
+            cluster: ClusterId(2),
+            quota: statemachine::quota::Quota { vcpus: Some(8), memory_mib: None, storage_bytes: Some(1 << 40) },
+        }
+        .into(),
+        HostClusterChanged { host, from: ClusterId(1), to: ClusterId(2) }.into(),
+        VmClusterChanged { vm, from: ClusterId(1), to: ClusterId(2) }.into(),
+        VmMetadataChanged {
+            vm,
+            metadata: VmMetadata {
+                description: text(),
+                comment: "two\nlines".to_owned(),
+                tags: ["prod".to_owned()].into(),
+                delete_protected: true,
+            },
+        }
+        .into(),
+        VmRebootRequested { vm }.into(),
+        DiskClusterAssigned { disk: DiskId(Uuid::from_u128(2)), cluster: ClusterId(2) }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),

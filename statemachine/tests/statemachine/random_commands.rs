@@ -178,7 +178,19 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "ApiAddressActivated",
         "ApiAddressFailed",
     ];
-    let all = all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name));
+    // `inventory_rules.rs` and `quota_rules.rs` cover these.
+    let of_inventory = [
+        "ClusterChanged",
+        "ClusterRemoved",
+        "QuotaChanged",
+        "HostClusterChanged",
+        "VmClusterChanged",
+        "VmMetadataChanged",
+        "VmRebootRequested",
+        "DiskClusterAssigned",
+    ];
+    let all =
+        all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name) && !of_inventory.contains(name));
     let missing: Vec<_> = all.filter(|name| !tested_elsewhere.contains(name) && !names.contains_key(name)).collect();
     assert!(missing.is_empty(), "no random sequence ever decided {missing:?}; seen: {names:?}");
 }

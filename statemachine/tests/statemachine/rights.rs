@@ -189,6 +189,24 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         InboundCommand::ApiSet { address: None }.into(),
         InboundCommand::ApiAssign { host }.into(),
         InboundCommand::ApiReport { host, since: Seq(1), report: ApiReport::Active }.into(),
+        InventoryCommand::ClusterCreate { name: text(), settings: ClusterSettings::default() }.into(),
+        InventoryCommand::ClusterChange { cluster: ClusterId(1), name: None, description: None, cpu_model: None }
+            .into(),
+        InventoryCommand::ClusterRemove { cluster: ClusterId(1) }.into(),
+        InventoryCommand::QuotaSet { cluster: ClusterId(1), quota: Default::default() }.into(),
+        InventoryCommand::HostClusterSet { host, cluster: ClusterId(1) }.into(),
+        InventoryCommand::VmClusterSet { vm, cluster: ClusterId(1) }.into(),
+        InventoryCommand::VmMetadataSet { vm, change: VmMetadataChange::default() }.into(),
+        InventoryCommand::VmReboot { vm }.into(),
+        InventoryCommand::VmClone {
+            cluster: ClusterId(1),
+            name: text(),
+            from: Original::Vm(vm),
+            full: true,
+            domain: None,
+            change: Box::default(),
+        }
+        .into(),
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
@@ -285,6 +303,7 @@ fn permissions_match_the_golden_table() {
             Command::Storage(command) => format!("Storage {}", variant(command)),
             Command::Traffic(command) => format!("Traffic {}", variant(command)),
             Command::Inbound(command) => format!("Inbound {}", variant(command)),
+            Command::Inventory(command) => format!("Inventory {}", variant(command)),
             Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
             _ => variant(command),
         };

@@ -30,7 +30,7 @@ struct OwnershipTerm {
     /// The header of the next metadata record.
     head: Head,
     /// The digests of all inputs of the description, as of the last write.
-    digests: Option<[Digest; 6]>,
+    digests: Option<[Digest; 7]>,
     written: Option<Content>,
 }
 
@@ -54,9 +54,17 @@ fn guests(state: &State, domain: DomainId) -> Guests {
     guests
 }
 
-fn digests(state: &State) -> [Digest; 6] {
-    let State { domains, disks, volumes, snapshots, templates, vms, .. } = state;
-    [domains.digest(), disks.digest(), volumes.digest(), snapshots.digest(), templates.digest(), vms.digest()]
+fn digests(state: &State) -> [Digest; 7] {
+    let State { domains, disks, volumes, snapshots, templates, vms, vm_metadata, .. } = state;
+    [
+        domains.digest(),
+        disks.digest(),
+        volumes.digest(),
+        snapshots.digest(),
+        templates.digest(),
+        vms.digest(),
+        vm_metadata.digest(),
+    ]
 }
 
 impl MetadataOwner {

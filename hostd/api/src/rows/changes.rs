@@ -95,6 +95,7 @@ pub(super) fn changed_by_log(was: &State, is: &State) -> BTreeSet<VmId> {
     changed.extend(was.migrations.changed(&is.migrations));
     changed.extend(was.suspensions.changed(&is.suspensions));
     changed.extend(was.vm_scheduling.changed(&is.vm_scheduling));
+    changed.extend(was.vm_metadata.changed(&is.vm_metadata));
     changed.extend(was.disk_faults.changed(&is.disk_faults));
     changed.extend(was.setbacks.changed(&is.setbacks));
     // When a host becomes unreachable or recovers, the rows of all its guests change although their entries do not.

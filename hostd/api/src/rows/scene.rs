@@ -75,6 +75,8 @@ impl VmRow {
             vcpus: spec.vcpus,
             memory_mib: spec.memory_mib,
             priority: (priority != VmScheduling::MEDIUM).then_some(priority),
+            highly_available: vm.spec.highly_available,
+            tags: state.vm_metadata.get(&id).iter().flat_map(|metadata| metadata.tags.iter().cloned()).collect(),
             addresses: guest.map(addresses).unwrap_or_default(),
             guest_host_name: guest.and_then(|guest| guest.hostname.clone()),
             guest_os: os.and_then(|os| os.pretty_name.clone().or_else(|| os.id.clone())),

@@ -60,7 +60,7 @@ impl DomainFound {
                 }
                 Described::Disk(..) => found.disks += 1,
                 Described::Snapshot(..) => found.snapshots += 1,
-                Described::Volume(..) => {}
+                Described::Volume(..) | Described::VmMetadata(..) => {}
             }
         }
         found.vms.sort();

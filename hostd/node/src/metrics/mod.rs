@@ -72,6 +72,9 @@ metrics! {
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
     storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Storage operations rejected because of a stale fencing token.";
 
+    // -- clusters
+    cluster_quota: GaugeVec["cluster", "resource", "kind"] = "quorate_cluster_quota", "Limit and usage of each resource that the quota of a cluster limits.";
+
     // -- networks
     network_addresses: IntGaugeVec["network", "kind"] = "quorate_network_addresses", "Used and total addresses of a network.";
     network_failed: IntGaugeVec["network"] = "quorate_network_failed", "Whether this host cannot set up a network, or its uplink has no link (1), or the network works (0).";

@@ -6,6 +6,7 @@ use hostd_api::Problem;
 use hostd_api::action::HostActions;
 use hostd_api::host::{DrainView, HostFence, HostPatch, HostView, SpmView};
 use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::search::SearchQuery;
 use hostd_api::site::{HostJoinAnswer, HostJoinRequest};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
@@ -32,9 +33,9 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 }
 
 /// All hosts of the site.
-#[utoipa::path(get, path = "/v1/hosts", tag = "hosts", params(ReadQuery),
+#[utoipa::path(get, path = "/v1/hosts", tag = "hosts", params(SearchQuery),
     responses((status = 200, body = List<HostView>), (status = "default", body = Problem)))]
-pub async fn list(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<HostView>>, Failure> {
+pub async fn list(reader: Reader, Params(query): Params<SearchQuery>) -> Result<Json<List<HostView>>, Failure> {
     Ok(Json(hosts::list(&reader, &query).await?))
 }
 

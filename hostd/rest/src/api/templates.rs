@@ -20,6 +20,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(list, create))
         .routes(routes!(remove))
         .routes(routes!(clone))
+        .routes(routes!(clone_into))
         .routes(routes!(pools))
         .routes(routes!(set_pool, remove_pool))
         .routes(routes!(take))
@@ -56,7 +57,18 @@ pub async fn remove(
 #[utoipa::path(post, path = "/v1/clones", tag = "templates",
     request_body = VmClone, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn clone(Create(Write { writer, body }): Create<VmClone>) -> Result<Json<WriteAnswer>, Failure> {
-    Ok(Json(templates::clone(&writer, body).await?))
+    Ok(Json(templates::clone(&writer, None, body).await?))
+}
+
+/// Like `POST /v1/clones`, and creates the VM in this cluster.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/clones", tag = "templates",
+    params(("cluster" = String, Path, description = "Name or id")),
+    request_body = VmClone, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn clone_into(
+    Path(name): Path<String>,
+    Create(Write { writer, body }): Create<VmClone>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(templates::clone(&writer, Some(&name), body).await?))
 }
 
 /// The pools that the caller may see.

@@ -5,7 +5,9 @@ use axum::extract::Path;
 use axum::response::Response;
 use hostd_api::Problem;
 use hostd_api::action::VmActions;
+use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::search::SearchQuery;
 use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView, WhyView};
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
@@ -25,6 +27,9 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(start))
         .routes(routes!(run_once))
         .routes(routes!(stop))
+        .routes(routes!(ids))
+        .routes(routes!(change_metadata))
+        .routes(routes!(reboot))
         .routes(routes!(reset))
         .routes(routes!(pause))
         .routes(routes!(resume))
@@ -35,10 +40,10 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(why))
 }
 
-/// All VMs of the site that the caller has a role on.
-#[utoipa::path(get, path = "/v1/vms", tag = "vms", params(ReadQuery),
+/// The VMs that the caller has a role on.
+#[utoipa::path(get, path = "/v1/vms", tag = "vms", params(SearchQuery),
     responses((status = 200, body = List<VmView>), (status = "default", body = Problem)))]
-pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> Result<Response, Failure> {
+pub async fn list(reader: FilteredReader, Params(query): Params<SearchQuery>) -> Result<Response, Failure> {
     let (applied_seq, items) = vms::list(&reader, &query).await?;
     Ok(list::streamed(applied_seq, items))
 }
@@ -202,4 +207,33 @@ pub async fn why(
     Params(query): Params<ReadQuery>,
 ) -> Result<Json<Item<WhyView>>, Failure> {
     Ok(Json(vms::why(&reader, &name, &query).await?))
+}
+
+/// The ids of the VMs that `GET /v1/vms` would return, for clients that already have their rows.
+#[utoipa::path(get, path = "/v1/search/vms", tag = "vms", params(SearchQuery),
+    responses((status = 200, body = List<String>), (status = "default", body = Problem)))]
+pub async fn ids(reader: FilteredReader, Params(query): Params<SearchQuery>) -> Result<Json<List<String>>, Failure> {
+    Ok(Json(vms::ids(&reader, &query).await?))
+}
+
+/// Changes a VM's description, comment, tags or delete protection.
+#[utoipa::path(patch, path = "/v1/vms/{vm}/metadata", tag = "vms",
+    params(("vm" = String, Path, description = "Name or id")),
+    request_body = VmMetadataPatch, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn change_metadata(
+    Path(name): Path<String>,
+    Write { writer, body }: Write<VmMetadataPatch>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(vms::change_metadata(&writer, &name, body).await?))
+}
+
+/// Shuts a VM down by ACPI and starts it again, which applies its pending changes.
+#[utoipa::path(post, path = "/v1/vms/{vm}/reboot", tag = "vms",
+    params(("vm" = String, Path, description = "Name or id")),
+    request_body = EmptyBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn reboot(
+    Path(name): Path<String>,
+    Operate(Write { writer, .. }): Operate<EmptyBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(vms::reboot(&writer, &name).await?))
 }

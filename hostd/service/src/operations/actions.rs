@@ -42,6 +42,7 @@ impl Possibilities<'_> {
             console: self.right_to(Command::VmReset { vm }),
             change: self.right_to(change(VmSpecChange::default())),
             plug: self.right_to(change(VmSpecChange { disks: Some(Vec::new()), ..VmSpecChange::default() })),
+            reboot: Some(self.of(statemachine::command::InventoryCommand::VmReboot { vm }.into())),
         }
     }
 

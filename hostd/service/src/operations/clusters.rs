@@ -1,14 +1,71 @@
-//! Clusters.
+//! Clusters, their quotas, and moving hosts and VMs between them.
 
 use hostd_api::cluster::{ClusterPatch, ClusterSchedulingBody, ClusterView};
+use hostd_api::inventory::{ClusterBody, QuotaView};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
-use statemachine::command::Command;
-use statemachine::state::Scope;
+use statemachine::command::{Command, InventoryCommand};
+use statemachine::quota::Quota;
+use statemachine::state::{ClusterSettings, Scope};
+use statemachine::{ClusterId, State};
 
 use super::{FilteredReader, Writer};
+use crate::auth::Caller;
+
+/// A user without a role on the site sees the clusters that they have a role on.
+fn visible(caller: Caller, state: &State) -> impl Iterator<Item = ClusterId> + use<'_> {
+    // In a request about a VM, the caller comes with their role on that VM.
+    let roles = caller.on(state, Scope::Site).narrow_roles(state);
+    let is_visible = move |id: &ClusterId| roles.as_ref().is_none_or(|it| it.on(state, Scope::Cluster(*id)).is_some());
+    state.clusters.iter().map(|(id, _)| *id).filter(is_visible)
+}
+
+impl Writer {
+    /// A cluster that the caller cannot see gets the same error as one that does not exist.
+    pub(super) async fn cluster(&self, name: &str) -> Result<ClusterId, Problem> {
+        let find = |state: &State| {
+            let found = find::cluster(state, name)?;
+            visible(self.caller, state).find(|id| *id == found).ok_or_else(|| find::no_cluster(name))
+        };
+        self.named(find).await
+    }
+}
+
+pub async fn create(writer: &Writer, body: ClusterBody) -> Result<WriteAnswer, Problem> {
+    let name = body.name.ok_or_else(|| Problem::new(Code::BadRequest, "a new cluster needs a name"))?;
+    let (description, cpu_model) = (body.description.unwrap_or_default(), body.cpu_model.unwrap_or_default());
+    writer
+        .write(InventoryCommand::ClusterCreate { name, settings: ClusterSettings { description, cpu_model } }.into())
+        .await
+}
+
+pub async fn change_settings(writer: &Writer, name: &str, body: ClusterBody) -> Result<WriteAnswer, Problem> {
+    let cluster = writer.cluster(name).await?;
+    let ClusterBody { name, description, cpu_model } = body;
+    writer.write(InventoryCommand::ClusterChange { cluster, name, description, cpu_model }.into()).await
+}
+
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    let cluster = writer.cluster(name).await?;
+    writer.write(InventoryCommand::ClusterRemove { cluster }.into()).await
+}
+
+pub async fn set_quota(writer: &Writer, name: &str, quota: Quota) -> Result<WriteAnswer, Problem> {
+    let cluster = writer.cluster(name).await?;
+    writer.write(InventoryCommand::QuotaSet { cluster, quota }.into()).await
+}
+
+pub async fn move_host(writer: &Writer, name: &str, cluster: &str) -> Result<WriteAnswer, Problem> {
+    let (host, cluster) = (writer.host(name).await?, writer.cluster(cluster).await?);
+    writer.write(InventoryCommand::HostClusterSet { host, cluster }.into()).await
+}
+
+pub async fn move_vm(writer: &Writer, name: &str, cluster: &str) -> Result<WriteAnswer, Problem> {
+    let (vm, cluster) = (writer.vm(name).await?, writer.cluster(cluster).await?);
+    writer.write(InventoryCommand::VmClusterSet { vm, cluster }.into()).await
+}
 
 /// Fields that the patch omits are unchanged.
 pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<WriteAnswer, Problem> {
@@ -28,14 +85,14 @@ pub async fn change(writer: &Writer, name: &str, patch: ClusterPatch) -> Result<
     writer.write(Command::ClusterMigrationPolicy { cluster, policy }).await
 }
 
-/// A user without a role on the site sees the clusters that they have a role on.
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<ClusterView>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
-    let visible = state
-        .clusters
-        .iter()
-        .filter(|(id, _)| roles.as_ref().is_none_or(|roles| roles.on(state, Scope::Cluster(**id)).is_some()));
-    let items = visible.map(|(id, cluster)| ClusterView::of(state, *id, cluster)).collect();
-    Ok(List { applied_seq: fold.head.seq, items })
+    let state = &fold.state;
+    let view = |id| Some(ClusterView::of(state, id, state.clusters.get(&id)?));
+    Ok(List { applied_seq: fold.head.seq, items: visible(reader.caller, state).filter_map(view).collect() })
+}
+
+pub async fn quotas(reader: &FilteredReader, query: &ReadQuery) -> Result<List<QuotaView>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    Ok(List { applied_seq: fold.head.seq, items: QuotaView::of(&fold.state, visible(reader.caller, &fold.state)) })
 }

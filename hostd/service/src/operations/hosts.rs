@@ -4,6 +4,7 @@ use hostd_api::action::HostActions;
 use hostd_api::host::{DrainView, HostFence, HostPatch, HostView, SpmView};
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::search::SearchQuery;
 use hostd_api::site::{HostJoinAnswer, HostJoinRequest};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
@@ -41,12 +42,13 @@ pub fn actions(reader: &Reader, name: &str) -> Result<Item<HostActions>, Problem
     Ok(Item { applied_seq: fold.head.seq, item: reader.possibilities(&fold).of_host(id) })
 }
 
-pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<HostView>, Problem> {
+pub async fn list(reader: &Reader, query: &SearchQuery) -> Result<List<HostView>, Problem> {
+    let (search, query) = (query.of_hosts()?, &query.read());
     let voters = voters(reader, query);
     reader
         .list(query, |state| {
             let protection = Protection::new(state, &voters);
-            let hosts = state.hosts.iter();
+            let hosts = state.hosts.iter().filter(|(id, _)| search.matches(state, **id));
             hosts
                 .map(|(id, host)| HostView {
                     fencing: protection.outlook(*id) + &address_warning(reader, query, state, *id),

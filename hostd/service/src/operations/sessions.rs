@@ -16,7 +16,7 @@ use statemachine::State;
 use statemachine::command::{Actor, Command, Proof};
 use statemachine::fold::Answer;
 use statemachine::ids::TokenId;
-use statemachine::state::{Account, Created, DirectoryProtocol, Scope, TokenPurpose, UserRole};
+use statemachine::state::{Account, Created, DirectoryProtocol, Scope, TokenPurpose};
 
 use super::tokens::new_secret;
 use super::{FilteredReader, Writer};
@@ -178,12 +178,11 @@ fn session_of(state: &State, id: TokenId) -> Result<SessionView, Problem> {
     let token = state.tokens.get(&id).ok_or(Refusal::SignedOut { why: "this site does not know it" })?;
     let (user, roles) = (state.token_users.get(&id), state.roles_of(id));
     let note = || if token.note.is_empty() { format!("token {id}") } else { token.note.clone() };
-    let default_cluster = state.clusters.iter().next().map(|(id, _)| Scope::Cluster(*id));
     Ok(SessionView {
         name: user.map_or_else(note, Account::to_string),
         purpose: roles.on(state, Scope::Site).map_or(token.purpose, TokenPurpose::from),
         can_change_password: user.and_then(|name| state.users.get(name)).is_some_and(|user| user.password.is_some()),
-        can_create_vms: default_cluster.and_then(|cluster| roles.on(state, cluster)) == Some(UserRole::Admin),
+        can_create_vms: roles.first_admin_cluster(state).is_some(),
         expires: Some(time::of_ms(token.expires_ms)),
         can_sign_out: state.sessions.contains(&id),
     })

@@ -5,7 +5,7 @@ use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::{OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateView, VmClone, find};
 use hostd_api::write::WriteAnswer;
-use statemachine::command::{Original, StorageCommand};
+use statemachine::command::{InventoryCommand, Original, StorageCommand};
 use statemachine::names;
 use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::VmPool;
@@ -45,7 +45,8 @@ pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem>
     writer.write(StorageCommand::TemplateRemove { template }.into()).await
 }
 
-pub async fn clone(writer: &Writer, body: VmClone) -> Result<WriteAnswer, Problem> {
+/// Without `cluster`, the state machine chooses one.
+pub async fn clone(writer: &Writer, cluster: Option<&str>, body: VmClone) -> Result<WriteAnswer, Problem> {
     match body.from {
         OriginalBody::Template(_) => {
             writer.reject_without_role(UserRole::Operator, "the template", Roles::highest_on_templates)?;
@@ -54,7 +55,12 @@ pub async fn clone(writer: &Writer, body: VmClone) -> Result<WriteAnswer, Proble
     }
     let VmClone { name, from, full, storage, spec } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
-    writer.write(StorageCommand::VmClone { name, from, full, domain, change: Box::new(spec.into()) }.into()).await
+    let change = Box::new(spec.into());
+    let Some(cluster) = cluster else {
+        return writer.write(StorageCommand::VmClone { name, from, full, domain, change }.into()).await;
+    };
+    let cluster = writer.cluster(cluster).await?;
+    writer.write(InventoryCommand::VmClone { cluster, name, from, full, domain, change }.into()).await
 }
 
 /// A user without a role on the site sees only the pools and the VMs that they have a role on.

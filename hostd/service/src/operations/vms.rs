@@ -1,12 +1,16 @@
 //! VMs.
 
+use std::sync::Arc;
+
 use hostd_api::Problem;
 use hostd_api::action::VmActions;
-use hostd_api::read::{Item, ReadQuery};
+use hostd_api::inventory::VmMetadataPatch;
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::search::SearchQuery;
 use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmStop, VmView, WhyView};
 use hostd_api::write::WriteAnswer;
-use statemachine::command::{Command, VmSubject};
-use statemachine::{HostId, Seq, VmId};
+use statemachine::command::{Command, InventoryCommand, VmSubject};
+use statemachine::{Fold, HostId, Seq, VmId};
 
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
@@ -59,15 +63,28 @@ async fn chosen(writer: &Writer, host: Option<&str>) -> Result<Option<HostId>, P
     }
 }
 
-/// The VMs that the caller has a role on. Views are built lazily, because the full list can take hundreds of megabytes.
+/// The VMs that the caller has a role on, and that match the search.
+async fn find(reader: &FilteredReader, query: &SearchQuery) -> Result<(Arc<Fold>, Vec<VmId>), Problem> {
+    let search = query.of_vms()?;
+    let roles = reader.caller.narrow_roles(&reader.host.member.fold().state);
+    let fold = reader.host.member.read(&query.read()).await?;
+    let is_visible = |id: &VmId| roles.as_ref().is_none_or(|roles| roles.sees(&fold.state, *id));
+    let ids = fold.state.vms.iter().map(|(id, _)| *id).filter(is_visible);
+    let ids = ids.filter(|id| search.matches(&fold.state, *id)).collect();
+    Ok((fold, ids))
+}
+
+pub async fn ids(reader: &FilteredReader, query: &SearchQuery) -> Result<List<String>, Problem> {
+    let (fold, ids) = find(reader, query).await?;
+    Ok(List { applied_seq: fold.head.seq, items: ids.iter().map(VmId::to_string).collect() })
+}
+
+/// Views are built lazily, because the full list can take hundreds of megabytes.
 pub async fn list(
     reader: &FilteredReader,
-    query: &ReadQuery,
+    query: &SearchQuery,
 ) -> Result<(Seq, impl Iterator<Item = VmView> + Send + use<>), Problem> {
-    let roles = reader.caller.narrow_roles(&reader.host.member.fold().state);
-    let fold = reader.host.member.read(query).await?;
-    let is_visible = |id: &VmId| roles.as_ref().is_none_or(|roles| roles.sees(&fold.state, *id));
-    let ids: Vec<VmId> = fold.state.vms.iter().map(|(id, _)| *id).filter(is_visible).collect();
+    let (fold, ids) = find(reader, query).await?;
     let seq = fold.head.seq;
     let view = move |id: VmId| Some(VmView::of(&fold.state, id, fold.state.vms.get(&id)?));
     Ok((seq, ids.into_iter().filter_map(view)))
@@ -95,6 +112,16 @@ pub async fn why(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<
 pub async fn delete(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
     let vm = writer.vm(name).await?;
     writer.write(Command::VmDelete { vm }).await
+}
+
+pub async fn change_metadata(writer: &Writer, name: &str, patch: VmMetadataPatch) -> Result<WriteAnswer, Problem> {
+    let vm = writer.vm(name).await?;
+    writer.write(InventoryCommand::VmMetadataSet { vm, change: patch.into() }.into()).await
+}
+
+pub async fn reboot(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    let vm = writer.vm(name).await?;
+    writer.write(InventoryCommand::VmReboot { vm }.into()).await
 }
 
 pub async fn reset(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {

@@ -1,6 +1,7 @@
 //! The row stream of one subscriber: all rows first, then each change. A slow subscriber skips intermediate states but
 //! misses no row.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use hostd_api::Problem;
 use hostd_api::event::{SSE_BOOKMARK, SSE_CLOSED, SSE_SYNCED};
 use hostd_api::rows::{Rows, RowsMark, Scene, Synced};
-use statemachine::state::Roles;
+use statemachine::state::{Roles, Scope};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -36,12 +37,31 @@ pub struct Stream {
 pub fn whole(scene: &Scene, host: &str, roles: Option<Roles>) -> impl Iterator<Item = Bytes> + use<> {
     let (seq, at) = (scene.fold.head.seq, scene.fold.stamp.at_ms);
     let synced = frame_of(SSE_SYNCED, &Synced { seq, at, host: host.to_owned() });
-    let fold = scene.fold.clone();
+    let own = scene.clone();
     let seen = move |rows: Rows| match &roles {
-        Some(roles) => rows.narrowed(|vm| roles.sees(&fold.state, vm)),
+        Some(roles) => narrow(rows, roles, &own, &own),
         None => Some(rows),
     };
     Rows::whole(scene).filter_map(seen).map(|rows| rows_frame(&rows)).chain([synced])
+}
+
+/// The changes from `before` to `after` for a user without a role on the site. The user sees the clusters that they
+/// have a role on, and those of their VMs.
+fn narrow(mut rows: Rows, roles: &Roles, before: &Scene, after: &Scene) -> Option<Rows> {
+    let (was, is) = (&before.fold.state, &after.fold.state);
+    let (vms, hidden): (Vec<_>, Vec<_>) = rows.vms.into_iter().partition(|row| roles.sees(is, row.id));
+    rows.vms = vms;
+    // A VM that has moved to another tenant's cluster is gone for this user.
+    rows.gone.vms.extend(hidden.iter().map(|row| row.id));
+    rows.gone.vms.retain(|vm| roles.sees(was, *vm));
+    if !rows.clusters.is_empty() {
+        let of_vms: BTreeSet<_> =
+            is.vms.iter().filter(|(id, _)| roles.sees(is, **id)).map(|(_, vm)| vm.cluster).collect();
+        rows.clusters.retain(|row| of_vms.contains(&row.id) || roles.on(is, Scope::Cluster(row.id)).is_some());
+    }
+    let moved = rows.vms.iter().filter(|row| was.vms.get(&row.id).is_some_and(|vm| vm.cluster != row.cluster));
+    rows.clusters.extend(moved.filter_map(|row| after.cluster(row.cluster)));
+    rows.narrowed(|_| true)
 }
 
 /// Why a stream ends. `None` if the subscriber disconnected.
@@ -89,8 +109,8 @@ impl Stream {
     /// Subscribers that see everything share frames; the others get filtered ones.
     fn changes(&self, latest: &Latest, number: u64, known: &Scene) -> Vec<Bytes> {
         let Some(roles) = &self.roles else { return latest.since(number, known) };
-        let sees = |vm| [known, &latest.scene].iter().any(|scene| roles.sees(&scene.fold.state, vm));
-        Rows::between(known, &latest.scene).and_then(|rows| rows.narrowed(sees)).iter().map(rows_frame).collect()
+        let rows = Rows::between(known, &latest.scene).and_then(|rows| narrow(rows, roles, known, &latest.scene));
+        rows.iter().map(rows_frame).collect()
     }
 
     async fn send(&self, sender: &Sender, frame: Bytes) -> Result<(), Ending> {

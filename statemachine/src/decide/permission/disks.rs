@@ -34,13 +34,16 @@ impl Roles {
                 *in_use.entry(disk).or_insert(true) &= is_own(vm);
             }
         }
-        // An unused disk may hold the data of any cluster. The owner `Vm` does not prove that it is new, because release
-        // 6b0a5d2 left that owner on disks that a restore had detached.
+        // An unused disk without a cluster may hold the data of any. The owner `Vm` does not prove that it is new,
+        // because release 6b0a5d2 left that owner on disks that a restore had detached.
         let is_admin_of_all = state.clusters.iter().all(|(id, _)| self.is_cluster_admin(state, *id));
+        let manages_unused = |disk: &DiskId| {
+            state.disk_clusters.get(disk).map_or(is_admin_of_all, |cluster| self.is_cluster_admin(state, *cluster))
+        };
         let managed = state.disks.iter().filter(|(id, disk)| match disk.owner {
             _ if disk.content == DiskContent::Iso => false,
             DiskOwner::Template(_) => false,
-            DiskOwner::Vm | DiskOwner::Nobody => in_use.get(*id).copied().unwrap_or(is_admin_of_all),
+            DiskOwner::Vm | DiskOwner::Nobody => in_use.get(*id).copied().unwrap_or_else(|| manages_unused(id)),
         });
         managed.map(|(id, _)| *id).collect()
     }

@@ -1,7 +1,9 @@
 //! The scope on which a user needs a role for a command. It follows from the command's effect: restoring or cloning a
 //! definition needs the same role as setting it directly.
 
-use crate::command::{Command, DiskOrigin, Original, StorageCommand, TrafficCommand, VmSpecChange, VmSubject};
+use crate::command::{
+    Command, DiskOrigin, InventoryCommand, Original, StorageCommand, TrafficCommand, VmSpecChange, VmSubject,
+};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
 use crate::state::{PoolKey, Roles, Scope, State, VmSpec};
@@ -52,6 +54,20 @@ impl ScopeRules<'_> {
             Command::VmDefine { cluster, spec, .. } => self.define(*cluster, spec),
             Command::VmSchedule { subject: VmSubject::Define { cluster, spec, .. }, .. } => self.define(*cluster, spec),
             Command::Storage(command) => self.storage(command),
+            Command::Inventory(command) => self.inventory(command),
+            _ => None,
+        }
+    }
+
+    fn inventory(&self, command: &InventoryCommand) -> Option<Scope> {
+        match command {
+            InventoryCommand::VmReboot { vm } => Some(Scope::Vm(*vm)),
+            InventoryCommand::VmMetadataSet { vm, .. } => self.lasting_change(*vm),
+            InventoryCommand::VmClusterSet { vm, cluster } => {
+                let source = self.state.vms.get(vm)?.cluster;
+                Some(Scope::Cluster(if self.roles.is_cluster_admin(self.state, source) { *cluster } else { source }))
+            }
+            InventoryCommand::VmClone { cluster, from, change, .. } => self.clone_vm(Some(*cluster), *from, change),
             _ => None,
         }
     }
@@ -62,7 +78,7 @@ impl ScopeRules<'_> {
             | StorageCommand::SnapshotRemove { vm, .. }
             | StorageCommand::SnapshotSchedule { vm, .. } => self.lasting_change(*vm),
             StorageCommand::SnapshotRestore { vm, snapshot, .. } => self.restore(*vm, *snapshot),
-            StorageCommand::VmClone { from, change, .. } => self.clone_vm(*from, change),
+            StorageCommand::VmClone { from, change, .. } => self.clone_vm(None, *from, change),
             StorageCommand::DiskCreate { from: DiskOrigin::Blank, .. } => self.any_cluster(),
             StorageCommand::DiskResize { disk, .. } | StorageCommand::DiskRemove { disk } => self.disk(*disk),
             // `vm create` cancels the creation of its disks when the definition is rejected.
@@ -85,7 +101,7 @@ impl ScopeRules<'_> {
     }
 
     fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Option<Scope> {
-        self.attach(cluster.or(self.state.default_cluster())?, &VmSpec::default(), spec)
+        self.attach(cluster.or(self.default_cluster())?, &VmSpec::default(), spec)
     }
 
     fn change(&self, vm: VmId, change: &VmSpecChange) -> Option<Scope> {
@@ -105,16 +121,14 @@ impl ScopeRules<'_> {
         }
     }
 
-    /// A clone is created in the default cluster. Only site admins create templates, which publishes them to every
-    /// cluster.
-    fn clone_vm(&self, from: Original, change: &VmSpecChange) -> Option<Scope> {
-        let target = self.state.default_cluster()?;
+    /// Only site admins create templates, which publishes them to every cluster.
+    fn clone_vm(&self, target: Option<ClusterId>, from: Original, change: &VmSpecChange) -> Option<Scope> {
         let (vm, snapshot) = match from {
             Original::Vm(vm) => (vm, None),
             Original::Snapshot(vm, snapshot) => (vm, Some(self.state.snapshots.get(&(vm, snapshot))?)),
             Original::Template(template) => {
                 let spec = &self.state.templates.get(&template)?.spec;
-                return self.attach(target, spec, &change.over(spec));
+                return self.attach(target.or(self.default_cluster())?, spec, &change.over(spec));
             }
         };
         let source = self.state.vms.get(&vm)?;
@@ -122,7 +136,7 @@ impl ScopeRules<'_> {
             return Some(Scope::Cluster(source.cluster));
         }
         let original = snapshot.map_or(&source.spec, |snapshot| &snapshot.spec);
-        self.attach(target, &source.spec, &change.over(original))
+        self.attach(target.unwrap_or(source.cluster), &source.spec, &change.over(original))
     }
 
     /// The cluster, unless `after` adds a stored disk that the user does not manage. ISO images are for all clusters.
@@ -147,7 +161,12 @@ impl ScopeRules<'_> {
 
     /// For a command that the admin of any cluster may send.
     fn any_cluster(&self) -> Option<Scope> {
-        self.roles.first_admin_cluster(self.state).or(self.state.default_cluster()).map(Scope::Cluster)
+        self.default_cluster().map(Scope::Cluster)
+    }
+
+    /// As in [`Context::cluster_or_default`].
+    fn default_cluster(&self) -> Option<ClusterId> {
+        self.roles.first_admin_cluster(self.state).or(self.state.default_cluster())
     }
 }
 

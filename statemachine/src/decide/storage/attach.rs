@@ -6,7 +6,7 @@ use super::{RuleResult, disk};
 use crate::decide::context::{found, wrong_state};
 use crate::decide::{Context, form};
 use crate::event::{DiskDefined, DiskRemoved, Event, SnapshotRemoved};
-use crate::ids::VmId;
+use crate::ids::{ClusterId, VmId};
 use crate::rejection::Noun;
 use crate::state::{Disk, DiskFormat, State, Vm, VmSpec};
 use crate::storage::{
@@ -170,6 +170,16 @@ pub(super) fn check_exclusive(state: &State, vm: VmId, spec: &VmSpec) -> RuleRes
         }
     }
     Ok(())
+}
+
+/// A new VM could never start with a disk that is local to a host of another cluster.
+pub(in crate::decide) fn check_in_cluster(state: &State, cluster: ClusterId, spec: &VmSpec) -> RuleResult {
+    let is_foreign = |host| state.hosts.get(&host).is_some_and(|host| host.cluster != cluster);
+    let mut domains = state.domains_under(disks_of(spec)).into_iter().filter_map(|id| state.domains.get(&id));
+    let Some(domain) = domains.find(|domain| domain.place.only_host().is_some_and(is_foreign)) else { return Ok(()) };
+    let why = "it is local to a host outside the VM's cluster; choose another domain with --storage, or send the \
+               request to a host of that cluster";
+    Err(state_error(Noun::Domain, &domain.name, why))
 }
 
 /// Checks that a guest may open these disks now.

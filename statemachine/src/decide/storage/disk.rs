@@ -6,10 +6,10 @@ use super::{RuleResult, attach, domain};
 use crate::command::{DiskOrigin, NewDisk};
 use crate::decide::context::wrong_state;
 use crate::decide::form;
-use crate::event::{DiskDefined, DiskRemoved, VolumeDefined};
+use crate::event::{DiskClusterAssigned, DiskDefined, DiskRemoved, VolumeDefined};
 use crate::ids::VmId;
 use crate::rejection::Noun;
-use crate::state::{Created, Disk, DiskFormat};
+use crate::state::{Created, Disk, DiskFormat, INVENTORY_LEVEL};
 use crate::storage::usage::Usage;
 use crate::storage::{
     Allocation, DiskContent, DiskId, DiskOwner, DomainId, Image, ImageFormat, Job, JobKind, MIB, MIRROR_LEVEL,
@@ -38,6 +38,10 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     let definition =
         StoredDisk { shareable: new.shareable, wipe: new.wipe, ..without_volume(&name, content, domain, owner) };
     let disk = define(draft, definition)?;
+    let creator = draft.base.narrow_roles().filter(|_| draft.base.level() >= INVENTORY_LEVEL);
+    if let Some(cluster) = creator.and_then(|roles| roles.first_admin_cluster(&draft.state)) {
+        draft.emit(DiskClusterAssigned { disk, cluster });
+    }
     let bytes = new.bytes.map(size).transpose()?.unwrap_or(0);
     let volume = NewVolume { disk, domain, allocation, bytes, source: Source::Zeros };
     let mut order = match from {

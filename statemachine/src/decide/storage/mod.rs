@@ -23,8 +23,8 @@ mod template;
 use self::draft::Draft;
 pub(super) use self::job::{fence, forget_host};
 use super::{Context, Decided};
-use crate::command::{StorageCommand, StorageReport};
-use crate::ids::HostId;
+use crate::command::{Original, StorageCommand, StorageReport, VmSpecChange};
+use crate::ids::{ClusterId, DomainId, HostId};
 use crate::rejection::Rejection;
 
 type RuleResult<T = ()> = Result<T, Rejection>;
@@ -58,7 +58,7 @@ pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleR
         TemplateCreate { name, note, from, domain, seal } => template::create(draft, name, note, *from, *domain, *seal),
         TemplateRemove { template } => template::remove(draft, *template),
         VmClone { name, from, full, domain, change } => {
-            let vm = template::clone(draft, name, *from, *full, *domain, change)?;
+            let vm = template::clone(draft, None, name, *from, *full, *domain, change)?;
             template::grant_to_creator(draft, vm);
             Ok(())
         }
@@ -70,6 +70,18 @@ pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleR
         JobCancel { job } => job::cancel(draft, *job),
         Report { host, report } => handle_report(draft, *host, report),
     })
+}
+
+pub(super) fn clone_into(
+    context: &Context<'_>,
+    cluster: ClusterId,
+    name: &str,
+    from: Original,
+    full: bool,
+    domain: Option<DomainId>,
+    change: &VmSpecChange,
+) -> RuleResult<Decided> {
+    Draft::decide(context, |draft| template::clone(draft, Some(cluster), name, from, full, domain, change).map(drop))
 }
 
 fn handle_report(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) -> RuleResult {

@@ -126,8 +126,15 @@ pub(super) fn fill(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     if background_tasks::lacks_members(&draft.state, name, &pool) {
         let mut names = (1..).map(|number: u32| format!("{name}-{number}"));
         let free = names.find(|name| draft.state.vm_by_name(name).is_none()).unwrap_or_default();
-        let vm =
-            template::clone(draft, &free, Original::Template(pool.template), false, None, &VmSpecChange::default())?;
+        let vm = template::clone(
+            draft,
+            None,
+            &free,
+            Original::Template(pool.template),
+            false,
+            None,
+            &VmSpecChange::default(),
+        )?;
         let member = PoolMember { pool: name.to_owned(), taken: false, fresh_at: draft.base.seq };
         draft.emit(PoolMemberChanged { vm, member });
     }

@@ -7,9 +7,9 @@ use crate::command::Actor;
 use crate::decide::context::wrong_state;
 use crate::decide::{form, vm};
 use crate::event::{SnapshotRemoved, SnapshotScheduleChanged};
-use crate::ids::VmId;
+use crate::ids::{HostId, VmId};
 use crate::rejection::Noun;
-use crate::state::Vm;
+use crate::state::{State, Vm};
 use crate::storage::{
     Allocation, CHAIN_MAX, DiskContent, DiskId, JobKind, MIB, NewVolume, Snapshot, SnapshotId, SnapshotKind,
     SnapshotSchedule, Source, Then, VolumeId, own_disks_of,
@@ -95,6 +95,21 @@ pub(super) fn from(draft: &Draft<'_>, disk: DiskId, volume: VolumeId) -> RuleRes
     Ok(NewVolume { disk, domain: known.domain, allocation, bytes: known.bytes, source })
 }
 
+/// The host that loads the memory of a snapshot, and on which the VM is then suspended. `None` is the SPM.
+fn host_for_memory(state: &State, vm: &Vm, snapshot: &Snapshot) -> RuleResult<Option<HostId>> {
+    let is_usable =
+        |id: &HostId| state.takes_guests(*id) && state.hosts.get(id).is_some_and(|host| host.cluster == vm.cluster);
+    // The CPU of the last host is known to be compatible.
+    let last = vm.last_exit.as_ref().map(|exit| exit.host).filter(is_usable);
+    if last.is_some() || state.clusters.len() == 1 {
+        return Ok(last);
+    }
+    let domains = state.domains_under(snapshot.volumes.keys().copied());
+    let reaches = |host: &HostId| domains.iter().all(|domain| state.out_of_reach(*domain, *host).is_none());
+    let why = "no host of its cluster can load the memory of the snapshot; restore it with --without-memory";
+    state.hosts.iter().map(|(id, _)| *id).filter(is_usable).find(reaches).map(Some).ok_or_else(|| wrong_state(vm, why))
+}
+
 pub(super) fn restore(
     draft: &mut Draft<'_>,
     id: VmId,
@@ -116,8 +131,7 @@ pub(super) fn restore(
     vm::check_macs(&draft.context(), id, &known.spec)?;
     vm::check_smbios_uuid(&draft.context(), id, &known.spec)?;
     if memory && known.memory.is_some() {
-        // The CPU of the last host is known to be compatible.
-        order.0.host = vm.last_exit.map(|exit| exit.host).filter(|host| draft.state.takes_guests(*host));
+        order.0.host = host_for_memory(&draft.state, &vm, &known)?;
     }
     let volumes =
         known.volumes.iter().map(|(disk, volume)| from(draft, *disk, *volume)).collect::<RuleResult<Vec<_>>>()?;

@@ -100,7 +100,11 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
             form::text("note", &found.note, form::NOTE_MAX)?;
             stock_snapshots::import(draft, domain, vm, snapshot, Snapshot { spec, ..found })?;
         }
-        Described::Disk(..) | Described::Template(..) => {}
+        Described::VmMetadata(vm, found) if state.vms.contains(&vm) && !state.vm_metadata.contains(&vm) => {
+            let metadata = crate::decide::changed_metadata(&found, &Default::default())?;
+            draft.emit(crate::event::VmMetadataChanged { vm, metadata });
+        }
+        Described::Disk(..) | Described::Template(..) | Described::VmMetadata(..) => {}
     }
     Ok(())
 }

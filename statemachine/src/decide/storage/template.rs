@@ -9,7 +9,7 @@ use super::{RuleResult, attach, disk, snapshot};
 use crate::command::{Actor, Original, VmSpecChange};
 use crate::decide::{form, vm};
 use crate::event::{DiskRemoved, RoleGranted, TemplateDefined, TemplateRemoved};
-use crate::ids::VmId;
+use crate::ids::{ClusterId, VmId};
 use crate::rejection::Noun;
 use crate::state::{Created, Principal, RunStrategy, Scope, UserRole, VmSpec};
 use crate::storage::{
@@ -62,8 +62,10 @@ pub(super) fn remove(draft: &mut Draft<'_>, template: TemplateId) -> RuleResult 
     Ok(())
 }
 
+/// Without `cluster`, the clone of a VM is in the cluster of that VM.
 pub(super) fn clone(
     draft: &mut Draft<'_>,
+    cluster: Option<ClusterId>,
     name: &str,
     from: Original,
     full: bool,
@@ -80,7 +82,11 @@ pub(super) fn clone(
             "a clone must keep the firmware, the machine type and the disks of its source; change them afterwards",
         ));
     }
-    draft.apply_rule(|context| vm::define(context, name, None, &spec, RunStrategy::Manual))?;
+    let cluster = match from {
+        Original::Vm(vm) | Original::Snapshot(vm, _) => cluster.or(Some(draft.vm(vm)?.cluster)),
+        Original::Template(_) => cluster,
+    };
+    draft.apply_rule(|context| vm::define(context, name, cluster, &spec, RunStrategy::Manual))?;
     let vm = vm::new_id(draft.base);
     draft.set_created(Created::Vm(vm));
     copy.submit(draft, name, Product::Vm(vm), Then::Nothing).map(|()| vm)

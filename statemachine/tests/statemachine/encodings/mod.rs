@@ -185,10 +185,15 @@ fn only_these_commands_and_events_contain_a_spec_a_disk_or_a_nic() {
         "Command::VmDefine",
         "Command::VmChange",
         "Command::VmSchedule",
-        "StorageCommand::DomainStock",
+        "Described::Template",
+        "Described::Vm",
+        "Described::Snapshot",
         "StorageCommand::VmClone",
+        "InventoryCommand::VmClone",
+        "Command::Inventory",
     ];
-    assert_eq!(carriers::<Command>(&["Command", "StorageCommand", "StorageReport"]), commands, "{next_step}");
+    let enums = ["Command", "StorageCommand", "StorageReport", "Described", "InventoryCommand"];
+    assert_eq!(carriers::<Command>(&enums), commands, "{next_step}");
     let events = ["VmDefined", "VmSpecChanged", "VmDesiredDevices", "SnapshotDefined", "TemplateDefined"];
     assert_eq!(carriers::<Event>(&["Event"]), events.map(|name| format!("Event::{name}")), "{next_step}");
 }

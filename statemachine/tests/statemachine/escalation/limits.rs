@@ -181,7 +181,8 @@ impl Limits {
                 && after.vms_with(*id).next().is_none()
                 && size(after, *id) == Some(MIB);
             require(is_cluster_admin || is_of_clone || is_empty_on_own_domain, &disk.name, "created without a role")?;
-            require(size(after, *id) < Some(SECRET_BYTES), &disk.name, "it is a copy of the other cluster's data")?;
+            let may_read = size(after, *id) < Some(SECRET_BYTES) || self.is_admin_of(OTHER);
+            require(may_read, &disk.name, "it is a copy of the other cluster's data")?;
         }
         Ok(())
     }

@@ -110,7 +110,7 @@ fn roles_on_a_cluster_stay_within_their_limits() {
 #[test]
 fn roles_on_a_second_cluster_stay_within_their_limits() {
     check(UserRole::Operator, |_| Scope::Cluster(OTHER), &[]);
-    check(UserRole::Admin, |_| Scope::Cluster(OTHER), &["DiskCreate"]);
+    check(UserRole::Admin, |_| Scope::Cluster(OTHER), &["DiskCreate", "VmClone"]);
 }
 
 #[test]

@@ -75,13 +75,9 @@ fn a_cluster_admin_creates_resizes_and_clones_in_their_cluster() {
     let mut site = Site::new();
     let ann = site.user("ann", UserRole::Admin, Scope::Cluster(DEFAULT));
     site.submit(&ann, new_disk("app-root", MIB, DiskOrigin::Blank)).unwrap();
-    assert_needs(&mut site, &ann, define("app", DEFAULT, "app-root"), "admin on the site");
-    // An unused disk needs the role on every cluster. Once it is attached, the VM's cluster is enough.
-    let on_other =
-        |role| Command::RoleSet { principal: Principal::User(account("ann")), scope: Scope::Cluster(OTHER), role };
-    site.set_up(on_other(Some(UserRole::Admin)));
+    let bob = site.user("bob", UserRole::Admin, Scope::Cluster(OTHER));
+    assert_needs(&mut site, &bob, define("app", OTHER, "app-root"), "admin on the site");
     site.submit(&ann, define("app", DEFAULT, "app-root")).unwrap();
-    site.set_up(on_other(None));
     let state = site.state();
     let (disk, template) = (state.find_disk("app-root").unwrap(), state.versions_of("base")[0].0);
     site.submit(&ann, StorageCommand::DiskResize { disk, bytes: 2 * MIB }.into()).unwrap();

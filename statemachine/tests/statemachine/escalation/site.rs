@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::world::people::account;
 
 pub const DEFAULT: ClusterId = ClusterId(1);
-pub const OTHER: ClusterId = ClusterId(2);
+pub const OTHER: ClusterId = ClusterId(9);
 /// Only disks with data of the other cluster have this size. Copies keep it, so it marks that data wherever it goes.
 pub const SECRET_BYTES: u64 = GIB;
 /// Only the disks of the template `spare` and of its source have this size at the start.
@@ -97,10 +97,7 @@ impl Site {
     /// it is highly available, and `plain`. The other cluster has `payroll`, from which the disk `archive` was detached.
     pub fn new() -> Site {
         let mut site = Site { cluster: Cluster::of(3) };
-        // No command creates a cluster yet.
-        let mut other = site.state().clusters.get(&DEFAULT).expect("the default cluster").clone();
-        other.name = "Other".to_owned();
-        site.cluster.fold.state.clusters.insert(OTHER, other);
+        assert_eq!(crate::inventory_rules::create_cluster(&mut site.cluster, "Other"), OTHER);
         let host = site.cluster.host(1);
         site.cluster.duty(Command::SpmGrant { data_center: DataCenterId(1), host }).expect("the host is up");
         site.add_domain(NAS, "nas");

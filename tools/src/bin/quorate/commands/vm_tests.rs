@@ -38,6 +38,10 @@ fn vm(status: VmStatus, desired: DesiredView) -> VmView {
         addresses: Vec::new(),
         memory_target_mib: None,
         scheduling: VmScheduling::default(),
+        metadata: Default::default(),
+        created: None,
+        started: None,
+        rebooting: false,
     }
 }
 

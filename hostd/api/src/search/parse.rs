@@ -1,0 +1,209 @@
+//! The grammar of a search. An error is the text after "search is invalid: ".
+//!
+//! ```text
+//! any  = all {"or" all}
+//! all  = term {["and"] term}
+//! term = "not" term | "(" any ")" | FIELD OPERATOR VALUE | FIELD ":" VALUE | VALUE
+//! ```
+
+use std::cmp::Ordering::{self, Equal, Greater, Less};
+use std::iter::Peekable;
+use std::vec::IntoIter;
+
+use super::{Condition, Field, Pattern, Schema};
+use crate::find::shortened;
+
+const BYTES_MAX: usize = 2048;
+/// Bounds the work for each VM, and the depth of the recursion.
+const TOKENS_MAX: usize = 128;
+
+const OPERATORS: [(&str, &[Ordering]); 7] = [
+    ("!=", &[Less, Greater]),
+    ("<=", &[Less, Equal]),
+    (">=", &[Greater, Equal]),
+    ("==", &[Equal]),
+    ("=", &[Equal]),
+    ("<", &[Less]),
+    (">", &[Greater]),
+];
+/// Word processors and phones replace straight quotes with typographic ones.
+const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('\u{201c}', '\u{201d}'), ('\u{2018}', '\u{2019}')];
+
+#[derive(Debug, PartialEq)]
+enum Token<'a> {
+    Open,
+    Close,
+    Operator(&'static [Ordering]),
+    Word(&'a str),
+    Quoted(&'a str),
+}
+
+pub(super) fn parse<T>(text: &str, schema: &'static Schema<T>) -> Result<Condition<T>, String> {
+    if text.len() > BYTES_MAX {
+        return Err(format!("it is longer than {BYTES_MAX} bytes"));
+    }
+    let (text, length) = (text.trim_start(), schema.prefix.len());
+    let has_prefix = text.get(..length).is_some_and(|start| start.eq_ignore_ascii_case(schema.prefix));
+    let tokens = tokens(if has_prefix { &text[length..] } else { text }, schema)?;
+    if tokens.is_empty() {
+        return Ok(Condition::All(Vec::new()));
+    }
+    if tokens.len() > TOKENS_MAX {
+        return Err(format!("it has more than {TOKENS_MAX} words and operators"));
+    }
+    let mut parser = Parser { tokens: tokens.into_iter().peekable(), schema };
+    let condition = parser.any()?;
+    parser.tokens.next().map_or(Ok(condition), |_| Err("a `)` has no `(` before it".to_owned()))
+}
+
+fn tokens<'a, T>(text: &'a str, schema: &'static Schema<T>) -> Result<Vec<Token<'a>>, String> {
+    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    while let Some(first) = rest.chars().next() {
+        let after_first = &rest[first.len_utf8()..];
+        let (token, after) = if let Some((symbol, accepted)) = OPERATORS.iter().find(|(it, _)| rest.starts_with(it)) {
+            (Token::Operator(accepted), &rest[symbol.len()..])
+        } else if let Some((_, closing)) = QUOTES.iter().find(|(opening, _)| *opening == first) {
+            let (quoted, after) = after_first.split_once(*closing).ok_or("a quotation mark is not closed")?;
+            (Token::Quoted(quoted), after)
+        } else if first == '(' || first == ')' {
+            (if first == '(' { Token::Open } else { Token::Close }, after_first)
+        } else if first == '!' {
+            return Err("`!` is no operator; write `not` or `!=`".to_owned());
+        } else {
+            let ends_word = |character: char| character.is_whitespace() || "()=<>!".contains(character);
+            let (word, after) = rest.split_at(rest.find(ends_word).unwrap_or(rest.len()));
+            // A colon is an operator only after a name, because IPv6 and MAC addresses have colons too.
+            let is_name = |name: &str| {
+                schema.field(name).is_some() || !name.chars().all(|it| it.is_ascii_hexdigit() || it == '*')
+            };
+            let is_value = matches!(tokens.last(), Some(Token::Operator(_)));
+            match word.split_once(':').filter(|(name, _)| !is_value && is_name(name)) {
+                Some((name, _)) => {
+                    tokens.push(Token::Word(name));
+                    (Token::Operator(&[Equal]), &rest[name.len() + 1..])
+                }
+                None => (Token::Word(word), after),
+            }
+        };
+        tokens.push(token);
+        rest = after.trim_start();
+    }
+    Ok(tokens)
+}
+
+impl<T> Schema<T> {
+    fn field(&self, name: &str) -> Option<&'static Field<T>> {
+        self.fields.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, field)| field)
+    }
+}
+
+struct Parser<'a, T: 'static> {
+    tokens: Peekable<IntoIter<Token<'a>>>,
+    schema: &'static Schema<T>,
+}
+
+fn is_keyword(token: &Token<'_>, keyword: &str) -> bool {
+    matches!(token, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
+}
+
+fn is_foreign_syntax(token: &Token<'_>) -> bool {
+    ["sortby", "page", "||", "|", "&&", "&", ","].iter().any(|keyword| is_keyword(token, keyword))
+}
+
+impl<T> Parser<'_, T> {
+    fn skip(&mut self, keyword: &str) -> bool {
+        self.tokens.next_if(|token| is_keyword(token, keyword)).is_some()
+    }
+
+    fn any(&mut self) -> Result<Condition<T>, String> {
+        let mut parts = vec![self.all()?];
+        while self.skip("or") {
+            parts.push(self.all()?);
+        }
+        Ok(Condition::Any(parts))
+    }
+
+    fn all(&mut self) -> Result<Condition<T>, String> {
+        let mut parts = vec![self.term()?];
+        while self.tokens.peek().is_some_and(|token| *token != Token::Close && !is_keyword(token, "or")) {
+            self.skip("and");
+            parts.push(self.term()?);
+        }
+        Ok(Condition::All(parts))
+    }
+
+    fn term(&mut self) -> Result<Condition<T>, String> {
+        if self.skip("not") {
+            return Ok(Condition::Not(Box::new(self.term()?)));
+        }
+        // As text to search for, the syntax of other languages would silently match nothing.
+        if let Some(Token::Word(word)) = self.tokens.next_if(is_foreign_syntax) {
+            return Err(format!(
+                "{word:?} is not supported; combine conditions with `and`, `or` and `not`, or quote it"
+            ));
+        }
+        let is_conjunction = |token: &Token<'_>| is_keyword(token, "and") || is_keyword(token, "or");
+        match self.tokens.next().filter(|token| !is_conjunction(token)) {
+            Some(Token::Open) => {
+                let inner = self.any()?;
+                self.tokens.next().map(|_| inner).ok_or_else(|| "a `(` is not closed".to_owned())
+            }
+            Some(Token::Word(word) | Token::Quoted(word)) => {
+                match self.tokens.next_if(|token| matches!(token, Token::Operator(_))) {
+                    Some(Token::Operator(accepted)) => self.comparison(word, accepted),
+                    _ => Ok(Condition::Matches(self.schema.any_text, Pattern::new(&format!("*{word}*")))),
+                }
+            }
+            _ => Err("a condition is missing; write one such as `name=web*`".to_owned()),
+        }
+    }
+
+    fn comparison(&mut self, name: &str, accepted: &'static [Ordering]) -> Result<Condition<T>, String> {
+        let Some(field) = self.schema.field(name) else {
+            let names: Vec<&str> = self.schema.fields.iter().map(|(name, _)| *name).collect();
+            return Err(format!("there is no field {:?}; use one of {}", shortened(name), names.join(", ")));
+        };
+        // In `tag= and status=up`, the value is missing.
+        let value = match self.tokens.next().filter(|token| !["and", "or"].iter().any(|it| is_keyword(token, it))) {
+            Some(Token::Word(value) | Token::Quoted(value)) => value,
+            _ => return Err(format!("the field {name} has no value; write `{name}=VALUE`")),
+        };
+        let invalid = |expected: &str| format!("{:?} is not a value of {name}; use {expected}", shortened(value));
+        let matches = match field {
+            Field::Count(number) => {
+                return Ok(Condition::Compares(
+                    *number,
+                    accepted,
+                    value.parse().map_err(|_| invalid("a whole number"))?,
+                ));
+            }
+            Field::Mib(number) => {
+                let mib = parse_mib(value).ok_or_else(|| invalid("a size such as 512MiB or 4GiB"))?;
+                return Ok(Condition::Compares(*number, accepted, mib));
+            }
+            Field::Text(texts) => Condition::Matches(*texts, Pattern::new(value)),
+            Field::Choice(choices, texts) => {
+                let typed = value.replace(['_', '-', ' '], "");
+                let choice = choices.iter().find(|choice| choice.eq_ignore_ascii_case(&typed));
+                let choice = choice.ok_or_else(|| invalid(&format!("one of {}", choices.join(", "))))?;
+                Condition::Matches(*texts, Pattern::new(choice))
+            }
+        };
+        match accepted {
+            [Equal] => Ok(matches),
+            [Less, Greater] => Ok(Condition::Not(Box::new(matches))),
+            _ => Err(format!("the field {name} is not a number; compare it with `=` or `!=`")),
+        }
+    }
+}
+
+fn parse_mib(text: &str) -> Option<u64> {
+    let (digits, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit())?);
+    let factor = match unit.trim().to_ascii_lowercase().as_str() {
+        "m" | "mb" | "mib" => 1,
+        "g" | "gb" | "gib" => 1 << 10,
+        "t" | "tb" | "tib" => 1 << 20,
+        _ => return None,
+    };
+    digits.parse::<u64>().ok()?.checked_mul(factor)
+}

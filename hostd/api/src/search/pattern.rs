@@ -1,0 +1,31 @@
+//! Case-insensitive text patterns, in which `*` stands for any characters.
+
+use statemachine::names;
+
+/// The literal parts between the wildcards. There is at least one, which may be empty.
+pub(super) struct Pattern(Vec<String>);
+
+impl Pattern {
+    pub(super) fn new(text: &str) -> Pattern {
+        Pattern(folded(text.to_owned()).split('*').map(str::to_owned).collect())
+    }
+
+    /// Each part is taken at its first occurrence, so no pattern causes backtracking.
+    pub(super) fn matches(&self, text: String) -> bool {
+        let text = folded(text);
+        let [first, middle @ .., last] = self.0.as_slice() else { return self.0 == [text] };
+        let rest = text.strip_prefix(first.as_str());
+        let rest =
+            rest.and_then(|rest| middle.iter().try_fold(rest, |rest, part| Some(rest.split_once(part.as_str())?.1)));
+        rest.is_some_and(|rest| rest.ends_with(last.as_str()))
+    }
+}
+
+/// Lower case in NFC, because a Korean syllable or an umlaut may be typed as one code point or as several.
+fn folded(mut text: String) -> String {
+    if !text.is_ascii() {
+        return names::normal(&text.to_lowercase());
+    }
+    text.make_ascii_lowercase();
+    text
+}

@@ -1,0 +1,45 @@
+//! A reboot is a shutdown that [`super::release`] follows with a start. The log holds the request, so the VM also
+//! starts if the client or the leader is gone by then.
+
+use super::context::{migration_in_progress, running, wrong_state};
+use super::{Context, Decided, suspension, vm};
+use crate::event::{ReleaseEvidence, VmDesiredChanged, VmPermitReleased, VmRebootRequested};
+use crate::evolve::{At, evolve};
+use crate::ids::VmId;
+use crate::rejection::Rejection;
+use crate::state::{Desired, GuestStatus, Permit, StopMode};
+
+pub(super) fn request(context: &Context<'_>, vm: VmId) -> Result<Decided, Rejection> {
+    let known = context.vm(vm)?;
+    if context.state.reboots.contains(&vm) {
+        return Ok(Decided::nothing());
+    }
+    let permit = running(known, "rebooted")?;
+    if context.state.migrations.contains(&vm) {
+        return Err(migration_in_progress(known));
+    }
+    suspension::check_not_suspending(context, vm, known)?;
+    let name = &known.name;
+    let is_paused = context.state.pauses.get(&vm).is_some_and(|pause| pause.wanted);
+    if is_paused || known.observed.is_none_or(|observed| observed.status != GuestStatus::Up) {
+        let why = "it is paused or still starting, so it would miss the power button; wait until it is up";
+        return Err(wrong_state(known, why));
+    }
+    if context.state.is_stateless(vm) {
+        let why = format!("a shutdown returns it to its pool and discards its data; run `quorate guest reboot {name}`");
+        return Err(wrong_state(known, why));
+    }
+    check_can_start(context, vm, permit)
+        .map_err(|why| wrong_state(known, format!("it could not start again: {why}")))?;
+    let shutdown = VmDesiredChanged { vm, desired: Desired::Stopped(StopMode::Shutdown) };
+    Ok(Decided::many(vec![shutdown.into(), VmRebootRequested { vm }.into()]))
+}
+
+/// Places the VM as if it had stopped, so that a reboot does not become an outage. Its capacity is not reserved.
+fn check_can_start(context: &Context<'_>, id: VmId, permit: Permit) -> Result<(), Rejection> {
+    let mut state = context.state.clone();
+    let released = VmPermitReleased { vm: id, epoch: permit.epoch, evidence: ReleaseEvidence::Host };
+    evolve(&mut state, &released.into(), At { seq: context.seq, at_ms: context.stamp.at_ms });
+    let stopped = Context { state: &state, ..*context };
+    vm::permit(&stopped, id, stopped.vm(id)?, None).map(drop)
+}

@@ -1,0 +1,108 @@
+//! Applies the events of clusters and VM metadata, and tracks the times of VMs and the clusters of disks.
+
+use super::At;
+use crate::event;
+use crate::ids::{DiskId, VmId};
+use crate::quota::Quota;
+use crate::state::{ClusterSettings, INVENTORY_LEVEL, Scope, State, VmSpec, VmTimes};
+use crate::storage::{DiskContent, DiskOwner, disks_of, own_disks_of};
+
+pub(super) fn cluster_changed(state: &mut State, e: &event::ClusterChanged) {
+    state.clusters.update(&e.cluster, |cluster| cluster.name = e.name.clone());
+    match e.settings == ClusterSettings::default() {
+        true => drop(state.cluster_settings.remove(&e.cluster)),
+        false => state.cluster_settings.insert(e.cluster, e.settings.clone()),
+    }
+}
+
+pub(super) fn cluster_removed(state: &mut State, e: &event::ClusterRemoved) {
+    state.clusters.remove(&e.cluster);
+    state.cluster_settings.remove(&e.cluster);
+    state.cluster_options.remove(&e.cluster);
+    state.migration_policies.remove(&e.cluster);
+    state.mac_pools.remove(&e.cluster);
+    state.quotas.remove(&e.cluster);
+    state.network_roles.retain(|(cluster, _), _| *cluster != e.cluster);
+    state.roles.retain(|(_, scope), _| *scope != Scope::Cluster(e.cluster));
+}
+
+pub(super) fn quota_changed(state: &mut State, e: &event::QuotaChanged) {
+    match e.quota == Quota::default() {
+        true => drop(state.quotas.remove(&e.cluster)),
+        false => state.quotas.insert(e.cluster, e.quota),
+    }
+}
+
+pub(super) fn host_moved(state: &mut State, e: &event::HostClusterChanged) {
+    state.hosts.update(&e.host, |host| host.cluster = e.to);
+    // Guests cannot fail back to a host of another cluster.
+    state.evacuees.retain(|_, evacuee| evacuee.from != e.host);
+}
+
+pub(super) fn vm_moved(state: &mut State, e: &event::VmClusterChanged) {
+    state.vms.update(&e.vm, |vm| (vm.cluster, vm.placement) = (e.to, None));
+    state.setbacks.remove(&e.vm);
+    state.evacuees.remove(&e.vm);
+    // Restoring a snapshot would attach its disks again.
+    let of_snapshots = state.snapshots_of(e.vm).into_iter().flat_map(|(_, snapshot)| snapshot.volumes.keys().copied());
+    for disk in of_snapshots.collect::<Vec<_>>() {
+        state.disk_clusters.update(&disk, |cluster| *cluster = e.to);
+    }
+    claim_disks(state, e.vm, None);
+}
+
+pub(super) fn metadata_changed(state: &mut State, e: &event::VmMetadataChanged) {
+    match e.metadata.is_empty() {
+        true => drop(state.vm_metadata.remove(&e.vm)),
+        false => state.vm_metadata.insert(e.vm, e.metadata.clone()),
+    }
+}
+
+pub(super) fn record_creation(state: &mut State, vm: VmId, at: At) {
+    if state.feature_level() >= INVENTORY_LEVEL {
+        state.vm_times.insert(vm, VmTimes { created_ms: Some(at.at_ms), started_ms: None });
+    }
+}
+
+pub(super) fn record_start(state: &mut State, vm: VmId, at: At) {
+    if state.feature_level() >= INVENTORY_LEVEL {
+        let times = state.vm_times.get(&vm).copied().unwrap_or_default();
+        state.vm_times.insert(vm, VmTimes { started_ms: Some(at.at_ms), ..times });
+    }
+}
+
+fn is_claimable(state: &State, disk: DiskId) -> bool {
+    let disk = state.disks.get(&disk).filter(|_| state.feature_level() >= INVENTORY_LEVEL);
+    disk.is_some_and(|disk| disk.content != DiskContent::Iso && !matches!(disk.owner, DiskOwner::Template(_)))
+}
+
+/// Assigns the disks that the VM's definition has gained since `former` to its cluster. A disk that two clusters share
+/// belongs to neither, because it may hold the data of both.
+pub(super) fn claim_disks(state: &mut State, vm: VmId, former: Option<&VmSpec>) {
+    let Some((cluster, spec)) = state.vms.get(&vm).map(|known| (known.cluster, known.spec.clone())) else { return };
+    for disk in disks_of(&spec).filter(|disk| former.is_none_or(|former| disks_of(former).all(|old| old != *disk))) {
+        if !is_claimable(state, disk) || state.disk_clusters.get(&disk) == Some(&cluster) {
+            continue;
+        }
+        let is_exclusive = state.clusters.len() == 1 || own_disks_of(&spec).any(|own| own == disk);
+        match is_exclusive || state.vms_with(disk).all(|(_, user)| user.cluster == cluster) {
+            true => state.disk_clusters.insert(disk, cluster),
+            false => drop(state.disk_clusters.remove(&disk)),
+        }
+    }
+}
+
+/// For disks that were attached below feature level 12, or before their domain was imported.
+pub(super) fn claim_all_disks(state: &mut State) {
+    let of_vms = state.vms.values().map(|vm| (vm.cluster, &vm.spec));
+    let of_snapshots = state.snapshots.iter().filter_map(|((vm, _), it)| Some((state.vms.get(vm)?.cluster, &it.spec)));
+    let mut unclaimed = Vec::new();
+    for (cluster, spec) in of_vms.chain(of_snapshots) {
+        let disks = own_disks_of(spec).chain(disks_of(spec).filter(|_| state.clusters.len() == 1));
+        let disks = disks.filter(|disk| is_claimable(state, *disk) && !state.disk_clusters.contains(disk));
+        unclaimed.extend(disks.map(|disk| (disk, cluster)));
+    }
+    for (disk, cluster) in unclaimed {
+        state.disk_clusters.insert(disk, cluster);
+    }
+}

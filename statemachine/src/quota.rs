@@ -1,0 +1,117 @@
+//! Quotas of clusters, and the usage that counts toward them (docs/adr/0041-a-quota-limits-what-a-cluster-defines.md).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::ids::{ClusterId, DiskId, VmId};
+use crate::state::{State, Vm, VmSpec};
+use crate::storage::{Snapshot, SnapshotKind, Source, Step, Then, VolumeId, own_disks_of};
+
+/// The limits of a cluster. An absent one is unlimited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Quota {
+    pub vcpus: Option<u64>,
+    pub memory_mib: Option<u64>,
+    pub storage_bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct QuotaUsage {
+    /// Of all VMs, whether they run or not.
+    pub vcpus: u64,
+    pub memory_mib: u64,
+    /// The virtual size of disks and snapshots.
+    pub storage_bytes: u64,
+}
+
+/// What storage jobs will add when they end. It counts at once, or concurrent requests could all claim the same space.
+#[derive(Default)]
+struct Pending<'a> {
+    disk_bytes: BTreeMap<DiskId, u64>,
+    snapshot_bytes: BTreeMap<VmId, u64>,
+    restored_specs: BTreeMap<VmId, &'a VmSpec>,
+}
+
+impl<'a> Pending<'a> {
+    fn of(state: &'a State) -> Pending<'a> {
+        let mut pending = Pending::default();
+        for (job, step) in state.jobs.values().flat_map(|job| job.steps.iter().map(move |step| (job, step))) {
+            let Step::Make { volumes, then } = step else { continue };
+            for volume in volumes.iter().filter(|volume| volume.source != Source::Memory) {
+                let bytes = pending.disk_bytes.entry(volume.disk).or_default();
+                *bytes = volume.bytes.max(*bytes);
+            }
+            let Some(vm) = job.vm else { continue };
+            // The reservation of its schedule covers a scheduled snapshot.
+            if matches!(then, Then::Snapshot { kind: SnapshotKind::Manual, .. }) {
+                pending.snapshot_bytes.insert(vm, volumes.iter().map(|volume| volume.bytes).sum());
+            }
+            if let Then::Restore { snapshot, preview, .. } = then {
+                pending.restored_specs.extend(state.snapshots.get(&(vm, *snapshot)).map(|it| (vm, &*it.spec)));
+                // A preview keeps the current disks as a snapshot.
+                let kept = state.vms.get(&vm).filter(|_| *preview).map(|known| own_disks_of(&known.spec));
+                pending.snapshot_bytes.insert(vm, kept.into_iter().flatten().map(|disk| top_bytes(state, disk)).sum());
+            }
+        }
+        pending
+    }
+
+    fn size(&self, state: &State, disk: DiskId) -> u64 {
+        top_bytes(state, disk).max(self.disk_bytes.get(&disk).copied().unwrap_or(0))
+    }
+}
+
+fn volume_bytes(state: &State, volume: VolumeId) -> u64 {
+    state.volumes.get(&volume).map_or(0, |volume| volume.bytes)
+}
+
+fn top_bytes(state: &State, disk: DiskId) -> u64 {
+    state.disks.get(&disk).and_then(|disk| disk.top).map_or(0, |top| volume_bytes(state, top))
+}
+
+/// A schedule reserves the space of the snapshots that it keeps, so that the quota never has to reject one.
+fn snapshot_bytes(state: &State, pending: &Pending<'_>, id: VmId, vm: &Vm) -> u64 {
+    let size = |snapshot: &Snapshot| snapshot.all_volumes().map(|volume| volume_bytes(state, volume)).sum::<u64>();
+    let (mut manual, mut scheduled) = (pending.snapshot_bytes.get(&id).copied().unwrap_or(0), Vec::new());
+    for (_, snapshot) in state.snapshots_of(id) {
+        match snapshot.kind {
+            SnapshotKind::Scheduled => scheduled.push(size(snapshot)),
+            SnapshotKind::Manual | SnapshotKind::BeforePreview => manual += size(snapshot),
+        }
+    }
+    let existing: u64 = scheduled.iter().sum();
+    let Some(schedule) = state.snapshot_schedules.get(&id) else { return manual + existing };
+    let disk_bytes = |spec: &VmSpec| own_disks_of(spec).map(|disk| pending.size(state, disk)).sum::<u64>();
+    let next = disk_bytes(&vm.spec).max(pending.restored_specs.get(&id).map_or(0, |spec| disk_bytes(spec)));
+    // An existing snapshot may be larger than the next ones, and stays until they have replaced it.
+    let keep = usize::from(schedule.keep);
+    scheduled.extend(std::iter::repeat_n(next, keep));
+    scheduled.sort_unstable();
+    manual + existing.max(scheduled.iter().rev().take(keep).sum())
+}
+
+/// The usage of the given clusters. It takes one pass over the site's VMs and disks.
+pub fn usage(state: &State, clusters: impl IntoIterator<Item = ClusterId>) -> BTreeMap<ClusterId, QuotaUsage> {
+    let mut all: BTreeMap<_, _> = clusters.into_iter().map(|cluster| (cluster, QuotaUsage::default())).collect();
+    if all.is_empty() {
+        return all;
+    }
+    let pending = Pending::of(state);
+    for (id, vm) in state.vms.iter() {
+        let Some(usage) = all.get_mut(&vm.cluster) else { continue };
+        // A running guest keeps its size when its definition shrinks.
+        let specs = || state.specs_of(id, vm).chain(pending.restored_specs.get(id).copied());
+        usage.vcpus += specs().map(|spec| u64::from(spec.vcpus)).max().unwrap_or(0);
+        usage.memory_mib += specs().map(|spec| spec.memory_mib).max().unwrap_or(0);
+        usage.storage_bytes = usage.storage_bytes.saturating_add(snapshot_bytes(state, &pending, *id, vm));
+    }
+    for (disk, cluster) in state.disk_clusters.iter() {
+        if let Some(usage) = all.get_mut(cluster) {
+            usage.storage_bytes = usage.storage_bytes.saturating_add(pending.size(state, *disk));
+        }
+    }
+    all
+}
