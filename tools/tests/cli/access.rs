@@ -7,21 +7,21 @@ use serde_json::{Value, json};
 use crate::site::{Host, TestDir, until};
 
 /// Stores a token in the file `name`, and returns the CLI options that use it.
-fn token_options(dir: &TestDir, host: &Host, name: &str, token: &str) -> String {
+pub fn token_options(dir: &TestDir, host: &Host, name: &str, token: &str) -> String {
     fs::write(dir.path(name), token).unwrap();
     let address = host.json("host show n1")["item"]["address"].take();
     format!("--server https://{} --ca n1/data/identity/ca.pem --token-file {name}", address.as_str().unwrap())
 }
 
 /// Adds a user with a role such as `operator --vm web`, and returns the CLI options to act as that user.
-fn user_options(dir: &TestDir, host: &Host, name: &str, role: &str) -> String {
+pub fn user_options(dir: &TestDir, host: &Host, name: &str, role: &str) -> String {
     host.ok(&format!("user add {name}"));
     host.ok(&format!("role grant {role} --user {name}"));
     token_options(dir, host, name, &host.ok(&format!("user token {name}")))
 }
 
 /// A site with the VM `web` and the template `base`.
-fn site_with_template(dir: &TestDir) -> Host {
+pub fn site_with_template(dir: &TestDir) -> Host {
     let host = dir.site("n1");
     host.ok("storage add one --shared ~/one");
     host.ok("vm create web --image writer.raw --firmware bios --memory 64MiB");
@@ -94,11 +94,11 @@ fn a_rejected_start_is_an_event_of_its_vm_and_a_wrong_password_is_logged_with_it
 }
 
 #[test]
-fn a_vm_from_a_template_is_rejected_if_its_file_names_another_cluster() {
+fn a_vm_from_a_template_is_rejected_if_its_file_names_an_unknown_cluster() {
     let dir = TestDir::new();
-    let host = dir.site("n1");
+    let host = site_with_template(&dir);
     fs::write(dir.path("db.json"), r#"{"cluster": 9999, "spec": {}}"#).unwrap();
-    host.rejects("vm create db --template base --file db.json", "remove `cluster` from the file");
+    host.rejects("vm create db --template base --file db.json", "cluster 9999 does not exist");
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn errors_name_their_object_and_a_command_that_works() {
         ("storage import one", "storage import [OPTIONS] <NAME> --iscsi <ADDRESS> --target <IQN>"),
         ("snapshot restore web old", "snapshot old does not exist; see `quorate snapshot list web`"),
         ("vm snapshot list web", "see 'quorate snapshot --help'"),
-        ("vm reboot web", "'quorate guest reboot VM'"),
+        ("vm reboot web", "only a running VM can be rebooted; run `quorate vm start web`"),
         ("vm create db --disk id=root,path=a", "write disk:a"),
         ("vm set web --cdrom cd.iso", "write disk:cd.iso"),
         ("vm hotplug web --disk id=data,path=a", "write disk:a"),

@@ -550,6 +550,17 @@ def placement(g: Guide) -> None:
     g.run("affinity status")
 
 
+def clusters(g: Guide) -> None:
+    g.site(domain="")
+    g.diskless_vm("build1")
+    g.run("cluster create")
+    g.run("host set", swap={"n4": HOST})
+    g.run("vm set")
+    g.run("role grant")
+    g.run("quota set")
+    g.run("quota list", r"lab +1 of 64 ")
+
+
 def portal(g: Guide) -> None:
     g.site(domain="")
     g.run("web", re.escape(f"{API}/#signin="))
@@ -840,7 +851,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
-        *(security_groups, host_networking, inbound_access, webhooks),
+        *(security_groups, host_networking, inbound_access, webhooks, clusters),
     )
 }
 

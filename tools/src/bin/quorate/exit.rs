@@ -37,6 +37,9 @@ pub enum Failure {
     Usage(String),
     #[error("{0}")]
     WaitTimeout(String),
+    /// A command for several objects failed for some, whose errors are already printed.
+    #[error("{why}")]
+    Partial { why: String, code: u8 },
     #[error("cannot write the output: {0}")]
     Output(io::Error),
 }
@@ -51,6 +54,7 @@ impl Failure {
             Failure::Usage(_) => 2,
             Failure::NotFound(_) => 3,
             Failure::WaitTimeout(_) => 5,
+            Failure::Partial { code, .. } => *code,
         }
     }
 

@@ -4,10 +4,11 @@
 //! prints the response as a table, JSON or YAML, and [`exit`] sets the exit code.
 //!
 //! On a host, root connects to the local hostd over a Unix socket. Remote use needs `--server`, `--ca` and
-//! `--token-file`.
+//! `--token-file`, which `quorate login` saves as one of the [`contexts`].
 
 mod args;
 mod commands;
+mod contexts;
 mod exit;
 mod import;
 mod output;
@@ -22,14 +23,14 @@ mod manual_tests;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use args::{Cli, Format};
 use exit::Failure;
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse().map_err(|error| tips::add(error, &command_line())) {
-        Ok(cli) => cli,
+    let (cli, matches) = match parse().map_err(|error| tips::add(error, &command_line())) {
+        Ok(parsed) => parsed,
         Err(error) => match requested_format() {
             // Help and version are plain text in every output format.
             format if format != Format::Table && error.use_stderr() => {
@@ -44,10 +45,16 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return Failure::Local(format!("cannot start the async runtime: {error}")).report(format),
     };
-    match runtime.block_on(commands::run(cli)) {
+    match runtime.block_on(commands::run(cli, &matches)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(format),
     }
+}
+
+/// Also returns the matches, which tell options from default values and environment variables.
+fn parse() -> Result<(Cli, ArgMatches), clap::Error> {
+    let matches = Cli::command().try_get_matches()?;
+    Ok((Cli::from_arg_matches(&matches)?, matches))
 }
 
 fn command_line() -> Vec<String> {

@@ -44,6 +44,16 @@ pub fn prompt_new() -> Result<SecretText, Failure> {
     }
 }
 
+/// Prompts for an API token, without echo.
+pub fn prompt_token() -> Result<SecretText, Failure> {
+    let terminal = RawMode::enter().ok().filter(RawMode::is_terminal);
+    let _raw = terminal.ok_or_else(|| Failure::Usage("`login` needs a terminal, or --token-file".to_owned()))?;
+    eprint!("API token: ");
+    let line = line_of(io::stdin().lock().bytes().map_while(Result::ok));
+    eprint!("\r\n");
+    line.map(SecretText::new).ok_or_else(|| Failure::Local("no token was entered; nothing was changed".to_owned()))
+}
+
 /// Reads keys up to Enter, handling Backspace and Ctrl-U. Returns `None` on Ctrl-C or Ctrl-D.
 fn line_of(keys: impl Iterator<Item = u8>) -> Option<String> {
     let mut line = Vec::new();

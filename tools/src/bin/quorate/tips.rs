@@ -5,7 +5,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::args::Cli;
 
-/// Replaces clap's suggestion, which is based on spelling and may be destructive: `reset` for `reboot`.
+/// Replaces clap's suggestion, which is based on spelling and may be destructive: `reset` for `revert`.
 pub fn add(mut error: clap::Error, line: &[String]) -> clap::Error {
     let typed = match error.kind() {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
@@ -44,7 +44,11 @@ fn tip(command: &str, typed: &str) -> Option<String> {
         ("", "start" | "stop" | "list" | "create" | "set" | "show" | "migrate" | "suspend" | "resume" | "console") => {
             return Some(format!("for VMs, use 'quorate vm {typed}'"));
         }
-        ("" | "vm", "reboot" | "restart") => "to reboot through the guest agent, use 'quorate guest reboot VM'",
+        ("", "reboot" | "restart") => "to reboot a VM, use 'quorate vm reboot VM'",
+        ("", "logout") => "to delete a saved login, use 'quorate context delete NAME'",
+        ("vm list", "--host" | "--cluster" | "--tag" | "--status") => {
+            return Some(format!("use a search, such as 'quorate vm list {}=VALUE'", &typed[2..]));
+        }
         ("" | "vm", "shutdown") => "to shut down a VM, use 'quorate vm stop VM'",
         ("vm stop", "--force") => "to power off without a guest shutdown, use 'quorate vm stop VM --power-off'",
         // `virsh destroy` powers off, and `qm destroy` deletes.
@@ -75,7 +79,8 @@ mod tests {
     #[test]
     fn habits_from_qm_and_virsh_get_one_tip() {
         for (line, expected) in [
-            ("vm reboot a", "quorate guest reboot VM"),
+            ("reboot a", "quorate vm reboot VM"),
+            ("vm list --host n1", "quorate vm list host=VALUE"),
             ("-o table vm stop a --force", "vm stop VM --power-off"),
             ("vm destroy a", "vm stop VM --power-off"),
             ("vm status a", "quorate vm show"),

@@ -1,5 +1,6 @@
 //! The command line: noun, then verb. Every command's help ends with an example.
 
+mod contexts;
 mod devices;
 mod disks;
 mod first_boot;
@@ -7,6 +8,7 @@ mod guest;
 mod host_network;
 mod import;
 mod inbound;
+mod inventory;
 mod network;
 mod parts;
 mod people;
@@ -18,6 +20,7 @@ mod traffic;
 mod values;
 mod vm;
 
+pub use contexts::*;
 pub use devices::*;
 pub use disks::*;
 pub use first_boot::*;
@@ -25,6 +28,7 @@ pub use guest::*;
 pub use host_network::*;
 pub use import::*;
 pub use inbound::*;
+pub use inventory::*;
 pub use network::*;
 pub use parts::*;
 pub use people::*;
@@ -57,6 +61,12 @@ use tools::connection::Connection;
 pub struct Cli {
     #[command(flatten)]
     pub connection: Connection,
+    /// Use this context of `quorate login` instead of the current one; `local` is this host's hostd
+    #[arg(long, global = true, value_name = "NAME", env = "QUORATE_CONTEXT")]
+    pub context: Option<String>,
+    /// Do not ask before destroying data; the question is asked only on a terminal
+    #[arg(short, long, global = true)]
+    pub yes: bool,
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "table", env = "QUORATE_OUTPUT")]
     pub output: Format,
@@ -95,6 +105,18 @@ pub enum Command {
         #[arg(long, value_name = "N")]
         port: Option<u16>,
     },
+    /// Save a site's address, CA certificate and API token as a context, and use it for later commands
+    #[command(after_help = "Needs --server and --ca. Without --token-file, it prompts for the token.\n\
+         \nExample:\n  \
+         quorate login berlin --server https://192.0.2.11:7443 --ca berlin.pem")]
+    Login {
+        /// Name of the context
+        #[arg(default_value = "default")]
+        name: String,
+    },
+    /// Switch between the sites that `quorate login` has saved
+    #[command(subcommand)]
+    Context(ContextCommand),
     /// Manage join tokens and API tokens
     #[command(subcommand)]
     Token(TokenCommand),
@@ -113,6 +135,9 @@ pub enum Command {
     /// Manage clusters and their scheduling and migration policies
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Limit the vCPUs, memory and storage of clusters
+    #[command(subcommand)]
+    Quota(QuotaCommand),
     /// Manage hosts
     #[command(subcommand)]
     Host(HostCommand),
@@ -431,24 +456,6 @@ impl From<Power> for PowerAction {
     }
 }
 
-#[derive(Debug, Subcommand)]
-pub enum ClusterCommand {
-    /// List clusters
-    #[command(after_help = "Example:\n  quorate cluster list")]
-    List,
-    /// Change a cluster's scheduling policy and default migration settings
-    #[command(after_help = "Examples:
-  quorate cluster set Default --balance true --ha-reservation true
-  quorate cluster set Default --migrate-bandwidth 200 --migrate-downtime 500")]
-    Set {
-        cluster: String,
-        #[command(flatten)]
-        scheduling: ClusterSchedulingArgs,
-        #[command(flatten)]
-        migration: MigrationArgs,
-    },
-}
-
 #[derive(Debug, Args)]
 pub struct HostCheckArgs {
     /// Storage directory to probe; repeatable [default: the first directory in allowed_paths of hostd.toml]
@@ -462,8 +469,11 @@ pub struct HostCheckArgs {
 #[derive(Debug, Subcommand)]
 pub enum HostCommand {
     /// List hosts
-    #[command(after_help = "Example:\n  quorate host list")]
-    List,
+    #[command(after_help = "Examples:\n  quorate host list\n  quorate host list cluster=lab and status!=up")]
+    List {
+        /// Only the hosts that match, by name, id, status, cluster, address, label, version, vms or memory
+        search: Vec<String>,
+    },
     /// Show the details of a host
     #[command(after_help = "Example:\n  quorate host show n2")]
     Show { host: String },
@@ -500,7 +510,7 @@ pub enum HostCommand {
         #[arg(long, value_name = "ADDRESS")]
         address: Option<String>,
         /// Failure domain, such as a rack; voters are spread across domains. '' clears it
-        #[arg(long, value_name = "NAME", required_unless_present_any = ["spm_priority", "name", "address", "label"])]
+        #[arg(long, value_name = "NAME", required_unless_present_any = ["spm_priority", "name", "address", "label", "cluster"])]
         failure_domain: Option<String>,
         /// SPM election priority: 0 to 10, or -1 for never
         #[arg(long, value_name = "N", allow_negative_numbers = true)]
@@ -508,6 +518,9 @@ pub enum HostCommand {
         /// Label that VMs can require; repeatable, replaces all labels. `none` clears them
         #[arg(long, value_name = "LABEL")]
         label: Vec<String>,
+        /// Move the host, which must run no VMs, to this cluster
+        #[arg(long)]
+        cluster: Option<String>,
     },
     /// Manage a host's bonds, bridges, VLANs and addresses
     #[command(subcommand)]

@@ -47,7 +47,7 @@ impl CpuArgs {
     }
 }
 
-fn parse_model(text: &str) -> Result<CpuModel, String> {
+pub fn parse_model(text: &str) -> Result<CpuModel, String> {
     let models = CpuModel::ALL;
     let known = models.into_iter().find(|model| model.name() == text);
     known.ok_or_else(|| format!("invalid CPU model {text:?}; use one of {}", models.map(CpuModel::name).join(", ")))
@@ -65,6 +65,9 @@ fn parse_topology(text: &str) -> Result<Setting<Topology>, String> {
         _ => Err(format!("invalid topology {text:?}; use SOCKETSxCORESxTHREADS, such as 1x2x2, or `none`")),
     }
 }
+
+/// What the VMM uses if no policy sets a timeout.
+const DEFAULT_SECONDS_PER_GIB: u32 = 800;
 
 /// Live migration options.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Args)]
@@ -103,12 +106,12 @@ impl MigrationArgs {
     /// Replaces `none` with the built-in default, because a cluster has no parent to inherit from.
     pub fn with_defaults(self) -> MigrationArgs {
         let or = |given: Option<Setting<u32>>, most| given.map(|given| Setting::Some(given.value().unwrap_or(most)));
-        let MigrationPolicy { downtime_ms, seconds_per_gib, .. } = MigrationPolicy::DEFAULT;
+        let MigrationPolicy { downtime_ms, .. } = MigrationPolicy::DEFAULT;
         MigrationArgs {
             migrate_automatically: self.migrate_automatically,
             migrate_downtime: or(self.migrate_downtime, downtime_ms.unwrap_or(MigrationPolicy::MAX_DOWNTIME_MS)),
             migrate_bandwidth: or(self.migrate_bandwidth, MigrationPolicy::MAX_MIB_PER_SECOND),
-            migrate_timeout: or(self.migrate_timeout, seconds_per_gib.unwrap_or(MigrationPolicy::MAX_SECONDS_PER_GIB)),
+            migrate_timeout: or(self.migrate_timeout, DEFAULT_SECONDS_PER_GIB),
         }
     }
 }
@@ -127,6 +130,12 @@ mod tests {
             assert_eq!(parse_model(model.name()), Ok(model));
         }
         assert!(parse_model("v3").unwrap_err().contains("x86-64-v2"));
+    }
+
+    #[test]
+    fn none_resets_the_migration_timeout_of_a_cluster_to_its_default() {
+        let args = MigrationArgs { migrate_timeout: Some(Setting::None), ..MigrationArgs::default() };
+        assert_eq!(args.with_defaults().migrate_timeout, Some(Setting::Some(800)));
     }
 
     #[test]

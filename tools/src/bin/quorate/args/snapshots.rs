@@ -183,7 +183,7 @@ pub struct OriginArgs {
     #[arg(long, value_parser = parse_bus)]
     pub bus: Option<DiskBus>,
     /// Create the VM as a thin clone of a template, NAME or NAME@VERSION
-    #[arg(long, conflicts_with_all = ["image", "size", "bus", "disk", "cluster"])]
+    #[arg(long, conflicts_with_all = ["image", "size", "bus", "disk"])]
     pub template: Option<String>,
     /// Make a full clone by copying the template's disks
     #[arg(long, requires = "template")]

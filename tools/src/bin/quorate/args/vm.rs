@@ -8,8 +8,8 @@ use statemachine::state::{MachineType, Nic};
 
 use super::smbios::{SmbiosOptions, parse_smbios};
 use super::{
-    CpuArgs, DuplicateArgs, FirstBootArgs, FirstBootFiles, InstanceType, MigrationArgs, OriginArgs, Os, Pages, Panic,
-    Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
+    CpuArgs, DuplicateArgs, FirstBootArgs, FirstBootFiles, InstanceType, MetadataArgs, MigrationArgs, OriginArgs, Os,
+    Pages, Panic, Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
     parse_memory_mib, parse_nic,
 };
 
@@ -39,8 +39,15 @@ Examples:
     #[command(name = "set", alias = "change")]
     Change(Box<ChangeArgs>),
     /// List VMs
-    #[command(after_help = "Example:\n  quorate vm list")]
-    List,
+    #[command(after_help = "Examples:
+  quorate vm list
+  quorate vm list 'name=web* and status=up and tag=prod'
+  quorate vm list 'memory>=8GiB and not (host=n1 or ha=true)'")]
+    List {
+        /// Only the VMs that match, by name, id, status, host, cluster, pool, tag, description, comment, os, hostname,
+        /// address, mac, network, vcpus, memory, ha or protected
+        search: Vec<String>,
+    },
     /// Show the details of a VM
     #[command(after_help = "Example:\n  quorate vm show web1 -o yaml")]
     Show { vm: String },
@@ -49,7 +56,8 @@ Examples:
   quorate vm start web1 --wait
   quorate vm start web1 --cdrom disk:rescue.iso --boot-order CD1,root    run once: the definition does not change")]
     Start {
-        vm: String,
+        #[arg(required = true, value_name = "VM")]
+        vms: Vec<String>,
         /// Start the VM on this host
         #[arg(long)]
         host: Option<String>,
@@ -65,10 +73,20 @@ Examples:
     /// Shut down a VM with the ACPI power button, or force it off
     #[command(after_help = "Examples:\n  quorate vm stop web1 --wait\n  quorate vm stop web1 --power-off")]
     Stop {
-        vm: String,
+        #[arg(required = true, value_name = "VM")]
+        vms: Vec<String>,
         /// Power off immediately without a guest shutdown; discards the saved memory of a suspended VM
         #[arg(long)]
         power_off: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Shut down a VM with the ACPI power button and start it again, which applies its pending changes
+    #[command(after_help = "Examples:\n  quorate vm reboot web1\n  quorate vm reboot web1 web2 --wait")]
+    #[command(alias = "restart")]
+    Reboot {
+        #[arg(required = true, value_name = "VM")]
+        vms: Vec<String>,
         #[command(flatten)]
         wait: Wait,
     },
@@ -77,7 +95,8 @@ Examples:
     /// Live-migrate a running VM, including its local disks, to another host
     #[command(after_help = "Examples:\n  quorate vm migrate web1 --wait\n  quorate vm migrate web1 --to n2")]
     Migrate {
-        vm: String,
+        #[arg(required = true, value_name = "VM")]
+        vms: Vec<String>,
         /// Destination host
         #[arg(long, alias = "host", value_name = "HOST")]
         to: Option<String>,
@@ -87,7 +106,8 @@ Examples:
     /// Suspend a running VM to a file on its host; `start` resumes it
     #[command(after_help = "Example:\n  quorate vm suspend web1 --wait && quorate vm start web1 --wait")]
     Suspend {
-        vm: String,
+        #[arg(required = true, value_name = "VM")]
+        vms: Vec<String>,
         #[command(flatten)]
         wait: Wait,
     },
@@ -182,41 +202,56 @@ Examples:
     },
     /// Clone a VM with copies of its disks
     #[command(after_help = "Example:\n  quorate vm clone web1 web1-test --snapshot before-upgrade")]
-    Clone(DuplicateArgs),
+    Clone {
+        #[command(flatten)]
+        args: DuplicateArgs,
+        /// Cluster of the clone [default: that of the source]
+        #[arg(long)]
+        cluster: Option<String>,
+    },
     /// Export a VM's definition, own disks, UEFI variables and TPM state to a local OVA file, even while it runs
     #[command(after_help = "Example:\n  quorate vm export web1 web1.ova")]
     Export { vm: String, file: PathBuf },
     /// Delete a stopped VM with its snapshots and the disks created with it; other disks and paths are kept
     #[command(after_help = "Example:\n  quorate vm stop web1 --wait && quorate vm delete web1")]
-    Delete { vm: String },
+    Delete {
+        #[arg(required = true, value_name = "VM")]
+        vms: Vec<String>,
+    },
 }
 
-// Verbs that take only a VM and do not wait. `commands/vm.rs` runs all of them in the same way. This is no doc comment,
+// Verbs that take only VMs and do not wait. `commands/vm.rs` runs all of them in the same way. This is no doc comment,
 // because clap would show it as the description of `quorate vm`.
 #[derive(Debug, Subcommand)]
 pub enum VmAction {
     /// Hard-reset a VM; it stays on its host
     #[command(after_help = "Example:\n  quorate vm reset web1")]
-    Reset { vm: String },
+    Reset(VmNames),
     /// Pause a VM's vCPUs; it keeps its memory and its host
     #[command(after_help = "Example:\n  quorate vm pause web1 && quorate vm resume web1")]
-    Pause { vm: String },
+    Pause(VmNames),
     /// Resume a paused VM; after a disk I/O error, retry immediately
     #[command(after_help = "Example:\n  quorate vm resume web1")]
-    Resume { vm: String },
+    Resume(VmNames),
     /// Cancel a VM's live migration
     #[command(after_help = "Example:\n  quorate vm cancel-migration web1")]
-    CancelMigration { vm: String },
+    CancelMigration(VmNames),
+}
+
+#[derive(Debug, Args)]
+pub struct VmNames {
+    #[arg(required = true, value_name = "VM")]
+    vms: Vec<String>,
 }
 
 impl VmAction {
-    /// The VM, the last segment of the API path, and the text that follows `vm NAME` in the confirmation.
-    pub fn parts(&self) -> (&str, &'static str, &'static str) {
+    /// The VMs, the last segment of the API path, and the text that follows `vm NAME` in the confirmation.
+    pub fn parts(&self) -> (&[String], &'static str, &'static str) {
         match self {
-            VmAction::Reset { vm } => (vm, "reset", "is being reset"),
-            VmAction::Pause { vm } => (vm, "pause", "is being paused"),
-            VmAction::Resume { vm } => (vm, "resume", "is being resumed"),
-            VmAction::CancelMigration { vm } => (vm, "cancel-migration", "stays on its host"),
+            VmAction::Reset(names) => (&names.vms, "reset", "is being reset"),
+            VmAction::Pause(names) => (&names.vms, "pause", "is being paused"),
+            VmAction::Resume(names) => (&names.vms, "resume", "is being resumed"),
+            VmAction::CancelMigration(names) => (&names.vms, "cancel-migration", "stays on its host"),
         }
     }
 }
@@ -242,7 +277,7 @@ pub struct CreateArgs {
     /// Run strategy [default: manual]
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
-    /// Name or id of its cluster. Conflicts with --template, whose VMs are created in Default [default: Default]
+    /// Name or id of its cluster [default: the first that you administer]
     #[arg(long)]
     pub cluster: Option<String>,
     #[command(flatten)]
@@ -263,6 +298,8 @@ pub struct CreateArgs {
     /// With --start: wait until it runs
     #[command(flatten)]
     pub wait: Wait,
+    #[command(flatten)]
+    pub metadata: MetadataArgs,
 }
 
 #[derive(Debug, Args)]
@@ -271,6 +308,9 @@ pub struct ChangeArgs {
     /// New name
     #[arg(long, value_name = "NAME")]
     pub rename: Option<String>,
+    /// Move the VM, which must be stopped, to this cluster
+    #[arg(long)]
+    pub cluster: Option<String>,
     /// Run strategy
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
@@ -299,6 +339,14 @@ pub struct ChangeArgs {
     /// Remove the cloud-init configuration
     #[arg(long = "no-cloud-init", alias = "no-first-boot", conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
     pub no_first_boot: bool,
+    #[command(flatten)]
+    pub metadata: MetadataArgs,
+    /// Add tags, and keep the others
+    #[arg(long, value_name = "TAG", value_delimiter = ',')]
+    pub add_tag: Vec<String>,
+    /// Remove tags, and keep the others
+    #[arg(long, value_name = "TAG", value_delimiter = ',')]
+    pub remove_tag: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -1,10 +1,16 @@
-//! `quorate cluster ...`.
+//! `quorate cluster ...` and `quorate quota ...`.
 
 use hostd_api::cluster::ClusterPatch;
-use statemachine::ClusterId;
+use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
+use hostd_api::read::{Consistency, List, ReadQuery};
+use hostd_api::write::WriteAnswer;
+use statemachine::quota::Quota;
+use statemachine::{ClusterId, names};
 
 use super::Context;
-use crate::args::ClusterCommand;
+use super::job::confirm;
+use super::steps::Steps;
+use crate::args::{ClusterCommand, QuotaCommand, Setting};
 use crate::exit::Failure;
 use crate::output;
 
@@ -13,26 +19,84 @@ pub async fn resolve(context: &Context, typed: &str) -> Result<ClusterId, Failur
     if let Ok(id) = typed.parse() {
         return Ok(ClusterId(id));
     }
-    let clusters = context.client.clusters().await?.items;
-    clusters.iter().find(|cluster| cluster.name == typed).map(|cluster| cluster.id).ok_or_else(|| {
+    let (clusters, name) = (context.client.clusters().await?.items, names::normal(&typed.to_lowercase()));
+    clusters.iter().find(|cluster| cluster.name.to_lowercase() == name).map(|cluster| cluster.id).ok_or_else(|| {
         Failure::NotFound(format!(
             "cannot find cluster {typed}: it does not exist, or you have no role on it; see `quorate cluster list`"
         ))
     })
 }
 
+/// Moves an object of `collection`, which is `hosts` or `vms`.
+pub async fn assign(context: &Context, collection: &str, name: &str, cluster: String) -> Result<WriteAnswer, Failure> {
+    Ok(context.client.put(&["v1", collection, name, "cluster"], &ClusterChoice { cluster }).await?)
+}
+
 pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failure> {
+    let client = &context.client;
     match command {
-        ClusterCommand::List => output::show(context.format, &context.client.clusters().await?),
-        ClusterCommand::Set { cluster, scheduling, migration } => {
+        ClusterCommand::List => output::show(context.format, &client.clusters().await?),
+        ClusterCommand::Create { name, settings } => {
+            let response = client.post(&["v1", "clusters"], &settings.into_body(Some(name.clone()))).await?;
+            confirm(context, &response, &format!("cluster {name} created"))?;
+            output::advise(context.format, &format!("add hosts with `quorate host set HOST --cluster {name}`"));
+            Ok(())
+        }
+        ClusterCommand::Set { cluster, rename, settings, scheduling, migration } => {
             let mut patch = ClusterPatch { scheduling: scheduling.into_body(), ..ClusterPatch::default() };
             migration.with_defaults().apply(&mut patch.migration);
-            if patch == ClusterPatch::default() {
-                let why = "no change specified; see `quorate cluster set --help`";
-                return Err(Failure::Usage(why.to_owned()));
+            let (body, path) = (settings.into_body(rename), ["v1", "clusters", &cluster, "settings"]);
+            let mut steps = Steps::new(context);
+            if patch != ClusterPatch::default() {
+                steps.push("its policies", async { Ok(client.cluster_change(&cluster, &patch).await?) });
             }
-            let response = context.client.cluster_change(&cluster, &patch).await?;
-            output::done(context.format, &response, &format!("cluster {cluster} updated (seq {})", response.seq))
+            if body != ClusterBody::default() {
+                steps.push("its settings", async { Ok(client.patch(&path, &body).await?) });
+            }
+            let none = || Failure::Usage("no change specified; see `quorate cluster set --help`".to_owned());
+            confirm(context, &steps.run().await?.ok_or_else(none)?, &format!("cluster {cluster} updated"))
+        }
+        ClusterCommand::Delete { cluster } => confirm(
+            context,
+            &client.delete(&["v1", "clusters", &cluster]).await?,
+            &format!("cluster {cluster} deleted"),
+        ),
+    }
+}
+
+pub async fn quota(context: &Context, command: QuotaCommand) -> Result<(), Failure> {
+    let client = &context.client;
+    match command {
+        QuotaCommand::List => {
+            output::show(context.format, &client.get::<List<QuotaView>>(&["v1", "quotas"], &()).await?)
+        }
+        QuotaCommand::Set { cluster, vcpus, memory, storage } => {
+            // A stale read would revert a limit that was just set through another host.
+            let latest = ReadQuery { consistency: Some(Consistency::Linearizable), ..ReadQuery::default() };
+            let quotas: List<QuotaView> = client.get(&["v1", "quotas"], &latest).await?;
+            let id = resolve(context, &cluster).await?;
+            let view = quotas.items.iter().find(|view| view.cluster == id);
+            let (before, usage) = view.map(|view| (view.limits, view.usage)).unwrap_or_default();
+            let quota = Quota {
+                vcpus: vcpus.map_or(before.vcpus, |given| given.value().map(u64::from)),
+                memory_mib: Setting::over(memory, before.memory_mib),
+                storage_bytes: Setting::over(storage, before.storage_bytes),
+            };
+            let response = client.put(&["v1", "clusters", &cluster, "quota"], &quota).await?;
+            let pairs = [
+                (quota.vcpus, usage.vcpus),
+                (quota.memory_mib, usage.memory_mib),
+                (quota.storage_bytes, usage.storage_bytes),
+            ];
+            if pairs.iter().any(|(limit, used)| limit.is_some_and(|limit| *used > limit)) {
+                let note = "the cluster already uses more than that; its VMs keep running, but cannot grow";
+                output::advise(context.format, note);
+            }
+            confirm(context, &response, &format!("quota of cluster {cluster} updated"))
+        }
+        QuotaCommand::Delete { cluster } => {
+            let response = client.put(&["v1", "clusters", &cluster, "quota"], &Quota::default()).await?;
+            confirm(context, &response, &format!("quota of cluster {cluster} deleted"))
         }
     }
 }

@@ -172,6 +172,9 @@ async fn names(context: &Context) -> Result<Names, Failure> {
     for host in context.client.hosts().await.map(|hosts| hosts.items).unwrap_or_default() {
         names.learn(format!("host/{}", host.id), &host.name);
     }
+    for cluster in context.client.clusters().await.map(|clusters| clusters.items).unwrap_or_default() {
+        names.learn(format!("cluster/{}", cluster.id), &cluster.name);
+    }
     for vm in context.client.vms().await?.items {
         names.learn(format!("vm/{}", vm.id), &vm.name);
     }

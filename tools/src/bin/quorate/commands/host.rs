@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use hostd_api::host::{DrainView, DrainedGuest, HostFence, HostPatch, HostView};
+use hostd_api::read::List;
 use hostd_api::support::LogLevel;
 use hostd_api::write::WriteAnswer;
 use statemachine::Seq;
 use statemachine::state::{Capacity, Host};
 use statemachine::view::HostStatus;
 
+use super::steps::Steps;
 use super::{Context, host_check, host_network, power};
 use crate::args::{HostCommand, Wait, labels};
 use crate::exit::Failure;
@@ -18,14 +20,24 @@ use crate::wait::{self, PollResult};
 pub async fn run(context: &Context, command: HostCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
-        HostCommand::List => output::show(context.format, &client.hosts().await?),
+        HostCommand::List { search } => {
+            let hosts: List<HostView> = client.get(&["v1", "hosts"], &super::search_query(&search)).await?;
+            output::show(context.format, &hosts)
+        }
         HostCommand::Show { host } => output::show(context.format, &client.host(&host, None).await?),
         HostCommand::Check(args) => host_check::run(context.format, args).await,
-        HostCommand::Set { host, failure_domain, spm_priority, name, address, label } => {
+        HostCommand::Set { host, failure_domain, spm_priority, name, address, label, cluster } => {
             let labels = (!label.is_empty()).then(|| labels(label));
             let patch = HostPatch { spm_priority, failure_domain, name, address, labels };
-            let response = client.host_change(&host, &patch).await?;
-            output::done(context.format, &response, &format!("host {host} updated (seq {})", response.seq))
+            let mut steps = Steps::new(context);
+            if let Some(name) = cluster {
+                steps.push("its cluster", super::cluster::assign(context, "hosts", &host, name));
+            }
+            if patch != HostPatch::default() {
+                steps.push("its settings", async { Ok(client.host_change(&host, &patch).await?) });
+            }
+            let none = || Failure::Usage("no change specified; see `quorate host set --help`".to_owned());
+            super::job::confirm(context, &steps.run().await?.ok_or_else(none)?, &format!("host {host} updated"))
         }
         HostCommand::Maintenance { host, wait } => {
             let response = client.host_maintenance(&host).await?;

@@ -6,6 +6,7 @@ mod backup_file;
 mod capture;
 mod checksum;
 mod cluster;
+mod confirmation;
 mod console;
 mod definition;
 mod device_changes;
@@ -26,6 +27,7 @@ mod image_format;
 mod import;
 mod inbound;
 mod job;
+mod login;
 mod lookup;
 mod loopback;
 mod machine_type;
@@ -43,6 +45,7 @@ mod site;
 mod snapshot;
 mod ssh;
 mod start_blockers;
+mod steps;
 mod storage;
 mod store;
 mod support;
@@ -53,16 +56,19 @@ mod tunnel;
 mod unpack;
 mod upload;
 mod vm;
+mod vm_reboot;
 mod web;
 mod webhook;
 
 use clap::CommandFactory;
 use hostd_api::difference::DiffQuery;
+use hostd_api::search::SearchQuery;
 use tools::client::{Client, ClientError};
 
 use crate::args::{
     AffinityCommand, Cli, ClusterCommand, Command, DiskCommand, FloatingCommand, Format, ForwardCommand, HostCommand,
-    HostNetworkCommand, NetworkCommand, RoleCommand, SecurityGroupCommand, StateCommand, UserCommand, VmCommand,
+    HostNetworkCommand, NetworkCommand, QuotaCommand, RoleCommand, SecurityGroupCommand, StateCommand, UserCommand,
+    VmCommand,
 };
 use crate::exit::Failure;
 use crate::output;
@@ -73,9 +79,10 @@ pub struct Context {
     pub format: Format,
     /// Whether the client uses the Unix socket, so that paths on its host can be checked directly.
     pub is_local: bool,
+    pub is_dry_run: bool,
 }
 
-pub async fn run(cli: Cli) -> Result<(), Failure> {
+pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
     if let Command::Completion { shell } = cli.command {
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut script);
@@ -95,15 +102,22 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
              QUORATE_SERVER";
         return Err(Failure::Usage(why.to_owned()));
     }
+    match &cli.command {
+        Command::Login { name } if !cli.dry_run => return login::login(cli.output, cli.connection, name).await,
+        Command::Context(command) if !cli.dry_run => return login::context(cli.output, command),
+        _ => {}
+    }
+    let saved_context = login::apply_context(&mut cli, matches)?;
     let is_local = cli.connection.server.is_empty();
     let options = cli.connection.clone().options().map_err(Failure::Usage)?;
     let client = Client::new(&options)?.looking_at(cli.at);
     if !cli.dry_run {
-        if let Command::Web { port } = cli.command {
-            return web::run(&Context { client, format: cli.output, is_local }, &options, port).await;
+        if !cli.yes {
+            confirmation::ask(&cli.command, saved_context.as_deref())?;
         }
-        let context = Context { client, format: cli.output, is_local };
+        let context = Context { client, format: cli.output, is_local, is_dry_run: false };
         return match cli.command {
+            Command::Web { port } => web::run(&context, &options, port).await,
             Command::Vm(VmCommand::Ssh(args)) => ssh::run(&context, cli.connection, args).await,
             command => dispatch(&context, command).await,
         };
@@ -113,7 +127,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
              affinity groups, networks, storage, tokens, users, fencing or the site";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let context = Context { client: client.trying(), format: cli.output, is_local };
+    let context = Context { client: client.trying(), format: cli.output, is_local, is_dry_run: true };
     match dispatch(&context, cli.command).await {
         Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
         other => other,
@@ -137,6 +151,7 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::FenceDevice(_)
             | Command::Network(_)
             | Command::MacPool(_)
+            | Command::Quota(_)
             | Command::SecurityGroup(_)
     ) || matches!(
         command,
@@ -149,9 +164,9 @@ fn supports_at(command: &Command) -> bool {
     match command {
         Command::Host(command) => matches!(
             command,
-            HostCommand::List | HostCommand::Show { .. } | HostCommand::Network(HostNetworkCommand::Show { .. })
+            HostCommand::List { .. } | HostCommand::Show { .. } | HostCommand::Network(HostNetworkCommand::Show { .. })
         ),
-        Command::Vm(command) => matches!(command, VmCommand::List | VmCommand::Show { .. }),
+        Command::Vm(command) => matches!(command, VmCommand::List { .. } | VmCommand::Show { .. }),
         Command::Cluster(command) => matches!(command, ClusterCommand::List),
         Command::Affinity(command) => matches!(command, AffinityCommand::List | AffinityCommand::Status),
         Command::Network(command) => matches!(
@@ -164,7 +179,7 @@ fn supports_at(command: &Command) -> bool {
         Command::SecurityGroup(command) => {
             matches!(command, SecurityGroupCommand::List | SecurityGroupCommand::Show { .. })
         }
-        Command::Why { .. } | Command::Spm => true,
+        Command::Why { .. } | Command::Spm | Command::Quota(QuotaCommand::List) => true,
         Command::User(UserCommand::List) | Command::Role(RoleCommand::List { .. }) => true,
         _ => false,
     }
@@ -185,6 +200,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::FenceDevice(command) => power::run(context, command.into()).await,
         Command::Rehearse(command) => rehearse::run(context, command).await,
         Command::Cluster(command) => cluster::run(context, command).await,
+        Command::Quota(command) => cluster::quota(context, command).await,
         Command::Affinity(command) => affinity::run(context, command).await,
         Command::Host(command) => host::run(context, command).await,
         Command::Vm(command) => vm::run(context, command).await,
@@ -214,8 +230,17 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Recover { data_dir, all_other_hosts_are_off } => {
             recover::run(context, &data_dir, all_other_hosts_are_off).await
         }
-        Command::Completion { .. } | Command::Manual { .. } | Command::Web { .. } => Ok(()),
+        Command::Completion { .. }
+        | Command::Manual { .. }
+        | Command::Web { .. }
+        | Command::Login { .. }
+        | Command::Context(_) => Ok(()),
     }
+}
+
+/// The query of a list command. Without a search it is empty, which hosts of earlier releases require.
+fn search_query(words: &[String]) -> SearchQuery {
+    SearchQuery { search: (!words.is_empty()).then(|| words.join(" ")), ..SearchQuery::default() }
 }
 
 /// Executes `dwhd report`, preferring the `dwhd` next to this binary.

@@ -32,19 +32,14 @@ pub async fn create(
 ) -> Result<WriteAnswer, Failure> {
     let OriginArgs { image, checksum, size, bus, template, full, storage } = origin;
     if let Some(template) = template {
-        if let Some(id) = body.cluster {
-            let clusters = context.client.clusters().await?.items;
-            if !clusters.iter().any(|cluster| cluster.id == id && cluster.name == "Default") {
-                return Err(Failure::Usage(format!(
-                    "cannot create VM {} in cluster {}: a VM from a template is created in the cluster Default; \
-                     remove `cluster` from the file",
-                    body.name, id.0
-                )));
-            }
-        }
+        // Hosts of earlier releases have only one cluster, and no route that names it.
+        let clusters = if body.cluster.is_some() { context.client.clusters().await?.items } else { Vec::new() };
+        let cluster = body.cluster.filter(|id| !matches!(&clusters[..], [only] if only.id == *id));
+        let cluster = cluster.map(|id| id.to_string());
         check_scheduling(context, &body).await?;
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
-        let response: WriteAnswer = context.client.post(&["v1", "clones"], &clone).await?;
+        let response: WriteAnswer =
+            context.client.post(&super::template::clones_path(cluster.as_deref()), &clone).await?;
         job::wait(context, response.seq).await?;
         let rest = VmPatch { run_strategy: Some(body.run_strategy), scheduling: body.scheduling, ..VmPatch::default() };
         let changed = context.client.vm_change(&clone.name, &rest).await;

@@ -76,6 +76,8 @@ pub async fn run(context: &Context, connection: Connection, args: SshArgs) -> Re
         ("CA", ca.map(Into::into)),
         ("TOKEN_FILE", token_file.map(Into::into)),
     ];
+    // The variables below already hold the values of the context.
+    ssh.env_remove("QUORATE_CONTEXT");
     ssh.envs(variables.into_iter().filter_map(|(name, value)| Some((format!("QUORATE_{name}"), value?))));
     Err(Failure::Local(format!("cannot run ssh: {}; install the package openssh-client", ssh.exec())))
 }

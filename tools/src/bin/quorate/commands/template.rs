@@ -31,7 +31,12 @@ pub async fn run(context: &Context, command: TemplateCommand) -> Result<(), Fail
     }
 }
 
-pub async fn clone(context: &Context, args: DuplicateArgs) -> Result<(), Failure> {
+/// Without a cluster, hostd chooses one.
+pub fn clones_path(cluster: Option<&str>) -> Vec<&str> {
+    cluster.map_or_else(|| vec!["v1", "clones"], |cluster| vec!["v1", "clusters", cluster, "clones"])
+}
+
+pub async fn clone(context: &Context, args: DuplicateArgs, cluster: Option<&str>) -> Result<(), Failure> {
     let body = VmClone {
         from: args.original(),
         name: args.name,
@@ -41,7 +46,7 @@ pub async fn clone(context: &Context, args: DuplicateArgs) -> Result<(), Failure
     };
     finish(
         context,
-        &context.client.post(&["v1", "clones"], &body).await?,
+        &context.client.post(&clones_path(cluster), &body).await?,
         args.follow,
         &format!("VM {} created", body.name),
     )

@@ -1,6 +1,7 @@
 //! `quorate vm ...`.
 
-use hostd_api::read::Item;
+use hostd_api::inventory::VmMetadataPatch;
+use hostd_api::read::{Item, List};
 use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{
     DesiredView, EmptyBody, PlugBody, VmCreate, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView,
@@ -15,6 +16,8 @@ use statemachine::view::VmStatus;
 use tools::client::ClientError;
 
 use super::definition::{self, first_boot_files};
+use super::job::confirm;
+use super::steps::{Steps, for_each_vm};
 use super::{
     Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type, network,
     provision, screen, ssh, start_blockers, template,
@@ -29,24 +32,39 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
     match command {
         VmCommand::Create(create_args) => create(context, *create_args).await,
         VmCommand::Change(change_args) => change(context, *change_args).await,
-        VmCommand::List => output::show(context.format, &client.vms().await?),
-        VmCommand::Show { vm } => show(context, &vm).await,
-        VmCommand::Start { vm, host, boot_order, cdrom, wait } if boot_order.is_empty() && cdrom.is_empty() => {
-            start(context, &vm, host, wait, None).await
+        VmCommand::List { search } => {
+            let vms: List<VmView> = client.get(&["v1", "vms"], &super::search_query(&search)).await?;
+            output::show(context.format, &vms)
         }
-        VmCommand::Start { vm, host, boot_order, cdrom, wait } => {
+        VmCommand::Show { vm } => show(context, &vm).await,
+        VmCommand::Start { vms, host, boot_order, cdrom, wait } if boot_order.is_empty() && cdrom.is_empty() => {
+            for_each_vm(context, &vms, async |vm| start(context, vm, host.clone(), wait, None).await).await
+        }
+        VmCommand::Start { vms, host, boot_order, cdrom, wait } => {
             let given = |list: Vec<String>| (!list.is_empty()).then_some(list);
             let images = cdrom.into_iter().map(|path| if path == "none" { String::new() } else { path }).collect();
-            run_once(context, &vm, VmRunOnce { host, boot_order: given(boot_order), cdroms: given(images) }, wait).await
+            let body = VmRunOnce { host, boot_order: given(boot_order), cdroms: given(images) };
+            for_each_vm(context, &vms, async |vm| run_once(context, vm, body.clone(), wait).await).await
         }
-        VmCommand::Stop { vm, power_off, wait } => stop(context, &vm, power_off, wait).await,
+        VmCommand::Stop { vms, power_off, wait } => {
+            for_each_vm(context, &vms, async |vm| stop(context, vm, power_off, wait).await).await
+        }
+        VmCommand::Reboot { vms, wait } => {
+            for_each_vm(context, &vms, async |vm| super::vm_reboot::run(context, vm, wait).await).await
+        }
         VmCommand::Action(action) => {
-            let (vm, verb, outcome) = action.parts();
-            let response = client.vm_action(vm, verb, &EmptyBody {}).await?;
-            output::done(context.format, &response, &format!("VM {vm} {outcome} (seq {})", response.seq))
+            let (vms, verb, outcome) = action.parts();
+            for_each_vm(context, vms, async |vm| {
+                confirm(context, &client.vm_action(vm, verb, &EmptyBody {}).await?, &format!("VM {vm} {outcome}"))
+            })
+            .await
         }
-        VmCommand::Migrate { vm, to, wait } => migrate(context, &vm, to, wait).await,
-        VmCommand::Suspend { vm, wait } => suspend(context, &vm, wait).await,
+        VmCommand::Migrate { vms, to, wait } => {
+            for_each_vm(context, &vms, async |vm| migrate(context, vm, to.clone(), wait).await).await
+        }
+        VmCommand::Suspend { vms, wait } => {
+            for_each_vm(context, &vms, async |vm| suspend(context, vm, wait).await).await
+        }
         VmCommand::Plug { vm, disk, nic, wait } => {
             devices::plug(context, &vm, PlugBody { disks: disk, nics: nic }, wait).await
         }
@@ -60,11 +78,13 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
         VmCommand::Connect { vm, port } => ssh::connect(context, &vm, port).await,
         // `commands::run` starts ssh, because that needs the connection options.
         VmCommand::Ssh(_) => Ok(()),
-        VmCommand::Clone(args) => template::clone(context, args).await,
+        VmCommand::Clone { args, cluster } => template::clone(context, args, cluster.as_deref()).await,
         VmCommand::Export { vm, file } => export::run(context, &vm, &file).await,
-        VmCommand::Delete { vm } => {
-            let response = client.vm_delete(&vm).await?;
-            output::done(context.format, &response, &format!("VM {vm} deleted (seq {})", response.seq))
+        VmCommand::Delete { vms } => {
+            for_each_vm(context, &vms, async |vm| {
+                confirm(context, &client.vm_delete(vm).await?, &format!("VM {vm} deleted"))
+            })
+            .await
         }
     }
 }
@@ -73,7 +93,8 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     let (start_it, wait, origin) = (args.start, args.wait, args.origin.clone());
     let is_from_template = origin.template.is_some();
     let cluster = args.cluster.clone();
-    let firmware = args.machine.firmware;
+    let (firmware, metadata) = (args.machine.firmware, args.metadata.clone().into_patch());
+    check_metadata(&metadata)?;
     machine_type::check_options(&args.machine)?;
     // A file and a template are complete definitions.
     let wants_default_nic = args.machine.nic.is_empty() && !args.no_nics && args.file.is_none() && !is_from_template;
@@ -89,9 +110,13 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     }
     let created = provision::create(context, body.clone(), origin, adds_cloud_init).await;
     let response = device_notes::annotate(context, &body.spec, created).await?;
+    // Use the ID, so that a concurrent rename cannot make the next requests reach another VM.
+    let id = response.id.clone().unwrap_or_else(|| body.name.clone());
+    if metadata != VmMetadataPatch::default() {
+        let note = format!("VM {0} was created without its metadata; run `quorate vm set {0}`", body.name);
+        set_metadata(context, &id, &metadata).await.inspect_err(|_| output::warn(&note))?;
+    }
     if start_it {
-        // Use the ID, so that a concurrent rename cannot make this start another VM.
-        let id = response.id.clone().unwrap_or_else(|| body.name.clone());
         return start(context, &id, None, wait, response.id).await;
     }
     // A VM from a template may inherit HA and the release class.
@@ -101,6 +126,16 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     }
     let id = response.id.as_deref().unwrap_or("-");
     output::done(context.format, &response, &format!("VM {} created (seq {}, id {id})", body.name, response.seq))
+}
+
+/// Metadata is a request of its own, whose rejection would leave the command half done.
+fn check_metadata(patch: &VmMetadataPatch) -> Result<(), Failure> {
+    let checked = statemachine::decide::changed_metadata(&Default::default(), &patch.clone().into());
+    checked.map(drop).map_err(|rejection| Failure::Local(rejection.to_string()))
+}
+
+async fn set_metadata(context: &Context, vm: &str, patch: &VmMetadataPatch) -> Result<WriteAnswer, Failure> {
+    Ok(context.client.patch(&["v1", "vms", vm, "metadata"], patch).await?)
 }
 
 fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
@@ -161,19 +196,33 @@ async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
         name = vm.name;
     }
     let patch = patch(&args, &name, parts)?;
-    if patch == VmPatch::default() {
-        return Err(Failure::Usage(format!(
-            "no change specified; see `quorate vm set --help` for the options and `quorate vm show {}` for the \
-             current values",
-            args.vm
-        )));
-    }
+    let (add_tags, remove_tags) = (args.add_tag.iter().cloned().collect(), args.remove_tag.iter().cloned().collect());
+    let metadata = VmMetadataPatch { add_tags, remove_tags, ..args.metadata.clone().into_patch() };
+    check_metadata(&metadata)?;
     let names_firmware = machine.firmware.is_some()
         || machine.machine_type.is_some()
         || machine.tpm.is_some()
         || machine.uefi_variables.is_some();
     let before = if names_firmware { Some(context.client.vm(&args.vm, None).await?.item) } else { None };
-    let response = send_change(context, &args.vm, &patch).await?;
+    let mut steps = Steps::new(context);
+    if patch != VmPatch::default() {
+        steps.push("its definition", send_change(context, &args.vm, &patch));
+    }
+    let vm = patch.name.as_deref().unwrap_or(&args.vm);
+    if metadata != VmMetadataPatch::default() {
+        steps.push("its metadata", set_metadata(context, vm, &metadata));
+    }
+    // The move is last, so that a rejected command does not hand the VM to another tenant.
+    if let Some(name) = &args.cluster {
+        steps.push("its cluster", cluster::assign(context, "vms", vm, name.clone()));
+    }
+    let response = steps.run().await?.ok_or_else(|| {
+        Failure::Usage(format!(
+            "no change specified; see `quorate vm set --help` for the options and `quorate vm show {}` for the \
+             current values",
+            args.vm
+        ))
+    })?;
     if let Some(before) = before.filter(|_| response.events.is_none()) {
         super::firmware_change::warn(context, &before).await?;
     }
@@ -214,7 +263,8 @@ async fn warn_of_pending_changes(context: &Context, vm: &str, patch: &VmPatch, s
     // HA settings count as pending for a moment, until the running guest has taken them over.
     let without_ha = patch.spec.clone().map(|spec| VmSpecBody { highly_available: None, release: None, ..spec });
     if changed.spec_pending && without_ha.is_some_and(|spec| spec != VmSpecBody::default()) {
-        let note = format!("VM {vm} has changes pending until the next start; to apply them, stop it and start it");
+        let note =
+            format!("VM {vm} has changes pending until the next start; to apply them, run `quorate vm reboot {vm}`");
         output::advise(context.format, &note);
     }
 }

@@ -25,8 +25,8 @@ impl Names {
     /// Resolves user input, `vm/web1` or `vm/<id>`, to the ID form.
     pub fn entity<'a>(&'a self, typed: &'a str) -> &'a str {
         let typed_name = names::normal(typed);
-        let is_host = typed_name.starts_with("host/");
-        let is = |named: &str| named == typed_name || is_host && named.eq_ignore_ascii_case(&typed_name);
+        let ignores_case = typed_name.starts_with("host/") || typed_name.starts_with("cluster/");
+        let is = |named: &str| named == typed_name || ignores_case && named.eq_ignore_ascii_case(&typed_name);
         self.0.iter().find(|(_, named)| is(named)).map_or(typed, |(entity, _)| entity)
     }
 
@@ -51,9 +51,8 @@ impl Names {
     /// Records the name from an event that creates or renames an entity.
     fn learn_from(&mut self, event: &EventView) {
         let name = match event.kind.as_str() {
-            "SiteInitialised" | "DataCenterCreated" | "ClusterCreated" | "VmDefined" | "VmRenamed" => {
-                event.data.get("name")
-            }
+            "SiteInitialised" | "DataCenterCreated" | "ClusterCreated" | "ClusterChanged" | "VmDefined"
+            | "VmRenamed" => event.data.get("name"),
             "HostJoined" => event.data.get("candidate").and_then(|candidate| candidate.get("name")),
             _ => None,
         };
@@ -61,6 +60,13 @@ impl Names {
             self.learn(entity.clone(), name);
         }
     }
+}
+
+/// The general summary omits lists.
+fn summary_with_tags(event: &EventView) -> String {
+    let summary = summary(&event.data, &event.entities);
+    let Some(tags) = event.data["metadata"]["tags"].as_array() else { return summary };
+    format!("tags={} {summary}", tags.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","))
 }
 
 /// Formats the items of an event stream.
@@ -86,7 +92,7 @@ impl EventLines {
                     &event.kind,
                     &entities.join(","),
                     &self.names.actor(&event.actor),
-                    &super::networks::event_summary(event).unwrap_or_else(|| summary(&event.data, &event.entities)),
+                    &super::networks::event_summary(event).unwrap_or_else(|| summary_with_tags(event)),
                 );
                 Ok(self.with_header(line))
             }

@@ -11,23 +11,16 @@ use super::{Show, Table, name};
 
 impl Show for List<HostView> {
     fn table(&self) -> String {
-        let mut table = Table::with_header(&[
-            "NAME",
-            "ID",
-            "STATUS",
-            "ADDRESS",
-            "VMS",
-            "VCPUS/THREADS",
-            "MEMORY",
-            "SPM",
-            "VERSION",
-        ]);
+        let has_clusters = self.items.iter().any(|host| host.cluster != self.items[0].cluster);
+        let mut header = vec!["NAME", "ID", "STATUS", "ADDRESS", "VMS", "VCPUS/THREADS", "MEMORY", "SPM", "VERSION"];
+        header.extend(has_clusters.then_some("CLUSTER"));
+        let mut table = Table::with_header(&header);
         for host in &self.items {
             let memory_use = match host.capacity == Capacity::WITNESS {
                 true => "witness".to_owned(),
                 false => format!("{} of {}", memory(host.usage.memory_mib), memory(host.capacity.memory_mib)),
             };
-            table.row(vec![
+            let mut row = vec![
                 host.name.clone(),
                 host.id.to_string(),
                 host.status.to_string(),
@@ -37,7 +30,9 @@ impl Show for List<HostView> {
                 memory_use,
                 yes_no(host.spm).to_owned(),
                 host.version.clone(),
-            ]);
+            ];
+            row.extend(has_clusters.then(|| host.cluster_name.clone()));
+            table.row(row);
         }
         table.render()
     }

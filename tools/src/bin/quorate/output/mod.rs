@@ -13,6 +13,7 @@ mod inbound;
 mod load;
 mod networks;
 mod people;
+mod quotas;
 mod rehearsal;
 mod security_groups;
 mod site;

@@ -104,6 +104,7 @@ impl Show for List<ClusterView> {
             "POLICY",
             "BALANCE",
             "HA RESERVATION",
+            "DESCRIPTION",
         ]);
         for cluster in &self.items {
             let migration = cluster.migration;
@@ -119,6 +120,7 @@ impl Show for List<ClusterView> {
                 name(&cluster.scheduling.policy),
                 yes_no(cluster.scheduling.balance).to_owned(),
                 yes_no(cluster.scheduling.ha_reservation).to_owned(),
+                cluster.settings.description.clone(),
             ]);
         }
         table.render()

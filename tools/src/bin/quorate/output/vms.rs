@@ -7,7 +7,7 @@ use hostd_api::vm::{DesiredView, DeviceView, ExitView, SetbackView, VmView};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use statemachine::state::{
-    BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, Nic, NicModel, OsKind, VmFields,
+    BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, Nic, NicModel, OsKind, VmFields, VmMetadata,
 };
 use statemachine::state::{Cpu, FirstBoot, MemoryPages, MigrationPolicy, OnPanic, OnWatchdog, Permit, ReleaseClass};
 use statemachine::storage::DISK_PREFIX;
@@ -18,12 +18,16 @@ use super::{Show, Table, name, pluralize};
 
 impl Show for List<VmView> {
     fn table(&self) -> String {
-        let mut table =
-            Table::with_header(&["NAME", "STATUS", "HOST", "ADDRESS", "VCPUS", "MEMORY", "RUN", "HA", "ID"]);
+        // These columns come last and only if they say something, so that scripts find the others in their places.
+        let has_clusters = self.items.iter().any(|vm| vm.cluster != self.items[0].cluster);
+        let has_tags = self.items.iter().any(|vm| !vm.metadata.tags.is_empty());
+        let header = ["NAME", "STATUS", "HOST", "ADDRESS", "VCPUS", "MEMORY", "RUN", "HA", "ID"].into_iter();
+        let header = header.chain(has_clusters.then_some("CLUSTER")).chain(has_tags.then_some("TAGS"));
+        let mut table = Table::with_header(&header.collect::<Vec<_>>());
         let mut vms: Vec<&VmView> = self.items.iter().collect();
         vms.sort_by(|a, b| a.name.cmp(&b.name));
         for vm in vms {
-            table.row(vec![
+            let mut row = vec![
                 vm.name.clone(),
                 vm.status.to_string(),
                 or_dash(vm.host_name.as_ref()),
@@ -38,7 +42,12 @@ impl Show for List<VmView> {
                 name(&vm.run_strategy),
                 yes_no(vm.spec.highly_available).to_owned(),
                 vm.id.to_string(),
-            ]);
+            ];
+            let tags = vm.metadata.tags.iter().cloned().reduce(|all, tag| format!("{all},{tag}"));
+            row.extend(
+                has_clusters.then(|| vm.cluster_name.clone()).into_iter().chain(has_tags.then(|| or_dash(tags))),
+            );
+            table.row(row);
         }
         table.render()
     }
@@ -91,6 +100,27 @@ pub struct VmDetails {
     pub exit_time: Option<Timestamp>,
 }
 
+fn show_metadata(table: &mut Table, vm: &VmView) {
+    let VmMetadata { description, comment, tags, delete_protected } = &vm.metadata;
+    if !description.is_empty() {
+        table.field("description", description);
+    }
+    for (index, line) in comment.lines().enumerate() {
+        table.row(vec![if index == 0 { "comment:" } else { "" }.to_owned(), line.to_owned()]);
+    }
+    if !tags.is_empty() {
+        table.field("tags", tags.iter().cloned().collect::<Vec<_>>().join(", "));
+    }
+    if *delete_protected {
+        table.field("delete protection", "yes");
+    }
+    for (name, time) in [("created", vm.created), ("last start", vm.started)] {
+        if let Some(time) = time {
+            table.field(name, moment(time));
+        }
+    }
+}
+
 impl Show for VmDetails {
     fn table(&self) -> String {
         let vm = &self.vm.item;
@@ -98,7 +128,8 @@ impl Show for VmDetails {
         let mut table = Table::bare();
         table.field("name", &vm.name);
         table.field("id", vm.id);
-        table.field("status", vm.status);
+        table.field("status", format!("{}{}", vm.status, if vm.rebooting { " (rebooting)" } else { "" }));
+        show_metadata(&mut table, vm);
         if let Some(settings) = &vm.run_once {
             table.field("run once", run_once_line(settings));
         }

@@ -1,0 +1,42 @@
+//! Asks before a command destroys data. Only a user at a terminal is asked, so that scripts keep working.
+
+use std::io::{self, IsTerminal};
+
+use hostd_api::words::printable;
+
+use crate::args::{Command, DiskCommand, RestoreArgs, SnapshotCommand, TemplateCommand, VmCommand};
+use crate::exit::Failure;
+
+/// `context` is the saved context that the command goes to, which is easy to forget.
+pub fn ask(command: &Command, context: Option<&str>) -> Result<(), Failure> {
+    let Some(effect) = effect(command).filter(|_| io::stdin().is_terminal() && io::stderr().is_terminal()) else {
+        return Ok(());
+    };
+    let place = context.map(|name| format!(", in context {name}")).unwrap_or_default();
+    eprint!("{}{place}? This cannot be undone. [y/N] ", printable(&effect));
+    let mut line = String::new();
+    match io::stdin().read_line(&mut line).is_ok() && ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) {
+        true => Ok(()),
+        false => Err(Failure::Local("canceled; nothing was changed".to_owned())),
+    }
+}
+
+fn effect(command: &Command) -> Option<String> {
+    Some(match command {
+        Command::Vm(VmCommand::Delete { vms }) => match vms.as_slice() {
+            [vm] => format!("Delete VM {vm} with its disks and snapshots"),
+            _ => format!("Delete the {} VMs {} with their disks and snapshots", vms.len(), vms.join(", ")),
+        },
+        Command::Disk(DiskCommand::Delete { disk }) => format!("Delete disk {disk}"),
+        Command::Template(TemplateCommand::Delete { template }) => format!("Delete template {template}"),
+        Command::Snapshot(SnapshotCommand::Delete { vm, snapshot, .. }) => {
+            format!("Delete snapshot {snapshot} of VM {vm}")
+        }
+        Command::Snapshot(SnapshotCommand::Restore(RestoreArgs { vm, snapshot, .. })) => {
+            format!("Restore snapshot {snapshot}, and discard what VM {vm} has written since its last snapshot")
+        }
+        Command::Snapshot(SnapshotCommand::Commit { vm }) => format!("Discard the state of VM {vm} before the preview"),
+        Command::Snapshot(SnapshotCommand::Undo { vm }) => format!("Discard what VM {vm} has written in the preview"),
+        _ => return None,
+    })
+}

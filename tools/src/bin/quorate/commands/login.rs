@@ -1,0 +1,145 @@
+//! `quorate login` and `quorate context ...`, and the choice of the context for other commands.
+
+use std::fs::File;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use hostd_api::{ApiToken, SecretText};
+use serde::Serialize;
+use tools::client::{Client, Options};
+use tools::connection::Connection;
+
+use crate::args::{Cli, Command, ContextCommand, Format, HostCommand};
+use crate::contexts::{Contexts, LOCAL};
+use crate::exit::Failure;
+use crate::output::{self, Show, Table};
+use crate::password;
+
+/// The same limit as in the client.
+const FILE_MAX_BYTES: usize = 1 << 20;
+
+/// Replaces the connection options with those of a saved context, and returns its name. `--server` and `--socket` take
+/// precedence over the current context, but conflict with `--context`, so that no command reaches the wrong site.
+pub fn apply_context(cli: &mut Cli, matches: &ArgMatches) -> Result<Option<String>, Failure> {
+    let is_option = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+    let has_socket = matches.value_source("socket").is_some_and(|source| source != ValueSource::DefaultValue);
+    let is_explicit = has_socket || !cli.connection.server.is_empty();
+    let name = match &cli.context {
+        Some(name) if name == LOCAL && cli.connection.server.is_empty() => return Ok(None),
+        Some(_) if is_explicit => {
+            let why = "--context conflicts with --server and --socket, also as QUORATE_CONTEXT, QUORATE_SERVER and \
+                       QUORATE_SOCKET; specify only one";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        Some(_) if is_for_this_host(&cli.command) && is_option("context") => {
+            return Err(Failure::Usage("this command acts on this host; run it there, without --context".to_owned()));
+        }
+        _ if is_explicit || is_for_this_host(&cli.command) => return Ok(None),
+        Some(name) => name.clone(),
+        None => Contexts::of_user().map_or_else(|| Ok(LOCAL.to_owned()), |contexts| contexts.current())?,
+    };
+    if name == LOCAL {
+        return Ok(None);
+    }
+    let saved = Contexts::required()?.connection(&name)?;
+    let Connection { ca, token_file, .. } = cli.connection.clone();
+    // A leftover environment variable would send the token of one site to another.
+    let (ca, token_file) = (ca.filter(|_| is_option("ca")), token_file.filter(|_| is_option("token_file")));
+    cli.connection = Connection { ca: ca.or(saved.ca), token_file: token_file.or(saved.token_file), ..saved };
+    Ok(Some(name))
+}
+
+fn is_for_this_host(command: &Command) -> bool {
+    use Command::{Host, Init, Join, Leave, Recover, Report, Store};
+    matches!(command, Init(_) | Join(_) | Leave | Recover { .. } | Store(_) | Report { .. })
+        || matches!(command, Host(HostCommand::Check(_) | HostCommand::Drain))
+}
+
+pub async fn login(format: Format, connection: Connection, name: &str) -> Result<(), Failure> {
+    let contexts = Contexts::required()?;
+    contexts.check_name(name)?;
+    let Some(ca_file) = connection.ca.filter(|_| !connection.server.is_empty()) else {
+        let why = "`login` needs --server URL, and --ca with a copy of /var/lib/quorate/identity/ca.pem from a host";
+        return Err(Failure::Usage(why.to_owned()));
+    };
+    let token = match &connection.token_file {
+        Some(path) => {
+            // The client validates both files, and its errors name them.
+            let (urls, token_file) = (connection.server.clone(), path.clone());
+            if path.is_file() && ca_file.is_file() {
+                Client::new(&Options::Servers { urls, ca_file: ca_file.clone(), token_file })?;
+            }
+            let text = textfile::decode(&read(path)?).and_then(textfile::Text::whole);
+            SecretText::new(text.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?)
+        }
+        None => password::prompt_token()?,
+    };
+    let token =
+        ApiToken::from_text(token.expose()).map_err(|error| Failure::Local(format!("cannot log in: {error}")))?;
+    let (draft, connection) = contexts.draft(&connection.server, &read(&ca_file)?, token.to_text().expose())?;
+    let session = Client::new(&connection.options().map_err(Failure::Usage)?)?.session().await?;
+    contexts.save(name, draft)?;
+    contexts.select(name)?;
+    let until = session.expires.map(|at| format!(" until {}", hostd_api::words::moment(at))).unwrap_or_default();
+    let user = hostd_api::words::printable(&session.name);
+    output::done(format, &session, &format!("logged in as {user}{until}; the current context is {name}"))
+}
+
+/// `-` is standard input.
+fn read(path: &std::path::Path) -> Result<Vec<u8>, Failure> {
+    let bytes = match path.as_os_str() == "-" {
+        true => textfile::read(std::io::stdin().lock(), FILE_MAX_BYTES),
+        false => File::open(path).and_then(|file| textfile::read(file, FILE_MAX_BYTES)),
+    };
+    bytes.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))
+}
+
+#[derive(Serialize)]
+struct ContextList {
+    current: String,
+    items: Vec<ContextItem>,
+}
+
+#[derive(Serialize)]
+struct ContextItem {
+    name: String,
+    servers: Vec<String>,
+}
+
+impl ContextList {
+    fn of(contexts: &Contexts) -> Result<ContextList, Failure> {
+        let mut items = vec![ContextItem { name: LOCAL.to_owned(), servers: Vec::new() }];
+        for name in contexts.names()? {
+            // A damaged context is still listed, so that it can be deleted.
+            let servers = contexts.connection(&name).map(|connection| connection.server).unwrap_or_default();
+            items.push(ContextItem { name, servers });
+        }
+        Ok(ContextList { current: contexts.current()?, items })
+    }
+}
+
+impl Show for ContextList {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["CURRENT", "NAME", "SERVERS"]);
+        for ContextItem { name, servers } in &self.items {
+            let (mark, servers) = (if *name == self.current { "*" } else { "" }, servers.join(","));
+            table.row(vec![
+                mark.to_owned(),
+                name.clone(),
+                if name == LOCAL { "this host".to_owned() } else { servers },
+            ]);
+        }
+        table.render()
+    }
+}
+
+pub fn context(format: Format, command: &ContextCommand) -> Result<(), Failure> {
+    let contexts = Contexts::required()?;
+    match command {
+        ContextCommand::List => return output::show(format, &ContextList::of(&contexts)?),
+        ContextCommand::Use { name } => contexts.select(name)?,
+        ContextCommand::Delete { name } => contexts.delete(name)?,
+    }
+    let list = ContextList::of(&contexts)?;
+    output::done(format, &list, &format!("the current context is {}", list.current))
+}

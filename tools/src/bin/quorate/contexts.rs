@@ -1,0 +1,151 @@
+//! The connections that `quorate login` saves. Each is a directory with the files `servers`, `ca.pem` and `token`, so a
+//! context only supplies the values of `--server`, `--ca` and `--token-file`.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use statemachine::names;
+use tempfile::{NamedTempFile, TempDir};
+use tools::connection::Connection;
+
+use crate::exit::Failure;
+
+/// The name that selects the Unix socket.
+pub const LOCAL: &str = "local";
+
+/// The directory of the user's contexts.
+pub struct Contexts(PathBuf);
+
+fn failure(operation: &str, path: &Path) -> impl Fn(io::Error) -> Failure + use<> {
+    let subject = format!("cannot {operation} {}", path.display());
+    move |error| Failure::Local(format!("{subject}: {error}"))
+}
+
+impl Contexts {
+    /// `None` without a home directory, as in a system service.
+    pub fn of_user() -> Option<Contexts> {
+        let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?;
+        Some(Contexts(config.join("quorate")))
+    }
+
+    pub fn required() -> Result<Contexts, Failure> {
+        let why = "cannot find the directory of the contexts; set HOME or XDG_CONFIG_HOME";
+        Contexts::of_user().ok_or_else(|| Failure::Local(why.to_owned()))
+    }
+
+    fn directory(&self, name: &str) -> Result<PathBuf, Failure> {
+        let name =
+            names::vm(name).map_err(|why| Failure::Usage(format!("the name of the context is invalid: {why}")))?;
+        match name == LOCAL {
+            true => Err(Failure::Usage(format!("the context `{LOCAL}` is this host's hostd; choose another name"))),
+            false => Ok(self.0.join("contexts").join(name)),
+        }
+    }
+
+    fn existing(&self, name: &str) -> Result<PathBuf, Failure> {
+        Some(self.directory(name)?).filter(|directory| directory.is_dir()).ok_or_else(|| {
+            Failure::NotFound(format!(
+                "context {name} does not exist; see `quorate context list`, or run `quorate context use {LOCAL}`"
+            ))
+        })
+    }
+
+    pub fn current(&self) -> Result<String, Failure> {
+        let path = self.0.join("current");
+        match fs::read_to_string(&path) {
+            Ok(name) => Ok(name.trim().to_owned()),
+            // A service account may have a home directory that it cannot enter.
+            Err(_) if !path.exists() => Ok(LOCAL.to_owned()),
+            Err(error) => Err(failure("read", &path)(error)),
+        }
+    }
+
+    pub fn select(&self, name: &str) -> Result<(), Failure> {
+        if name != LOCAL {
+            self.existing(name)?;
+        }
+        let path = self.0.join("current");
+        let write = || {
+            self.create()?;
+            let mut file = NamedTempFile::new_in(&self.0)?;
+            writeln!(file, "{name}")?;
+            file.as_file().sync_all()?;
+            file.persist(&path).map(drop).map_err(io::Error::from)
+        };
+        write().map_err(failure("write", &path))
+    }
+
+    fn create(&self) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(self.0.join("contexts"))
+    }
+
+    pub fn names(&self) -> Result<Vec<String>, Failure> {
+        let path = self.0.join("contexts");
+        let entries = match fs::read_dir(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(failure("read", &path))?,
+        };
+        let mut names: Vec<_> = entries.iter().filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        names.retain(|name| self.existing(name).is_ok());
+        names.sort();
+        Ok(names)
+    }
+
+    pub fn connection(&self, name: &str) -> Result<Connection, Failure> {
+        connection_in(&self.existing(name)?)
+    }
+
+    /// Writes a context that has no name yet, so that a failed login leaves the saved one unchanged.
+    pub fn draft(&self, servers: &[String], ca: &[u8], token: &str) -> Result<(TempDir, Connection), Failure> {
+        let write = || -> io::Result<TempDir> {
+            self.create()?;
+            let draft = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir_in(&self.0)?;
+            let servers = servers.join("\n");
+            for (file, content) in [("servers", servers.as_bytes()), ("ca.pem", ca), ("token", token.as_bytes())] {
+                let mut written = NamedTempFile::new_in(&draft)?;
+                written.write_all(content)?;
+                written.as_file().sync_all()?;
+                written.persist(draft.path().join(file))?;
+            }
+            Ok(draft)
+        };
+        let draft = write().map_err(failure("write to", &self.0))?;
+        connection_in(draft.path()).map(|connection| (draft, connection))
+    }
+
+    pub fn check_name(&self, name: &str) -> Result<(), Failure> {
+        self.directory(name).map(drop)
+    }
+
+    /// Saves a draft in place of any context of that name.
+    pub fn save(&self, name: &str, draft: TempDir) -> Result<(), Failure> {
+        let directory = self.directory(name)?;
+        if directory.exists() {
+            fs::remove_dir_all(&directory).map_err(failure("replace", &directory))?;
+        }
+        fs::rename(draft.path(), &directory).map_err(failure("create", &directory))
+    }
+
+    pub fn delete(&self, name: &str) -> Result<(), Failure> {
+        let directory = self.existing(name)?;
+        if names::normal(&self.current()?) == names::normal(name) {
+            self.select(LOCAL)?;
+        }
+        fs::remove_dir_all(&directory).map_err(failure("delete", &directory))
+    }
+}
+
+fn connection_in(directory: &Path) -> Result<Connection, Failure> {
+    let path = directory.join("servers");
+    let text = fs::read_to_string(&path).map_err(failure("read", &path))?;
+    let server: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
+    // Without a server, commands would go to this host's own site.
+    if server.is_empty() {
+        return Err(Failure::Local(format!("{} names no server; run `quorate login` again", path.display())));
+    }
+    let (ca, token_file) = (Some(directory.join("ca.pem")), Some(directory.join("token")));
+    Ok(Connection { socket: hostd_api::DEFAULT_SOCKET.into(), server, ca, token_file })
+}

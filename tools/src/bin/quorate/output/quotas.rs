@@ -1,0 +1,30 @@
+//! The table of quotas.
+
+use hostd_api::inventory::QuotaView;
+use hostd_api::read::List;
+use statemachine::storage::{MIB, size_in_words};
+
+use super::{Show, Table};
+
+impl Show for List<QuotaView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["CLUSTER", "VCPUS", "MEMORY", "STORAGE"]);
+        for QuotaView { cluster_name, limits, usage, .. } in &self.items {
+            table.row(vec![
+                cluster_name.clone(),
+                cell(usage.vcpus, limits.vcpus, |count| count.to_string()),
+                cell(usage.memory_mib, limits.memory_mib, |mib| size_in_words(mib.saturating_mul(MIB))),
+                cell(usage.storage_bytes, limits.storage_bytes, size_in_words),
+            ]);
+        }
+        table.render()
+    }
+}
+
+fn cell(used: u64, limit: Option<u64>, format: fn(u64) -> String) -> String {
+    match limit {
+        None => format!("{} (no limit)", format(used)),
+        Some(limit) if used > limit => format!("{} of {} (exceeded)", format(used), format(limit)),
+        Some(limit) => format!("{} of {}", format(used), format(limit)),
+    }
+}
