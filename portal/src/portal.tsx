@@ -3,6 +3,8 @@
 import { useEffect } from "react";
 import { Link, Route, Router, Switch, useLocation } from "wouter";
 import type { Session } from "./api.ts";
+import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
+import { ClustersPage } from "./pages/clusters.tsx";
 import { CreatePage } from "./pages/create.tsx";
 import { EventsPage } from "./pages/events.tsx";
 import { HostPage } from "./pages/host.tsx";
@@ -85,9 +87,12 @@ function Pages() {
       <Route path="/vms/:vm">{({ vm }) => <VmPage key={vm} vm={decodeURIComponent(vm)} />}</Route>
       {!seesSite && <Route component={MyVmsPage} />}
       <Route path="/" component={Overview} />
-      <Route path="/vms" component={VmsPage} />
+      <Route path="/vms">
+        <VmsPage />
+      </Route>
       <Route path="/hosts" component={HostsPage} />
       <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
+      <Route path={CLUSTERS_PAGE} component={ClustersPage} />
       <Route path="/rehearse" component={SimulatePage} />
       <Route path="/networks" component={NetworksPage} />
       <Route path="/networks/:name">{({ name }) => <NetworkPage key={name} name={decodeURIComponent(name)} />}</Route>

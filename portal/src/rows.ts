@@ -43,6 +43,8 @@ export interface VmRow {
   vcpus: number;
   memory_mib: number;
   priority?: number;
+  highly_available?: true;
+  tags?: string[];
   addresses: string[];
   guest_host_name?: string;
   guest_os?: string;

@@ -1,6 +1,8 @@
-// VM search, such as `web status:paused host:n2`. All terms must match.
+// Sorts the results of a VM search, and builds searches for links and filters. Only hosts evaluate a search: see
+// `live-search.ts`.
 
-import { type HostRow, VM_STATUSES, type VmRow } from "./rows.ts";
+import { VM_STATUSES, type VmRow, type VmStatus } from "./rows.ts";
+import type { Site } from "./site.ts";
 
 export interface SearchResults {
   rows: VmRow[];
@@ -8,7 +10,7 @@ export interface SearchResults {
   count: number;
 }
 
-export const COLUMNS = ["name", "status", "host", "address", "vcpus", "memory", "since"] as const;
+export const COLUMNS = ["name", "status", "host", "cluster", "address", "vcpus", "memory", "ha", "since"] as const;
 export type Column = (typeof COLUMNS)[number];
 export interface Sorting {
   by: Column;
@@ -17,24 +19,9 @@ export interface Sorting {
 
 type Order = (a: VmRow, b: VmRow) => number;
 
-interface Names {
-  hosts: ReadonlyMap<number, HostRow>;
-  /** The displayed status label. The API name of the status also matches. */
-  status: (row: VmRow) => string;
-}
-
-const FIELDS = ["status", "host", "name", "address"] as const;
-type Field = (typeof FIELDS)[number];
-
-interface Term {
-  field: Field | null;
-  text: string;
-}
-
-export function find(vms: Iterable<VmRow>, query: string, names: Names, order: Order, limit: number): SearchResults {
-  const terms = termsOf(query);
-  const matching = terms.length === 0 ? [...vms] : [...vms].filter((row) => terms.every((term) => has(row, term, names)));
-  return firstOf(matching, order, limit);
+/** Returns the rows with these IDs, or all rows for `null`. An ID has no row if the stream is ahead or behind. */
+export function rowsOf(vms: Site["vms"], ids: readonly string[] | null): VmRow[] {
+  return ids ? ids.flatMap((id) => vms.get(id) ?? []) : [...vms.values()];
 }
 
 /** A partial sort: of 20,000 rows, most are compared only with the last of the first `limit`. */
@@ -47,55 +34,61 @@ export function firstOf(all: readonly VmRow[], order: Order, limit: number): Sea
 /** Natural sort order: 2 before 10. */
 export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
 
-export function orderOf({ by, down }: Sorting, hosts: ReadonlyMap<number, HostRow>): Order {
+export function orderOf({ by, down }: Sorting, { hosts, clusters }: Pick<Site, "hosts" | "clusters">): Order {
   const hostName = ({ host }: VmRow) => (host === null ? "" : (hosts.get(host)?.name ?? ""));
+  const clusterName = ({ cluster }: VmRow) => clusters.get(cluster)?.name ?? "";
   const orders: Record<Column, Order> = {
     name: (a, b) => byName(a.name, b.name),
     status: (a, b) => VM_STATUSES.indexOf(a.status) - VM_STATUSES.indexOf(b.status),
     host: (a, b) => byName(hostName(a), hostName(b)),
+    cluster: (a, b) => byName(clusterName(a), clusterName(b)),
     address: (a, b) => byName(a.addresses[0] ?? "", b.addresses[0] ?? ""),
     vcpus: (a, b) => a.vcpus - b.vcpus,
     memory: (a, b) => a.memory_mib - b.memory_mib,
+    ha: (a, b) => Number(b.highly_available ?? false) - Number(a.highly_available ?? false),
     since: (a, b) => (a.since_ms ?? 0) - (b.since_ms ?? 0),
   };
   const order = orders[by];
   return (a, b) => (down ? order(b, a) : order(a, b)) || byName(a.name, b.name);
 }
 
-function termsOf(query: string): Term[] {
-  const catalog = plain(query).split(/\s+/).filter(Boolean);
-  return catalog.map((word) => {
-    const field = FIELDS.find((field) => word.startsWith(`${field}:`)) ?? null;
-    return { field, text: field ? word.slice(field.length + 1) : word };
-  });
+const isKeyword = (word: string | undefined, keyword: string) => word?.toLowerCase() === keyword;
+
+/** The path of the list of the VMs whose `field` is `name`. */
+export function searchPage(field: "tag" | "host" | "cluster", name: string): string {
+  const value = isKeyword(name, "and") || isKeyword(name, "or") ? `"${name}"` : name;
+  return `/vms?q=${encodeURIComponent(`${field}=${value}`)}`;
 }
 
-function has(row: VmRow, { field, text }: Term, names: Names): boolean {
-  const host = () => (row.host === null ? "" : plain(names.hosts.get(row.host)?.name ?? ""));
-  switch (field) {
-    case "status":
-      return plain(row.status).startsWith(text) || plain(names.status(row)).replaceAll(" ", "").startsWith(text);
-    case "host":
-      return host() === text;
-    case "name":
-      return plain(row.name).includes(text);
-    case "address":
-      return row.addresses.some((address) => address.startsWith(text));
-    case null:
-      return (
-        plain(row.name).includes(text) ||
-        row.addresses.some((address) => address.includes(text)) ||
-        host().includes(text) ||
-        (row.guest_host_name !== undefined && plain(row.guest_host_name).includes(text)) ||
-        (row.guest_os !== undefined && plain(row.guest_os).includes(text)) ||
-        row.id.startsWith(text)
-      );
+/** The status that `query` requires, if any, and the rest of it, to which another condition can be appended. */
+export function splitStatus(query: string): { status: VmStatus | null; rest: string } {
+  const words = outerWords(query);
+  // `and` binds more tightly than `or`.
+  if (words.some((word) => isKeyword(word, "or"))) return { status: null, rest: `(${words.join(" ")})` };
+  for (const [at, word] of words.entries()) {
+    const value = /^status[:=](\w+)$/i.exec(word)?.[1];
+    const status = VM_STATUSES.find((it) => isKeyword(value, it.toLowerCase()));
+    if (status === undefined || isKeyword(words[at - 1], "not")) continue;
+    const conjunction = at === 0 ? 1 : at - 1;
+    const others = words.filter((other, index) => index !== at && !(index === conjunction && isKeyword(other, "and")));
+    return { status, rest: others.join(" ") };
   }
+  return { status: null, rest: words.join(" ") };
 }
 
-/** Normalizes text, because a Korean syllable may be precomposed or decomposed. */
-function plain(text: string): string {
-  return text.normalize("NFC").toLowerCase();
+/** Splits at the spaces outside quotation marks and parentheses. */
+function outerWords(query: string): string[] {
+  const words: string[] = [];
+  let [word, depth] = ["", 0];
+  for (const token of query.match(/"[^"]*"|'[^']*'|[^]/g) ?? []) {
+    if (token === "(" || token === ")") depth += token === "(" ? 1 : -1;
+    if (depth > 0 || token.trim() !== "") word += token;
+    else {
+      words.push(word);
+      word = "";
+    }
+  }
+  return [...words, word].filter(Boolean);
 }
 
 function insert(rows: VmRow[], row: VmRow, order: Order, limit: number): void {

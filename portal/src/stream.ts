@@ -97,7 +97,8 @@ async function reconnectLoop(signal: AbortSignal): Promise<void> {
   }
 }
 
-function sleep(ms: number, signal: AbortSignal): Promise<void> {
+/** Ends early when `signal` aborts. */
+export function sleep(ms: number, signal: AbortSignal): Promise<void> {
   return new Promise((done) => {
     const wake = () => {
       clearTimeout(timer);

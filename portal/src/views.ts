@@ -35,6 +35,13 @@ export interface Nic extends NicPolicy {
   model?: string;
 }
 
+export interface VmMetadata {
+  description: string;
+  comment: string;
+  tags: string[];
+  delete_protected: boolean;
+}
+
 export interface VmView {
   id: string;
   name: string;
@@ -69,6 +76,11 @@ export interface VmView {
   run_once?: { boot_order: string[] | null; cdroms: string[] | null };
   devices: { id: string; state: string; why: string | null }[];
   scheduling: { priority: number; labels: string[]; eviction: string };
+  metadata?: VmMetadata;
+  /** The times are absent if they precede feature level 12. */
+  created?: string;
+  started?: string;
+  rebooting?: true;
 }
 
 export interface Explanation {

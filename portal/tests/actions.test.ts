@@ -2,8 +2,9 @@
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
-import type { Browser } from "playwright-core";
+import type { Browser, Page } from "playwright-core";
 import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootOn, visit, type Visitor } from "./browser.ts";
 import { noKvm, powerOffAndClose, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
@@ -181,5 +182,179 @@ test("a request is retried after a 503 response", async () => {
   await page.getByRole("dialog").waitFor({ state: "detached" });
   assert.equal(failed, 2);
   await until("it has two vCPUs", () => assert.match(site.first.quorate("vm", "show", "old"), /vcpus: +2/));
+  await context.close();
+});
+
+const createVm = (name: string, ...options: string[]) =>
+  site.first.quorate("vm", "create", name, "--kernel", site.image("kernel"), ...options);
+
+async function chooseAction(page: Page, row: string, name: string): Promise<void> {
+  await button(page, `Actions for ${row}`).click();
+  await page.getByRole("menuitem", { name, exact: true }).click();
+}
+
+async function submitDialog(page: Page): Promise<void> {
+  await page.getByRole("dialog").locator("[type=submit]").click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
+const listed = (page: Page, ...names: string[]) =>
+  until(`the list has ${names.join(", ")}`, async () =>
+    assert.deepEqual(await page.locator("td.col-name a:not(.tags a)").allInnerTexts(), names),
+  );
+
+test("inventory: a VM gets notes, tags and delete protection, and a search finds it by its tag", async () => {
+  createVm("shop", "--tag", "prod,old");
+  createVm("billing");
+  const { page, context } = await on("/vms/shop");
+  const comment = "first line\n<img src=x> `second line`";
+  await button(page, "Edit notes and tags").click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByLabel("Tags", { exact: true }).fill("Prod, a/b");
+  await dialog.getByText("only letters, digits").waitFor();
+  await dialog.getByLabel("Tags", { exact: true }).fill("Prod, c++");
+  await dialog.getByLabel("Description").fill("Shop front");
+  await dialog.getByLabel("Comment").fill(comment);
+  await dialog.getByLabel("Delete protection").check();
+  assert.deepEqual(await axeViolations(page), []);
+  await submitDialog(page);
+  assert.equal(await page.locator(".comment").innerText(), comment);
+  assert.deepEqual(await page.locator(".tags a").allInnerTexts(), ["c++", "prod"]);
+  await page.getByText("Created", { exact: true }).waitFor();
+  assert.throws(() => site.first.quorate("vm", "delete", "shop"), /delete protection/);
+  await sheet.take(page, "notes");
+
+  await page.getByRole("link", { name: "c++" }).click();
+  await listed(page, "shop");
+  // A table keeps its row order while the pointer is over it.
+  await page.mouse.move(0, 0);
+  site.first.quorate("vm", "set", "billing", "--tag", "c++");
+  await listed(page, "billing", "shop");
+  const search = page.getByRole("textbox");
+  await search.fill("status=runing");
+  await page.getByRole("alert").getByText("is not a value of status").waitFor();
+  await listed(page, "billing", "shop");
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "search error");
+  await search.fill("description=*front and protected=true");
+  await listed(page, "shop");
+  assert.equal(await page.getByRole("alert").count(), 0);
+
+  // Enter precedes the response.
+  await page.keyboard.press("Control+k");
+  await page.getByRole("combobox").fill("name=bill*");
+  await page.keyboard.press("Enter");
+  await page.getByRole("heading", { name: "billing", level: 1 }).waitFor();
+
+  const { applied_seq } = JSON.parse(site.first.quorate("vm", "list", "-o", "json")) as { applied_seq: number };
+  site.first.quorate("vm", "set", "shop", "--tag", "none");
+  await page.goto(`${site.first.url}/at/${applied_seq}/vms?q=tag:prod`);
+  await listed(page, "shop");
+  await context.close();
+});
+
+test("inventory: pending changes offer a reboot", { skip }, async () => {
+  // This guest ignores the power button, so the reboot stays in progress.
+  start(site, site.first, "deaf", typewriter());
+  site.first.quorate("vm", "set", "deaf", "--memory", "256MiB");
+  const { page, context } = await on("/vms/deaf");
+  await page.getByText("Last start").waitFor();
+  await button(page, "Reboot now").click();
+  await page.getByText(/^Rebooting on n1/).waitFor();
+  await page.getByText("Reboot of VM deaf requested").waitFor();
+  await context.close();
+});
+
+// This test must be last, because it adds a cluster.
+test("inventory: a cluster is created, gets a host, a VM, policies and a quota that its tenant sees, and is deleted", async () => {
+  const { first } = site;
+  const { page, context } = await on("/clusters");
+  const [dialog, card] = [page.getByRole("dialog"), page.getByRole("region", { name: "lab", exact: true })];
+  const textbox = (name: string) => dialog.getByRole("textbox", { name });
+  await button(page, "Create cluster").click();
+  await textbox("Name").fill("default");
+  await dialog.getByText("already exists").waitFor();
+  await textbox("Name").fill("lbb");
+  await submitDialog(page);
+  await chooseAction(page, "lbb", "Edit");
+  await textbox("Name").fill("lab");
+  await dialog.getByLabel("CPU model").selectOption("x86-64-v2");
+  await dialog.getByText("quorate cluster set lbb --rename lab --cpu x86-64-v2").waitFor();
+  await submitDialog(page);
+  await card.getByText("x86-64-v2").waitFor();
+  // A host can join only if it supports the model, which depends on the KVM that runs the test.
+  first.quorate("cluster", "set", "lab", "--cpu", "auto");
+  await chooseAction(page, "lab", "Scheduling policy");
+  await dialog.getByLabel("Policy", { exact: true }).selectOption("Power saving");
+  assert.deepEqual(await axeViolations(page), []);
+  await submitDialog(page);
+  await card.getByText("Power saving").waitFor();
+  await chooseAction(page, "lab", "Migration policy");
+  await dialog.getByLabel("Bandwidth limit").fill("200");
+  await submitDialog(page);
+  assert.match(first.quorate("cluster", "list", "-o", "json"), /"mib_per_second": ?200/);
+  await chooseAction(page, "lab", "Quota");
+  await textbox("vCPUs").fill("2");
+  await textbox("Memory").fill("1.5");
+  await dialog.getByText("quorate quota set lab --vcpus 2 --memory 1536MiB").waitFor();
+  await sheet.take(page, "quota");
+  await submitDialog(page);
+
+  createVm("guest", "--vcpus", "1", "--memory", "512MiB");
+  for (const [path, name] of [
+    ["hosts", "n2"],
+    ["vms", "guest"],
+  ] as const) {
+    await page.goto(`${first.url}/${path}/${name}`);
+    await chooseAction(page, name, "Move to cluster…");
+    await dialog.getByRole("combobox").selectOption("lab");
+    await submitDialog(page);
+    await page.getByText(`${name} moved from cluster Default to lab`).waitFor();
+  }
+  await page.goto(`${first.url}/clusters`);
+  await card.getByRole("link", { name: "n2" }).waitFor();
+  await card.getByText("512 MiB of 1.5 GiB").waitFor();
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "clusters");
+  await card.getByRole("link", { name: "1 VM" }).click();
+  await listed(page, "guest");
+  assert.equal(await page.locator("td.col-cluster").innerText(), "lab");
+  await sheet.take(page, "cluster column");
+  for (const width of [910, 1500, 1280]) {
+    await page.setViewportSize({ width, height: 800 });
+    await until(`the name and an IPv4 address fit at ${width} px`, async () => {
+      const cells = await page.locator("td.col-name, td.col-address").evaluateAll((all) => all.map((cell) => cell.clientWidth));
+      assert.ok(Math.min(...cells) >= 135, cells.join(", "));
+    });
+  }
+
+  await button(page, "Create VM").click();
+  await page.getByLabel("Name").fill("big");
+  await page.getByLabel("Cluster", { exact: true }).selectOption("lab");
+  await page.getByLabel("Boot disk").fill(site.image("big.raw"));
+  await page.getByText("would exceed the vCPU quota of cluster lab").waitFor();
+
+  const [passwordFile, password] = [join(site.dir, "password"), "a long test password"];
+  writeFileSync(passwordFile, password, { mode: 0o600 });
+  first.quorate("user", "create", "tina", "--password-file", passwordFile);
+  first.quorate("role", "grant", "admin", "--user", "tina", "--cluster", "lab");
+  const tenant = await visit(browser, { language: "ko", theme: "dark", width: 320 });
+  await tenant.page.goto(first.url);
+  await tenant.page.locator("[autocomplete=username]").fill("tina");
+  await tenant.page.locator("[autocomplete=current-password]").fill(password);
+  await tenant.page.keyboard.press("Enter");
+  await tenant.page.getByText("512 MiB / 1.5 GiB").waitFor();
+  assert.deepEqual(await tenant.page.getByRole("heading", { level: 2 }).allInnerTexts(), ["guest", "lab 클러스터의 할당량"]);
+  assert.deepEqual([await axeViolations(tenant.page), await scrollsHorizontally(tenant.page)], [[], false]);
+  await sheet.take(tenant.page, "my quotas");
+  await tenant.context.close();
+
+  await page.goto(`${first.url}/clusters`);
+  await chooseAction(page, "lab", "Delete");
+  await dialog.getByText("it still has VM guest").waitFor();
+  first.quorate("vm", "delete", "guest");
+  first.quorate("host", "set", "n2", "--cluster", "Default");
+  await submitDialog(page);
+  await card.waitFor({ state: "detached" });
   await context.close();
 });

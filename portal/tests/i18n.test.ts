@@ -8,10 +8,10 @@ import { en } from "../src/i18n/en.tsx";
 import { ko } from "../src/i18n/ko.tsx";
 import { reasonInKorean } from "../src/i18n/reasons-ko.ts";
 
-/** Returns the first capture of each match of `pattern` in the Rust sources below `dir`. */
+/** Returns the first capture of each match of `pattern` in the Rust sources below `dir`, which may also be one file. */
 function findInRust(dir: string, pattern: RegExp): string[] {
-  const files = readdirSync(dir, { recursive: true, encoding: "utf8" }).filter((name) => name.endsWith(".rs"));
-  const texts = files.map((name) => readFileSync(join(dir, name), "utf8"));
+  const files = dir.endsWith(".rs") ? [dir] : readdirSync(dir, { recursive: true, encoding: "utf8" }).map((name) => join(dir, name));
+  const texts = files.filter((path) => path.endsWith(".rs")).map((path) => readFileSync(path, "utf8"));
   return texts.flatMap((text) => [...text.matchAll(pattern)].map(([, capture = ""]) => capture));
 }
 
@@ -60,7 +60,7 @@ test("the reasons of the network filter have Korean translations", () => {
 
 /** Returns the sentences in the Rust functions with these names, with sample values for the placeholders. */
 function sentencesIn(dir: string, names: string): string[] {
-  const functions = findInRust(dir, new RegExp(String.raw`^(( *)(?:pub\S* )?fn (?:${names})\([^]*?\n\2\})`, "gm"));
+  const functions = findInRust(dir, new RegExp(String.raw`^(( *)(?:pub\S* )?fn (?:${names})[(<][^]*?\n\2\})`, "gm"));
   assert.ok(functions.length >= names.split("|").length, `some of ${names} are missing from ${dir}`);
   const literals = functions.flatMap((code) => [...code.matchAll(/"((?:[^"\\]|\\[^])*)"/g)].map(([, text = ""]) => text));
   return literals
@@ -105,5 +105,25 @@ test("the fencing summary on the host page has a Korean translation", () => {
   assert.equal(
     reasonInKorean("it is unreachable, with 1 guest that must wait: 2 of 3 hosts are unreachable, which suggests a network failure"),
     "연결할 수 없으며 게스트 1개가 대기해야 합니다: 호스트 3대 중 2대에 연결할 수 없어 네트워크 장애가 의심됩니다",
+  );
+});
+
+test("the rejections of cluster changes, reboots and searches have Korean translations", () => {
+  const sentences = [
+    ...sentencesIn("../statemachine/src/decide/cluster.rs", "create|checked_name|check_settings|check_cpu|remove|schedule"),
+    ...sentencesIn("../statemachine/src/decide/cluster.rs", "move_host|move_vm|in_affinity_group"),
+    ...sentencesIn("../statemachine/src/decide/reboot.rs", "request"),
+    ...sentencesIn("../hostd/api/src/search/parse.rs", "parse|tokens|term|comparison"),
+  ];
+  // Shorter texts are field names, and "one of" is translated with the sentence around it.
+  const reasons = sentences.filter((text) => text.split(" ").length > 2 && !text.startsWith("one of "));
+  assert.ok(reasons.length > 25, `too few matches in the sources: ${reasons.join("; ")}`);
+  assert.deepEqual(
+    reasons.map(reasonInKorean).filter((text) => /[a-z]{3}/.test(text.replace(/`[^`]*`/g, ""))),
+    [],
+  );
+  assert.equal(
+    reasonInKorean('"x" is not a value of vcpus; use a whole number'),
+    '"x": vcpus 필드의 값이 아닙니다. 사용할 수 있는 값: 정수',
   );
 });

@@ -17,6 +17,7 @@ const PAGES = [
   { path: "/vms/web1", en: "web1", ko: "web1", loaded: ".devices li" },
   { path: "/hosts", en: "Hosts", ko: "호스트", loaded: ".rows td" },
   { path: "/hosts/n1", en: "n1", ko: "n1", loaded: ".log li" },
+  { path: "/clusters", en: "Clusters", ko: "클러스터", loaded: ".clusters h3" },
   { path: "/new-vm", en: "Create VM", ko: "가상 머신 생성", loaded: ".create" },
   { path: "/rehearse", en: "Simulate host failure", ko: "호스트 장애 시뮬레이션", loaded: ".racks label" },
   { path: "/networks", en: "Networks", ko: "네트워크", loaded: ".empty" },
@@ -161,7 +162,7 @@ test("a VM's page is reachable with the keyboard only", async () => {
   await page.getByRole("link", { name: "web1" }).waitFor();
   await page.keyboard.press("/");
   await page.keyboard.type("status:down web");
-  await page.getByRole("link", { name: "waits" }).waitFor({ state: "detached" });
+  await until("only web1 is listed", async () => assert.deepEqual(await page.locator("td.col-name").allInnerTexts(), ["web1"]));
   const isAtVm = () => page.evaluate(() => document.activeElement?.textContent === "web1");
   for (let tabs = 0; tabs < 30 && !(await isAtVm()); tabs += 1) await page.keyboard.press("Tab");
   await page.keyboard.press("Enter");

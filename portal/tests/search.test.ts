@@ -1,50 +1,102 @@
+// The browser's part of the VM search: sorting, building searches, and following a host's responses.
+
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { HostRow, VmRow } from "../src/rows.ts";
-import { find, orderOf } from "../src/search.ts";
+import { NetworkError } from "../src/api.ts";
+import { LiveSearch } from "../src/live-search.ts";
+import type { VmRow } from "../src/rows.ts";
+import { type Column, firstOf, orderOf, rowsOf, searchPage, splitStatus } from "../src/search.ts";
+import { EMPTY } from "../src/site.ts";
+import { until } from "./site.ts";
 
-const vm = (name: string, more: Partial<VmRow> = {}): VmRow => ({
-  id: name,
+const vm = (name: string, more: Partial<VmRow> = {}): [string, VmRow] => [
   name,
-  status: "Up",
-  cluster: 1,
-  host: null,
-  vcpus: 1,
-  memory_mib: 512,
-  addresses: [],
-  ...more,
-});
-const hosts = new Map([[1, { id: 1, name: "n1" } as HostRow]]);
-const names = { hosts, status: (row: VmRow) => (row.status === "Paused" ? "일시 정지" : row.status) };
-const vms = [
-  vm("web10"),
-  vm("web2", { host: 1, addresses: ["10.0.3.17", "2001:db8::17"] }),
-  vm("db1", { status: "Paused", memory_mib: 4096, guest_os: "Debian GNU/Linux 13" }),
-  vm("서버"),
+  { id: name, name, status: "Up", cluster: 1, host: null, vcpus: 1, memory_mib: 512, addresses: [], ...more },
 ];
-const found = (query: string, limit = 100, by: "name" | "memory" = "name", down = false) => {
-  const { rows, count } = find(vms, query, names, orderOf({ by, down }, hosts), limit);
-  return [rows.map((row) => row.name).join(" "), count];
-};
+const vms = new Map([vm("web10", { highly_available: true }), vm("web2"), vm("db1", { memory_mib: 4096 })]);
 
-test("names are sorted naturally and limited", () => {
-  assert.deepEqual(found("web"), ["web2 web10", 2]);
-  assert.deepEqual(found("", 2), ["db1 web2", 4]);
-  assert.deepEqual(found("", 1, "memory", true), ["db1", 4]);
+test("the rows of the found IDs are sorted naturally and limited", () => {
+  const found = (ids: string[] | null, limit: number, by: Column = "name", down = false) => {
+    const { rows, count } = firstOf(rowsOf(vms, ids), orderOf({ by, down }, EMPTY), limit);
+    return [rows.map((row) => row.name).join(" "), count];
+  };
+  assert.deepEqual(found(["web10", "not streamed yet", "web2"], 100), ["web2 web10", 2]);
+  assert.deepEqual(found(null, 2), ["db1 web2", 3]);
+  assert.deepEqual(found(null, 1, "memory", true), ["db1", 3]);
+  assert.deepEqual(found(null, 1, "ha"), ["web10", 3]);
 });
 
-test("all terms must match, in any field or in the named field", () => {
-  assert.deepEqual(found("WEB 2001:db8"), ["web2", 1]);
-  assert.deepEqual(found("host:n1"), ["web2", 1]);
-  assert.deepEqual(found("host:n"), ["", 0]);
-  assert.deepEqual(found("debian 13"), ["db1", 1]);
+test("a link searches for exactly one name", () => {
+  const query = (tag: string) => new URLSearchParams(searchPage("tag", tag).split("?")[1]).get("q");
+  assert.deepEqual(["c++", "or", "운영"].map(query), ["tag=c++", 'tag="or"', "tag=운영"]);
 });
 
-test("a status matches by its API name and by its localized name", () => {
-  assert.deepEqual(found("status:paused"), ["db1", 1]);
-  assert.deepEqual(found("status:일시"), ["db1", 1]);
+test("a status filter leaves the rest of a search valid and unchanged in meaning", () => {
+  for (const [query, status, rest] of [
+    ["", null, ""],
+    ["STATUS:Up web", "Up", "web"],
+    ["name=web* and status=down and tag=prod", "Down", "name=web* and tag=prod"],
+    ["status=paused and web", "Paused", "web"],
+    ["not status=up", null, "not status=up"],
+    ["tag=a or status=up", null, "(tag=a or status=up)"],
+    ["(tag=a or tag=b) status=up", "Up", "(tag=a or tag=b)"],
+    ['description="up or  status=up"', null, 'description="up or  status=up"'],
+  ] as const) {
+    assert.deepEqual(splitStatus(query), { status, rest }, query);
+  }
 });
 
-test("Hangul matches in any Unicode normalization form", () => {
-  assert.deepEqual(found("서버".normalize("NFD")), ["서버", 1]);
+/** A search whose requests the test settles. The mock host ignores aborts, like a response that has already arrived. */
+function mockSearch() {
+  const requests: { query: string; resolve: (ids: string[]) => void; reject: (error: Error) => void }[] = [];
+  const host = {
+    seq: 1,
+    version: () => host.seq,
+    find: (query: string) => new Promise<string[]>((resolve, reject) => requests.push({ query, resolve, reject })),
+  };
+  const search = new LiveSearch("", host, { debounce: 1, error: 20, refresh: 1 });
+  const states: unknown[] = [];
+  search.state.subscribe(() => states.push(search.state.value.failure?.error.message ?? search.state.value.matches?.ids));
+  let stop: (() => void) | undefined;
+  const type = (query: string) => {
+    stop?.();
+    stop = search.follow(query);
+  };
+  const nextRequest = () => until("a request is sent", () => requests.shift() ?? assert.fail(), 5);
+  const shown = (...expected: unknown[]) => until("the states are published", () => assert.deepEqual(states, expected), 5);
+  return { host, search, requests, type, nextRequest, shown };
+}
+
+test("a search is debounced, ignores a stale response, and repeats only after a change", async (context) => {
+  const { host, requests, type, nextRequest, shown } = mockSearch();
+  context.after(() => type(""));
+  for (const query of ["w", "we"]) type(query);
+  const stale = await nextRequest();
+  type("web");
+  const current = await nextRequest();
+  assert.deepEqual([stale.query, current.query], ["we", "web"]);
+  current.resolve(["web1"]);
+  stale.resolve(["web1", "west"]);
+  await shown(["web1"]);
+  assert.equal(requests.length, 0);
+  host.seq += 1;
+  (await nextRequest()).resolve(["web1", "web2"]);
+  await shown(["web1"], ["web1", "web2"]);
+});
+
+test("a search error appears only if the user stops typing, and a network error is retried", async (context) => {
+  const { search, type, nextRequest, shown } = mockSearch();
+  context.after(() => type(""));
+  type("tag=");
+  (await nextRequest()).reject(new Error("no value"));
+  // The search receives the error before the next keystroke.
+  await Promise.resolve();
+  type("tag=prod");
+  (await nextRequest()).reject(new NetworkError("no response"));
+  (await nextRequest()).resolve(["web1"]);
+  await shown("no response", ["web1"]);
+  type("tag=prod (");
+  (await nextRequest()).reject(new Error("not closed"));
+  await shown("no response", ["web1"], "not closed");
+  assert.deepEqual(search.state.value.matches, { query: "tag=prod", ids: ["web1"] });
 });

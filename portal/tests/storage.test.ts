@@ -9,7 +9,7 @@ import { button, clippedText, axeViolations, scrollsHorizontally, launch, rootOn
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
 
-test("an upload is resumed, snapshotted, restored, and becomes a template and a VM", async (t) => {
+test("an upload is resumed, snapshotted, restored, and becomes a template, a VM and a clone", async (t) => {
   const [site, browser, sheet] = [await Site.create(), await launch(), new Sheet()];
   t.after(async () => {
     await sheet.print(browser, "../target/portal-storage-sheet.png");
@@ -26,7 +26,7 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
     await page.getByRole("menuitem", { name }).click();
   };
   const finish = async (name?: string) => {
-    if (name) await dialog.getByLabel("Name").fill(name);
+    if (name) await dialog.getByRole("textbox", { name: "Name" }).fill(name);
     await submit.click();
     await dialog.waitFor({ state: "detached" });
     await until(
@@ -147,6 +147,13 @@ test("an upload is resumed, snapshotted, restored, and becomes a template and a 
   await sheet.take(page, "320");
   assert.equal(await scrollsHorizontally(page), false);
   assert.deepEqual(await clippedText(page), []);
+
+  await page.setViewportSize({ width: 1280, height: 800 });
+  await page.goto(`${first.url}/vms/web1`);
+  await choose("web1", "Clone…");
+  await finish("copy");
+  await page.getByRole("heading", { name: "copy", level: 1 }).waitFor();
+  await page.getByText("copy-root, 17 MiB").waitFor();
 });
 
 // A login needs a kernel with iSCSI, so only the dry run of the form reaches hostd.

@@ -21,6 +21,7 @@ export const VM_ACTIONS = {
   start: { path: "/start", command: "start" },
   resume: { path: "/resume", command: "resume" },
   shut_down: { path: "/stop", body: { mode: "shutdown" }, command: "stop" },
+  reboot: { path: "/reboot", command: "reboot" },
   migrate: { path: "/migrate", command: "migrate" },
   cancel_migration: { path: "/cancel-migration", command: "cancel-migration" },
   suspend: { path: "/suspend", command: "suspend" },

@@ -10,7 +10,7 @@ import { type VmAction, vmRequest } from "./actions.ts";
 import { lastCompletedAction } from "./run-action.ts";
 import { reasonOf } from "./reason.ts";
 
-const BULK_ACTIONS: readonly VmAction[] = ["start", "shut_down", "migrate", "suspend"];
+const BULK_ACTIONS: readonly VmAction[] = ["start", "shut_down", "reboot", "migrate", "suspend"];
 const CONCURRENCY = 4;
 /** The maximum number of VM names to list. */
 const NAMES_SHOWN = 5;

@@ -6,6 +6,8 @@ import type { VmView } from "../views.ts";
 
 export interface Draft {
   name: string;
+  /** `null` lets the host choose. */
+  cluster: number | null;
   /** The path of the boot disk. */
   disk: string;
   /** The path of an ISO image to install from. */
@@ -24,6 +26,7 @@ export interface Draft {
 
 export const EMPTY: Draft = {
   name: "",
+  cluster: null,
   disk: "",
   iso: "",
   memoryGib: "2",
@@ -56,7 +59,7 @@ export function copySettings(draft: Draft, { spec }: VmView): Draft {
 
 /** Returns `null` while the name is empty. */
 export function createRequest(draft: Draft & { nic: SelectedNic }, machine: string = draft.firmware): WriteRequest | null {
-  const { name, disk, iso, user, sshKey } = draft;
+  const { name, cluster, disk, iso, user, sshKey } = draft;
   if (name.trim() === "") return null;
   const path = disk.trim();
   const nic = nicFields(draft.nic);
@@ -70,7 +73,11 @@ export function createRequest(draft: Draft & { nic: SelectedNic }, machine: stri
     nics: nic ? [{ id: "net0", ...nic }] : [],
     ...(user.trim() && { first_boot: { user: { name: user.trim(), ssh_keys: sshKey.split("\n").filter((key) => key.trim()) } } }),
   };
-  return { method: "POST", path: "/v1/vms", body: { name, run_strategy: draft.runs === "always" ? "Always" : "Manual", spec } };
+  return {
+    method: "POST",
+    path: "/v1/vms",
+    body: { name, ...(cluster !== null && { cluster }), run_strategy: draft.runs === "always" ? "Always" : "Manual", spec },
+  };
 }
 
 /** Non-numeric input is left for the server's validation to report. */

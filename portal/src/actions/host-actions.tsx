@@ -4,10 +4,14 @@ import { type ReactNode, useEffect, useState } from "react";
 import { useLocation } from "wouter";
 import { postJson } from "../api.ts";
 import { useItem } from "../item.ts";
+import { MoveToClusterDialog } from "../clusters/choice.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { SimulationResult } from "../components/simulation.tsx";
 import type { HostRow } from "../rows.ts";
+import { useSession } from "../session.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
 import type { SimulationView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { commandOf, HOST_ACTIONS, type HostAction, hostRequest, isDestructive, type Availabilities } from "./actions.ts";
@@ -20,21 +24,27 @@ const PRIMARY_ACTIONS: readonly string[] = ["confirm_off", "call_back", "activat
 export function HostButtons({ row, children }: { row: HostRow; children?: ReactNode }) {
   const catalog = useCatalog();
   const [dialogFor, setDialogFor] = useState<HostAction | null>(null);
+  const [isMoving, setMoving] = useState(false);
+  const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
+  const { purpose } = useSession();
   const { value } = useItem<Availabilities<HostAction>>(`/v1/hosts/${row.id}/actions`);
   const choose = (action: HostAction) => {
     const needsDialog = isDestructive(HOST_ACTIONS[action]) || (action === "maintenance" && row.vms > 0);
     if (needsDialog) setDialogFor(action);
     else void runAction(`host/${row.id}`, catalog.actions.onHost(catalog.actions.host[action], row.name), hostRequest(row.id, action));
   };
+  const move =
+    hasClusters && purpose === "admin" ? [{ id: "move", text: catalog.clusters.moveToCluster, choose: () => setMoving(true) }] : [];
   return (
     <>
       <ActionButtons
         name={row.name}
-        offers={value && actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, choose)}
+        offers={value && [...move, ...actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, choose)]}
         inFront={PRIMARY_ACTIONS}
       >
         {children}
       </ActionButtons>
+      {isMoving && <MoveToClusterDialog noun="host" row={row} close={() => setMoving(false)} />}
       {dialogFor && <HostDialog row={row} dialogFor={dialogFor} close={() => setDialogFor(null)} />}
     </>
   );

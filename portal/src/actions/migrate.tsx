@@ -19,7 +19,9 @@ export function MigrateDialog({ row, close }: { row: VmRow; close: () => void })
   const [to, setTo] = useState("");
   const writeRequest: WriteRequest = { method: "POST", path: `/v1/vms/${row.id}/migrate`, body: to ? { host: to } : {} };
   const outlook = useDryRun(writeRequest);
-  const others = [...hosts.values()].filter(({ id }) => id !== row.host).sort((a, b) => byName(a.name, b.name));
+  const others = [...hosts.values()]
+    .filter(({ id, cluster }) => id !== row.host && cluster === row.cluster)
+    .sort((a, b) => byName(a.name, b.name));
   return (
     <Dialog
       title={catalog.actions.migrateTitle(row.name)}

@@ -7,17 +7,21 @@ import TerminalIcon from "@patternfly/react-icons/dist/esm/icons/terminal-icon";
 import { type ReactNode, useState } from "react";
 import { useLocation } from "wouter";
 import { useItem } from "../item.ts";
+import { MoveToClusterDialog } from "../clusters/choice.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import type { VmRow, VmStatus } from "../rows.ts";
 import { useSeesSite } from "../session.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { commandOf, isDestructive, type Availabilities, VM_ACTIONS, type VmAction, vmRequest } from "./actions.ts";
+import { CloneDialog } from "./clone.tsx";
 import { runAction } from "./run-action.ts";
 import { type ActionItem, ActionMenuItems, ActionMenu, ActionButtons, actionItemsOf } from "./menu.tsx";
 import { MigrateDialog } from "./migrate.tsx";
 import { RunOnceDialog } from "./run-once.tsx";
 
-type DialogAction = VmAction | "move_to" | "run_once";
+type DialogAction = VmAction | "move_to" | "run_once" | "clone" | "change_cluster";
 
 /** The most common actions, in button order. The others appear in the menu. */
 const PRIMARY_ACTIONS: readonly string[] = ["start", "resume", "screen", "console", "cancel_migration", "shut_down", "migrate"];
@@ -26,22 +30,31 @@ const SELDOM: readonly string[] = ["resume", "cancel_migration"];
 
 const actionLabel = (action: VmAction, { name }: VmRow, catalog: Catalog) => catalog.actions.did(catalog.actions.vm[action], name);
 
+export function runVmAction(action: VmAction, row: VmRow, catalog: Catalog): void {
+  void runAction(`vm/${row.id}`, actionLabel(action, row, catalog), vmRequest(row.id, action));
+}
+
 /** Returns `null` until the cluster responds. `setDialogFor` opens a dialog. */
 function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => void): ActionItem[] | null {
   const catalog = useCatalog();
-  const { value } = useItem<Availabilities<VmAction | "console">>(`/v1/vms/${row.id}/actions`);
+  const { value } = useItem<Availabilities<VmAction | "console" | "plug">>(`/v1/vms/${row.id}/actions`);
   const seesSite = useSeesSite();
+  const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
   if (!value) return null;
-  const choose = (action: VmAction) =>
-    isDestructive(VM_ACTIONS[action])
-      ? setDialogFor(action)
-      : void runAction(`vm/${row.id}`, actionLabel(action, row, catalog), vmRequest(row.id, action));
+  const choose = (action: VmAction) => (isDestructive(VM_ACTIONS[action]) ? setDialogFor(action) : runVmAction(action, row, catalog));
   const all = actionItemsOf(VM_ACTIONS, value, catalog.actions.vm, choose);
   const offers = all.filter(({ id, refused }) => (!refused || !SELDOM.includes(id)) && (seesSite || id !== "migrate"));
   if (seesSite && value.migrate === "possible")
     offers.unshift({ id: "move_to", text: catalog.actions.migrateTo, choose: () => setDialogFor("move_to") });
   if (row.status === "Down" && value.start === "possible")
     offers.splice(1, 0, { id: "run_once", text: catalog.actions.runOnce.open, choose: () => setDialogFor("run_once") });
+  // Like a hot plug, these need the admin role on the VM's cluster.
+  if (value.plug === "possible") {
+    const clone = { id: "clone", text: catalog.actions.clone.open, choose: () => setDialogFor("clone") };
+    const move = { id: "change_cluster", text: catalog.clusters.moveToCluster, choose: () => setDialogFor("change_cluster") };
+    // Destructive actions stay last.
+    offers.splice(offers.findLastIndex(({ isLossy }) => !isLossy) + 1, 0, clone, ...(hasClusters ? [move] : []));
+  }
   if (row.host !== null && value.start === "pointless") {
     const name = encodeURIComponent(row.name);
     const refused = typeof value.console === "object" ? value.console.refused : undefined;
@@ -57,6 +70,8 @@ function VmDialog({ row, dialogFor, close }: { row: VmRow; dialogFor: DialogActi
   if (dialogFor === null) return null;
   if (dialogFor === "move_to") return <MigrateDialog row={row} close={close} />;
   if (dialogFor === "run_once") return <RunOnceDialog row={row} close={close} />;
+  if (dialogFor === "clone") return <CloneDialog row={row} close={close} />;
+  if (dialogFor === "change_cluster") return <MoveToClusterDialog noun="vm" row={row} close={close} />;
   const submit = async () => {
     const written = await runAction(`vm/${row.id}`, actionLabel(dialogFor, row, catalog), vmRequest(row.id, dialogFor));
     if (written && dialogFor === "delete") go("/vms");

@@ -12,7 +12,7 @@ const STEPS: Record<string, (at: number, last: number) => number> = {
 export function useArrowKeys() {
   return (event: KeyboardEvent<HTMLElement>) => {
     const step = STEPS[event.key];
-    const links = [...event.currentTarget.querySelectorAll<HTMLElement>("tbody td.col-name a")];
+    const links = [...event.currentTarget.querySelectorAll<HTMLElement>("tbody td.col-name a:not(.tags a)")];
     const row = (event.target as HTMLElement).closest("tr");
     const at = links.findIndex((link) => link.closest("tr") === row);
     if (!step || at < 0) return;

@@ -3,6 +3,7 @@
 import { FormGroup, FormHelperText } from "@patternfly/react-core/dist/esm/components/Form";
 import { FormSelect, FormSelectOption } from "@patternfly/react-core/dist/esm/components/FormSelect";
 import { HelperText, HelperTextItem } from "@patternfly/react-core/dist/esm/components/HelperText";
+import { TextArea } from "@patternfly/react-core/dist/esm/components/TextArea";
 import { TextInput } from "@patternfly/react-core/dist/esm/components/TextInput";
 import { useId } from "react";
 import { ApiError } from "../api.ts";
@@ -30,6 +31,8 @@ interface Props {
   autoComplete?: "off" | "username" | "current-password" | "new-password";
   /** Autocomplete suggestions. */
   known?: readonly string[];
+  /** Makes the field a text area of this many lines. */
+  rows?: number;
 }
 
 export function Field({
@@ -46,6 +49,7 @@ export function Field({
   autoFocus,
   autoComplete = "off",
   known,
+  rows,
 }: Props) {
   const id = useId();
   const catalog = useCatalog();
@@ -59,24 +63,31 @@ export function Field({
         : null;
   const errorText = syntaxError === false ? requestError : syntaxError;
   const help = errorText ?? means;
+  const common = {
+    id,
+    value,
+    onChange: (_: unknown, value: string) => change(value),
+    validated: errorText ? ("error" as const) : ("default" as const),
+    isRequired,
+    autoFocus: autoFocus === true,
+    ...(placeholder !== undefined && { placeholder }),
+    ...(help !== undefined && { "aria-describedby": `${id}-help` }),
+  };
   return (
     <FormGroup label={label} fieldId={id} isRequired={isRequired} className={type}>
-      <TextInput
-        id={id}
-        type={type}
-        value={value}
-        onChange={(_, value) => change(value)}
-        validated={errorText ? "error" : "default"}
-        isRequired={isRequired}
-        {...(placeholder !== undefined && { placeholder })}
-        {...(help !== undefined && { "aria-describedby": `${id}-help` })}
-        {...(type === "number" && { min: 0, step: "any", inputMode: "decimal" as const })}
-        autoFocus={autoFocus === true}
-        autoComplete={autoComplete}
-        autoCapitalize="none"
-        {...(known && { list: `${id}-known` })}
-        spellCheck={false}
-      />
+      {rows === undefined ? (
+        <TextInput
+          {...common}
+          type={type}
+          {...(type === "number" && { min: 0, step: "any", inputMode: "decimal" as const })}
+          autoComplete={autoComplete}
+          autoCapitalize="none"
+          {...(known && { list: `${id}-known` })}
+          spellCheck={false}
+        />
+      ) : (
+        <TextArea {...common} rows={rows} resizeOrientation="vertical" />
+      )}
       {known && (
         <datalist id={`${id}-known`}>
           {[...new Set(known.filter((it) => it.includes(value)))].slice(0, PROPOSED).map((it) => (

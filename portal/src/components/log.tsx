@@ -34,10 +34,16 @@ export function Log({ commands }: { commands: readonly CommandEvents[] | undefin
   );
 }
 
-/** A start is three events. The summary shows only "VM web1 started on n3"; the details list all three. */
+/**
+ * A start is three events. The summary shows only "VM web1 started on n3"; the details list all three. It also omits the
+ * shutdown that begins a reboot, and the settings that a new cluster gets.
+ */
 function summarize(events: readonly EventView[]): EventView[] {
-  const started = events.find(({ kind }) => kind === "VmPermitGranted")?.data.vm;
-  return events.filter(({ kind, data }) => !(["VmDesiredChanged", "VmPlaced"].includes(kind) && data.vm === started));
+  const dataOf = (...kinds: string[]) => events.find(({ kind }) => kinds.includes(kind))?.data;
+  const [started, created] = [dataOf("VmPermitGranted", "VmRebootRequested")?.vm, dataOf("ClusterCreated")?.cluster];
+  return events.filter(({ kind, data }) =>
+    kind === "ClusterChanged" ? data.cluster !== created : !(["VmDesiredChanged", "VmPlaced"].includes(kind) && data.vm === started),
+  );
 }
 
 function Line({ command, formatter }: { command: CommandEvents; formatter: LogFormatter }) {
@@ -117,6 +123,8 @@ function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): 
     const name = hosts.get(Number(id))?.name;
     return name === undefined ? String(id) : <Link href={`/hosts/${encodeURIComponent(name)}`}>{name}</Link>;
   };
+  // A deleted cluster has no row.
+  const clusterName = (id: unknown) => clusters.get(Number(id))?.name ?? textOf(id);
   const vm = (id: string) => {
     const name = vms.get(id)?.name;
     return name === undefined ? (names.get(id) ?? id.slice(0, 8)) : <Link href={`/vms/${encodeURIComponent(name)}`}>{name}</Link>;
@@ -139,10 +147,9 @@ function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): 
         const { principal, scope, role } = data as { principal: object; scope: Scope; role: Role };
         const { vm, cluster, pool, domain, template } = scope === "site" ? {} : scope;
         const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
-        const clusterName = clusters.get(cluster ?? 0)?.name ?? null;
         const short = (id: string | undefined) => id?.slice(0, 8) ?? null;
         const onStorage = { pool: short(pool), storage: short(domain), template: short(template) };
-        return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName, ...onStorage });
+        return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName(cluster), ...onStorage });
       };
       const overlay = () => {
         const { errors, noLink, unreachable } = overlayProblems(data);
@@ -155,7 +162,8 @@ function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): 
       const eventContext = {
         vm: vm(text("vm")),
         host: host(data.host),
-        cluster: clusters.get(Number(data.cluster))?.name ?? text("cluster"),
+        cluster: clusterName(data.cluster),
+        clusterOf: (field: string) => clusterName(data[field]),
         hostOf: (field: string) => host(within(data, field)),
         text,
         mib: (field: string) => format.mib(Number(text(field))),

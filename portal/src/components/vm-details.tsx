@@ -1,5 +1,6 @@
 // A VM's configuration and the information that its guest reports.
 
+import type { ReactNode } from "react";
 import { useFormat } from "../format.ts";
 import type { VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
@@ -11,7 +12,8 @@ const MIB = 1024 * 1024;
 const MEDIUM = 50;
 const SMBIOS_FIELDS = ["uuid", "manufacturer", "product", "version", "serial", "sku", "family"] as const;
 
-export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
+/** `applyPending` is a button that applies the pending changes. */
+export function Machine({ row, view, applyPending }: { row: VmRow; view: VmView | null; applyPending: ReactNode }) {
   const catalog = useCatalog();
   const format = useFormat();
   const spec = view?.spec;
@@ -53,12 +55,18 @@ export function Machine({ row, view }: { row: VmRow; view: VmView | null }) {
                 [catalog.exits[view.last_exit.reason] ?? view.last_exit.reason, view.last_exit.detail].filter(Boolean).join(": "),
               ]
             : null,
+          view?.created ? [catalog.created, format.exact(Date.parse(view.created))] : null,
+          view?.started ? [catalog.lastStart, format.exact(Date.parse(view.started))] : null,
           [catalog.id, <code key="id">{row.id}</code>],
           ...SMBIOS_FIELDS.map((field) => (spec?.smbios?.[field] ? ([catalog.smbios[field], spec.smbios[field]] as const) : null)),
         ]}
       />
       {view?.run_once && <p className="aside">{catalog.runOnce}</p>}
-      {view?.spec_pending && <p className="aside">{catalog.pending}</p>}
+      {view?.spec_pending && (
+        <p className="aside">
+          {catalog.pending} {applyPending}
+        </p>
+      )}
     </Section>
   );
 }

@@ -17,9 +17,11 @@ import { useArrowKeys } from "./arrow-keys.ts";
 import { HostMessage } from "./message.tsx";
 import { VmState } from "./status.tsx";
 import { useStableOrder } from "./stable-order.ts";
+import { Tags } from "./tags.tsx";
 
 const NONE: readonly Column[] = [];
 const NUMBERS: readonly Column[] = ["vcpus", "memory", "since"];
+const TAGS_SHOWN = 2;
 
 type Choose = (ids: readonly string[], isChosen: boolean) => void;
 
@@ -51,7 +53,7 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE, 
   });
   return (
     <div ref={place} onKeyDown={arrows}>
-      <Table variant="compact" aria-label={label} className="rows" gridBreakPoint="">
+      <Table variant="compact" aria-label={label} className="rows vm-table" gridBreakPoint="">
         <Thead>
           <Tr>
             {choose && (
@@ -110,6 +112,8 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
   const format = useFormat();
   const hosts = useSignal(site, (it) => it.hosts);
   const name = (id: number | null) => (id === null ? "" : (hosts.get(id)?.name ?? String(id)));
+  const cluster = useSignal(site, (it) => it.clusters.get(row.cluster)?.name);
+  const link = <Link href={`/vms/${encodeURIComponent(row.name)}`}>{row.name}</Link>;
   const [address, ...others] = row.addresses;
   const refused = useSignal(actionFailures, (it) => it.has(`vm/${row.id}`));
   return (
@@ -126,7 +130,14 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
           </Td>
         )}
         <Td tooltip={null} className="col-name" dataLabel={catalog.columns.name} title={row.name}>
-          <Link href={`/vms/${encodeURIComponent(row.name)}`}>{row.name}</Link>
+          {row.tags ? (
+            <span className="tagged">
+              {link}
+              <Tags of={row.tags} limit={TAGS_SHOWN} />
+            </span>
+          ) : (
+            link
+          )}
         </Td>
         <Td tooltip={null} className="col-status" dataLabel={catalog.columns.status}>
           <VmState status={row.status} />
@@ -135,6 +146,11 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
         {!without.includes("host") && (
           <Td tooltip={null} className="col-host" dataLabel={catalog.columns.host}>
             {row.host !== null && <Link href={`/hosts/${encodeURIComponent(name(row.host))}`}>{name(row.host)}</Link>}
+          </Td>
+        )}
+        {!without.includes("cluster") && (
+          <Td tooltip={null} className="col-cluster" dataLabel={catalog.columns.cluster} title={cluster}>
+            {cluster}
           </Td>
         )}
         {!without.includes("address") && (
@@ -149,9 +165,16 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
         <Td tooltip={null} className="col-memory number" dataLabel={catalog.columns.memory}>
           {format.mib(row.memory_mib)}
         </Td>
-        <Td tooltip={null} className="col-since number" dataLabel={catalog.columns.since}>
-          {row.since_ms !== undefined && <time title={format.exact(row.since_ms)}>{format.moment(row.since_ms)}</time>}
-        </Td>
+        {!without.includes("ha") && (
+          <Td tooltip={null} className="col-ha" dataLabel={catalog.columns.ha}>
+            {row.highly_available && <abbr title={catalog.highlyAvailable}>{catalog.columns.ha}</abbr>}
+          </Td>
+        )}
+        {!without.includes("since") && (
+          <Td tooltip={null} className="col-since number" dataLabel={catalog.columns.since}>
+            {row.since_ms !== undefined && <time title={format.exact(row.since_ms)}>{format.moment(row.since_ms)}</time>}
+          </Td>
+        )}
         <Td tooltip={null} className="col-actions">
           {pointInTime === null && <VmMenu row={row} />}
         </Td>

@@ -6,6 +6,7 @@ const vm: Record<VmAction, string> = {
   start: "Start",
   resume: "Resume",
   shut_down: "Shut down",
+  reboot: "Reboot",
   migrate: "Migrate",
   cancel_migration: "Cancel migration",
   suspend: "Suspend",
@@ -68,6 +69,13 @@ export const actionsInEnglish = {
   migrateTo: "Migrate to…",
   migrateTitle: (name: string) => `Migrate ${name}`,
   clusterChooses: "Automatic",
+  rebootNow: "Reboot now",
+  clone: {
+    open: "Clone…",
+    title: (name: string) => `Clone ${name}`,
+    submit: "Clone",
+    help: "The clone gets copies of the VM’s disks, but not its notes and tags. The VM can keep running.",
+  },
   runOnce: {
     open: "Run once…",
     title: (name: string) => `Run ${name} once`,

@@ -7,6 +7,7 @@ export const actionsInKorean: ActionCatalog = {
     start: "시작",
     resume: "재개",
     shut_down: "종료",
+    reboot: "재부팅",
     migrate: "마이그레이션",
     cancel_migration: "마이그레이션 취소",
     suspend: "일시 중단",
@@ -59,6 +60,13 @@ export const actionsInKorean: ActionCatalog = {
   migrateTo: "호스트 지정 마이그레이션…",
   migrateTitle: (name) => `${name} 마이그레이션`,
   clusterChooses: "자동",
+  rebootNow: "지금 재부팅",
+  clone: {
+    open: "복제…",
+    title: (name) => `${name} 복제`,
+    submit: "복제",
+    help: "디스크는 복사되지만 메모와 태그는 복사되지 않습니다. 원본 가상 머신은 계속 실행할 수 있습니다.",
+  },
   runOnce: {
     open: "한 번 실행…",
     title: (name) => `${name} 한 번 실행`,

@@ -4,6 +4,7 @@ import type { ReactNode } from "react";
 import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { actionsInEnglish } from "./actions-en.ts";
+import { clustersInEnglish } from "./clusters-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { hostNetworkInEnglish } from "./host-network-en.ts";
 import { inboundInEnglish } from "./inbound-en.ts";
@@ -44,9 +45,11 @@ const columns: Record<Column, string> = {
   name: "Name",
   status: "Status",
   host: "Host",
+  cluster: "Cluster",
   address: "Address",
   vcpus: "vCPUs",
   memory: "Memory",
+  ha: "HA",
   since: "Last change",
 };
 
@@ -175,9 +178,10 @@ export const en = {
   noDomain: "No failure domain",
 
   // VMs.
-  searchVms: "Name, address, host, status:paused",
+  searchVms: "Name, address, tag=prod, status=up",
   searchHelp:
-    "All terms must match. The search covers the name, address, host and guest agent data. To search one field, use status:up, host:n1, name: or address:.",
+    "A word matches part of a name, address, host, tag, description or guest agent data. A field matches exactly, with * as a wildcard: name=web* and status=up and not tag=test.",
+  previousResults: "The list shows the previous results.",
   moreVms: (shown: string, more: string) => `Showing the first ${shown}; ${more} more match.`,
   noVms: "No VMs",
   firstVm: "A VM boots from its first disk, such as a cloud image or an existing VM disk. To create one, run as root on a host:",
@@ -197,6 +201,7 @@ export const en = {
       to {host}, {percent} %
     </>
   ),
+  rebooting: "Rebooting",
   whyHere: "Placement",
   whyWaits: "Waiting for a host",
   chosen: (host: string, considered: number) =>
@@ -232,12 +237,25 @@ export const en = {
   cluster: "Cluster",
   labels: "Labels",
   priority: "Priority",
+  created: "Created",
+  lastStart: "Last start",
   lastExit: "Last exit",
   exits: byCode(EXITS),
   id: "ID",
   atNextStart: (value: string) => `${value} at next start`,
   runOnce: "Run once: the boot order or the CD-ROM media differ from the definition until the VM stops.",
   pending: "Pending changes take effect at the next start.",
+  metadata: {
+    title: "Notes and tags",
+    edit: "Edit notes and tags",
+    editOf: (name: string) => `Notes and tags of ${name}`,
+    description: "Description",
+    tags: "Tags",
+    tagsHelp: "Separated by commas or spaces.",
+    comment: "Comment",
+    deleteProtection: "Delete protection",
+    deleteProtectionHelp: "The VM cannot be deleted until this is turned off.",
+  },
   devices: "Devices",
   noDevices: "No disks or NICs.",
   disk: "Disk",
@@ -330,6 +348,7 @@ export const en = {
   },
   event: eventsInEnglish,
   actions: actionsInEnglish,
+  clusters: clustersInEnglish,
   networks: networksInEnglish,
   hostNetwork: hostNetworkInEnglish,
   traffic: trafficInEnglish,

@@ -8,6 +8,7 @@ export interface EventContext {
   host: ReactNode;
   /** The name of the cluster that the event is about. */
   cluster: string;
+  clusterOf: (field: string) => string;
   hostOf: (field: string) => ReactNode;
   /** An event field as text, or a nested one such as `definition.name`. Empty if the field is absent. */
   text: (field: string) => string;
@@ -156,6 +157,14 @@ export type EventKind =
   | "ApiAddressReleased"
   | "ApiAddressActivated"
   | "ApiAddressFailed"
+  | "ClusterChanged"
+  | "ClusterRemoved"
+  | "QuotaChanged"
+  | "HostClusterChanged"
+  | "VmClusterChanged"
+  | "VmMetadataChanged"
+  | "VmRebootRequested"
+  | "DiskClusterAssigned"
   | "DomainDefined"
   | "DomainRemoved"
   | "DomainObserved"
@@ -235,6 +244,8 @@ type ParamName =
   | "place"
   | "port"
   | "recorded"
+  | "requested"
+  | "resource"
   | "role"
   | "round_trip_ms"
   | "route"
@@ -245,6 +256,7 @@ type ParamName =
   | "there"
   | "total_mib"
   | "up"
+  | "used"
   | "vm"
   | "vms"
   | "voters"

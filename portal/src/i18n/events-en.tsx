@@ -39,7 +39,7 @@ export const eventsInEnglish = sentences({
   FeatureLevelActivated: ({ text }) => `Feature level ${text("level")} activated`,
   VoterCountChanged: ({ text }) => `Maximum number of voters set to ${text("voters")}`,
   SiteRecovered: ({ host }) => <>Site recovered from host {host}</>,
-  ClusterMigrationPolicyChanged: () => "Cluster migration policy updated",
+  ClusterMigrationPolicyChanged: ({ cluster }) => `Migration policy of cluster ${cluster} updated`,
   FencingSwitched: ({ text }) => (text("armed") === "true" ? "Fencing armed" : "Fencing disarmed"),
   TokenCreated: ({ text }) => `Token ${text("token")} created (${text("purpose")})`,
   TokenRevoked: ({ text }) => `Token ${text("token")} revoked`,
@@ -241,7 +241,7 @@ export const eventsInEnglish = sentences({
   SpmReleased: ({ host }) => <>Host {host} is no longer the SPM</>,
   AffinityGroupDefined: () => "Affinity group created or updated",
   AffinityGroupRemoved: () => "Affinity group deleted",
-  ClusterSchedulingChanged: () => "Cluster scheduling policy updated",
+  ClusterSchedulingChanged: ({ cluster }) => `Scheduling policy of cluster ${cluster} updated`,
   SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "Rolling upgrade stopped" : "Rolling upgrade requested"),
   WebhookDefined: ({ text }) => `Webhook ${text("name")} created or updated`,
   WebhookRemoved: ({ text }) => `Webhook ${text("name")} deleted`,
@@ -358,6 +358,22 @@ export const eventsInEnglish = sentences({
       {because(text("why"))}
     </>
   ),
+  ClusterChanged: ({ text }) => `Cluster ${text("name")} updated`,
+  ClusterRemoved: ({ text }) => `Cluster ${text("name")} deleted`,
+  QuotaChanged: ({ cluster }) => `Quota of cluster ${cluster} updated`,
+  HostClusterChanged: ({ host, clusterOf }) => (
+    <>
+      Host {host} moved from cluster {clusterOf("from")} to {clusterOf("to")}
+    </>
+  ),
+  VmClusterChanged: ({ vm, clusterOf }) => (
+    <>
+      VM {vm} moved from cluster {clusterOf("from")} to {clusterOf("to")}
+    </>
+  ),
+  VmMetadataChanged: ({ vm }) => <>Notes, tags or delete protection of VM {vm} updated</>,
+  VmRebootRequested: ({ vm }) => <>Reboot of VM {vm} requested</>,
+  DiskClusterAssigned: ({ cluster }) => `Disk assigned to cluster ${cluster}`,
   DomainDefined: ({ text }) => `Storage domain ${text("definition.name")} created or updated`,
   DomainRemoved: ({ text }) => `Storage domain ${text("name")} deleted`,
   DomainObserved: ({ host, text }) => (

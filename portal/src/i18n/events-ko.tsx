@@ -55,7 +55,7 @@ export const eventsInKorean = sentences({
   FeatureLevelActivated: ({ text }) => `기능 수준 ${text("level")} 활성화`,
   VoterCountChanged: ({ text }) => `최대 투표 호스트 수 변경: ${text("voters")}`,
   SiteRecovered: ({ host }) => <>{host} 호스트에서 사이트 복구</>,
-  ClusterMigrationPolicyChanged: () => "클러스터 마이그레이션 정책 변경",
+  ClusterMigrationPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 마이그레이션 정책 변경`,
   FencingSwitched: ({ text }) => (text("armed") === "true" ? "펜싱 활성화" : "펜싱 비활성화"),
   TokenCreated: ({ text }) => `토큰 ${text("token")} 생성 (${text("purpose")})`,
   TokenRevoked: ({ text }) => `토큰 ${text("token")} 폐기`,
@@ -257,7 +257,7 @@ export const eventsInKorean = sentences({
   SpmReleased: ({ host }) => <>{host} 호스트의 SPM 역할 해제</>,
   AffinityGroupDefined: () => "선호도 그룹 생성 또는 변경",
   AffinityGroupRemoved: () => "선호도 그룹 삭제",
-  ClusterSchedulingChanged: () => "클러스터 스케줄링 정책 변경",
+  ClusterSchedulingChanged: ({ cluster }) => `${cluster} 클러스터의 스케줄링 정책 변경`,
   SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "롤링 업그레이드 중지" : "롤링 업그레이드 요청"),
   WebhookDefined: ({ text }) => `${text("name")} 웹훅 생성 또는 변경`,
   WebhookRemoved: ({ text }) => `${text("name")} 웹훅 삭제`,
@@ -373,6 +373,22 @@ export const eventsInKorean = sentences({
       {host} 호스트에서 API 주소 활성화 실패{because(text("why"))}
     </>
   ),
+  ClusterChanged: ({ text }) => `${text("name")} 클러스터 변경`,
+  ClusterRemoved: ({ text }) => `${text("name")} 클러스터 삭제`,
+  QuotaChanged: ({ cluster }) => `${cluster} 클러스터의 할당량 변경`,
+  HostClusterChanged: ({ host, clusterOf }) => (
+    <>
+      {host} 호스트의 클러스터 이동: {clusterOf("from")} → {clusterOf("to")}
+    </>
+  ),
+  VmClusterChanged: ({ vm, clusterOf }) => (
+    <>
+      {vm} 가상 머신의 클러스터 이동: {clusterOf("from")} → {clusterOf("to")}
+    </>
+  ),
+  VmMetadataChanged: ({ vm }) => <>{vm} 가상 머신의 메모, 태그 또는 삭제 방지 변경</>,
+  VmRebootRequested: ({ vm }) => <>{vm} 가상 머신 재부팅 요청</>,
+  DiskClusterAssigned: ({ cluster }) => `${cluster} 클러스터에 디스크 할당`,
   DomainDefined: ({ text }) => `${text("definition.name")} 스토리지 도메인 생성 또는 변경`,
   DomainRemoved: ({ text }) => `${text("name")} 스토리지 도메인 삭제`,
   DomainObserved: ({ host, text }) => (

@@ -4,6 +4,7 @@
 import type { ReactNode } from "react";
 import type { Catalog } from "./en.tsx";
 import { actionsInKorean } from "./actions-ko.ts";
+import { clustersInKorean } from "./clusters-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
 import { hostNetworkInKorean } from "./host-network-ko.ts";
@@ -114,7 +115,17 @@ export const ko: Catalog = {
   latest: "최근 활동",
   allEvents: "모든 이벤트",
 
-  columns: { name: "이름", status: "상태", host: "호스트", address: "주소", vcpus: "vCPU", memory: "메모리", since: "최근 변경" },
+  columns: {
+    name: "이름",
+    status: "상태",
+    host: "호스트",
+    cluster: "클러스터",
+    address: "주소",
+    vcpus: "vCPU",
+    memory: "메모리",
+    ha: "HA",
+    since: "최근 변경",
+  },
   vmStatus: {
     Down: "꺼짐",
     WaitForLaunch: "시작 대기",
@@ -151,9 +162,10 @@ export const ko: Catalog = {
   spm: "SPM",
   noDomain: "장애 도메인 없음",
 
-  searchVms: "이름, 주소, 호스트, status:paused",
+  searchVms: "이름, 주소, tag=prod, status=up",
   searchHelp:
-    "모든 검색어가 일치해야 합니다. 이름, 주소, 호스트, 게스트 에이전트 정보에서 검색합니다. 특정 필드만 검색하려면 status:up, host:n1, name:, address: 형식을 사용하십시오.",
+    "단어는 이름, 주소, 호스트, 태그, 설명, 게스트 에이전트 정보의 일부와 비교합니다. 필드는 값 전체가 일치해야 하며 *를 와일드카드로 사용할 수 있습니다: name=web* and status=up and not tag=test",
+  previousResults: "목록에는 이전 검색 결과가 표시됩니다.",
   moreVms: (shown, more) => `처음 ${shown}개를 표시합니다. 일치하는 항목이 ${more}개 더 있습니다.`,
   noVms: "가상 머신이 없습니다",
   firstVm:
@@ -173,6 +185,7 @@ export const ko: Catalog = {
       → {host}, {percent} %
     </>
   ),
+  rebooting: "재부팅 중",
   whyHere: "배치",
   whyWaits: "호스트 대기 중",
   notThere: "마지막 마이그레이션이 완료되지 않았습니다. 대상 호스트 선정 결과:",
@@ -206,12 +219,25 @@ export const ko: Catalog = {
   cluster: "클러스터",
   labels: "레이블",
   priority: "우선순위",
+  created: "생성 시각",
+  lastStart: "마지막 시작",
   lastExit: "마지막 종료",
   exits: EXITS,
   id: "ID",
   atNextStart: (value) => `다음 시작 시 ${value}`,
   runOnce: "한 번 실행: 가상 머신이 중지될 때까지 부팅 순서 또는 CD-ROM 미디어가 정의와 다릅니다.",
   pending: "보류 중인 변경 사항은 다음 시작 시 적용됩니다.",
+  metadata: {
+    title: "메모 및 태그",
+    edit: "메모 및 태그 편집",
+    editOf: (name) => `${name} 메모 및 태그`,
+    description: "설명",
+    tags: "태그",
+    tagsHelp: "쉼표나 공백으로 구분합니다.",
+    comment: "메모",
+    deleteProtection: "삭제 방지",
+    deleteProtectionHelp: "이 설정을 해제하기 전에는 가상 머신을 삭제할 수 없습니다.",
+  },
   devices: "장치",
   noDevices: "디스크와 NIC가 없습니다.",
   disk: "디스크",
@@ -295,6 +321,7 @@ export const ko: Catalog = {
     }
   },
   event: eventsInKorean,
+  clusters: clustersInKorean,
   networks: networksInKorean,
   hostNetwork: hostNetworkInKorean,
   traffic: trafficInKorean,

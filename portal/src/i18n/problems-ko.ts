@@ -25,10 +25,12 @@ const NOUNS: Readonly<Record<string, string>> = {
 };
 const noun = (name = "") => NOUNS[name] ?? name;
 
+const RESOURCES: Readonly<Record<string, string>> = { memory: "메모리", storage: "스토리지" };
+
 export const problemsInKorean: MessageCatalog = {
   "name-taken": (it) => `${it.name} ${noun(it.noun)}: 이미 사용 중인 이름입니다. 다른 이름을 입력하십시오.`,
   "not-found": (it) => `${it.name} ${noun(it.noun)}: 찾을 수 없습니다.`,
-  invalid: ({ field, why }) => `잘못된 값입니다 (${field}: ${why}).`,
+  invalid: ({ field, why }) => `잘못된 값입니다 (${field}: ${reasonInKorean(why)}).`,
   forbidden: ({ why }) => `권한이 없습니다 (${reasonInKorean(why)}).`,
   "wrong-password": () => "사용자 이름 또는 암호가 올바르지 않습니다.",
   "too-many-tries": () => "로그인 시도가 너무 많습니다. 1분 뒤에 다시 시도하십시오.",
@@ -39,6 +41,9 @@ export const problemsInKorean: MessageCatalog = {
   "host-state": ({ name, why }) => `${name} 호스트의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
   "network-state": ({ name, why }) => `${name} 네트워크의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
   "security-group-state": ({ name, why }) => `${name} 보안 그룹의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
+  "cluster-state": ({ name, why }) => `${name} 클러스터의 현재 상태에서는 수행할 수 없습니다 (${reasonInKorean(why)}).`,
+  "quota-exceeded": ({ name, resource, used, requested, limit }) =>
+    `${name} 클러스터의 ${RESOURCES[resource] ?? resource} 할당량을 초과합니다 (사용량 ${used}, 추가 요청 ${requested}, 한도 ${limit}). 사용량을 줄이거나 사이트 관리자에게 할당량 증가를 요청하십시오.`,
   "no-host-fits": ({ name, why }) => `${name} 가상 머신을 실행할 수 있는 호스트가 없습니다 (${reasonInKorean(why)}).`,
   "disk-in-use": ({ path, holder }) =>
     `${path} 디스크는 ${holder} 가상 머신에서 사용 중입니다. ${holder} 가상 머신을 중지하거나 디스크를 읽기 전용 또는 공유 가능으로 설정하십시오.`,

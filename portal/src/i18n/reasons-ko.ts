@@ -338,6 +338,97 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     /\brun (`[^`]+`) on another host, or restore the address in its hostd\.toml/g,
     "hostd.toml의 주소를 되돌리거나 다른 호스트에서 실행하십시오: $1",
   ],
+  // Clusters. A tooltip omits the command, so a pattern ends before it where a tooltip can show the reason.
+  [/\ba site can have at most (\d+) clusters/g, "클러스터는 최대 $1개입니다"],
+  [/\bmust not have the format of an id/g, "ID와 같은 형식은 사용할 수 없습니다"],
+  [
+    /\bhost-nested prevents migration; set it on the VMs that need it/g,
+    "이 모델은 마이그레이션할 수 없습니다. 필요한 가상 머신에만 설정하십시오",
+  ],
+  [
+    /\bhost (\S+) does not support the CPU model (\S+); choose an older model, or another cluster for that host/g,
+    "$1 호스트가 $2 CPU 모델을 지원하지 않습니다. 이전 모델을 선택하거나 호스트를 다른 클러스터에 두십시오",
+  ],
+  [
+    /\bit is the default cluster, which new hosts join; rename it instead/g,
+    "새 호스트가 참여하는 기본 클러스터입니다. 대신 이름을 변경하십시오",
+  ],
+  [/\bit still has VM (\S+); delete the VM, or run/g, "$1 가상 머신이 남아 있습니다. 삭제하거나 다른 클러스터로 이동하십시오:"],
+  [/\bit still has host ([^\s;]+)/g, "$1 호스트가 남아 있습니다"],
+  [/\bit still has affinity group ([^\s;]+)/g, "$1 선호도 그룹이 남아 있습니다"],
+  [
+    /\bit still has disk (\S+); delete the disk, or attach it to a VM of another cluster/g,
+    "$1 디스크가 남아 있습니다. 삭제하거나 다른 클러스터의 가상 머신에 연결하십시오",
+  ],
+  [/\bit cannot change its cluster while it runs VMs/g, "가상 머신을 실행하는 동안에는 클러스터를 변경할 수 없습니다"],
+  [
+    /\bit cannot change its cluster while VM (\S+) is suspended on it; start or power off that VM/g,
+    "$1 가상 머신이 이 호스트에서 일시 중단되어 있어 클러스터를 변경할 수 없습니다. 가상 머신을 시작하거나 전원을 끄십시오",
+  ],
+  [/\bit cannot change its cluster while it runs a job of a VM/g, "가상 머신의 작업을 실행하는 동안에는 클러스터를 변경할 수 없습니다"],
+  [
+    /\bit is local to a host outside the VM's cluster; choose another domain with --storage, or send the request to a host of that cluster/g,
+    "다른 클러스터 호스트의 로컬 스토리지입니다. --storage로 다른 도메인을 선택하거나 해당 클러스터의 호스트에 요청하십시오",
+  ],
+  [
+    /\bno host of its cluster can load the memory of the snapshot; restore it with --without-memory/g,
+    "클러스터에 이 스냅샷의 메모리를 불러올 수 있는 호스트가 없습니다. --without-memory 옵션으로 복원하십시오",
+  ],
+  [/\bit must be stopped to change its cluster/g, "클러스터를 변경하려면 먼저 중지해야 합니다"],
+  [
+    /\bit belongs to pool (\S+), whose VMs stay in the default cluster; clone it instead/g,
+    "$1 풀의 가상 머신은 기본 클러스터에 있어야 합니다. 대신 복제하십시오",
+  ],
+  [
+    /\bit is in affinity group (\S+) of its cluster; remove it with/g,
+    "현재 클러스터의 $1 선호도 그룹에 속해 있습니다. 그룹에서 제거하려면:",
+  ],
+  [/\bmust be 100 to (\d+) percent/g, "100~$1 % 사이의 값을 입력하십시오"],
+  [/\b(\d+) is out of range; use 1 to (\d+)/g, "범위를 벗어난 값입니다: $1. 1~$2 사이의 값을 입력하십시오"],
+  // Names, notes and tags, reboots and clones.
+  [/\bit is (\d+) bytes long; at most (\d+) are allowed/g, "길이가 $1바이트입니다. 최대 $2바이트까지 입력할 수 있습니다"],
+  [/\bmust not contain control characters/g, "제어 문자는 사용할 수 없습니다"],
+  [
+    /\bcontains (.+); only letters, digits, -, _, \+ and \. are allowed/g,
+    "$1 문자는 사용할 수 없습니다. 글자, 숫자, -, _, +, .만 사용하십시오",
+  ],
+  [
+    /\bmust be 1 to (\d+) letters, digits, -, _, \+ and \., with at least one letter or digit/g,
+    "글자, 숫자, -, _, +, .로 1~$1자를 입력하십시오. 글자나 숫자가 하나 이상 있어야 합니다",
+  ],
+  [/\ba VM can have at most (\d+)$/g, "가상 머신당 최대 $1개입니다"],
+  [/\bit has delete protection; turn that off first/g, "삭제 방지가 설정되어 있습니다. 먼저 해제하십시오"],
+  [
+    /\bit is paused or still starting, so it would miss the power button; wait until it is up/g,
+    "일시 정지되었거나 시작하는 중이라 전원 버튼에 반응하지 않습니다. 실행될 때까지 기다리십시오",
+  ],
+  [/\bit could not start again: /g, "다시 시작할 수 없습니다: "],
+  [/\bno host can run VM (\S+): /g, "$1 가상 머신을 실행할 수 있는 호스트가 없습니다: "],
+  [/\ba shutdown returns it to its pool and discards its data/g, "종료하면 풀로 반환되고 데이터가 삭제됩니다"],
+  [/ is not on a storage domain(?=; run `quorate disk adopt)/g, ": 스토리지 도메인의 디스크가 아닙니다"],
+  [/\bit has no exclusive writable disk/g, "단독으로 사용하는 쓰기 가능 디스크가 없습니다"],
+  // Searches.
+  [/\bit is longer than (\d+) bytes/g, "검색어가 $1바이트를 넘습니다"],
+  [/\bit has more than (\d+) words and operators/g, "단어와 연산자가 $1개를 넘습니다"],
+  [/\ba `\)` has no `\(` before it/g, "`)` 앞에 여는 괄호가 없습니다"],
+  [/\ba `\(` is not closed/g, "`(` 괄호가 닫히지 않았습니다"],
+  [/\ba quotation mark is not closed/g, "따옴표가 닫히지 않았습니다"],
+  [/`!` is no operator; write `not` or `!=`/g, "`!` 연산자는 없습니다. `not` 또는 `!=` 연산자를 사용하십시오"],
+  [
+    / is not supported; combine conditions with `and`, `or` and `not`, or quote it/g,
+    ": 지원되지 않습니다. 조건은 `and`, `or`, `not`으로 결합하거나, 이 단어를 따옴표로 묶으십시오",
+  ],
+  [
+    /\bthe requested host is in another cluster; to move the stopped VM there, run (`[^`]*`)/g,
+    "요청한 호스트가 다른 클러스터에 있습니다. 중지된 가상 머신을 옮기려면 $1 명령을 실행하십시오",
+  ],
+  [/\ba condition is missing; write one such as/g, "조건이 없습니다. 예:"],
+  [/\bthere is no field (.+); use one of/g, "$1 필드가 없습니다. 사용할 수 있는 필드:"],
+  [/\bthe field (\S+) has no value; write/g, "$1 필드에 값이 없습니다. 형식:"],
+  [/\bthe field (\S+) is not a number; compare it with `=` or `!=`/g, "$1 필드는 숫자가 아닙니다. `=` 또는 `!=` 연산자로 비교하십시오"],
+  [/(?<=^|; use )a whole number$/g, "정수"],
+  [/(?<=^|; use )a size such as (\w+) or (\w+)$/g, "$1, $2 형식의 크기"],
+  [/ is not a value of (\S+); use (?:one of )?/g, ": $1 필드의 값이 아닙니다. 사용할 수 있는 값: "],
   // Permissions.
   [/\bit needs the role (\w+) on the VM/g, "가상 머신에 대한 $1 역할이 필요합니다"],
   [/\bit needs the role (\w+) on the cluster/g, "클러스터에 대한 $1 역할이 필요합니다"],

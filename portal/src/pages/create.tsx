@@ -9,6 +9,7 @@ import { vmRequest } from "../actions/actions.ts";
 import { runAction, lastCompletedAction } from "../actions/run-action.ts";
 import { createRequest, type Draft, EMPTY, FIELDS, copySettings } from "../actions/draft.ts";
 import { fieldOf, useDryRun } from "../actions/dry-run.tsx";
+import { NewVmCluster } from "../clusters/choice.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
@@ -45,7 +46,7 @@ export function CreatePage() {
   const rejectedField = FIELDS[fieldOf(error) ?? ""];
   // Only the bridge field displays NIC errors. Without it, they appear below the form.
   const field = rejectedField === "nic" && nic.source !== "bridge" ? undefined : rejectedField;
-  const typed = (name: Exclude<keyof Draft, "nic">) => ({
+  const typed = (name: Exclude<keyof Draft, "nic" | "cluster">) => ({
     value: draft[name],
     change: (value: string) => change({ [name]: value }),
     error: field === name ? error : null,
@@ -80,6 +81,7 @@ export function CreatePage() {
     <Page title={catalog.actions.newVm}>
       <form className="panel create" onSubmit={send} noValidate>
         <Field label={catalog.columns.name} {...typed("name")} isRequired autoFocus />
+        <NewVmCluster value={draft.cluster} change={(cluster) => change({ cluster })} />
         {models.length > 0 && (
           <Choice
             label={texts.like}

@@ -21,7 +21,7 @@ import { HostState, StatusIcon } from "../components/status.tsx";
 import { VmTable } from "../components/vm-table.tsx";
 import { HostNetwork } from "../networks/host-network.tsx";
 import type { HostRow } from "../rows.ts";
-import { firstOf, orderOf, type Sorting } from "../search.ts";
+import { firstOf, orderOf, searchPage, type Sorting } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import type { HostView } from "../views.ts";
@@ -30,7 +30,7 @@ import { clusterRolesOf } from "./hosts.tsx";
 
 const GUESTS_SHOWN = 100;
 /** Columns hidden on this page because they are redundant or too wide. */
-const HIDDEN_COLUMNS = ["host", "address"] as const;
+const HIDDEN_COLUMNS = ["host", "cluster", "address", "ha"] as const;
 
 export function HostPage({ host }: { host: string }) {
   const catalog = useCatalog();
@@ -94,12 +94,12 @@ function HostContent({ row }: { row: HostRow }) {
 function Guests({ host }: { host: HostRow }) {
   const catalog = useCatalog();
   const format = useFormat();
-  const { vms, hosts } = useSignal(site);
+  const { vms, hosts, clusters } = useSignal(site);
   const [sorting, sort] = useState<Sorting>({ by: "name", down: false });
   const found = useMemo(() => {
     const here = [...vms.values()].filter((vm) => vm.host === host.id);
-    return firstOf(here, orderOf(sorting, hosts), GUESTS_SHOWN);
-  }, [vms, hosts, host.id, sorting]);
+    return firstOf(here, orderOf(sorting, { hosts, clusters }), GUESTS_SHOWN);
+  }, [vms, hosts, clusters, host.id, sorting]);
   return (
     <Section title={catalog.guests(host.vms)}>
       {found.count === 0 ? (
@@ -109,7 +109,7 @@ function Guests({ host }: { host: HostRow }) {
       )}
       {found.count > GUESTS_SHOWN && (
         <p className="aside">
-          <Link href={`/vms?q=${encodeURIComponent(`host:${host.name}`)}`}>
+          <Link href={searchPage("host", host.name)}>
             {catalog.moreVms(format.number(GUESTS_SHOWN), format.number(found.count - GUESTS_SHOWN))}
           </Link>
         </p>

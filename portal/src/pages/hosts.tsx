@@ -1,4 +1,4 @@
-// The host list, grouped by failure domain.
+// The host list, grouped by cluster and failure domain.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
@@ -6,6 +6,7 @@ import { Fragment } from "react";
 import { Link, useLocation } from "wouter";
 import { useFormat } from "../format.ts";
 import { AddHost } from "../actions/add-host.tsx";
+import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { useArrowKeys } from "../components/arrow-keys.ts";
 import { Empty } from "../components/empty.tsx";
@@ -16,6 +17,7 @@ import { HostState } from "../components/status.tsx";
 import type { HostRow } from "../rows.ts";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
+import type { Site } from "../site.ts";
 import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 
@@ -24,7 +26,8 @@ const COLUMNS = 7;
 export function HostsPage() {
   const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
-  const sorted = domainsOf(hosts.values());
+  const clusters = useSignal(site, (it) => it.clusters);
+  const groups = groupsOf(hosts, clusters, catalog);
   const arrows = useArrowKeys();
   return (
     <Page title={catalog.hosts} actions={<Actions />}>
@@ -42,12 +45,12 @@ export function HostsPage() {
               <Th className="col-duties">{catalog.duties}</Th>
             </Tr>
           </Thead>
-          {sorted.map(([domain, rows]) => (
-            <Tbody key={domain}>
-              {sorted.length > 1 && (
+          {groups.map(([heading, rows]) => (
+            <Tbody key={heading}>
+              {heading !== "" && (
                 <Tr className="group">
                   <Th colSpan={COLUMNS} scope="rowgroup">
-                    {domain === "" ? catalog.noDomain : domain}
+                    {heading}
                   </Th>
                 </Tr>
               )}
@@ -65,14 +68,28 @@ export function HostsPage() {
 function Actions() {
   const catalog = useCatalog();
   const [, go] = useLocation();
-  if (pointInTime !== null) return null;
+  const clusters = <Link href={CLUSTERS_PAGE}>{catalog.clusters.title}</Link>;
+  if (pointInTime !== null) return clusters;
   return (
     <>
+      {clusters}
       <Button variant="secondary" size="sm" onClick={() => go("/rehearse")}>
         {catalog.simulate.title}
       </Button>
       <AddHost />
     </>
+  );
+}
+
+/** A heading names the cluster if the site has several, and the failure domain if the cluster has several. */
+function groupsOf(hosts: Site["hosts"], clusters: Site["clusters"], catalog: Catalog): [heading: string, hosts: HostRow[]][] {
+  const byCluster = Map.groupBy(hosts.values(), ({ cluster }) => clusters.get(cluster)?.name ?? String(cluster));
+  const sorted = [...byCluster].sort(([a], [b]) => byName(a, b));
+  return sorted.flatMap(([cluster, members]) =>
+    domainsOf(members).map(([domain, rows], _, domains): [string, HostRow[]] => {
+      const parts = [clusters.size > 1 && catalog.networks.cluster(cluster), domains.length > 1 && (domain || catalog.noDomain)];
+      return [parts.filter(Boolean).join(" · "), rows];
+    }),
   );
 }
 

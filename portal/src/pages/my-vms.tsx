@@ -1,8 +1,10 @@
-// The VM portal for users without a site role: one card per VM, or the table if there are many.
+// The VM portal for users without a site role: one card per VM, or the table if there are many or the URL has a
+// search. The quotas of the user's clusters follow.
 
-import { Link } from "wouter";
+import { Link, useSearchParams } from "wouter";
 import { ActionError } from "../actions/action-error.tsx";
 import { VmButtons } from "../actions/vm-actions.tsx";
+import { MyQuotas } from "../clusters/quotas.tsx";
 import { useFormat } from "../format.ts";
 import { Empty } from "../components/empty.tsx";
 import { HostMessage } from "../components/message.tsx";
@@ -22,7 +24,13 @@ export function MyVmsPage() {
   const texts = useCatalog().users;
   const session = useSession();
   const vms = useSignal(site, (it) => it.vms);
-  if (vms.size > CARDS_MAX) return <VmsPage />;
+  const [address] = useSearchParams();
+  if (vms.size > CARDS_MAX || address.has("q"))
+    return (
+      <VmsPage>
+        <MyQuotas />
+      </VmsPage>
+    );
   return (
     <Page title={texts.myVms} actions={session.can_create_vms && <CreateButton />}>
       {vms.size === 0 && <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />}
@@ -33,6 +41,7 @@ export function MyVmsPage() {
             <Card key={row.id} row={row} />
           ))}
       </div>
+      <MyQuotas />
     </Page>
   );
 }

@@ -68,7 +68,7 @@ function Figures({ hosts, vms }: { hosts: HostRow[]; vms: VmRow[] }) {
   const up = { hosts: hosts.filter(({ status }) => status === "Up").length, vms: vms.filter(({ status }) => status === "Up").length };
   const figures = [
     { to: "/hosts", name: catalog.hostsUp, text: catalog.usedOf(format.number(up.hosts), format.number(hosts.length)) },
-    { to: "/vms?q=status:up", name: catalog.vmsUp, text: catalog.usedOf(format.number(up.vms), format.number(vms.length)) },
+    { to: "/vms?q=status%3Dup", name: catalog.vmsUp, text: catalog.usedOf(format.number(up.vms), format.number(vms.length)) },
     {
       to: "/hosts",
       name: catalog.memoryTaken,

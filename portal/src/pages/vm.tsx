@@ -10,7 +10,7 @@ import type { Availabilities, Availability } from "../actions/actions.ts";
 import { EditVmDialog } from "../actions/edit-vm.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
 import { ActionError } from "../actions/action-error.tsx";
-import { VmButtons } from "../actions/vm-actions.tsx";
+import { runVmAction, VmButtons } from "../actions/vm-actions.tsx";
 import { pointInTime } from "../point-in-time.ts";
 import { BootWarnings } from "../components/boot-warnings.tsx";
 import { Charts } from "../components/charts.tsx";
@@ -23,6 +23,7 @@ import { Roles } from "../components/roles.tsx";
 import { StatusIcon, toneOf } from "../components/status.tsx";
 import { Devices } from "../components/vm-devices.tsx";
 import { Guest, Machine } from "../components/vm-details.tsx";
+import { Metadata } from "../components/vm-metadata.tsx";
 import { Placement } from "../components/placement.tsx";
 import { VmInboundAccess } from "../networks/vm-inbound.tsx";
 import type { VmRow } from "../rows.ts";
@@ -52,10 +53,19 @@ function VmContent({ row }: { row: VmRow }) {
   const catalog = useCatalog();
   const { value: view, error } = useItem<VmView>(`/v1/vms/${row.id}`);
   const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
-  const { value: may } = useItem<Availabilities<"change" | "plug">>(pointInTime === null ? `/v1/vms/${row.id}/actions` : null);
+  const { value: may } = useItem<Availabilities<"change" | "plug" | "reboot">>(pointInTime === null ? `/v1/vms/${row.id}/actions` : null);
   const seesSite = useSeesSite();
+  const reboot = may?.reboot === "possible" && (
+    <ActionButton may="possible" variant="secondary" onClick={() => runVmAction("reboot", row, catalog)}>
+      {catalog.actions.rebootNow}
+    </ActionButton>
+  );
   return (
-    <Page title={row.name} lead={<Lead row={row} />} actions={pointInTime === null && <Actions row={row} view={view} may={may?.change} />}>
+    <Page
+      title={row.name}
+      lead={<Lead row={row} isRebooting={view?.rebooting === true} />}
+      actions={pointInTime === null && <Actions row={row} view={view} may={may?.change} />}
+    >
       <ActionError about={`vm/${row.id}`} />
       {row.notice && (
         <p className="banner">
@@ -69,7 +79,7 @@ function VmContent({ row }: { row: VmRow }) {
       {error && <RequestError error={error} />}
       <div className="columns">
         <div>
-          <Machine row={row} view={view} />
+          <Machine row={row} view={view} applyPending={reboot} />
           {view && <Devices view={view} may={may?.plug} />}
           {view && seesSite && <VmInboundAccess view={view} />}
           {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} may={may?.change} />}
@@ -77,6 +87,7 @@ function VmContent({ row }: { row: VmRow }) {
           {seesSite && <History entity={`vm/${row.id}`} />}
         </div>
         <div>
+          {view && <Metadata view={view} may={may?.change} />}
           {pointInTime === null && <Charts of={`/v1/vms/${row.id}`} />}
           {why?.waiting && (
             <Section title={catalog.whyWaits}>
@@ -113,10 +124,11 @@ function Actions({ row, view, may }: { row: VmRow; view: VmView | null; may: Ava
 }
 
 /** The status summary, such as *Up on n2 since 10:04*. */
-function Lead({ row }: { row: VmRow }) {
+function Lead({ row, isRebooting }: { row: VmRow; isRebooting: boolean }) {
   const catalog = useCatalog();
   const format = useFormat();
   const hosts = useSignal(site, (it) => it.hosts);
+  const status = isRebooting && row.status === "PoweringDown" ? catalog.rebooting : catalog.vmStatus[row.status];
   const link = (id: number | null | undefined) => {
     const host = id == null ? undefined : hosts.get(id);
     return host && <Link href={`/hosts/${encodeURIComponent(host.name)}`}>{host.name}</Link>;
@@ -125,7 +137,7 @@ function Lead({ row }: { row: VmRow }) {
     <span className="state">
       <StatusIcon tone={toneOf(row.status)} />
       <span>
-        {catalog.vmNow(catalog.vmStatus[row.status], link(row.host), row.since_ms === undefined ? null : format.moment(row.since_ms))}
+        {catalog.vmNow(status, link(row.host), row.since_ms === undefined ? null : format.moment(row.since_ms))}
         {row.progress && <> {catalog.moving(link(row.progress.to), row.progress.percent)}</>}
       </span>
     </span>
@@ -137,10 +149,12 @@ function commandsOf(name: string, catalog: Catalog) {
   return [
     [catalog.does.start, `quorate vm start ${vm} --wait`],
     [catalog.does.stop, `quorate vm stop ${vm} --wait`],
+    [catalog.actions.vm.reboot, `quorate vm reboot ${vm} --wait`],
     [catalog.does.console, `quorate vm console ${vm}`],
     [catalog.does.screen, `quorate vm vnc ${vm}`],
     [catalog.does.move, `quorate vm migrate ${vm} --wait`],
     [catalog.does.change, `quorate vm set ${vm} --memory 2GiB`],
+    [catalog.metadata.edit, `quorate vm set ${vm} --description TEXT --add-tag prod --delete-protection true`],
     [catalog.does.delete, `quorate vm delete ${vm}`],
   ] as const;
 }

@@ -1,18 +1,20 @@
 // The searchable VM list: the first 100 matches and the number of remaining ones.
 
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
-import { useCallback, useDeferredValue, useMemo, useState } from "react";
+import { type ReactNode, useCallback, useMemo, useState, useSyncExternalStore } from "react";
 import { useLocation, useSearchParams } from "wouter";
 import { Bulk } from "../actions/bulk.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
 import { useFormat } from "../format.ts";
+import { useVmSearch } from "../live-search.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { SEARCH_ID } from "../shell/shortcuts.ts";
 import { Empty } from "../components/empty.tsx";
 import { Page } from "../components/page.tsx";
+import { SearchError } from "../components/search-error.tsx";
 import { VmTable } from "../components/vm-table.tsx";
-import { VM_STATUSES, type VmRow, type VmStatus } from "../rows.ts";
-import { COLUMNS, find, orderOf, type Sorting } from "../search.ts";
+import { VM_STATUSES, type VmStatus } from "../rows.ts";
+import { COLUMNS, firstOf, orderOf, rowsOf, type Sorting, splitStatus } from "../search.ts";
 import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import type { Site } from "../site.ts";
@@ -22,10 +24,25 @@ import { useCatalog } from "../i18n/index.ts";
 const SHOWN = 100;
 const NONE: ReadonlySet<string> = new Set();
 
-export function VmsPage() {
+/** The columns that do not fit, by window width. Up to 900 px, the cells of a row wrap instead. */
+const LAYOUTS = [
+  { media: matchMedia("(900px < width <= 1200px)"), oneCluster: ["cluster", "ha", "since"], several: ["cluster", "ha", "since"] },
+  { media: matchMedia("(width < 1500px)"), oneCluster: ["cluster"], several: ["since"] },
+] as const;
+const WIDE_LAYOUT = { oneCluster: ["cluster"], several: [] } as const;
+
+function onResize(listener: () => void): () => void {
+  const stop = new AbortController();
+  for (const { media } of LAYOUTS) media.addEventListener("change", listener, { signal: stop.signal });
+  return () => stop.abort();
+}
+
+/** `children` are rendered below the list. */
+export function VmsPage({ children }: { children?: ReactNode }) {
   const catalog = useCatalog();
   const format = useFormat();
-  const { vms, hosts } = useSignal(site);
+  const { vms, hosts, clusters } = useSignal(site);
+  const layout = useSyncExternalStore(onResize, () => LAYOUTS.find(({ media }) => media.matches) ?? WIDE_LAYOUT);
   const [address, setAddress] = useSearchParams();
   const query = address.get("q") ?? "";
   const sort = address.get("sort");
@@ -39,11 +56,11 @@ export function VmsPage() {
       },
       { replace: true },
     );
-  const deferredQuery = useDeferredValue(query);
-  const found = useMemo(() => {
-    const names = { hosts, status: ({ status }: VmRow) => catalog.vmStatus[status] };
-    return find(vms.values(), deferredQuery, names, orderOf(sorting, hosts), SHOWN);
-  }, [vms, hosts, deferredQuery, sorting, catalog]);
+  const { matches, failure } = useVmSearch(query);
+  const found = useMemo(
+    () => matches && firstOf(rowsOf(vms, matches.ids), orderOf(sorting, { hosts, clusters }), SHOWN),
+    [vms, hosts, clusters, matches, sorting],
+  );
   const create = <CreateButton />;
   const [chosen, setChosen] = useState<ReadonlySet<string>>(NONE);
   const choose = useCallback((ids: readonly string[], isChosen: boolean) => {
@@ -60,6 +77,7 @@ export function VmsPage() {
     return (
       <Page title={catalog.vms} actions={create}>
         <Empty title={catalog.noVms} text={catalog.firstVm} command={catalog.firstVmCommand} />
+        {children}
       </Page>
     );
   }
@@ -77,22 +95,29 @@ export function VmsPage() {
         />
         <Statuses vms={vms} query={query} choose={(value) => change("q", value)} />
       </div>
+      {failure && (
+        <div className="search-error">
+          <SearchError error={failure.error} />
+          {found && <p className="aside">{catalog.previousResults}</p>}
+        </div>
+      )}
       <Bulk rows={[...chosen].flatMap((id) => vms.get(id) ?? [])} clear={() => setChosen(NONE)} />
-      {found.count === 0 ? (
-        <Empty title={catalog.nothingFound} text={catalog.searchHelp} />
-      ) : (
+      {found?.count === 0 && <Empty title={catalog.nothingFound} text={catalog.searchHelp} />}
+      {matches && found && found.count > 0 && (
         <VmTable
           rows={found.rows}
           label={catalog.vms}
-          question={deferredQuery}
+          question={matches.query}
+          without={clusters.size > 1 ? layout.several : layout.oneCluster}
           sorting={sorting}
           {...(pointInTime === null && { chosen, choose })}
           sort={({ by, down }) => change("sort", `${down ? "-" : ""}${by}`)}
         />
       )}
       <p className="count" role="status">
-        {found.count > SHOWN && catalog.moreVms(format.number(SHOWN), format.number(found.count - SHOWN))}
+        {found && found.count > SHOWN && catalog.moreVms(format.number(SHOWN), format.number(found.count - SHOWN))}
       </p>
+      {children}
     </Page>
   );
 }
@@ -119,18 +144,17 @@ function Statuses({ vms, query, choose }: { vms: Site["vms"]; query: string; cho
   }, [vms]);
   const present = VM_STATUSES.filter((status) => counts.has(status));
   if (present.length < 2) return null;
+  const { status: selected, rest } = splitStatus(query);
   return (
     <div className="statuses" role="group" aria-label={catalog.columns.status}>
       {present.map((status) => {
-        const term = `status:${status.toLowerCase()}`;
-        const isChosen = query.toLowerCase().split(/\s+/).includes(term);
-        const others = query.split(/\s+/).filter((word) => !word.toLowerCase().startsWith("status:"));
+        const isChosen = status === selected;
         return (
           <button
             key={status}
             type="button"
             aria-pressed={isChosen}
-            onClick={() => choose((isChosen ? others : [...others, term]).filter(Boolean).join(" "))}
+            onClick={() => choose(isChosen ? rest : `${rest} status=${status.toLowerCase()}`.trim())}
           >
             {catalog.vmStatus[status]} <span>{format.number(counts.get(status) ?? 0)}</span>
           </button>

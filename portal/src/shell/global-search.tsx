@@ -1,10 +1,13 @@
 // Global search (Ctrl+K) for VMs, hosts, networks and pages. Actions are not included yet.
 
 import { Modal, ModalBody, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
-import { type KeyboardEvent, useId, useState } from "react";
+import { type KeyboardEvent, useEffect, useId, useState } from "react";
 import { useLocation } from "wouter";
+import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
+import { SearchError } from "../components/search-error.tsx";
+import { useVmSearch } from "../live-search.ts";
 import { networkPage, segmentOf, useNetworkChoices } from "../networks/networks.ts";
-import { find } from "../search.ts";
+import { firstOf, rowsOf } from "../search.ts";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -27,9 +30,18 @@ export function GlobalSearch({ close }: { close: () => void }) {
   const [, go] = useLocation();
   const [query, setQuery] = useState("");
   const [chosen, setChosen] = useState(0);
-  const places = useSearchResults(query);
-  const open = (place: SearchResult | undefined) => {
-    if (!place) return;
+  const { matches, failure, isPending } = useVmSearch(query);
+  const places = useSearchResults(query, failure ? [] : (matches?.ids ?? []));
+  // Enter may come before the host's response, and must not open a result of the previous query.
+  const [isEnterPending, setEnterPending] = useState(false);
+  const confirmedPath = isEnterPending && !isPending ? places[chosen]?.path : undefined;
+  if (isEnterPending && !isPending && confirmedPath === undefined) setEnterPending(false);
+  useEffect(() => {
+    if (confirmedPath === undefined) return;
+    close();
+    go(confirmedPath);
+  }, [confirmedPath, close, go]);
+  const open = (place: SearchResult) => {
     close();
     go(place.path);
   };
@@ -38,7 +50,7 @@ export function GlobalSearch({ close }: { close: () => void }) {
     if (event.nativeEvent.isComposing) return;
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step !== undefined) setChosen((chosen + step + places.length) % Math.max(1, places.length));
-    else if (event.key === "Enter") open(places[chosen]);
+    else if (event.key === "Enter") setEnterPending(true);
     else return;
     event.preventDefault();
   };
@@ -59,6 +71,7 @@ export function GlobalSearch({ close }: { close: () => void }) {
           onChange={(event) => {
             setQuery(event.target.value);
             setChosen(0);
+            setEnterPending(false);
           }}
           onKeyDown={keys}
         />
@@ -69,13 +82,14 @@ export function GlobalSearch({ close }: { close: () => void }) {
             </li>
           ))}
         </ul>
-        {places.length === 0 && <p role="status">{catalog.nothingFound}</p>}
+        {failure && <SearchError error={failure.error} />}
+        {places.length === 0 && !isPending && !failure && <p role="status">{catalog.nothingFound}</p>}
       </ModalBody>
     </Modal>
   );
 }
 
-function useSearchResults(query: string): SearchResult[] {
+function useSearchResults(query: string, vmIds: readonly string[]): SearchResult[] {
   const catalog = useCatalog();
   const { vms, hosts } = useSignal(site);
   const seesSite = useSeesSite();
@@ -86,6 +100,7 @@ function useSearchResults(query: string): SearchResult[] {
     ["/", catalog.overview],
     ["/vms", catalog.vms],
     ["/hosts", catalog.hosts],
+    [CLUSTERS_PAGE, catalog.clusters.title, catalog.clusters.quota],
     ["/events", catalog.events],
     ["/networks", catalog.networks.title],
     ["/security-groups", catalog.traffic.groups],
@@ -94,8 +109,12 @@ function useSearchResults(query: string): SearchResult[] {
     ["/people", catalog.users.title],
   ];
   const has = (name: string) => name.toLowerCase().includes(text);
-  const names = { hosts, status: (row: { status: keyof typeof catalog.vmStatus }) => catalog.vmStatus[row.status] };
-  const found = text === "" ? [] : find(vms.values(), query, names, (a, b) => a.name.length - b.name.length, VMS_SHOWN).rows;
+  // A word also matches tags and descriptions, so VMs that have it in their name come first.
+  const found = firstOf(
+    rowsOf(vms, vmIds),
+    (a, b) => Number(has(b.name)) - Number(has(a.name)) || a.name.length - b.name.length,
+    VMS_SHOWN,
+  ).rows;
   return [
     ...found.map((vm) => ({
       path: `/vms/${encodeURIComponent(vm.name)}`,

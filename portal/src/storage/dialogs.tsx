@@ -19,7 +19,7 @@ export interface DialogBaseProps {
   close: () => void;
 }
 
-interface RowAction {
+export interface RowAction {
   text: string;
   dialog: (dialogProps: DialogBaseProps) => ReactNode;
 }

@@ -1,11 +1,15 @@
 // Templates, and creating VMs from them.
 
+import { useState } from "react";
+import { NewVmCluster } from "../clusters/choice.tsx";
+import { clonesPath } from "../clusters/clusters.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
 import { Entries } from "../components/entries.tsx";
+import { Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { NameDialog, RowMenu, RequestDialog } from "./dialogs.tsx";
+import { type DialogBaseProps, RowMenu, RequestDialog } from "./dialogs.tsx";
 
 interface TemplateView {
   id: string;
@@ -36,7 +40,7 @@ export function Templates() {
               rowActions={[
                 {
                   text: catalog.actions.createVm,
-                  dialog: (dialogProps) => <NameDialog {...dialogProps} path="/v1/clones" from={{ template: it.id }} />,
+                  dialog: (dialogProps) => <CreateVmDialog {...dialogProps} template={it.id} />,
                 },
                 {
                   text: catalog.actions.vm.delete,
@@ -54,5 +58,20 @@ export function Templates() {
         )}
       </Entries>
     </Section>
+  );
+}
+
+function CreateVmDialog({ template, ...dialogProps }: DialogBaseProps & { template: string }) {
+  const catalog = useCatalog();
+  const [name, setName] = useState("");
+  const [cluster, setCluster] = useState<number | null>(null);
+  return (
+    <RequestDialog
+      {...dialogProps}
+      writeRequest={name ? { method: "POST", path: clonesPath(cluster), body: { name, from: { template } } } : null}
+    >
+      <Field label={catalog.columns.name} value={name} change={setName} autoFocus />
+      <NewVmCluster value={cluster} change={setCluster} />
+    </RequestDialog>
   );
 }

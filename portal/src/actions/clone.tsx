@@ -1,0 +1,45 @@
+// The dialog for cloning a VM. It opens the page of the clone, which shows the job that copies the disks.
+
+import { useState } from "react";
+import { useLocation } from "wouter";
+import { ClusterChoice } from "../clusters/choice.tsx";
+import { clonesPath } from "../clusters/clusters.ts";
+import { Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import type { VmRow } from "../rows.ts";
+import { shellQuote } from "../sanitize.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { WriteDialog } from "./write-dialog.tsx";
+
+const FIELDS = { "vm name": "name" } as const;
+
+export function CloneDialog({ row, close }: { row: VmRow; close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.actions.clone;
+  const [, go] = useLocation();
+  const clusters = useSignal(site, (it) => it.clusters);
+  const [typedName, setName] = useState("");
+  const [cluster, setCluster] = useState(row.cluster);
+  const name = typedName.trim().normalize("NFC");
+  const other = cluster === row.cluster ? undefined : clusters.get(cluster);
+  return (
+    <WriteDialog
+      title={texts.title(row.name)}
+      does={texts.submit}
+      command={`quorate vm clone ${shellQuote(row.name)} ${shellQuote(name || "NAME")}${other ? ` --cluster ${shellQuote(other.name)}` : ""}`}
+      writeRequest={name ? { method: "POST", path: clonesPath(other?.id ?? null), body: { name, from: { vm: row.id } } } : null}
+      fields={FIELDS}
+      done={() => go(`/vms/${encodeURIComponent(name)}`)}
+      close={close}
+    >
+      {(errorOf) => (
+        <>
+          <Field label={catalog.columns.name} value={typedName} change={setName} error={errorOf("name")} isRequired autoFocus />
+          {clusters.size > 1 && <ClusterChoice value={cluster} change={(id) => setCluster(id ?? row.cluster)} />}
+          <p className="aside">{texts.help}</p>
+        </>
+      )}
+    </WriteDialog>
+  );
+}

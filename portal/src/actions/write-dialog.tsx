@@ -1,0 +1,35 @@
+// A dialog for one write request. It dry-runs the request, and shows a rejection at the affected field or below the form.
+
+import type { ComponentProps, ReactNode } from "react";
+import { type WriteRequest, write } from "../api.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { fieldOf, useDryRun } from "./dry-run.tsx";
+import { lastCompletedAction } from "./run-action.ts";
+
+interface Props<F> extends Omit<ComponentProps<typeof Dialog>, "isReady" | "submit" | "children"> {
+  /** `null` while the form is incomplete or unchanged. */
+  writeRequest: WriteRequest | null;
+  /** Maps field names in validation errors to form fields. */
+  fields?: Readonly<Record<string, F>>;
+  /** Runs after the write has succeeded. */
+  done?: () => void;
+  children: ReactNode | ((errorOf: (field: F) => Error | null) => ReactNode);
+}
+
+export function WriteDialog<F extends string>({ writeRequest, fields = {}, done, children, ...dialogProps }: Props<F>) {
+  const { error } = useDryRun(writeRequest);
+  const rejectedField = fields[fieldOf(error) ?? ""];
+  const submit = async () => {
+    if (!writeRequest) return;
+    await write(writeRequest);
+    lastCompletedAction.set(dialogProps.title);
+    done?.();
+  };
+  return (
+    <Dialog {...dialogProps} isReady={writeRequest !== null && !error} submit={submit}>
+      {typeof children === "function" ? children((field) => (field === rejectedField ? error : null)) : children}
+      {error && rejectedField === undefined && <RequestError error={error} />}
+    </Dialog>
+  );
+}

@@ -1,0 +1,65 @@
+// The form fields that select a cluster, and the dialog that moves a host or VM to another one.
+
+import { useState } from "react";
+import { WriteDialog } from "../actions/write-dialog.tsx";
+import { Choice } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import type { HostRow, VmRow } from "../rows.ts";
+import { shellQuote } from "../sanitize.ts";
+import { byName } from "../search.ts";
+import { useSession } from "../session.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+
+interface Props {
+  value: number | null;
+  change: (cluster: number | null) => void;
+}
+
+/** `none` is the text of an option that selects no cluster. `without` omits a cluster. */
+export function ClusterChoice({ value, change, none, without }: Props & { none?: string; without?: number }) {
+  const catalog = useCatalog();
+  const clusters = useSignal(site, (it) => it.clusters);
+  const listed = [...clusters.values()].filter(({ id }) => id !== without).sort((a, b) => byName(a.name, b.name));
+  return (
+    <Choice
+      label={catalog.cluster}
+      value={String(value ?? "")}
+      change={(id) => change(id === "" ? null : Number(id))}
+      of={[...(none === undefined ? [] : [["", none] as const]), ...listed.map(({ id, name }) => [String(id), name] as const)]}
+    />
+  );
+}
+
+/**
+ * Appears only if there are several clusters. With `null`, the host chooses the first cluster that the user administers,
+ * which the portal knows only for a site admin.
+ */
+export function NewVmCluster({ value, change }: Props) {
+  const catalog = useCatalog();
+  const clusters = useSignal(site, (it) => it.clusters);
+  const { purpose } = useSession();
+  if (clusters.size < 2) return null;
+  if (purpose === "admin") return <ClusterChoice value={value ?? Math.min(...clusters.keys())} change={change} />;
+  return <ClusterChoice value={value} change={change} none={catalog.actions.clusterChooses} />;
+}
+
+export function MoveToClusterDialog({ noun, row, close }: { noun: "vm" | "host"; row: VmRow | HostRow; close: () => void }) {
+  const texts = useCatalog().clusters;
+  const clusters = useSignal(site, (it) => it.clusters);
+  const [source] = useState(row.cluster);
+  const [selected, select] = useState<number | null>(null);
+  const target = selected === null ? undefined : clusters.get(selected);
+  return (
+    <WriteDialog
+      title={texts.moveTitle(row.name)}
+      does={texts.move}
+      command={`quorate ${noun} set ${shellQuote(row.name)} --cluster ${shellQuote(target?.name ?? "NAME")}`}
+      writeRequest={target ? { method: "PUT", path: `/v1/${noun}s/${row.id}/cluster`, body: { cluster: String(target.id) } } : null}
+      close={close}
+    >
+      <ClusterChoice value={selected} change={select} none={texts.select} without={source} />
+      <p className="aside">{texts.moveHelp[noun]}</p>
+    </WriteDialog>
+  );
+}

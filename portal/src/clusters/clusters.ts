@@ -1,0 +1,55 @@
+// Clusters and their quotas as hosts list them (`hostd/api/src/cluster.rs` and `inventory.rs`).
+
+export const CLUSTERS_PAGE = "/clusters";
+
+export const POLICIES = ["evenly_distributed", "power_saving", "vm_evenly_distributed", "none", "cluster_maintenance"] as const;
+export type Policy = (typeof POLICIES)[number];
+
+/** As the model of a cluster, this means the best one that all its hosts support. */
+export const AUTOMATIC_CPU = "cluster";
+
+/** The models that a cluster can have. The API does not list them, so a test compares them with those of hostd. */
+export const CPU_MODELS = [
+  AUTOMATIC_CPU,
+  "host",
+  ...["v2", "v2.2", "v2.3", "v2.4"].map((level) => `x86-64-${level}`),
+  ...["v3", "v3.2", "v3.3", "v3.4", "v3.5", "v3.6", "v3.7"].map((level) => `x86-64-${level}`),
+  ...["v4", "v4.6", "v4.7"].map((level) => `x86-64-${level}`),
+];
+
+export interface ClusterView {
+  id: number;
+  name: string;
+  vms: number;
+  /** The model that a guest gets if it starts now. */
+  cpu: string;
+  migration: { automatic: boolean | null; downtime_ms: number | null; mib_per_second: number | null; seconds_per_gib: number | null };
+  scheduling: {
+    policy: Policy;
+    memory_overcommit_percent: number;
+    cpu_overcommit_percent: number;
+    balance: boolean;
+    ha_reservation: boolean;
+  };
+  settings: { description: string; cpu_model: string };
+}
+
+export const RESOURCES = ["vcpus", "memory_mib", "storage_bytes"] as const;
+export type Resource = (typeof RESOURCES)[number];
+
+export interface QuotaView {
+  cluster: number;
+  cluster_name: string;
+  /** `null` is unlimited. */
+  limits: Record<Resource, number | null>;
+  usage: Record<Resource, number>;
+}
+
+/** Without a cluster, the host chooses one. */
+export const clonesPath = (cluster: number | null) => (cluster === null ? "/v1/clones" : `/v1/clusters/${cluster}/clones`);
+
+/** Returns the fields of `after` that differ from `before`, or `null` if there are none. */
+export function changedFields<T extends object>(before: T, after: T): Partial<T> | null {
+  const changed = Object.entries(after).filter(([field, value]) => value !== before[field as keyof T]);
+  return changed.length > 0 ? (Object.fromEntries(changed) as Partial<T>) : null;
+}

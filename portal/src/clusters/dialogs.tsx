@@ -1,0 +1,175 @@
+// The dialogs that create, edit and delete a cluster. Each sends only the fields that the user has changed.
+
+import { useState } from "react";
+import { parseInteger } from "../actions/draft.ts";
+import { WriteDialog } from "../actions/write-dialog.tsx";
+import type { WriteRequest } from "../api.ts";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { shellQuote } from "../sanitize.ts";
+import { AUTOMATIC_CPU, changedFields, type ClusterView, CPU_MODELS, POLICIES } from "./clusters.ts";
+
+interface Props {
+  cluster: ClusterView;
+  close: () => void;
+}
+
+/** `fieldOf` reports every name that is taken as `vm name`. */
+const SETTINGS_FIELDS = { "cluster name": "name", "vm name": "name", description: "description" } as const;
+const SCHEDULING_FIELDS = { "memory overcommit": "memory", "cpu overcommit": "cpu" } as const;
+const MIGRATION_FIELDS = { "migration downtime": "downtime", "migration bandwidth": "bandwidth", "migration time": "timeout" } as const;
+
+/** The API cannot unset a migration limit, so clearing a field sends a value with the same effect. */
+const MIGRATION_DEFAULTS = { downtime_ms: 300, mib_per_second: 100_000, seconds_per_gib: 800 };
+
+function patchRequest(path: string, body: object | null): WriteRequest | null {
+  return body && { method: "PATCH", path: `/v1/clusters/${path}`, body };
+}
+
+/** Without `cluster`, the dialog creates one. */
+export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null; close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const before = { name: cluster?.name ?? "", ...(cluster?.settings ?? { description: "", cpu_model: AUTOMATIC_CPU }) };
+  const [name, setName] = useState(before.name);
+  const [description, setDescription] = useState(before.description);
+  const [cpuModel, setCpuModel] = useState(before.cpu_model);
+  const body = name.trim() === "" ? null : changedFields(before, { name: name.trim(), description, cpu_model: cpuModel });
+  const command = [
+    cluster ? `quorate cluster set ${shellQuote(cluster.name)}` : `quorate cluster create ${shellQuote(name.trim() || "NAME")}`,
+    cluster && body?.name !== undefined && `--rename ${shellQuote(body.name)}`,
+    body?.description !== undefined && `--description ${shellQuote(description)}`,
+    body?.cpu_model !== undefined && `--cpu ${cpuModel === AUTOMATIC_CPU ? "auto" : cpuModel}`,
+  ];
+  return (
+    <WriteDialog
+      title={cluster ? catalog.actions.changeOf(cluster.name) : texts.create}
+      does={cluster ? catalog.actions.save : catalog.actions.create}
+      command={command.filter(Boolean).join(" ")}
+      writeRequest={cluster ? patchRequest(`${cluster.id}/settings`, body) : body && { method: "POST", path: "/v1/clusters", body }}
+      fields={SETTINGS_FIELDS}
+      close={close}
+    >
+      {(errorOf) => (
+        <>
+          <Field label={catalog.columns.name} value={name} change={setName} error={errorOf("name")} isRequired autoFocus />
+          <Field label={catalog.metadata.description} value={description} change={setDescription} error={errorOf("description")} />
+          <Choice
+            label={catalog.cpuModel}
+            value={cpuModel}
+            change={setCpuModel}
+            of={CPU_MODELS.map((model) => [model, model === AUTOMATIC_CPU ? texts.automaticCpu(null) : model])}
+          />
+          <p className="aside">{texts.cpuModelHelp}</p>
+        </>
+      )}
+    </WriteDialog>
+  );
+}
+
+export function SchedulingDialog({ cluster, close }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const before = cluster.scheduling;
+  const [policy, setPolicy] = useState(before.policy);
+  const [memory, setMemory] = useState(String(before.memory_overcommit_percent));
+  const [cpu, setCpu] = useState(String(before.cpu_overcommit_percent));
+  const [balance, setBalance] = useState(before.balance);
+  const [haReservation, setHaReservation] = useState(before.ha_reservation);
+  const scheduling = changedFields(before, {
+    policy,
+    memory_overcommit_percent: parseInteger(memory),
+    cpu_overcommit_percent: parseInteger(cpu),
+    balance,
+    ha_reservation: haReservation,
+  });
+  return (
+    <WriteDialog
+      title={texts.schedulingOf(cluster.name)}
+      does={catalog.actions.save}
+      writeRequest={patchRequest(String(cluster.id), scheduling && { scheduling })}
+      fields={SCHEDULING_FIELDS}
+      close={close}
+    >
+      {(errorOf) => (
+        <>
+          <Choice label={texts.policy} value={policy} change={setPolicy} of={POLICIES.map((it) => [it, texts.policies[it]])} />
+          <p className="aside">{texts.policyHelp[policy]}</p>
+          <div className="side-by-side">
+            <Field label={texts.memoryOvercommit} type="number" unit="%" value={memory} change={setMemory} error={errorOf("memory")} />
+            <Field label={texts.cpuOvercommit} type="number" unit="%" value={cpu} change={setCpu} error={errorOf("cpu")} />
+          </div>
+          <Checkbox label={texts.balance} value={balance} change={setBalance} means={texts.balanceHelp} />
+          <Checkbox label={texts.haReservation} value={haReservation} change={setHaReservation} means={texts.haReservationHelp} />
+        </>
+      )}
+    </WriteDialog>
+  );
+}
+
+export function MigrationDialog({ cluster, close }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const before = cluster.migration;
+  const [automatic, setAutomatic] = useState(before.automatic);
+  const [typed, setTyped] = useState<Partial<Record<keyof typeof MIGRATION_DEFAULTS, string>>>({});
+  const limit = (name: keyof typeof MIGRATION_DEFAULTS) => {
+    const text = typed[name];
+    if (text === undefined) return before[name];
+    if (text !== "") return parseInteger(text);
+    return before[name] === null ? null : MIGRATION_DEFAULTS[name];
+  };
+  const migration = changedFields(before, {
+    automatic,
+    downtime_ms: limit("downtime_ms"),
+    mib_per_second: limit("mib_per_second"),
+    seconds_per_gib: limit("seconds_per_gib"),
+  });
+  const bind = (name: keyof typeof MIGRATION_DEFAULTS) => ({
+    type: "number" as const,
+    value: typed[name] ?? String(before[name] ?? ""),
+    change: (text: string) => setTyped({ ...typed, [name]: text }),
+    placeholder: name === "mib_per_second" ? texts.unlimited : String(MIGRATION_DEFAULTS[name]),
+  });
+  return (
+    <WriteDialog
+      title={texts.migrationOf(cluster.name)}
+      does={catalog.actions.save}
+      writeRequest={patchRequest(String(cluster.id), migration && { migration })}
+      fields={MIGRATION_FIELDS}
+      close={close}
+    >
+      {(errorOf) => (
+        <>
+          <Checkbox
+            label={texts.automaticMigration}
+            value={automatic !== false}
+            change={setAutomatic}
+            means={texts.automaticMigrationHelp}
+          />
+          <Field label={texts.downtime} unit="ms" {...bind("downtime_ms")} error={errorOf("downtime")} />
+          <Field label={texts.bandwidth} unit="MiB/s" {...bind("mib_per_second")} error={errorOf("bandwidth")} />
+          <Field label={texts.timeout} unit="s" {...bind("seconds_per_gib")} error={errorOf("timeout")} />
+          <p className="aside">{texts.migrationHelp}</p>
+        </>
+      )}
+    </WriteDialog>
+  );
+}
+
+export function DeleteClusterDialog({ cluster, close }: Props) {
+  const catalog = useCatalog();
+  const action = catalog.actions.vm.delete;
+  return (
+    <WriteDialog
+      title={catalog.actions.confirm(action, cluster.name)}
+      does={action}
+      isLossy
+      command={`quorate cluster delete ${shellQuote(cluster.name)}`}
+      writeRequest={{ method: "DELETE", path: `/v1/clusters/${cluster.id}` }}
+      close={close}
+    >
+      <p>{catalog.clusters.deleteWarning}</p>
+    </WriteDialog>
+  );
+}

@@ -1,0 +1,89 @@
+// The usage and the limits of a cluster, and the dialog that sets its quota.
+
+import { useState } from "react";
+import { WriteDialog } from "../actions/write-dialog.tsx";
+import { Field } from "../components/field.tsx";
+import { Meter } from "../components/meter.tsx";
+import { Facts, Section } from "../components/page.tsx";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { shellQuote } from "../sanitize.ts";
+import { changedFields, type QuotaView, type Resource, RESOURCES } from "./clusters.ts";
+import { BYTES_PER_MIB, formatLimit, limitOption, parseLimit } from "./limits.ts";
+
+function useAmountFormats(): Record<Resource, (amount: number) => string> {
+  const format = useFormat();
+  return { vcpus: format.number, memory_mib: format.mib, storage_bytes: (bytes) => format.mib(bytes / BYTES_PER_MIB) };
+}
+
+export function QuotaUsage({ quota: { limits, usage } }: { quota: QuotaView }) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const formats = useAmountFormats();
+  const amount = (resource: Resource) => {
+    const [limit, used] = [limits[resource], formats[resource](usage[resource])];
+    if (limit === null) return texts.usedWithoutLimit(used);
+    return (
+      <span className="taken">
+        <Meter used={usage[resource]} all={limit} label={texts.resources[resource]} />
+        <span className="quota-amount">{catalog.usedOf(used, formats[resource](limit))}</span>
+      </span>
+    );
+  };
+  return <Facts of={RESOURCES.map((resource) => [texts.resources[resource], amount(resource)])} />;
+}
+
+/** For a user without a site role: the quotas of the clusters that they have a role on. */
+export function MyQuotas() {
+  const texts = useCatalog().clusters;
+  const all = useItem<QuotaView[]>("/v1/quotas").value ?? [];
+  const limited = all.filter(({ limits }) => RESOURCES.some((resource) => limits[resource] !== null));
+  if (limited.length === 0) return null;
+  return (
+    <div className="cards quotas">
+      {limited.map((quota) => (
+        <Section key={quota.cluster} title={texts.quotaOf(quota.cluster_name)}>
+          <QuotaUsage quota={quota} />
+        </Section>
+      ))}
+    </div>
+  );
+}
+
+export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const formats = useAmountFormats();
+  const [typed, setTyped] = useState<Partial<Record<Resource, string>>>({});
+  const textOf = (resource: Resource) => typed[resource] ?? formatLimit(resource, quota.limits[resource]);
+  const limitOf = (resource: Resource) => (resource in typed ? parseLimit(resource, textOf(resource)) : quota.limits[resource]);
+  const body = { vcpus: limitOf("vcpus"), memory_mib: limitOf("memory_mib"), storage_bytes: limitOf("storage_bytes") };
+  // The request would omit an invalid limit, which removes it.
+  const isValid = RESOURCES.every((resource) => body[resource] !== undefined);
+  const changed = isValid ? changedFields<typeof body>(quota.limits, body) : null;
+  const options = RESOURCES.flatMap((resource) => (changed && resource in changed ? limitOption(resource, body[resource] ?? null) : []));
+  return (
+    <WriteDialog
+      title={texts.quotaOf(quota.cluster_name)}
+      does={catalog.actions.save}
+      {...(changed && { command: `quorate quota set ${shellQuote(quota.cluster_name)} ${options.join(" ")}` })}
+      writeRequest={changed && { method: "PUT", path: `/v1/clusters/${quota.cluster}/quota`, body }}
+      close={close}
+    >
+      <p className="aside">{texts.quotaHelp}</p>
+      {/* A number input reports a typing mistake as an empty text, which would remove the limit. */}
+      {RESOURCES.map((resource) => (
+        <Field
+          key={resource}
+          label={resource === "vcpus" ? texts.resources[resource] : `${texts.resources[resource]} (GiB)`}
+          value={textOf(resource)}
+          change={(text) => setTyped({ ...typed, [resource]: text })}
+          placeholder={texts.unlimited}
+          means={texts.inUse(formats[resource](quota.usage[resource]))}
+          syntaxError={body[resource] === undefined && texts.limitSyntax}
+        />
+      ))}
+    </WriteDialog>
+  );
+}

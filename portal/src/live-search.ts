@@ -1,0 +1,89 @@
+// Keeps the results of a VM search current. The host evaluates the search, so the CLI and the portal have one language.
+
+import { useEffect, useState } from "react";
+import { isTransient, item } from "./api.ts";
+import { withPointInTime } from "./point-in-time.ts";
+import { Signal, useSignal } from "./signal.ts";
+import { site, sleep, streamState } from "./stream.ts";
+
+export interface Matches {
+  query: string;
+  /** `null` if the query is empty, which matches every VM. */
+  ids: readonly string[] | null;
+}
+
+export interface SearchState {
+  /** The last successful search, which stays while a later one is pending or has failed. `null` before the first. */
+  matches: Matches | null;
+  failure: { query: string; error: Error } | null;
+}
+
+interface SearchSource {
+  find: (query: string, signal: AbortSignal) => Promise<string[]>;
+  /** Changes whenever the results may have changed. */
+  version: () => number;
+}
+
+/** `error`: an incomplete query such as `tag=` is invalid, so its error waits until the user has stopped typing. */
+const DELAYS_MS = { debounce: 120, error: 700, refresh: 1_000 };
+
+const ALL_VMS: SearchState = { matches: { query: "", ids: null }, failure: null };
+
+export class LiveSearch {
+  readonly state: Signal<SearchState>;
+
+  constructor(
+    initialQuery: string,
+    private readonly source: SearchSource,
+    private readonly delaysMs = DELAYS_MS,
+  ) {
+    this.state = new Signal(initialQuery === "" ? ALL_VMS : { matches: null, failure: null });
+  }
+
+  /** Searches for `query`, and again after changes, until the returned function is called. */
+  follow(query: string): () => void {
+    const stop = new AbortController();
+    if (query === "") this.state.set(ALL_VMS);
+    else void this.repeat(query, stop.signal);
+    return () => stop.abort();
+  }
+
+  private async repeat(query: string, signal: AbortSignal): Promise<void> {
+    const publish = (change: Partial<SearchState>) => {
+      if (!signal.aborted) this.state.set({ ...this.state.value, ...change });
+    };
+    let searchedVersion: number | null = null;
+    await sleep(this.delaysMs.debounce, signal);
+    while (!signal.aborted) {
+      const version = this.source.version();
+      try {
+        if (version !== searchedVersion) publish({ matches: { query, ids: await this.source.find(query, signal) }, failure: null });
+        searchedVersion = version;
+      } catch (error) {
+        await sleep(this.delaysMs.error, signal);
+        publish({ failure: { query, error: error as Error } });
+        if (!isTransient(error)) return;
+      }
+      await sleep(this.delaysMs.refresh, signal);
+    }
+  }
+}
+
+const HOST: SearchSource = {
+  find: (search, signal) => {
+    // While updates are paused, the results must match the rows that the page still shows.
+    const at = streamState.value.freshness === "paused" && { at: String(site.value.seq) };
+    return item<string[]>(withPointInTime(`/v1/search/vms?${new URLSearchParams({ search, ...at })}`), signal);
+  },
+  // The seq also covers fields that no row has, such as the description.
+  version: () => site.value.seq,
+};
+
+/** `isPending`: the state still belongs to an earlier query. */
+export function useVmSearch(typed: string): SearchState & { isPending: boolean } {
+  const query = typed.trim();
+  const [search] = useState(() => new LiveSearch(query, HOST));
+  useEffect(() => search.follow(query), [search, query]);
+  const state = useSignal(search.state);
+  return { ...state, isPending: (state.failure ?? state.matches)?.query !== query };
+}
