@@ -65,7 +65,7 @@ function sentencesIn(dir: string, names: string): string[] {
   const literals = functions.flatMap((code) => [...code.matchAll(/"((?:[^"\\]|\\[^])*)"/g)].map(([, text = ""]) => text));
   return literals
     .map((text) => text.replace(/\\\n */g, "").replace("with {}", "with 2 guests"))
-    .map((text) => text.replace(/\{(?:power|quorum)\}/g, "").replace(/\{\w*\}/g, "7"))
+    .map((text) => text.replace(/\{(?:power|quorum)\}/g, "").replace(/\{\w*(?::\?)?\}/g, "7"))
     .filter((text) => text.includes(" "));
 }
 

@@ -56,6 +56,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "get /healthz",
         "post /v1/clones",
         "get /v1/clusters",
+        "post /v1/clusters/{cluster}/clones",
         "get /v1/disks",
         "get /v1/disks/{disk}",
         "post /v1/disks/{disk}/move",
@@ -66,6 +67,8 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "post /v1/jobs/{job}/cancel",
         "get /v1/openapi.json",
         "get /v1/pools",
+        "get /v1/quotas",
+        "get /v1/search/vms",
         "get /v1/storage",
         "get /v1/storage/{domain}",
         "get /v1/templates",
@@ -76,14 +79,16 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
     let job = format!("/v1/jobs/{}", site.0.post("/v1/disks", r#"{"name":"theirs","bytes":1048576}"#).await.1["seq"]);
     assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
     assert_eq!(call_as_ann(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
-    for list in ["/v1/clusters", "/v1/disks", "/v1/jobs", "/v1/pools", "/v1/storage", "/v1/templates"] {
-        assert_eq!(call_as_ann(&site, Method::GET, list, "").await.1["items"], json!([]), "{list}");
+    let lists = ["clusters", "disks", "jobs", "pools", "quotas", "search/vms?search=theirs", "storage", "templates"];
+    for list in lists.map(|list| format!("/v1/{list}")) {
+        assert_eq!(call_as_ann(&site, Method::GET, &list, "").await.1["items"], json!([]), "{list}");
     }
     // The response must not depend on whether the name exists.
     for name in ["theirs", "nothing"] {
         assert_eq!(call_as_ann(&site, Method::GET, &format!("/v1/disks/{name}"), "").await.0, StatusCode::NOT_FOUND);
         for (method, path, body) in [
             (Method::POST, "/v1/clones".to_owned(), json!({"name": "a", "from": {"vm": name}})),
+            (Method::POST, "/v1/clusters/Default/clones".to_owned(), json!({"name": "a", "from": {"vm": name}})),
             (Method::POST, "/v1/disks".to_owned(), json!({"name": "a", "copy_of": name})),
             (Method::POST, format!("/v1/disks/{name}/resize"), json!({"bytes": 2_097_152})),
             (Method::DELETE, format!("/v1/disks/{name}"), json!({})),
