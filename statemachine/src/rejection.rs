@@ -158,7 +158,7 @@ pub enum Rejection {
     ClusterState { name: String, why: String },
     #[error(
         "the request would exceed the {resource} quota of cluster {name}: {used} in use, {requested} more requested, \
-         and the limit is {limit}; free some, or ask a site admin to raise the quota"
+         and the limit is {limit}; reduce the usage, or have a site admin raise the quota"
     )]
     QuotaExceeded { name: String, resource: String, used: String, requested: String, limit: String },
 }

@@ -146,7 +146,7 @@ fn a_cluster_above_its_quota_starts_and_shrinks_its_vms() {
     assert_eq!(
         site.submit(&bob, memory(1088)).unwrap_err().to_string(),
         "the request would exceed the memory quota of cluster Other: 64 MiB in use, 1 GiB more requested, and the \
-         limit is 256 MiB; free some, or ask a site admin to raise the quota"
+         limit is 256 MiB; reduce the usage, or have a site admin raise the quota"
     );
     site.submit(&bob, memory(256)).unwrap();
     let quota = Quota { vcpus: Some(0), memory_mib: Some(0), storage_bytes: Some(0) };

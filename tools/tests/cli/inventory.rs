@@ -99,6 +99,22 @@ fn a_tenant_works_in_their_cluster_and_does_not_see_the_other() {
 }
 
 #[test]
+fn a_named_cluster_is_never_replaced_by_the_default() {
+    let dir = TestDir::new();
+    let host = site_with_template(&dir);
+    let eve = user_options(&dir, &host, "eve", "viewer");
+    host.ok("role grant operator --user eve --template base");
+    host.ok(&format!("{eve} vm create first --template base --cluster Default"));
+    host.ok("cluster create lab");
+    let tom = user_options(&dir, &host, "tom", "viewer --cluster lab");
+    host.ok("role grant operator --user tom --template base");
+    let output = host.command(&format!("{tom} vm create second --template base --cluster lab")).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(found(&host, "vm list cluster=Default"), ["first", "web"], "{error}");
+    assert!(!output.status.success() && error.contains("needs the role admin on the cluster"), "{error}");
+}
+
+#[test]
 fn metadata_is_shown_searched_and_imported_with_its_domain() {
     let dir = TestDir::new();
     let host = dir.site("n1");

@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Also returns the matches, which tell options from default values and environment variables.
+/// Also returns the matches, which distinguish options from default values and environment variables.
 fn parse() -> Result<(Cli, ArgMatches), clap::Error> {
     let matches = Cli::command().try_get_matches()?;
     Ok((Cli::from_arg_matches(&matches)?, matches))

@@ -1,4 +1,4 @@
-//! Asks before a command destroys data. Only a user at a terminal is asked, so that scripts keep working.
+//! The confirmation prompt of commands that destroy data. It appears only on a terminal, so that scripts keep working.
 
 use std::io::{self, IsTerminal};
 
@@ -8,7 +8,7 @@ use crate::args::{Command, DiskCommand, RestoreArgs, SnapshotCommand, TemplateCo
 use crate::exit::Failure;
 
 /// `context` is the saved context that the command goes to, which is easy to forget.
-pub fn ask(command: &Command, context: Option<&str>) -> Result<(), Failure> {
+pub fn prompt(command: &Command, context: Option<&str>) -> Result<(), Failure> {
     let Some(effect) = effect(command).filter(|_| io::stdin().is_terminal() && io::stderr().is_terminal()) else {
         return Ok(());
     };

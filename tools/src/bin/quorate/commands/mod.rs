@@ -113,7 +113,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     let client = Client::new(&options)?.looking_at(cli.at);
     if !cli.dry_run {
         if !cli.yes {
-            confirmation::ask(&cli.command, saved_context.as_deref())?;
+            confirmation::prompt(&cli.command, saved_context.as_deref())?;
         }
         let context = Context { client, format: cli.output, is_local, is_dry_run: false };
         return match cli.command {

@@ -32,8 +32,10 @@ pub async fn create(
 ) -> Result<WriteAnswer, Failure> {
     let OriginArgs { image, checksum, size, bus, template, full, storage } = origin;
     if let Some(template) = template {
-        // Hosts of earlier releases have only one cluster, and no route that names it.
-        let clusters = if body.cluster.is_some() { context.client.clusters().await?.items } else { Vec::new() };
+        // Hosts of earlier releases have only one cluster, and no route that names it. The cluster list is complete
+        // only with a role on the site, which reading the status also needs.
+        let sees_all = body.cluster.is_some() && context.client.status().await.is_ok();
+        let clusters = if sees_all { context.client.clusters().await?.items } else { Vec::new() };
         let cluster = body.cluster.filter(|id| !matches!(&clusters[..], [only] if only.id == *id));
         let cluster = cluster.map(|id| id.to_string());
         check_scheduling(context, &body).await?;

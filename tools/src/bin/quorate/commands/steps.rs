@@ -13,7 +13,7 @@ use crate::output;
 
 type Step<'a> = LocalBoxFuture<'a, Result<WriteAnswer, Failure>>;
 
-/// The writes that change the parts of one object. They are not atomic, so a failure says which were applied.
+/// The writes that change the parts of one object. They are not atomic, so an error lists the applied ones.
 pub struct Steps<'a> {
     context: &'a Context,
     steps: Vec<(&'static str, Step<'a>)>,
