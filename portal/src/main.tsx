@@ -10,6 +10,7 @@ import "./styles/actions.css";
 import "./styles/users.css";
 import "./styles/networks.css";
 import "./styles/clusters.css";
+import "./styles/admin.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
 import { applySettings } from "./settings.ts";

@@ -10,6 +10,7 @@ import { EventsPage } from "./pages/events.tsx";
 import { HostPage } from "./pages/host.tsx";
 import { HostsPage } from "./pages/hosts.tsx";
 import { InboundAccessPage } from "./pages/inbound-access.tsx";
+import { MorePage } from "./pages/more.tsx";
 import { MyVmsPage } from "./pages/my-vms.tsx";
 import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
@@ -20,6 +21,7 @@ import { SecurityGroupsPage } from "./pages/security-groups.tsx";
 import { UsersPage } from "./pages/users.tsx";
 import { SimulatePage } from "./pages/simulate.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
+import { SiteSettingsPage } from "./pages/site-settings.tsx";
 import { StoragePage } from "./pages/storage.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmsPage } from "./pages/vms.tsx";
@@ -102,6 +104,8 @@ function Pages() {
       <Route path="/storage" component={StoragePage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/people" component={UsersPage} />
+      <Route path="/site" component={SiteSettingsPage} />
+      <Route path="/more" component={MorePage} />
       <Route component={NotFoundPage} />
     </Switch>
   );

@@ -96,6 +96,15 @@ export interface WhyView {
   waiting: Explanation | null;
 }
 
+export interface FenceDeviceView {
+  name: string;
+  agent: string;
+  options: Record<string, string>;
+  /** The names of the secret options. Their values cannot be read. */
+  secrets: string[];
+  order: number;
+}
+
 export interface HostView {
   id: number;
   name: string;
@@ -107,7 +116,12 @@ export interface HostView {
   fencing: string;
   labels: string[];
   leaving: { vm: string; how: string; stays: boolean }[];
-  fence_devices: { name: string; agent: string }[];
+  address: string;
+  spm_priority: number;
+  version: string;
+  fence_devices: FenceDeviceView[];
+  power_order: { action: "on" | "off"; by: string; outcome: "done" | { failed: string } | null } | null;
+  upgrade: "waits" | "done" | { under_way: object } | { failed: string } | null;
   certificate: { not_after: string } | null;
   machine: { manufacturer: string; product: string; os: string; kernel: string; sockets: number; cores: number } | null;
 }

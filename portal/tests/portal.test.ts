@@ -24,6 +24,7 @@ const PAGES = [
   { path: "/storage", en: "Storage", ko: "스토리지", loaded: ".aside" },
   { path: "/events", en: "Events", ko: "이벤트", loaded: ".log li" },
   { path: "/people", en: "Users", ko: "사용자", loaded: ".aside code" },
+  { path: "/site", en: "Site settings", ko: "사이트 설정", loaded: ".facts .aside" },
 ] as const;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202egnp.exe";
 

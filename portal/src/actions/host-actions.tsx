@@ -16,12 +16,12 @@ import type { SimulationView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { commandOf, HOST_ACTIONS, type HostAction, hostRequest, isDestructive, type Availabilities } from "./actions.ts";
 import { runAction } from "./run-action.ts";
-import { ActionButtons, actionItemsOf } from "./menu.tsx";
+import { ActionButtons, type ActionItem, actionItemsOf } from "./menu.tsx";
 
 const PRIMARY_ACTIONS: readonly string[] = ["confirm_off", "call_back", "activate", "maintenance"];
 
-/** `children` are rendered between the buttons and the menu. */
-export function HostButtons({ row, children }: { row: HostRow; children?: ReactNode }) {
+/** `children` are rendered between the buttons and the menu, which starts with the items of `more`. */
+export function HostButtons({ row, more = [], children }: { row: HostRow; more?: readonly ActionItem[]; children?: ReactNode }) {
   const catalog = useCatalog();
   const [dialogFor, setDialogFor] = useState<HostAction | null>(null);
   const [isMoving, setMoving] = useState(false);
@@ -39,7 +39,7 @@ export function HostButtons({ row, children }: { row: HostRow; children?: ReactN
     <>
       <ActionButtons
         name={row.name}
-        offers={value && [...move, ...actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, choose)]}
+        offers={value && [...more, ...move, ...actionItemsOf(HOST_ACTIONS, value, catalog.actions.host, choose)]}
         inFront={PRIMARY_ACTIONS}
       >
         {children}

@@ -7,6 +7,9 @@ import { useCatalog } from "../i18n/index.ts";
 import { Command } from "./command.tsx";
 import { RequestError } from "./request-error.tsx";
 
+/** The result of a `submit` after which the dialog stays open. */
+export const STAY_OPEN = Symbol("stay open");
+
 interface Props {
   title: string;
   /** The label of the submit button. */
@@ -31,10 +34,13 @@ export function Dialog({ title, does, isLossy = false, isReady = true, command, 
     if (isBusy || !isReady) return;
     setBusy(true);
     setError(null);
-    submit().then(close, (error: unknown) => {
-      setError(error as Error);
-      setBusy(false);
-    });
+    submit().then(
+      (result) => (result === STAY_OPEN ? setBusy(false) : close()),
+      (error: unknown) => {
+        setError(error as Error);
+        setBusy(false);
+      },
+    );
   };
   return (
     <Modal isOpen onClose={close} variant={ModalVariant.small} aria-labelledby={`${id}-title`} className="dialog">

@@ -4,11 +4,14 @@ import type { ReactNode } from "react";
 import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { actionsInEnglish } from "./actions-en.ts";
+import { adminInEnglish } from "./admin-en.ts";
 import { clustersInEnglish } from "./clusters-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
+import { hostAdminInEnglish } from "./host-admin-en.ts";
 import { hostNetworkInEnglish } from "./host-network-en.ts";
 import { inboundInEnglish } from "./inbound-en.ts";
 import { networksInEnglish } from "./networks-en.ts";
+import { siteInEnglish } from "./site-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { usersInEnglish } from "./users-en.ts";
@@ -348,6 +351,9 @@ export const en = {
   },
   event: eventsInEnglish,
   actions: actionsInEnglish,
+  admin: adminInEnglish,
+  site: siteInEnglish,
+  hostAdmin: hostAdminInEnglish,
   clusters: clustersInEnglish,
   networks: networksInEnglish,
   hostNetwork: hostNetworkInEnglish,

@@ -4,12 +4,15 @@
 import type { ReactNode } from "react";
 import type { Catalog } from "./en.tsx";
 import { actionsInKorean } from "./actions-ko.ts";
+import { adminInKorean } from "./admin-ko.ts";
 import { clustersInKorean } from "./clusters-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
+import { hostAdminInKorean } from "./host-admin-ko.ts";
 import { hostNetworkInKorean } from "./host-network-ko.ts";
 import { inboundInKorean } from "./inbound-ko.ts";
 import { networksInKorean } from "./networks-ko.ts";
+import { siteInKorean } from "./site-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
@@ -321,6 +324,9 @@ export const ko: Catalog = {
     }
   },
   event: eventsInKorean,
+  admin: adminInKorean,
+  site: siteInKorean,
+  hostAdmin: hostAdminInKorean,
   clusters: clustersInKorean,
   networks: networksInKorean,
   hostNetwork: hostNetworkInKorean,

@@ -7,6 +7,7 @@ import { post } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Field } from "../components/field.tsx";
 import { useFormat } from "../format.ts";
+import { download } from "../download.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
 import { nicApiPath } from "./networks.ts";
@@ -19,8 +20,6 @@ const MAX_SECONDS = 60;
 const MAX_PACKETS = 10_000;
 const SNAP_LENGTH = 1600;
 const PROGRESS_INTERVAL_MS = 250;
-/** Some browsers read the blob only after the user has confirmed the download. */
-const REVOKE_DELAY_MS = 60_000;
 /** The abort reason when the dialog closes. Any other end of a capture saves the packets. */
 const DISCARD = "discard";
 
@@ -109,10 +108,4 @@ export function CaptureDialog({ vm, nic, close }: NicDialogProps) {
       {isPartial && <p role="status">{texts.captureInterrupted}</p>}
     </Dialog>
   );
-}
-
-function download(content: Blob, fileName: string): void {
-  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(content), download: fileName });
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), REVOKE_DELAY_MS);
 }

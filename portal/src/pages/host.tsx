@@ -6,7 +6,6 @@ import { shellQuote } from "../sanitize.ts";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
 import { pointInTime } from "../point-in-time.ts";
-import { HostButtons } from "../actions/host-actions.tsx";
 import { ActionError } from "../actions/action-error.tsx";
 import { Charts } from "../components/charts.tsx";
 import { Commands } from "../components/commands.tsx";
@@ -19,6 +18,9 @@ import { RequestError } from "../components/request-error.tsx";
 import { Simulation } from "../components/simulation.tsx";
 import { HostState, StatusIcon } from "../components/status.tsx";
 import { VmTable } from "../components/vm-table.tsx";
+import { FenceDevices } from "../hosts/fence-devices.tsx";
+import { HostMenu } from "../hosts/menu.tsx";
+import { PowerStatus } from "../hosts/power.tsx";
 import { HostNetwork } from "../networks/host-network.tsx";
 import type { HostRow } from "../rows.ts";
 import { firstOf, orderOf, searchPage, type Sorting } from "../search.ts";
@@ -59,9 +61,9 @@ function HostContent({ row }: { row: HostRow }) {
       }
       actions={
         pointInTime === null && (
-          <HostButtons row={row}>
+          <HostMenu row={row} view={view}>
             <Commands of={commandsOf(row.name, catalog)} />
-          </HostButtons>
+          </HostMenu>
         )
       }
     >
@@ -73,11 +75,13 @@ function HostContent({ row }: { row: HostRow }) {
           </span>
         </p>
       )}
+      {view?.power_order && <PowerStatus order={view.power_order} />}
       {error && <RequestError error={error} />}
       <div className="columns">
         <div>
           {view && view.leaving.length > 0 && <Evacuation guests={view.leaving} />}
           <Guests host={row} />
+          {view && <FenceDevices host={view} />}
           <HostNetwork row={row} />
           <History entity={`host/${row.id}`} />
         </div>
@@ -178,7 +182,6 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
         <Facts
           of={[
             [catalog.failureDomain, view.failure_domain || catalog.noDomain],
-            [catalog.fenceDevices, view.fence_devices.map(({ name, agent }) => `${name} (${agent})`).join(", ") || catalog.none],
             [catalog.watchdog, view.watchdog_timeout_ms === null ? catalog.none : catalog.seconds(view.watchdog_timeout_ms / 1000)],
           ]}
         />
@@ -193,6 +196,7 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
             machine ? [catalog.kernel, machine.kernel] : null,
             [catalog.version, row.version],
             [catalog.cluster, view.cluster_name],
+            [catalog.hostAdmin.spmPriority, view.spm_priority < 0 ? catalog.hostAdmin.never : view.spm_priority],
             view.labels.length > 0 ? [catalog.labels, view.labels.join(", ")] : null,
             certificate ? [catalog.certificate, catalog.until(format.moment(Date.parse(certificate.not_after)))] : null,
           ]}

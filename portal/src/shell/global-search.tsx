@@ -107,6 +107,7 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ["/inbound-access", catalog.inbound.title, [forwards, floatingIps, apiAddress].join(", ")],
     ["/storage", catalog.storage.title],
     ["/people", catalog.users.title],
+    ["/site", catalog.site.title, [catalog.ifLost, catalog.site.upgrade, catalog.site.webhooks.title, catalog.site.bundle].join(", ")],
   ];
   const has = (name: string) => name.toLowerCase().includes(text);
   // A word also matches tags and descriptions, so VMs that have it in their name come first.

@@ -1,9 +1,11 @@
-// Page navigation: a sidebar on desktops, a bottom bar on phones.
+// Page navigation: a sidebar of groups on desktops, and a bottom bar on phones, where "More" leads to the other pages.
 
 import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
+import CogIcon from "@patternfly/react-icons/dist/esm/icons/cog-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
+import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-h-icon";
 import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
@@ -16,40 +18,75 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
 
-export function Navigation() {
-  const catalog = useCatalog();
-  const format = useFormat();
-  const [vms, hosts] = [useSignal(site, (it) => it.vms.size), useSignal(site, (it) => it.hosts.size)];
-  return (
-    <nav className="navigation" aria-label={catalog.navigation}>
-      <Entry to="/" Icon={TachometerIcon} text={catalog.overview} />
-      <Entry to="/vms" Icon={DesktopIcon} text={catalog.vms} count={format.number(vms)} />
-      <Entry to="/hosts" Icon={ServerIcon} text={catalog.hosts} count={format.number(hosts)} />
-      <Entry to={CLUSTERS_PAGE} Icon={ClusterIcon} text={catalog.clusters.title} isSidebarOnly />
-      <Entry to="/networks" also={["/security-groups", "/inbound-access"]} Icon={NetworkIcon} text={catalog.networks.title} />
-      <Entry to="/storage" Icon={DatabaseIcon} text={catalog.storage.title} />
-      <Entry to="/events" Icon={BellIcon} text={catalog.events} />
-      <Entry to="/people" Icon={UsersIcon} text={catalog.users.title} />
-    </nav>
-  );
-}
-
-interface EntryProps {
+interface PageEntry {
   to: string;
   /** Further paths that belong to this entry. */
   also?: readonly string[];
   Icon: ComponentType;
   text: string;
   count?: string;
-  /** The bottom bar has no room for the entry, so another page must link to it. */
-  isSidebarOnly?: boolean;
+  /** The bottom bar has room for six entries and "More". */
+  isInBar?: true;
 }
 
-function Entry({ to, also = [], Icon, text, count, isSidebarOnly = false }: EntryProps) {
+export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const [vms, hosts] = [useSignal(site, (it) => it.vms.size), useSignal(site, (it) => it.hosts.size)];
+  const { groups } = catalog.admin;
+  return [
+    { entries: [{ to: "/", Icon: TachometerIcon, text: catalog.overview, isInBar: true }] },
+    {
+      title: groups.compute,
+      entries: [{ to: "/vms", Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true }],
+    },
+    {
+      title: groups.infrastructure,
+      entries: [
+        { to: "/hosts", Icon: ServerIcon, text: catalog.hosts, count: format.number(hosts), isInBar: true },
+        { to: CLUSTERS_PAGE, Icon: ClusterIcon, text: catalog.clusters.title },
+        { to: "/networks", also: ["/security-groups", "/inbound-access"], Icon: NetworkIcon, text: catalog.networks.title, isInBar: true },
+        { to: "/storage", Icon: DatabaseIcon, text: catalog.storage.title, isInBar: true },
+      ],
+    },
+    {
+      title: groups.activity,
+      entries: [{ to: "/events", Icon: BellIcon, text: catalog.events, isInBar: true }],
+    },
+    {
+      title: groups.administration,
+      entries: [
+        { to: "/people", Icon: UsersIcon, text: catalog.users.title },
+        { to: "/site", Icon: CogIcon, text: catalog.site.title },
+      ],
+    },
+  ];
+}
+
+export function Navigation() {
+  const catalog = useCatalog();
+  const groups = usePageGroups();
+  const behindMore = groups.flatMap(({ entries }) => entries.filter(({ isInBar }) => !isInBar).map(({ to }) => to));
+  return (
+    <nav className="navigation" aria-label={catalog.navigation}>
+      {groups.map(({ title, entries }) => (
+        <div key={title ?? ""} className="page-group" {...(title !== undefined && { role: "group", "aria-label": title })}>
+          {title !== undefined && <p aria-hidden="true">{title}</p>}
+          {entries.map((entry) => (
+            <Entry key={entry.to} {...entry} className={entry.isInBar ? "" : "wide"} />
+          ))}
+        </div>
+      ))}
+      <Entry to="/more" also={behindMore} Icon={EllipsisIcon} text={catalog.admin.more} className="bar-only" />
+    </nav>
+  );
+}
+
+function Entry({ to, also = [], Icon, text, count, className }: PageEntry & { className: string }) {
   const [path] = useLocation();
   const isHere = to === "/" ? path === to : [to, ...also].some((prefix) => path === prefix || path.startsWith(`${prefix}/`));
   return (
-    <Link href={to} className={isSidebarOnly ? "wide" : ""} aria-current={isHere ? "page" : undefined}>
+    <Link href={to} className={className} aria-current={isHere ? "page" : undefined}>
       <Icon />
       <span>{text}</span>
       {count !== undefined && <span className="count">{count}</span>}

@@ -1,0 +1,29 @@
+// The input of a form, and parsers that reject what they cannot represent.
+
+import { useState } from "react";
+
+/** Returns the values, a function that returns the props of one field, and a function that changes several. */
+export function useDraft<T extends object>(initial: T) {
+  const [draft, setDraft] = useState(initial);
+  const update = (changes: Partial<T>) => setDraft((before) => ({ ...before, ...changes }));
+  const bind = <K extends keyof T>(key: K) => ({
+    value: draft[key],
+    change: (value: T[K]) => setDraft((before) => ({ ...before, [key]: value })),
+  });
+  return [draft, bind, update] as const;
+}
+
+export function parseWhole(text: string, min: number, max: number): number | null {
+  const value = /^-?\d+$/.test(text.trim()) ? Number(text) : NaN;
+  return value >= min && value <= max ? value : null;
+}
+
+export function splitList(text: string): string[] {
+  return text.split(/[\s,]+/).filter(Boolean);
+}
+
+/** Some routes create or replace, so a form that creates must not send the name of an existing object. */
+export function isNameTaken(name: string, known: readonly { name: string }[]): boolean {
+  const normal = (text: string) => text.trim().normalize("NFC").toLowerCase();
+  return known.some((other) => normal(other.name) === normal(name));
+}

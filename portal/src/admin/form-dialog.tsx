@@ -1,0 +1,62 @@
+// The dialog of an administration form. Errors of the dry run and of the write itself appear at the affected field.
+
+import { type ComponentProps, type ReactNode, useEffect, useState } from "react";
+import { useDryRun } from "../actions/dry-run.tsx";
+import { lastCompletedAction } from "../actions/run-action.ts";
+import { write, type WriteRequest } from "../api.ts";
+import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { ErrorText, errorText } from "./error-text.tsx";
+import { fieldOfError, type FieldPatterns } from "./errors.ts";
+
+/** Returns the error of a field, in the form that `syntaxError` of `Field` takes. */
+export type ErrorOf<F> = (field: F) => string | false;
+
+interface Props<F extends string> extends Omit<ComponentProps<typeof Dialog>, "isReady" | "submit" | "children"> {
+  /** `null` while the form is incomplete or unchanged. */
+  request: WriteRequest | null;
+  /** For requests that have no dry run, or whose dry run would send half-typed input to another server. */
+  skipDryRun?: boolean;
+  fields?: FieldPatterns<F>;
+  /** Replaces the plain write. It may return `STAY_OPEN`. */
+  send?: (request: WriteRequest) => Promise<unknown>;
+  children?: ReactNode | ((errorOf: ErrorOf<F>) => ReactNode);
+}
+
+export function FormDialog<F extends string>({ request, skipDryRun = false, fields, send = write, children, ...dialogProps }: Props<F>) {
+  const catalog = useCatalog();
+  const dryRun = useDryRun(skipDryRun ? null : request);
+  const [failure, setFailure] = useState<{ request: string; error: Error } | null>(null);
+  useEffect(() => {
+    if (failure) document.querySelector<HTMLElement>('.dialog [aria-invalid="true"]')?.focus();
+  }, [failure]);
+  const error = failure?.request === JSON.stringify(request) ? failure.error : dryRun.error;
+  const rejected = error && fields && fieldOfError(error, fields);
+
+  // The error of a field that the form does not show at the moment goes below the form.
+  const shown = new Set<F>();
+  const errorOf = (field: F) => {
+    shown.add(field);
+    return error !== null && field === rejected && errorText(error, catalog);
+  };
+  const form = typeof children === "function" ? children(errorOf) : children;
+
+  const submit = async () => {
+    if (!request) return STAY_OPEN;
+    setFailure(null);
+    try {
+      const result = await send(request);
+      lastCompletedAction.set(dialogProps.title);
+      return result;
+    } catch (error) {
+      setFailure({ request: JSON.stringify(request), error: error as Error });
+      return STAY_OPEN;
+    }
+  };
+  return (
+    <Dialog {...dialogProps} isReady={request !== null && !dryRun.error} submit={submit}>
+      {form}
+      {error && !(rejected && shown.has(rejected)) && <ErrorText error={error} />}
+    </Dialog>
+  );
+}

@@ -1,0 +1,51 @@
+// A group of checkboxes. A long list gets a filter, and shows the selected items and the first matches.
+
+import { useState } from "react";
+import { Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { byName } from "../search.ts";
+
+const FILTER_ABOVE = 12;
+const MATCHES_SHOWN = 50;
+
+interface Props {
+  label: string;
+  of: readonly string[];
+  value: readonly string[];
+  change: (value: string[]) => void;
+  means?: string;
+}
+
+export function Picker({ label, of, value, change, means }: Props) {
+  const catalog = useCatalog();
+  const [filter, setFilter] = useState("");
+  // An item stays in the list after it is cleared, so that the focus is not lost.
+  const [cleared, setCleared] = useState<string[]>([]);
+  const matches = of.filter((name) => name.toLowerCase().includes(filter.trim().toLowerCase())).sort(byName);
+  const shown = [...new Set([...value, ...cleared, ...matches.slice(0, MATCHES_SHOWN)])].sort(byName);
+  const toggle = (name: string) => {
+    if (value.includes(name)) setCleared([...cleared, name]);
+    change(value.includes(name) ? value.filter((it) => it !== name) : [...value, name]);
+  };
+  const notes = [
+    value.length > 0 && catalog.actions.chosen(value.length),
+    matches.length > MATCHES_SHOWN && catalog.admin.narrowFilter,
+    shown.length === 0 && catalog.nothingFound,
+    means,
+  ];
+  return (
+    <fieldset className="picker">
+      <legend>{label}</legend>
+      {of.length > FILTER_ABOVE && <Field label={catalog.admin.filter} value={filter} change={setFilter} />}
+      <div className="picker-items">
+        {shown.map((name) => (
+          <label key={name}>
+            <input type="checkbox" checked={value.includes(name)} onChange={() => toggle(name)} />
+            {name}
+          </label>
+        ))}
+      </div>
+      <p className="aside">{notes.filter(Boolean).join(" · ")}</p>
+    </fieldset>
+  );
+}

@@ -1,0 +1,74 @@
+// The dialog for a host's settings. It sends only the fields that the user has changed.
+
+import { useLocation } from "wouter";
+import { splitList, useDraft } from "../admin/draft.ts";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { write, type WriteRequest } from "../api.ts";
+import { changedFields } from "../clusters/clusters.ts";
+import { Choice, Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useSignal } from "../signal.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { site } from "../stream.ts";
+import type { HostView } from "../views.ts";
+
+const FIELDS = { domain: /^failure domain:/, labels: /^labels?:/, name: /^(host name|name-taken):/, address: /^address:/ };
+const PRIORITIES = Array.from({ length: 11 }, (_, priority) => String(priority));
+
+export function EditHostDialog({ host, ...dialogProps }: DialogBaseProps & { host: HostView }) {
+  const catalog = useCatalog();
+  const texts = catalog.hostAdmin;
+  const [, go] = useLocation();
+  const hosts = useSignal(site, (it) => it.hosts);
+  const { name, address, failure_domain } = host;
+  const before = { name, address, failure_domain, priority: String(host.spm_priority), labels: host.labels.join(", ") };
+  const [draft, bind] = useDraft(before);
+  const changed = changedFields(before, draft);
+  const body = changed && {
+    name: changed.name?.trim(),
+    address: changed.address?.trim(),
+    failure_domain: changed.failure_domain?.trim(),
+    ...(changed.priority !== undefined && { spm_priority: Number(changed.priority) }),
+    ...(changed.labels !== undefined && { labels: splitList(changed.labels) }),
+  };
+  const send = async (request: WriteRequest) => {
+    await write(request);
+    // The old name in the URL would not survive a reload.
+    if (body?.name !== undefined) go(`/hosts/${host.id}`, { replace: true });
+  };
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={catalog.actions.save}
+      request={body && { method: "PATCH", path: `/v1/hosts/${host.id}`, body }}
+      // A host supports no dry run of a new name or address, or of several changes.
+      skipDryRun
+      fields={FIELDS}
+      send={send}
+    >
+      {(errorOf) => (
+        <>
+          <Field
+            label={catalog.failureDomain}
+            {...bind("failure_domain")}
+            known={[...hosts.values()].map((it) => it.failure_domain).filter(Boolean)}
+            means={texts.failureDomainHelp}
+            syntaxError={errorOf("domain")}
+            autoFocus
+          />
+          <Field label={catalog.labels} {...bind("labels")} means={texts.labelsHelp} syntaxError={errorOf("labels")} />
+          <Choice
+            label={texts.spmPriority}
+            {...bind("priority")}
+            of={[["-1", texts.never], ...PRIORITIES.map((it) => [it, it] as const)]}
+          />
+          <div className="side-by-side">
+            <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} />
+            <Field label={catalog.columns.address} {...bind("address")} syntaxError={errorOf("address")} />
+          </div>
+          <p className="aside">{texts.identityHelp}</p>
+        </>
+      )}
+    </FormDialog>
+  );
+}

@@ -1,0 +1,39 @@
+// The settings of the whole site. Each section has its own file in `site-settings/`.
+
+import { Commands } from "../components/commands.tsx";
+import { Page } from "../components/page.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { pointInTime } from "../point-in-time.ts";
+import { Diagnostics } from "../site-settings/diagnostics.tsx";
+import { Fencing } from "../site-settings/fencing.tsx";
+import { Quorum } from "../site-settings/quorum.tsx";
+import { Upgrade } from "../site-settings/upgrade.tsx";
+import { Webhooks } from "../site-settings/webhooks.tsx";
+
+export function SiteSettingsPage() {
+  const catalog = useCatalog();
+  const texts = catalog.site;
+  const commands = [
+    [texts.setVoters, "quorate site set --voters 5"],
+    [texts.disarm, "quorate fencing disarm"],
+    [texts.startUpgrade, "quorate site upgrade --wait"],
+    [texts.webhooks.create, "quorate webhook set NAME URL"],
+    [texts.compare, "quorate state digest"],
+    [texts.downloadBundle, "quorate support collect"],
+  ] as const;
+  return (
+    <Page title={texts.title} actions={<Commands of={commands} />}>
+      <div className="columns">
+        <div>
+          <Quorum />
+          <Upgrade />
+          {pointInTime === null && <Webhooks />}
+        </div>
+        <div>
+          <Fencing />
+          {pointInTime === null && <Diagnostics />}
+        </div>
+      </div>
+    </Page>
+  );
+}

@@ -1,0 +1,86 @@
+// The comparison of the hosts' state digests, and the support bundle.
+
+import { useState } from "react";
+import { QueryDialog } from "../admin/result-dialog.tsx";
+import { read } from "../api.ts";
+import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
+import { Choice } from "../components/field.tsx";
+import { Section } from "../components/page.tsx";
+import { StatusIcon } from "../components/status.tsx";
+import { download } from "../download.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
+import { compareDigests, type HostDigest } from "./digests.ts";
+import { collectBundle } from "./support-bundle.ts";
+
+const DIGEST_CHARS = 16;
+const EVENT_DAYS = [1, 7, 30];
+
+export function Diagnostics() {
+  const texts = useCatalog().site;
+  const digests = ({ title, close }: DialogBaseProps) => (
+    <QueryDialog title={title} close={close} query={() => read<{ hosts: HostDigest[] }>("/v1/state/digest")}>
+      {({ hosts }) => <Digests hosts={hosts} />}
+    </QueryDialog>
+  );
+  return (
+    <>
+      <Section title={texts.digests} beside={<DialogButton text={texts.compare} may="possible" dialog={digests} />}>
+        <p className="aside">{texts.digestsHelp}</p>
+      </Section>
+      <Section title={texts.bundle} beside={<DialogButton text={texts.downloadBundle} dialog={(props) => <BundleDialog {...props} />} />}>
+        <p className="aside">{texts.bundleHelp}</p>
+      </Section>
+    </>
+  );
+}
+
+function Digests({ hosts }: { hosts: HostDigest[] }) {
+  const catalog = useCatalog();
+  const texts = catalog.site;
+  const verdict = compareDigests(hosts);
+  return (
+    <>
+      <p role="status">
+        <StatusIcon tone={({ equal: "good", incomplete: "held", different: "bad" } as const)[verdict]} /> {texts.verdicts[verdict]}
+      </p>
+      <ul className="entries">
+        {hosts.map(({ name, digest, unreachable }) => (
+          <li key={name} className="record">
+            <p>
+              <strong>{name}</strong>
+              <span className="aside">{digest ? texts.digestAt(digest.seq, digest.feature_level) : unreachable}</span>
+            </p>
+            {digest && <code>{texts.hashes(digest.digest.slice(0, DIGEST_CHARS), digest.head_hash.slice(0, DIGEST_CHARS))}</code>}
+          </li>
+        ))}
+      </ul>
+    </>
+  );
+}
+
+function BundleDialog(dialogProps: DialogBaseProps) {
+  const catalog = useCatalog();
+  const texts = catalog.site;
+  const [days, setDays] = useState("1");
+  const [missing, setMissing] = useState<string[]>([]);
+  const send = async () => {
+    const bundle = await collectBundle(Number(days));
+    download(bundle.content, bundle.fileName);
+    setMissing(bundle.missing);
+    return bundle.missing.length > 0 ? STAY_OPEN : null;
+  };
+  return (
+    <Dialog {...dialogProps} submit={send}>
+      <Choice label={texts.eventsSince} value={days} change={setDays} of={EVENT_DAYS.map((it) => [String(it), catalog.admin.days(it)])} />
+      {missing.length > 0 && (
+        <div role="alert" className="result">
+          <p>{texts.bundleLacks}</p>
+          {missing.map((line) => (
+            <code key={line}>{line}</code>
+          ))}
+        </div>
+      )}
+    </Dialog>
+  );
+}

@@ -1,0 +1,89 @@
+// The rolling upgrade of the site: the versions of the hosts, and their progress.
+
+import { Link } from "wouter";
+import { useDraft } from "../admin/draft.ts";
+import { reasonText } from "../admin/error-text.tsx";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { Picker } from "../admin/picker.tsx";
+import { Entries } from "../components/entries.tsx";
+import { Checkbox } from "../components/field.tsx";
+import { Facts, Section } from "../components/page.tsx";
+import { StatusIcon } from "../components/status.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { byName } from "../search.ts";
+import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
+import type { HostView } from "../views.ts";
+
+const PATH = "/v1/site/upgrade";
+/** In the order of the list, which shows only its first entries. */
+const STEPS = ["failed", "under_way", "waits", "done"] as const;
+const TONES = { failed: "bad", under_way: "busy", waits: "idle", done: "good" } as const;
+
+function progressOf({ name, version, upgrade }: HostView) {
+  if (upgrade === null) return [];
+  const error = typeof upgrade === "object" && "failed" in upgrade ? upgrade.failed : null;
+  const step: (typeof STEPS)[number] = typeof upgrade === "string" ? upgrade : error === null ? "under_way" : "failed";
+  return [{ name, version, step, error }];
+}
+
+export function Upgrade() {
+  const catalog = useCatalog();
+  const texts = catalog.site;
+  const { value, error } = useItem<HostView[]>("/v1/hosts");
+  const hosts = value ?? [];
+  const progress = hosts.flatMap(progressOf).sort((a, b) => STEPS.indexOf(a.step) - STEPS.indexOf(b.step) || byName(a.name, b.name));
+  const has = (step: string) => progress.some((it) => it.step === step);
+  const versions = [...new Set(hosts.map(({ version }) => version))].sort(byName);
+  const countOf = (version: string) => texts.versionOn(version, hosts.filter((host) => host.version === version).length);
+  const button =
+    has("under_way") || (has("waits") && !has("failed")) ? (
+      <DialogButton
+        key="stop"
+        text={texts.stopUpgrade}
+        dialog={(props) => (
+          <FormDialog {...props} request={{ method: "DELETE", path: PATH }}>
+            <p>{texts.stopUpgradeHelp}</p>
+          </FormDialog>
+        )}
+      />
+    ) : (
+      <DialogButton key="start" text={texts.startUpgrade} dialog={(props) => <UpgradeDialog {...props} hosts={hosts} />} />
+    );
+  return (
+    <Section title={texts.upgrade} beside={value && button}>
+      <Facts of={[[catalog.version, versions.map(countOf).join(", ")]]} />
+      <Entries of={{ value: value && progress, error }} none={texts.noUpgrade} text={({ name }) => name}>
+        {({ name, version, step, error }) => (
+          <li key={name} className="record">
+            <Link href={`/hosts/${encodeURIComponent(name)}`}>{name}</Link>
+            <div>
+              <span className="aside">{version}</span>
+              <span className="state">
+                <StatusIcon tone={TONES[step]} />
+                {step === "waits" && has("failed") ? texts.notUpgraded : texts.steps[step]}
+              </span>
+            </div>
+            {error !== null && <p className="refused">{reasonText(error, catalog)}</p>}
+          </li>
+        )}
+      </Entries>
+    </Section>
+  );
+}
+
+function UpgradeDialog({ hosts, ...dialogProps }: DialogBaseProps & { hosts: HostView[] }) {
+  const catalog = useCatalog();
+  const texts = catalog.site;
+  const [draft, bind] = useDraft({ isAll: true, hosts: [] as string[], reboot: false });
+  // An empty list means all hosts, so it is sent only if the user has asked for that.
+  const body = draft.isAll || draft.hosts.length > 0 ? { hosts: draft.isAll ? [] : draft.hosts, reboot: draft.reboot } : null;
+  return (
+    <FormDialog {...dialogProps} request={body && { method: "POST", path: PATH, body }}>
+      <p>{texts.upgradeHelp}</p>
+      <Checkbox label={texts.allHosts} {...bind("isAll")} />
+      {!draft.isAll && <Picker label={catalog.hosts} of={hosts.map(({ name }) => name)} {...bind("hosts")} />}
+      <Checkbox label={texts.reboot} {...bind("reboot")} means={texts.rebootHelp} />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,123 @@
+// The fixture of the administration tests: a site, a signed-in browser, and steps that all forms share.
+
+import assert from "node:assert/strict";
+import type { Browser, Locator, Page } from "playwright-core";
+import { axeViolations, button, clippedText, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
+import { Sheet } from "./sheet.ts";
+import { Site } from "./site.ts";
+
+export class Admin {
+  readonly dialog: Locator;
+  private readonly sheet = new Sheet();
+
+  private constructor(
+    readonly site: Site,
+    readonly browser: Browser,
+    readonly page: Page,
+  ) {
+    this.dialog = page.getByRole("dialog");
+  }
+
+  static async start(...args: Parameters<typeof Site.create>): Promise<Admin> {
+    const [site, browser] = await Promise.all([Site.create(...args), launch()]);
+    const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
+    page.setDefaultTimeout(20_000);
+    return new Admin(site, browser, page);
+  }
+
+  async close(sheetName: string): Promise<void> {
+    await this.sheet.print(this.browser, `../target/portal-${sheetName}-sheet.png`);
+    await this.browser.close();
+    await this.site.close();
+  }
+
+  /** Runs a CLI command whose arguments contain no spaces. */
+  cli(line: string): string {
+    return this.site.first.quorate(...line.split(" "));
+  }
+
+  /** Returns the `item` or `items` that a CLI command prints. */
+  // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- the caller knows the command's output.
+  json<T = Record<string, unknown>>(line: string): T {
+    const output = JSON.parse(this.cli(`${line} -o json`)) as { item?: T; items?: T };
+    return output.item ?? output.items ?? (output as T);
+  }
+
+  async open(path: string): Promise<void> {
+    await this.page.goto(this.site.first.url + path);
+  }
+
+  async click(name: string): Promise<void> {
+    await button(this.page, name).click();
+  }
+
+  async choose(row: string, action: string): Promise<void> {
+    await this.click(`Actions for ${row}`);
+    await this.page.getByRole("menuitem", { name: action, exact: true }).click();
+  }
+
+  /** The label of a required field ends with an asterisk. */
+  field(label: string): Locator {
+    return this.dialog.getByLabel(new RegExp(`^${label.replace(/[()]/g, "\\$&")}\\s*\\*?$`));
+  }
+
+  /** A boolean sets a checkbox, and an array selects an option by its label. */
+  async fill(values: Record<string, string | boolean | [option: string]>): Promise<void> {
+    for (const [label, value] of Object.entries(values)) {
+      if (typeof value === "string") await this.field(label).fill(value);
+      else if (typeof value === "boolean") await this.field(label).setChecked(value);
+      else await this.field(label).selectOption({ label: value[0] });
+    }
+  }
+
+  get submitButton(): Locator {
+    return this.dialog.locator("[type=submit]");
+  }
+
+  async submit(): Promise<void> {
+    await this.submitButton.click();
+    await this.dialog.waitFor({ state: "detached" });
+  }
+
+  async dismiss(name: "Cancel" | "Done"): Promise<void> {
+    await this.click(name);
+    await this.dialog.waitFor({ state: "detached" });
+  }
+
+  /** Waits for an error at the field, or below the form, and checks that it does not refer to the CLI. */
+  async expectError(label: string | null, expected: RegExp): Promise<void> {
+    const id = label === null ? null : await this.field(label).and(this.page.locator("[aria-invalid=true]")).getAttribute("id");
+    const place = id === null ? this.dialog.getByRole("alert") : this.page.locator(`[id="${id}-help"]`);
+    assert.doesNotMatch(await place.filter({ hasText: expected }).innerText(), /quorate [a-z]| --[a-z]|`/);
+  }
+
+  /** Checks the accessibility of the page or its open dialog, and adds it to the sheet in both themes. */
+  async inspect(name: string): Promise<void> {
+    assert.deepEqual(await axeViolations(this.page), [], name);
+    await this.sheet.take(this.page, name);
+    await this.setTheme("dark");
+    await this.sheet.take(this.page, `${name}, dark`);
+    await this.setTheme("light");
+  }
+
+  /** Ends the color transitions, during which a screenshot or a contrast check would be wrong. */
+  private async setTheme(colorScheme: "light" | "dark"): Promise<void> {
+    await this.page.emulateMedia({ colorScheme });
+    await this.page.waitForFunction((isDark) => document.documentElement.className.includes("dark") === isDark, colorScheme === "dark");
+    await this.page.evaluate(() => {
+      const transitions = () => document.getAnimations().filter((it) => it instanceof CSSTransition);
+      // An inherited color starts the transition of a child only when that of its parent ends.
+      for (let running = transitions(); running.length > 0; running = transitions()) for (const it of running) it.finish();
+    });
+  }
+
+  /** Like `inspect`, and also at the width of a phone. */
+  async inspectPage(name: string): Promise<void> {
+    await this.inspect(name);
+    await this.page.setViewportSize({ width: 320, height: 640 });
+    await this.sheet.take(this.page, `${name}, 320`);
+    assert.equal(await scrollsHorizontally(this.page), false, name);
+    assert.deepEqual(await clippedText(this.page), [], name);
+    await this.page.setViewportSize({ width: 1280, height: 800 });
+  }
+}
