@@ -1,20 +1,12 @@
 // Typed client for the `/v1` API, and its error types.
 
 import { sanitizeJson } from "./sanitize.ts";
-import type { EventView } from "./events.ts";
 import type { Role } from "./users.ts";
 import { Signal } from "./signal.ts";
+import type { Schema } from "./schemas.ts";
 
 /** RFC 9457 problem details from hostd: `detail` gives the failure and its cause, `action` the next step. */
-export interface Problem {
-  type: string;
-  title: string;
-  status: number;
-  detail: string;
-  action?: string;
-  /** The values that `detail` mentions; `field` identifies a form field. */
-  params?: Readonly<Record<string, string>>;
-}
+export type Problem = Schema<"Problem">;
 
 export class ApiError extends Error {
   constructor(readonly problem: Problem) {
@@ -32,21 +24,11 @@ export class NetworkError extends Error {}
 /** Whether the same request may succeed later. */
 export const isTransient = (error: unknown) => error instanceof NetworkError || (error instanceof ApiError && error.problem.status === 503);
 
-export interface Session {
-  name: string;
-  /** The user's site role. `user` means no site role: the user sees only the VMs on which they have a role. */
-  purpose: Role | "user";
-  expires?: string;
-  can_sign_out: boolean;
-  can_change_password?: true;
-  can_create_vms?: true;
-}
+/** `purpose` is the user's site role. `user` means no site role: the user sees only the VMs on which they have a role. */
+export type Session = Schema<"SessionView"> & { purpose: Role | "user" };
 
 /** Directory names, grouped by sign-in method. */
-export interface SignInMethods {
-  password: string[];
-  oidc: string[];
-}
+export type SignInMethods = Schema<"SignInWays">;
 
 /** A write request. */
 export interface WriteRequest {
@@ -55,13 +37,7 @@ export interface WriteRequest {
   body?: object;
 }
 
-export interface WriteResult {
-  seq: number;
-  /** The ID of the created entity. */
-  id: string | null;
-  /** For a dry run: the events that the write would produce. */
-  events?: EventView[];
-}
+export type WriteResult = Schema<"WriteAnswer">;
 
 /** The seq of this page's last write. Not every write changes a row, so the stream may report it seconds later. */
 export const lastWriteSeq = new Signal(0);

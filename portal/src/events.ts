@@ -6,16 +6,9 @@ import { sanitizeJson } from "./sanitize.ts";
 import { SseParser } from "./sse.ts";
 import { pointInTime } from "./point-in-time.ts";
 import { isReadable, streamState, site } from "./stream.ts";
+import type { Schema } from "./schemas.ts";
 
-export interface EventView {
-  seq: number;
-  at: string;
-  kind: string;
-  entities: string[];
-  actor: string;
-  address?: string;
-  data: Record<string, unknown>;
-}
+export type EventView = Schema<"EventView">;
 
 /** All events of one seq. */
 export interface CommandEvents {

@@ -1,5 +1,8 @@
-// The types of `GET /v1/rows`, from hostd/api/src/rows.rs. Hosts compute the rows; the portal has no business logic.
+// The types of `GET /v1/rows`. Hosts compute the rows; the portal has no business logic.
 
+import type { Schema } from "./schemas.ts";
+
+/** In the order of the status filter and the sorted column. */
 export const VM_STATUSES = [
   "Up",
   "PoweringUp",
@@ -13,96 +16,25 @@ export const VM_STATUSES = [
   "Suspended",
   "RestoringState",
   "Down",
-] as const;
-export type VmStatus = (typeof VM_STATUSES)[number];
+] as const satisfies VmStatus[];
+export type VmStatus = VmRow["status"];
 
-export const HOST_STATUSES = [
-  "Up",
-  "Initializing",
-  "PreparingForMaintenance",
-  "Maintenance",
-  "Connecting",
-  "NonOperational",
-  "NonResponsive",
-] as const;
-export type HostStatus = (typeof HOST_STATUSES)[number];
+export type HostStatus = HostRow["status"];
 
 /** A host message; `code` and `params` allow translation. */
-export interface Message {
-  code: string;
-  params: Readonly<Record<string, string>>;
-  text: string;
-}
+export type Message = Schema<"Message">;
 
-export interface VmRow {
-  id: string;
-  name: string;
-  status: VmStatus;
-  cluster: number;
-  host: number | null;
-  vcpus: number;
-  memory_mib: number;
-  priority?: number;
-  highly_available?: true;
-  tags?: string[];
-  addresses: string[];
-  guest_host_name?: string;
-  guest_os?: string;
-  since_ms?: number;
-  progress?: { to: number; percent: number };
-  notice?: Message;
-}
+export type VmRow = Schema<"VmRow">;
 
-export interface HostRow {
-  id: number;
-  name: string;
-  address: string;
-  status: HostStatus;
-  cluster: number;
-  failure_domain: string;
-  spm: boolean;
-  votes: boolean;
-  leads: boolean;
-  vcpus: number;
-  memory_mib: number;
-  used_vcpus: number;
-  used_memory_mib: number;
-  vms: number;
-  version: string;
-  busy: boolean;
-  notice?: Message;
-}
+export type HostRow = Schema<"HostRow">;
 
-export interface ClusterRow {
-  id: number;
-  name: string;
-}
+export type ClusterRow = Schema<"ClusterRow">;
 
-export interface SiteRow {
-  name: string;
-  leader: number | null;
-  can_write: boolean;
-}
+export type SiteRow = Schema<"SiteRow">;
 
-export interface AlarmRow {
-  id: string;
-  message: Message;
-}
+export type AlarmRow = Schema<"AlarmRow">;
 
 /** One atomic update. Absent entries are unchanged. */
-export interface Rows {
-  seq: number;
-  at: number;
-  vms?: VmRow[];
-  hosts?: HostRow[];
-  clusters?: ClusterRow[];
-  alarms?: AlarmRow[];
-  site?: SiteRow;
-  gone?: { vms?: string[]; hosts?: number[]; clusters?: number[] };
-}
+export type Rows = Schema<"Rows">;
 
-export interface Synced {
-  seq: number;
-  at: number;
-  host: string;
-}
+export type Synced = Schema<"Synced">;

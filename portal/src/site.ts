@@ -17,7 +17,7 @@ export const EMPTY: Site = {
   hosts: new Map(),
   clusters: new Map(),
   alarms: [],
-  site: { name: "", leader: null, can_write: true },
+  site: { id: "", name: "", leader: null, can_write: true },
   seq: 0,
 };
 

@@ -18,7 +18,8 @@ test("the portal and SNMP traps give an event the same severity", () => {
 test("an overlay status is a warning only if it has errors or unreachable hosts", () => {
   const severity = (problems: object) => {
     const status = { public_key: null, errors: {}, unreachable_encrypted: [], unreachable_plain: [], ...problems };
-    const event = { seq: 1, at: "", kind: "HostOverlayChanged", entities: ["host/1"], actor: "host/1", data: { host: 1, status } };
+    const position = { seq: 1, position: 0, cursor: "", origin: 1 };
+    const event = { ...position, at: "", kind: "HostOverlayChanged", entities: ["host/1"], actor: "host/1", data: { host: 1, status } };
     return severityOf({ seq: 1, at: 0, actor: event.actor, address: null, events: [event] });
   };
   const statuses = [{}, { errors: { lab: "EPERM" } }, { unreachable_encrypted: [2] }, { unreachable_plain: [2] }];

@@ -1,5 +1,7 @@
 // Clusters and their quotas as hosts list them (`hostd/api/src/cluster.rs` and `inventory.rs`).
 
+import type { Schema } from "../schemas.ts";
+
 export const CLUSTERS_PAGE = "/clusters";
 
 export const POLICIES = ["evenly_distributed", "power_saving", "vm_evenly_distributed", "none", "cluster_maintenance"] as const;
@@ -17,33 +19,12 @@ export const CPU_MODELS = [
   ...["v4", "v4.6", "v4.7"].map((level) => `x86-64-${level}`),
 ];
 
-export interface ClusterView {
-  id: number;
-  name: string;
-  vms: number;
-  /** The model that a guest gets if it starts now. */
-  cpu: string;
-  migration: { automatic: boolean | null; downtime_ms: number | null; mib_per_second: number | null; seconds_per_gib: number | null };
-  scheduling: {
-    policy: Policy;
-    memory_overcommit_percent: number;
-    cpu_overcommit_percent: number;
-    balance: boolean;
-    ha_reservation: boolean;
-  };
-  settings: { description: string; cpu_model: string };
-}
+export type ClusterView = Schema<"ClusterView">;
 
 export const RESOURCES = ["vcpus", "memory_mib", "storage_bytes"] as const;
 export type Resource = (typeof RESOURCES)[number];
 
-export interface QuotaView {
-  cluster: number;
-  cluster_name: string;
-  /** `null` is unlimited. */
-  limits: Record<Resource, number | null>;
-  usage: Record<Resource, number>;
-}
+export type QuotaView = Schema<"QuotaView">;
 
 /** Without a cluster, the host chooses one. */
 export const clonesPath = (cluster: number | null) => (cluster === null ? "/v1/clones" : `/v1/clusters/${cluster}/clones`);

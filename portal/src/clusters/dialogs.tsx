@@ -33,7 +33,7 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
   const before = { name: cluster?.name ?? "", ...(cluster?.settings ?? { description: "", cpu_model: AUTOMATIC_CPU }) };
   const [name, setName] = useState(before.name);
   const [description, setDescription] = useState(before.description);
-  const [cpuModel, setCpuModel] = useState(before.cpu_model);
+  const [cpuModel, setCpuModel] = useState<string>(before.cpu_model);
   const body = name.trim() === "" ? null : changedFields(before, { name: name.trim(), description, cpu_model: cpuModel });
   const command = [
     cluster ? `quorate cluster set ${shellQuote(cluster.name)}` : `quorate cluster create ${shellQuote(name.trim() || "NAME")}`,

@@ -1,20 +1,11 @@
 // Converts chart points to an SVG path.
 
-/** The response of `GET /v1/vms/{vm}/usage` and the equivalent host route. */
-export interface Chart {
-  step_ms: number;
-  points: readonly ChartPoint[];
-}
+import type { Schema } from "../schemas.ts";
 
-export interface ChartPoint {
-  at: number;
-  cpu_percent: number;
-  memory_percent?: number;
-  read_bytes_per_s?: number;
-  written_bytes_per_s?: number;
-  received_bytes_per_s?: number;
-  sent_bytes_per_s?: number;
-}
+/** The response of `GET /v1/vms/{vm}/usage` and the equivalent host route. */
+export type Chart = Schema<"Chart">;
+
+export type ChartPoint = Schema<"ChartPoint">;
 
 interface Frame {
   from: number;

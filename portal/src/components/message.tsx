@@ -23,7 +23,7 @@ export function localizeProblem({ detail, action, params = {} }: Problem, code: 
 }
 
 /** Returns nothing if the catalog lacks the message, or an older host omitted one of its parameters. */
-function translated(sentence: MessageCatalog[string], params: Message["params"]): string | null {
+function translated(sentence: MessageCatalog[string], params: Readonly<Record<string, string>>): string | null {
   if (!sentence) return null;
   const missing: string[] = [];
   const given = new Proxy(params, {

@@ -1,74 +1,32 @@
 // A host's own network from `/v1/hosts/{host}/network`, and the roles of subnets from `/v1/network-roles`.
 
-export const BOND_MODES = ["active-backup", "802.3ad"] as const;
-export type BondMode = (typeof BOND_MODES)[number];
+import type { Schema } from "../schemas.ts";
 
-export type InterfaceKind =
-  "nic" | { bond: { mode: BondMode; members: string[] } } | { bridge: { port: string } } | { vlan: { parent: string; id: number } };
+export const BOND_MODES = ["active-backup", "802.3ad"] as const;
+export type BondMode = Schema<"BondMode">;
+
+export type InterfaceKind = Schema<"InterfaceKind">;
 
 export const KIND_NAMES = ["bond", "bridge", "vlan", "nic"] as const;
 export type KindName = (typeof KIND_NAMES)[number];
 
-export interface StaticRoute {
-  to: string;
-  via: string;
-}
+export type StaticRoute = Schema<"StaticRoute">;
 
-export interface HostInterface {
-  kind: InterfaceKind;
-  mtu: number | null;
-  addresses: string[];
-  dhcp: boolean;
-  /** IPv6 SLAAC. */
-  autoconf: boolean;
-  gateways: string[];
-  routes: StaticRoute[];
-  dns: string[];
-}
+export type HostInterface = Schema<"HostInterface">;
 
-export interface HostConfig {
-  /** Empty if Quorate does not manage the host's network. A NIC that only carries other interfaces needs no entry. */
-  interfaces: Record<string, HostInterface>;
-}
+export type HostConfig = Schema<"HostNetworkConfig">;
 
 export const NETWORK_ROLES = ["migration", "display", "storage"] as const;
 export type NetworkRole = (typeof NETWORK_ROLES)[number];
 
 /** An interface of any kind, as the host last reported it. */
-export interface ReportedNic {
-  name: string;
-  mac: string | null;
-  speed_mbps: number | null;
-  master: string | null;
-  addresses: string[];
-  roles: (NetworkRole | "management")[];
-}
+export type ReportedNic = Schema<"HostNicView">;
 
-export interface PendingChange {
-  /** The seq of the request. */
-  order: number;
-  change: { config: HostConfig; timeout_s: number; discard: boolean; skip_checks: boolean };
-  step: "trial" | "awaits_confirmation" | "confirmed" | "cancelled";
-}
+export type PendingChange = Schema<"PendingChange">;
 
-export interface HostNetworkView {
-  host_name: string;
-  config: HostConfig;
-  nics: ReportedNic[];
-  pending: PendingChange | null;
-  last: { order: number; failure: string | null } | null;
-  /** The paths of Quorate's network files that were modified on the host. */
-  edited: string[];
-  is_restored: boolean;
-}
+export type HostNetworkView = Schema<"HostNetworkView">;
 
-export interface NetworkRoleView {
-  cluster: number;
-  cluster_name: string;
-  role: NetworkRole;
-  subnet: string;
-  hosts_without_address: string[];
-}
+export type NetworkRoleView = Schema<"NetworkRoleView">;
 
 export const UNMANAGED: HostConfig = { interfaces: {} };
 

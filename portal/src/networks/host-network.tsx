@@ -77,6 +77,7 @@ function ReportedNics({ nics }: { nics: readonly ReportedNic[] }) {
   if (nics.length === 0) return <p className="aside">{texts.noReport}</p>;
   const linkOf = ({ mac, speed_mbps, master }: ReportedNic) =>
     [mac, speed_mbps && `${formatRate(speed_mbps * 1000)}/s`, master && texts.memberOf(master)].filter(Boolean).join(" · ");
+  const roleNames: Record<string, string | undefined> = texts.roleNames;
   return (
     <DetailsTable
       label={texts.reported}
@@ -86,7 +87,7 @@ function ReportedNics({ nics }: { nics: readonly ReportedNic[] }) {
         ["col-name", texts.interface, ({ name }) => name],
         ["col-interface-link", catalog.networks.link, linkOf],
         ["col-dns", catalog.networks.addresses, ({ addresses }) => addresses.join(", ")],
-        ["col-profile", texts.roles, ({ roles }) => roles.map((role) => texts.roleNames[role]).join(", ")],
+        ["col-profile", texts.roles, ({ roles }) => roles.map((role) => roleNames[role] ?? role).join(", ")],
       ]}
     />
   );

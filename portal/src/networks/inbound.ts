@@ -1,54 +1,17 @@
 // Inbound access: port forwards, floating IP addresses with their ranges, and the site's API address.
 
 import { networkApiPath } from "./networks.ts";
+import type { Schema } from "../schemas.ts";
 
 export const FORWARD_PROTOCOLS = ["tcp", "udp"] as const;
 
-export interface PortForward {
-  protocol: (typeof FORWARD_PROTOCOLS)[number];
-  port: number;
-  vm: string;
-  vm_name: string;
-  nic: string;
-  target_port: number;
-  /** `null` while the NIC has no address on an overlay network, like `target_ip`. */
-  network: string | null;
-  target_ip: string | null;
-  problems: string[];
-}
+export type PortForward = Schema<"PortForwardView">;
 
-export interface FloatingRange {
-  network: string;
-  subnet: string;
-  gateway: string | null;
-  first: string;
-  last: string;
-  used_addresses: number;
-  total_addresses: number;
-}
+export type FloatingRange = Schema<"FloatingRangeView">;
 
-export interface FloatingIp {
-  ip: string;
-  /** The physical network whose range contains the address. */
-  network: string;
-  /** `null` while the address is not attached. */
-  vm: string | null;
-  vm_name: string | null;
-  nic: string | null;
-  target_ip: string | null;
-  host_name: string | null;
-  problems: string[];
-}
+export type FloatingIp = Schema<"FloatingIpView">;
 
-export interface ApiAddress {
-  ip: string;
-  port: number;
-  url: string;
-  host_name: string | null;
-  status: "moving" | "active" | "failed" | "unassigned";
-  problem: string | null;
-  eligible_hosts: string[];
-}
+export type ApiAddress = Schema<"ApiAddressView">;
 
 export const INBOUND_PAGE = "/inbound-access";
 

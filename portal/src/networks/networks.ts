@@ -4,42 +4,13 @@ import { useEffect, useState } from "react";
 import { item } from "../api.ts";
 import { withPointInTime } from "../point-in-time.ts";
 import { useSession } from "../session.ts";
+import type { Schema } from "../schemas.ts";
 
-interface NetworkBase {
-  name: string;
-  mtu: number;
-  problems: { host_name: string; message: string }[];
-}
+export type OverlayNetwork = Extract<NetworkView, { kind: "overlay" }>;
 
-export interface OverlayNetwork extends NetworkBase {
-  kind: "overlay";
-  vni: number;
-  subnet: string;
-  /** `null` while IPv6 is off. */
-  ipv6_subnet: string | null;
-  gateway: string;
-  domain: string;
-  nat: boolean;
-  encrypted: boolean;
-  /** CIDRs of hosts, storage servers and fence devices that guests may reach. These are denied by default. */
-  allow: string[];
-  used_addresses: number;
-  total_addresses: number;
-}
+export type PhysicalNetwork = Extract<NetworkView, { kind: "physical" }>;
 
-export interface PhysicalNetwork extends NetworkBase {
-  kind: "physical";
-  /** `null` is the interface with each host's cluster address. */
-  uplink: string | null;
-  /** The uplinks of single hosts, by host name. */
-  host_uplinks: Record<string, string>;
-  /** `null` is untagged. */
-  vlan: number | null;
-  required: boolean;
-  profiles: Record<string, NicProfile>;
-}
-
-export type NetworkView = OverlayNetwork | PhysicalNetwork;
+export type NetworkView = Schema<"NetworkView">;
 
 /** Both bounds are included. */
 export interface Range<T> {
@@ -49,63 +20,24 @@ export interface Range<T> {
 
 export const NIC_FILTERS = ["mac", "vlan", "none"] as const;
 
-export interface NicProfile {
-  filter: (typeof NIC_FILTERS)[number];
-  /** The VLANs whose tagged frames pass. */
-  trunk: Range<number>[];
-}
+export type NicProfile = Schema<"NicProfile">;
 
-export interface AddressView {
-  ip: string;
-  ipv6: string | null;
-  mac: string;
-  vm: string;
-  vm_name: string;
-  nic: string;
-  dns_name: string | null;
-  host_name: string | null;
-}
+export type AddressView = Schema<"AddressView">;
 
-export interface NicView {
-  vm: string;
-  vm_name: string;
-  nic: string;
-  mac: string;
-  profile: string;
-  link_up: boolean;
-  host_name: string | null;
-}
+export type NicView = Schema<"NicView">;
 
 /** An overlay network has only `addresses`, and a physical network only `nics`. */
-export type NetworkDetails = NetworkView & { addresses: AddressView[]; nics: NicView[] };
+export type NetworkDetails = Schema<"NetworkDetails">;
 
-export interface HostCheck {
-  host_name: string;
-  /** The number of other hosts that this host exchanges frames with. */
-  peers: number;
-  problem: string | null;
-}
+export type HostCheck = Schema<"HostCheck">;
 
-export interface NetworkCheck {
-  hosts: HostCheck[];
-}
+export type NetworkCheck = Schema<"NetworkCheck">;
 
-export type Verdict = "allowed" | "unknown" | "blocked";
+export type Verdict = Schema<"TrafficVerdict">;
 
-export interface TrafficExplanation {
-  /** The worst verdict of the steps. */
-  verdict: Verdict;
-  steps: { verdict: Verdict; text: string }[];
-}
+export type TrafficExplanation = Schema<"TrafficExplanation">;
 
-export interface MacPoolView {
-  cluster: number;
-  cluster_name: string;
-  /** Empty if the cluster has no pool. */
-  ranges: Range<string>[];
-  used_addresses: number;
-  total_addresses: number;
-}
+export type MacPoolView = Schema<"MacPoolView">;
 
 /** The profile that every physical network has. A VM's spec omits it. */
 export const DEFAULT_PROFILE = "default";

@@ -1,37 +1,18 @@
 // Security groups from `/v1/security-groups`, and the form state and text form of their rules.
 
-import type { Range } from "./networks.ts";
 import { formatRanges, parseCidrs, parsePorts } from "./syntax.ts";
+import type { Schema } from "../schemas.ts";
 
 export const DIRECTIONS = ["in", "out"] as const;
 export const PROTOCOLS = ["tcp", "udp", "icmp", "any"] as const;
 
-export interface Rule {
-  direction: (typeof DIRECTIONS)[number];
-  protocol: (typeof PROTOCOLS)[number];
-  /** `null` is all ports. */
-  ports: Range<number> | null;
-  /** Without `cidr` and `group`, the peer can be any address. */
-  cidr: string | null;
-  group: string | null;
-}
+export type Rule = Schema<"SecurityRule">;
 
-export interface SecurityGroupView {
-  name: string;
-  rules: Rule[];
-  nic_count: number;
-}
+export type SecurityGroupView = Schema<"SecurityGroupView">;
 
-export interface GroupMember {
-  vm: string;
-  vm_name: string;
-  nic: string;
-  network: string;
-}
+export type GroupMember = Schema<"GroupMember">;
 
-export interface SecurityGroupDetails extends SecurityGroupView {
-  nics: GroupMember[];
-}
+export type SecurityGroupDetails = Schema<"SecurityGroupDetails">;
 
 export const GROUPS_PAGE = "/security-groups";
 export const GROUPS_API_PATH = `/v1${GROUPS_PAGE}`;

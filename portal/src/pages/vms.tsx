@@ -127,7 +127,7 @@ export function CreateButton() {
   const [, go] = useLocation();
   const { can_create_vms } = useSession();
   return (
-    <ActionButton may={can_create_vms && "possible"} onClick={() => go("/new-vm")}>
+    <ActionButton may={can_create_vms ? "possible" : undefined} onClick={() => go("/new-vm")}>
       {catalog.actions.createVm}
     </ActionButton>
   );

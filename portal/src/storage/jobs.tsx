@@ -7,16 +7,9 @@ import { Meter } from "../components/meter.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { RowMenu, RequestDialog } from "./dialogs.tsx";
+import type { Schema } from "../schemas.ts";
 
-interface JobView {
-  id: number;
-  kind: string;
-  subject: string;
-  vm: string | null;
-  status: string;
-  detail: string | null;
-  progress: { done_bytes: number; total_bytes: number };
-}
+type JobView = Schema<"JobView">;
 
 const LATEST = 5;
 
