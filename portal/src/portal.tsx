@@ -4,6 +4,7 @@ import { useEffect } from "react";
 import { Link, Route, Router, Switch, useLocation } from "wouter";
 import type { Session } from "./api.ts";
 import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
+import { AffinityGroupsPage } from "./pages/affinity-groups.tsx";
 import { ClustersPage } from "./pages/clusters.tsx";
 import { CreatePage } from "./pages/create.tsx";
 import { EventsPage } from "./pages/events.tsx";
@@ -16,6 +17,7 @@ import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
 import { NotFoundPage } from "./pages/not-found.tsx";
 import { Overview } from "./pages/overview.tsx";
+import { PoolsPage } from "./pages/pools.tsx";
 import { SecurityGroupPage } from "./pages/security-group.tsx";
 import { SecurityGroupsPage } from "./pages/security-groups.tsx";
 import { UsersPage } from "./pages/users.tsx";
@@ -95,6 +97,8 @@ function Pages() {
       <Route path="/hosts" component={HostsPage} />
       <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
       <Route path={CLUSTERS_PAGE} component={ClustersPage} />
+      <Route path="/pools" component={PoolsPage} />
+      <Route path="/affinity-groups" component={AffinityGroupsPage} />
       <Route path="/rehearse" component={SimulatePage} />
       <Route path="/networks" component={NetworksPage} />
       <Route path="/networks/:name">{({ name }) => <NetworkPage key={name} name={decodeURIComponent(name)} />}</Route>

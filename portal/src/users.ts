@@ -29,8 +29,15 @@ export interface ScopedRoleBinding extends RoleBinding {
 
 export interface DirectoryView {
   name: string;
-  protocol: { ldap?: { urls: string[] }; oidc?: { issuer: string } };
+  protocol: {
+    ldap?: { urls: string[]; base_dn: string } & Record<"group_base_dn" | "bind_dn" | "user_attribute", string | null>;
+    oidc?: { issuer: string; client_id: string } & Record<"scopes" | "user_claim" | "groups_claim", string | null>;
+  };
+  filters?: Record<"user_filter" | "group_filter", string | null>;
+  case_insensitive_groups?: string[];
 }
+
+export const directoryPath = (name: string) => `/v1/directories/${encodeURIComponent(name)}`;
 
 /** The directory name for users that the site itself stores. */
 export const LOCAL = "local";

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import type { Browser, Locator, Page } from "playwright-core";
 import { axeViolations, button, clippedText, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
+import { powerOffAndClose } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site } from "./site.ts";
 
@@ -28,7 +29,7 @@ export class Admin {
   async close(sheetName: string): Promise<void> {
     await this.sheet.print(this.browser, `../target/portal-${sheetName}-sheet.png`);
     await this.browser.close();
-    await this.site.close();
+    await powerOffAndClose(this.site);
   }
 
   /** Runs a CLI command whose arguments contain no spaces. */

@@ -23,7 +23,9 @@ const PAGES = [
   { path: "/networks", en: "Networks", ko: "네트워크", loaded: ".empty" },
   { path: "/storage", en: "Storage", ko: "스토리지", loaded: ".aside" },
   { path: "/events", en: "Events", ko: "이벤트", loaded: ".log li" },
-  { path: "/people", en: "Users", ko: "사용자", loaded: ".aside code" },
+  { path: "/people", en: "Users", ko: "사용자", loaded: ".checkbox" },
+  { path: "/pools", en: "Pools", ko: "풀", loaded: ".empty" },
+  { path: "/affinity-groups", en: "Affinity groups", ko: "선호도 그룹", loaded: ".empty" },
   { path: "/site", en: "Site settings", ko: "사이트 설정", loaded: ".facts .aside" },
 ] as const;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202egnp.exe";

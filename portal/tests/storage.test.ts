@@ -172,7 +172,7 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
     const [request, path] = [route.request(), new URL(route.request().url()).pathname];
     if (request.method() === "GET") {
       const domain = { id: "1", name: "fast", kind: "iscsi", location: "iqn.a LUN 1", status: "Active", keeper: null, space: null };
-      return route.fulfill({ json: { applied_seq: 1, items: [{ ...domain, place }] } });
+      return route.fulfill({ json: { applied_seq: 1, items: [{ ...domain, place, troubles: {} }] } });
     }
     const body = request.postDataJSON() as { dry_run?: boolean; place?: object };
     if (body.dry_run && path === "/v1/storage") return route.continue();
@@ -191,21 +191,36 @@ test("an iSCSI domain is added with several portals, which can be changed", asyn
   await page.goto(`${site.first.url}/storage`);
   await button(page, "Create storage domain").click();
   await dialog.getByLabel("Type").selectOption("iscsi");
-  const fields = { Name: "fast", Target: "iqn.a", "CHAP user": "lab", "CHAP password": "secret", LUNs: "1, 36001405aabbccdd" };
+  // Discovery needs open-iscsi, so the host's response is simulated.
+  await page.route("**/v1/iscsi-discoveries", (route) => {
+    const { portal } = route.request().postDataJSON() as { portal: string };
+    return route.fulfill({ json: { targets: portal === "127.0.0.1:3260" ? ["iqn.0", "iqn.a"] : [] } });
+  });
+  await dialog.getByLabel("Portals").fill("127.0.0.1");
+  await button(page, "Discover targets").click();
+  await dialog.getByRole("combobox", { name: "Target" }).selectOption("iqn.a");
+  const fields = { Name: "fast", "CHAP user": "lab", "CHAP password": "secret", LUNs: "1, 36001405aabbccdd" };
   for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label).fill(value);
   await dialog.getByLabel("Portals").fill("127.0.0.1, 127.0.0.1:3260");
   await dialog.getByText("is listed twice").waitFor();
   await dialog.getByLabel("Portals").fill("127.0.0.1, ::1");
   await dialog.getByText("is listed twice").waitFor({ state: "detached" });
   await sheet.take(page, "iSCSI");
+  assert.deepEqual(await axeViolations(page), []);
   assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage", body: { name: "fast", place, password: "secret" } });
 
   await button(page, "Actions for fast").click();
   await page.getByRole("menuitem", { name: "Edit portals" }).click();
   await sheet.take(page, "portals");
+  assert.deepEqual(await axeViolations(page), []);
   await dialog.getByRole("textbox").fill("[::1]:3261");
   assert.deepEqual(await submit(), { method: "PUT", path: "/v1/storage/1/portals", body: { portals: ["[::1]:3261"] } });
   await button(page, "Actions for fast").click();
-  await page.getByRole("menuitem", { name: "Extend" }).click();
+  await page.getByRole("menuitem", { name: "Add LUNs" }).click();
+  await dialog.getByRole("textbox").fill("2, 3");
+  assert.deepEqual(await axeViolations(page), []);
+  assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage/1/luns", body: { luns: ["2", "3"] } });
+  await button(page, "Actions for fast").click();
+  await page.getByRole("menuitem", { name: "Refresh LUN sizes" }).click();
   assert.deepEqual(await submit(), { method: "POST", path: "/v1/storage/1/grow", body: {} });
 });

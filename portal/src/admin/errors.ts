@@ -19,6 +19,7 @@ const REMEDIES: Record<keyof AdminCatalog["remedies"], RegExp> = {
   discover: /`quorate storage discover PORTAL` lists the targets/,
   scanListsAll: /--dry-run lists all/,
   force: /add --force/,
+  enlargePool: /enlarge it with `quorate pool set [^`]*`/,
   correctCredentials: /set the directory with the correct credentials/,
 };
 

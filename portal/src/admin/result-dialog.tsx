@@ -13,7 +13,7 @@ interface Props {
   isWide?: boolean;
 }
 
-function ResultDialog({ title, close, isWide = false, buttons, children }: Props & { buttons?: ReactNode; children: ReactNode }) {
+export function ResultDialog({ title, close, isWide = false, buttons, children }: Props & { buttons?: ReactNode; children: ReactNode }) {
   const catalog = useCatalog();
   const id = useId();
   return (

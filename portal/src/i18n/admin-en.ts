@@ -32,6 +32,7 @@ export const adminInEnglish = {
     discover: "“Discover targets” lists the targets",
     scanListsAll: "the scan lists all",
     force: "select “Force”",
+    enlargePool: "an admin can raise its number of VMs",
     correctCredentials: "correct them",
   },
   /** The labels of the fields for CLI flags. */

@@ -31,6 +31,7 @@ export const adminInKorean: typeof adminInEnglish = {
     discover: "“대상 검색”으로 대상을 확인하십시오",
     scanListsAll: "전체 목록은 검사 결과에 있습니다",
     force: "“강제”를 선택하십시오",
+    enlargePool: "관리자가 가상 머신 수를 늘릴 수 있습니다",
     correctCredentials: "올바른 값을 입력하십시오",
   },
   flags: {

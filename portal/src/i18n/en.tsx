@@ -4,8 +4,10 @@ import type { ReactNode } from "react";
 import type { HostStatus, VmStatus } from "../rows.ts";
 import type { Column } from "../search.ts";
 import { actionsInEnglish } from "./actions-en.ts";
+import { accessInEnglish } from "./access-en.ts";
 import { adminInEnglish } from "./admin-en.ts";
 import { clustersInEnglish } from "./clusters-en.ts";
+import { domainsInEnglish } from "./domains-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { hostAdminInEnglish } from "./host-admin-en.ts";
 import { hostNetworkInEnglish } from "./host-network-en.ts";
@@ -15,6 +17,7 @@ import { siteInEnglish } from "./site-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { usersInEnglish } from "./users-en.ts";
+import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
 import type { MessageCatalog } from "./event-text.ts";
 
 const plural = (count: number, one: string, many: string) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
@@ -352,6 +355,10 @@ export const en = {
   event: eventsInEnglish,
   actions: actionsInEnglish,
   admin: adminInEnglish,
+  access: accessInEnglish,
+  affinity: affinityInEnglish,
+  pools: poolsInEnglish,
+  domains: domainsInEnglish,
   site: siteInEnglish,
   hostAdmin: hostAdminInEnglish,
   clusters: clustersInEnglish,

@@ -4,8 +4,10 @@
 import type { ReactNode } from "react";
 import type { Catalog } from "./en.tsx";
 import { actionsInKorean } from "./actions-ko.ts";
+import { accessInKorean } from "./access-ko.ts";
 import { adminInKorean } from "./admin-ko.ts";
 import { clustersInKorean } from "./clusters-ko.ts";
+import { domainsInKorean } from "./domains-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
 import { hostAdminInKorean } from "./host-admin-ko.ts";
@@ -16,6 +18,7 @@ import { siteInKorean } from "./site-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
+import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
 import { reasonInKorean } from "./reasons-ko.ts";
 
@@ -325,6 +328,10 @@ export const ko: Catalog = {
   },
   event: eventsInKorean,
   admin: adminInKorean,
+  access: accessInKorean,
+  affinity: affinityInKorean,
+  pools: poolsInKorean,
+  domains: domainsInKorean,
   site: siteInKorean,
   hostAdmin: hostAdminInKorean,
   clusters: clustersInKorean,

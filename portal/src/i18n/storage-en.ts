@@ -22,7 +22,7 @@ export const storageInEnglish = {
   target: "Target",
   chapUser: "CHAP user (optional)",
   chapPassword: "CHAP password",
-  grow: "Extend",
+  grow: "Refresh LUN sizes",
   growMeans: "Enlarge a LUN on the array first. All hosts then rescan it, and the new space is added to the storage domain.",
   maintenanceMeans: "VMs and jobs cannot use the storage domain until it is activated.",
   disks: "Disks",

@@ -37,7 +37,7 @@ export const storageInKorean: typeof storageInEnglish = {
   target: "대상",
   chapUser: "CHAP 사용자(선택 사항)",
   chapPassword: "CHAP 암호",
-  grow: "확장",
+  grow: "LUN 크기 새로 고침",
   growMeans: "먼저 스토리지 어레이에서 LUN을 늘리십시오. 모든 호스트가 LUN을 다시 스캔하고 도메인에 새 공간이 추가됩니다.",
   maintenanceMeans: "활성화할 때까지 가상 머신과 작업에서 이 스토리지 도메인을 사용할 수 없습니다.",
   disks: "디스크",

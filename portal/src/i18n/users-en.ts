@@ -61,7 +61,7 @@ export const usersInEnglish = {
 
   directories: "Directories",
   directory: "Directory",
-  noDirectories: "No directories. To set up sign-in with LDAP, Active Directory or OpenID Connect, see `quorate directory --help`",
+  noDirectories: "No directories. Add one for sign-in with LDAP, Active Directory or OpenID Connect.",
 
   signInWith: (name: string) => `Sign in with ${name}`,
   otherMethods: "Use a link or an API token",

@@ -62,7 +62,7 @@ export const usersInKorean: typeof usersInEnglish = {
 
   directories: "디렉터리",
   directory: "디렉터리",
-  noDirectories: "LDAP, Active Directory, OpenID Connect 로그인 설정: `quorate directory --help`",
+  noDirectories: "디렉터리가 없습니다. LDAP, Active Directory, OpenID Connect로 로그인하려면 추가하십시오.",
 
   signInWith: (name) => `${name} 계정으로 로그인`,
   otherMethods: "링크 또는 API 토큰 사용",

@@ -10,6 +10,7 @@ import { Empty } from "../components/empty.tsx";
 import { HostMessage } from "../components/message.tsx";
 import { Page } from "../components/page.tsx";
 import { VmState } from "../components/status.tsx";
+import { MyPools } from "../pools/cards.tsx";
 import type { VmRow } from "../rows.ts";
 import { byName } from "../search.ts";
 import { useSession } from "../session.ts";
@@ -28,6 +29,7 @@ export function MyVmsPage() {
   if (vms.size > CARDS_MAX || address.has("q"))
     return (
       <VmsPage>
+        <MyPools />
         <MyQuotas />
       </VmsPage>
     );
@@ -41,6 +43,7 @@ export function MyVmsPage() {
             <Card key={row.id} row={row} />
           ))}
       </div>
+      <MyPools />
       <MyQuotas />
     </Page>
   );

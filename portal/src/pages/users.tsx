@@ -1,9 +1,11 @@
-// The page for users, roles and directories.
+// The page for users, roles, directories and API tokens.
 
 import EditIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
 import { useState } from "react";
 import { Link } from "wouter";
+import { Directories } from "../access/directories.tsx";
+import { Tokens } from "../access/tokens.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
 import { RemoveUserDialog, UserDialog } from "../actions/user.tsx";
 import { useItem } from "../item.ts";
@@ -12,7 +14,7 @@ import { Entries } from "../components/entries.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { SearchBox } from "../components/search-box.tsx";
 import { Roles } from "../components/roles.tsx";
-import type { DirectoryView, UserView } from "../users.ts";
+import type { UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 const GROUPS_SHOWN = 3;
@@ -26,6 +28,7 @@ export function UsersPage() {
     [texts.grantTitle, "quorate role grant operator --user alice --vm web1"],
     ["LDAP, Active Directory", "quorate directory set-ldap --help"],
     ["OpenID Connect", "quorate directory set-oidc --help"],
+    [catalog.access.createToken, "quorate token create --purpose viewer --ttl 30d"],
   ] as const;
   return (
     <Page title={texts.title} actions={<Commands of={commands} />}>
@@ -37,6 +40,7 @@ export function UsersPage() {
         </div>
         <div>
           <Directories />
+          <Tokens query={query} />
         </div>
       </div>
     </Page>
@@ -93,23 +97,6 @@ function Users({ query }: { query: string }) {
         ) : (
           <RemoveUserDialog name={dialogFor.remove} close={close} />
         ))}
-    </Section>
-  );
-}
-
-function Directories() {
-  const texts = useCatalog().users;
-  return (
-    <Section title={texts.directories}>
-      <Entries of={useItem<DirectoryView[]>("/v1/directories")} none={texts.noDirectories} text={({ name }) => name}>
-        {({ name, protocol: { ldap, oidc } }) => (
-          <li key={name} className="directory">
-            <strong>{name}</strong>
-            <span className="aside">{ldap ? "LDAP" : "OpenID Connect"}</span>
-            <code>{ldap?.urls.join(" ") ?? oidc?.issuer}</code>
-          </li>
-        )}
-      </Entries>
     </Section>
   );
 }

@@ -106,7 +106,9 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ["/security-groups", catalog.traffic.groups],
     ["/inbound-access", catalog.inbound.title, [forwards, floatingIps, apiAddress].join(", ")],
     ["/storage", catalog.storage.title],
-    ["/people", catalog.users.title],
+    ["/pools", catalog.pools.title],
+    ["/affinity-groups", catalog.affinity.title],
+    ["/people", catalog.users.title, [catalog.users.directories, catalog.access.tokens].join(", ")],
     ["/site", catalog.site.title, [catalog.ifLost, catalog.site.upgrade, catalog.site.webhooks.title, catalog.site.bundle].join(", ")],
   ];
   const has = (name: string) => name.toLowerCase().includes(text);

@@ -1,11 +1,13 @@
 // Page navigation: a sidebar of groups on desktops, and a bottom bar on phones, where "More" leads to the other pages.
 
 import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
+import CloneIcon from "@patternfly/react-icons/dist/esm/icons/clone-icon";
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
 import CogIcon from "@patternfly/react-icons/dist/esm/icons/cog-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-h-icon";
+import LinkIcon from "@patternfly/react-icons/dist/esm/icons/link-icon";
 import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
@@ -38,7 +40,11 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
     { entries: [{ to: "/", Icon: TachometerIcon, text: catalog.overview, isInBar: true }] },
     {
       title: groups.compute,
-      entries: [{ to: "/vms", Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true }],
+      entries: [
+        { to: "/vms", Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true },
+        { to: "/pools", Icon: CloneIcon, text: catalog.pools.title },
+        { to: "/affinity-groups", Icon: LinkIcon, text: catalog.affinity.title },
+      ],
     },
     {
       title: groups.infrastructure,

@@ -1,0 +1,48 @@
+// A field for CA certificates in PEM form, which can be pasted or read from a PEM or DER file.
+
+import { useState } from "react";
+import { Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+
+const FILE_MAX_BYTES = 64 << 10;
+
+function pemOf(bytes: Uint8Array): string {
+  // Windows exports DER, which starts with a SEQUENCE of a two-byte length.
+  if (bytes[0] !== 0x30 || bytes[1] !== 0x82) return new TextDecoder().decode(bytes);
+  const base64 = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+  return ["-----BEGIN CERTIFICATE-----", ...(base64.match(/.{1,64}/g) ?? []), "-----END CERTIFICATE-----"].join("\n");
+}
+
+export function CaField({ value, change, syntaxError }: { value: string; change: (pem: string) => void; syntaxError: string | false }) {
+  const texts = useCatalog().access;
+  const [isFileWrong, setFileWrong] = useState(false);
+  const load = async (file: File) => {
+    const pem = file.size > FILE_MAX_BYTES ? "" : pemOf(new Uint8Array(await file.arrayBuffer()));
+    const hasCertificate = pem.includes("-----BEGIN CERTIFICATE-----");
+    setFileWrong(!hasCertificate);
+    if (hasCertificate) change(pem);
+  };
+  return (
+    <>
+      <Field
+        label={texts.ca}
+        rows={2}
+        value={value}
+        change={(text) => {
+          setFileWrong(false);
+          change(text);
+        }}
+        means={texts.caHelp}
+        syntaxError={isFileWrong ? texts.noCertificate : syntaxError}
+      />
+      <input
+        type="file"
+        aria-label={texts.caFile}
+        onChange={({ target }) => {
+          const file = target.files?.[0];
+          if (file) load(file).catch(() => setFileWrong(true));
+        }}
+      />
+    </>
+  );
+}

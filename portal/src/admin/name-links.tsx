@@ -1,0 +1,25 @@
+// Links to the pages of the first few VMs or hosts of a list.
+
+import { Link } from "wouter";
+import { useCatalog } from "../i18n/index.ts";
+import { byName } from "../search.ts";
+
+const SHOWN = 12;
+
+export function NameLinks({ page, names }: { page: "/vms" | "/hosts"; names: readonly string[] }) {
+  const catalog = useCatalog();
+  if (names.length === 0) return catalog.none;
+  return (
+    <span className="links">
+      {names
+        .toSorted(byName)
+        .slice(0, SHOWN)
+        .map((name) => (
+          <Link key={name} href={`${page}/${encodeURIComponent(name)}`}>
+            {name}
+          </Link>
+        ))}
+      {names.length > SHOWN && <span className="aside">{catalog.more(names.length - SHOWN)}</span>}
+    </span>
+  );
+}

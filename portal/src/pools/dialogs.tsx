@@ -1,0 +1,102 @@
+// The dialogs that create or edit a pool, and that take one of its VMs.
+
+import { useLocation } from "wouter";
+import { isNameTaken, parseWhole, useDraft } from "../admin/draft.ts";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { write, type WriteRequest } from "../api.ts";
+import { changedFields } from "../clusters/clusters.ts";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { poolPath, type PoolView } from "./pools.ts";
+
+const FIELDS = { name: /^pool name:/, size: /^size:/ };
+/** The largest number that the request can carry. The host enforces the real limit. */
+const U32_MAX = 2 ** 32 - 1;
+
+interface Props {
+  title: string;
+  pool: PoolView | null;
+  /** A new pool must not have the name of one of these. */
+  known: readonly PoolView[];
+  close: () => void;
+}
+
+export function PoolDialog({ title, pool, known, close }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.pools;
+  const templates = useItem<{ name: string; version: number }[]>("/v1/templates").value?.map((it) => `${it.name}@${it.version}`);
+  const [draft, bind] = useDraft({
+    name: pool?.name ?? "",
+    template: pool?.template ?? "",
+    size: String(pool?.size ?? 1),
+    prestarted: String(pool?.prestarted ?? 0),
+    stateless: pool?.stateless ?? false,
+  });
+  const name = draft.name.trim();
+  const isTaken = isNameTaken(name, known);
+  const [size, prestarted] = [parseWhole(draft.size, 0, U32_MAX), parseWhole(draft.prestarted, 0, U32_MAX)];
+  const isComplete = name && !isTaken && draft.template && size !== null && prestarted !== null;
+  const definition = isComplete ? { template: draft.template, size, prestarted, stateless: draft.stateless } : null;
+  const body = definition && pool ? changedFields<typeof definition>(pool, definition) : definition;
+  const choices = (templates ?? (pool ? [pool.template] : [])).map((it) => [it, it] as const);
+  return (
+    <FormDialog
+      title={title}
+      does={pool ? catalog.actions.save : catalog.actions.create}
+      request={body && { method: "PUT", path: poolPath(name), body }}
+      fields={FIELDS}
+      close={close}
+    >
+      {(errorOf) => (
+        <>
+          {!pool && (
+            <Field
+              label={catalog.columns.name}
+              {...bind("name")}
+              syntaxError={isTaken ? catalog.admin.nameTaken : errorOf("name")}
+              isRequired
+              autoFocus
+            />
+          )}
+          <Choice label={texts.template} {...bind("template")} of={pool ? choices : [["", texts.selectTemplate], ...choices]} />
+          {templates?.length === 0 && <p className="aside">{texts.noTemplates}</p>}
+          <Field
+            label={texts.size}
+            type="number"
+            {...bind("size")}
+            means={texts.sizeHelp}
+            syntaxError={size === null ? texts.countSyntax : errorOf("size")}
+          />
+          <Field
+            label={texts.prestarted}
+            type="number"
+            {...bind("prestarted")}
+            means={texts.prestartedHelp}
+            syntaxError={prestarted === null && texts.countSyntax}
+          />
+          <Checkbox label={texts.stateless} {...bind("stateless")} means={texts.statelessHelp} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function TakeDialog({ pool, close }: { pool: PoolView; close: () => void }) {
+  const texts = useCatalog().pools;
+  const [, go] = useLocation();
+  const send = async (request: WriteRequest) => go(`/vms/${(await write(request)).id ?? ""}`);
+  return (
+    <FormDialog
+      title={texts.takeFrom(pool.name)}
+      does={texts.take}
+      request={{ method: "POST", path: `${poolPath(pool.name)}/take` }}
+      send={send}
+      close={close}
+    >
+      <p>
+        {texts.takeHelp} {pool.stateless && texts.statelessHelp}
+      </p>
+    </FormDialog>
+  );
+}

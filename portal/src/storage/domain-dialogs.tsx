@@ -1,0 +1,167 @@
+// The dialogs for an existing storage domain.
+
+import { useState } from "react";
+import { parseWhole, splitList, useDraft } from "../admin/draft.ts";
+import { reasonText } from "../admin/error-text.tsx";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { ResultDialog } from "../admin/result-dialog.tsx";
+import { changedFields } from "../clusters/clusters.ts";
+import { Checkbox, Field } from "../components/field.tsx";
+import { Facts } from "../components/page.tsx";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import type { DialogBaseProps } from "./dialogs.tsx";
+import { domainPath, type DomainView } from "./domain-view.ts";
+import { parsePortals, PortalsField } from "./iscsi.tsx";
+
+type Props = DialogBaseProps & { domain: DomainView };
+
+const GIB = 2 ** 30;
+
+export function DomainDetails({ domain, close }: { domain: DomainView; close: () => void }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.domains;
+  const { space, critical_bytes } = domain;
+  const iscsi = domain.place.block?.iscsi;
+  return (
+    <ResultDialog title={domain.name} close={close}>
+      <Facts
+        of={[
+          [catalog.columns.status, catalog.storage.status(domain.status)],
+          [texts.location, domain.location],
+          iscsi ? [catalog.storage.portals, splitList(iscsi.portal).join(", ")] : null,
+          space && [catalog.storage.size, `${format.bytes(space.total_bytes)}, ${catalog.free(format.bytes(space.free_bytes))}`],
+          [catalog.storage.disks, format.number(domain.disks)],
+          [texts.warning, `${domain.warning_percent} %`],
+          critical_bytes === null ? null : [texts.critical, format.bytes(critical_bytes)],
+          [texts.required, domain.required ? catalog.yes : catalog.no],
+          ["ID", domain.id],
+        ]}
+      />
+      {Object.entries(domain.troubles).map(([host, why]) => (
+        <p key={host} className="refused">
+          {host}: {reasonText(why, catalog)}
+        </p>
+      ))}
+    </ResultDialog>
+  );
+}
+
+export function EditDomainDialog({ domain, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.domains;
+  // Only changed fields are sent, so the rounding of this value never reaches the host.
+  const criticalGib = domain.critical_bytes === null ? "" : String(Number((domain.critical_bytes / GIB).toFixed(3)));
+  const before = {
+    name: domain.name,
+    warning: String(domain.warning_percent),
+    critical: criticalGib,
+    required: domain.required,
+    password: "",
+  };
+  const [draft, bind] = useDraft(before);
+  const changed = changedFields(before, draft);
+  const warning = parseWhole(draft.warning, 0, 100);
+  const critical = /^\d{1,6}(\.\d+)?$/.test(draft.critical) ? Math.round(Number(draft.critical) * GIB) : null;
+  const isCriticalWrong = changed?.critical !== undefined && critical === null;
+  const body = changed && {
+    name: changed.name?.trim(),
+    required: changed.required,
+    password: changed.password,
+    ...(changed.warning !== undefined && { warning_percent: warning }),
+    ...(changed.critical !== undefined && { critical_bytes: critical }),
+  };
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={catalog.actions.save}
+      request={body && warning !== null && !isCriticalWrong ? { method: "PATCH", path: domainPath(domain), body } : null}
+      fields={{ name: /^(storage name|name-taken):/ }}
+    >
+      {(errorOf) => (
+        <>
+          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+          <Field
+            label={texts.warning}
+            type="number"
+            unit="%"
+            {...bind("warning")}
+            means={texts.warningHelp}
+            syntaxError={warning === null && catalog.admin.wholeNumber(0, 100)}
+          />
+          <Field
+            label={texts.critical}
+            type="number"
+            unit="GiB"
+            {...bind("critical")}
+            means={texts.criticalHelp}
+            syntaxError={isCriticalWrong && texts.criticalSyntax}
+          />
+          <Checkbox label={texts.required} {...bind("required")} means={texts.requiredHelp} />
+          {domain.place.block?.iscsi?.user && (
+            <Field
+              label={catalog.storage.chapPassword}
+              type="password"
+              autoComplete="new-password"
+              {...bind("password")}
+              means={texts.passwordHelp}
+            />
+          )}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function AddLunsDialog({ domain, ...dialogProps }: Props) {
+  const texts = useCatalog().storage;
+  const [text, setText] = useState("");
+  const luns = splitList(text);
+  return (
+    <FormDialog
+      {...dialogProps}
+      request={luns.length > 0 ? { method: "POST", path: `${domainPath(domain)}/luns`, body: { luns } } : null}
+      fields={{ luns: /^(lun|storage-failed):/ }}
+    >
+      {(errorOf) => (
+        <Field
+          label={texts.luns}
+          value={text}
+          change={setText}
+          means={domain.place.block?.iscsi ? texts.iscsiLunsMean : texts.lunsMean}
+          syntaxError={errorOf("luns")}
+          isRequired
+          autoFocus
+        />
+      )}
+    </FormDialog>
+  );
+}
+
+export function PortalsDialog({ domain, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const [text, setText] = useState(splitList(domain.place.block?.iscsi?.portal ?? "").join(", "));
+  const portals = parsePortals(text);
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={catalog.actions.save}
+      request={portals.length > 0 ? { method: "PUT", path: `${domainPath(domain)}/portals`, body: { portals } } : null}
+      fields={{ portals: /^(portal|address):/ }}
+    >
+      {(errorOf) => <PortalsField value={text} change={setText} syntaxError={errorOf("portals")} />}
+    </FormDialog>
+  );
+}
+
+export function DeleteDomainDialog({ domain, ...dialogProps }: Props) {
+  const texts = useCatalog().domains;
+  const [force, setForce] = useState(false);
+  return (
+    <FormDialog {...dialogProps} isLossy request={{ method: "DELETE", path: domainPath(domain), body: { force } }}>
+      <p>{texts.deleteWarning(domain.disks)}</p>
+      <Checkbox label={texts.force} value={force} change={setForce} means={texts.forceDeleteHelp} />
+    </FormDialog>
+  );
+}

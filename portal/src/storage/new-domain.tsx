@@ -1,0 +1,203 @@
+// The dialogs that create and import a storage domain. Both ask for its name and location.
+
+import { useEffect, useRef, useState } from "react";
+import { splitList, useDraft } from "../admin/draft.ts";
+import { reasonText } from "../admin/error-text.tsx";
+import { type ErrorOf, FormDialog } from "../admin/form-dialog.tsx";
+import { refreshLists } from "../admin/seq.ts";
+import { postJson, type WriteRequest } from "../api.ts";
+import { STAY_OPEN } from "../components/dialog.tsx";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
+import { Facts } from "../components/page.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { useSignal } from "../signal.ts";
+import { site, streamState } from "../stream.ts";
+import type { DialogBaseProps } from "./dialogs.tsx";
+import { parsePortals, PortalsField, TargetField } from "./iscsi.tsx";
+
+type Kind = "local" | "shared" | "nfs" | "iscsi" | "block";
+const NFS_VERSIONS = ["4.2", "4.1", "4.0", "3"];
+const NAMES_SHOWN = 20;
+
+const FIELDS = {
+  name: /^storage name:|^name-taken: storage/i,
+  portals: /^(portal|address):/,
+  target: /^iscsi target:|cannot log in to iSCSI/,
+  user: /^chap user:/,
+  luns: /^lun:/,
+  path: /^(directory|nfs|nfs server|nfs path):/,
+};
+
+/** Returns the definition of the domain, which is `null` while it is incomplete, and a function that renders its fields. */
+function useDomainForm(isImport: boolean) {
+  const catalog = useCatalog();
+  const texts = catalog.domains;
+  const empty = { name: "", path: "", version: "", luns: "", portals: "", target: "", user: "", password: "" };
+  const [draft, bind] = useDraft<typeof empty & { kind: Kind }>({ ...empty, kind: isImport ? "nfs" : "local" });
+  const here = useSignal(streamState, (it) => it.host);
+  const host = useSignal(site, ({ hosts }) => [...hosts.values()].find((it) => it.name === here)?.id);
+  const { kind, password } = draft;
+  const [name, target, user] = [draft.name.trim(), draft.target.trim(), draft.user.trim()];
+  // A trailing slash is dropped, except that of an NFS server's root export.
+  const path = draft.path.trim().replace(/(?<=[^:/])\/+$/, "");
+  const [luns, portals] = [splitList(draft.luns), parsePortals(draft.portals)];
+  const isIscsi = kind === "iscsi";
+  const isBlock = isIscsi || kind === "block";
+  const place = {
+    local: { local: { host, path } },
+    shared: { shared: { path } },
+    nfs: { nfs: { export: path, version: draft.version || null } },
+    block: { block: { luns, iscsi: null } },
+    iscsi: { block: { luns, iscsi: { portal: portals.join(","), target, user: user || null } } },
+  }[kind];
+  const isComplete = name && (isBlock ? luns.length > 0 : path) && (!isIscsi || (portals.length > 0 && target && !user === !password));
+  const newLunsHelp = isIscsi ? catalog.storage.iscsiLunsMean : catalog.storage.lunsMean;
+  const fields = (errorOf: ErrorOf<keyof typeof FIELDS>) => (
+    <>
+      <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+      <Choice
+        label={catalog.storage.kind}
+        {...bind("kind")}
+        of={[
+          ["local", `${catalog.storage.local} (${here})`],
+          ["shared", catalog.storage.shared],
+          ["nfs", "NFS"],
+          ["iscsi", "iSCSI"],
+          ["block", catalog.storage.block],
+        ]}
+      />
+      {isIscsi && (
+        <>
+          <PortalsField {...bind("portals")} syntaxError={errorOf("portals")} />
+          <TargetField portal={portals[0]} {...bind("target")} syntaxError={errorOf("target")} />
+          <div className="side-by-side">
+            <Field label={catalog.storage.chapUser} {...bind("user")} syntaxError={errorOf("user")} />
+            <Field
+              label={catalog.storage.chapPassword}
+              {...bind("password")}
+              type="password"
+              autoComplete="new-password"
+              isRequired={user !== ""}
+            />
+          </div>
+        </>
+      )}
+      {isBlock ? (
+        <Field
+          label={catalog.storage.luns}
+          {...bind("luns")}
+          means={isImport ? texts.importLunsHelp : newLunsHelp}
+          syntaxError={errorOf("luns")}
+          isRequired
+        />
+      ) : (
+        <Field label={catalog.storage.path} {...bind("path")} means={texts.pathHelp[kind]} syntaxError={errorOf("path")} isRequired />
+      )}
+      {kind === "nfs" && (
+        <Choice
+          label={texts.nfsVersion}
+          {...bind("version")}
+          of={[["", catalog.actions.clusterChooses], ...NFS_VERSIONS.map((it) => [it, it] as const)]}
+        />
+      )}
+    </>
+  );
+  return { domain: isComplete ? { name, place, ...(isIscsi && user && { password }) } : null, fields };
+}
+
+export function CreateDomainDialog(dialogProps: DialogBaseProps) {
+  const { domain, fields } = useDomainForm(false);
+  return (
+    <FormDialog {...dialogProps} request={domain && { method: "POST", path: "/v1/storage", body: domain }} fields={FIELDS}>
+      {fields}
+    </FormDialog>
+  );
+}
+
+/** `DomainFound` of the API. */
+interface Contents {
+  name: string;
+  of_ovirt: boolean;
+  attached_elsewhere: boolean;
+  vms: string[];
+  templates: string[];
+  disks: number;
+  snapshots: number;
+  notes: string[];
+}
+
+/** The dry run mounts the storage or logs in to it, so it is a step of its own, and does not run while the user types. */
+export function ImportDomainDialog(dialogProps: DialogBaseProps) {
+  const catalog = useCatalog();
+  const texts = catalog.domains;
+  const { domain, fields } = useDomainForm(true);
+  const [scan, setScan] = useState<{ of: string; contents: Contents; force: boolean } | null>(null);
+  const current = scan?.of === JSON.stringify(domain) ? scan : null;
+  const send = async ({ path, body }: WriteRequest) => {
+    const contents = await postJson<Contents>(path, { ...body, dry_run: current === null });
+    if (current) refreshLists();
+    else setScan({ of: JSON.stringify(domain), contents, force: false });
+    return current ? null : STAY_OPEN;
+  };
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={current ? texts.importNow : texts.scan}
+      isLossy={current?.force === true}
+      request={domain && { method: "POST", path: "/v1/storage-imports", body: { domain, force: current?.force === true } }}
+      skipDryRun
+      fields={FIELDS}
+      send={send}
+    >
+      {(errorOf) => (
+        <>
+          {fields(errorOf)}
+          {current ? (
+            <ScanResult {...current} setForce={(force) => setScan({ ...current, force })} />
+          ) : (
+            <p className="aside">{texts.scanHelp}</p>
+          )}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+function ScanResult({ contents, force, setForce }: { contents: Contents; force: boolean; setForce: (force: boolean) => void }) {
+  const catalog = useCatalog();
+  const texts = catalog.domains;
+  const box = useRef<HTMLDivElement>(null);
+  useEffect(() => box.current?.focus(), []);
+  const list = (names: string[]) =>
+    [...names.slice(0, NAMES_SHOWN), ...(names.length > NAMES_SHOWN ? [catalog.more(names.length - NAMES_SHOWN)] : [])].join(", ") ||
+    catalog.none;
+  return (
+    <div ref={box} className="result" role="group" aria-label={texts.contents} tabIndex={-1}>
+      <h3>{texts.contents}</h3>
+      <Facts
+        of={[
+          [texts.formerName, `${contents.name}${contents.of_ovirt ? " (oVirt)" : ""}`],
+          [catalog.vms, list(contents.vms)],
+          [catalog.storage.templates, list(contents.templates)],
+          [catalog.storage.disks, contents.disks],
+          [catalog.storage.snapshots, contents.snapshots],
+        ]}
+      />
+      {contents.notes.map((note, index) => (
+        <p key={index}>{reasonText(note, catalog)}</p>
+      ))}
+      <p className="aside">
+        {texts.importHelp} {contents.of_ovirt && texts.ovirtHelp}
+      </p>
+      {contents.attached_elsewhere && <p className="banner">{texts.stillAttached}</p>}
+      {(contents.attached_elsewhere || contents.of_ovirt) && (
+        <Checkbox
+          label={texts.force}
+          value={force}
+          change={setForce}
+          means={`${texts.forceImportHelp} ${contents.of_ovirt ? texts.forceOvirtHelp : ""}`}
+        />
+      )}
+    </div>
+  );
+}
