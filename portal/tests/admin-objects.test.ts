@@ -104,6 +104,9 @@ test("a pool is created, edited and deleted, and a user with a role on it takes 
   await student.context.close();
 
   admin.cli("pool take lab");
+  await card("lab")
+    .getByText(/^Free\s*None$/)
+    .waitFor();
   await admin.click("Take VM");
   await admin.expectError(null, /all its VMs are taken; an admin can raise/);
   await admin.inspect("take");
@@ -261,6 +264,9 @@ test("an LDAP directory and an OpenID Connect provider are added, filtered, test
 
   admin.cli("role grant operator --group web@corp");
   await admin.choose("corp", "Test user");
+  await admin.fill({ "User name": "nobody" });
+  await admin.submitButton.click();
+  await admin.expectError(null, /“User base DN”/);
   await admin.fill({ "User name": "bob" });
   await admin.submitButton.click();
   await dialog.getByText(`uid=bob,${BASE}`).waitFor();
@@ -294,4 +300,24 @@ test("an LDAP directory and an OpenID Connect provider are added, filtered, test
   await admin.choose("corp", "Delete");
   await admin.submit();
   assert.equal(named("directory list", "corp"), undefined);
+});
+
+test("a viewer reads the administration pages, and is offered no change", async () => {
+  admin.cli("affinity create viewed --vms apart");
+  const { page, context, consoleErrors } = await visit(admin.browser);
+  await page.goto(`${admin.site.first.url}/#signin=${admin.cli("token create --purpose viewer").trim()}`);
+  const pages = {
+    "Affinity groups": "Create affinity group",
+    Pools: "Create pool",
+    Users: "Add directory",
+    "Site settings": "Create webhook",
+  };
+  for (const [name, control] of Object.entries(pages)) {
+    await page.getByRole("navigation").getByRole("link", { name }).click();
+    assert.ok(await button(page, control).isDisabled(), control);
+    if (name === "Affinity groups") await page.getByRole("region", { name: "viewed" }).waitFor();
+    assert.equal(await page.getByRole("button", { name: /^Actions for/ }).count(), 0, name);
+  }
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
 });

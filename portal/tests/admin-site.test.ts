@@ -106,12 +106,16 @@ test("the voters are set, and fencing is disarmed and armed", async () => {
 });
 
 test("state digests differ only if their hosts are at the same seq", () => {
-  const at = (seq: number, digest: string, head_hash = "h") => ({ name: "n", digest: { seq, digest, head_hash, feature_level: 1 } });
+  const at = (seq: number, digest: string, head_hash = "h") => ({
+    host: 1,
+    name: "n",
+    digest: { seq, digest, head_hash, feature_level: 1 },
+  });
   assert.equal(compareDigests([at(1, "a"), at(1, "a")]), "equal");
   assert.equal(compareDigests([at(1, "a"), at(2, "c"), at(1, "b")]), "different");
   assert.equal(compareDigests([at(1, "a"), at(1, "a", "other")]), "different");
   assert.equal(compareDigests([at(1, "a"), at(2, "b")]), "incomplete");
-  assert.equal(compareDigests([at(1, "a"), { name: "n", digest: null }]), "incomplete");
+  assert.equal(compareDigests([at(1, "a"), { host: 2, name: "n", digest: null }]), "incomplete");
 });
 
 test("a webhook is created with a secret that is shown once, resends events, and is deleted", async (t) => {

@@ -3,17 +3,18 @@
 import { useState } from "react";
 import { AdminMenu } from "../admin/admin-menu.tsx";
 import { useDraft } from "../admin/draft.ts";
-import { reasonText } from "../admin/error-text.tsx";
+import { ErrorText, reasonText } from "../admin/error-text.tsx";
 import { FormDialog } from "../admin/form-dialog.tsx";
-import { read, type WriteRequest } from "../api.ts";
-import { STAY_OPEN } from "../components/dialog.tsx";
+import { read } from "../api.ts";
+import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
 import { Entries } from "../components/entries.tsx";
 import { Field } from "../components/field.tsx";
 import { Facts, Section } from "../components/page.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
-import { directoryPath, type DirectoryView, type Role } from "../users.ts";
+import { directoryPath, type DirectoryView } from "../users.ts";
 import { DirectoryDialog } from "./directory-dialog.tsx";
 
 type Props = DialogBaseProps & { directory: DirectoryView };
@@ -93,67 +94,44 @@ function FiltersDialog({ directory, ...dialogProps }: Props) {
   );
 }
 
-interface UserReport {
-  user: string;
-  dn: string;
-  full_name: string;
-  groups: { name: string; has_role: boolean }[];
-  site_role: Role | null;
-  problems: string[];
-}
+type UserReport = Schema<"DirectoryUserReport">;
 
 function TestUserDialog({ directory, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const texts = catalog.access;
   const [user, setUser] = useState("");
   const [report, setReport] = useState<UserReport | null>(null);
-  const lookUp = async ({ path }: WriteRequest) => {
+  const [error, setError] = useState<Error | null>(null);
+  const lookUp = async () => {
     setReport(null);
-    setReport(await read<UserReport>(path));
+    setError(null);
+    const path = `${directoryPath(directory.name)}/users/${encodeURIComponent(user.trim())}`;
+    await read<UserReport>(path).then(setReport, (error: unknown) => setError(error as Error));
     return STAY_OPEN;
   };
-  const path = `${directoryPath(directory.name)}/users/${encodeURIComponent(user.trim())}`;
   const groups = report?.groups.map(({ name, has_role }) => <p key={name}>{has_role ? texts.groupWithRole(name) : name}</p>);
-  // `lookUp` only reads the path, so the method has no effect.
   return (
-    <FormDialog
-      {...dialogProps}
-      request={user.trim() ? { method: "POST", path } : null}
-      skipDryRun
-      fields={{ user: /^not-found:/ }}
-      send={lookUp}
-    >
-      {(errorOf) => (
-        <>
-          <Field
-            label={catalog.users.userName}
-            value={user}
-            change={setUser}
-            means={texts.testUserHelp}
-            syntaxError={errorOf("user")}
-            isRequired
-            autoFocus
+    <Dialog {...dialogProps} isReady={user.trim() !== ""} submit={lookUp}>
+      <Field label={catalog.users.userName} value={user} change={setUser} means={texts.testUserHelp} isRequired autoFocus />
+      {error && <ErrorText error={error} />}
+      <div className="result" aria-live="polite">
+        {report && (
+          <Facts
+            of={[
+              [catalog.users.user, report.user],
+              [catalog.users.fullName, report.full_name],
+              ["DN", report.dn],
+              [texts.groups, groups?.length ? groups : catalog.none],
+              [texts.siteRole, report.site_role ? catalog.users.roleNames[report.site_role] : catalog.none],
+            ]}
           />
-          <div className="result" aria-live="polite">
-            {report && (
-              <Facts
-                of={[
-                  [catalog.users.user, report.user],
-                  [catalog.users.fullName, report.full_name],
-                  ["DN", report.dn],
-                  [texts.groups, groups?.length ? groups : catalog.none],
-                  [texts.siteRole, report.site_role ? catalog.users.roleNames[report.site_role] : catalog.none],
-                ]}
-              />
-            )}
-            {report?.problems.map((problem) => (
-              <p key={problem} className="refused">
-                {reasonText(problem, catalog)}
-              </p>
-            ))}
-          </div>
-        </>
-      )}
-    </FormDialog>
+        )}
+        {report?.problems.map((problem) => (
+          <p key={problem} className="refused">
+            {reasonText(problem, catalog)}
+          </p>
+        ))}
+      </div>
+    </Dialog>
   );
 }

@@ -13,20 +13,12 @@ import { Section } from "../components/page.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { type Role, ROLES, type UserView } from "../users.ts";
 
-interface TokenView {
-  id: number;
-  purpose: Role | "join" | "user";
-  status: "valid" | "expired" | "used" | "revoked";
-  expires: string;
-  note: string;
-  /** Only a browser session has this field. */
-  signed_in_by?: unknown;
-  user?: string;
-  created_by?: string;
-}
+/** The schema has no `created_by`, and types `purpose` as any string. */
+type TokenView = Schema<"TokenView"> & { purpose: Role | "join" | "user"; created_by?: string };
 
 const DAY_MS = 86_400_000;
 const LIFETIME_DAYS = [1, 7, 30, 90, 365, 1095];

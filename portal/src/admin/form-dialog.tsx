@@ -56,7 +56,11 @@ export function FormDialog<F extends string>({ request, skipDryRun = false, fiel
   return (
     <Dialog {...dialogProps} isReady={request !== null && !dryRun.error} submit={submit}>
       {form}
-      {error && !(rejected && shown.has(rejected)) && <ErrorText error={error} />}
+      {error && !(rejected && shown.has(rejected)) && (
+        <div className="form-error">
+          <ErrorText error={error} />
+        </div>
+      )}
     </Dialog>
   );
 }

@@ -9,15 +9,12 @@ import { Entries } from "../components/entries.tsx";
 import { Section } from "../components/page.tsx";
 import { StatusIcon } from "../components/status.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import type { Schema } from "../schemas.ts";
 import { DialogButton } from "../storage/dialogs.tsx";
 import type { HostView } from "../views.ts";
 import { FenceDeviceDialog } from "./fence-dialog.tsx";
 
-interface TestResult {
-  device: string;
-  power: "on" | "off" | null;
-  error: string | null;
-}
+type TestResult = Schema<"DeviceAnswer">;
 
 export function FenceDevices({ host }: { host: HostView }) {
   const catalog = useCatalog();
@@ -78,7 +75,7 @@ function TestResults({ results }: { results: TestResult[] }) {
   const texts = catalog.hostAdmin;
   return (
     <ul className="entries" aria-live="polite">
-      {results.map(({ device, power, error }) => (
+      {results.map(({ device, power, error = null }) => (
         <li key={device} className="record">
           <p className="state">
             <StatusIcon tone={error === null ? "good" : "bad"} />

@@ -1,14 +1,7 @@
-// VM pools as hosts list them (`hostd/api/src/storage/template.rs`).
+// VM pools as hosts list them.
 
-export interface PoolView {
-  name: string;
-  /** `NAME@VERSION`. */
-  template: string;
-  size: number;
-  prestarted: number;
-  stateless: boolean;
-  /** For each VM name, whether a user has taken the VM. */
-  vms: Record<string, boolean>;
-}
+import type { Schema } from "../schemas.ts";
+
+export type PoolView = Schema<"PoolView">;
 
 export const poolPath = (name: string) => `/v1/pools/${encodeURIComponent(name)}`;

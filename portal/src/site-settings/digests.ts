@@ -1,10 +1,8 @@
 // Compares the response of `GET /v1/state/digest`. Only hosts at the same seq can be compared.
 
-export interface HostDigest {
-  name: string;
-  digest: { seq: number; digest: string; head_hash: string; feature_level: number } | null;
-  unreachable?: string;
-}
+import type { Schema } from "../schemas.ts";
+
+export type HostDigest = Schema<"HostDigest">;
 
 export function compareDigests(hosts: readonly HostDigest[]): "equal" | "different" | "incomplete" {
   const bySeq = new Map<number, string>();

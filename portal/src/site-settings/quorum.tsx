@@ -9,16 +9,13 @@ import { Facts, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
+import type { Schema } from "../schemas.ts";
 import { byName } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { type DialogBaseProps, DialogButton } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 
-interface SpmView {
-  data_center_name: string;
-  host_name: string | null;
-  token: number | null;
-}
+type SpmView = Schema<"SpmView">;
 
 export function Quorum() {
   const catalog = useCatalog();
@@ -37,7 +34,7 @@ export function Quorum() {
           [texts.voters, voters.join(", ") || catalog.none],
           [
             catalog.spm,
-            spms.value?.map(({ data_center_name, host_name, token }) => (
+            spms.value?.map(({ data_center_name, host_name, token = null }) => (
               <p key={data_center_name}>
                 {host_name ?? catalog.none} <span className="aside">{texts.spmOf(data_center_name, token)}</span>
               </p>

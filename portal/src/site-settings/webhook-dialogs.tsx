@@ -11,17 +11,10 @@ import { read, write, type WriteRequest } from "../api.ts";
 import { STAY_OPEN } from "../components/dialog.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import type { Schema } from "../schemas.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 
-export interface WebhookView {
-  name: string;
-  /** Without its credentials, path and query. */
-  url: string;
-  kinds: string[];
-  cloud_events: boolean;
-  delivered_seq: number;
-  stuck: { since: string; why: string } | null;
-}
+export type WebhookView = Schema<"WebhookView">;
 
 export const webhookPath = (name: string) => `/v1/webhooks/${encodeURIComponent(name)}`;
 

@@ -11,7 +11,7 @@ import { Facts } from "../components/page.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
-import { domainPath, type DomainView } from "./domain-view.ts";
+import { domainPath, type DomainView, iscsiOf } from "./domain-view.ts";
 import { parsePortals, PortalsField } from "./iscsi.tsx";
 
 type Props = DialogBaseProps & { domain: DomainView };
@@ -22,8 +22,8 @@ export function DomainDetails({ domain, close }: { domain: DomainView; close: ()
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.domains;
-  const { space, critical_bytes } = domain;
-  const iscsi = domain.place.block?.iscsi;
+  const { space = null, critical_bytes = null } = domain;
+  const iscsi = iscsiOf(domain);
   return (
     <ResultDialog title={domain.name} close={close}>
       <Facts
@@ -52,7 +52,7 @@ export function EditDomainDialog({ domain, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const texts = catalog.domains;
   // Only changed fields are sent, so the rounding of this value never reaches the host.
-  const criticalGib = domain.critical_bytes === null ? "" : String(Number((domain.critical_bytes / GIB).toFixed(3)));
+  const criticalGib = typeof domain.critical_bytes === "number" ? String(Number((domain.critical_bytes / GIB).toFixed(3))) : "";
   const before = {
     name: domain.name,
     warning: String(domain.warning_percent),
@@ -99,7 +99,7 @@ export function EditDomainDialog({ domain, ...dialogProps }: Props) {
             syntaxError={isCriticalWrong && texts.criticalSyntax}
           />
           <Checkbox label={texts.required} {...bind("required")} means={texts.requiredHelp} />
-          {domain.place.block?.iscsi?.user && (
+          {iscsiOf(domain)?.user && (
             <Field
               label={catalog.storage.chapPassword}
               type="password"
@@ -129,7 +129,7 @@ export function AddLunsDialog({ domain, ...dialogProps }: Props) {
           label={texts.luns}
           value={text}
           change={setText}
-          means={domain.place.block?.iscsi ? texts.iscsiLunsMean : texts.lunsMean}
+          means={iscsiOf(domain) ? texts.iscsiLunsMean : texts.lunsMean}
           syntaxError={errorOf("luns")}
           isRequired
           autoFocus
@@ -141,7 +141,7 @@ export function AddLunsDialog({ domain, ...dialogProps }: Props) {
 
 export function PortalsDialog({ domain, ...dialogProps }: Props) {
   const catalog = useCatalog();
-  const [text, setText] = useState(splitList(domain.place.block?.iscsi?.portal ?? "").join(", "));
+  const [text, setText] = useState(splitList(iscsiOf(domain)?.portal ?? "").join(", "));
   const portals = parsePortals(text);
   return (
     <FormDialog

@@ -11,7 +11,7 @@ import { Section } from "../components/page.tsx";
 import { type Catalog, useCatalog } from "../i18n/index.ts";
 import { DialogButton, type RowAction, RowMenu } from "./dialogs.tsx";
 import { AddLunsDialog, DeleteDomainDialog, DomainDetails, EditDomainDialog, PortalsDialog } from "./domain-dialogs.tsx";
-import { domainPath, type DomainView } from "./domain-view.ts";
+import { domainPath, type DomainView, iscsiOf } from "./domain-view.ts";
 import { CreateDomainDialog, ImportDomainDialog } from "./new-domain.tsx";
 
 export function Domains() {
@@ -81,9 +81,9 @@ function actionsOf(domain: DomainView, catalog: Catalog): RowAction[] {
   const actions: (RowAction | false)[] = [
     { text: texts.showDetails, dialog: ({ close }) => <DomainDetails domain={domain} close={close} /> },
     { text: catalog.actions.change, dialog: (props) => <EditDomainDialog {...props} domain={domain} /> },
-    place.block !== undefined && { text: texts.addLuns, dialog: (props) => <AddLunsDialog {...props} domain={domain} /> },
-    place.block !== undefined && grow,
-    Boolean(place.block?.iscsi) && { text: catalog.storage.setPortals, dialog: (props) => <PortalsDialog {...props} domain={domain} /> },
+    "block" in place && { text: texts.addLuns, dialog: (props) => <AddLunsDialog {...props} domain={domain} /> },
+    "block" in place && grow,
+    iscsiOf(domain) !== null && { text: catalog.storage.setPortals, dialog: (props) => <PortalsDialog {...props} domain={domain} /> },
     status !== "Maintenance" && enter(catalog.actions.host.maintenance, "maintenance", catalog.storage.maintenanceMeans),
     status !== "Active" && enter(catalog.actions.host.activate, "active", texts.activateHelp),
     status !== "Detached" && enter(texts.detach, "detached", texts.detachHelp),

@@ -10,6 +10,7 @@ import { STAY_OPEN } from "../components/dialog.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { Facts } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import type { Schema } from "../schemas.ts";
 import { useSignal } from "../signal.ts";
 import { site, streamState } from "../stream.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
@@ -114,17 +115,7 @@ export function CreateDomainDialog(dialogProps: DialogBaseProps) {
   );
 }
 
-/** `DomainFound` of the API. */
-interface Contents {
-  name: string;
-  of_ovirt: boolean;
-  attached_elsewhere: boolean;
-  vms: string[];
-  templates: string[];
-  disks: number;
-  snapshots: number;
-  notes: string[];
-}
+type Contents = Schema<"DomainFound">;
 
 /** The dry run mounts the storage or logs in to it, so it is a step of its own, and does not run while the user types. */
 export function ImportDomainDialog(dialogProps: DialogBaseProps) {
