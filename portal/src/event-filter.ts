@@ -1,6 +1,7 @@
 // The severity of events, and the search on the Events page.
 
 import type { CommandEvents, EventView } from "./events.ts";
+import { changeOf, TASK_EVENT_KINDS } from "./tasks/tasks.ts";
 
 export type Severity = "normal" | "warning" | "error";
 
@@ -18,6 +19,15 @@ export const WARNING_KINDS = [
   "HostNetworkChangeEnded",
   "AuditRecordsDropped",
   "ApiAddressFailed",
+];
+/** The kinds that can be warnings or errors. */
+export const PROBLEM_KINDS = [
+  ...new Set([
+    ...ERROR_KINDS,
+    ...WARNING_KINDS,
+    "HostOverlayChanged",
+    ...TASK_EVENT_KINDS.filter((kind) => /Ended|Aborted|Answered/.test(kind)),
+  ]),
 ];
 const ORDERLY_EXITS: unknown[] = ["guest_powered_off", "powered_off"];
 
@@ -45,8 +55,10 @@ export function overlayProblems(data: EventView["data"]): { errors: string[]; no
   };
 }
 
-function isWarning({ kind, data }: EventView): boolean {
-  if (kind === "HostNetworkChangeEnded") return typeof data.failure === "string";
+function isWarning(event: EventView): boolean {
+  const { kind, data } = event;
+  const task = changeOf(event);
+  if (task) return task.status === "failed";
   if (kind !== "HostOverlayChanged") return WARNING_KINDS.includes(kind);
   const { errors, noLink, unreachable } = overlayProblems(data);
   return errors.length > 0 || noLink.length > 0 || unreachable.length > 0;
@@ -61,9 +73,9 @@ export function severityOf({ events }: CommandEvents): Severity {
 /** Every word of `query` must occur in the actor, the address, or the kind, data or entity names of an event. */
 export function matches({ actor, address, events }: CommandEvents, query: string, nameOf: (entity: string) => string | undefined): boolean {
   const fold = (text: string) => text.normalize("NFC").toLowerCase();
-  const catalog = fold(query).split(/\s+/).filter(Boolean);
-  if (catalog.length === 0) return true;
+  const words = fold(query).split(/\s+/).filter(Boolean);
+  if (words.length === 0) return true;
   const parts = events.flatMap(({ kind, entities, data }) => [kind, JSON.stringify(data), ...entities.map((it) => nameOf(it) ?? it)]);
   const text = fold([actor, address ?? "", ...parts].join(" "));
-  return catalog.every((word) => text.includes(word));
+  return words.every((word) => text.includes(word));
 }

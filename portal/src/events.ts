@@ -1,6 +1,6 @@
 // The event log grouped by command: one request from a user or host, with all the events that it produced.
 
-import { useCallback, useEffect, useRef, useState } from "react";
+import { useEffect, useState } from "react";
 import { call } from "./api.ts";
 import { sanitizeJson } from "./sanitize.ts";
 import { SseParser } from "./sse.ts";
@@ -22,21 +22,26 @@ export interface CommandEvents {
 interface Log {
   /** Newest first; `null` until loaded. */
   commands: CommandEvents[] | null;
-  /** Older commands may exist. */
-  hasMore: boolean;
+  /** The commands up to this seq are not loaded. */
+  after: number;
   error: Error | null;
 }
 
-/** The number of batches in the first read and in each "older" page. */
-const PAGE_SIZE = 200;
+type Filter = "entity" | "actor" | "kind";
+
+/** The number of batches in the first read and in each "older" page. Few batches match a filter, so it covers more. */
+const PAGE_SIZES = { none: 200, kind: 10_000, entity: Infinity, actor: Infinity };
 const READ_INTERVAL_MS = 1_000;
-/** Use `quorate events` to search beyond this limit. */
+/** New commands displace the oldest ones beyond this limit. */
 const SHOWN_MAX = 2_000;
 
-/** Follows the tail of the log; `older` loads earlier commands. `term` filters by entity (`vm/<id>`) or by actor. */
-export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & { older: () => void } {
-  const [log, setLog] = useState<Log>({ commands: null, hasMore: false, error: null });
-  const oldest = useRef(0);
+/**
+ * Follows the tail of the log; `older` loads earlier commands, by default one page. `term` filters by entity (`vm/<id>`),
+ * by actor or by kinds. A component that changes the filter needs a new `key`.
+ */
+export function useLog(term?: string, by: Filter = "entity"): Log & { hasMore: boolean; older: (batches?: number) => void } {
+  const [log, setLog] = useState<Log>({ commands: null, after: 0, error: null });
+  const pageSize = PAGE_SIZES[term ? by : "none"];
   useEffect(() => {
     const stop = new AbortController();
     let [newest, isWaiting] = [-1, false];
@@ -44,17 +49,11 @@ export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & 
       const { seq } = site.value;
       if (isWaiting || seq === newest || !isReadable(streamState.value)) return;
       isWaiting = true;
-      // A filtered result is small and is served from an index.
-      const after = newest >= 0 ? newest : term ? 0 : Math.max(0, seq - PAGE_SIZE);
-      if (newest < 0) oldest.current = after;
+      const after = newest >= 0 ? newest : Math.max(0, seq - pageSize);
       readAfter(after, term ? { [by]: term } : {}, stop.signal, pointInTime === null ? Infinity : seq)
         .then((commands) => {
           newest = Math.max(seq, commands.at(-1)?.seq ?? 0);
-          setLog((before) => ({
-            commands: [...commands.reverse(), ...(before.commands ?? [])].slice(0, SHOWN_MAX),
-            hasMore: oldest.current > 0,
-            error: null,
-          }));
+          setLog((before) => withNewer(before.commands ? before : { ...before, after }, commands));
         })
         .catch((error: unknown) => {
           if (!stop.signal.aborted) setLog((before) => ({ ...before, error: error as Error }));
@@ -72,17 +71,24 @@ export function useLog(term?: string, by: "entity" | "actor" = "entity"): Log & 
       stop.abort();
       for (const end of ends) end();
     };
-  }, [term, by]);
-  const older = useCallback(() => {
-    const [before, after] = [oldest.current, Math.max(0, oldest.current - PAGE_SIZE)];
-    readAfter(after, term ? { [by]: term } : {}, undefined, before)
-      .then((commands) => {
-        oldest.current = after;
-        setLog((log) => ({ commands: [...(log.commands ?? []), ...commands.reverse()], hasMore: after > 0, error: null }));
-      })
-      .catch((error: unknown) => setLog((log) => ({ ...log, error: error as Error })));
-  }, [term, by]);
-  return { ...log, older };
+  }, [term, by, pageSize]);
+  const older = (batches = pageSize) => {
+    const [last, after] = [log.after, Math.max(0, log.after - batches)];
+    readAfter(after, term ? { [by]: term } : {}, undefined, last).then(
+      // The response to a second click must not add the same commands again.
+      (older) =>
+        setLog((log) => (log.after === last ? { commands: [...(log.commands ?? []), ...older.toReversed()], after, error: null } : log)),
+      (error: unknown) => setLog((log) => ({ ...log, error: error as Error })),
+    );
+  };
+  return { ...log, hasMore: log.after > 0, older };
+}
+
+/** Adds `newer`, which is oldest first. The commands that the user has loaded stay as many as they are. */
+function withNewer({ commands, after }: Log, newer: CommandEvents[]): Log {
+  const all = [...newer.toReversed(), ...(commands ?? [])];
+  const limit = Math.max(SHOWN_MAX, commands?.length ?? 0);
+  return { commands: all.slice(0, limit), after: all[limit]?.seq ?? after, error: null };
 }
 
 function readAfter(after: number, filter: Record<string, string>, signal?: AbortSignal, last?: number): Promise<CommandEvents[]> {

@@ -7,6 +7,7 @@ import "./styles/components.css";
 import "./styles/pages.css";
 import "./styles/tables.css";
 import "./styles/actions.css";
+import "./styles/tasks.css";
 import "./styles/users.css";
 import "./styles/networks.css";
 import "./styles/clusters.css";

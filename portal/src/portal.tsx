@@ -5,6 +5,7 @@ import { Link, Route, Router, Switch, useLocation } from "wouter";
 import type { Session } from "./api.ts";
 import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
 import { AffinityGroupsPage } from "./pages/affinity-groups.tsx";
+import { ChangesPage } from "./pages/changes.tsx";
 import { ClustersPage } from "./pages/clusters.tsx";
 import { CreatePage } from "./pages/create.tsx";
 import { EventsPage } from "./pages/events.tsx";
@@ -25,6 +26,7 @@ import { SimulatePage } from "./pages/simulate.tsx";
 import { SignIn } from "./pages/sign-in.tsx";
 import { SiteSettingsPage } from "./pages/site-settings.tsx";
 import { StoragePage } from "./pages/storage.tsx";
+import { TasksPage } from "./pages/tasks.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmsPage } from "./pages/vms.tsx";
 import { Banners } from "./shell/banners.tsx";
@@ -36,6 +38,7 @@ import { base, pointInTime } from "./point-in-time.ts";
 import { initSession, useSeesSite, authState } from "./session.ts";
 import { useSignal } from "./signal.ts";
 import { streamState } from "./stream.ts";
+import { TASKS_PAGE } from "./tasks/tasks.ts";
 import { useCatalog } from "./i18n/index.ts";
 
 export function Portal() {
@@ -106,7 +109,9 @@ function Pages() {
       <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/inbound-access" component={InboundAccessPage} />
       <Route path="/storage" component={StoragePage} />
+      <Route path={TASKS_PAGE} component={TasksPage} />
       <Route path="/events" component={EventsPage} />
+      <Route path="/changes" component={ChangesPage} />
       <Route path="/people" component={UsersPage} />
       <Route path="/site" component={SiteSettingsPage} />
       <Route path="/more" component={MorePage} />

@@ -85,7 +85,8 @@ function Details({ command, formatter }: { command: CommandEvents; formatter: Lo
     <div className="details">
       <p>
         {catalog.batch(command.seq, format.exact(command.at), command.address)} ·{" "}
-        <a href={`/at/${command.seq}/`}>{catalog.past.siteThen}</a>
+        <a href={`/at/${command.seq}/`}>{catalog.past.siteThen}</a> ·{" "}
+        <Link href={`/changes?from=${command.seq}`}>{catalog.tasks.changes.since}</Link>
       </p>
       <ul>
         {command.events.map((event, index) => (
@@ -111,12 +112,14 @@ export function EventList({ events }: { events: readonly EventView[] }) {
   );
 }
 
-interface LogFormatter {
+export interface LogFormatter {
+  vm: (id: string) => ReactNode;
+  host: (id: unknown) => ReactNode;
   actor: (actor: string) => ReactNode;
   event: (event: EventView) => ReactNode;
 }
 
-function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): LogFormatter {
+export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): LogFormatter {
   const { vms, hosts, clusters } = useSignal(site);
   const format = useFormat();
   const host = (id: unknown) => {
@@ -130,6 +133,8 @@ function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, string>): 
     return name === undefined ? (names.get(id) ?? id.slice(0, 8)) : <Link href={`/vms/${encodeURIComponent(name)}`}>{name}</Link>;
   };
   return {
+    vm,
+    host,
     actor: (actor) => {
       // A user's name may contain slashes.
       const [kind = "", ...rest] = actor.split("/");

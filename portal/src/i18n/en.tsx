@@ -15,6 +15,7 @@ import { inboundInEnglish } from "./inbound-en.ts";
 import { networksInEnglish } from "./networks-en.ts";
 import { siteInEnglish } from "./site-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
+import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { usersInEnglish } from "./users-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
@@ -353,6 +354,7 @@ export const en = {
     }
   },
   event: eventsInEnglish,
+  tasks: tasksInEnglish,
   actions: actionsInEnglish,
   admin: adminInEnglish,
   access: accessInEnglish,

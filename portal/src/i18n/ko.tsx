@@ -16,6 +16,7 @@ import { inboundInKorean } from "./inbound-ko.ts";
 import { networksInKorean } from "./networks-ko.ts";
 import { siteInKorean } from "./site-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
+import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
@@ -327,6 +328,7 @@ export const ko: Catalog = {
     }
   },
   event: eventsInKorean,
+  tasks: tasksInKorean,
   admin: adminInKorean,
   access: accessInKorean,
   affinity: affinityInKorean,

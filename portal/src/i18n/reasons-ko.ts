@@ -471,6 +471,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     "오류로 일시 정지된 가상 머신은 마이그레이션할 수 없습니다",
   ],
   [/\ba hot-plug (?:or hot-unplug )?is in progress\b/g, "장치 핫플러그가 진행 중입니다"],
+  [/\bwaiting for the rest of the file\b/g, "파일의 나머지 부분을 기다리는 중"],
   // Affinity violations.
   [/^(\S+) is on another host$/g, "$1 가상 머신이 다른 호스트에 있음"],
   [/^(\S+) is on the same host$/g, "$1 가상 머신이 같은 호스트에 있음"],

@@ -1,75 +1,112 @@
 // The Events page, newest first.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import { ToggleGroup, ToggleGroupItem } from "@patternfly/react-core/dist/esm/components/ToggleGroup";
 import { useState } from "react";
 import { Link, useSearchParams } from "wouter";
-import { matches, severityOf } from "../event-filter.ts";
+import { matches, PROBLEM_KINDS, type Severity, severityOf } from "../event-filter.ts";
 import { isUserCommand, useLog } from "../events.ts";
-import { SEARCH_ID } from "../shell/shortcuts.ts";
+import { useFormat } from "../format.ts";
+import { ExportLogButton } from "../components/export-log.tsx";
 import { Log } from "../components/log.tsx";
 import { Page } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import { SearchBox } from "../components/search-box.tsx";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
 
+/** The batches that one click on "Search older events" loads. */
+const SEARCH_PAGE_SIZE = 10_000;
+const LINES_PER_PAGE = 200;
+const RANKS: Record<Severity, number> = { normal: 0, warning: 1, error: 2 };
+
+/** With `?by=USER`, shows all retained actions of that user. */
 export function EventsPage() {
   const user = useSearchParams()[0].get("by");
-  return <Events key={user} user={user} />;
+  const catalog = useCatalog();
+  const [onlyUsers, setOnlyUsers] = useState(false);
+  const [minSeverity, setMinSeverity] = useState<Severity>("normal");
+  const [query, setQuery] = useState("");
+  const severityItem = (severity: Severity, text: string) => (
+    <ToggleGroupItem
+      text={text}
+      isSelected={minSeverity === severity}
+      onChange={() => setMinSeverity(minSeverity === severity ? "normal" : severity)}
+    />
+  );
+  const actions = (
+    <>
+      <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>
+      <Link href="/changes">{catalog.tasks.changes.title}</Link>
+      <ExportLogButton />
+    </>
+  );
+  return (
+    <Page
+      title={user ? catalog.users.eventsOf(user) : catalog.events}
+      actions={user ? <Link href="/events">{catalog.allEvents}</Link> : actions}
+    >
+      <div className="filters">
+        <SearchBox label={catalog.searchEvents} query={query} change={setQuery} />
+        <ToggleGroup aria-label={catalog.severity.title} isCompact>
+          {severityItem("warning", catalog.severity.problems)}
+          {severityItem("error", catalog.tasks.events.errors)}
+        </ToggleGroup>
+        {!user && (
+          <ToggleGroup aria-label={catalog.whose} isCompact>
+            <ToggleGroupItem text={catalog.allSources} isSelected={!onlyUsers} onChange={() => setOnlyUsers(false)} />
+            <ToggleGroupItem text={catalog.onlyUsers} isSelected={onlyUsers} onChange={() => setOnlyUsers(true)} />
+          </ToggleGroup>
+        )}
+      </div>
+      <Events key={user ?? String(minSeverity === "normal")} user={user} onlyUsers={onlyUsers} minSeverity={minSeverity} query={query} />
+    </Page>
+  );
 }
 
-/** With `user`, shows all retained actions of that user. */
-function Events({ user }: { user: string | null }) {
+interface EventsProps {
+  user: string | null;
+  onlyUsers: boolean;
+  minSeverity: Severity;
+  query: string;
+}
+
+function Events({ user, onlyUsers, minSeverity, query }: EventsProps) {
   const catalog = useCatalog();
-  const { commands, hasMore, error, older } = useLog(user ? `user/${user}` : undefined, "actor");
-  const [onlyPeople, setOnlyPeople] = useState(false);
-  const [onlyProblems, setOnlyProblems] = useState(false);
-  const [query, setQuery] = useState("");
+  const texts = catalog.tasks.events;
+  const format = useFormat();
+  // The host filters by kind, so that a problem is found far beyond the latest page.
+  const kinds = minSeverity === "normal" ? undefined : PROBLEM_KINDS.join();
+  const { commands, hasMore, error, older } = useLog(user ? `user/${user}` : kinds, user ? "actor" : "kind");
+  const [shown, setShown] = useState(LINES_PER_PAGE);
   const { vms, hosts } = useSignal(site);
   const nameOf = (entity: string) => {
     const [noun, id = ""] = entity.split("/");
     return noun === "host" ? hosts.get(Number(id))?.name : vms.get(id)?.name;
   };
-  const shown = commands?.filter(
+  const found = commands?.filter(
     (command) =>
-      (!onlyPeople || isUserCommand(command)) && (!onlyProblems || severityOf(command) !== "normal") && matches(command, query, nameOf),
+      (!onlyUsers || isUserCommand(command)) && RANKS[severityOf(command)] >= RANKS[minSeverity] && matches(command, query, nameOf),
   );
-  const filter = (
-    <ToggleGroup aria-label={catalog.whose} isCompact>
-      <ToggleGroupItem text={catalog.allSources} isSelected={!onlyPeople} onChange={() => setOnlyPeople(false)} />
-      <ToggleGroupItem text={catalog.onlyUsers} isSelected={onlyPeople} onChange={() => setOnlyPeople(true)} />
-    </ToggleGroup>
-  );
+  const [isTruncated, oldest] = [(found?.length ?? 0) > shown, commands?.at(-1)];
+  const showOlder = () => {
+    if (!isTruncated) older(query ? SEARCH_PAGE_SIZE : undefined);
+    setShown(shown + LINES_PER_PAGE);
+  };
   return (
-    <Page
-      title={user ? catalog.users.eventsOf(user) : catalog.events}
-      actions={user ? <Link href="/events">{catalog.allEvents}</Link> : filter}
-    >
+    <>
       {error && <RequestError error={error} />}
-      <div className="search">
-        <SearchInput
-          searchInputId={SEARCH_ID}
-          aria-label={catalog.searchEvents}
-          placeholder={catalog.searchEvents}
-          value={query}
-          onChange={(_, value) => setQuery(value)}
-          onClear={() => setQuery("")}
-          resetButtonLabel={catalog.clear}
-        />
-        <ToggleGroup aria-label={catalog.severity.title} isCompact>
-          <ToggleGroupItem text={catalog.severity.problems} isSelected={onlyProblems} onChange={() => setOnlyProblems(!onlyProblems)} />
-        </ToggleGroup>
-      </div>
       <div className="panel">
-        {query && shown?.length === 0 ? <p className="aside">{catalog.nothingFound}</p> : <Log commands={shown} />}
+        {query && found?.length === 0 ? <p className="aside">{catalog.nothingFound}</p> : <Log commands={found?.slice(0, shown)} />}
       </div>
-      {hasMore && (
-        <Button variant="secondary" size="sm" onClick={older}>
-          {catalog.older}
+      {query && hasMore && oldest && <p className="aside searched">{texts.searchedBackTo(format.exact(oldest.at))}</p>}
+      {(hasMore || isTruncated) && (
+        <Button variant="secondary" size="sm" onClick={showOlder}>
+          {query ? texts.searchOlder : catalog.older}
         </Button>
       )}
-    </Page>
+    </>
   );
 }

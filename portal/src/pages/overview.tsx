@@ -15,6 +15,7 @@ import { StatusIcon, toneOf, VmState } from "../components/status.tsx";
 import type { HostRow, VmRow } from "../rows.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 const TASKS_SHOWN = 8;
@@ -103,7 +104,7 @@ function RunningTasks({ vms }: { vms: VmRow[] }) {
   const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
   return (
-    <Section title={catalog.runningTasks}>
+    <Section title={catalog.runningTasks} beside={<Link href={TASKS_PAGE}>{catalog.tasks.all}</Link>}>
       <ul className="lines">
         {vms.slice(0, TASKS_SHOWN).map((vm) => (
           <li key={vm.id}>

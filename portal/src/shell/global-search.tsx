@@ -11,6 +11,7 @@ import { firstOf, rowsOf } from "../search.ts";
 import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 interface SearchResult {
@@ -101,7 +102,9 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ["/vms", catalog.vms],
     ["/hosts", catalog.hosts],
     [CLUSTERS_PAGE, catalog.clusters.title, catalog.clusters.quota],
+    [TASKS_PAGE, catalog.tasks.title, catalog.storage.jobs],
     ["/events", catalog.events],
+    ["/changes", catalog.tasks.changes.title],
     ["/networks", catalog.networks.title],
     ["/security-groups", catalog.traffic.groups],
     ["/inbound-access", catalog.inbound.title, [forwards, floatingIps, apiAddress].join(", ")],

@@ -11,6 +11,7 @@ import LinkIcon from "@patternfly/react-icons/dist/esm/icons/link-icon";
 import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
+import TasksIcon from "@patternfly/react-icons/dist/esm/icons/clipboard-check-icon";
 import UsersIcon from "@patternfly/react-icons/dist/esm/icons/users-icon";
 import type { ComponentType } from "react";
 import { Link, useLocation } from "wouter";
@@ -18,6 +19,7 @@ import { CLUSTERS_PAGE } from "../clusters/clusters.ts";
 import { useFormat } from "../format.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
 
 interface PageEntry {
@@ -57,7 +59,10 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
     },
     {
       title: groups.activity,
-      entries: [{ to: "/events", Icon: BellIcon, text: catalog.events, isInBar: true }],
+      entries: [
+        { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title },
+        { to: "/events", also: ["/changes"], Icon: BellIcon, text: catalog.events, isInBar: true },
+      ],
     },
     {
       title: groups.administration,

@@ -12,7 +12,7 @@ import { useCatalog } from "../i18n/index.ts";
 
 const HOUR_MS = 3_600_000;
 /** Formats a time for a `datetime-local` input: local time without a zone. */
-const local = (ms: number) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+export const localTime = (ms: number) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
 
 export function TimePicker() {
   const catalog = useCatalog();
@@ -27,8 +27,8 @@ export function TimePicker() {
 
 function Choose({ close }: { close: () => void }) {
   const catalog = useCatalog();
-  const [time, setTime] = useState(() => local(Date.now() - HOUR_MS));
-  const [latest] = useState(() => local(Date.now()));
+  const [time, setTime] = useState(() => localTime(Date.now() - HOUR_MS));
+  const [latest] = useState(() => localTime(Date.now()));
   const at = Date.parse(time);
   const go = () => {
     location.assign(pageAt(new Date(at).toISOString()));

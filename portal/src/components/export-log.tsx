@@ -1,0 +1,49 @@
+// The button and the dialog that export the event log.
+
+import { useEffect, useRef, useState } from "react";
+import { ActionButton } from "../actions/action-button.tsx";
+import { download } from "../download.ts";
+import { readRawLog } from "../event-export.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { shellQuote } from "../sanitize.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { Sentence } from "./command.tsx";
+import { Dialog } from "./dialog.tsx";
+
+export function ExportLogButton() {
+  const texts = useCatalog().tasks.events;
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <>
+      <ActionButton variant="secondary" onClick={() => setOpen(true)}>
+        {texts.export}
+      </ActionButton>
+      {isOpen && <ExportDialog close={() => setOpen(false)} />}
+    </>
+  );
+}
+
+function ExportDialog({ close }: { close: () => void }) {
+  const texts = useCatalog().tasks.events;
+  const fileName = `quorate-${useSignal(site, (it) => it.site.name)}-events.log`;
+  const request = useRef<AbortController | null>(null);
+  useEffect(() => () => request.current?.abort(), []);
+  const submit = async () => {
+    request.current = new AbortController();
+    download(await readRawLog(request.current.signal), fileName);
+  };
+  return (
+    <Dialog
+      title={texts.export}
+      does={texts.download}
+      command={`quorate events export ${shellQuote(fileName)}`}
+      submit={submit}
+      close={close}
+    >
+      <p>
+        <Sentence text={texts.exportHelp} />
+      </p>
+    </Dialog>
+  );
+}

@@ -1,0 +1,37 @@
+// Downloads the raw log, as `quorate events export` does, so that `quorate events verify` can check the file offline.
+
+import { call } from "./api.ts";
+
+/** The record format of `statemachine/src/codec.rs`, which stored data depends on. */
+const HEADER_BYTES = 12;
+const LENGTH_OFFSET = 4;
+
+/** Reads a bincode varint: one byte up to 250, or a marker followed by 2, 4 or 8 bytes. */
+function varintAt(view: DataView, offset: number): number {
+  const first = view.getUint8(offset);
+  if (first === 251) return view.getUint16(offset + 1, true);
+  if (first === 252) return view.getUint32(offset + 1, true);
+  return first === 253 ? Number(view.getBigUint64(offset + 1, true)) : first;
+}
+
+/** Returns the seq of the last batch in a page of `GET /v1/log`. A batch begins with the seq of its predecessor. */
+export function lastSeqOf(page: ArrayBuffer): number {
+  const view = new DataView(page);
+  for (let start = 0; ;) {
+    const end = start + HEADER_BYTES + view.getUint32(start + LENGTH_OFFSET, true);
+    if (end >= page.byteLength) return varintAt(view, start + HEADER_BYTES) + 1;
+    start = end;
+  }
+}
+
+/** Returns all retained batches. */
+export async function readRawLog(signal: AbortSignal): Promise<Blob> {
+  // A browser can keep blobs on disk, unlike buffers.
+  const pages: Blob[] = [];
+  for (let after = 0; ;) {
+    const page = await (await call(`/v1/log?after=${after}`, { signal })).arrayBuffer();
+    if (page.byteLength === 0) return new Blob(pages, { type: "application/octet-stream" });
+    pages.push(new Blob([page]));
+    after = lastSeqOf(page);
+  }
+}

@@ -1,0 +1,94 @@
+// Tasks, the export of events and the Changes page, in English.
+
+import type { TaskKind, TaskStatus } from "../tasks/tasks.ts";
+
+const kinds: Record<TaskKind, string> = {
+  create: "Create disk",
+  upload: "Upload image",
+  adopt: "Adopt disk",
+  copy: "Copy disk",
+  move: "Move disk",
+  resize: "Resize disk",
+  snapshot: "Create snapshot",
+  restore: "Restore snapshot",
+  merge: "Merge disk layers",
+  template: "Create template",
+  clone: "Clone VM",
+  cleanup: "Delete unused volumes",
+  migrate: "Migrate VM",
+  suspend: "Suspend VM",
+  upgrade: "Upgrade host",
+  network: "Change host network",
+  power_on: "Power on host",
+  power_off: "Power off host",
+  power: "Change host power state",
+};
+
+const statuses: Record<TaskStatus, string> = {
+  queued: "Queued",
+  running: "Running",
+  completed: "Completed",
+  failed: "Failed",
+  canceled: "Canceled",
+  unknown: "No result",
+};
+
+/** Formats a duration with its two largest units, given the names of hours, minutes and seconds. */
+export function formatDuration(ms: number, [hour, minute, second]: readonly [string, string, string]): string {
+  const seconds = Math.round(ms / 1000);
+  if (seconds < 60) return `${ms < 1000 ? "< 1" : seconds}${second}`;
+  const minutes = Math.floor(seconds / 60);
+  return minutes < 60 ? `${minutes}${minute} ${seconds % 60}${second}` : `${Math.floor(minutes / 60)}${hour} ${minutes % 60}${minute}`;
+}
+
+export const tasksInEnglish = {
+  title: "Tasks",
+  all: "All tasks",
+  search: "Task, VM, disk, host, user",
+  filters: { all: "All", active: "Running", failed: "Failed" },
+  none: "No recent tasks. Storage jobs, migrations, suspends, and host upgrades, network changes and power operations appear here.",
+  older: "Load older tasks",
+  listJobs: "List storage jobs",
+  task: "Task",
+  object: "Object",
+  started: "Started",
+  duration: "Duration",
+  durationOf: (ms: number) => formatDuration(ms, [" h", " min", " s"]),
+  kinds,
+  statuses,
+  abortReasons: {
+    failed: "A host reported a failure without a cause.",
+    guest_ended: "The guest stopped.",
+    target_lost: "The destination host became unreachable or rebooted.",
+    source_lost: "The VM’s host was lost.",
+  },
+  cancel: "Cancel task",
+  cancelMigrationHelp: "The VM keeps running on its current host.",
+
+  events: {
+    errors: "Errors",
+    searchedBackTo: (time: string) => `Searched the events since ${time}.`,
+    searchOlder: "Search older events",
+    export: "Export log",
+    download: "Download",
+    exportHelp:
+      "The file has all retained events in binary form, with their hash chain. Check it offline with `quorate events verify FILE`",
+  },
+
+  changes: {
+    title: "Changes",
+    lead: "Compare hosts, VMs, clusters and affinity groups at two points in time.",
+    since: "Changes since this event",
+    from: "From",
+    to: "To (empty for now)",
+    compare: "Compare",
+    search: "Object, field, value",
+    none: "Nothing differs.",
+    affinityGroup: "Affinity group",
+    change: "Change",
+    before: "Before",
+    after: "After",
+    new: "Created",
+    gone: "Deleted",
+  },
+};

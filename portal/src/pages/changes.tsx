@@ -1,0 +1,127 @@
+// The Changes page: how hosts, VMs, clusters and affinity groups differ between two points in time, as `quorate diff`.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { type SubmitEvent, useEffect, useState } from "react";
+import { Link, useSearchParams } from "wouter";
+import { read } from "../api.ts";
+import { Commands } from "../components/commands.tsx";
+import { Page } from "../components/page.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { SearchBox } from "../components/search-box.tsx";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { LimitedTable, searchRows } from "../networks/tables.tsx";
+import { pointInTime } from "../point-in-time.ts";
+import { shellQuote } from "../sanitize.ts";
+import type { Schema } from "../schemas.ts";
+import { localTime } from "../shell/time-picker.tsx";
+
+type DiffView = Schema<"DiffView">;
+
+/** `from` and `to` in the URL are seqs or times. Without `from`, the page shows only its form. */
+export function ChangesPage() {
+  const catalog = useCatalog();
+  const [params] = useSearchParams();
+  const [from, to] = [params.get("from"), params.get("to") ?? pointInTime];
+  const [attempt, setAttempt] = useState(0);
+  const [result, setResult] = useState<{ key: string; view?: DiffView; error?: Error } | null>(null);
+  const key = [from, to, attempt].join();
+  useEffect(() => {
+    if (from === null) return undefined;
+    const stop = new AbortController();
+    read<DiffView>(`/v1/diff?${new URLSearchParams({ from, ...(to !== null && { to }) })}`, stop.signal).then(
+      (view) => setResult({ key, view }),
+      (error: unknown) => stop.signal.aborted || setResult({ key, error: error as Error }),
+    );
+    return () => stop.abort();
+  }, [from, to, key]);
+  const { view, error } = result?.key === key ? result : {};
+  const command = ["quorate diff", shellQuote(from ?? "1h"), ...(to === null ? [] : [shellQuote(to)])].join(" ");
+  const actions = (
+    <>
+      <Link href="/events">{catalog.events}</Link>
+      <Commands of={[[catalog.tasks.changes.compare, command]]} />
+    </>
+  );
+  return (
+    <Page title={catalog.tasks.changes.title} lead={catalog.tasks.changes.lead} actions={actions}>
+      <PeriodForm from={from} to={to} submitted={() => setAttempt(attempt + 1)} />
+      {error && <RequestError error={error} />}
+      {view && <Differences view={view} />}
+    </Page>
+  );
+}
+
+const HOUR_MS = 3_600_000;
+
+/** A seq has no value in a time field. */
+const fieldValue = (at: string | null) =>
+  at === null || /^\d+$/.test(at) || Number.isNaN(Date.parse(at)) ? "" : localTime(Date.parse(at));
+
+function PeriodForm(props: { from: string | null; to: string | null; submitted: () => void }) {
+  const texts = useCatalog().tasks.changes;
+  const [, setParams] = useSearchParams();
+  const [from, setFrom] = useState(() => (props.from === null ? localTime(Date.now() - HOUR_MS) : fieldValue(props.from)));
+  const [to, setTo] = useState(() => fieldValue(props.to));
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    setParams({ from: new Date(from).toISOString(), ...(to && { to: new Date(to).toISOString() }) });
+    props.submitted();
+  };
+  return (
+    <form className="period" onSubmit={submit}>
+      <label className="moment">
+        {texts.from}
+        <input type="datetime-local" value={from} required onChange={(event) => setFrom(event.target.value)} />
+      </label>
+      <label className="moment">
+        {texts.to}
+        <input type="datetime-local" value={to} onChange={(event) => setTo(event.target.value)} />
+      </label>
+      <Button type="submit">{texts.compare}</Button>
+    </form>
+  );
+}
+
+const textOf = (value: unknown) => (typeof value === "string" ? value : value === null ? "" : JSON.stringify(value));
+
+function Differences({ view: { from, to, items } }: { view: DiffView }) {
+  const catalog = useCatalog();
+  const texts = catalog.tasks.changes;
+  const format = useFormat();
+  const [query, setQuery] = useState("");
+  const nouns: Record<string, string | undefined> = {
+    vm: catalog.vm,
+    host: catalog.host,
+    cluster: catalog.cluster,
+    affinity_group: texts.affinityGroup,
+  };
+  const rows = items.flatMap(({ entity, name, what, fields }) => {
+    const [noun = ""] = entity.split("/");
+    const object = { entity, name: `${name} (${nouns[noun] ?? noun})` };
+    if (what !== "changed") return [{ ...object, field: texts[what], before: "", after: "" }];
+    return fields.map(({ field, before, after }) => ({ ...object, field, before: textOf(before), after: textOf(after) }));
+  });
+  const found = searchRows(rows, query, ({ name, field, before, after }) => [name, field, before, after]);
+  const momentOf = ({ seq, time }: DiffView["from"]) => catalog.batch(seq, format.exact(Date.parse(time)), null);
+  return (
+    <div className="panel changes">
+      <p role="status">
+        {momentOf(from)} → {momentOf(to)}
+      </p>
+      {rows.length > 0 && <SearchBox label={texts.search} query={query} change={setQuery} />}
+      {found.length === 0 && <p className="aside">{rows.length === 0 ? texts.none : catalog.nothingFound}</p>}
+      <LimitedTable
+        label={texts.title}
+        rows={found}
+        keyOf={({ entity, field }) => `${entity} ${field}`}
+        columns={[
+          ["col-name", catalog.tasks.object, ({ name }) => name],
+          ["col-field", texts.change, ({ field }) => field],
+          ["col-before", texts.before, ({ before }) => before],
+          ["col-after", texts.after, ({ after }) => after],
+        ]}
+      />
+    </div>
+  );
+}
