@@ -89,7 +89,7 @@ test("the voters are set, and fencing is disarmed and armed", async () => {
   await button(admin.page, "Arm fencing").waitFor();
   assert.match(admin.cli("status"), /disarmed/);
   await admin.click("Arm fencing");
-  await admin.submitButton.click();
+  await admin.submit();
   await button(admin.page, "Disarm fencing").waitFor();
   assert.doesNotMatch(admin.cli("status"), /disarmed/);
 

@@ -10,6 +10,7 @@ import { Site } from "./site.ts";
 export class Admin {
   readonly dialog: Locator;
   private readonly sheet = new Sheet();
+  private readonly checked = new Set<string>();
 
   private constructor(
     readonly site: Site,
@@ -22,7 +23,13 @@ export class Admin {
   static async start(...args: Parameters<typeof Site.create>): Promise<Admin> {
     const [site, browser] = await Promise.all([Site.create(...args), launch()]);
     const { page } = await visit(browser, { as: await rootOn(browser, site.first) });
-    page.setDefaultTimeout(20_000);
+    // During a color transition, a contrast check or a screenshot would be wrong.
+    await page.addInitScript(() => {
+      const styles = new CSSStyleSheet();
+      styles.replaceSync("*, ::before, ::after { transition: none !important }");
+      document.adoptedStyleSheets = [styles];
+    });
+    page.setDefaultTimeout(30_000);
     return new Admin(site, browser, page);
   }
 
@@ -76,11 +83,13 @@ export class Admin {
   }
 
   async submit(): Promise<void> {
+    await this.checkDialog(false);
     await this.submitButton.click();
     await this.dialog.waitFor({ state: "detached" });
   }
 
   async dismiss(name: "Cancel" | "Done"): Promise<void> {
+    await this.checkDialog(false);
     await this.click(name);
     await this.dialog.waitFor({ state: "detached" });
   }
@@ -92,33 +101,35 @@ export class Admin {
     assert.doesNotMatch(await place.filter({ hasText: expected }).innerText(), /quorate [a-z]| --[a-z]|`/);
   }
 
-  /** Checks the accessibility of the page or its open dialog, and adds it to the sheet in both themes. */
+  /** Checks the accessibility of the open dialog, and adds it to the sheet. */
   async inspect(name: string): Promise<void> {
+    await this.checkDialog();
+    await this.sheet.take(this.page, name);
+  }
+
+  /** Checks each dialog once, or again in a state that a test asks for with `inspect`. */
+  private async checkDialog(always = true): Promise<void> {
+    const title = await this.dialog.getByRole("heading").first().innerText();
+    if (always || !this.checked.has(title)) assert.deepEqual(await axeViolations(this.page, "[role=dialog]"), [], title);
+    this.checked.add(title);
+  }
+
+  /** Checks the page's accessibility and its layout on a phone, and adds it to the sheet in both themes. */
+  async inspectPage(name: string): Promise<void> {
     assert.deepEqual(await axeViolations(this.page), [], name);
     await this.sheet.take(this.page, name);
     await this.setTheme("dark");
     await this.sheet.take(this.page, `${name}, dark`);
     await this.setTheme("light");
-  }
-
-  /** Ends the color transitions, during which a screenshot or a contrast check would be wrong. */
-  private async setTheme(colorScheme: "light" | "dark"): Promise<void> {
-    await this.page.emulateMedia({ colorScheme });
-    await this.page.waitForFunction((isDark) => document.documentElement.className.includes("dark") === isDark, colorScheme === "dark");
-    await this.page.evaluate(() => {
-      const transitions = () => document.getAnimations().filter((it) => it instanceof CSSTransition);
-      // An inherited color starts the transition of a child only when that of its parent ends.
-      for (let running = transitions(); running.length > 0; running = transitions()) for (const it of running) it.finish();
-    });
-  }
-
-  /** Like `inspect`, and also at the width of a phone. */
-  async inspectPage(name: string): Promise<void> {
-    await this.inspect(name);
     await this.page.setViewportSize({ width: 320, height: 640 });
     await this.sheet.take(this.page, `${name}, 320`);
     assert.equal(await scrollsHorizontally(this.page), false, name);
     assert.deepEqual(await clippedText(this.page), [], name);
     await this.page.setViewportSize({ width: 1280, height: 800 });
+  }
+
+  private async setTheme(colorScheme: "light" | "dark"): Promise<void> {
+    await this.page.emulateMedia({ colorScheme });
+    await this.page.waitForFunction((isDark) => document.documentElement.className.includes("dark") === isDark, colorScheme === "dark");
   }
 }

@@ -81,12 +81,15 @@ export const button = (page: Page, name: string) => page.getByRole("button", { n
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 /** Returns the WCAG violations that axe finds, each with its element. */
-export async function axeViolations(page: Page): Promise<string[]> {
-  await page.evaluate(axe);
+export async function axeViolations(page: Page, within = "html"): Promise<string[]> {
+  if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(axe);
   const found = await page.evaluate(
-    (rules) =>
-      (globalThis as unknown as { axe: typeof import("axe-core") }).axe.run(document, { runOnly: rules, resultTypes: ["violations"] }),
-    RULES,
+    ({ rules, within }) =>
+      (globalThis as unknown as { axe: typeof import("axe-core") }).axe.run(within === "html" ? document : within, {
+        runOnly: rules,
+        resultTypes: ["violations"],
+      }),
+    { rules: RULES, within },
   );
   return found.violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html.slice(0, 160)} ${node.failureSummary ?? ""}`));
 }

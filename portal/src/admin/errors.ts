@@ -32,8 +32,8 @@ export function withoutCli(text: string, { remedies, flags }: AdminCatalog): str
   return names
     .reduce((rest, name) => rest.replace(REMEDIES[name], remedies[name]), text)
     .replace(COMMAND, "")
-    .replace(/(?<=^| )--([a-z-]+)/g, (flag, name: string) => (labels[name] ? `“${labels[name]}”` : flag))
-    .replaceAll("`", "");
+    .replaceAll("`", "")
+    .replace(/(?<=^|[ (])--([a-z-]+)/g, (flag, name: string) => (labels[name] ? `“${labels[name]}”` : flag));
 }
 
 export function problemWithoutCli({ detail, action, params = {}, ...problem }: Problem, texts: AdminCatalog): Problem {

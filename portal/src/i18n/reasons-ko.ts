@@ -1,6 +1,9 @@
 // Korean translations of the reasons that the server gives. Other text stays English, such as errors from guests, storage and the OS.
 
+import { ADMIN_REASONS } from "./admin-reasons-ko.ts";
+
 const REASONS: readonly (readonly [RegExp, string])[] = [
+  ...ADMIN_REASONS,
   // Why the scheduler rejected a host. Longer patterns come before their substrings.
   [/\bthe cluster is in maintenance and starts highly available VMs only\b/g, "클러스터가 유지 보수 중이라 고가용성 가상 머신만 시작"],
   [/\bit is a witness, but only a learner now: it does not vote, and runs no guests/g, "감시 호스트이지만 지금은 투표하지 않습니다"],
@@ -472,11 +475,6 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   ],
   [/\ba hot-plug (?:or hot-unplug )?is in progress\b/g, "장치 핫플러그가 진행 중입니다"],
   [/\bwaiting for the rest of the file\b/g, "파일의 나머지 부분을 기다리는 중"],
-  // Affinity violations.
-  [/^(\S+) is on another host$/g, "$1 가상 머신이 다른 호스트에 있음"],
-  [/^(\S+) is on the same host$/g, "$1 가상 머신이 같은 호스트에 있음"],
-  [/^the host is not in the group$/g, "그룹에 없는 호스트"],
-  [/^the host is in the group$/g, "그룹에 속한 호스트"],
   // Host state.
   [
     /\bit is the only host in the site; stop hostd and delete its state instead/g,

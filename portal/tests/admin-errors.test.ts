@@ -1,0 +1,41 @@
+// Checks the errors of the administration forms against the sentences in the server's sources.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { withoutCli } from "../src/admin/errors.ts";
+import { adminInEnglish } from "../src/i18n/admin-en.ts";
+import { adminInKorean } from "../src/i18n/admin-ko.ts";
+import { ADMIN_REASONS } from "../src/i18n/admin-reasons-ko.ts";
+
+const SOURCES = [
+  ...["power", "upgrade", "affinity", "webhook", "storage/domain", "storage/pool"].map((name) => `statemachine/src/decide/${name}.rs`),
+  ...["power", "domains", "webhooks"].map((name) => `hostd/service/src/operations/${name}.rs`),
+  "hostd/api/src/affinity.rs",
+];
+
+/** The string literals, with a sample value for each placeholder. */
+const sentences = SOURCES.flatMap((path) => {
+  const code = readFileSync(`../${path}`, "utf8").replace(/^ *\/\/.*/gm, "");
+  const literals = [...code.matchAll(/"((?:[^"\\]|\\[^])*)"/g)].map(([, text = ""]) => text.replace(/\\\n */g, ""));
+  return literals.map((text) => text.replace("{guests}", "2 guests").replace(/\{\w*(?::\?)?\}/g, "7"));
+});
+
+test("no error of an administration form names a CLI command or flag", () => {
+  const namesCli = (text: string) => /quorate [a-z]|[ (]--[a-z]/.test(text);
+  assert.ok(sentences.filter(namesCli).length > 15, "too few matches in the sources");
+  assert.deepEqual(sentences.map((text) => withoutCli(text, adminInEnglish)).filter(namesCli), []);
+  assert.equal(
+    withoutCli("VM web1 is using it; run `quorate vm stop web1`", adminInEnglish),
+    "VM web1 is using it; shut that VM down first",
+  );
+  assert.equal(withoutCli("no domain is active; see `quorate storage list`; retry", adminInEnglish), "no domain is active; retry");
+});
+
+test("each Korean translation of a reason matches a sentence of the server", () => {
+  const shown = sentences.map((text) => withoutCli(text, adminInKorean));
+  assert.deepEqual(
+    ADMIN_REASONS.map(([english]) => english).filter((english) => !shown.some((text) => text.search(english) >= 0)),
+    [],
+  );
+});
