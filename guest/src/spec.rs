@@ -82,6 +82,10 @@ pub struct VmSpec {
     /// A Windows unattend file (answer file), which the guest gets on an additional CD-ROM. Omitted from JSON if empty.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unattend: String,
+    /// The memory that automatic ballooning leaves to the guest. 0, and omitted from JSON: `memory_mib` divided by the
+    /// memory overcommit ratio of the cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub guaranteed_memory_mib: u64,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -99,6 +103,7 @@ tagged_fields! {
     0 => smbios: Smbios, level 12;
     1 => boot_order: Vec<String>, level 12;
     2 => unattend: String, level 12;
+    3 => guaranteed_memory_mib: u64, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 104;
     #[cfg(test)] 201 => test_text: String, level 103;
 }

@@ -463,6 +463,9 @@ events! {
     226 VmRebootRequested level 12 { vm: VmId }
     /// An admin of the cluster has created the disk.
     227 DiskClusterAssigned level 12 { disk: DiskId, cluster: ClusterId }
+
+    /// Automatic ballooning or KSM was turned on or off.
+    260 ClusterMemoryPolicyChanged level 12 { cluster: ClusterId, policy: crate::state::MemoryPolicy }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -677,6 +680,7 @@ impl Event {
             Event::ClusterChanged(e) => vec![cluster(&e.cluster)],
             Event::ClusterRemoved(e) => vec![cluster(&e.cluster)],
             Event::QuotaChanged(e) => vec![cluster(&e.cluster)],
+            Event::ClusterMemoryPolicyChanged(e) => vec![cluster(&e.cluster)],
             Event::HostClusterChanged(e) => vec![host(&e.host), cluster(&e.from), cluster(&e.to)],
             Event::VmClusterChanged(e) => vec![vm(&e.vm), cluster(&e.from), cluster(&e.to)],
             Event::VmMetadataChanged(e) => vec![vm(&e.vm)],

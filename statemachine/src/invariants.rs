@@ -7,8 +7,8 @@ use std::fmt;
 use crate::ids::{Epoch, HostId, VmId};
 use crate::scheduler;
 use crate::state::{
-    HostUsage, Liveness, MigrationPhase, OpenVolumes, Principal, Remembered, Scope, State, SuspensionPhase,
-    TokenStatus, Vm,
+    ExplicitGuarantees, HostUsage, Liveness, MigrationPhase, OpenVolumes, Principal, Remembered, Scope, State,
+    SuspensionPhase, TokenStatus, Vm,
 };
 use crate::storage::extents;
 
@@ -210,7 +210,7 @@ fn check_suspensions(state: &State, found: &mut Vec<Violation>) {
 /// which [`check_step`] verifies; this checks only the accounting.
 fn check_capacity(state: &State, found: &mut Vec<Violation>) {
     for (id, host) in state.hosts.iter() {
-        let mut usage = HostUsage::default();
+        let (mut usage, mut explicit) = (HostUsage::default(), ExplicitGuarantees::default());
         let moving = state.all_moving().filter(|(_, moving)| moving.to == *id);
         let coming = moving.filter_map(|(vm, _)| state.vms.get(&vm));
         for vm in state.permits_on(*id).map(|(_, vm, _)| vm).chain(coming) {
@@ -218,6 +218,13 @@ fn check_capacity(state: &State, found: &mut Vec<Violation>) {
             usage.vcpus += spec.vcpus;
             usage.memory_mib += state.booked_mib(spec);
             usage.vms += 1;
+            let guest = ExplicitGuarantees::of(state, spec);
+            explicit.memory_mib += guest.memory_mib;
+            explicit.guaranteed_mib += guest.guaranteed_mib;
+        }
+        let recorded = state.explicit_guarantees_on(*id);
+        if explicit != recorded {
+            found.push(violation("R3", format!("host {} records {recorded:?}, but has {explicit:?}", host.name)));
         }
         if usage != host.usage {
             let what = format!("host {} records usage {:?}, but its permits use {usage:?}", host.name, host.usage);
@@ -302,7 +309,10 @@ fn check_new_permit(vm: VmId, old: Option<Epoch>, new: Epoch, handed_over: bool,
 fn check_fit(after: &State, vm: VmId, host: HostId, found: &mut Vec<Violation>) {
     let Some(known) = after.vms.get(&vm) else { return };
     let placed = after.hosts.get(&host).zip(after.clusters.get(&known.cluster));
-    let within = placed.is_some_and(|(host, cluster)| scheduler::within_limits(host, &cluster.scheduling));
+    let within = placed.is_some_and(|(known, cluster)| {
+        scheduler::within_limits(known, &cluster.scheduling)
+            && after.guaranteed_mib_on(host) <= known.facts.capacity.memory_mib
+    });
     if !within {
         found.push(violation("R3", format!("vm {vm} was placed on host {host} beyond its capacity")));
     }

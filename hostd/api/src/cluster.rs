@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use statemachine::command::ClusterSchedulingChange;
-use statemachine::state::{Cluster, ClusterSettings, CpuModel, MigrationPolicy, PolicyName};
+use statemachine::state::{Cluster, ClusterSettings, CpuModel, MemoryPolicy, MigrationPolicy, PolicyName};
 use statemachine::{ClusterId, State};
 use utoipa::ToSchema;
 
@@ -25,6 +25,8 @@ pub struct ClusterView {
     /// The description, and the CPU model that an admin has chosen.
     #[serde(default)]
     pub settings: ClusterSettings,
+    #[serde(default)]
+    pub memory: MemoryPolicy,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
@@ -54,6 +56,7 @@ impl ClusterView {
                 ha_reservation: options.ha_reservation,
             },
             settings: state.settings_of_cluster(id),
+            memory: state.memory_policies.get(&id).copied().unwrap_or_default(),
         }
     }
 }
@@ -100,4 +103,17 @@ impl From<ClusterSchedulingBody> for ClusterSchedulingChange {
         } = body;
         ClusterSchedulingChange { policy, memory_overcommit_percent, cpu_overcommit_percent, balance, ha_reservation }
     }
+}
+
+/// `PATCH /v1/clusters/{cluster}/memory`. Omitted fields are unchanged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct MemoryPolicyPatch {
+    /// Hosts that run low on memory reclaim it from guests, down to the guaranteed memory of each.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ballooning: Option<bool>,
+    /// Hosts that run low on memory merge identical pages of the guests that start or migrate from now on. Guests can
+    /// then detect what other guests have in memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ksm: Option<bool>,
 }

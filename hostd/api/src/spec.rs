@@ -58,6 +58,10 @@ pub struct VmSpecBody {
     /// Default 512; a multiple of 2.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_mib: Option<u64>,
+    /// The memory that automatic ballooning leaves to the guest: 64 to `memory_mib`. 0 (default) is `memory_mib`
+    /// divided by the memory overcommit ratio of the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guaranteed_memory_mib: Option<u64>,
     /// Path on the hosts, under an allowed directory. Without a kernel, the VM boots from its disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kernel: Option<String>,
@@ -292,7 +296,12 @@ impl From<VmSpecBody> for VmSpecChange {
             on_panic: body.on_panic,
             migration: body.migration,
             // No `..` here: a tagged field that the API does not pass on is a compile error.
-            fields: VmFields { smbios: body.smbios, boot_order: body.boot_order, unattend: body.unattend },
+            fields: VmFields {
+                smbios: body.smbios,
+                boot_order: body.boot_order,
+                unattend: body.unattend,
+                guaranteed_memory_mib: body.guaranteed_memory_mib,
+            },
             ..VmSpecChange::default()
         }
     }

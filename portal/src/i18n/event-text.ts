@@ -160,6 +160,7 @@ export type EventKind =
   | "ClusterChanged"
   | "ClusterRemoved"
   | "QuotaChanged"
+  | "ClusterMemoryPolicyChanged"
   | "HostClusterChanged"
   | "VmClusterChanged"
   | "VmMetadataChanged"

@@ -360,6 +360,7 @@ export const eventsInEnglish = sentences({
   ),
   ClusterChanged: ({ text }) => `Cluster ${text("name")} updated`,
   ClusterRemoved: ({ text }) => `Cluster ${text("name")} deleted`,
+  ClusterMemoryPolicyChanged: ({ cluster }) => `Ballooning or KSM setting of cluster ${cluster} updated`,
   QuotaChanged: ({ cluster }) => `Quota of cluster ${cluster} updated`,
   HostClusterChanged: ({ host, clusterOf }) => (
     <>

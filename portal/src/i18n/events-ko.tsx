@@ -375,6 +375,7 @@ export const eventsInKorean = sentences({
   ),
   ClusterChanged: ({ text }) => `${text("name")} 클러스터 변경`,
   ClusterRemoved: ({ text }) => `${text("name")} 클러스터 삭제`,
+  ClusterMemoryPolicyChanged: ({ cluster }) => `${cluster} 클러스터의 메모리 벌루닝 또는 KSM 설정 변경`,
   QuotaChanged: ({ cluster }) => `${cluster} 클러스터의 할당량 변경`,
   HostClusterChanged: ({ host, clusterOf }) => (
     <>

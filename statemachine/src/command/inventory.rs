@@ -58,6 +58,12 @@ pub enum InventoryCommand {
         domain: Option<DomainId>,
         change: Box<VmSpecChange>,
     },
+    /// Changes a [`crate::state::MemoryPolicy`]. `None` leaves a field unchanged.
+    MemoryPolicySet {
+        cluster: ClusterId,
+        ballooning: Option<bool>,
+        ksm: Option<bool>,
+    },
 }
 
 impl InventoryCommand {

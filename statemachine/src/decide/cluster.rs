@@ -5,12 +5,13 @@ use super::storage::attach;
 use super::{Context, Decided, HOSTS_MAX, form, metadata};
 use crate::command::ClusterSchedulingChange;
 use crate::event::{
-    ClusterChanged, ClusterCreated, ClusterRemoved, ClusterSchedulingChanged, HostClusterChanged, VmClusterChanged,
+    ClusterChanged, ClusterCreated, ClusterMemoryPolicyChanged, ClusterRemoved, ClusterSchedulingChanged,
+    HostClusterChanged, VmClusterChanged,
 };
 use crate::ids::{ClusterId, HostId, VmId};
 use crate::names;
 use crate::rejection::{Noun, Rejection};
-use crate::state::{ClusterOptions, ClusterSettings, CpuModel, Created, SchedulingPolicy};
+use crate::state::{ClusterOptions, ClusterSettings, CpuModel, Created, MemoryPolicy, SchedulingPolicy};
 
 pub(super) fn create(context: &Context<'_>, name: &str, settings: &ClusterSettings) -> Result<Decided, Rejection> {
     if context.state.clusters.len() >= HOSTS_MAX {
@@ -170,5 +171,20 @@ pub(super) fn schedule(
     match (&scheduling, options) == (known, before) {
         true => Ok(Decided::nothing()),
         false => Ok(Decided::one(ClusterSchedulingChanged { cluster, scheduling, options })),
+    }
+}
+
+pub(super) fn set_memory_policy(
+    context: &Context<'_>,
+    cluster: ClusterId,
+    ballooning: Option<bool>,
+    ksm: Option<bool>,
+) -> Result<Decided, Rejection> {
+    context.cluster(cluster)?;
+    let before = context.state.memory_policies.get(&cluster).copied().unwrap_or_default();
+    let policy = MemoryPolicy { ballooning: ballooning.unwrap_or(before.ballooning), ksm: ksm.unwrap_or(before.ksm) };
+    match policy == before {
+        true => Ok(Decided::nothing()),
+        false => Ok(Decided::one(ClusterMemoryPolicyChanged { cluster, policy })),
     }
 }

@@ -275,6 +275,9 @@ fn dispatch_inventory(context: &Context<'_>, command: &InventoryCommand) -> Resu
         }
         ClusterRemove { cluster } => cluster::remove(context, *cluster),
         QuotaSet { cluster, quota } => quota::set(context, *cluster, *quota),
+        MemoryPolicySet { cluster, ballooning, ksm } => {
+            cluster::set_memory_policy(context, *cluster, *ballooning, *ksm)
+        }
         HostClusterSet { host, cluster } => cluster::move_host(context, *host, *cluster),
         VmClusterSet { vm, cluster } => cluster::move_vm(context, *vm, *cluster),
         VmMetadataSet { vm, change } => metadata::set(context, *vm, change),

@@ -203,6 +203,7 @@ pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     state.suspended_watchdogs.remove(&e.host);
     state.host_labels.remove(&e.host);
     super::network::forget_host(state, e.host);
+    state.explicit_guarantees.remove(&e.host);
     state.busy_hosts.remove(&e.host);
     affinity::forget_host(state, e.host);
     state.evacuees.retain(|_, evacuee| evacuee.from != e.host);

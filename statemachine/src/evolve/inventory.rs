@@ -21,6 +21,7 @@ pub(super) fn cluster_removed(state: &mut State, e: &event::ClusterRemoved) {
     state.cluster_options.remove(&e.cluster);
     state.migration_policies.remove(&e.cluster);
     state.mac_pools.remove(&e.cluster);
+    state.memory_policies.remove(&e.cluster);
     state.quotas.remove(&e.cluster);
     state.network_roles.retain(|(cluster, _), _| *cluster != e.cluster);
     state.roles.retain(|(_, scope), _| *scope != Scope::Cluster(e.cluster));

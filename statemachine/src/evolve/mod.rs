@@ -203,6 +203,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::ClusterChanged(e) => inventory::cluster_changed(state, e),
         Event::ClusterRemoved(e) => inventory::cluster_removed(state, e),
         Event::QuotaChanged(e) => inventory::quota_changed(state, e),
+        Event::ClusterMemoryPolicyChanged(e) => state.memory_policies.insert(e.cluster, e.policy),
         Event::HostClusterChanged(e) => inventory::host_moved(state, e),
         Event::VmClusterChanged(e) => inventory::vm_moved(state, e),
         Event::VmMetadataChanged(e) => inventory::metadata_changed(state, e),

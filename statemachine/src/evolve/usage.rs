@@ -1,7 +1,7 @@
 //! Host resource accounting: the allocations of guests that run on a host or migrate to it (R3).
 
 use crate::ids::{HostId, VmId};
-use crate::state::{HostUsage, Migration, State, Vm, VmSpec};
+use crate::state::{ExplicitGuarantees, HostUsage, Migration, State, Vm, VmSpec};
 
 pub(super) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
     let memory_mib = state.booked_mib(spec);
@@ -10,6 +10,7 @@ pub(super) fn allocate(state: &mut State, host: HostId, spec: &VmSpec) {
         host.usage.memory_mib += memory_mib;
         host.usage.vms += 1;
     });
+    account_guarantee(state, host, spec, u64::saturating_add);
 }
 
 pub(super) fn release(state: &mut State, host: HostId, spec: &VmSpec) {
@@ -19,6 +20,20 @@ pub(super) fn release(state: &mut State, host: HostId, spec: &VmSpec) {
         host.usage.memory_mib = host.usage.memory_mib.saturating_sub(memory_mib);
         host.usage.vms = host.usage.vms.saturating_sub(1);
     });
+    account_guarantee(state, host, spec, u64::saturating_sub);
+}
+
+/// A host without explicit guarantees has no entry, so the state of a site that does not use them is unchanged.
+fn account_guarantee(state: &mut State, host: HostId, spec: &VmSpec, apply: fn(u64, u64) -> u64) {
+    let (before, guest) = (state.explicit_guarantees_on(host), ExplicitGuarantees::of(state, spec));
+    let after = ExplicitGuarantees {
+        memory_mib: apply(before.memory_mib, guest.memory_mib),
+        guaranteed_mib: apply(before.guaranteed_mib, guest.guaranteed_mib),
+    };
+    match after == ExplicitGuarantees::default() {
+        true => drop(state.explicit_guarantees.remove(&host)),
+        false => state.explicit_guarantees.insert(host, after),
+    }
 }
 
 /// Recomputes all allocations, because the accounting rules depend on the feature level.
@@ -28,6 +43,7 @@ pub(super) fn recompute(state: &mut State) {
     let held = state.vms.iter().filter_map(runs).chain(state.all_moving().filter_map(comes)).collect::<Vec<_>>();
     for host in state.hosts.iter().map(|(id, _)| *id).collect::<Vec<_>>() {
         state.hosts.update(&host, |host| host.usage = HostUsage::default());
+        state.explicit_guarantees.remove(&host);
     }
     for (host, spec) in held {
         allocate(state, host, &spec);

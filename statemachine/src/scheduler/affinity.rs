@@ -82,7 +82,12 @@ impl<'a> Rules<'a> {
         let labels = scheduling.flat_map(|it| &it.labels).map(String::as_str).collect();
         let waiting =
             affinity_set.iter().filter(|other| **other != vm && is_first).filter_map(|other| state.vms.get(other));
-        let to_follow = waiting.filter(|other| other.waits()).map(|other| Resources::of(state, &other.spec)).sum();
+        let to_follow = waiting
+            .filter(|other| other.waits())
+            .filter_map(|other| {
+                Some(Resources::of(state, &state.clusters.get(&other.cluster)?.scheduling, &other.spec))
+            })
+            .sum();
         Rules { rules, to_follow, labels }
     }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::affinity::RuleKind;
+use super::reservation::Resources;
 use super::{Candidate, PlacementQuery};
 use crate::ids::HostId;
 use crate::mutant::{self, Mutant};
@@ -88,6 +89,7 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::Cpu, cpu),
     (FilterName::CpuOverload, cpu_overload),
     (FilterName::Memory, memory),
+    (FilterName::Memory, guaranteed_memory),
     (FilterName::HostRefuses, preflight),
 ];
 
@@ -241,6 +243,18 @@ fn memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailur
     let wanted = query.state.booked_mib(query.spec());
     (used.saturating_add(wanted) > limit)
         .then(|| format!("{wanted} MiB requested, {} of {limit} MiB free", limit.saturating_sub(used)))
+}
+
+/// Guaranteed memory is never overcommitted.
+fn guaranteed_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let policy = &query.cluster.scheduling;
+    let wanted = Resources::of(query.state, policy, query.spec()).scaled_guarantee;
+    let free = Resources::left(query.state, candidate.id, candidate.host, policy).scaled_guarantee;
+    (wanted > free && !mutant::is_on(Mutant::CapacityIgnoresPending)).then(|| {
+        let (wanted, free) = (policy.unscaled_mib(wanted), policy.unscaled_mib(free));
+        let capacity = candidate.host.facts.capacity.memory_mib;
+        format!("guaranteed memory: {wanted} MiB needed, {free} of {capacity} MiB free")
+    })
 }
 
 /// The vCPUs that may be allocated on a host (invariant R3).

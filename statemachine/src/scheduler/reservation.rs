@@ -6,7 +6,7 @@ use std::iter::Sum;
 use super::filters::{memory_limit_mib, vcpu_limit};
 use super::{PlacementQuery, RankedHost};
 use crate::ids::{ClusterId, HostId, VmId};
-use crate::state::{Host, SchedulingPolicy, State, VmSpec};
+use crate::state::{ExplicitGuarantees, Host, SchedulingPolicy, State, VmSpec};
 
 const HOSTS_TRIED: usize = 16;
 
@@ -29,16 +29,17 @@ pub fn shortage(state: &State, cluster: ClusterId) -> Option<Shortage> {
 fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpec)>) -> Option<Shortage> {
     let policy = &state.clusters.get(&cluster)?.scheduling;
     let up = state.hosts.iter().filter(|(id, host)| host.cluster == cluster && state.takes_guests(**id));
-    let mut free: Vec<(HostId, Resources)> = up.map(|(id, host)| (*id, Resources::left(host, policy))).collect();
+    let mut free: Vec<(HostId, Resources)> =
+        up.map(|(id, host)| (*id, Resources::left(state, *id, host, policy))).collect();
     let mut guests: Vec<(HostId, Resources, VmId)> = state
         .vms
         .iter()
         .filter_map(|(id, vm)| Some((vm.permit?.host, vm.granted_spec.as_ref()?, *id)))
         .filter(|(_, spec, _)| spec.highly_available)
-        .map(|(host, spec, vm)| (host, Resources::of(state, spec), vm))
+        .map(|(host, spec, vm)| (host, Resources::of(state, policy, spec), vm))
         .collect();
     if let Some((host, spec)) = more {
-        let resources = Resources::of(state, spec);
+        let resources = Resources::of(state, policy, spec);
         free.iter_mut().filter(|(id, _)| *id == host).for_each(|(_, free)| *free = free.without(resources));
         if spec.highly_available {
             guests.push((host, resources, VmId::default()));
@@ -82,33 +83,43 @@ pub(super) fn leave_out_reserved(query: &PlacementQuery<'_>, ranked: &mut Vec<Ra
     ranked.drain(..left_out).collect()
 }
 
-/// vCPUs and MiB.
+/// vCPUs, memory in MiB, and guaranteed memory.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Resources {
     vcpus: u64,
     memory: u64,
+    /// In the unit of [`ExplicitGuarantees::scaled_total`].
+    pub(super) scaled_guarantee: u64,
 }
 
 impl Sum for Resources {
     fn sum<I: Iterator<Item = Resources>>(items: I) -> Resources {
-        items.fold(Resources::default(), |a, b| Resources { vcpus: a.vcpus + b.vcpus, memory: a.memory + b.memory })
+        items.fold(Resources::default(), |a, b| Resources {
+            vcpus: a.vcpus + b.vcpus,
+            memory: a.memory + b.memory,
+            scaled_guarantee: a.scaled_guarantee + b.scaled_guarantee,
+        })
     }
 }
 
 impl Resources {
-    pub(crate) fn of(state: &State, spec: &VmSpec) -> Resources {
-        Resources { vcpus: u64::from(spec.vcpus), memory: state.booked_mib(spec) }
+    pub(crate) fn of(state: &State, policy: &SchedulingPolicy, spec: &VmSpec) -> Resources {
+        let memory = state.booked_mib(spec);
+        let scaled_guarantee = ExplicitGuarantees::of(state, spec).scaled_total(memory, policy);
+        Resources { vcpus: u64::from(spec.vcpus), memory, scaled_guarantee }
     }
 
     /// The capacity that can still be allocated on a host.
-    pub(crate) fn left(host: &Host, policy: &SchedulingPolicy) -> Resources {
+    pub(crate) fn left(state: &State, id: HostId, host: &Host, policy: &SchedulingPolicy) -> Resources {
         let vcpus = vcpu_limit(host, policy).saturating_sub(u64::from(host.usage.vcpus));
         let memory = memory_limit_mib(host, policy).saturating_sub(host.usage.memory_mib);
-        Resources { vcpus, memory }
+        let capacity = host.facts.capacity.memory_mib.saturating_mul(policy.memory_overcommit_percent.into());
+        let guaranteed = state.explicit_guarantees_on(id).scaled_total(host.usage.memory_mib, policy);
+        Resources { vcpus, memory, scaled_guarantee: capacity.saturating_sub(guaranteed) }
     }
 
     pub(crate) fn has(self, wanted: Resources) -> bool {
-        self.vcpus >= wanted.vcpus && self.memory >= wanted.memory
+        self.vcpus >= wanted.vcpus && self.memory >= wanted.memory && self.scaled_guarantee >= wanted.scaled_guarantee
     }
 
     pub(crate) fn and(self, other: Resources) -> Resources {
@@ -116,6 +127,10 @@ impl Resources {
     }
 
     fn without(self, taken: Resources) -> Resources {
-        Resources { vcpus: self.vcpus.saturating_sub(taken.vcpus), memory: self.memory.saturating_sub(taken.memory) }
+        Resources {
+            vcpus: self.vcpus.saturating_sub(taken.vcpus),
+            memory: self.memory.saturating_sub(taken.memory),
+            scaled_guarantee: self.scaled_guarantee.saturating_sub(taken.scaled_guarantee),
+        }
     }
 }

@@ -59,8 +59,9 @@ fn preferences(query: &PlacementQuery<'_>, candidates: usize, by_policy: &[Unit]
     let factor = 1 + others * candidates as u32;
     let score: Score = |query, candidate| {
         // VMs that must share its host need capacity there too.
-        let needed = Resources::of(query.state, query.spec()).and(query.affinity.to_follow);
-        let fits = Resources::left(candidate.host, &query.cluster.scheduling).has(needed);
+        let policy = &query.cluster.scheduling;
+        let needed = Resources::of(query.state, policy, query.spec()).and(query.affinity.to_follow);
+        let fits = Resources::left(query.state, candidate.id, candidate.host, policy).has(needed);
         query.affinity.broken_preferences(candidate.id) + if fits { 0 } else { 100 }
     };
     query.affinity.have_preferences().then_some(Unit { name: WeightName::Affinity, factor, score })

@@ -252,4 +252,8 @@ maps! {
     VmTimes: vm_times as "vm_times", VmId => super::VmTimes;
     /// Guests that are shutting down, and start again afterwards.
     Reboot: reboots as "reboot", VmId => ();
+    /// An entry stays when both settings are turned off, so that hosts undo their effects.
+    MemoryPolicy: memory_policies as "memory_policy", ClusterId => super::MemoryPolicy;
+    /// Part of the usage of hosts that have such guests (R3).
+    ExplicitGuarantees: explicit_guarantees as "explicit_guarantees", HostId => super::ExplicitGuarantees;
 }

@@ -356,6 +356,8 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         VmRebootRequested { vm }.into(),
+        ClusterMemoryPolicyChanged { cluster: ClusterId(2), policy: MemoryPolicy { ballooning: true, ksm: false } }
+            .into(),
         DiskClusterAssigned { disk: DiskId(Uuid::from_u128(2)), cluster: ClusterId(2) }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),

@@ -199,7 +199,11 @@ fn imported_site() -> (Site, VmId, Smbios) {
         kernel: Some(String::new()),
         cmdline: Some(String::new()),
         disks: Some(vec![root, Disk { shareable: true, ..Disk::raw("shared", "/dev/lun") }]),
-        fields: VmFields { smbios: Some(smbios.clone()), boot_order: Some(ids(&["shared", "root"])), unattend: None },
+        fields: VmFields {
+            smbios: Some(smbios.clone()),
+            boot_order: Some(ids(&["shared", "root"])),
+            ..VmFields::default()
+        },
         ..VmSpecChange::default()
     };
     site.set_up(change(web, imported));

@@ -20,6 +20,7 @@ mod identity_rules;
 mod inbound_rules;
 mod inventory_rules;
 mod machine_rules;
+mod memory_rules;
 mod migration_rules;
 mod network_rules;
 mod network_simulation;

@@ -178,11 +178,12 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "ApiAddressActivated",
         "ApiAddressFailed",
     ];
-    // `inventory_rules.rs` and `quota_rules.rs` cover these.
+    // `inventory_rules.rs`, `memory_rules.rs` and `quota_rules.rs` cover these.
     let of_inventory = [
         "ClusterChanged",
         "ClusterRemoved",
         "QuotaChanged",
+        "ClusterMemoryPolicyChanged",
         "HostClusterChanged",
         "VmClusterChanged",
         "VmMetadataChanged",

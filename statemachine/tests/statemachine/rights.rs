@@ -194,6 +194,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             .into(),
         InventoryCommand::ClusterRemove { cluster: ClusterId(1) }.into(),
         InventoryCommand::QuotaSet { cluster: ClusterId(1), quota: Default::default() }.into(),
+        InventoryCommand::MemoryPolicySet { cluster: ClusterId(1), ballooning: Some(true), ksm: None }.into(),
         InventoryCommand::HostClusterSet { host, cluster: ClusterId(1) }.into(),
         InventoryCommand::VmClusterSet { vm, cluster: ClusterId(1) }.into(),
         InventoryCommand::VmMetadataSet { vm, change: VmMetadataChange::default() }.into(),

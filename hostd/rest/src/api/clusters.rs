@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
-use hostd_api::cluster::{ClusterPatch, ClusterView};
+use hostd_api::cluster::{ClusterPatch, ClusterView, MemoryPolicyPatch};
 use hostd_api::inventory::{ClusterBody, ClusterChoice, QuotaView};
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::vm::EmptyBody;
@@ -22,6 +22,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(list, create))
         .routes(routes!(change, remove))
         .routes(routes!(change_settings))
+        .routes(routes!(change_memory_policy))
         .routes(routes!(quotas))
         .routes(routes!(set_quota))
         .routes(routes!(move_host))
@@ -65,6 +66,18 @@ pub async fn change_settings(
     Write { writer, body }: Write<ClusterBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(clusters::change_settings(&writer, &name, body).await?))
+}
+
+/// Turns automatic ballooning or KSM on or off in a cluster.
+#[utoipa::path(patch, path = "/v1/clusters/{cluster}/memory", tag = "site",
+    params(("cluster" = String, Path, description = "Name or id")),
+    request_body = MemoryPolicyPatch,
+    responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn change_memory_policy(
+    Path(name): Path<String>,
+    Write { writer, body }: Write<MemoryPolicyPatch>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(clusters::change_memory_policy(&writer, &name, body).await?))
 }
 
 /// Deletes a cluster that has no hosts, VMs or disks, with its roles and policies.

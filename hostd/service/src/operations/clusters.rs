@@ -1,6 +1,6 @@
 //! Clusters, their quotas, and moving hosts and VMs between them.
 
-use hostd_api::cluster::{ClusterPatch, ClusterSchedulingBody, ClusterView};
+use hostd_api::cluster::{ClusterPatch, ClusterSchedulingBody, ClusterView, MemoryPolicyPatch};
 use hostd_api::inventory::{ClusterBody, QuotaView};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
@@ -45,6 +45,15 @@ pub async fn change_settings(writer: &Writer, name: &str, body: ClusterBody) -> 
     let cluster = writer.cluster(name).await?;
     let ClusterBody { name, description, cpu_model } = body;
     writer.write(InventoryCommand::ClusterChange { cluster, name, description, cpu_model }.into()).await
+}
+
+pub async fn change_memory_policy(
+    writer: &Writer,
+    name: &str,
+    patch: MemoryPolicyPatch,
+) -> Result<WriteAnswer, Problem> {
+    let (cluster, MemoryPolicyPatch { ballooning, ksm }) = (writer.cluster(name).await?, patch);
+    writer.write(InventoryCommand::MemoryPolicySet { cluster, ballooning, ksm }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {

@@ -237,6 +237,12 @@ fn memory(spec: &VmSpec) -> Result<(), Rejection> {
     if !(min..=max).contains(&spec.memory_mib) {
         return Err(invalid("memory", format!("{} MiB is out of range; use {min} to {max}", spec.memory_mib)));
     }
+    let (guaranteed, all) = (spec.guaranteed_memory_mib, spec.memory_mib);
+    let lowest = VmSpec::MIN_MEMORY_TARGET_MIB.min(all);
+    if guaranteed != 0 && !(lowest..=all).contains(&guaranteed) {
+        let why = format!("{guaranteed} MiB is out of range; use {lowest} MiB to the VM's memory of {all} MiB");
+        return Err(invalid("guaranteed memory", why));
+    }
     match spec.memory_mib.is_multiple_of(page) {
         true => Ok(()),
         false => Err(invalid("memory", format!("{} MiB is not a multiple of {page} MiB", spec.memory_mib))),

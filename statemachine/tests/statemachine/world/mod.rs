@@ -106,6 +106,7 @@ pub fn spec(a: u16) -> VmSpec {
     VmSpec {
         vcpus: u32::from(a % 5),
         memory_mib: 64 << (a % 6),
+        guaranteed_memory_mib: if a % 6 == 5 { 1024 } else { 0 },
         kernel: "/srv/vmlinuz".to_owned(),
         cmdline: "console=ttyS0".to_owned(),
         disks,

@@ -1,6 +1,7 @@
 //! `quorate cluster ...`, `quorate quota ...`, and the metadata options of a VM.
 
 use clap::{Args, Subcommand};
+use hostd_api::cluster::MemoryPolicyPatch;
 use hostd_api::inventory::{ClusterBody, VmMetadataPatch};
 use statemachine::state::CpuModel;
 
@@ -22,10 +23,11 @@ pub enum ClusterCommand {
         #[command(flatten)]
         settings: ClusterSettingsArgs,
     },
-    /// Change a cluster's name, CPU model, scheduling policy or default migration settings
+    /// Change a cluster's name, CPU model, scheduling policy, memory policy or default migration settings
     #[command(after_help = "Examples:
   quorate cluster set Default --rename prod --cpu x86-64-v3
   quorate cluster set Default --balance true --ha-reservation true
+  quorate cluster set Default --memory-overcommit 150 --ballooning true
   quorate cluster set Default --migrate-bandwidth 200 --migrate-downtime 500")]
     Set {
         cluster: String,
@@ -36,6 +38,8 @@ pub enum ClusterCommand {
         settings: ClusterSettingsArgs,
         #[command(flatten)]
         scheduling: ClusterSchedulingArgs,
+        #[command(flatten)]
+        memory: MemoryPolicyArgs,
         #[command(flatten)]
         migration: MigrationArgs,
     },
@@ -59,6 +63,25 @@ pub struct ClusterSettingsArgs {
 impl ClusterSettingsArgs {
     pub fn into_body(self, name: Option<String>) -> ClusterBody {
         ClusterBody { name, description: self.description, cpu_model: self.cpu }
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Memory")]
+pub struct MemoryPolicyArgs {
+    /// Reclaim memory from guests, down to their guaranteed memory, while their host is low on it [default: false]
+    #[arg(long, value_name = "BOOL")]
+    ballooning: Option<bool>,
+    /// Merge identical memory pages of guests, from their next start or migration; a guest can then detect what others
+    /// have in memory [default: false]
+    #[arg(long, value_name = "BOOL")]
+    ksm: Option<bool>,
+}
+
+impl MemoryPolicyArgs {
+    pub fn into_patch(self) -> Option<MemoryPolicyPatch> {
+        let patch = MemoryPolicyPatch { ballooning: self.ballooning, ksm: self.ksm };
+        (patch != MemoryPolicyPatch::default()).then_some(patch)
     }
 }
 

@@ -439,6 +439,10 @@ pub struct MachineArgs {
     /// Memory: 512MiB, 2GiB
     #[arg(long, value_name = "SIZE", value_parser = parse_memory_mib)]
     pub memory: Option<u64>,
+    /// Memory that automatic ballooning leaves to the guest; `auto` is its memory divided by the overcommit ratio of the
+    /// cluster [default: auto]
+    #[arg(long, value_name = "SIZE", value_parser = parse_guaranteed_mib)]
+    pub guaranteed_memory: Option<u64>,
     /// Disk: id=NAME,path=PATH[,OPTION...]; repeatable, replaces all disks
     ///
     /// For a disk on a storage domain, the path is disk:NAME. Options: ro; shareable; format=raw|qcow2 [raw];
@@ -480,6 +484,10 @@ pub struct MachineArgs {
     pub migration: MigrationArgs,
 }
 
+fn parse_guaranteed_mib(text: &str) -> Result<u64, String> {
+    if text == "auto" { Ok(0) } else { parse_memory_mib(text) }
+}
+
 impl MachineArgs {
     /// Applies the given options to `spec` of the VM named `vm`. `files` has the contents of the cloud-init files.
     /// The caller sets the machine type for `--firmware`, because its version depends on the VM or the site.
@@ -512,6 +520,7 @@ impl MachineArgs {
         let (vcpus, mib) = self.instance_type.map(InstanceType::vcpus_and_mib).unzip();
         over(&mut spec.vcpus, self.vcpus.or(vcpus));
         over(&mut spec.memory_mib, self.memory.or(mib));
+        over(&mut spec.guaranteed_memory_mib, self.guaranteed_memory);
         over(&mut spec.disks, (!self.disk.is_empty()).then_some(self.disk));
         over(&mut spec.nics, (!self.nic.is_empty()).then_some(self.nic));
         over(&mut spec.highly_available, self.ha);

@@ -42,13 +42,17 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
             output::advise(context.format, &format!("add hosts with `quorate host set HOST --cluster {name}`"));
             Ok(())
         }
-        ClusterCommand::Set { cluster, rename, settings, scheduling, migration } => {
+        ClusterCommand::Set { cluster, rename, settings, scheduling, memory, migration } => {
             let mut patch = ClusterPatch { scheduling: scheduling.into_body(), ..ClusterPatch::default() };
             migration.with_defaults().apply(&mut patch.migration);
             let (body, path) = (settings.into_body(rename), ["v1", "clusters", &cluster, "settings"]);
+            let (memory, memory_path) = (memory.into_patch(), ["v1", "clusters", &cluster, "memory"]);
             let mut steps = Steps::new(context);
             if patch != ClusterPatch::default() {
                 steps.push("its policies", async { Ok(client.cluster_change(&cluster, &patch).await?) });
+            }
+            if let Some(memory) = &memory {
+                steps.push("its memory policy", async { Ok(client.patch(&memory_path, memory).await?) });
             }
             if body != ClusterBody::default() {
                 steps.push("its settings", async { Ok(client.patch(&path, &body).await?) });

@@ -27,6 +27,7 @@ pub fn remove_identity(imported: &mut Imported) {
         imported.images[..=index].rotate_right(1);
     }
     removed.extend(spec.boot_order.take().map(|order| format!("its boot order {}", order.join(","))));
+    removed.extend(spec.guaranteed_memory_mib.take().map(|mib| format!("its guaranteed memory of {mib} MiB")));
     for disk in spec.disks.iter_mut().flatten() {
         removed.extend(disk.serial.take().map(|serial| format!("the serial number {serial:?} of disk {}", disk.id)));
         if disk.bus == DiskBus::Sata {

@@ -104,6 +104,7 @@ impl Show for List<ClusterView> {
             "POLICY",
             "BALANCE",
             "HA RESERVATION",
+            "MEMORY",
             "DESCRIPTION",
         ]);
         for cluster in &self.items {
@@ -120,11 +121,19 @@ impl Show for List<ClusterView> {
                 name(&cluster.scheduling.policy),
                 yes_no(cluster.scheduling.balance).to_owned(),
                 yes_no(cluster.scheduling.ha_reservation).to_owned(),
+                memory_policy(cluster),
                 cluster.settings.description.clone(),
             ]);
         }
         table.render()
     }
+}
+
+/// The overcommit ratio and the mechanisms that are on, such as `150%+ballooning`.
+fn memory_policy(cluster: &ClusterView) -> String {
+    let ballooning = if cluster.memory.ballooning { "+ballooning" } else { "" };
+    let ksm = if cluster.memory.ksm { "+ksm" } else { "" };
+    format!("{}%{ballooning}{ksm}", cluster.scheduling.memory_overcommit_percent)
 }
 
 impl Show for Membership {

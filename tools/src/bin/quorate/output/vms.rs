@@ -162,6 +162,9 @@ impl Show for VmDetails {
         table.field("vcpus", spec.vcpus);
         show_cpu(&mut table, &spec.cpu);
         table.field("memory", memory(spec.memory_mib));
+        if spec.guaranteed_memory_mib != 0 {
+            table.field("guaranteed memory", memory(spec.guaranteed_memory_mib));
+        }
         if spec.pages != MemoryPages::default() {
             table.field("huge pages", name(&spec.pages));
         }
@@ -210,7 +213,7 @@ impl Show for VmDetails {
         }
         // Other tagged fields are listed under their API names when they are set.
         let mut tagged = VmFields::of(spec);
-        (tagged.smbios, tagged.boot_order) = (None, None);
+        (tagged.smbios, tagged.boot_order, tagged.guaranteed_memory_mib) = (None, None, None);
         // The file usually contains passwords, so only its presence is shown.
         if tagged.unattend.take().is_some() {
             table.field("unattend file", "yes");
