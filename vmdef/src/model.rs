@@ -10,6 +10,10 @@ pub struct SourceVm {
     pub vcpus: u32,
     pub cpu: Cpu,
     pub memory_mib: u64,
+    /// The lowest size to which the source balloons the guest. 0 if it has none.
+    pub guaranteed_memory_mib: u64,
+    /// The source never balloons the guest.
+    pub ballooning_disabled: bool,
     pub pages: MemoryPages,
     pub uefi: bool,
     pub uefi_variables: Option<Image>,

@@ -18,7 +18,7 @@ const IRRELEVANT: &[Irrelevant] = &[
     Irrelevant { reason: "an imported VM is a new generation, and Quorate assigns the ID", patterns: "vmgenid" },
     Irrelevant {
         reason: "what every Quorate VM has or does",
-        patterns: "agent acpi=1 kvm=1 reboot=1 numa=0 balloon=0 tablet hotplug rng0 serial0=socket tdf freeze=0
+        patterns: "agent acpi=1 kvm=1 reboot=1 numa=0 tablet hotplug rng0 serial0=socket tdf freeze=0
             protection=0 template=0 cpulimit=0 watchdog/model",
     },
     Irrelevant { reason: "every VM has a VGA display with a VNC console", patterns: "vga keyboard" },
@@ -151,6 +151,8 @@ fn cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
     if config.peek_node("memory").is_some_and(|memory| memory.peek_children().count() != 1) {
         return Err(Error::missing("`memory` as a single number of MiB"));
     }
+    let balloon = config.take("balloon", values::number);
+    (vm.guaranteed_memory_mib, vm.ballooning_disabled) = (balloon.unwrap_or(0), balloon == Some(0));
     let pages = |size: &str| match size {
         "2" | "any" => Some(MemoryPages::Mib2),
         "1024" => Some(MemoryPages::Gib1),

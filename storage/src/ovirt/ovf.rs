@@ -140,6 +140,7 @@ fn remove_identity(spec: &mut VmSpec) -> Option<String> {
     let removed = [
         (std::mem::take(&mut spec.smbios) != Smbios::default(), "its SMBIOS settings"),
         (!std::mem::take(&mut spec.boot_order).is_empty(), "its boot order"),
+        (std::mem::take(&mut spec.guaranteed_memory_mib) != 0, "its guaranteed memory"),
         (serials > 0, "the serial numbers of its disks beyond 20 characters"),
     ];
     let removed: Vec<_> = removed.into_iter().filter_map(|(applies, what)| applies.then_some(what)).collect();

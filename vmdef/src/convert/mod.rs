@@ -81,6 +81,8 @@ impl SourceVm {
             vcpus,
             mut cpu,
             memory_mib,
+            guaranteed_memory_mib,
+            ballooning_disabled,
             pages,
             uefi,
             uefi_variables,
@@ -156,6 +158,10 @@ impl SourceVm {
             nics: nics.attached,
             boot_order: boot_order.into_iter().map(|(_, id)| id).collect(),
             ..VmSpec::default()
+        };
+        spec.guaranteed_memory_mib = match ballooning_disabled {
+            true => spec.memory_mib,
+            false => fit_guaranteed_memory(guaranteed_memory_mib, spec.memory_mib, &mut notices),
         };
         fit_identity(&mut spec, &mut notices);
         report_ovirt_storage(ovirt, &mut notices);
@@ -351,6 +357,17 @@ fn fit_memory(wanted_mib: u64, pages: MemoryPages, notices: &mut Vec<String>) ->
     let mib = wanted_mib.clamp(VmSpec::MIN_MEMORY_MIB, VmSpec::MAX_MEMORY_MIB).next_multiple_of(pages.mib());
     if mib != wanted_mib {
         notices.push(format!("its exact memory size: it changes from {wanted_mib} to {mib} MiB"));
+    }
+    mib
+}
+
+fn fit_guaranteed_memory(wanted_mib: u64, memory_mib: u64, notices: &mut Vec<String>) -> u64 {
+    if wanted_mib == 0 {
+        return 0;
+    }
+    let mib = wanted_mib.max(VmSpec::MIN_MEMORY_TARGET_MIB).min(memory_mib);
+    if mib != wanted_mib {
+        notices.push(format!("its exact guaranteed memory: it changes from {wanted_mib} to {mib} MiB"));
     }
     mib
 }

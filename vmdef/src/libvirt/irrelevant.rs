@@ -15,13 +15,13 @@ pub(super) const SETTINGS: &[Irrelevant] = &[
     },
     Irrelevant {
         reason: "vdsm's bookkeeping, which repeats the devices; a payload is not covered",
-        patterns: "metadata/qos= metadata/vm/balloonTarget metadata/vm/ballooningEnabled metadata/vm/clusterVersion
+        patterns: "metadata/qos= metadata/vm/balloonTarget metadata/vm/clusterVersion
             metadata/vm/destroy_on_reboot metadata/vm/jobs metadata/vm/launchPaused metadata/vm/startTime
-            metadata/vm/memGuaranteedSize metadata/vm/minGuaranteedMemoryMb metadata/vm/resumeBehavior
+            metadata/vm/memGuaranteedSize metadata/vm/resumeBehavior
             metadata/vm/guestAgentAPIVersion metadata/vm/custom/device_* metadata/vm/device/@* metadata/vm/device/*ID
             metadata/vm/device/volumeChain metadata/vm/device/guestName metadata/vm/device/network
             metadata/vm/device/shared metadata/vm/device/custom= metadata/vm/device/specParams=
-            metadata/vm/device/vm_custom=",
+            metadata/vm/device/vm_custom= metadata/vm/ballooningEnabled/@type metadata/vm/minGuaranteedMemoryMb/@type",
     },
     Irrelevant {
         reason: "what every Quorate VM has or does",

@@ -179,6 +179,9 @@ fn memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     if let Some(current) = current.filter(|current| *current < vm.memory_mib) {
         vm.notice(format!("its balloon target (currentMemory) of {current} MiB: it gets all {} MiB", vm.memory_mib));
     }
+    // Only the domains of oVirt have these.
+    vm.guaranteed_memory_mib = domain.take("metadata/vm/minGuaranteedMemoryMb", values::number).unwrap_or(0);
+    vm.ballooning_disabled = domain.take("metadata/vm/ballooningEnabled", values::boolean) == Some(false);
     if let Some(pages) = domain.child("memoryBacking/hugepages") {
         let bytes = pages.child("page").map(|page| size(page, "@size")).transpose()?.flatten().unwrap_or(2 << 20);
         vm.pages = if bytes == 1 << 30 { MemoryPages::Gib1 } else { MemoryPages::Mib2 };

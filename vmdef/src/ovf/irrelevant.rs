@@ -104,12 +104,12 @@ pub(super) const OVIRT: &[Irrelevant] = &[
     },
     Irrelevant {
         reason: "what every Quorate VM has",
-        patterns: "**/Item[Type=balloon,rng,controller,channel,console,video,graphics] VirtualSystem/BalloonEnabled",
+        patterns: "**/Item[Type=balloon,rng,controller,channel,console,video,graphics]",
     },
     Irrelevant {
         reason: "tuning of the source hosts, and limits for hot plug",
         patterns: "VirtualSystem/NumOfIoThreads VirtualSystem/*MultiQueuesEnabled VirtualSystem/MaxMemorySizeMb
-            VirtualSystem/MinAllocatedMem VirtualSystem/TunnelMigration VirtualSystem/IsAutoConverge
+            VirtualSystem/TunnelMigration VirtualSystem/IsAutoConverge
             VirtualSystem/IsMigrate* VirtualSystem/MigrationPolicyId VirtualSystem/ParallelMigrations
             VirtualSystem/LeaseDomainId",
     },

@@ -28,6 +28,8 @@ pub(super) fn read_settings(system: &Node, vm: &mut SourceVm) {
     (vm.virtio_transitional, vm.uefi, vm.secure_boot) = (chipset == 0, chipset >= 2, chipset == 3);
     let is_set = |name| system.take(name, values::boolean) == Some(true);
     vm.highly_available = is_set("AutoStartup");
+    vm.guaranteed_memory_mib = system.take("MinAllocatedMem", values::number).unwrap_or(0);
+    vm.ballooning_disabled = system.take("BalloonEnabled", values::boolean) == Some(false);
     if is_set("UseHostCpu") {
         vm.cpu.model = CpuModel::Host;
     }

@@ -209,3 +209,10 @@ fn variables_that_may_be_those_of_2_mib_firmware_are_reported() {
     import(&os(""), DISK, &["--bios"]).omits("128 KiB");
     import(&os("_4M"), DISK, &[]).omits("128 KiB");
 }
+
+#[test]
+fn the_guaranteed_memory_of_a_vdsm_domain_is_imported() {
+    let metadata = "<metadata><o:vm xmlns:o='http://ovirt.org/vm/1.0'>
+        <o:minGuaranteedMemoryMb type='int'>1365</o:minGuaranteedMemoryMb></o:vm></metadata>";
+    import(metadata, DISK, &[]).has(json!({ "guaranteed_memory_mib": 1365 })).omits("Guaranteed");
+}

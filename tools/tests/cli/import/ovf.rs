@@ -217,3 +217,14 @@ fn a_disk_on_a_virtualbox_controller_that_is_not_bootable_does_not_boot() {
     }
     import(&text(&disk("data"), ""), &[]).reports(&["disk1", "Bootable"]);
 }
+
+#[test]
+fn the_guaranteed_memory_of_ovirt_is_imported() {
+    for (is_enabled, expected_mib) in [(true, 256), (false, 512)] {
+        let settings = format!(
+            "<BiosType>1</BiosType><MinAllocatedMem>256</MinAllocatedMem><BalloonEnabled>{is_enabled}</BalloonEnabled>"
+        );
+        let text = envelope(&system("a", &disk("sys"), &settings)).replace(">64<", ">512<");
+        import(&text, &[]).has(json!({ "guaranteed_memory_mib": expected_mib })).omits("MinAllocated").omits("Balloon");
+    }
+}

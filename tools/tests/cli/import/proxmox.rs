@@ -147,3 +147,12 @@ fn the_next_steps_name_the_directories_that_hosts_must_allow() {
         );
     }
 }
+
+#[test]
+fn the_minimum_memory_becomes_the_guaranteed_memory() {
+    import("").has(json!({ "guaranteed_memory_mib": null }));
+    import("balloon: 256\n").has(json!({ "guaranteed_memory_mib": 256 })).omits("balloon");
+    import("balloon: 0\n").has(json!({ "guaranteed_memory_mib": 512 })).omits("balloon");
+    import("balloon: 32\n").has(json!({ "guaranteed_memory_mib": 64 })).reports(&["from 32 to 64 MiB"]);
+    import("balloon: 1024\n").has(json!({ "guaranteed_memory_mib": 512 })).reports(&["from 1024 to 512 MiB"]);
+}
