@@ -67,6 +67,16 @@ pub fn is_reserved(memory: &GuestMemory) -> bool {
     memory.iter().any(|region| region.file_offset().is_some())
 }
 
+/// Registers plain RAM with KSM. A kernel without KSM rejects this, and the guest runs without it.
+pub(crate) fn mark_mergeable(memory: &GuestMemory) {
+    for region in memory.iter().filter(|region| region.file_offset().is_none()) {
+        // SAFETY: the range is the region's own mapping, and merging does not change what it holds.
+        if let Err(error) = unsafe { madvise(region.as_ptr().cast(), region.len() as usize, Advice::LinuxMergeable) } {
+            tracing::warn!(%error, "cannot register guest memory with KSM; the guest runs without it");
+        }
+    }
+}
+
 /// Excludes guest RAM from core dumps. That also prevents the kernel from merging the mapping with a VMM mapping, so
 /// that `metrics::overhead_bytes` can distinguish them. Plain RAM additionally requests transparent huge pages.
 fn advise(region: &GuestRegion) {

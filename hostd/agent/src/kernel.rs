@@ -31,6 +31,12 @@ pub fn host() -> HostSample {
     }
 }
 
+/// `MemTotal` and `MemAvailable` in bytes, from a file in the format of `/proc/meminfo`.
+pub(crate) fn total_and_available_memory(meminfo: &Path) -> Option<(u64, u64)> {
+    let meminfo = fs::read_to_string(meminfo).ok()?;
+    Some((number_after(&meminfo, "MemTotal:")? * 1024, number_after(&meminfo, "MemAvailable:")? * 1024))
+}
+
 /// This host's cumulative CPU times since boot.
 pub fn cpu() -> Option<CpuTimes> {
     cpu_times(&fs::read_to_string("/proc/stat").ok()?)
@@ -127,6 +133,12 @@ pub fn process(pid: i32) -> Option<ProcessTimes> {
         resident_bytes: resident_pages * rustix::param::page_size() as u64,
         vcpus: vcpus.into_values().collect(),
     })
+}
+
+/// Cheaper than [`process`], which reads the files of every thread.
+pub(crate) fn resident_bytes(pid: i32) -> Option<u64> {
+    let (_, _, pages) = stat_of(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
+    Some(pages * rustix::param::page_size() as u64)
 }
 
 /// `utime`, `stime` and `rss` from `/proc/<pid>/stat`. A process name may contain spaces and parentheses.

@@ -9,6 +9,7 @@
 //! - [`agent`]: reconciles running guests with this host's permits.
 //! - [`storage`]: storage domains and jobs. [`samples`]: usage samples. [`drain`]: guests at host shutdown.
 //!   [`bootable`]: why a guest may not boot. [`host_network`]: changes of the host's own network.
+//!   [`memory`]: ballooning and KSM.
 //!
 //! Start reading at [`agent::plan::plan`].
 
@@ -22,6 +23,7 @@ pub mod drain;
 pub mod guest_agent;
 pub mod host_network;
 pub mod kernel;
+pub mod memory;
 pub mod migration;
 pub mod network;
 pub mod samples;

@@ -9,7 +9,7 @@ use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
 use crate::member::Member;
-use crate::{network_alarms, protection};
+use crate::{memory_report, network_alarms, protection};
 
 /// Consecutive guest exits, or failed webhook deliveries, that raise an alarm.
 const FAILURES_BEFORE_ALARM: u32 = 3;
@@ -56,6 +56,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(network_alarms::of(&fold.state, host.networks.warnings()));
     alarms.extend(network_alarms::of_hosts(&fold.state, host.networks.lost_seq()));
     alarms.extend(network_alarms::of_inbound(&fold.state));
+    alarms.extend(memory_report::alarms(&fold.state, own, &host.memory.borrow()));
     alarms.extend(crash_loops(&fold));
     alarms.extend(stuck_webhooks(host, &fold));
     alarms.extend(reservations(&fold));

@@ -12,6 +12,7 @@ use consensus::store::event_store::EventStore;
 use consensus::tasks;
 use consensus::transport::PeerKind;
 use hostd_agent::host_network::{HostNetwork, HostNetworkHandler};
+use hostd_agent::memory::{self, MemoryStatus};
 use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
 use hostd_api::chart::HistoryQuestion;
 use hostd_node::address_report::{self, AddressHandler};
@@ -71,6 +72,7 @@ pub struct Host {
     pub agent: Arc<AgentHandle>,
     pub storage: Arc<Storage>,
     pub(crate) networks: Networks,
+    pub(crate) memory: watch::Receiver<MemoryStatus>,
     pub drain: Arc<Drain>,
     /// Preflight checks of whether this host can run a guest.
     pub able: Arc<Preflight>,
@@ -153,6 +155,7 @@ impl Host {
         };
         let (latest, samples) = watch::channel(None);
         tasks::spawn("sampler", shutdown, sampler.keep(latest));
+        let memory = memory::spawn(cluster.clone(), agent.clone(), &config.run_dir, shutdown);
         let fold = member.node().watch_fold();
         let histories = move || fold.borrow().state.histories.iter().map(|(seq, id)| (*seq, *id)).collect();
         let log = LogSource(EventStore::clone(member.node().events()));
@@ -170,6 +173,7 @@ impl Host {
             webhooks,
             storage,
             networks,
+            memory,
             able,
             checks,
             drain: Drain::new(cluster.clone(), agent.clone(), config.shutdown),

@@ -15,6 +15,7 @@ pub mod alarms;
 mod audit;
 mod fence_results;
 pub mod host;
+mod memory_report;
 mod network_alarms;
 pub mod operations;
 pub mod people;

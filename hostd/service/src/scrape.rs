@@ -13,7 +13,7 @@ use statemachine::{HostId, State};
 use crate::agent::plan::Phase;
 use crate::host::Host;
 use crate::metrics::Metrics;
-use crate::{alarms, watchdog};
+use crate::{alarms, memory_report, watchdog};
 
 /// The text of `/metrics`.
 pub fn text(host: &Host) -> Result<String, prometheus::Error> {
@@ -31,6 +31,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_host_network(metrics, member.own(), &fold.state);
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
+    memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
         set_usage(metrics, sample);

@@ -71,6 +71,10 @@ export const messagesInKorean: MessageCatalog = {
     `${host} 호스트의 ${device} 펜스 장치에 오류가 있습니다${detail(why)}. 해결한 뒤: \`quorate fence-device test ${host}\``,
   "cluster-lacks-reserve": ({ cluster, host, vms }) =>
     `${host} 호스트에 장애가 발생하면 ${cluster} 클러스터에 가상 머신 ${vms}개를 실행할 용량이 부족합니다: \`quorate simulate host-failure ${host}\``,
+  "host-memory-short": ({ host, available_mib, total_mib }) =>
+    `${host} 호스트의 메모리가 오버커밋되어 ${size(total_mib)} 중 ${size(available_mib)}만 사용할 수 있습니다. 게스트가 스왑하거나 강제 종료될 수 있으니 일부를 마이그레이션하거나 중지하십시오.`,
+  "ksm-fails": ({ host, why }) =>
+    `${host} 호스트에서 KSM을 제어할 수 없습니다${detail(why)}. CONFIG_KSM이 있는 커널을 사용하고 hostd가 /sys에 쓸 수 있게 하거나, 클러스터의 KSM을 끄십시오.`,
   "webhook-stuck": ({ webhook, why }) =>
     `${webhook} 웹훅으로 이벤트를 전송하지 못했습니다${detail(why)}. 이벤트는 보관되었다가 다시 전송됩니다: \`quorate webhook list\``,
   "consensus-stopped": ({ why }) => `이 호스트의 Raft 합의 처리가 중지되었습니다${detail(why)}. hostd를 다시 시작하고 로그를 확인하십시오.`,

@@ -18,6 +18,7 @@ mod inbound;
 mod inventory;
 mod lan;
 mod machine_types;
+mod memory;
 mod messages;
 mod networks;
 mod openapi;

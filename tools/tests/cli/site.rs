@@ -129,6 +129,8 @@ fn spawn(home: &Path) -> Child {
     if faults.exists() {
         hostd.env("QUORATE_TEST_TASK_FAULTS", faults);
     }
+    // No test may change the KSM settings of this machine.
+    hostd.env("QUORATE_TEST_MEMORY_DIR", home.join("memory"));
     hostd
         .arg("--config")
         .arg(home.join("hostd.toml"))

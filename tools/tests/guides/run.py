@@ -189,6 +189,7 @@ class Guide:
             "TMPDIR": str(directory),
             "SSL_CERT_FILE": f"{directory}/mock-ca.pem",
             "QUORATE_SOCKET": f"{directory}/run/hostd.sock",
+            "QUORATE_TEST_MEMORY_DIR": f"{directory}/memory",
             "QUORATE_DATABASE": f"sqlite:{directory}/dwh.db",
         }
         self.replacements = {
@@ -550,6 +551,16 @@ def placement(g: Guide) -> None:
     g.run("affinity status")
 
 
+def memory(g: Guide) -> None:
+    g.site(domain="")
+    g.diskless_vm("db1")
+    g.run("cluster set")
+    g.run("vm set")
+    g.check("quorate vm show db1", r"guaranteed memory +4(\.0)? GiB")
+    g.run("cluster set")
+    g.check("quorate cluster list", r"150%\+ballooning\+ksm")
+
+
 def clusters(g: Guide) -> None:
     g.site(domain="")
     g.diskless_vm("build1")
@@ -851,7 +862,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
-        *(security_groups, host_networking, inbound_access, webhooks, clusters),
+        *(security_groups, host_networking, inbound_access, webhooks, clusters, memory),
     )
 }
 

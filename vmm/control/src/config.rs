@@ -276,6 +276,10 @@ pub struct VmmConfig {
     /// migration destination may differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub huge_pages: Option<HugePages>,
+    /// Lets the host's KSM daemon merge guest memory with that of other processes. No effect on huge pages. A per-host
+    /// setting too.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mergeable_memory: bool,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -186,6 +186,9 @@ pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, Machine
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
     let layout = layout.with_smm(config.secure_boot());
     let memory = memory::allocate(&layout, context.reserved.as_ref())?;
+    if config.mergeable_memory {
+        memory::mark_mergeable(&memory);
+    }
     let vm = KvmVm::with(&context.kvm, &memory, layout.holes(), config.secure_boot())?;
     let pio = PioBus::new();
     let mmio = MmioBus::new();

@@ -152,6 +152,7 @@ const MAIN: &[Rule] = &[
     // Building a machine.
     advice(libc::MADV_DONTDUMP),
     advice(libc::MADV_HUGEPAGE),
+    advice(libc::MADV_MERGEABLE).unseen("guests of a cluster that uses KSM"),
     ioctl!(KVM_CREATE_VM),
     ioctl!(KVM_CHECK_EXTENSION),
     ioctl!(KVM_GET_VCPU_MMAP_SIZE),
@@ -262,6 +263,8 @@ const NIC: &[Rule] =
 
 const NO_FRAMES: &str = "the test guests have no NIC driver; Linux guests send and receive";
 
+const VIRTIO: &[Rule] = &[advice(libc::MADV_COLD).unseen("the test guests have no balloon driver")];
+
 const ANNOUNCE: &[Rule] = &[call!(SYS_writev)];
 
 /// Real-time priority, so that the lease thread quiesces the disks in time.
@@ -306,17 +309,11 @@ impl Table {
             Self::Own(Role::Variables) => VARIABLES,
             Self::Own(Role::Nic) => NIC,
             Self::Own(Role::Announce) => ANNOUNCE,
+            Self::Own(Role::Virtio) => VIRTIO,
             Self::Own(Role::ConsoleLog) => CONSOLE_LOG,
             Self::Own(Role::PlugOpen) => PLUG_OPEN,
             Self::Own(
-                Role::Log
-                | Role::Throttle
-                | Role::Tpm
-                | Role::Clock
-                | Role::Virtio
-                | Role::Watchdog
-                | Role::Plug
-                | Role::Unplug,
+                Role::Log | Role::Throttle | Role::Tpm | Role::Clock | Role::Watchdog | Role::Plug | Role::Unplug,
             ) => &[],
         }
     }

@@ -159,6 +159,7 @@ pub fn vmm_config(
         on_panic: spec.on_panic,
         generation: None,
         cpu: Some(cpu_config(spec)),
+        mergeable_memory: false,
         huge_pages: match spec.pages {
             MemoryPages::Any => None,
             MemoryPages::Mib2 => Some(HugePages::Mib2),

@@ -149,6 +149,7 @@ impl Launcher {
         let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)
             .map_err(|error| error.with_configured_paths(&self.allowed_paths))?;
         config.generation = self.stored.generation(identity.vm);
+        config.mergeable_memory = self.stored.allows_ksm(identity.vm);
         // A medium is identified by its name in the definition, not by the resolved path.
         for (drive, image) in config.cdroms.iter_mut().zip(&spec.cdroms) {
             drive.medium.iter_mut().for_each(|medium| medium.name.clone_from(image));

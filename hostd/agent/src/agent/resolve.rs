@@ -93,6 +93,13 @@ impl Resolver {
         fold.borrow().state.vm_generations.get(&vm).copied()
     }
 
+    /// Whether the cluster of the VM allows KSM.
+    pub(super) fn allows_ksm(&self, vm: VmId) -> bool {
+        let Some((_, fold)) = &self.site else { return false };
+        let state = &fold.borrow().state;
+        state.vms.get(&vm).and_then(|vm| state.memory_policies.get(&vm.cluster)).is_some_and(|policy| policy.ksm)
+    }
+
     /// The virtual size of a stored disk, and the space of its volumes, including those of its snapshots but not those
     /// of its template. Blocks on storage.
     pub(crate) fn size_and_allocation(&self, disk: DiskId) -> Option<(u64, u64)> {

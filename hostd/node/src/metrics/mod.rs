@@ -108,7 +108,10 @@ metrics! {
     host_count: IntGaugeVec["status"] = "quorate_host_count", "Old name of quorate_hosts.";
     host_vms: IntGaugeVec["status"] = "quorate_host_vms", "VMs with a permit on this host, by status.";
     host_vm_count: IntGaugeVec["status"] = "quorate_host_vm_count", "Old name of quorate_host_vms.";
-    host_memory_mib: IntGaugeVec["kind"] = "quorate_host_memory_mib", "Memory for guests on this host: capacity, and used by permits.";
+    host_memory_mib: IntGaugeVec["kind"] = "quorate_host_memory_mib", "Memory for guests on this host: capacity, used by permits, and guaranteed to them.";
+    host_memory_short: IntGauge = "quorate_host_memory_short", "Whether this host is overcommitted and its guests need more memory than it has (1) or not (0).";
+    host_balloon_bytes: IntGaugeVec["vm", "name", "kind"] = "quorate_host_balloon_bytes", "Memory that the balloon of a guest on this host should take (target), and has taken (actual).";
+    host_ksm_saved_bytes: IntGauge = "quorate_host_ksm_saved_bytes", "Memory that KSM saves on this host.";
     host_vcpus: IntGaugeVec["kind"] = "quorate_host_vcpus", "CPU threads of this host, and vCPUs of its permits.";
     host_guests: IntGaugeVec["phase"] = "quorate_host_guests", "VMM processes on this host, by phase.";
     alarms: IntGauge = "quorate_alarms", "Alarms that `quorate status` shows on this host.";

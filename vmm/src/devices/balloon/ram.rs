@@ -69,13 +69,21 @@ impl Ram {
     }
 }
 
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+
 /// Returns a run of guest memory to the host. It reads as zeros afterwards.
 pub fn discard(memory: &GuestMemory, run: Run) -> io::Result<()> {
     let gone = |_| io::Error::from(io::ErrorKind::NotFound);
     let slices = memory.get_slices(GuestAddress(run.base), run.bytes as usize, Permissions::Write).map_err(gone)?;
     for slice in slices {
         let slice = slice.map_err(gone)?;
-        let start = slice.ptr_guard_mut().as_ptr().cast();
+        let start: *mut std::ffi::c_void = slice.ptr_guard_mut().as_ptr().cast();
+        if !(start as usize | slice.len()).is_multiple_of(HUGE_PAGE_BYTES) {
+            // Linux frees part of a transparent huge page only when it runs out of memory, and does not count it as
+            // available until then. This advice splits the page at once. A failure only delays the release.
+            // SAFETY: the range is within the mapping of guest RAM, and the advice does not change what it holds.
+            let _ = unsafe { madvise(start, slice.len(), Advice::LinuxCold) };
+        }
         // SAFETY: the range is within a private anonymous mapping that holds only guest RAM, so the next access faults
         // in zeros. All access to guest RAM is volatile, so no reference relies on the old content.
         unsafe { madvise(start, slice.len(), Advice::LinuxDontNeed) }?;
