@@ -80,7 +80,7 @@ semver: ## Compare the public Rust API with each release
 	. .ci/tools.sh && need_cargo_semver_checks && python3 -B tools/semver/check.py
 
 shows: build ## The long runs behind docs/reference/measurements.md (over three hours)
-	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian cloud-image vlan security-groups inbound host-loss plug suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
+	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian cloud-image vlan security-groups inbound host-loss plug overcommit suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
 
 storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100) but at most MINUTES
 	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'

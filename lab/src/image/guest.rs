@@ -39,10 +39,13 @@ pub fn build(dir: &LabDir, packages: &Packages, on_progress: &mut dyn FnMut(&str
     archive.character_device("dev/console", 5, 1);
     tree::add_busybox(&mut archive)?;
     tree::add_modules(&mut archive, &kernel.modules.closure(MODULES)?, &[]);
+    // Only `fill-cache` loads it, because free page reporting would change what the other scenarios measure.
+    tree::add_module_list(&mut archive, "balloon-order", &kernel.modules.closure(&["virtio_balloon"])?, &[]);
     archive.file("init", 0o755, script!("init").as_bytes());
     archive.file("lib/guest/commands", 0o755, script!("commands").as_bytes());
     archive.file("lib/guest/dhcp", 0o755, script!("dhcp").as_bytes());
     archive.file("lib/guest/disk-check", 0o755, script!("disk-check").as_bytes());
+    archive.file("lib/guest/fill-cache", 0o755, script!("fill-cache").as_bytes());
     // busybox acpid runs the file named after the event of the power button.
     archive.file("etc/acpi/PWRF/00000080", 0o755, script!("power-button").as_bytes());
     let initrd = packed(dir, "guest-initrd.gz", &archive.finish(), GZIP)?;

@@ -30,6 +30,7 @@ mod migrate_failures;
 mod minority;
 mod netboot;
 mod network;
+mod overcommit;
 mod plug;
 mod portal;
 mod poweroff;
@@ -114,6 +115,8 @@ pub enum Scenario {
     EmulatedDevices,
     /// Hot-plug a disk and a NIC, migrate, and unplug them.
     Plug,
+    /// Guests with 150 % of a host's memory grow: with ballooning, without it, and with KSM.
+    Overcommit,
     /// HA guests restart elsewhere after a host loss, and no disk has two writers.
     HostLoss,
     /// Three of five hosts become unreachable at once; then fencing is disarmed.
@@ -150,7 +153,12 @@ impl Scenario {
             Scenario::Storm => 5,
             // A third host would take CPU time from a guest that needs all of it.
             Scenario::EmulatedDevices | Scenario::Q35 => 2,
-            Scenario::Beside | Scenario::Firmware | Scenario::Import | Scenario::Netboot | Scenario::UefiBoot => 1,
+            Scenario::Beside
+            | Scenario::Firmware
+            | Scenario::Import
+            | Scenario::Netboot
+            | Scenario::Overcommit
+            | Scenario::UefiBoot => 1,
             _ => 3,
         }
     }
@@ -196,6 +204,7 @@ impl Scenario {
             | Scenario::MigrateFailures
             | Scenario::EmulatedDevices
             | Scenario::Plug
+            | Scenario::Overcommit
             | Scenario::Suspend
             | Scenario::HostLoss
             | Scenario::Storm => 1,
@@ -321,6 +330,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::HostLoss => host_loss::run(stage, runs(20), options.fence_devices, options.blow).await,
         Scenario::Storm => storm::run(stage).await,
         Scenario::Plug => plug::run(stage).await,
+        Scenario::Overcommit => overcommit::run(stage).await,
         Scenario::Suspend => suspend::run(stage).await,
         Scenario::Storage => storage::run(stage).await,
         Scenario::Domains => domains::run(stage, &options.parts()?, runs(50)).await,

@@ -1,0 +1,167 @@
+//! `lab show overcommit`: guests with 150 % of a host's memory fill their page caches.
+//!
+//! The evidence comes from the kernels, not from hostd: the host's `/proc` and `/sys`, and the guests' consoles. A
+//! control run without ballooning must end in the OOM killer, which shows that the load is sufficient.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+
+use super::guest::{Guest, INITRD, KERNEL};
+use super::stage::Stage;
+use super::table::Table;
+use crate::state::HostId;
+
+const HOST: HostId = HostId(1);
+const GUESTS: u64 = 3;
+const GUARANTEED_MIB: u64 = 256;
+const DISK: &str = "/var/lib/quorate/images/zeros.raw";
+/// The balloon of a nested, emulated guest is slow, so the guests grow slowly too.
+const READ_MIB_PER_SECOND: u64 = 8;
+const LOAD_TIMEOUT: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// Each sample costs the host CPU time that the guests need.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The host's view of one load.
+struct LoadResult {
+    oom_kills: u64,
+    lowest_available_mib: u64,
+    took: Duration,
+}
+
+pub async fn run(stage: &mut Stage) -> Result<()> {
+    let mut table = Table::default();
+    stage.form_busy_cluster().await?;
+    stage.quorate(HOST, &["cluster", "set", "Default", "--memory-overcommit", "150", "--ballooning", "true"]).await?;
+    let host = stage.query(HOST, &["host", "show", "host1"]).await?;
+    let capacity_mib = host["item"]["capacity"]["memory_mib"].as_u64().context("`host show` has no capacity")?;
+    let memory_mib = capacity_mib * 3 / 2 / GUESTS / 2 * 2;
+    table.row("memory of the guests / of the host, MiB", format!("{} / {capacity_mib}", GUESTS * memory_mib), "150 %");
+    stage.sh(HOST, &format!("mkdir -p $(dirname {DISK}) && truncate -s {memory_mib}M {DISK}")).await?;
+    let mut guests = Vec::new();
+    for number in 1..=GUESTS {
+        guests.push(define(stage, &format!("vm{number}"), memory_mib).await?);
+    }
+
+    stage.log_step("the guests grow, with ballooning");
+    let since_ns = stage.now_ns();
+    let ballooned = run_load(stage, &guests).await?;
+    ensure!(ballooned.oom_kills == 0, "the host's OOM killer ran although ballooning is on");
+    let is_oom = |line: &str| line.contains("Out of memory") || line.contains("Kernel panic");
+    ensure!(!stage.console(HOST)?.iter().any(|line| is_oom(&line.line)), "a guest ran out of memory");
+    table.seconds("every guest has read as much as its memory", ballooned.took.as_secs_f64(), "");
+    table.row("OOM kills on the host and in the guests", "0", "0");
+    table.row("lowest available memory of the host, MiB", ballooned.lowest_available_mib.to_string(), "");
+    for guest in &guests {
+        let balloon_mib = balloon_mib(stage, guest)?;
+        ensure!((1..=memory_mib - GUARANTEED_MIB).contains(&balloon_mib), "{} gave {balloon_mib} MiB", guest.name);
+        let limit = format!("1 to {}", memory_mib - GUARANTEED_MIB);
+        table.row(&format!("balloon of {}, MiB", guest.name), balloon_mib.to_string(), &limit);
+    }
+
+    stage.log_step("hostd restarts, two guests stop, and the third gets its memory back");
+    stage.sh(HOST, "service hostd restart").await?;
+    stage.hostd_answers(HOST).await?;
+    for guest in &guests[1..] {
+        power_off(stage, guest).await?;
+    }
+    let begun = Instant::now();
+    stage
+        .until("the balloon deflates", TIMEOUT, async || Ok((balloon_mib(stage, &guests[0])? == 0).then_some(())))
+        .await?;
+    table.seconds("the last balloon is empty", begun.elapsed().as_secs_f64(), "");
+    let boots =
+        stage.console(HOST)?.into_iter().filter(|it| it.t_ns >= since_ns && it.line.contains("quorate-guest up"));
+    ensure!(boots.count() as u64 == GUESTS, "a guest has restarted");
+    power_off(stage, &guests[0]).await?;
+
+    stage.log_step("control: the same load without ballooning");
+    stage.quorate(HOST, &["cluster", "set", "Default", "--ballooning", "false"]).await?;
+    let control = run_load(stage, &guests).await?;
+    ensure!(control.oom_kills > 0, "the host survived without ballooning, so the load proves nothing");
+    table.row("OOM kills on the host without ballooning", control.oom_kills.to_string(), "at least 1");
+    for guest in &guests {
+        power_off(stage, guest).await?;
+    }
+
+    stage.log_step("the same load with KSM too, which merges the zeros that the guests read");
+    stage.quorate(HOST, &["cluster", "set", "Default", "--ballooning", "true", "--ksm", "true"]).await?;
+    start_all(stage, &guests).await?;
+    let sharing = async || host_number(stage, "cat /sys/kernel/mm/ksm/pages_sharing").await;
+    let has_merged = async || {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        Ok(Some(sharing().await?).filter(|pages| *pages >= 4096))
+    };
+    let pages = stage.until("KSM saves 16 MiB", LOAD_TIMEOUT, has_merged).await?;
+    table.row("memory saved by KSM, MiB", (pages / 256).to_string(), "at least 16");
+    for guest in &guests[1..] {
+        power_off(stage, guest).await?;
+    }
+    stage.quorate(HOST, &["cluster", "set", "Default", "--ksm", "false"]).await?;
+    let is_unmerged =
+        async || Ok((sharing().await? + host_number(stage, "cat /sys/kernel/mm/ksm/run").await? == 0).then_some(()));
+    stage.until("KSM stops and unmerges all pages", TIMEOUT, is_unmerged).await?;
+    table.row("pages still merged after KSM is turned off", "0", "0");
+    power_off(stage, &guests[0]).await?;
+    table.print();
+    Ok(())
+}
+
+async fn define(stage: &Stage, name: &str, memory_mib: u64) -> Result<Guest> {
+    let (memory, guaranteed) = (format!("{memory_mib}MiB"), format!("{GUARANTEED_MIB}MiB"));
+    let disk = format!("id=data,path={DISK},ro,mib-per-second={READ_MIB_PER_SECOND}");
+    let mut arguments = vec!["vm", "create", name, "--memory", &memory, "--guaranteed-memory", &guaranteed];
+    arguments.extend(["--kernel", KERNEL, "--initrd", INITRD, "--disk", &disk]);
+    arguments.extend(["--cmdline", "console=ttyS0 quiet fill-cache"]);
+    stage.quorate(HOST, &arguments).await?;
+    Guest::defined(stage, HOST, name).await
+}
+
+async fn start_all(stage: &Stage, guests: &[Guest]) -> Result<()> {
+    for guest in guests {
+        stage.quorate(HOST, &["vm", "start", &guest.name]).await?;
+    }
+    Ok(())
+}
+
+async fn power_off(stage: &Stage, guest: &Guest) -> Result<()> {
+    if guest.status(stage, HOST).await? != "Down" {
+        stage.quorate(HOST, &["vm", "stop", &guest.name, "--power-off", "--wait"]).await?;
+    }
+    Ok(())
+}
+
+/// Starts the guests, and waits until each has read its whole disk or the host's OOM killer has run.
+async fn run_load(stage: &Stage, guests: &[Guest]) -> Result<LoadResult> {
+    let (begun, since_ns) = (Instant::now(), stage.now_ns());
+    let oom_kills = async || host_number(stage, "sed -n 's/^oom_kill //p' /proc/vmstat").await;
+    let (kills_before, mut lowest_available_mib) = (oom_kills().await?, u64::MAX);
+    start_all(stage, guests).await?;
+    let has_ended = async || {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let available_mib = host_number(stage, "awk '/^MemAvailable/ { print $2 }' /proc/meminfo").await? >> 10;
+        lowest_available_mib = lowest_available_mib.min(available_mib);
+        let balloons: Vec<_> = guests.iter().map(|guest| balloon_mib(stage, guest).unwrap_or(0)).collect();
+        println!("  {:5.0} s: {available_mib} MiB available, balloons {balloons:?} MiB", begun.elapsed().as_secs_f64());
+        let lines = stage.console(HOST)?;
+        let done = lines.iter().filter(|line| line.t_ns >= since_ns && line.line.contains("fill-cache done")).count();
+        let kills = oom_kills().await? - kills_before;
+        Ok((kills > 0 || done == guests.len()).then_some(kills))
+    };
+    let oom_kills = stage.until("the guests read their disks", LOAD_TIMEOUT, has_ended).await?;
+    Ok(LoadResult { oom_kills, lowest_available_mib, took: begun.elapsed() })
+}
+
+/// The balloon size that the guest's kernel has last printed.
+fn balloon_mib(stage: &Stage, guest: &Guest) -> Result<u64> {
+    let lines = stage.console(HOST)?;
+    let mut own = lines.iter().rev().filter(|line| line.vm == guest.id);
+    let pages = own.find_map(|line| line.line.trim().strip_prefix("balloon pages=")?.parse::<u64>().ok());
+    Ok(pages.with_context(|| format!("{} has not printed its balloon size", guest.name))? / 256)
+}
+
+async fn host_number(stage: &Stage, command: &str) -> Result<u64> {
+    let output = stage.sh(HOST, command).await?;
+    output.trim().parse().with_context(|| format!("{command:?} printed {output:?} instead of a number"))
+}
