@@ -58,6 +58,7 @@ pub mod token_text;
 pub mod usage;
 pub mod uuids;
 pub mod vm;
+pub mod vm_details;
 pub mod webhook;
 pub mod words;
 pub mod write;

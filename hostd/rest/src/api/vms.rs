@@ -9,6 +9,7 @@ use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView, WhyView};
+use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -57,12 +58,15 @@ pub async fn create(Create(Write { writer, body }): Create<VmCreate>) -> Result<
 
 /// One VM, by name or id.
 #[utoipa::path(get, path = "/v1/vms/{vm}", tag = "vms", params(("vm" = String, Path, description = "Name or id"), ReadQuery),
-    responses((status = 200, body = Item<VmView>), (status = "default", body = Problem)))]
+    responses((status = 200, body = Item<VmView>,
+        description = "Also has `pending_changes`, the fields of `spec` that differ in the running guest, and \
+                       `stored_disks`, the `name` and `bytes` of each `disk:ID` in `spec`. Both are omitted if empty."),
+        (status = "default", body = Problem)))]
 pub async fn show(
     reader: Reader,
     Path(name): Path<String>,
     Params(query): Params<ReadQuery>,
-) -> Result<Json<Item<VmView>>, Failure> {
+) -> Result<Json<Item<VmDetails>>, Failure> {
     Ok(Json(vms::show(&reader, &name, &query).await?))
 }
 

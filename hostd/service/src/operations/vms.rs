@@ -8,6 +8,7 @@ use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmStop, VmView, WhyView};
+use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{Command, InventoryCommand, VmSubject};
 use statemachine::{Fold, HostId, Seq, VmId};
@@ -90,8 +91,8 @@ pub async fn list(
     Ok((seq, ids.into_iter().filter_map(view)))
 }
 
-pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<VmView>, Problem> {
-    reader.item(query, |state| reader.caller.vm(state, name).map(|(id, vm)| VmView::of(state, id, vm))).await
+pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<VmDetails>, Problem> {
+    reader.item(query, |state| reader.caller.vm(state, name).map(|(id, vm)| VmDetails::of(state, id, vm))).await
 }
 
 pub fn actions(reader: &Reader, name: &str) -> Result<Item<VmActions>, Problem> {

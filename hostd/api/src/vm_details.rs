@@ -1,0 +1,75 @@
+//! `GET /v1/vms/{vm}`: a VM's view, with the details that would make a list of 20,000 VMs too expensive.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+use statemachine::state::{Vm, VmSpec};
+use statemachine::storage::{DiskId, disks_of};
+use statemachine::{State, VmId};
+
+use crate::vm::VmView;
+
+/// The response for a single VM.
+#[derive(Debug, Clone, Serialize)]
+pub struct VmDetails {
+    #[serde(flatten)]
+    vm: VmView,
+    /// The fields of `spec` that differ in the running guest.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pending_changes: BTreeSet<String>,
+    /// The disks and ISO images on storage domains, by their path in `spec`. A role on the VM alone does not permit
+    /// reading them from `/v1/disks`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    stored_disks: BTreeMap<String, AttachedDisk>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct AttachedDisk {
+    name: String,
+    /// 0 until the disk is created.
+    bytes: u64,
+}
+
+impl VmDetails {
+    pub fn of(state: &State, id: VmId, vm: &Vm) -> VmDetails {
+        let view = VmView::of(state, id, vm);
+        let pending_changes = match &vm.granted_spec {
+            Some(running) if view.spec_pending => changed_fields(running, &comparable_spec(&view, running)),
+            _ => BTreeSet::new(),
+        };
+        let stored_disks = disks_of(&vm.spec).filter_map(|disk| Some((disk.path(), AttachedDisk::of(state, disk)?)));
+        VmDetails { vm: view, pending_changes, stored_disks: stored_disks.collect() }
+    }
+}
+
+impl AttachedDisk {
+    fn of(state: &State, id: DiskId) -> Option<AttachedDisk> {
+        let bytes = state.chain_of_disk(id).and_then(|chain| Some(chain.first()?.1.bytes)).unwrap_or(0);
+        Some(AttachedDisk { name: state.disks.get(&id)?.name.clone(), bytes })
+    }
+}
+
+/// The VM's spec without the differences that `State::has_pending_changes` ignores.
+fn comparable_spec(view: &VmView, running: &VmSpec) -> VmSpec {
+    let run_once = view.run_once.clone().unwrap_or_default();
+    let mut spec = run_once.over(&view.spec);
+    if run_once.boot_order.is_some() {
+        spec.boot_order.clone_from(&running.boot_order);
+    }
+    if spec.cpu.model.can_settle_to(running.cpu.model) {
+        spec.cpu.model = running.cpu.model;
+    }
+    spec.migration = running.migration;
+    spec
+}
+
+/// Compares the JSON forms, so that a field that is added later is reported too.
+fn changed_fields(before: &VmSpec, after: &VmSpec) -> BTreeSet<String> {
+    let fields = |spec| match serde_json::to_value(spec) {
+        Ok(Value::Object(fields)) => fields,
+        _ => Map::new(),
+    };
+    let (before, after) = (fields(before), fields(after));
+    before.keys().chain(after.keys()).filter(|field| before.get(*field) != after.get(*field)).cloned().collect()
+}
