@@ -12,6 +12,7 @@ import "./styles/users.css";
 import "./styles/networks.css";
 import "./styles/clusters.css";
 import "./styles/admin.css";
+import "./styles/vms.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
 import { applySettings } from "./settings.ts";

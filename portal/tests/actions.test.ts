@@ -9,6 +9,7 @@ import { button, type Cookies, axeViolations, scrollsHorizontally, launch, rootO
 import { noKvm, powerOffAndClose, start, typewriter } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
+import { bootFromFile, nameField } from "./vm-form.ts";
 
 const skip = noKvm();
 const LONG_TIMEOUT_MS = 30_000;
@@ -42,12 +43,12 @@ const sheet = new Sheet();
 
 test("a form shows the server's validation errors at the affected field", async () => {
   const { page, context } = await on("/new-vm");
-  await page.getByLabel("Name").fill("old");
-  await page.getByLabel("Boot disk").fill(site.image("web1.raw"));
+  await nameField(page).fill("old");
+  await bootFromFile(page, site.image("web1.raw"));
   await page.getByText("VM old already exists").waitFor();
-  await page.getByLabel("Boot disk").fill("somewhere/web1.raw");
+  await page.getByLabel("Path on the hosts").fill("somewhere/web1.raw");
   await page.getByText("must be an absolute path").waitFor();
-  assert.equal(await page.getByLabel("Boot disk").getAttribute("aria-invalid"), "true");
+  assert.equal(await page.getByLabel("Path on the hosts").getAttribute("aria-invalid"), "true");
   assert.deepEqual(await axeViolations(page), []);
   await sheet.take(page, "new");
   await page.setViewportSize({ width: 320, height: 640 });
@@ -329,9 +330,9 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
   }
 
   await button(page, "Create VM").click();
-  await page.getByLabel("Name").fill("big");
+  await nameField(page).fill("big");
   await page.getByLabel("Cluster", { exact: true }).selectOption("lab");
-  await page.getByLabel("Boot disk").fill(site.image("big.raw"));
+  await bootFromFile(page, site.image("big.raw"));
   await page.getByText("would exceed the vCPU quota of cluster lab").waitFor();
 
   const [passwordFile, password] = [join(site.dir, "password"), "a long test password"];

@@ -8,6 +8,7 @@ import { button, type Cookies, axeViolations, launch, rootOn, visit } from "./br
 import { noKvm, powerOffAndClose, serialEcho } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { noMigration, Site } from "./site.ts";
+import { bootFromFile, nameField } from "./vm-form.ts";
 
 let site: Site;
 let browser: Browser;
@@ -57,10 +58,10 @@ function hosts(): [string, string] {
 
 flow("create and start a VM", 3, "/vms", async (page) => {
   await button(page, "Create VM").first().click();
-  await page.getByLabel("Name").fill("web1");
-  await page.getByLabel("Boot disk").fill(site.image("web1.raw"));
+  await nameField(page).fill("web1");
+  await bootFromFile(page, site.image("web1.raw"));
   await page.getByLabel("Memory").fill("0.125");
-  await page.getByText("ISO, firmware and operating system").click();
+  await page.getByText("Firmware and operating system").click();
   await page.getByLabel("Firmware", { exact: true }).selectOption("BIOS");
   await button(page, "Create and start").click();
   await page.getByText(/^Up on n/).waitFor();
@@ -126,8 +127,9 @@ flow("hot-plug a disk", 3, "/vms", async (page) => {
   await isUp(page);
   await link(page, "web1").click();
   await button(page, "Add disk").click();
-  await page.getByLabel("Disk path").fill(site.image("data.raw"));
-  await page.getByText("quorate vm hotplug web1").waitFor();
+  await page.getByLabel("Source").selectOption("Existing disk");
+  await page.getByLabel("Disk", { exact: true }).selectOption("File on the hosts…");
+  await page.getByLabel("Path on the hosts").fill(site.image("data.raw"));
   await button(page, "Add").click();
   await page.locator(".devices").getByText("disk1").waitFor();
 });
@@ -152,14 +154,15 @@ flow("run once from another disk", 4, "/vms", async (page) => {
   assert.equal(bootOrder(), undefined);
 });
 
-flow("set and clear the boot order", 4, "/vms/web1", async (page) => {
+flow("set and clear the boot order", 6, "/vms/web1", async (page) => {
   const dialog = page.getByRole("dialog");
-  for (const [typed, expected] of [
-    [" disk1 , root", ["disk1", "root"]],
-    ["", undefined],
+  for (const [selections, expected] of [
+    [{ "Boot device 1": "disk1", "Boot device 2": "root" }, ["disk1", "root"]],
+    [{ "Boot device 2": "", "Boot device 1": "" }, undefined],
   ] as const) {
     await button(page, "Edit").click();
-    await dialog.getByLabel("Boot order").fill(typed);
+    await dialog.getByText("Boot options").click();
+    for (const [label, device] of Object.entries(selections)) await dialog.getByLabel(label).selectOption(device);
     await sheet.take(page, "boot order");
     await dialog.getByRole("button", { name: "Save", exact: true }).click();
     await page.getByText("disk1, root", { exact: true }).waitFor({ state: expected ? "visible" : "detached" });

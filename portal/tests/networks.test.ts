@@ -28,6 +28,7 @@ import { definition, NICS } from "./host-network.ts";
 import { HEADER_BLOCKS, PACKET_BLOCK } from "./pcapng.ts";
 import { Sheet } from "./sheet.ts";
 import { Site, until } from "./site.ts";
+import { bootFromFile, nameField } from "./vm-form.ts";
 
 const PASSWORD = "a long test password";
 const PHONE = { width: 320, height: 640 };
@@ -118,11 +119,11 @@ async function assertAccessibleAndFits(page: Page, name: string): Promise<void> 
 async function createVm(page: Page, name: string, fillNic: () => Promise<unknown>): Promise<void> {
   writeFileSync(site.image(`${name}.raw`), Buffer.alloc(1 << 20));
   await page.goto(`${site.first.url}/new-vm`);
-  await page.getByLabel("Name").fill(name);
+  await nameField(page).fill(name);
+  await bootFromFile(page, site.image(`${name}.raw`));
   await fillNic();
-  await page.getByText("ISO, firmware and operating system").click();
+  await page.getByText("Firmware and operating system").click();
   await select(page, "Firmware").selectOption("BIOS");
-  await page.getByLabel("Boot disk").fill(site.image(`${name}.raw`));
   await select(page, "Start after creation").selectOption("later");
   await sheet.take(page, `create ${name}`);
   await button(page, "Create").click();

@@ -96,7 +96,11 @@ test("an upload is resumed, snapshotted, restored, and becomes a template, a VM 
 
   await page.goto(`${first.url}/storage`);
   await choose("gold@1", "Create VM");
-  await finish("web2");
+  await page.getByRole("textbox", { name: "Name", exact: true }).fill("web2");
+  await page.getByLabel("Start after creation").selectOption("No");
+  await button(page, "Create").click();
+  await page.getByRole("heading", { name: "web2", level: 1 }).waitFor();
+  await page.goto(`${first.url}/storage`);
   assert.match(first.quorate("vm", "list"), /web2/);
   await button(page, "Create disk").click();
   const sent: string[] = [];

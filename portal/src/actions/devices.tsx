@@ -1,130 +1,70 @@
-// Dialogs for a VM's disks, NICs and media. Changes are hot-plugged into a running guest.
+// Dialogs for adding and removing a VM's NICs. Changes are hot-plugged into a running guest.
 
 import { useState } from "react";
-import { type WriteRequest, write } from "../api.ts";
 import { shellQuote } from "../sanitize.ts";
-import { useSpareDisks } from "../disks.ts";
-import { Dialog } from "../components/dialog.tsx";
-import { Choice, Field } from "../components/field.tsx";
-import { RequestError } from "../components/request-error.tsx";
+import { Choice } from "../components/field.tsx";
 import { useNetworkChoices } from "../networks/networks.ts";
 import { EMPTY_NIC, nicArgument, nicFields, withDefaultSource } from "../networks/nic-draft.ts";
 import { NicForm } from "../networks/nic-form.tsx";
 import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
-import { lastCompletedAction } from "./run-action.ts";
-import { useDryRun } from "./dry-run.tsx";
+import { WriteDialog } from "./write-dialog.tsx";
 
-export type DeviceRequest = { kind: "disk" | "nic" } | { kind: "remove"; id: string } | { kind: "medium"; drive: number };
+interface Props {
+  view: VmView;
+  close: () => void;
+}
 
-/** Returns a device name that the VM does not use yet. */
-function free(stem: string, { spec }: VmView): string {
-  const taken = new Set([...spec.disks, ...spec.nics].map(({ id }) => id));
+/** Returns a device ID that the VM does not use yet. */
+export function freeDeviceId(stem: string, { disks, nics }: VmView["spec"]): string {
+  const taken = new Set([...disks, ...nics].map(({ id }) => id));
   let number = 1;
   while (taken.has(`${stem}${number}`)) number += 1;
   return `${stem}${number}`;
 }
 
-export function DeviceDialog({ view, dialogFor, close }: { view: VmView; dialogFor: DeviceRequest; close: () => void }) {
-  const catalog = useCatalog();
-  const texts = catalog.actions.devices;
-  const [value, setValue] = useState(dialogFor.kind === "medium" ? (view.spec.cdroms?.[dialogFor.drive] ?? "") : "");
-  /** The disk's bus or the NIC's model. */
-  const [hardware, setHardware] = useState("virtio");
-  const chosen = hardware === "virtio" ? undefined : hardware;
-  const spare = useSpareDisks(dialogFor.kind === "disk");
-  const networks = useNetworkChoices(dialogFor.kind === "nic");
-  const [nicDraft, setNicDraft] = useState(EMPTY_NIC);
-  const nic = withDefaultSource(nicDraft, networks ?? [], false);
-  const what = value.trim();
-  const vm = shellQuote(view.name);
-  const id = dialogFor.kind === "remove" ? dialogFor.id : free(dialogFor.kind === "disk" ? "disk" : "net", view);
-  const format = what.endsWith(".qcow2") ? "qcow2" : undefined;
-  const { title, does, label, body, command } = {
-    disk: {
-      title: texts.addDisk,
-      does: texts.add,
-      label: texts.diskPath,
-      body: { plug: { disks: [{ id, path: what, ...(format && { format }), ...(chosen && { bus: chosen }) }] } },
-      command: `quorate vm hotplug ${vm} --disk id=${id},path=${shellQuote(what || "PATH")}${format ? ",format=qcow2" : ""}${chosen ? `,bus=${chosen}` : ""}`,
-    },
-    nic: {
-      title: texts.addNic,
-      does: texts.add,
-      label: "",
-      body: { plug: { nics: [{ id, ...nicFields(nic), ...(chosen && { model: chosen }) }] } },
-      command: `quorate vm hotplug ${vm} --nic id=${id},${nicArgument(nic)}${chosen ? `,model=${chosen}` : ""}`,
-    },
-    remove: {
-      title: texts.removeOf(id),
-      does: texts.remove,
-      label: "",
-      body: { unplug: [id] },
-      command: `quorate vm hotunplug ${vm} ${shellQuote(id)}`,
-    },
-    medium: {
-      title: texts.changeMedium,
-      does: what ? texts.insert : texts.eject,
-      label: texts.isoPath,
-      body: {
-        spec: {
-          cdroms: (view.spec.cdroms ?? []).map((image, drive) => (dialogFor.kind === "medium" && drive === dialogFor.drive ? what : image)),
-        },
-      },
-      command: undefined,
-    },
-  }[dialogFor.kind];
-  const isReady = what !== "" || nicFields(nic) !== null || dialogFor.kind === "remove" || dialogFor.kind === "medium";
-  const writeRequest: WriteRequest = { method: "PATCH", path: `/v1/vms/${view.id}`, body };
-  const { error } = useDryRun(isReady ? writeRequest : null);
+export function AddNicDialog({ view, close }: Props) {
+  const texts = useCatalog().actions.devices;
+  const [model, setModel] = useState("virtio");
+  const networks = useNetworkChoices();
+  const [draft, setDraft] = useState(EMPTY_NIC);
+  const nic = withDefaultSource(draft, networks ?? [], false);
+  const [id, fields, isDefaultModel] = [freeDeviceId("net", view.spec), nicFields(nic), model === "virtio"];
+  const body = { plug: { nics: [{ id, ...fields, ...(!isDefaultModel && { model }) }] } };
   return (
-    <Dialog
-      title={title}
-      does={does}
-      isLossy={dialogFor.kind === "remove"}
-      isReady={isReady && !error}
-      {...(command !== undefined && { command })}
-      submit={() => write(writeRequest).then(() => lastCompletedAction.set(`${title}: ${view.name}`))}
+    <WriteDialog
+      title={texts.addNic}
+      does={texts.add}
+      command={`quorate vm hotplug ${shellQuote(view.name)} --nic id=${id},${nicArgument(nic)}${isDefaultModel ? "" : `,model=${model}`}`}
+      writeRequest={fields && { method: "PATCH", path: `/v1/vms/${view.id}`, body }}
       close={close}
     >
-      {dialogFor.kind === "remove" ? (
-        <p>{texts.removeMeans}</p>
-      ) : dialogFor.kind === "nic" ? (
-        networks && <NicForm networks={networks} nic={nic} change={setNicDraft} autoFocus />
-      ) : (
-        <Field
-          label={label}
-          value={value}
-          change={setValue}
-          autoFocus
-          {...(dialogFor.kind === "disk" && { known: spare, means: texts.diskMeans })}
-          {...(dialogFor.kind === "medium" && { means: texts.mediumMeans })}
-        />
-      )}
-      {dialogFor.kind === "disk" && (
-        <Choice
-          label={texts.bus}
-          value={hardware}
-          change={setHardware}
-          of={[
-            ["virtio", "virtio-blk"],
-            ["scsi", "virtio-scsi"],
-            ["sata", texts.withoutVirtio("SATA")],
-          ]}
-        />
-      )}
-      {dialogFor.kind === "nic" && (
-        <Choice
-          label={texts.model}
-          value={hardware}
-          change={setHardware}
-          of={[
-            ["virtio", "virtio"],
-            ["e1000e", texts.withoutVirtio("e1000e")],
-          ]}
-        />
-      )}
-      {error && <RequestError error={error} />}
-    </Dialog>
+      {networks && <NicForm networks={networks} nic={nic} change={setDraft} autoFocus />}
+      <Choice
+        label={texts.model}
+        value={model}
+        change={setModel}
+        of={[
+          ["virtio", "virtio"],
+          ["e1000e", texts.withoutVirtio("e1000e")],
+        ]}
+      />
+    </WriteDialog>
+  );
+}
+
+export function RemoveNicDialog({ view, nic, close }: Props & { nic: string }) {
+  const texts = useCatalog().actions.devices;
+  return (
+    <WriteDialog
+      title={texts.removeOf(nic)}
+      does={texts.remove}
+      isLossy
+      command={`quorate vm hotunplug ${shellQuote(view.name)} ${shellQuote(nic)}`}
+      writeRequest={{ method: "PATCH", path: `/v1/vms/${view.id}`, body: { unplug: [nic] } }}
+      close={close}
+    >
+      <p>{texts.removeMeans}</p>
+    </WriteDialog>
   );
 }

@@ -1,109 +1,265 @@
-// The dialog for editing a VM: name, size, machine type, boot order and run policy. A running guest gets new hardware at
-// its next start.
+// The dialog for editing a VM's definition. A running guest gets new hardware at its next start.
 
-import { useState } from "react";
+import { useEffect, useState } from "react";
 import { useLocation } from "wouter";
-import { type WriteRequest, write } from "../api.ts";
+import { call } from "../api.ts";
+import { CPU_MODELS } from "../clusters/clusters.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Choice, Field } from "../components/field.tsx";
-import { useUpgrade } from "../machine-type.ts";
-import type { VmView } from "../views.ts";
-import { useCatalog } from "../i18n/index.ts";
-import { lastCompletedAction } from "./run-action.ts";
-import { FIELDS, GIB, mebibytes, parseInteger } from "./draft.ts";
-import { fieldOf, useDryRun } from "./dry-run.tsx";
+import { Choice } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import { isStored } from "../disks.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { useUpgrade } from "../machine-type.ts";
+import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
+import type { VmDetails } from "../vms/details.ts";
+import { type EditDraft, editDraft, machineOf, patchOf } from "../vms/edit-vm.ts";
+import { FirmwareFields, SizeFields } from "../vms/fields.tsx";
+import { FormDialog } from "../vms/form-dialog.tsx";
+import { Check, type Form, Group, Select, Slot, Text } from "../vms/form.tsx";
+import { VM_FIELDS } from "../vms/new-vm.ts";
 
-export function EditVmDialog({ view, close }: { view: VmView; close: () => void }) {
+const FIELDS = {
+  ...VM_FIELDS,
+  machine: "firmware",
+  "uefi variables": "firmware",
+  "virtio transitional": "transitional",
+  "clock offset": "clockOffset",
+  "boot order": "bootOrder",
+  cdroms: "drives",
+  kernel: "kernel",
+  initrd: "initrd",
+  cmdline: "cmdline",
+  "unattend file": "unattend",
+  "cpu model": "cpuModel",
+  "cpu topology": "topology",
+  "cpu weight": "cpuWeight",
+  "cpu cap": "cpuCap",
+  priority: "priority",
+  label: "labels",
+  labels: "labels",
+  probe: "probes",
+  probes: "probes",
+  "SMBIOS uuid": "uuid",
+};
+const DRIVE_COUNTS = ["0", "1", "2", "3", "4"];
+
+interface Props {
+  form: Form<EditDraft>;
+  view: VmDetails;
+}
+
+export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; name: string }; close: () => void }) {
   const catalog = useCatalog();
   const [, go] = useLocation();
-  const [name, setName] = useState(view.name);
-  const [memory, setMemory] = useState(String(view.spec.memory_mib / GIB));
-  const [vcpus, setVcpus] = useState(String(view.spec.vcpus));
-  const [strategy, setStrategy] = useState(view.run_strategy);
-  const [isAvailable, setAvailable] = useState(view.spec.highly_available ? "yes" : "no");
-  const [machine, setMachine] = useState<string>(view.spec.machine);
-  const upgrade = useUpgrade(view.spec.machine);
-  const [bootOrder, setBootOrder] = useState((view.spec.boot_order ?? []).join(", "));
-  const order = bootOrder.split(/[\s,]+/).filter(Boolean);
-  const { disks, nics, cdroms = [] } = view.spec;
-  const bootDevices = [...disks.map(({ id }) => id), ...cdroms.map((_, drive) => `CD${drive + 1}`), ...nics.map(({ id }) => id)];
-  const spec = {
-    ...(order.join() !== (view.spec.boot_order ?? []).join() && { boot_order: order }),
-    ...(machine !== view.spec.machine && { machine }),
-    ...(mebibytes(memory) !== view.spec.memory_mib && { memory_mib: mebibytes(memory) }),
-    ...(parseInteger(vcpus) !== view.spec.vcpus && { vcpus: parseInteger(vcpus) }),
-    ...((isAvailable === "yes") !== view.spec.highly_available && { highly_available: isAvailable === "yes" }),
+  const view = useStoredDefinition(id);
+  const dialogProps = { title: catalog.actions.changeOf(name), does: catalog.actions.save, close };
+  if (view === null) return null;
+  if (view instanceof Error)
+    return (
+      <Dialog {...dialogProps} isReady={false} submit={() => Promise.resolve()}>
+        <RequestError error={view} />
+      </Dialog>
+    );
+  const request = (draft: EditDraft) => {
+    const body = patchOf(view, draft);
+    return body && { method: "PATCH" as const, path: `/v1/vms/${id}`, body };
   };
-  const body = {
-    ...(name !== view.name && { name }),
-    ...(strategy !== view.run_strategy && { run_strategy: strategy }),
-    ...(Object.keys(spec).length > 0 && { spec }),
-  };
-  const isNews = Object.keys(body).length > 0;
-  const writeRequest: WriteRequest = { method: "PATCH", path: `/v1/vms/${view.id}`, body };
-  const { error } = useDryRun(isNews ? writeRequest : null);
-  const field = FIELDS[fieldOf(error) ?? ""];
-  const submit = async () => {
-    await write(writeRequest);
-    lastCompletedAction.set(catalog.actions.did(catalog.actions.change, name));
-    if (name !== view.name) go(`/vms/${encodeURIComponent(name.trim())}`, { replace: true });
-  };
+  const done = (draft: EditDraft) => draft.name !== view.name && go(`/vms/${encodeURIComponent(draft.name.trim())}`, { replace: true });
   return (
-    <Dialog
-      title={catalog.actions.changeOf(view.name)}
-      does={catalog.actions.save}
-      isReady={isNews && !error}
-      submit={submit}
-      close={close}
-    >
-      <Field label={catalog.columns.name} value={name} change={setName} error={field === "name" ? error : null} />
-      <div className="side-by-side">
-        <Field
-          label={catalog.columns.memory}
-          type="number"
-          unit="GiB"
-          value={memory}
-          change={setMemory}
-          error={field === "memoryGib" ? error : null}
-        />
-        <Field label={catalog.columns.vcpus} type="number" value={vcpus} change={setVcpus} error={field === "vcpus" ? error : null} />
-      </div>
+    <FormDialog {...dialogProps} initial={editDraft(view)} request={request} fields={FIELDS} done={done}>
+      {(form) => (
+        <>
+          <Text form={form} name="name" label={catalog.columns.name} />
+          <SizeFields form={form} />
+          <Select
+            form={form}
+            name="runStrategy"
+            label={catalog.runStrategy}
+            of={["Manual", "Always", "Halted"].map((it) => [it, catalog.runStrategies[it] ?? it])}
+          />
+          <Check form={form} name="ha" label={catalog.highlyAvailable} means={catalog.vmForm.haHelp} />
+          <FirmwareGroup form={form} view={view} />
+          <BootGroup form={form} view={view} />
+          <CpuGroup form={form} view={view} />
+          <CloudInitFields form={form} nics={view.spec.nics.map((nic) => nic.id)} />
+          <SchedulingGroup form={form} view={view} />
+          <MigrationGroup form={form} view={view} />
+          <SmbiosGroup form={form} view={view} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+/** Reads the VM once, without the usual replacement of control characters, because the form writes its texts back. */
+function useStoredDefinition(id: string): VmDetails | Error | null {
+  const [result, setResult] = useState<VmDetails | Error | null>(null);
+  useEffect(() => {
+    const stop = new AbortController();
+    call(`/v1/vms/${id}`, { signal: stop.signal })
+      .then(async (response) => setResult(((await response.json()) as { item: VmDetails }).item))
+      .catch((error: unknown) => stop.signal.aborted || setResult(error as Error));
+    return () => stop.abort();
+  }, [id]);
+  return result;
+}
+
+function FirmwareGroup({ form, view }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  const { draft } = form;
+  const before = editDraft(view);
+  const current = machineOf({ ...draft, version: before.version });
+  const upgrade = useUpgrade(current);
+  // Settings that the new firmware lacks are visibly turned off with it.
+  const change = (changes: Partial<EditDraft>) =>
+    form.change({
+      ...(changes.firmware !== undefined && changes.firmware !== "uefi" && { tpm: false, secureBoot: false }),
+      ...(changes.firmware !== undefined && changes.firmware !== "bios" && { transitional: false }),
+      ...changes,
+    });
+  return (
+    <Group title={texts.firmwareAndOs}>
+      <FirmwareFields form={{ ...form, change }} hasDirectBoot />
+      {draft.firmware !== before.firmware && <p className="banner">{texts.firmwareWarning}</p>}
+      {before.tpm && !draft.tpm && <p className="banner">{texts.tpmWarning}</p>}
       {upgrade !== undefined && (
-        <Choice
+        <Select
+          form={form}
+          name="version"
           label={catalog.machineType}
-          value={machine}
-          change={setMachine}
           of={[
-            [view.spec.machine, view.spec.machine],
-            [upgrade, catalog.machineUpgrade(upgrade)],
+            [before.version, current],
+            ["2", catalog.machineUpgrade(upgrade)],
           ]}
         />
       )}
-      {!view.spec.kernel && (
-        <Field
-          label={catalog.bootOrder}
-          value={bootOrder}
-          change={setBootOrder}
-          means={catalog.actions.bootOrderMeans(bootDevices.join(", "))}
-        />
+      {draft.firmware === "bios" && <Check form={form} name="transitional" label={texts.transitional} means={texts.transitionalHelp} />}
+      {draft.firmware === "uefi" && !isStored(before.uefiVariables) && (
+        <Text form={form} name="uefiVariables" label={texts.uefiVariables} means={texts.uefiVariablesHelp} />
       )}
-      <Choice
-        label={catalog.runStrategy}
-        value={strategy}
-        change={setStrategy}
-        of={["Manual", "Always", "Halted"].map((it) => [it, catalog.runStrategies[it] ?? it] as const)}
-      />
-      <Choice
-        label={catalog.highlyAvailable}
-        value={isAvailable}
-        change={setAvailable}
-        of={[
-          ["yes", catalog.yes],
-          ["no", catalog.no],
-        ]}
-      />
-      {error && field === undefined && <RequestError error={error} />}
-    </Dialog>
+      <Text form={form} name="clockOffset" label={texts.clockOffset} means={texts.clockOffsetHelp} />
+      {(draft.os === "windows" || before.unattend !== "") && (
+        <Text form={form} name="unattend" label={texts.unattend} means={texts.unattendHelp} rows={4} />
+      )}
+    </Group>
+  );
+}
+
+function BootGroup({ form, view }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  return (
+    <Group title={texts.boot}>
+      <Select form={form} name="drives" label={texts.drives} of={DRIVE_COUNTS.map((count) => [count, count])} />
+      {form.draft.firmware === "direct" ? (
+        <>
+          <Text form={form} name="kernel" label={texts.kernel} means={texts.hostPath} />
+          <Text form={form} name="initrd" label={texts.initrd} means={texts.hostPath} />
+          <Text form={form} name="cmdline" label={texts.cmdline} />
+        </>
+      ) : (
+        <BootOrder form={form} view={view} />
+      )}
+    </Group>
+  );
+}
+
+/** One list for each position, and an empty one to append a device. */
+function BootOrder({ form, view: { spec, stored_disks } }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  const { bootOrder, drives } = form.draft;
+  const devices = [
+    ...spec.disks.map(({ id, path }) => [id, `${catalog.disk} ${id} (${stored_disks?.[path]?.name ?? path})`] as const),
+    ...Array.from({ length: Number(drives) }, (_, drive) => [`CD${drive + 1}`, `${catalog.cdrom} ${drive + 1}`] as const),
+    ...spec.nics.map(({ id }) => [id, `${catalog.nic} ${id}`] as const),
+  ];
+  const removed = bootOrder.filter((id) => !devices.some(([device]) => device === id)).map((id) => [id, id] as const);
+  const positions = bootOrder.length < devices.length ? [...bootOrder, ""] : bootOrder;
+  // Selecting a device that is already listed swaps the two.
+  const select = (position: number, id: string) =>
+    form.change({
+      bootOrder: positions
+        .map((old, at) => (at === position ? id : id !== "" && old === id ? (positions[position] ?? "") : old))
+        .filter(Boolean),
+    });
+  return (
+    <Slot form={form} name="bootOrder">
+      {positions.map((id, position) => (
+        <Choice
+          key={position}
+          label={texts.bootDevice(position + 1)}
+          value={id}
+          change={(id) => select(position, id)}
+          of={[["", position === 0 && bootOrder.length < 2 ? texts.defaultOrder : catalog.none], ...devices, ...removed]}
+        />
+      ))}
+      <p className="aside">{texts.bootOrderHelp}</p>
+    </Slot>
+  );
+}
+
+function CpuGroup({ form }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  const models = [...CPU_MODELS, "host-nested"].map((model) => [model, model === "cluster" ? texts.asInCluster : model] as const);
+  return (
+    <Group title={texts.cpu}>
+      <Select form={form} name="cpuModel" label={catalog.cpuModel} of={models} />
+      <Text form={form} name="topology" label={texts.topology} means={texts.topologyHelp} />
+      <div className="side-by-side">
+        <Text form={form} name="cpuWeight" label={texts.cpuWeight} means={texts.cpuWeightHelp} />
+        <Text form={form} name="cpuCap" label={texts.cpuCap} means={texts.cpuCapHelp} />
+      </div>
+      <Select form={form} name="pages" label={texts.pages} of={Object.entries(texts.pageSizes)} />
+    </Group>
+  );
+}
+
+function SchedulingGroup({ form, view }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  // The API cannot reset a release class to the default.
+  const releases = Object.entries(texts.releases).filter(([release]) => release !== "" || view.spec.release === null);
+  const actions = (...names: (keyof typeof texts.guestActions)[]) => names.map((name) => [name, texts.guestActions[name]] as const);
+  return (
+    <Group title={texts.scheduling}>
+      <Text form={form} name="priority" label={catalog.priority} means={texts.priorityHelp} />
+      <Text form={form} name="labels" label={texts.labels} means={texts.labelsHelp} />
+      <Select form={form} name="eviction" label={texts.eviction} of={Object.entries(texts.evictions)} />
+      <Select form={form} name="release" label={texts.release} of={releases} />
+      <Text form={form} name="probes" label={texts.probes} means={texts.expected.probe} rows={2} />
+      <div className="side-by-side">
+        <Select form={form} name="onWatchdog" label={texts.onWatchdog} of={actions("reset", "power_off", "pause", "inject_nmi", "none")} />
+        <Select form={form} name="onPanic" label={texts.onPanic} of={actions("report", "reset", "power_off", "pause")} />
+      </div>
+    </Group>
+  );
+}
+
+function MigrationGroup({ form }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.clusters;
+  const { asInCluster } = catalog.vmForm;
+  const choices = { "": asInCluster, true: catalog.yes, false: catalog.no };
+  return (
+    <Group title={texts.migration}>
+      <Select form={form} name="migrateAutomatically" label={texts.automaticMigration} of={Object.entries(choices)} />
+      <Text form={form} name="downtime" label={`${texts.downtime} (ms)`} placeholder={asInCluster} />
+      <Text form={form} name="bandwidth" label={`${texts.bandwidth} (MiB/s)`} placeholder={asInCluster} />
+      <Text form={form} name="migrationTimeout" label={catalog.vmForm.migrationTimeout} placeholder={asInCluster} />
+    </Group>
+  );
+}
+
+function SmbiosGroup({ form }: Props) {
+  const { smbios } = useCatalog();
+  return (
+    <Group title="SMBIOS">
+      {(["uuid", "manufacturer", "product", "smbiosVersion", "serial", "sku", "family"] as const).map((name) => (
+        <Text key={name} form={form} name={name} label={smbios[name === "smbiosVersion" ? "version" : name]} />
+      ))}
+    </Group>
   );
 }

@@ -3,14 +3,14 @@
 import { useState } from "react";
 import { type WriteRequest, write } from "../api.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Choice, Field } from "../components/field.tsx";
-import { RequestError } from "../components/request-error.tsx";
-import { useIsoImages } from "../disks.ts";
+import { Choice } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { VmRow } from "../rows.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { VmView } from "../views.ts";
+import { isIso, MediumField, mediumFields, pathOf, useDisks } from "../vms/fields.tsx";
+import { FormError, useDraft, useForm } from "../vms/form.tsx";
 import { useDryRun } from "./dry-run.tsx";
 import { lastCompletedAction } from "./run-action.ts";
 
@@ -26,15 +26,16 @@ export function RunOnceDialog({ row, close }: { row: VmRow; close: () => void })
   const catalog = useCatalog();
   const texts = catalog.actions.runOnce;
   const spec = useItem<VmView>(`/v1/vms/${row.id}`).value?.spec;
-  const images = useIsoImages();
+  const images = useDisks()?.filter(isIso) ?? [];
   const [first, setFirst] = useState(FIRST_DRIVE);
-  const [typed, setTyped] = useState("");
-  const [image, inserted] = [typed.trim(), spec?.cdroms?.[0] ?? ""];
+  const [draft, change] = useDraft({ medium: "", path: "" });
+  const [image, inserted] = [pathOf(draft), spec?.cdroms?.[0] ?? ""];
   const order = spec ? orderWith(first, spec) : [first];
   const body = { boot_order: order, ...(image !== "" && { cdroms: [image] }) };
   const writeRequest: WriteRequest = { method: "POST", path: `/v1/vms/${row.id}/run-once`, body };
   const isComplete = spec !== undefined && (first !== FIRST_DRIVE || image !== "" || inserted !== "");
   const { error } = useDryRun(isComplete ? writeRequest : null);
+  const form = useForm(draft, change, error, mediumFields(draft));
   return (
     <Dialog
       title={texts.title(row.name)}
@@ -54,16 +55,14 @@ export function RunOnceDialog({ row, close }: { row: VmRow; close: () => void })
           ...(spec?.nics ?? []).map(({ id }) => [id, texts.nic(id)] as const),
         ]}
       />
-      <Field
+      <MediumField
+        form={form}
         label={catalog.actions.devices.isoPath}
-        value={typed}
-        change={setTyped}
-        known={images}
-        placeholder={inserted}
-        means={texts.imageMeans}
+        disks={images}
+        none={inserted ? catalog.vmDisks.insertedCd : catalog.none}
       />
       <p>{texts.means}</p>
-      {isComplete && error && <RequestError error={error} />}
+      <FormError form={form} />
     </Dialog>
   );
 }

@@ -2,13 +2,17 @@
 // not on every event.
 
 import { useEffect, useState } from "react";
+import { ActionButton } from "../actions/action-button.tsx";
+import type { Availability } from "../actions/actions.ts";
+import { runAction } from "../actions/run-action.ts";
 import { item } from "../api.ts";
+import { useCatalog } from "../i18n/index.ts";
 import type { Message, VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
 import { HostMessage } from "./message.tsx";
 import { StatusIcon } from "./status.tsx";
 
-export function BootWarnings({ row: { id, status }, view }: { row: VmRow; view: VmView }) {
+export function BootWarnings({ row: { id, status }, view, may }: { row: VmRow; view: VmView; may: Availability | undefined }) {
   const [doubts, setDoubts] = useState<Message[]>([]);
   const spec = JSON.stringify(view.spec);
   useEffect(() => {
@@ -22,6 +26,22 @@ export function BootWarnings({ row: { id, status }, view }: { row: VmRow; view: 
       <span>
         <HostMessage message={doubt} />
       </span>
+      <FirmwareFix warning={doubt} view={view} may={may} />
     </p>
   ));
+}
+
+/** Applies the change of firmware that a warning suggests, and keeps the version of the machine type. */
+function FirmwareFix({ warning, view, may }: { warning: Message; view: VmView; may: Availability | undefined }) {
+  const { fixes } = useCatalog().vmForm;
+  const firmware = /--firmware (uefi|bios)`/.exec(warning.text)?.[1];
+  if (firmware === undefined) return null;
+  const text = firmware === "uefi" ? fixes.useUefi : fixes.useBios;
+  const body = { spec: { machine: view.spec.machine.replace(/uefi|bios/, firmware) } };
+  const apply = () => void runAction(`vm/${view.id}`, text, { method: "PATCH", path: `/v1/vms/${view.id}`, body });
+  return (
+    <ActionButton may={may} hideIfDenied variant="secondary" className="banner-fix" onClick={apply}>
+      {text}
+    </ActionButton>
+  );
 }

@@ -4,6 +4,7 @@ import type { ReactNode } from "react";
 import { useFormat } from "../format.ts";
 import type { VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
+import type { VmDetails } from "../vms/details.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { Facts, Section } from "./page.tsx";
 
@@ -13,10 +14,12 @@ const MEDIUM = 50;
 const SMBIOS_FIELDS = ["uuid", "manufacturer", "product", "version", "serial", "sku", "family"] as const;
 
 /** `applyPending` is a button that applies the pending changes. */
-export function Machine({ row, view, applyPending }: { row: VmRow; view: VmView | null; applyPending: ReactNode }) {
+export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetails | null; applyPending: ReactNode }) {
   const catalog = useCatalog();
   const format = useFormat();
   const spec = view?.spec;
+  const fieldNames: Partial<Record<string, string>> = catalog.vmForm.specFields;
+  const pending = view?.pending_changes?.map((field) => fieldNames[field] ?? field);
   /** Shows the current value and the value that applies at the next start. */
   const next = (now: string, then: string | undefined) =>
     !view?.spec_pending || then === undefined || then === now ? (
@@ -32,7 +35,14 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmView 
         of={[
           [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
           [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
-          spec ? [catalog.boots, catalog.firmware(spec.machine)] : null,
+          spec
+            ? [
+                catalog.boots,
+                [catalog.firmware(spec.machine), spec.secure_boot && catalog.vmForm.secureBoot, spec.tpm && catalog.vmForm.tpm]
+                  .filter(Boolean)
+                  .join(", "),
+              ]
+            : null,
           spec ? [catalog.machineType, spec.machine] : null,
           spec?.boot_order ? [catalog.bootOrder, spec.boot_order.join(", ")] : null,
           spec ? [catalog.cpuModel, spec.cpu.model] : null,
@@ -59,6 +69,7 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmView 
           view?.started ? [catalog.lastStart, format.exact(Date.parse(view.started))] : null,
           [catalog.id, <code key="id">{row.id}</code>],
           ...SMBIOS_FIELDS.map((field) => (spec?.smbios?.[field] ? ([catalog.smbios[field], spec.smbios[field]] as const) : null)),
+          pending ? [catalog.vmForm.pendingChanges, pending.join(", ")] : null,
         ]}
       />
       {view?.run_once && <p className="aside">{catalog.runOnce}</p>}
@@ -71,10 +82,16 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmView 
   );
 }
 
-export function Guest({ guest }: { guest: NonNullable<VmView["guest"]> }) {
+export function Guest({ guest, menu }: { guest: VmView["guest"]; menu: ReactNode }) {
   const catalog = useCatalog();
+  if (!guest)
+    return (
+      <Section title={catalog.guest} beside={menu}>
+        <p className="aside">{catalog.vmGuest.noAgent}</p>
+      </Section>
+    );
   return (
-    <Section title={catalog.guest}>
+    <Section title={catalog.guest} beside={menu}>
       <Facts
         of={[
           guest.hostname ? [catalog.hostName, guest.hostname] : null,

@@ -2,21 +2,25 @@
 
 import ChangeIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import RemoveIcon from "@patternfly/react-icons/dist/esm/icons/times-icon";
-import { useState } from "react";
+import { type ReactNode, useState } from "react";
 import { Link } from "wouter";
 import type { Availability } from "../actions/actions.ts";
 import { ActionButton } from "../actions/action-button.tsx";
-import { DeviceDialog, type DeviceRequest } from "../actions/devices.tsx";
+import { AddNicDialog, RemoveNicDialog } from "../actions/devices.tsx";
 import { runAction } from "../actions/run-action.ts";
-import { isStored, useDisk } from "../disks.ts";
-import { useFormat } from "../format.ts";
+import { isStored } from "../disks.ts";
+import { type Format, useFormat } from "../format.ts";
 import { CaptureDialog } from "../networks/capture.tsx";
 import { networkPage, nicApiPath } from "../networks/networks.ts";
 import { NicPolicyDialog, PolicySummary } from "../networks/nic-policy.tsx";
 import { LinkState } from "../networks/status.tsx";
 import { shellQuote } from "../sanitize.ts";
-import { useSeesSite } from "../session.ts";
+import { useSeesSite, useSession } from "../session.ts";
 import type { Nic, VmView } from "../views.ts";
+import { DialogButton } from "../storage/dialogs.tsx";
+import { AddDiskDialog } from "../vms/add-disk.tsx";
+import type { VmDetails } from "../vms/details.ts";
+import { AdoptDialog, ChangeCdDialog, DiskMenu } from "../vms/disk-device.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { Command } from "./command.tsx";
 import { Section } from "./page.tsx";
@@ -24,20 +28,29 @@ import { Section } from "./page.tsx";
 /** The buses other than the default, virtio-blk. */
 const BUS_NAMES: Record<string, string> = { scsi: "virtio-scsi", sata: "SATA" };
 
-export function Devices({ view, may }: { view: VmView; may: Availability | undefined }) {
+export function Devices({ view, may }: { view: VmDetails; may: Availability | undefined }) {
   const catalog = useCatalog();
+  const format = useFormat();
   const { disks, nics, cdroms = [] } = view.spec;
-  const [dialogFor, setDialogFor] = useState<DeviceRequest | null>(null);
+  const [dialog, setDialog] = useState<{ removeNic: string } | { drive: number } | null>(null);
+  const close = () => setDialog(null);
+  const isSiteAdmin = useSession().purpose === "admin";
+  const hasFiles = disks.some(({ path, read_only }) => !isStored(path) && !read_only);
   const texts = catalog.actions.devices;
   const state = (id: string) => {
     const device = view.devices.find((device) => device.id === id && device.state !== "plugged");
     return device && <small> {[catalog.deviceStates[device.state] ?? device.state, device.why].filter(Boolean).join(": ")}</small>;
   };
+  const iconButton = (label: string, icon: ReactNode, onClick: () => void) => (
+    <ActionButton may={may} variant="plain" size="sm" aria-label={label} onClick={onClick}>
+      {icon}
+    </ActionButton>
+  );
   const devices = [
     ...disks.map((disk) => ({
       id: disk.id,
       kind: catalog.disk,
-      source: <Source path={disk.path} />,
+      source: <code>{diskLabel(view, disk.path, format)}</code>,
       more: [
         !isStored(disk.path) && disk.format,
         disk.bus && BUS_NAMES[disk.bus],
@@ -47,21 +60,21 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       ]
         .filter(Boolean)
         .join(", "),
-      writeRequest: { kind: "remove", id: disk.id } as const,
+      action: (isSiteAdmin || may === "possible") && <DiskMenu vm={view} device={disk} />,
     })),
     ...cdroms.map((image, index) => ({
       id: `cd-rom ${index + 1}`,
       kind: catalog.cdrom,
-      source: <Source path={image || catalog.noMedium} />,
+      source: <code>{image ? diskLabel(view, image, format) : catalog.noMedium}</code>,
       more: "",
-      writeRequest: { kind: "medium", drive: index } as const,
+      action: iconButton(`${texts.changeMedium}: cd-rom ${index + 1}`, <ChangeIcon />, () => setDialog({ drive: index })),
     })),
     ...nics.map((nic) => ({
       id: nic.id,
       kind: catalog.nic,
       source: <NicSource nic={nic} addresses={view.addresses} />,
       more: <NicDetails vm={view} nic={nic} may={may} />,
-      writeRequest: { kind: "remove", id: nic.id } as const,
+      action: iconButton(texts.removeOf(nic.id), <RemoveIcon />, () => setDialog({ removeNic: nic.id })),
     })),
   ];
   return (
@@ -69,12 +82,16 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
       title={catalog.devices}
       beside={
         <span className="beside">
-          <ActionButton may={may} variant="link" isInline onClick={() => setDialogFor({ kind: "disk" })}>
-            {texts.addDisk}
-          </ActionButton>
-          <ActionButton may={may} variant="link" isInline onClick={() => setDialogFor({ kind: "nic" })}>
-            {texts.addNic}
-          </ActionButton>
+          <DialogButton may={may} text={texts.addDisk} dialog={({ close }) => <AddDiskDialog vm={view} close={close} />} />
+          <DialogButton may={may} text={texts.addNic} dialog={({ close }) => <AddNicDialog view={view} close={close} />} />
+          {cdroms.length === 0 && !view.spec.kernel && (
+            <ActionButton may={may} variant="link" isInline onClick={() => setDialog({ drive: 0 })}>
+              {catalog.vmDisks.insertCd}
+            </ActionButton>
+          )}
+          {hasFiles && isSiteAdmin && (
+            <DialogButton text={catalog.vmDisks.adopt} dialog={(props) => <AdoptDialog {...props} vm={view.id} />} />
+          )}
         </span>
       }
     >
@@ -82,7 +99,7 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
         <p className="aside">{catalog.noDevices}</p>
       ) : (
         <ul className="devices">
-          {devices.map(({ id, kind, source, more, writeRequest }) => (
+          {devices.map(({ id, kind, source, more, action }) => (
             <li key={`${kind} ${id}`}>
               <strong>{id}</strong>
               <span>{kind}</span>
@@ -91,15 +108,7 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
                 {more}
                 {state(id)}
               </span>
-              <ActionButton
-                may={may}
-                variant="plain"
-                size="sm"
-                aria-label={writeRequest.kind === "remove" ? texts.removeOf(id) : `${texts.changeMedium}: ${id}`}
-                onClick={() => setDialogFor(writeRequest)}
-              >
-                {writeRequest.kind === "remove" ? <RemoveIcon /> : <ChangeIcon />}
-              </ActionButton>
+              {action}
             </li>
           ))}
         </ul>
@@ -109,7 +118,8 @@ export function Devices({ view, may }: { view: VmView; may: Availability | undef
           {catalog.networks.ssh}: <Command line={`quorate vm ssh ${shellQuote(view.name)}`} />
         </p>
       )}
-      {dialogFor && <DeviceDialog view={view} dialogFor={dialogFor} close={() => setDialogFor(null)} />}
+      {dialog && "removeNic" in dialog && <RemoveNicDialog view={view} nic={dialog.removeNic} close={close} />}
+      {dialog && "drive" in dialog && <ChangeCdDialog vm={view} drive={dialog.drive} close={close} />}
     </Section>
   );
 }
@@ -158,9 +168,9 @@ function NicDetails({ vm, nic, may }: { vm: VmView; nic: Nic; may: Availability 
   );
 }
 
-/** Shows a storage domain disk by name and size, and any other path verbatim. */
-function Source({ path }: { path: string }) {
-  const format = useFormat();
-  const disk = useDisk(path);
-  return <code>{disk ? `${disk.name}, ${format.bytes(disk.bytes)}` : path}</code>;
+/** Describes a storage domain disk by name and size, and any other path verbatim. */
+export function diskLabel({ stored_disks }: VmDetails, path: string, format: Format): string {
+  const disk = stored_disks?.[path];
+  if (!disk) return path;
+  return disk.bytes > 0 ? `${disk.name}, ${format.bytes(disk.bytes)}` : disk.name;
 }

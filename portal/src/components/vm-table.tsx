@@ -1,7 +1,7 @@
 // The VM table, used by the VM list and the host page.
 
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
-import { memo, useRef } from "react";
+import { Fragment, memo, useRef } from "react";
 import { Link } from "wouter";
 import { actionFailures } from "../actions/run-action.ts";
 import { ActionError } from "../actions/action-error.tsx";
@@ -12,6 +12,7 @@ import type { VmRow } from "../rows.ts";
 import { type Column, COLUMNS, type Sorting } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import { useUsage } from "../vms/usage.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useArrowKeys } from "./arrow-keys.ts";
 import { HostMessage } from "./message.tsx";
@@ -19,7 +20,10 @@ import { VmState } from "./status.tsx";
 import { useStableOrder } from "./stable-order.ts";
 import { Tags } from "./tags.tsx";
 
-const NONE: readonly Column[] = [];
+/** `usage` stands for the columns of CPU and memory use. They cannot be sorted, because only visible rows have them. */
+type Hideable = Column | "usage";
+
+const NONE: readonly Hideable[] = [];
 const NUMBERS: readonly Column[] = ["vcpus", "memory", "since"];
 const TAGS_SHOWN = 2;
 
@@ -32,7 +36,7 @@ interface Props {
   question: string;
   sorting: Sorting;
   sort: (sorting: Sorting) => void;
-  without?: readonly Column[];
+  without?: readonly Hideable[];
   /** The IDs of the selected rows, if selection is enabled. */
   chosen?: ReadonlySet<string>;
   choose?: Choose;
@@ -45,7 +49,8 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE, 
   const vms = useSignal(site, (it) => it.vms);
   const arrows = useArrowKeys();
   const columns = COLUMNS.filter((column) => !without.includes(column));
-  const width = columns.length + (choose ? 2 : 1);
+  const usageTitles = without.includes("usage") ? [] : [catalog.vmForm.cpuUse, catalog.vmForm.memoryUse];
+  const width = columns.length + usageTitles.length + (choose ? 2 : 1);
   const sortOf = (column: Column) => ({
     columnIndex: columns.indexOf(column),
     sortBy: { index: columns.indexOf(sorting.by), direction: sorting.down ? ("desc" as const) : ("asc" as const) },
@@ -67,9 +72,17 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE, 
               </Th>
             )}
             {columns.map((column) => (
-              <Th key={column} className={`col-${column} ${NUMBERS.includes(column) ? "number" : ""}`} sort={sortOf(column)}>
-                {catalog.columns[column]}
-              </Th>
+              <Fragment key={column}>
+                <Th className={`col-${column} ${NUMBERS.includes(column) ? "number" : ""}`} sort={sortOf(column)}>
+                  {catalog.columns[column]}
+                </Th>
+                {column === "memory" &&
+                  usageTitles.map((title) => (
+                    <Th key={title} className="col-usage number">
+                      {title}
+                    </Th>
+                  ))}
+              </Fragment>
             ))}
             <Th className="col-actions" screenReaderText={catalog.actions.actions} />
           </Tr>
@@ -99,10 +112,27 @@ function DeletedRow({ columns }: { columns: number }) {
   );
 }
 
+function UsageCells({ row }: { row: VmRow }) {
+  const texts = useCatalog().vmForm;
+  const cell = useRef<HTMLTableCellElement>(null);
+  const usage = useUsage(row.status === "Up" && pointInTime === null ? row.id : null, cell);
+  const percent = (value: number | undefined) => value !== undefined && `${Math.round(value)} %`;
+  return (
+    <>
+      <Td ref={cell} tooltip={null} className="col-usage number" dataLabel={texts.cpuUse}>
+        {percent(usage?.cpu_percent)}
+      </Td>
+      <Td tooltip={null} className="col-usage number" dataLabel={texts.memoryUse}>
+        {percent(usage?.memory_percent)}
+      </Td>
+    </>
+  );
+}
+
 interface RowProps {
   row: VmRow;
   columns: number;
-  without: readonly Column[];
+  without: readonly Hideable[];
   isChosen: boolean;
   choose?: Choose;
 }
@@ -159,12 +189,15 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
             {others.length > 0 && <small> +{others.length}</small>}
           </Td>
         )}
-        <Td tooltip={null} className="col-vcpus number" dataLabel={catalog.columns.vcpus} data-unit={catalog.units.vcpus(row.vcpus)}>
-          {row.vcpus}
-        </Td>
+        {!without.includes("vcpus") && (
+          <Td tooltip={null} className="col-vcpus number" dataLabel={catalog.columns.vcpus} data-unit={catalog.units.vcpus(row.vcpus)}>
+            {row.vcpus}
+          </Td>
+        )}
         <Td tooltip={null} className="col-memory number" dataLabel={catalog.columns.memory}>
           {format.mib(row.memory_mib)}
         </Td>
+        {!without.includes("usage") && <UsageCells row={row} />}
         {!without.includes("ha") && (
           <Td tooltip={null} className="col-ha" dataLabel={catalog.columns.ha}>
             {row.highly_available && <abbr title={catalog.highlyAvailable}>{catalog.columns.ha}</abbr>}

@@ -19,6 +19,7 @@ import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { usersInEnglish } from "./users-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
+import { vmsInEnglish } from "./vms-en.ts";
 import type { MessageCatalog } from "./event-text.ts";
 
 const plural = (count: number, one: string, many: string) => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
@@ -353,6 +354,7 @@ export const en = {
         return "a new host";
     }
   },
+  ...vmsInEnglish,
   event: eventsInEnglish,
   tasks: tasksInEnglish,
   actions: actionsInEnglish,

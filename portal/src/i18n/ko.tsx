@@ -20,6 +20,7 @@ import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
+import { vmsInKorean } from "./vms-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
 import { reasonInKorean } from "./reasons-ko.ts";
 
@@ -327,6 +328,7 @@ export const ko: Catalog = {
         return "새 호스트";
     }
   },
+  ...vmsInKorean,
   event: eventsInKorean,
   tasks: tasksInKorean,
   admin: adminInKorean,

@@ -74,7 +74,7 @@ function AttachmentFields({ networks, nic, change, isOptional = false, bridgeErr
           value={nic.bridge}
           change={(bridge) => change({ ...nic, bridge })}
           error={bridgeError}
-          placeholder="br0"
+          means={catalog.vmForm.bridgeHelp}
           autoFocus={autoFocus && networks.length === 0}
         />
       )}

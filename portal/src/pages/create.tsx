@@ -1,164 +1,211 @@
 // The form for creating a VM, validated by the cluster as the user types.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
-import { type SubmitEvent, useState } from "react";
-import { useLocation } from "wouter";
-import { item, write } from "../api.ts";
-import { useSpareDisks } from "../disks.ts";
+import { type SubmitEvent, useEffect, useMemo, useRef, useState } from "react";
+import { useLocation, useSearchParams } from "wouter";
 import { vmRequest } from "../actions/actions.ts";
-import { runAction, lastCompletedAction } from "../actions/run-action.ts";
-import { createRequest, type Draft, EMPTY, FIELDS, copySettings } from "../actions/draft.ts";
-import { fieldOf, useDryRun } from "../actions/dry-run.tsx";
+import { useDryRun } from "../actions/dry-run.tsx";
+import { lastCompletedAction, runAction } from "../actions/run-action.ts";
+import { item, type WriteRequest } from "../api.ts";
 import { NewVmCluster } from "../clusters/choice.tsx";
-import { Choice, Field } from "../components/field.tsx";
+import { Checkbox, Choice } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
-import { RequestError } from "../components/request-error.tsx";
-import { useUpgrade } from "../machine-type.ts";
-import { useNetworkChoices } from "../networks/networks.ts";
-import { withDefaultSource } from "../networks/nic-draft.ts";
-import { NicForm } from "../networks/nic-form.tsx";
-import { byName } from "../search.ts";
-import { useSignal } from "../signal.ts";
-import { site } from "../stream.ts";
-import type { VmView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { useUpgrade } from "../machine-type.ts";
+import { type NetworkView, useNetworkChoices } from "../networks/networks.ts";
+import { networkOf, withDefaultSource } from "../networks/nic-draft.ts";
+import { NicForm } from "../networks/nic-form.tsx";
+import { byName, firstOf } from "../search.ts";
+import { useSession } from "../session.ts";
+import { useSignal } from "../signal.ts";
+import type { TemplateView } from "../storage/templates.tsx";
+import { UploadDialog } from "../storage/upload.tsx";
+import { site } from "../stream.ts";
+import { CloudInitFields } from "../vms/cloud-init-fields.tsx";
+import type { VmDetails } from "../vms/details.ts";
+import { defaultDomain, FirmwareFields, isIso, isUnattached, SizeFields, useActiveDomains, useDisks } from "../vms/fields.tsx";
+import { Check, type Form, FormError, Group, Select, Slot, Text, useDraft, useForm } from "../vms/form.tsx";
+import type { JobProgress } from "../vms/jobs.ts";
+import { EMPTY, fieldsOf, missingField, type NewVmDraft, planOf, settingsOf } from "../vms/new-vm.ts";
+import { Leftovers, Progress } from "../vms/progress.tsx";
+import { type Created, createVm, diskDryRun, PartialFailure, type Plan, PLANNED_DISK } from "../vms/provision.ts";
+import { type Inventory, selectSource, SourceFields } from "../vms/source-fields.tsx";
+import { FieldSyntaxError, parsed } from "../vms/syntax.ts";
 
 /** A longer list is not practical to choose from. */
 const MODELS_MAX = 200;
 
 export function CreatePage() {
   const catalog = useCatalog();
-  const [, go] = useLocation();
-  const [draft, setDraft] = useState<Draft>(EMPTY);
-  const [model, setModel] = useState("");
-  const [refusal, setRefusal] = useState<Error | null>(null);
-  const [isBusy, setBusy] = useState(false);
-  const vms = useSignal(site, (it) => it.vms);
-  const spare = useSpareDisks();
-  const networks = useNetworkChoices();
-  const nic = withDefaultSource(draft.nic, networks ?? [], true);
-  const machine = useUpgrade(draft.firmware);
-  // The API adds no NIC, so a request sent before the networks are loaded would omit the default network.
-  const writeRequest = networks && createRequest({ ...draft, nic }, machine);
-  // The disk field comes last, so a missing disk is not an error while other fields are empty.
-  const { error: foreseen } = useDryRun(draft.disk || draft.iso ? writeRequest : null);
-  const error = refusal ?? foreseen;
-  const rejectedField = FIELDS[fieldOf(error) ?? ""];
-  // Only the bridge field displays NIC errors. Without it, they appear below the form.
-  const field = rejectedField === "nic" && nic.source !== "bridge" ? undefined : rejectedField;
-  const typed = (name: Exclude<keyof Draft, "nic" | "cluster">) => ({
-    value: draft[name],
-    change: (value: string) => change({ [name]: value }),
-    error: field === name ? error : null,
-  });
-  const change = (news: Partial<Draft>) => {
-    setDraft((before) => ({ ...before, ...news }));
-    setRefusal(null);
-  };
-  const copy = (id: string) => {
-    setModel(id);
-    if (id) item<VmView>(`/v1/vms/${id}`).then((view) => setDraft((before) => copySettings(before, view)), setRefusal);
-  };
-  const create = async () => {
-    if (!writeRequest) return;
-    const { id } = await write(writeRequest);
-    lastCompletedAction.set(catalog.actions.did(catalog.actions.create, draft.name));
-    go(`/vms/${encodeURIComponent(draft.name.trim())}`);
-    if (id !== null && draft.runs === "now")
-      await runAction(`vm/${id}`, catalog.actions.did(catalog.actions.vm.start, draft.name), vmRequest(id, "start"));
-  };
-  const send = (event: SubmitEvent) => {
-    event.preventDefault();
-    if (isBusy || !writeRequest) return;
-    setBusy(true);
-    create()
-      .catch((error: unknown) => setRefusal(error as Error))
-      .finally(() => setBusy(false));
-  };
-  const texts = catalog.actions.form;
-  const models = [...vms.values()].sort((a, b) => byName(a.name, b.name)).slice(0, MODELS_MAX);
+  const { value, error } = useItem<TemplateView[]>("/v1/templates");
+  const [templates, disks, domains, networks] = [value ?? (error && []), useDisks(), useActiveDomains(), useNetworkChoices()];
+  // The defaults depend on these lists.
+  const inventory = templates && disks && domains && { templates, disks, defaultStorage: defaultDomain(domains) };
   return (
     <Page title={catalog.actions.newVm}>
-      <form className="panel create" onSubmit={send} noValidate>
-        <Field label={catalog.columns.name} {...typed("name")} isRequired autoFocus />
-        <NewVmCluster value={draft.cluster} change={(cluster) => change({ cluster })} />
-        {models.length > 0 && (
-          <Choice
-            label={texts.like}
-            value={model}
-            change={copy}
-            of={[["", texts.likeNone], ...models.map(({ id, name }) => [id, name] as const)]}
-          />
+      {inventory && networks ? <CreateForm inventory={inventory} networks={networks} /> : <p>{catalog.actions.loadingText}</p>}
+    </Page>
+  );
+}
+
+function initialDraft(inventory: Inventory, templateId: string | undefined, mayCopy: boolean): NewVmDraft {
+  const hasOnlyImages = mayCopy && inventory.disks.some(isUnattached) && !inventory.disks.some(isIso);
+  const source = inventory.templates.length > 0 ? "template" : hasOnlyImages ? "image" : "iso";
+  return { ...EMPTY, ...selectSource(source, inventory, templateId) };
+}
+
+function CreateForm({ inventory, networks }: { inventory: Inventory; networks: readonly NetworkView[] }) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  const [, go] = useLocation();
+  const [address] = useSearchParams();
+  const isSiteAdmin = useSession().purpose === "admin";
+  const [draft, changeDraft] = useDraft(() => initialDraft(inventory, address.get("template") ?? undefined, isSiteAdmin));
+  const [isUploading, setUploading] = useState(false);
+  const creation = useCreation();
+  const change = (changes: Partial<NewVmDraft>) => {
+    changeDraft(changes);
+    creation.setError(null);
+  };
+  const nic = withDefaultSource(draft.nic, networks, false);
+  const isOnOverlay = networks.some(({ name, kind }) => kind === "overlay" && name === networkOf(nic.source));
+  const version1 = `q-${draft.firmware}-1`;
+  const machine = useUpgrade(version1) ?? version1;
+  const missing = missingField(draft);
+  const [plan, syntaxError] = parsed(() => planOf(draft, { nic, isOnOverlay, machine }));
+  const checked = missing === null && !creation.isBusy ? plan : null;
+  const vmCheck = useDryRun(checked?.request(PLANNED_DISK) ?? null);
+  const diskCheck = useDryRun(checked && diskDryRun(checked));
+  const form = useForm(draft, change, creation.error ?? syntaxError ?? vmCheck.error ?? diskCheck.error, fieldsOf(draft));
+  const element = useRef<HTMLFormElement>(null);
+  // The button is far below most fields.
+  useEffect(() => {
+    if (creation.error) element.current?.querySelector<HTMLElement>("[data-rejected] :is(input, select, textarea)")?.focus();
+  }, [creation.error]);
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    if (missing !== null) creation.setError(new FieldSyntaxError(missing, missing === "upload" ? "upload" : "value"));
+    else if (!plan) creation.setError(syntaxError);
+    else if (!creation.isBusy) void creation.run(plan, draft.runs);
+  };
+  const isFromTemplate = draft.source === "template";
+  return (
+    <>
+      <form ref={element} className="panel create" onSubmit={submit} noValidate>
+        <Text form={form} name="name" label={catalog.columns.name} isRequired autoFocus />
+        <Slot form={form} name="cluster">
+          <NewVmCluster value={draft.cluster} change={(cluster) => change({ cluster })} />
+        </Slot>
+        <SourceFields form={form} inventory={inventory} upload={() => setUploading(true)} />
+        {!isFromTemplate && <CopySettings change={change} fail={creation.setError} />}
+        <SizeFields form={form} />
+        {isFromTemplate && <Check form={form} name="keepsNics" label={texts.keepNics} />}
+        {!(isFromTemplate && draft.keepsNics) && (
+          <Slot form={form} name="nic">
+            <NicForm networks={networks} nic={nic} change={(nic) => change({ nic })} isOptional />
+          </Slot>
         )}
-        <Field
-          label={texts.disk}
-          {...typed("disk")}
-          known={spare}
-          means={texts.diskMeans}
-          placeholder="/var/lib/quorate/images/web1.qcow2"
-        />
-        <div className="side-by-side">
-          <Field label={catalog.columns.memory} type="number" unit="GiB" {...typed("memoryGib")} />
-          <Field label={catalog.columns.vcpus} type="number" {...typed("vcpus")} />
-        </div>
-        {networks && (
-          <NicForm
-            networks={networks}
-            nic={nic}
-            change={(nic) => change({ nic })}
-            bridgeError={field === "nic" ? error : null}
-            isOptional
-          />
+        <RunFields form={form} />
+        {!isFromTemplate && (
+          <Group title={texts.firmwareAndOs}>
+            <FirmwareFields form={form} />
+          </Group>
         )}
-        <Choice
-          label={texts.runs}
-          value={draft.runs}
-          change={(runs) => change({ runs })}
-          of={[
-            ["now", texts.runsNow],
-            ["always", texts.runsAlways],
-            ["later", texts.runsLater],
-          ]}
-        />
-        <details>
-          <summary>{texts.login}</summary>
-          <Field label={texts.user} {...typed("user")} means={texts.userMeans} />
-          <Field label={texts.sshKey} {...typed("sshKey")} placeholder="ssh-ed25519 AAAA… anna@desk" />
-        </details>
-        <details>
-          <summary>{texts.install}</summary>
-          <Field label={texts.iso} {...typed("iso")} means={texts.isoMeans} />
-          <div className="side-by-side">
-            <Choice
-              label={catalog.boots}
-              value={draft.firmware}
-              change={(firmware) => change({ firmware })}
-              of={[
-                ["q-uefi-1", "UEFI"],
-                ["q-bios-1", "BIOS"],
-              ]}
-            />
-            <Choice
-              label={catalog.system}
-              value={draft.os}
-              change={(os) => change({ os })}
-              of={[
-                ["other", texts.osOther],
-                ["windows", "Windows"],
-              ]}
-            />
-          </div>
-        </details>
-        {error && field === undefined && <RequestError error={error} />}
+        <CloudInitFields form={form} nics={isFromTemplate && draft.keepsNics ? [] : ["net0"]} />
+        <FormError form={form} />
+        <Leftovers of={creation.leftovers} change={creation.setLeftovers} />
+        {creation.job && <Progress job={creation.job} />}
         <p className="buttons">
-          <Button type="submit" isLoading={isBusy} isAriaDisabled={isBusy || !writeRequest}>
+          <Button type="submit" isLoading={creation.isBusy} isAriaDisabled={creation.isBusy}>
             {draft.runs === "later" ? catalog.actions.create : texts.createAndStart}
           </Button>
           <Button variant="link" onClick={() => go("/vms")}>
-            {catalog.actions.cancel}
+            {creation.isBusy ? texts.continueInBackground : catalog.actions.cancel}
           </Button>
         </p>
       </form>
-    </Page>
+      {isUploading && (
+        <UploadDialog
+          title={catalog.storage.upload}
+          does={catalog.storage.upload}
+          close={() => setUploading(false)}
+          done={(id, format) => {
+            const source = format === "iso" ? "iso" : "image";
+            change({ ...(source !== draft.source && selectSource(source, inventory)), medium: `disk:${id}` });
+          }}
+        />
+      )}
+    </>
+  );
+}
+
+/** Creates the VM, opens its page and starts it. */
+function useCreation() {
+  const catalog = useCatalog();
+  const [, go] = useLocation();
+  const [isBusy, setBusy] = useState(false);
+  const [job, setJob] = useState<JobProgress | null>(null);
+  const [error, setError] = useState<Error | null>(null);
+  const [leftovers, setLeftovers] = useState<readonly Created[]>([]);
+  const isOpen = useRef(true);
+  useEffect(() => {
+    isOpen.current = true;
+    return () => void (isOpen.current = false);
+  }, []);
+  const run = async (plan: Plan, runs: NewVmDraft["runs"]) => {
+    setBusy(true);
+    setError(null);
+    try {
+      const id = await createVm(plan, setJob);
+      lastCompletedAction.set(catalog.actions.did(catalog.actions.create, plan.vmName));
+      if (isOpen.current) go(`/vms/${encodeURIComponent(plan.vmName)}`);
+      // The run strategy comes last, because a clone cannot be created with one.
+      const always: WriteRequest = { method: "PATCH", path: `/v1/vms/${id}`, body: { run_strategy: "Always" } };
+      const what = catalog.actions.did(catalog.actions.vm.start, plan.vmName);
+      if (runs !== "later") await runAction(`vm/${id}`, what, runs === "always" ? always : vmRequest(id, "start"));
+    } catch (error) {
+      setError(error instanceof PartialFailure ? error.reason : (error as Error));
+      if (error instanceof PartialFailure) setLeftovers((before) => [...before, ...error.remaining]);
+      setBusy(false);
+      setJob(null);
+    }
+  };
+  return { run, isBusy, job, error, setError, leftovers, setLeftovers };
+}
+
+function CopySettings({ change, fail }: { change: (settings: Partial<NewVmDraft>) => void; fail: (error: Error) => void }) {
+  const catalog = useCatalog();
+  const vms = useSignal(site, (it) => it.vms);
+  const models = useMemo(() => firstOf([...vms.values()], (a, b) => byName(a.name, b.name), MODELS_MAX).rows, [vms]);
+  const [model, setModel] = useState("");
+  const copy = (id: string) => {
+    setModel(id);
+    if (id) item<VmDetails>(`/v1/vms/${id}`).then((view) => change(settingsOf(view)), fail);
+  };
+  if (models.length === 0) return null;
+  const options = models.map(({ id, name }) => [id, name] as const);
+  return <Choice label={catalog.vmForm.copySettings} value={model} change={copy} of={[["", catalog.none], ...options]} />;
+}
+
+function RunFields({ form }: { form: Form<NewVmDraft> }) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  const { source, ha } = form.draft;
+  const choices = { "": texts.asInTemplate, yes: catalog.yes, no: catalog.no };
+  return (
+    <>
+      {source === "template" ? (
+        <Select form={form} name="ha" label={catalog.highlyAvailable} of={Object.entries(choices)} />
+      ) : (
+        <Checkbox
+          label={catalog.highlyAvailable}
+          means={texts.haHelp}
+          value={ha === "yes"}
+          change={(on) => form.change({ ha: on ? "yes" : "no" })}
+        />
+      )}
+      <Select form={form} name="runs" label={texts.runs} of={Object.entries(texts.runChoices)} />
+    </>
   );
 }

@@ -32,7 +32,7 @@ import { clusterRolesOf } from "./hosts.tsx";
 
 const GUESTS_SHOWN = 100;
 /** Columns hidden on this page because they are redundant or too wide. */
-const HIDDEN_COLUMNS = ["host", "cluster", "address", "ha"] as const;
+const HIDDEN_COLUMNS = ["host", "cluster", "address", "usage", "ha"] as const;
 
 export function HostPage({ host }: { host: string }) {
   const catalog = useCatalog();

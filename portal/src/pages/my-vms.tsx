@@ -1,7 +1,10 @@
 // The VM portal for users without a site role: one card per VM, or the table if there are many or the URL has a
 // search. The quotas of the user's clusters follow.
 
+import { useState } from "react";
 import { Link, useSearchParams } from "wouter";
+import { ActionButton } from "../actions/action-button.tsx";
+import type { Availabilities } from "../actions/actions.ts";
 import { ActionError } from "../actions/action-error.tsx";
 import { VmButtons } from "../actions/vm-actions.tsx";
 import { MyQuotas } from "../clusters/quotas.tsx";
@@ -11,11 +14,15 @@ import { HostMessage } from "../components/message.tsx";
 import { Page } from "../components/page.tsx";
 import { VmState } from "../components/status.tsx";
 import { MyPools } from "../pools/cards.tsx";
+import { diskLabel } from "../components/vm-devices.tsx";
+import { useItem } from "../item.ts";
 import type { VmRow } from "../rows.ts";
 import { byName } from "../search.ts";
 import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import type { VmDetails } from "../vms/details.ts";
+import { ChangeCdDialog } from "../vms/disk-device.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { CreateButton, VmsPage } from "./vms.tsx";
 
@@ -62,6 +69,7 @@ function Card({ row }: { row: VmRow }) {
         <VmState status={row.status} />
       </header>
       <p className="aside">{[...size, row.guest_os, row.addresses[0]].filter(Boolean).join(" · ")}</p>
+      <Disks vm={row.id} />
       {row.notice && (
         <p>
           <HostMessage message={row.notice} />
@@ -72,5 +80,33 @@ function Card({ row }: { row: VmRow }) {
         <VmButtons row={row} />
       </div>
     </section>
+  );
+}
+
+function Disks({ vm }: { vm: string }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const view = useItem<VmDetails>(`/v1/vms/${vm}`).value;
+  const may = useItem<Availabilities<"plug">>(view?.spec.cdroms ? `/v1/vms/${vm}/actions` : null).value;
+  const [changedDrive, setChangedDrive] = useState<number | null>(null);
+  if (!view) return null;
+  const { disks, cdroms = [] } = view.spec;
+  return (
+    <ul className="card-disks">
+      {disks.map(({ id, path }) => (
+        <li key={id}>
+          {catalog.disk}: {diskLabel(view, path, format)}
+        </li>
+      ))}
+      {cdroms.map((path, drive) => (
+        <li key={drive}>
+          {catalog.cdrom}: {path ? diskLabel(view, path, format) : catalog.noMedium}{" "}
+          <ActionButton may={may?.plug} hideIfDenied variant="link" isInline onClick={() => setChangedDrive(drive)}>
+            {catalog.actions.devices.changeMedium}
+          </ActionButton>
+          {changedDrive === drive && <ChangeCdDialog vm={view} drive={drive} close={() => setChangedDrive(null)} />}
+        </li>
+      ))}
+    </ul>
   );
 }

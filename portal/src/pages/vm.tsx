@@ -31,7 +31,9 @@ import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { Snapshots } from "../storage/snapshots.tsx";
 import { site } from "../stream.ts";
-import type { VmView, WhyView } from "../views.ts";
+import type { WhyView } from "../views.ts";
+import type { VmDetails } from "../vms/details.ts";
+import { GuestMenu } from "../vms/guest.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 
 export function VmPage({ vm }: { vm: string }) {
@@ -51,10 +53,11 @@ export function VmPage({ vm }: { vm: string }) {
 
 function VmContent({ row }: { row: VmRow }) {
   const catalog = useCatalog();
-  const { value: view, error } = useItem<VmView>(`/v1/vms/${row.id}`);
+  const { value: view, error } = useItem<VmDetails>(`/v1/vms/${row.id}`);
   const { value: why } = useItem<WhyView>(`/v1/vms/${row.id}/why`);
   const { value: may } = useItem<Availabilities<"change" | "plug" | "reboot">>(pointInTime === null ? `/v1/vms/${row.id}/actions` : null);
   const seesSite = useSeesSite();
+  const isUp = row.status === "Up";
   const reboot = may?.reboot === "possible" && (
     <ActionButton may="possible" variant="secondary" onClick={() => runVmAction("reboot", row, catalog)}>
       {catalog.actions.rebootNow}
@@ -64,7 +67,7 @@ function VmContent({ row }: { row: VmRow }) {
     <Page
       title={row.name}
       lead={<Lead row={row} isRebooting={view?.rebooting === true} />}
-      actions={pointInTime === null && <Actions row={row} view={view} may={may?.change} />}
+      actions={pointInTime === null && <Actions row={row} may={may?.change} />}
     >
       <ActionError about={`vm/${row.id}`} />
       {row.notice && (
@@ -75,14 +78,14 @@ function VmContent({ row }: { row: VmRow }) {
           </span>
         </p>
       )}
-      {view && pointInTime === null && <BootWarnings row={row} view={view} />}
+      {view && pointInTime === null && <BootWarnings row={row} view={view} may={may?.plug} />}
       {error && <RequestError error={error} />}
       <div className="columns">
         <div>
           <Machine row={row} view={view} applyPending={reboot} />
           {view && <Devices view={view} may={may?.plug} />}
           {view && seesSite && <VmInboundAccess view={view} />}
-          {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} may={may?.change} />}
+          {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} isRunning={row.host !== null} may={may?.change} />}
           {seesSite && <Roles vm={row} />}
           {seesSite && <History entity={`vm/${row.id}`} />}
         </div>
@@ -100,25 +103,25 @@ function VmContent({ row }: { row: VmRow }) {
               <Placement explanation={why.placement} isWaiting={false} />
             </Section>
           )}
-          {view?.guest && <Guest guest={view.guest} />}
+          {view && (view.guest !== null || isUp) && <Guest guest={view.guest} menu={isUp && <GuestMenu vm={view} row={row} />} />}
         </div>
       </div>
     </Page>
   );
 }
 
-function Actions({ row, view, may }: { row: VmRow; view: VmView | null; may: Availability | undefined }) {
+function Actions({ row, may }: { row: VmRow; may: Availability | undefined }) {
   const catalog = useCatalog();
   const [isChanging, setChanging] = useState(false);
   return (
     <>
       <VmButtons row={row}>
-        <ActionButton may={may} variant="secondary" isDisabled={!view} onClick={() => setChanging(true)}>
+        <ActionButton may={may} variant="secondary" onClick={() => setChanging(true)}>
           {catalog.actions.change}
         </ActionButton>
         <Commands of={commandsOf(row.name, catalog)} />
       </VmButtons>
-      {isChanging && view && <EditVmDialog view={view} close={() => setChanging(false)} />}
+      {isChanging && <EditVmDialog vm={row} close={() => setChanging(false)} />}
     </>
   );
 }

@@ -26,8 +26,13 @@ const NONE: ReadonlySet<string> = new Set();
 
 /** The columns that do not fit, by window width. Up to 900 px, the cells of a row wrap instead. */
 const LAYOUTS = [
-  { media: matchMedia("(900px < width <= 1200px)"), oneCluster: ["cluster", "ha", "since"], several: ["cluster", "ha", "since"] },
-  { media: matchMedia("(width < 1500px)"), oneCluster: ["cluster"], several: ["since"] },
+  {
+    media: matchMedia("(900px < width <= 1200px)"),
+    oneCluster: ["cluster", "usage", "ha", "since"],
+    several: ["cluster", "usage", "ha", "since"],
+  },
+  { media: matchMedia("(width < 1500px)"), oneCluster: ["cluster", "since"], several: ["vcpus", "since"] },
+  { media: matchMedia("(width < 1700px)"), oneCluster: ["cluster"], several: ["since"] },
 ] as const;
 const WIDE_LAYOUT = { oneCluster: ["cluster"], several: [] } as const;
 

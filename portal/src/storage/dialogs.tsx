@@ -9,7 +9,6 @@ import { ActionMenuItems, ActionMenu } from "../actions/menu.tsx";
 import { useDryRun } from "../actions/dry-run.tsx";
 import { pointInTime } from "../point-in-time.ts";
 import { Dialog } from "../components/dialog.tsx";
-import { Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
@@ -77,15 +76,5 @@ export function RequestDialog({ writeRequest, loses, children, ...dialogProps }:
       {children}
       {error && <RequestError error={error} />}
     </Dialog>
-  );
-}
-
-export function NameDialog({ path, from, ...dialogProps }: DialogBaseProps & { path: string; from?: object }) {
-  const catalog = useCatalog();
-  const [name, setName] = useState("");
-  return (
-    <RequestDialog {...dialogProps} writeRequest={name ? { method: "POST", path, body: { name, from } } : null}>
-      <Field label={catalog.columns.name} value={name} change={setName} autoFocus />
-    </RequestDialog>
   );
 }

@@ -1,40 +1,196 @@
-// Dialogs for creating and resizing a disk.
+// Dialogs for showing, creating, copying, editing, resizing, moving and downloading a disk.
 
 import { useState } from "react";
+import { call } from "../api.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Choice } from "../components/field.tsx";
+import { Facts } from "../components/page.tsx";
 import type { DiskView } from "../disks.ts";
-import { Field } from "../components/field.tsx";
+import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { type DialogBaseProps, RequestDialog } from "./dialogs.tsx";
-import { DomainChoice } from "./domains.tsx";
+import { StorageField } from "../vms/fields.tsx";
+import { FormDialog } from "../vms/form-dialog.tsx";
+import { Check, Select, Text } from "../vms/form.tsx";
+import { forForm } from "../vms/rejection.ts";
+import { diskBytes, gibOfBytes } from "../vms/syntax.ts";
+import type { DialogBaseProps } from "./dialogs.tsx";
+import type { VmSnapshots } from "./snapshot-dialogs.tsx";
+
+type Props = DialogBaseProps & { disk: DiskView };
 
 const GIB_BYTES = 2 ** 30;
-const bytesOf = (gib: string) => Math.max(0, Math.round(Number(gib) * 1024) || 0) * 2 ** 20;
+const FIELDS = {
+  "Disk name": "name",
+  "disk name": "name",
+  size: "sizeGib",
+  "storage quota": "sizeGib",
+  allocation: "allocation",
+  Domain: "storage",
+  storage: "storage",
+};
 
-export function CreateDisk(dialogProps: DialogBaseProps) {
+const post = (path: string, body: object) => ({ method: "POST" as const, path, body });
+
+export function DiskDetails({ disk, ...dialogProps }: Props) {
   const catalog = useCatalog();
-  const [name, setName] = useState("");
-  const [size, setSize] = useState("20");
-  const [storage, setStorage] = useState("");
-  const body = { name, bytes: bytesOf(size), ...(storage && { storage }) };
+  const format = useFormat();
+  const texts = catalog.vmDisks;
+  const allocations: Partial<Record<string, string>> = texts.allocations;
+  const yesNo = (value: boolean) => (value ? catalog.yes : catalog.no);
   return (
-    <RequestDialog {...dialogProps} writeRequest={name ? { method: "POST", path: "/v1/disks", body } : null}>
-      <Field label={catalog.columns.name} value={name} change={setName} autoFocus />
-      <Field label={catalog.storage.size} type="number" unit="GiB" value={size} change={setSize} />
-      <DomainChoice value={storage} change={setStorage} />
-    </RequestDialog>
+    <Dialog {...dialogProps} does={catalog.vmGuest.close} submit={() => Promise.resolve()}>
+      <Facts
+        of={[
+          [catalog.storage.size, format.bytes(disk.bytes)],
+          [catalog.storage.domain, disk.storage],
+          [catalog.vms, disk.vms.join(", ") || catalog.none],
+          disk.template === null ? null : [catalog.vmForm.sources.template, disk.template],
+          [texts.chain, disk.layers.map(({ id, allocation }) => <div key={id}>{allocations[allocation] ?? allocation}</div>)],
+          [texts.shareable, yesNo(disk.shareable)],
+          [texts.wipe, yesNo(disk.wipe)],
+          [texts.withVm, yesNo(disk.with_vm)],
+          [catalog.id, <code key="id">{disk.id}</code>],
+        ]}
+      />
+    </Dialog>
   );
 }
 
-export function ResizeDisk({ disk, ...dialogProps }: DialogBaseProps & { disk: DiskView }) {
+export function CreateDisk(dialogProps: DialogBaseProps) {
   const catalog = useCatalog();
-  const [typed, setSize] = useState<string | null>(null);
+  const texts = catalog.vmDisks;
+  const initial = { name: "", sizeGib: "20", storage: "", allocation: "thin", shareable: false, wipe: false };
+  const request = ({ name, sizeGib, storage, ...options }: typeof initial) =>
+    name ? post("/v1/disks", { name, bytes: diskBytes("sizeGib", sizeGib), ...(storage && { storage }), ...options }) : null;
+  return (
+    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+      {(form) => (
+        <>
+          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
+          <Text form={form} name="sizeGib" label={catalog.storage.size} type="number" unit="GiB" />
+          <StorageField form={form} none={catalog.actions.clusterChooses} />
+          <Select form={form} name="allocation" label={texts.allocation} of={Object.entries(texts.allocations)} />
+          <Check form={form} name="shareable" label={texts.shareable} />
+          <Check form={form} name="wipe" label={texts.wipe} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function CopyDisk({ disk, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const initial = { name: `${disk.name}-copy`, storage: "" };
+  const request = ({ name, storage }: typeof initial) =>
+    name ? post("/v1/disks", { name, copy_of: disk.id, ...(storage && { storage }) }) : null;
+  return (
+    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+      {(form) => (
+        <>
+          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
+          <StorageField form={form} none={catalog.vmDisks.sameDomain} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function EditDisk({ disk, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const [initial] = useState({ name: disk.name, wipe: disk.wipe });
+  const request = ({ name, wipe }: typeof initial) => {
+    const body = { ...(name !== initial.name && { name }), ...(wipe !== initial.wipe && { wipe }) };
+    return Object.keys(body).length > 0 ? { method: "PATCH" as const, path: `/v1/disks/${disk.id}`, body } : null;
+  };
+  return (
+    <FormDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={FIELDS}>
+      {(form) => (
+        <>
+          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
+          <Check form={form} name="wipe" label={catalog.vmDisks.wipe} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function ResizeDisk({ disk, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const format = useFormat();
   // The row may date from the job that created the disk, when it had no size.
   const { bytes } = useItem<DiskView>(`/v1/disks/${disk.id}`).value ?? disk;
-  const size = typed ?? String(Math.floor(bytes / GIB_BYTES) + 1);
+  const withSize = ({ sizeGib }: { sizeGib: string | null }) => ({ sizeGib: sizeGib ?? String(Math.floor(bytes / GIB_BYTES) + 1) });
+  const request = (draft: { sizeGib: string | null }) =>
+    post(`/v1/disks/${disk.id}/resize`, { bytes: diskBytes("sizeGib", withSize(draft).sizeGib) });
+  const larger = String(gibOfBytes(bytes + 1));
   return (
-    <RequestDialog {...dialogProps} writeRequest={{ method: "POST", path: `/v1/disks/${disk.id}/resize`, body: { bytes: bytesOf(size) } }}>
-      <Field label={catalog.storage.size} type="number" unit="GiB" value={size} change={setSize} autoFocus />
-    </RequestDialog>
+    <FormDialog<{ sizeGib: string | null }>
+      {...dialogProps}
+      isJob
+      initial={{ sizeGib: null }}
+      request={request}
+      fields={{ ...FIELDS, Disk: "sizeGib" }}
+    >
+      {(form) => (
+        <Text
+          form={{ ...form, draft: withSize(form.draft) }}
+          name="sizeGib"
+          label={catalog.storage.size}
+          type="number"
+          unit="GiB"
+          means={catalog.vmDisks.resizeHelp(format.bytes(bytes))}
+          fix={
+            Number(withSize(form.draft).sizeGib) < Number(larger)
+              ? { text: catalog.vmForm.use(`${larger} GiB`), apply: () => form.change({ sizeGib: larger }) }
+              : undefined
+          }
+          autoFocus
+        />
+      )}
+    </FormDialog>
+  );
+}
+
+export function MoveDisk({ disk, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const request = ({ storage }: { storage: string }) => (storage ? post(`/v1/disks/${disk.id}/move`, { storage }) : null);
+  return (
+    <FormDialog {...dialogProps} isJob initial={{ storage: "" }} request={request} fields={FIELDS}>
+      {(form) => (
+        <>
+          <StorageField form={form} none={catalog.vmForm.select} />
+          <p className="aside">{catalog.vmDisks.moveHelp(disk.storage)}</p>
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function DownloadDisk({ disk, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.vmDisks;
+  const vm = disk.content === "iso" ? undefined : disk.vms[0];
+  const all = useItem<VmSnapshots>(vm === undefined ? null : `/v1/vms/${encodeURIComponent(vm)}/snapshots`).value?.snapshots ?? [];
+  const snapshots = all.filter(({ disks }) => disks.includes(disk.name)).map(({ name }) => [name, name] as const);
+  const [snapshot, setSnapshot] = useState("");
+  const submit = async () => {
+    const url = `/v1/disks/${disk.id}/content${snapshot && `?snapshot=${encodeURIComponent(snapshot)}`}`;
+    // A browser does not show why a download was rejected, so the first byte is requested here.
+    const probe = await call(url, { headers: { range: "bytes=0-0" } }).catch((error: unknown) => Promise.reject(forForm(error as Error)));
+    await probe.arrayBuffer();
+    const extension = disk.content === "iso" ? ".iso" : ".raw";
+    const name = [disk.name.replace(/\.(?:iso|raw)$/, ""), snapshot].filter(Boolean).join("-") + extension;
+    Object.assign(document.createElement("a"), { href: url, download: name }).click();
+  };
+  return (
+    <Dialog {...dialogProps} submit={submit}>
+      {snapshots.length > 0 && (
+        <Choice label={texts.version} value={snapshot} change={setSnapshot} of={[["", texts.current], ...snapshots]} />
+      )}
+      <p>{texts.downloadHelp(format.bytes(disk.bytes))}</p>
+      {vm !== undefined && <p className="aside">{texts.downloadRunningHelp}</p>}
+    </Dialog>
   );
 }

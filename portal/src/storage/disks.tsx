@@ -9,8 +9,9 @@ import { useItem } from "../item.ts";
 import { Entries } from "../components/entries.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { DialogButton, RowMenu, RequestDialog } from "./dialogs.tsx";
-import { CreateDisk, ResizeDisk } from "./disk-dialogs.tsx";
+import { AdoptDialog } from "../vms/disk-device.tsx";
+import { DialogButton, type RowAction, RowMenu, RequestDialog } from "./dialogs.tsx";
+import { CopyDisk, CreateDisk, DiskDetails, DownloadDisk, EditDisk, MoveDisk, ResizeDisk } from "./disk-dialogs.tsx";
 import { UploadDialog } from "./upload.tsx";
 
 export function Disks() {
@@ -18,6 +19,17 @@ export function Disks() {
   const format = useFormat();
   const [query, setQuery] = useState("");
   const whose = (disk: DiskView) => [disk.storage, disk.template, ...disk.vms].filter(Boolean).join(" · ");
+  const actionsOf = (disk: DiskView): RowAction[] =>
+    disk.upload
+      ? [{ text: catalog.storage.resume, dialog: (dialogProps) => <UploadDialog {...dialogProps} disk={disk} /> }]
+      : [
+          { text: catalog.vmDisks.details, dialog: (dialogProps) => <DiskDetails {...dialogProps} disk={disk} /> },
+          { text: catalog.actions.change, dialog: (dialogProps) => <EditDisk {...dialogProps} disk={disk} /> },
+          { text: catalog.storage.resize, dialog: (dialogProps) => <ResizeDisk {...dialogProps} disk={disk} /> },
+          { text: catalog.vmDisks.copy, dialog: (dialogProps) => <CopyDisk {...dialogProps} disk={disk} /> },
+          { text: catalog.vmDisks.move, dialog: (dialogProps) => <MoveDisk {...dialogProps} disk={disk} /> },
+          { text: catalog.vmDisks.download, dialog: (dialogProps) => <DownloadDisk {...dialogProps} disk={disk} /> },
+        ];
   return (
     <Section
       title={catalog.storage.disks}
@@ -25,6 +37,7 @@ export function Disks() {
         <span className="beside">
           <DialogButton text={catalog.storage.createDisk} dialog={(dialogProps) => <CreateDisk {...dialogProps} />} />
           <DialogButton text={catalog.storage.upload} dialog={(dialogProps) => <UploadDialog {...dialogProps} />} />
+          <DialogButton text={catalog.vmDisks.adopt} dialog={(dialogProps) => <AdoptDialog {...dialogProps} />} />
         </span>
       }
     >
@@ -49,9 +62,7 @@ export function Disks() {
             <RowMenu
               name={disk.name}
               rowActions={[
-                disk.upload
-                  ? { text: catalog.storage.resume, dialog: (dialogProps) => <UploadDialog {...dialogProps} disk={disk} /> }
-                  : { text: catalog.storage.resize, dialog: (dialogProps) => <ResizeDisk {...dialogProps} disk={disk} /> },
+                ...actionsOf(disk),
                 {
                   text: catalog.actions.vm.delete,
                   dialog: (dialogProps) => (

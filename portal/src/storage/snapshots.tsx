@@ -1,4 +1,4 @@
-// A VM's snapshots, newest first, and template creation.
+// A VM's snapshots, newest first, with their schedule and a preview that is in progress.
 
 import type { Availability } from "../actions/actions.ts";
 import { useFormat } from "../format.ts";
@@ -6,71 +6,88 @@ import { useItem } from "../item.ts";
 import { Entries } from "../components/entries.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { NameDialog, DialogButton, RowMenu, RequestDialog } from "./dialogs.tsx";
+import { useSession } from "../session.ts";
+import { DialogButton, type RowAction, RowMenu } from "./dialogs.tsx";
 import { Jobs } from "./jobs.tsx";
+import {
+  CloneSnapshot,
+  CreateSnapshot,
+  CreateTemplate,
+  DeleteSnapshot,
+  RestoreSnapshot,
+  ScheduleSnapshots,
+  type SnapshotView,
+  type VmSnapshots,
+} from "./snapshot-dialogs.tsx";
 
-interface SnapshotView {
-  id: number | string;
-  name: string;
-  note: string;
-  at: string;
-}
-
-export function Snapshots({ vm, may }: { vm: string; may: Availability | undefined }) {
+export function Snapshots({ vm, isRunning, may }: { vm: string; isRunning: boolean; may: Availability | undefined }) {
   const catalog = useCatalog();
   const format = useFormat();
-  const path = `/v1/vms/${vm}/snapshots`;
-  const { value, error } = useItem<{ snapshots: SnapshotView[] }>(path);
+  const texts = catalog.vmSnapshots;
+  const { value, error } = useItem<VmSnapshots>(`/v1/vms/${vm}/snapshots`);
+  const preview = value?.snapshots.find(({ kind }) => kind === "before_preview");
+  const listed = value?.snapshots.filter((snapshot) => snapshot !== preview).reverse() ?? null;
   return (
     <>
       <Section
         title={catalog.storage.snapshots}
         beside={
           <span className="beside">
-            <DialogButton may={may} text={catalog.storage.take} dialog={(dialogProps) => <NameDialog {...dialogProps} path={path} />} />
             <DialogButton
-              text={catalog.storage.makeTemplate}
-              dialog={(dialogProps) => <NameDialog {...dialogProps} path="/v1/templates" from={{ vm }} />}
+              may={may}
+              text={catalog.storage.take}
+              dialog={(props) => <CreateSnapshot {...props} vm={vm} isRunning={isRunning} />}
             />
+            <DialogButton
+              may={may}
+              text={texts.schedule}
+              dialog={(props) => value && <ScheduleSnapshots {...props} vm={vm} schedule={value.schedule} />}
+            />
+            <DialogButton text={catalog.storage.makeTemplate} dialog={(props) => <CreateTemplate {...props} from={{ vm }} />} />
           </span>
         }
       >
-        <Entries of={{ value: value && [...value.snapshots].reverse(), error }} none={catalog.none} text={(it) => it.name}>
-          {({ id, name, note, at }) => (
-            <li key={id}>
-              <strong>{name}</strong>
-              <span>{format.moment(Date.parse(at))}</span>
-              <span className="aside">{note}</span>
-              <RowMenu
-                name={name}
-                rowActions={[
-                  {
-                    text: catalog.storage.restore,
-                    dialog: (dialogProps) => (
-                      <RequestDialog
-                        {...dialogProps}
-                        loses={catalog.storage.restoreMeans}
-                        writeRequest={{ method: "POST", path: `${path}/${id}/restore` }}
-                      />
-                    ),
-                  },
-                  {
-                    text: catalog.actions.vm.delete,
-                    dialog: (dialogProps) => (
-                      <RequestDialog
-                        {...dialogProps}
-                        loses={catalog.storage.lost}
-                        writeRequest={{ method: "DELETE", path: `${path}/${id}` }}
-                      />
-                    ),
-                  },
-                ]}
-              />
-            </li>
-          )}
+        {preview && (
+          <div className="banner preview">
+            <span>{texts.previewing(format.moment(Date.parse(preview.at)))}</span>
+            <span className="beside">
+              <DialogButton may={may} text={texts.commit} dialog={(props) => <DeleteSnapshot {...props} vm={vm} snapshot={preview} />} />
+              <DialogButton may={may} text={texts.undo} dialog={(props) => <RestoreSnapshot {...props} vm={vm} snapshot={preview} />} />
+            </span>
+          </div>
+        )}
+        <Entries of={{ value: listed, error }} none={catalog.none} text={(it) => it.name}>
+          {(snapshot) => <Row key={snapshot.id} vm={vm} snapshot={snapshot} />}
         </Entries>
+        {value?.schedule && <p className="aside">{texts.scheduled(texts.every(value.schedule.every_minutes), value.schedule.keep)}</p>}
       </Section>
       <Jobs vm={vm} />
     </>
+  );
+}
+
+function Row({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.vmSnapshots;
+  const isSiteAdmin = useSession().purpose === "admin";
+  const { id, name, note, at, memory, consistency } = snapshot;
+  const from = { snapshot: { vm, snapshot: String(id) } };
+  const template: RowAction = { text: catalog.storage.makeTemplate, dialog: (props) => <CreateTemplate {...props} from={from} /> };
+  const rowActions: RowAction[] = [
+    { text: texts.preview, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} isPreview /> },
+    { text: catalog.storage.restore, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} /> },
+    { text: catalog.actions.clone.submit, dialog: (props) => <CloneSnapshot {...props} from={from} /> },
+    ...(isSiteAdmin ? [template] : []),
+    { text: catalog.actions.vm.delete, dialog: (props) => <DeleteSnapshot {...props} vm={vm} snapshot={snapshot} /> },
+  ];
+  const state = memory ? texts.withMemory : consistency === "crash" && texts.crashConsistent;
+  return (
+    <li>
+      <strong>{name}</strong>
+      <span>{format.moment(Date.parse(at))}</span>
+      <span className="aside">{[note, state].filter(Boolean).join(" · ")}</span>
+      <RowMenu name={name} rowActions={rowActions} />
+    </li>
   );
 }

@@ -1,20 +1,18 @@
 // Templates, and creating VMs from them.
 
-import { useState } from "react";
-import { NewVmCluster } from "../clusters/choice.tsx";
-import { clonesPath } from "../clusters/clusters.ts";
+import { Redirect } from "wouter";
 import { useFormat } from "../format.ts";
 import { useItem } from "../item.ts";
 import { Entries } from "../components/entries.tsx";
-import { Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { type DialogBaseProps, RowMenu, RequestDialog } from "./dialogs.tsx";
+import { RowMenu, RequestDialog } from "./dialogs.tsx";
 
-interface TemplateView {
+export interface TemplateView {
   id: string;
   name: string;
   version: number;
+  note: string;
   vcpus: number;
   memory_mib: number;
   ready: boolean;
@@ -40,7 +38,7 @@ export function Templates() {
               rowActions={[
                 {
                   text: catalog.actions.createVm,
-                  dialog: (dialogProps) => <CreateVmDialog {...dialogProps} template={it.id} />,
+                  dialog: () => <Redirect to={`/new-vm?template=${it.id}`} />,
                 },
                 {
                   text: catalog.actions.vm.delete,
@@ -54,24 +52,10 @@ export function Templates() {
                 },
               ]}
             />
+            {it.note && <small className="aside entry-note">{it.note}</small>}
           </li>
         )}
       </Entries>
     </Section>
-  );
-}
-
-function CreateVmDialog({ template, ...dialogProps }: DialogBaseProps & { template: string }) {
-  const catalog = useCatalog();
-  const [name, setName] = useState("");
-  const [cluster, setCluster] = useState<number | null>(null);
-  return (
-    <RequestDialog
-      {...dialogProps}
-      writeRequest={name ? { method: "POST", path: clonesPath(cluster), body: { name, from: { template } } } : null}
-    >
-      <Field label={catalog.columns.name} value={name} change={setName} autoFocus />
-      <NewVmCluster value={cluster} change={setCluster} />
-    </RequestDialog>
   );
 }

@@ -37,8 +37,14 @@ async function send(path: string, file: File, signal: AbortSignal, reportProgres
   }
 }
 
-/** With `disk`, resumes that disk's upload. */
-export function UploadDialog({ disk, ...dialogProps }: DialogBaseProps & { disk?: DiskView }) {
+interface Props extends DialogBaseProps {
+  /** The disk whose upload is resumed. */
+  disk?: DiskView;
+  /** Runs when the whole file is sent. */
+  done?: (disk: string, format: string) => void;
+}
+
+export function UploadDialog({ disk, done, ...dialogProps }: Props) {
   const catalog = useCatalog();
   const [file, setFile] = useState<File>();
   const [name, setName] = useState("");
@@ -79,6 +85,7 @@ export function UploadDialog({ disk, ...dialogProps }: DialogBaseProps & { disk?
     setId(made);
     await send(`/v1/disks/${made}`, file, signal, (bytes) => setProgress({ step: catalog.storage.sent, bytes }));
     lastCompletedAction.set(dialogProps.title);
+    done?.(made, format);
   };
   return (
     <Dialog {...dialogProps} isReady={sum !== undefined} submit={submit}>

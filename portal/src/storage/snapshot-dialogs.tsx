@@ -1,0 +1,151 @@
+// Dialogs for creating, restoring and scheduling snapshots, and for creating templates and clones from them.
+
+import { useLocation } from "wouter";
+import { useCatalog } from "../i18n/index.ts";
+import { StorageField } from "../vms/fields.tsx";
+import { FormDialog } from "../vms/form-dialog.tsx";
+import { Check, Select, Text } from "../vms/form.tsx";
+import { integer } from "../vms/syntax.ts";
+import type { DialogBaseProps } from "./dialogs.tsx";
+
+export interface SnapshotView {
+  id: number | string;
+  name: string;
+  note: string;
+  kind: "manual" | "scheduled" | "before_preview";
+  at: string;
+  consistency: string;
+  memory: boolean;
+  disks: string[];
+}
+
+export interface VmSnapshots {
+  snapshots: SnapshotView[];
+  schedule: { every_minutes: number; keep: number } | null;
+}
+
+/** The source of a template or a clone. */
+type Original = { vm: string } | { snapshot: { vm: string; snapshot: string } };
+
+const FIELDS = {
+  ...Object.fromEntries(["Snapshot", "snapshot", "Template", "template", "Vm", "vm"].map((noun) => [`${noun} name`, "name"])),
+  note: "note",
+  Domain: "storage",
+};
+const HOUR = 60;
+const INTERVALS = [15, 30, HOUR, 4 * HOUR, 12 * HOUR, 24 * HOUR, 7 * 24 * HOUR];
+
+const post = (path: string, body: object) => ({ method: "POST" as const, path, body });
+
+export function CreateSnapshot({ vm, isRunning, ...dialogProps }: DialogBaseProps & { vm: string; isRunning: boolean }) {
+  const catalog = useCatalog();
+  const texts = catalog.vmSnapshots;
+  const initial = { name: "", note: "", memory: false };
+  const request = ({ name, note, memory }: typeof initial) => post(`/v1/vms/${vm}/snapshots`, { ...(name && { name }), note, memory });
+  return (
+    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+      {(form) => (
+        <>
+          <Text form={form} name="name" label={catalog.columns.name} means={texts.nameHelp} autoFocus />
+          <Text form={form} name="note" label={catalog.metadata.description} />
+          {(isRunning || form.draft.memory) && <Check form={form} name="memory" label={texts.saveMemory} means={texts.saveMemoryHelp} />}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+interface RestoreProps extends DialogBaseProps {
+  vm: string;
+  snapshot: SnapshotView;
+  isPreview?: boolean;
+}
+
+export function RestoreSnapshot({ vm, snapshot, isPreview = false, ...dialogProps }: RestoreProps) {
+  const catalog = useCatalog();
+  const texts = catalog.vmSnapshots;
+  const request = ({ withMemory }: { withMemory: boolean }) =>
+    post(`/v1/vms/${vm}/snapshots/${snapshot.id}/restore`, { preview: isPreview, without_memory: !withMemory });
+  const help = snapshot.kind === "before_preview" ? texts.undoHelp : isPreview ? texts.previewHelp : catalog.storage.restoreMeans;
+  return (
+    <FormDialog {...dialogProps} isJob isLossy={!isPreview} initial={{ withMemory: true }} request={request}>
+      {(form) => (
+        <>
+          <p>{help}</p>
+          {snapshot.memory && <Check form={form} name="withMemory" label={texts.restoreMemory} means={texts.restoreMemoryHelp} />}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function DeleteSnapshot({ vm, snapshot, ...dialogProps }: Omit<RestoreProps, "isPreview">) {
+  const catalog = useCatalog();
+  const request = () => ({ method: "DELETE" as const, path: `/v1/vms/${vm}/snapshots/${snapshot.id}` });
+  return (
+    <FormDialog {...dialogProps} isJob isLossy initial={{}} request={request}>
+      {() => <p>{snapshot.kind === "before_preview" ? catalog.vmSnapshots.commitHelp : catalog.vmSnapshots.deleteHelp}</p>}
+    </FormDialog>
+  );
+}
+
+export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBaseProps & { vm: string; schedule: VmSnapshots["schedule"] }) {
+  const catalog = useCatalog();
+  const texts = catalog.vmSnapshots;
+  const initial = { every: String(schedule?.every_minutes ?? 24 * HOUR), keep: String(schedule?.keep ?? 7) };
+  const path = `/v1/vms/${vm}/snapshot-schedule`;
+  const request = ({ every, keep }: typeof initial) => {
+    if (every === "") return schedule && { method: "DELETE" as const, path };
+    return { method: "PUT" as const, path, body: { every_minutes: Number(every), keep: integer("keep", keep) } };
+  };
+  const intervals = [...new Set([...INTERVALS, Number(initial.every)])].sort((a, b) => a - b);
+  const options = intervals.map((minutes) => [String(minutes), texts.every(minutes)] as const);
+  return (
+    <FormDialog {...dialogProps} does={catalog.actions.save} initial={initial} request={request} fields={{ keep: "keep" }}>
+      {(form) => (
+        <>
+          <Select form={form} name="every" label={texts.interval} of={[["", texts.noSchedule], ...options]} />
+          {form.draft.every !== "" && <Text form={form} name="keep" label={texts.keep} type="number" means={texts.keepHelp} />}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function CreateTemplate({ from, ...dialogProps }: DialogBaseProps & { from: Original }) {
+  const catalog = useCatalog();
+  const texts = catalog.vmSnapshots;
+  const initial = { name: "", note: "", storage: "", seal: false };
+  const request = ({ storage, ...body }: typeof initial) =>
+    body.name ? post("/v1/templates", { ...body, from, ...(storage && { storage }) }) : null;
+  return (
+    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS}>
+      {(form) => (
+        <>
+          <Text form={form} name="name" label={catalog.columns.name} means={texts.templateNameHelp} autoFocus />
+          <Text form={form} name="note" label={catalog.metadata.description} />
+          <StorageField form={form} none={catalog.vmDisks.sameDomain} />
+          <Check form={form} name="seal" label={texts.seal} means={texts.sealHelp} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function CloneSnapshot({ from, ...dialogProps }: DialogBaseProps & { from: Original }) {
+  const catalog = useCatalog();
+  const [, go] = useLocation();
+  const initial = { name: "", storage: "" };
+  const request = ({ name, storage }: typeof initial) => (name ? post("/v1/clones", { name, from, ...(storage && { storage }) }) : null);
+  const done = ({ name }: typeof initial) => go(`/vms/${encodeURIComponent(name.trim().normalize("NFC"))}`);
+  return (
+    <FormDialog {...dialogProps} isJob initial={initial} request={request} fields={FIELDS} done={done}>
+      {(form) => (
+        <>
+          <Text form={form} name="name" label={catalog.columns.name} autoFocus />
+          <StorageField form={form} none={catalog.vmDisks.sameDomain} />
+        </>
+      )}
+    </FormDialog>
+  );
+}

@@ -1,0 +1,64 @@
+// The cloud-init fields of the VM forms, and their conversion from and to a spec's `first_boot`.
+
+import type { FirstBoot } from "./details.ts";
+import { linesOf, wordsOf } from "./syntax.ts";
+
+export interface CloudInitDraft {
+  hostname: string;
+  user: string;
+  sshKeys: string;
+  dns: string;
+  userData: string;
+  /** By NIC ID. */
+  ipConfig: Record<string, { addresses: string; gateways: string }>;
+}
+
+export const CLOUD_INIT_FIELDS = {
+  hostname: "hostname",
+  user: "user",
+  "ssh keys": "sshKeys",
+  dns: "dns",
+  "user data": "userData",
+  "first boot": "ipConfig",
+} as const;
+
+export function cloudInitDraft(firstBoot: FirstBoot | null | undefined): CloudInitDraft {
+  const interfaces = firstBoot?.interfaces ?? [];
+  const configOf = (nic: string) => {
+    const entries = interfaces.filter((it) => it.nic === nic);
+    const addresses = entries.flatMap(({ addresses = [] }) => (addresses.length > 0 ? addresses : ["dhcp"]));
+    return { addresses: [...new Set(addresses)].join(", "), gateways: entries.flatMap((it) => it.gateway ?? []).join(", ") };
+  };
+  return {
+    hostname: firstBoot?.host_name ?? "",
+    user: firstBoot?.user?.name ?? "",
+    sshKeys: firstBoot?.user?.ssh_keys?.join("\n") ?? "",
+    dns: firstBoot?.dns?.join(", ") ?? "",
+    userData: firstBoot?.user_data ?? "",
+    ipConfig: Object.fromEntries(interfaces.map(({ nic }) => [nic, configOf(nic)])),
+  };
+}
+
+/** An entry has one gateway, so each gateway gets an entry with the addresses of its IP version. */
+function interfacesOf(nic: string, config: CloudInitDraft["ipConfig"][string]): NonNullable<FirstBoot["interfaces"]> {
+  const [addresses, gateways] = [wordsOf(config.addresses), wordsOf(config.gateways)];
+  const matches = (address: string, gateway: string) => address !== "dhcp" && address.includes(":") === gateway.includes(":");
+  const routed = gateways.map((gateway) => ({ nic, addresses: addresses.filter((address) => matches(address, gateway)), gateway }));
+  const others = addresses.filter((address) => !gateways.some((gateway) => matches(address, gateway)));
+  return [...routed, ...(others.length > 0 ? [{ nic, addresses: others, gateway: null }] : [])];
+}
+
+/** Returns `null` if all fields are empty. */
+export function firstBootOf(draft: CloudInitDraft): FirstBoot | null {
+  const [name, ssh_keys] = [draft.user.trim(), linesOf(draft.sshKeys)];
+  const firstBoot = {
+    host_name: draft.hostname.trim(),
+    // Keys without a user are sent too, so that the server rejects them instead of the form dropping them.
+    user: name !== "" || ssh_keys.length > 0 ? { name, ssh_keys } : null,
+    interfaces: Object.entries(draft.ipConfig).flatMap(([nic, config]) => interfacesOf(nic, config)),
+    dns: wordsOf(draft.dns),
+    user_data: draft.userData.trim() === "" ? null : draft.userData,
+  };
+  const { host_name, user, interfaces, dns, user_data } = firstBoot;
+  return host_name === "" && !user && interfaces.length + dns.length === 0 && user_data === null ? null : firstBoot;
+}

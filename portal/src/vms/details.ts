@@ -1,0 +1,21 @@
+// The response of `GET /v1/vms/{vm}` (`hostd/api/src/vm_details.rs`), and the types of its parts.
+
+import type { VmView } from "../views.ts";
+
+export type Spec = VmView["spec"];
+export type DiskDevice = Spec["disks"][number];
+export type FirstBoot = NonNullable<Spec["first_boot"]>;
+export type Probe = NonNullable<VmView["scheduling"]["probes"]>[number];
+
+/** The OpenAPI document mentions these fields only in the description of the response. */
+export type VmDetails = VmView & {
+  pending_changes?: string[];
+  stored_disks?: Record<string, { name: string; bytes: number }>;
+};
+
+export type Firmware = "uefi" | "bios" | "direct";
+
+/** A machine type is `q-FIRMWARE-VERSION`. */
+export function firmwareOf(machine: string): Firmware {
+  return machine.startsWith("q-uefi-") ? "uefi" : machine.startsWith("q-bios-") ? "bios" : "direct";
+}

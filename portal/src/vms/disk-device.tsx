@@ -1,0 +1,166 @@
+// The menu of a VM's disk, and the dialogs for its device options, for CDs, and for adopting image files.
+
+import { useMemo } from "react";
+import { type DiskView, isStored } from "../disks.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import { byName } from "../search.ts";
+import { useSignal } from "../signal.ts";
+import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
+import { DownloadDisk, MoveDisk, ResizeDisk } from "../storage/disk-dialogs.tsx";
+import { site } from "../stream.ts";
+import type { DiskDevice, VmDetails } from "./details.ts";
+import { BusField, HOST_PATH, isIso, MediumField, mediumFields, pathOf, StorageField, useDisks } from "./fields.tsx";
+import { FormDialog } from "./form-dialog.tsx";
+import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
+import { optionalInteger } from "./syntax.ts";
+
+const MIB_BYTES = 2 ** 20;
+
+const patch = (vm: VmDetails, body: object) => ({ method: "PATCH" as const, path: `/v1/vms/${vm.id}`, body });
+
+export function DiskMenu({ vm, device }: { vm: VmDetails; device: DiskDevice }) {
+  const catalog = useCatalog();
+  const texts = catalog.vmDisks;
+  const stored = (text: string, Dialog: typeof MoveDisk): RowAction[] =>
+    isStored(device.path) ? [{ text, dialog: (props) => <WithDisk {...props} path={device.path} Dialog={Dialog} /> }] : [];
+  const rowActions: RowAction[] = [
+    ...stored(catalog.storage.resize, ResizeDisk),
+    ...stored(texts.move, MoveDisk),
+    ...stored(texts.download, DownloadDisk),
+    { text: catalog.actions.change, dialog: (props) => <EditDevice {...props} does={catalog.actions.save} vm={vm} device={device} /> },
+    {
+      text: texts.detach,
+      dialog: (props) => (
+        <FormDialog {...props} isLossy initial={{}} request={() => patch(vm, { unplug: [device.id] })}>
+          {() => <p>{texts.detachHelp}</p>}
+        </FormDialog>
+      ),
+    },
+  ];
+  return <RowMenu name={device.id} rowActions={rowActions} />;
+}
+
+function WithDisk({ path, Dialog, ...props }: DialogBaseProps & { path: string; Dialog: typeof MoveDisk }) {
+  const { value: disk, error } = useItem<DiskView>(`/v1/disks/${encodeURIComponent(path.replace(/^disk:/, ""))}`);
+  if (disk) return <Dialog {...props} disk={disk} />;
+  return (
+    error && (
+      <FormDialog {...props} initial={{}} request={() => null}>
+        {() => <p className="refused">{error.message}</p>}
+      </FormDialog>
+    )
+  );
+}
+
+type DeviceDraft = Record<"bus" | "onError" | "iops" | "bandwidth" | "serial", string> & Record<"isReadOnly" | "discards", boolean>;
+
+const deviceDraft = ({ bus, read_only, discard, on_error, rate_limit, serial }: DiskDevice): DeviceDraft => ({
+  bus: bus ?? "virtio",
+  isReadOnly: read_only === true,
+  discards: discard !== "ignore",
+  onError: on_error ?? "stop",
+  iops: String(rate_limit?.iops ?? ""),
+  bandwidth: rate_limit?.bytes_per_second ? String(Math.ceil(rate_limit.bytes_per_second / MIB_BYTES)) : "",
+  serial: serial ?? "",
+});
+
+function editedDevice(device: DiskDevice, draft: DeviceDraft): object {
+  const before = deviceDraft(device);
+  const [iops, mib] = [optionalInteger("iops", draft.iops), optionalInteger("bandwidth", draft.bandwidth)];
+  // The form rounds the bandwidth and has no burst limits, so an unchanged limit keeps its stored values.
+  const limit = {
+    ...device.rate_limit,
+    ...(draft.iops !== before.iops && { iops, burst_iops: null }),
+    ...(draft.bandwidth !== before.bandwidth && { bytes_per_second: mib === null ? null : mib * MIB_BYTES, burst_bytes: null }),
+  };
+  return {
+    ...device,
+    bus: draft.bus,
+    read_only: draft.isReadOnly,
+    discard: draft.discards ? "unmap" : "ignore",
+    on_error: draft.onError,
+    rate_limit: iops === null && mib === null ? null : limit,
+    serial: draft.serial === "" ? null : draft.serial,
+  };
+}
+
+function EditDevice({ vm, device, ...props }: DialogBaseProps & { vm: VmDetails; device: DiskDevice }) {
+  const texts = useCatalog().vmDisks;
+  const initial = deviceDraft(device);
+  const request = (draft: typeof initial) =>
+    JSON.stringify(draft) === JSON.stringify(initial)
+      ? null
+      : patch(vm, { spec: { disks: vm.spec.disks.map((it) => (it.id === device.id ? editedDevice(it, draft) : it)) } });
+  return (
+    <FormDialog {...props} initial={initial} request={request} fields={{ "disk bus": "bus", "disk serial": "serial" }}>
+      {(form) => (
+        <>
+          <BusField form={form} />
+          <Check form={form} name="isReadOnly" label={texts.readOnly} />
+          <Check form={form} name="discards" label={texts.discard} />
+          <Select form={form} name="onError" label={texts.onError} of={Object.entries(texts.errorPolicies)} />
+          <div className="side-by-side">
+            <Text form={form} name="iops" label={texts.iops} />
+            <Text form={form} name="bandwidth" label={texts.bandwidth} />
+          </div>
+          <Text form={form} name="serial" label={texts.serial} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+/** A VM without the drive gets one. */
+export function ChangeCdDialog({ vm, drive, close }: { vm: VmDetails; drive: number; close: () => void }) {
+  const catalog = useCatalog();
+  const disks = useDisks();
+  const { cdroms = [] } = vm.spec;
+  const current = cdroms[drive] ?? "";
+  const initial = current === "" || isStored(current) ? { medium: current, path: "" } : { medium: HOST_PATH, path: current };
+  const request = (draft: typeof initial) => {
+    const path = pathOf(draft);
+    if (path === current || (draft.medium === HOST_PATH && path === "")) return null;
+    return patch(vm, { spec: { cdroms: [...cdroms.slice(0, drive), path, ...cdroms.slice(drive + 1)] } });
+  };
+  if (!disks) return null;
+  const title = `${catalog.actions.devices.changeMedium}: ${vm.name}`;
+  return (
+    <FormDialog title={title} does={catalog.actions.save} close={close} initial={initial} request={request} fields={mediumFields(initial)}>
+      {(form) => (
+        <>
+          <MediumField form={form} label={catalog.vmForm.iso} disks={disks.filter(isIso)} none={catalog.vmDisks.emptyDrive} />
+          {drive >= cdroms.length && <p className="aside">{catalog.vmDisks.newDriveHelp}</p>}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+/** Without `vm`, the dialog has a list of the VMs. */
+export function AdoptDialog({ vm, ...props }: DialogBaseProps & { vm?: string }) {
+  const catalog = useCatalog();
+  const request = (draft: { vm: string; storage: string }) =>
+    draft.vm === ""
+      ? null
+      : { method: "POST" as const, path: `/v1/vms/${draft.vm}/adopt`, body: draft.storage ? { storage: draft.storage } : {} };
+  return (
+    <FormDialog {...props} isJob initial={{ vm: vm ?? "", storage: "" }} request={request} fields={{ Domain: "storage" }}>
+      {(form) => (
+        <>
+          {vm === undefined && <VmField form={form} />}
+          <StorageField form={form} none={catalog.actions.clusterChooses} />
+          <p className="aside">{catalog.vmDisks.adoptHelp}</p>
+          <p className="aside">{catalog.vmDisks.adoptWarning}</p>
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+function VmField({ form }: { form: Form<{ vm: string }> }) {
+  const catalog = useCatalog();
+  const vms = useSignal(site, (it) => it.vms);
+  const options = useMemo(() => [...vms.values()].map(({ id, name }) => [id, name] as const).sort(([, a], [, b]) => byName(a, b)), [vms]);
+  return <LongSelect form={form} name="vm" label={catalog.vm} fixed={[["", catalog.vmForm.select]]} of={options} />;
+}

@@ -1,0 +1,158 @@
+// The form state of the VM editor, and its conversion to a patch that has only the changed settings.
+
+import { type CloudInitDraft, cloudInitDraft, firstBootOf } from "./cloud-init.ts";
+import { firmwareOf, type Probe, type Spec, type VmDetails } from "./details.ts";
+import { FieldSyntaxError, gibOfMib, integer, linesOf, memoryMib, optionalInteger, wordsOf } from "./syntax.ts";
+
+const textOf = (value: string | number | boolean | null | undefined) => String(value ?? "");
+
+export function editDraft({ name, run_strategy, spec, scheduling }: VmDetails) {
+  const { cpu, migration = {}, smbios } = spec;
+  const cloudInit: CloudInitDraft = cloudInitDraft(spec.first_boot);
+  return {
+    name,
+    runStrategy: textOf(run_strategy),
+    vcpus: String(spec.vcpus),
+    memoryGib: gibOfMib(spec.memory_mib),
+    ha: spec.highly_available,
+
+    firmware: firmwareOf(spec.machine),
+    version: spec.machine.replace(/^.*-/, ""),
+    os: textOf(spec.os ?? "other"),
+    tpm: spec.tpm === true,
+    secureBoot: spec.secure_boot === true,
+    transitional: spec.virtio_transitional === true,
+    uefiVariables: spec.uefi_variables ?? "",
+    clockOffset: String(spec.clock_offset_minutes ?? 0),
+    drives: String(spec.cdroms?.length ?? 0),
+    bootOrder: spec.boot_order ?? [],
+    kernel: spec.kernel,
+    initrd: spec.initrd ?? "",
+    cmdline: spec.cmdline,
+    unattend: spec.unattend ?? "",
+
+    cpuModel: textOf(cpu.model),
+    topology: cpu.topology ? `${cpu.topology.sockets}x${cpu.topology.cores}x${cpu.topology.threads}` : "",
+    cpuWeight: textOf(cpu.weight),
+    cpuCap: textOf(cpu.cap_percent),
+    pages: textOf(spec.pages),
+
+    release: textOf(spec.release),
+    onWatchdog: textOf(spec.on_watchdog),
+    onPanic: textOf(spec.on_panic),
+    priority: String(scheduling.priority),
+    labels: scheduling.labels.join(", "),
+    eviction: textOf(scheduling.eviction),
+    probes: (scheduling.probes ?? []).map(probeText).join("\n"),
+
+    migrateAutomatically: textOf(migration.automatic),
+    downtime: textOf(migration.downtime_ms),
+    bandwidth: textOf(migration.mib_per_second),
+    migrationTimeout: textOf(migration.seconds_per_gib),
+
+    uuid: smbios?.uuid ?? "",
+    manufacturer: smbios?.manufacturer ?? "",
+    product: smbios?.product ?? "",
+    smbiosVersion: smbios?.version ?? "",
+    serial: smbios?.serial ?? "",
+    sku: smbios?.sku ?? "",
+    family: smbios?.family ?? "",
+    ...cloudInit,
+  };
+}
+
+export type EditDraft = ReturnType<typeof editDraft>;
+
+function probeText(probe: Probe): string {
+  if (probe === "agent") return probe;
+  return "tcp" in probe ? `tcp://${probe.tcp.address}` : `http://${probe.http.address}${probe.http.path}`;
+}
+
+function parseProbe(text: string): Probe {
+  if (text === "agent") return text;
+  const [, scheme, ip, port, path] = /^(tcp|http):\/\/([\d.]+|\[[\da-f:.]+\])(:\d+)?(\/\S*)?$/i.exec(text) ?? [];
+  if (scheme === "http" && ip) return { http: { address: ip + (port ?? ":80"), path: path ?? "/" } };
+  if (scheme === "tcp" && ip && port && !path) return { tcp: { address: ip + port } };
+  throw new FieldSyntaxError("probes", "probe");
+}
+
+function parseTopology(text: string): NonNullable<Spec["cpu"]["topology"]> | null {
+  if (text.trim() === "") return null;
+  const [, sockets, cores, threads] = /^(\d{1,4})x(\d{1,4})x(\d{1,4})$/i.exec(text.replace(/\s/g, "")) ?? [];
+  if (threads === undefined) throw new FieldSyntaxError("topology", "topology");
+  return { sockets: Number(sockets), cores: Number(cores), threads: Number(threads) };
+}
+
+export const machineOf = ({ firmware, version }: Pick<EditDraft, "firmware" | "version">) =>
+  `q-${firmware}-${firmware === "direct" ? 1 : version}`;
+
+function specOf(draft: EditDraft, { cdroms = [] }: Spec) {
+  const isDirect = draft.firmware === "direct";
+  const { manufacturer, product, serial, sku, family } = draft;
+  return {
+    vcpus: integer("vcpus", draft.vcpus),
+    memory_mib: memoryMib("memoryGib", draft.memoryGib),
+    highly_available: draft.ha,
+    machine: machineOf(draft),
+    os: draft.os,
+    tpm: draft.tpm,
+    secure_boot: draft.secureBoot,
+    virtio_transitional: draft.transitional,
+    uefi_variables: draft.uefiVariables.trim(),
+    clock_offset_minutes: integer("clockOffset", draft.clockOffset, -Infinity),
+    cdroms: Array.from({ length: Number(draft.drives) }, (_, drive) => cdroms[drive] ?? ""),
+    boot_order: isDirect ? [] : draft.bootOrder,
+    kernel: isDirect ? draft.kernel.trim() : "",
+    initrd: isDirect ? draft.initrd.trim() : "",
+    cmdline: isDirect ? draft.cmdline : "",
+    unattend: draft.unattend.trim() === "" ? "" : draft.unattend,
+    cpu: {
+      model: draft.cpuModel,
+      topology: parseTopology(draft.topology),
+      weight: optionalInteger("cpuWeight", draft.cpuWeight),
+      cap_percent: optionalInteger("cpuCap", draft.cpuCap),
+    },
+    pages: draft.pages,
+    release: draft.release,
+    on_watchdog: draft.onWatchdog,
+    on_panic: draft.onPanic,
+    migration: {
+      automatic: draft.migrateAutomatically === "" ? null : draft.migrateAutomatically === "true",
+      downtime_ms: optionalInteger("downtime", draft.downtime),
+      mib_per_second: optionalInteger("bandwidth", draft.bandwidth),
+      seconds_per_gib: optionalInteger("migrationTimeout", draft.migrationTimeout),
+    },
+    smbios: { uuid: draft.uuid.trim() || null, manufacturer, product, version: draft.smbiosVersion, serial, sku, family },
+    // An empty object removes the settings.
+    first_boot: firstBootOf(draft) ?? {},
+  };
+}
+
+const schedulingOf = (draft: EditDraft) => ({
+  priority: integer("priority", draft.priority),
+  labels: wordsOf(draft.labels),
+  eviction: draft.eviction,
+  probes: linesOf(draft.probes).map(parseProbe),
+});
+
+const generalOf = ({ name, runStrategy }: EditDraft) => ({ name: name.trim().normalize("NFC"), run_strategy: runStrategy });
+
+function changed<T extends object>(before: T, after: T): Partial<T> | null {
+  const entries = Object.entries(after).filter(([key, value]) => JSON.stringify(value) !== JSON.stringify(before[key as keyof T]));
+  return entries.length > 0 ? (Object.fromEntries(entries) as Partial<T>) : null;
+}
+
+/**
+ * Returns `null` if nothing changed, and may throw a `FieldSyntaxError`. Unchanged settings are omitted, because they
+ * may need a role that the user lacks, and another user may have changed them since.
+ */
+export function patchOf(view: VmDetails, draft: EditDraft): object | null {
+  const before = editDraft(view);
+  const general = changed(generalOf(before), generalOf(draft));
+  const spec = changed(specOf(before, view.spec), specOf(draft, view.spec));
+  const scheduling = changed(schedulingOf(before), schedulingOf(draft));
+  // The server drops the TPM and Secure Boot with UEFI, unless the patch names them. The form must not show otherwise.
+  const { tpm, secureBoot, transitional } = draft;
+  const kept = spec?.machine !== undefined && { tpm, secure_boot: secureBoot, virtio_transitional: transitional };
+  return (general ?? spec ?? scheduling) && { ...general, ...(spec && { spec: { ...spec, ...kept } }), ...(scheduling && { scheduling }) };
+}

@@ -1,0 +1,134 @@
+// Fields that several VM and disk forms share.
+
+import type { DiskView } from "../disks.ts";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import type { Firmware } from "./details.ts";
+import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
+import { InstanceTypeChoice, type SizeDraft } from "./instance-type.tsx";
+
+export function SizeFields({ form }: { form: Form<SizeDraft> }) {
+  const catalog = useCatalog();
+  return (
+    <>
+      <InstanceTypeChoice value={form.draft} change={form.change} />
+      <div className="side-by-side">
+        <Text form={form} name="memoryGib" label={catalog.columns.memory} type="number" unit="GiB" />
+        <Text form={form} name="vcpus" label={catalog.columns.vcpus} type="number" />
+      </div>
+    </>
+  );
+}
+
+export interface FirmwareDraft {
+  firmware: Firmware;
+  os: string;
+  tpm: boolean;
+  secureBoot: boolean;
+}
+
+export function FirmwareFields({ form, hasDirectBoot = false }: { form: Form<FirmwareDraft>; hasDirectBoot?: boolean }) {
+  const catalog = useCatalog();
+  const texts = catalog.vmForm;
+  const firmwares = hasDirectBoot ? ["uefi", "bios", "direct"] : ["uefi", "bios"];
+  return (
+    <>
+      <div className="side-by-side">
+        <Select form={form} name="firmware" label={catalog.boots} of={firmwares.map((it) => [it, catalog.firmware(`q-${it}-1`)])} />
+        <Select form={form} name="os" label={catalog.system} of={Object.entries(texts.systems)} />
+      </div>
+      <Check form={form} name="tpm" label={texts.tpm} />
+      <Check form={form} name="secureBoot" label={texts.secureBoot} />
+    </>
+  );
+}
+
+export function BusField({ form }: { form: Form<{ bus: string }> }) {
+  const texts = useCatalog().vmForm;
+  return <Select form={form} name="bus" label={texts.bus} of={Object.entries(texts.buses)} />;
+}
+
+export interface Domain {
+  name: string;
+  status: string;
+  space: { free_bytes: number } | null;
+}
+
+/** Returns the storage domains that accept disks, or `null` while they load. */
+export function useActiveDomains(): Domain[] | null {
+  const { value, error } = useItem<Domain[]>("/v1/storage");
+  return value?.filter(({ status }) => status === "Active") ?? (error && []);
+}
+
+/** With several domains, the server chooses. */
+export const defaultDomain = ([only, ...others]: readonly Domain[]) => (only && others.length === 0 ? only.name : "");
+
+/** `none` is the text of the option that names no domain. `without` omits a domain. */
+export function StorageField({ form, none, without }: { form: Form<{ storage: string }>; none: string; without?: string }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const domains = (useActiveDomains() ?? []).filter(({ name }) => name !== without);
+  const text = ({ name, space }: Domain) => (space ? catalog.vmForm.free(name, format.bytes(space.free_bytes)) : name);
+  return (
+    <Select
+      form={form}
+      name="storage"
+      label={catalog.storage.domain}
+      of={[["", none], ...domains.map((it) => [it.name, text(it)] as const)]}
+    />
+  );
+}
+
+/** Returns the disks that the user may see, or `null` while they load. */
+export function useDisks(): DiskView[] | null {
+  const { value, error } = useItem<DiskView[]>("/v1/disks");
+  return value ?? (error && []);
+}
+
+export const isIso = (disk: DiskView) => disk.content === "iso";
+export const isUnattached = (disk: DiskView) => disk.content === "data" && disk.template === null && disk.vms.length === 0;
+export const isAttachable = (disk: DiskView) => isUnattached(disk) || (disk.content === "data" && disk.shareable);
+
+/** The option that reveals a field for a path. */
+export const HOST_PATH = "path";
+
+export interface MediumDraft {
+  /** `disk:ID`, `HOST_PATH`, or empty for none. */
+  medium: string;
+  path: string;
+}
+
+export const pathOf = ({ medium, path }: MediumDraft) => (medium === HOST_PATH ? path.trim() : medium);
+
+interface MediumProps {
+  form: Form<MediumDraft>;
+  label: string;
+  disks: readonly DiskView[];
+  /** The text of the option that selects nothing. */
+  none: string;
+  hasHostPath?: boolean;
+}
+
+/** Selects a disk or an ISO image on a storage domain, or a file on the hosts. */
+export function MediumField({ form, label, disks, none, hasHostPath = true }: MediumProps) {
+  const texts = useCatalog().vmForm;
+  const format = useFormat();
+  const options = disks.map(({ id, name, bytes, storage }) => [`disk:${id}`, `${name} (${format.bytes(bytes)}, ${storage})`] as const);
+  const fixed = [["", none] as const, ...(hasHostPath ? [[HOST_PATH, texts.hostFile] as const] : [])];
+  return (
+    <>
+      <LongSelect form={form} name="medium" label={label} fixed={fixed} of={options} />
+      {form.draft.medium === HOST_PATH && <Text form={form} name="path" label={texts.hostPath} />}
+    </>
+  );
+}
+
+/** Maps the rejections of a disk or an image to the control that selected it. */
+export function mediumFields({ medium }: MediumDraft): Record<string, string> {
+  const subjects = ["Disk", "disk", "disks", "disk path", "disk format", "disk backing", "cdrom", "cdroms"];
+  return Object.fromEntries(subjects.map((subject) => [subject, medium === HOST_PATH ? "path" : "medium"]));
+}
+
+/** Hosts never probe a format, so the file name decides. They reject a file that does not match it. */
+export const formatField = (path: string) => path.endsWith(".qcow2") && { format: "qcow2" };

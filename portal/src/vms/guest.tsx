@@ -1,0 +1,171 @@
+// The actions on a running guest: its balloon, and the requests to its agent, which have no dry run.
+
+import { useEffect, useState } from "react";
+import { lastCompletedAction } from "../actions/run-action.ts";
+import { post, postJson, read } from "../api.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Facts } from "../components/page.tsx";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import type { VmRow } from "../rows.ts";
+import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
+import type { VmDetails } from "./details.ts";
+import { FormDialog } from "./form-dialog.tsx";
+import { errorText, Select, Text, useDraft, useForm } from "./form.tsx";
+import { forForm } from "./rejection.ts";
+import { gibOfMib, integer, memoryMib, parsed } from "./syntax.ts";
+
+interface Agent {
+  health: "absent" | "up" | "silent";
+  version: string | null;
+  frozen: boolean;
+  filesystems: { mountpoint: string; used_bytes: number | null; total_bytes: number | null }[];
+}
+
+interface ExecResult {
+  ended: boolean;
+  code: number | null;
+  signal: number | null;
+  output: string;
+  errors: string;
+  cut: boolean;
+}
+
+type Props = DialogBaseProps & { vm: VmDetails };
+
+const SHELLS = { sh: ["/bin/sh", "-c"], powershell: ["powershell.exe", "-Command"] } as const;
+const FREEZE_SECONDS = 60;
+
+const agentPath = (vm: VmDetails, operation = "") => `/v1/vms/${vm.id}/agent${operation && `/${operation}`}`;
+const rethrow = (error: unknown) => Promise.reject(forForm(error as Error));
+
+export function GuestMenu({ vm, row }: { vm: VmDetails; row: VmRow }) {
+  const texts = useCatalog().vmGuest;
+  const simple = (text: string, help: string, operation: string, body = {}): RowAction => ({
+    text,
+    dialog: (props) => (
+      <Dialog {...props} submit={() => post(agentPath(vm, operation), body).then(() => lastCompletedAction.set(props.title), rethrow)}>
+        <p>{help}</p>
+      </Dialog>
+    ),
+  });
+  const rowActions: RowAction[] = [
+    { text: texts.status, dialog: (props) => <AgentStatus {...props} vm={vm} /> },
+    { text: texts.exec, dialog: (props) => <Exec {...props} vm={vm} /> },
+    simple(texts.freeze, texts.freezeHelp(FREEZE_SECONDS), "freeze", { seconds: FREEZE_SECONDS }),
+    simple(texts.thaw, texts.thawHelp, "thaw"),
+    simple(texts.setTime, texts.setTimeHelp, "set-time"),
+    simple(texts.reboot, texts.rebootHelp, "reboot"),
+    { text: texts.balloon, dialog: (props) => <Balloon {...props} vm={vm} maxMib={row.memory_mib} /> },
+  ];
+  return <RowMenu name={texts.of(vm.name)} rowActions={rowActions} />;
+}
+
+function Balloon({ vm, maxMib, ...props }: Props & { maxMib: number }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const request = ({ memoryGib }: { memoryGib: string }) => ({
+    method: "POST" as const,
+    path: `/v1/vms/${vm.id}/memory`,
+    body: { mib: memoryMib("memoryGib", memoryGib) },
+  });
+  const initial = { memoryGib: gibOfMib(vm.memory_target_mib ?? maxMib) };
+  return (
+    <FormDialog {...props} does={catalog.actions.save} initial={initial} request={request} fields={{ memory: "memoryGib" }}>
+      {(form) => (
+        <Text
+          form={form}
+          name="memoryGib"
+          label={catalog.columns.memory}
+          type="number"
+          unit="GiB"
+          means={catalog.vmGuest.balloonHelp(format.mib(maxMib))}
+          autoFocus
+        />
+      )}
+    </FormDialog>
+  );
+}
+
+function AgentStatus({ vm, ...props }: Props) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.vmGuest;
+  const [agent, setAgent] = useState<Agent | Error | null>(null);
+  const path = agentPath(vm);
+  useEffect(() => {
+    const stop = new AbortController();
+    read<Agent>(path, stop.signal).then(setAgent, (error: unknown) => stop.signal.aborted || setAgent(error as Error));
+    return () => stop.abort();
+  }, [path]);
+  const usage = ({ used_bytes, total_bytes }: Agent["filesystems"][number]) =>
+    used_bytes === null || total_bytes === null ? "" : catalog.usedOf(format.bytes(used_bytes), format.bytes(total_bytes));
+  return (
+    <Dialog {...props} does={texts.close} submit={() => Promise.resolve()}>
+      {agent === null ? (
+        <p>{catalog.actions.loadingText}</p>
+      ) : agent instanceof Error ? (
+        <p className="refused">{errorText(agent, catalog)}</p>
+      ) : (
+        <Facts
+          of={[
+            [catalog.columns.status, texts.health[agent.health]],
+            agent.version === null ? null : [texts.version, agent.version],
+            [texts.frozen, agent.frozen ? catalog.yes : catalog.no],
+            ...agent.filesystems.map((it) => [it.mountpoint, usage(it)] as const),
+          ]}
+        />
+      )}
+    </Dialog>
+  );
+}
+
+/** A guest's output is untrusted, so control and bidirectional characters are removed. */
+function decode(base64: string): string {
+  const text = new TextDecoder().decode(Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)));
+  return text.replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, "");
+}
+
+function Exec({ vm, close, ...props }: Props) {
+  const texts = useCatalog().vmGuest;
+  const [draft, change] = useDraft({ command: "", shell: vm.spec.os === "windows" ? "powershell" : "sh", timeout: "30" });
+  const [seconds, syntaxError] = parsed(() => integer("timeout", draft.timeout));
+  const form = useForm(draft, change, syntaxError);
+  const [result, setResult] = useState<ExecResult | null>(null);
+  if (result) {
+    const outcome = !result.ended ? texts.stillRunning : result.code === null ? texts.killed(result.signal) : texts.exited(result.code);
+    return (
+      <Dialog key="result" {...props} does={texts.close} submit={() => Promise.resolve()} close={close}>
+        <p role="status">{outcome}</p>
+        {result.output && <pre className="guest-output">{decode(result.output)}</pre>}
+        {result.errors && <pre className="guest-output refused">{decode(result.errors)}</pre>}
+        {result.cut && <p className="aside">{texts.truncated}</p>}
+      </Dialog>
+    );
+  }
+  const [path, option] = draft.shell === "sh" ? SHELLS.sh : SHELLS.powershell;
+  const submit = async () => {
+    setResult(
+      await postJson<ExecResult>(agentPath(vm, "exec"), { path, arguments: [option, draft.command], wait_s: seconds }).catch(rethrow),
+    );
+    // A dialog closes when its request ends, but the result must stay until the user closes it.
+    await new Promise(() => undefined);
+  };
+  return (
+    <Dialog key="form" {...props} isReady={draft.command.trim() !== "" && seconds !== null} submit={submit} close={close}>
+      <Text form={form} name="command" label={texts.command} means={texts.commandHelp} rows={3} autoFocus />
+      <div className="side-by-side">
+        <Select
+          form={form}
+          name="shell"
+          label={texts.shell}
+          of={[
+            ["sh", "/bin/sh"],
+            ["powershell", "PowerShell"],
+          ]}
+        />
+        <Text form={form} name="timeout" label={texts.timeout} type="number" unit="s" />
+      </div>
+    </Dialog>
+  );
+}

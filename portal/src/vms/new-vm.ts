@@ -1,0 +1,166 @@
+// The form state for a new VM, and its conversion to requests.
+
+import { clonesPath } from "../clusters/clusters.ts";
+import { copyNic, EMPTY_NIC, type NicDraft, nicFields, type SelectedNic } from "../networks/nic-draft.ts";
+import { CLOUD_INIT_FIELDS, type CloudInitDraft, cloudInitDraft, firstBootOf } from "./cloud-init.ts";
+import { firmwareOf, type VmDetails } from "./details.ts";
+import { type FirmwareDraft, formatField, type MediumDraft, mediumFields, pathOf } from "./fields.tsx";
+import type { SizeDraft } from "./instance-type.tsx";
+import type { Plan } from "./provision.ts";
+import { diskBytes, gibOfMib, integer, memoryMib } from "./syntax.ts";
+
+export type Source = "template" | "image" | "iso" | "url" | "disk";
+
+export interface NewVmDraft extends SizeDraft, FirmwareDraft, MediumDraft, CloudInitDraft {
+  name: string;
+  /** `null` lets the host choose. */
+  cluster: number | null;
+  source: Source;
+  template: string;
+  isFullClone: boolean;
+  keepsNics: boolean;
+  url: string;
+  storage: string;
+  /** Empty for the size of the image. */
+  sizeGib: string;
+  bus: string;
+  nic: NicDraft;
+  /** Empty keeps the setting of the template. */
+  ha: "" | "yes" | "no";
+  runs: "now" | "always" | "later";
+}
+
+export const DEFAULT_DISK_GIB = "20";
+
+export const EMPTY: NewVmDraft = {
+  name: "",
+  cluster: null,
+  source: "iso",
+  template: "",
+  isFullClone: false,
+  keepsNics: true,
+  medium: "",
+  path: "",
+  url: "",
+  storage: "",
+  sizeGib: DEFAULT_DISK_GIB,
+  bus: "virtio",
+  memoryGib: "2",
+  vcpus: "2",
+  nic: EMPTY_NIC,
+  ha: "no",
+  runs: "now",
+  firmware: "uefi",
+  os: "other",
+  tpm: false,
+  secureBoot: false,
+  ...cloudInitDraft(null),
+};
+
+export function settingsOf({ spec }: VmDetails): Partial<NewVmDraft> {
+  return {
+    memoryGib: gibOfMib(spec.memory_mib),
+    vcpus: String(spec.vcpus),
+    nic: copyNic(spec.nics[0]),
+    ha: spec.highly_available ? "yes" : "no",
+    firmware: firmwareOf(spec.machine) === "bios" ? "bios" : "uefi",
+    os: spec.os ?? "other",
+    tpm: spec.tpm === true,
+    secureBoot: spec.secure_boot === true,
+  };
+}
+
+/** Returns the first required field that is empty. */
+export function missingField(draft: NewVmDraft): string | null {
+  if (draft.name.trim() === "") return "name";
+  if (draft.source === "template") return draft.template === "" ? "template" : null;
+  if (draft.source === "url") return "upload";
+  // Without an ISO image, the VM can still be installed from the network.
+  if (draft.medium === "") return draft.source === "iso" ? null : "medium";
+  return pathOf(draft) === "" ? "path" : null;
+}
+
+interface Context {
+  nic: SelectedNic;
+  /** The NIC's network has addresses that only cloud-init configures in a cloud image. */
+  isOnOverlay: boolean;
+  machine: string;
+}
+
+/** May throw a `FieldSyntaxError`. */
+export function planOf(draft: NewVmDraft, { nic, isOnOverlay, machine }: Context): Plan {
+  const { source, cluster, bus } = draft;
+  const name = draft.name.trim().normalize("NFC");
+  const storage = draft.storage !== "" && { storage: draft.storage };
+  const attachment = nicFields(nic);
+  const nics = attachment ? [{ id: "net0", ...attachment }] : [];
+  const needsCloudInit = source === "image" && isOnOverlay && draft.os !== "windows";
+  const firstBoot = firstBootOf(draft) ?? (needsCloudInit ? { host_name: name.replace(/[_+]/g, "-") } : null);
+  const common = {
+    vcpus: integer("vcpus", draft.vcpus),
+    memory_mib: memoryMib("memoryGib", draft.memoryGib),
+    ...(draft.ha !== "" && { highly_available: draft.ha === "yes" }),
+    ...(firstBoot && { first_boot: firstBoot }),
+  };
+  if (source === "template") {
+    const spec = { ...common, ...(!draft.keepsNics && { nics }) };
+    const body = { name, from: { template: draft.template }, full: draft.isFullClone, ...storage, spec };
+    return { vmName: name, disk: null, request: () => ({ method: "POST", path: clonesPath(cluster), body }) };
+  }
+  const selected = pathOf(draft);
+  const size = source !== "disk" && (source === "iso" || draft.sizeGib !== "") && { bytes: diskBytes("sizeGib", draft.sizeGib) };
+  const original = source === "image" && { copy_of: selected.replace(/^disk:/, "") };
+  const specWith = (path: string) => ({
+    ...common,
+    machine,
+    os: draft.os,
+    tpm: draft.tpm,
+    secure_boot: draft.secureBoot,
+    disks: [{ id: "root", path, bus, ...formatField(path) }],
+    ...(source === "iso" && { cdroms: [selected] }),
+    nics,
+  });
+  return {
+    vmName: name,
+    disk: source === "disk" ? null : { device: "root", body: { ...storage, ...size, ...original } },
+    request: (newDisk) => ({
+      method: "POST",
+      path: "/v1/vms",
+      body: { name, ...(cluster !== null && { cluster }), spec: specWith(source === "disk" ? selected : newDisk) },
+    }),
+  };
+}
+
+/** The fields that the forms for a new and an existing VM share. */
+export const VM_FIELDS = {
+  "vm name": "name",
+  "Vm name": "name",
+  memory: "memoryGib",
+  "memory quota": "memoryGib",
+  vcpus: "vcpus",
+  "vCPU quota": "vcpus",
+  tpm: "tpm",
+  TPM: "tpm",
+  "secure boot": "secureBoot",
+  "Secure Boot": "secureBoot",
+  os: "os",
+  ...CLOUD_INIT_FIELDS,
+};
+
+export const fieldsOf = (draft: NewVmDraft) => ({
+  ...VM_FIELDS,
+  ...mediumFields(draft),
+  Template: "template",
+  Domain: "storage",
+  storage: "storage",
+  size: "sizeGib",
+  "storage quota": "sizeGib",
+  "disk bus": "bus",
+  "uefi variables": "firmware",
+  Cluster: "cluster",
+  Network: "nic",
+  NIC: "nic",
+  nics: "nic",
+  "nic bridge": "nic",
+  address: "nic",
+});

@@ -1,0 +1,153 @@
+// The fields of the form for a new VM that select what it boots from.
+
+import { ActionButton } from "../actions/action-button.tsx";
+import { Choice } from "../components/field.tsx";
+import type { DiskView } from "../disks.ts";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { useSession } from "../session.ts";
+import type { TemplateView } from "../storage/templates.tsx";
+import { BusField, isAttachable, isIso, isUnattached, MediumField, StorageField } from "./fields.tsx";
+import { Check, type Form, Select, Slot, Text } from "./form.tsx";
+import { DEFAULT_DISK_GIB, type NewVmDraft, type Source } from "./new-vm.ts";
+import { gibOfBytes, gibOfMib } from "./syntax.ts";
+
+export interface Inventory {
+  templates: readonly TemplateView[];
+  disks: readonly DiskView[];
+  defaultStorage: string;
+}
+
+const templateSettings = ({ id, vcpus, memory_mib }: TemplateView) => ({
+  template: id,
+  vcpus: String(vcpus),
+  memoryGib: gibOfMib(memory_mib),
+});
+
+/** Returns the changes that select `source`. The only candidate is preselected, except for a disk that the VM would take. */
+export function selectSource(source: Source, { templates, disks, defaultStorage }: Inventory, templateId?: string): Partial<NewVmDraft> {
+  if (source === "template") {
+    const template = templates.find(({ id }) => id === templateId) ?? (templates.length === 1 ? templates[0] : undefined);
+    // A thin clone is possible only on the template's own domain.
+    return { source, storage: "", ha: "", template: "", ...(template && templateSettings(template)) };
+  }
+  const [only, ...others] = source === "iso" ? disks.filter(isIso) : source === "image" ? disks.filter(isUnattached) : [];
+  const medium = only && others.length === 0 ? `disk:${only.id}` : "";
+  return { source, medium, storage: defaultStorage, sizeGib: source === "iso" ? DEFAULT_DISK_GIB : "" };
+}
+
+interface Props {
+  form: Form<NewVmDraft>;
+  inventory: Inventory;
+  upload: () => void;
+}
+
+export function SourceFields(props: Props) {
+  const texts = useCatalog().vmForm;
+  const { form, inventory } = props;
+  const { source } = form.draft;
+  // Uploading and copying disks need the admin role on the site.
+  const sources: Source[] = useSession().purpose === "admin" ? ["template", "image", "iso", "url", "disk"] : ["template", "iso", "disk"];
+  return (
+    <>
+      <Choice
+        label={texts.source}
+        value={source}
+        change={(selected) => form.change({ ha: form.draft.ha || "no", ...selectSource(selected, inventory) })}
+        of={sources.map((it) => [it, texts.sources[it]])}
+      />
+      {source === "template" && <TemplateFields {...props} />}
+      {(source === "image" || source === "iso") && <NewDiskFields {...props} />}
+      {source === "url" && <UrlFields {...props} />}
+      {source === "disk" && (
+        <>
+          <MediumField form={form} label={texts.bootDisk} disks={inventory.disks.filter(isAttachable)} none={texts.select} />
+          <BusField form={form} />
+        </>
+      )}
+    </>
+  );
+}
+
+function TemplateFields({ form, inventory: { templates } }: Props) {
+  const texts = useCatalog().vmForm;
+  const change = ({ template: id = "" }: Partial<NewVmDraft>) => {
+    const template = templates.find((it) => it.id === id);
+    form.change(template ? templateSettings(template) : { template: "" });
+  };
+  const options = templates.map(({ id, name, version, note }) => [id, `${name}@${version}${note && ` (${note})`}`] as const);
+  return (
+    <>
+      <Select
+        form={{ ...form, change }}
+        name="template"
+        label={texts.sources.template}
+        of={[["", templates.length === 0 ? texts.noTemplates : texts.select], ...options]}
+      />
+      <StorageField form={form} none={texts.asInTemplate} />
+      <Check form={form} name="isFullClone" label={texts.fullClone} means={texts.fullCloneHelp} />
+    </>
+  );
+}
+
+function NewDiskFields({ form, inventory: { disks }, upload }: Props) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.vmForm;
+  const isImage = form.draft.source === "image";
+  const image = isImage ? disks.find(({ id }) => `disk:${id}` === form.draft.medium) : undefined;
+  const minimum = String(gibOfBytes(image?.bytes ?? 0));
+  const isTooSmall = image && form.draft.sizeGib !== "" && Number(form.draft.sizeGib) < Number(minimum);
+  return (
+    <>
+      {isImage ? (
+        <MediumField form={form} label={texts.image} disks={disks.filter(isUnattached)} none={texts.select} hasHostPath={false} />
+      ) : (
+        <MediumField form={form} label={texts.iso} disks={disks.filter(isIso)} none={texts.noIso} />
+      )}
+      <p className="aside field-note">
+        {isImage && `${texts.imageHelp} `}
+        <ActionButton hideIfDenied variant="link" isInline onClick={upload}>
+          {catalog.storage.upload}
+        </ActionButton>
+      </p>
+      <div className="side-by-side">
+        <Text
+          form={form}
+          name="sizeGib"
+          label={texts.diskSize}
+          type="number"
+          unit="GiB"
+          {...(image && { means: texts.imageSize(format.bytes(image.bytes)) })}
+          fix={isTooSmall ? { text: texts.use(`${minimum} GiB`), apply: () => form.change({ sizeGib: minimum }) } : undefined}
+        />
+        <BusField form={form} />
+      </div>
+      <StorageField form={form} none={catalog.actions.clusterChooses} />
+    </>
+  );
+}
+
+/** Hosts never fetch a URL, and the content security policy keeps scripts from doing so. The browser downloads it. */
+function UrlFields({ form, upload }: Props) {
+  const texts = useCatalog().vmForm;
+  const url = form.draft.url.trim();
+  return (
+    <>
+      <Text form={form} name="url" label={texts.url} means={texts.urlHelp} />
+      <Slot form={form} name="upload">
+        <p className="buttons">
+          <ActionButton
+            variant="secondary"
+            {...(/^https?:\/\/\S+$/i.test(url) ? { component: "a", href: url, target: "_blank", rel: "noreferrer" } : { isDisabled: true })}
+          >
+            {texts.downloadStep}
+          </ActionButton>
+          <ActionButton variant="secondary" onClick={upload}>
+            {texts.uploadStep}
+          </ActionButton>
+        </p>
+      </Slot>
+    </>
+  );
+}

@@ -1,0 +1,48 @@
+// Parses the text of form fields. Limits are the server's business; only text that no request could express fails here.
+
+const MIB_PER_GIB = 1024;
+const MIB_BYTES = 2 ** 20;
+const U32_MAX = 2 ** 32 - 1;
+
+export class FieldSyntaxError extends Error {
+  constructor(
+    readonly field: string,
+    readonly expected: "value" | "upload" | "integer" | "size" | "topology" | "probe",
+  ) {
+    super(`${field}: expected ${expected}`);
+  }
+}
+
+/** Returns the result of `build`, or the syntax error that it throws. */
+export function parsed<T>(build: () => T): [value: T, error: null] | [value: null, error: FieldSyntaxError] {
+  try {
+    return [build(), null];
+  } catch (error) {
+    if (error instanceof FieldSyntaxError) return [null, error];
+    throw error;
+  }
+}
+
+export function integer(field: string, text: string, min = 0): number {
+  const value = /^\s*[+-]?\d+\s*$/.test(text) ? Number(text) : NaN;
+  if (!(value >= min && value <= U32_MAX)) throw new FieldSyntaxError(field, "integer");
+  return value;
+}
+
+export const optionalInteger = (field: string, text: string) => (text.trim() === "" ? null : integer(field, text));
+
+function mebibytes(field: string, gib: string): number {
+  const value = gib.trim() === "" ? NaN : Number(gib);
+  if (!(value > 0 && value <= U32_MAX / MIB_PER_GIB)) throw new FieldSyntaxError(field, "size");
+  return value * MIB_PER_GIB;
+}
+
+/** Guest memory is a multiple of the 2 MiB page size. */
+export const memoryMib = (field: string, gib: string) => Math.round(mebibytes(field, gib) / 2) * 2;
+export const diskBytes = (field: string, gib: string) => Math.round(mebibytes(field, gib)) * MIB_BYTES;
+export const gibOfMib = (mib: number) => String(mib / MIB_PER_GIB);
+/** Rounds up to whole GiB. */
+export const gibOfBytes = (bytes: number) => Math.ceil(bytes / MIB_BYTES / MIB_PER_GIB);
+
+export const wordsOf = (text: string) => text.split(/[\s,]+/).filter(Boolean);
+export const linesOf = (text: string) => text.split("\n").flatMap((line) => line.trim() || []);
