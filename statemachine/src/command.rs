@@ -32,7 +32,7 @@ use crate::state::{
 pub use audit::AuditRecord;
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
-pub use inventory::{InventoryCommand, VmMetadataChange};
+pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};

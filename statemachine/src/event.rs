@@ -463,6 +463,17 @@ events! {
     226 VmRebootRequested level 12 { vm: VmId }
     /// An admin of the cluster has created the disk.
     227 DiskClusterAssigned level 12 { disk: DiskId, cluster: ClusterId }
+    /// The data center got this name. It also follows each `DataCenterCreated` but the first.
+    230 DataCenterChanged level 12 { data_center: DataCenterId, name: String }
+    231 DataCenterRemoved level 12 { data_center: DataCenterId, name: String }
+    232 InstanceTypeDefined level 12 { name: String, definition: crate::state::InstanceType }
+    233 InstanceTypeRemoved level 12 { name: String }
+    234 CustomRoleDefined level 12 { name: String, definition: crate::state::CustomRole }
+    235 CustomRoleRemoved level 12 { name: String }
+    236 CustomRoleGranted level 12 { principal: Principal, scope: Scope, role: String }
+    237 CustomRoleRevoked level 12 { principal: Principal, scope: Scope, role: String }
+    /// A user who is not a site admin has requested the job.
+    238 JobOwnerRecorded level 12 { job: JobId, user: Account }
 
     /// Automatic ballooning or KSM was turned on or off.
     260 ClusterMemoryPolicyChanged level 12 { cluster: ClusterId, policy: crate::state::MemoryPolicy }
@@ -535,10 +546,13 @@ impl Event {
             Event::AuditRecordsDropped(e) => vec![host(&e.host)],
             Event::TokenAssigned(e) => vec![format!("token/{}", e.token), user(&e.user)],
             Event::RoleGranted(RoleGranted { principal, scope, .. })
-            | Event::RoleRevoked(RoleRevoked { principal, scope, .. }) => {
+            | Event::RoleRevoked(RoleRevoked { principal, scope, .. })
+            | Event::CustomRoleGranted(CustomRoleGranted { principal, scope, .. })
+            | Event::CustomRoleRevoked(CustomRoleRevoked { principal, scope, .. }) => {
                 let who = matches!(principal, Principal::User(_)).then(|| user(principal.account()));
                 let what = match scope {
-                    Scope::Site | Scope::Pool(_) | Scope::Template(_) => None,
+                    Scope::Site | Scope::Pool(_) | Scope::Template(_) | Scope::Network(_) => None,
+                    Scope::DataCenter(id) => Some(format!("data_center/{id}")),
                     Scope::Domain(id) => Some(domain(id)),
                     Scope::Cluster(id) => Some(format!("cluster/{id}")),
                     Scope::Vm(id) => Some(vm(id)),
@@ -686,6 +700,13 @@ impl Event {
             Event::VmMetadataChanged(e) => vec![vm(&e.vm)],
             Event::VmRebootRequested(e) => vec![vm(&e.vm)],
             Event::DiskClusterAssigned(e) => vec![format!("disk/{}", e.disk), cluster(&e.cluster)],
+            Event::DataCenterChanged(e) => vec![format!("data_center/{}", e.data_center)],
+            Event::DataCenterRemoved(e) => vec![format!("data_center/{}", e.data_center)],
+            Event::InstanceTypeDefined(_)
+            | Event::InstanceTypeRemoved(_)
+            | Event::CustomRoleDefined(_)
+            | Event::CustomRoleRemoved(_) => Vec::new(),
+            Event::JobOwnerRecorded(e) => vec![job(&e.job), user(&e.user)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
         }

@@ -132,7 +132,12 @@ fn check_users(state: &State, found: &mut Vec<Violation>) {
             found.push(violation("E2", format!("token {id} of {name} is left behind")));
         }
     }
-    for ((principal, scope), role) in state.roles.iter() {
+    let built_in = state.roles.iter().map(|((principal, scope), role)| (principal, scope, role.to_string(), true));
+    let custom = state
+        .custom_grants
+        .iter()
+        .map(|((principal, scope, role), ())| (principal, scope, role.clone(), state.custom_roles.contains(role)));
+    for (principal, scope, role, is_defined) in built_in.chain(custom) {
         let name = principal.account();
         let is_known = match principal {
             _ if !name.is_local() => state.directories.get(name.directory()).is_some(),
@@ -140,13 +145,16 @@ fn check_users(state: &State, found: &mut Vec<Violation>) {
             Principal::Group(_) => true,
         };
         let has_object = match *scope {
-            Scope::Site | Scope::Cluster(_) => true,
+            Scope::Site => true,
+            Scope::Cluster(cluster) => state.clusters.contains(&cluster),
+            Scope::DataCenter(data_center) => state.data_centers.contains(&data_center),
+            Scope::Network(key) => state.network_name(key).is_some(),
             Scope::Vm(vm) => state.vms.contains(&vm),
             Scope::Pool(key) => state.pool_name(key).is_some(),
             Scope::Domain(domain) => state.domains.contains(&domain),
             Scope::Template(key) => state.has_template(key),
         };
-        if !is_known || !has_object {
+        if !is_known || !has_object || !is_defined {
             found.push(violation("E2", format!("the role {role} of {name} on {scope:?} is left behind")));
         }
     }

@@ -29,6 +29,8 @@ pub enum Noun {
     SecurityGroup,
     PortForward,
     FloatingIp,
+    InstanceType,
+    CustomRole,
 }
 
 impl Noun {
@@ -63,6 +65,8 @@ impl fmt::Display for Noun {
             Noun::SecurityGroup => "security group",
             Noun::PortForward => "port forward",
             Noun::FloatingIp => "floating address",
+            Noun::InstanceType => "instance type",
+            Noun::CustomRole => "custom role",
         })
     }
 }
@@ -185,8 +189,9 @@ fn verb_for(field: &str) -> &'static str {
 /// The `quorate` subcommand to suggest when an entity is not found.
 fn list_command(noun: &Noun) -> String {
     match noun {
-        // Data centers have no list command, but `quorate spm` shows each of them.
-        Noun::DataCenter => "spm".to_owned(),
+        Noun::DataCenter => "data-center list".to_owned(),
+        Noun::InstanceType => "instance-type list".to_owned(),
+        Noun::CustomRole => "custom-role list".to_owned(),
         Noun::AffinityGroup => "affinity list".to_owned(),
         Noun::SecurityGroup => "security-group list".to_owned(),
         Noun::PortForward => "network forward list".to_owned(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use statemachine::rejection::Noun;
 use statemachine::state::Directory;
-use statemachine::{AffinityGroupId, ClusterId, HostId, Rejection, State, VmId, names};
+use statemachine::{AffinityGroupId, ClusterId, DataCenterId, HostId, Rejection, State, VmId, names};
 
 pub fn host(state: &State, text: &str) -> Result<HostId, Rejection> {
     if let Some((id, _)) = state.host_by_name(text) {
@@ -55,6 +55,13 @@ pub fn cluster(state: &State, text: &str) -> Result<ClusterId, Rejection> {
 /// The not-found error, which is also returned for a cluster that the caller may not see.
 pub fn no_cluster(text: &str) -> Rejection {
     Rejection::NotFound { noun: Noun::Cluster, name: shortened(text) }
+}
+
+pub fn data_center(state: &State, text: &str) -> Result<DataCenterId, Rejection> {
+    let name = names::normal(&text.to_lowercase());
+    let by_name = state.data_centers.iter().find(|(_, it)| it.name.to_lowercase() == name).map(|(id, _)| *id);
+    let by_id = || text.parse().ok().filter(|id| state.data_centers.contains(id));
+    by_name.or_else(by_id).ok_or_else(|| Rejection::NotFound { noun: Noun::DataCenter, name: shortened(text) })
 }
 
 pub fn affinity_group(state: &State, text: &str) -> Result<AffinityGroupId, Rejection> {

@@ -22,6 +22,35 @@ pub struct ClusterBody {
     /// hosts support.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_model: Option<CpuModel>,
+    /// The cluster's admins use only the networks, storage domains and templates that they have a role on, and no files
+    /// or bridges of the hosts. Default: false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolated: Option<bool>,
+    /// Name or id, only for a new cluster. Default: the first data center.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_center: Option<String>,
+}
+
+/// The UUID that a caller chooses for a new VM or disk, in the field `id` of the request body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ChosenId(pub uuid::Uuid);
+
+impl std::str::FromStr for ChosenId {
+    type Err = uuid::Error;
+
+    fn from_str(text: &str) -> Result<ChosenId, uuid::Error> {
+        text.parse().map(ChosenId)
+    }
+}
+
+/// A request body that creates a VM or a disk, with its optional id.
+#[derive(Debug, Serialize)]
+pub struct WithId<'a, T> {
+    #[serde(flatten)]
+    pub body: &'a T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<ChosenId>,
 }
 
 /// `PUT /v1/vms/{vm}/cluster` and `PUT /v1/hosts/{host}/cluster`.

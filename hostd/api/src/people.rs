@@ -94,7 +94,7 @@ pub struct RoleBinding {
 }
 
 impl RoleBinding {
-    /// The bindings on the wanted scopes. Roles on pools, storage domains and templates are left out, because a client
+    /// The bindings on the wanted scopes. Roles on other objects and custom roles are left out, because a client
     /// would read them as roles on the site.
     pub fn all(state: &State, is_wanted: impl Fn(Scope) -> bool) -> Vec<RoleBinding> {
         let wanted = state.roles.iter().filter(|((_, scope), _)| is_wanted(*scope));
@@ -106,7 +106,9 @@ impl RoleBinding {
             }
             match scope {
                 Scope::Site => {}
-                Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) => return None,
+                Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) | Scope::DataCenter(_) | Scope::Network(_) => {
+                    return None;
+                }
                 Scope::Cluster(id) => binding.cluster = state.clusters.get(id).map(|cluster| cluster.name.clone()),
                 Scope::Vm(id) => binding.vm = state.vms.get(id).map(|vm| vm.name.clone()),
             }

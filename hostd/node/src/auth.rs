@@ -18,7 +18,7 @@ use statemachine::command::Actor;
 pub use statemachine::decide::Right;
 use statemachine::decide::Role;
 use statemachine::rejection::TokenFault;
-use statemachine::state::{Roles, Scope, TokenPurpose, UserRole, Vm};
+use statemachine::state::{Permission, Roles, Scope, TokenPurpose, UserRole, Vm};
 use statemachine::{HostId, Seq, SiteId, State, TokenId, VmId};
 use thiserror::Error;
 
@@ -54,6 +54,8 @@ pub enum Caller {
         token: TokenId,
         scope: Scope,
         role: Option<UserRole>,
+        /// The named permissions that allow the request. A custom role with one of them raises `role`.
+        permissions: &'static [Permission],
     },
     Host(HostId),
     /// A TLS client without a token or certificate. It may only join with a token in the body and query health.
@@ -188,7 +190,9 @@ pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller
 impl Caller {
     fn of_token(state: &State, id: TokenId, purpose: TokenPurpose) -> Caller {
         match purpose {
-            TokenPurpose::User => Caller::User { token: id, scope: Scope::Site, role: None }.on(state, Scope::Site),
+            TokenPurpose::User => {
+                Caller::User { token: id, scope: Scope::Site, role: None, permissions: &[] }.on(state, Scope::Site)
+            }
             _ => Caller::Token { id, purpose },
         }
     }
@@ -196,7 +200,19 @@ impl Caller {
     /// Returns a user with their role on `scope`. Other callers have the same rights in every scope.
     pub fn on(self, state: &State, scope: Scope) -> Caller {
         match self {
-            Caller::User { token, .. } => Caller::User { token, scope, role: state.roles_of(token).on(state, scope) },
+            Caller::User { token, permissions, .. } => {
+                Caller::User { token, scope, role: state.roles_for(token, permissions).on(state, scope), permissions }
+            }
+            other => other,
+        }
+    }
+
+    /// Returns a user with their role for a request that each of `permissions` allows.
+    pub fn for_permissions(self, state: &State, permissions: &'static [Permission]) -> Caller {
+        match self {
+            Caller::User { token, scope, role, .. } => {
+                Caller::User { token, scope, role, permissions }.on(state, scope)
+            }
             other => other,
         }
     }
@@ -225,7 +241,11 @@ impl Caller {
 
     /// The roles of a user who has no site-wide role. `None` for other callers, who see everything.
     pub fn narrow_roles(self, state: &State) -> Option<Roles> {
-        if let Caller::User { token, role: None, .. } = self { Some(state.roles_of(token)) } else { None }
+        if let Caller::User { token, role: None, permissions, .. } = self {
+            Some(state.roles_for(token, permissions))
+        } else {
+            None
+        }
     }
 
     /// Revalidates the caller against `state` and refreshes their role.

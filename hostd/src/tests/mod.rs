@@ -8,3 +8,4 @@ mod serve;
 mod sessions;
 mod small_body;
 mod storage_roles;
+mod tenants;

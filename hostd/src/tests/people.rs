@@ -57,11 +57,13 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "post /v1/clones",
         "get /v1/clusters",
         "post /v1/clusters/{cluster}/clones",
+        "get /v1/data-centers",
         "get /v1/disks",
         "get /v1/disks/{disk}",
         "post /v1/disks/{disk}/move",
         "post /v1/disks/{disk}/resize",
         "post /v1/hosts/join",
+        "get /v1/instance-types",
         "get /v1/jobs",
         "get /v1/jobs/{job}",
         "post /v1/jobs/{job}/cancel",
@@ -79,7 +81,17 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
     let job = format!("/v1/jobs/{}", site.0.post("/v1/disks", r#"{"name":"theirs","bytes":1048576}"#).await.1["seq"]);
     assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
     assert_eq!(call_as_ann(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
-    let lists = ["clusters", "disks", "jobs", "pools", "quotas", "search/vms?search=theirs", "storage", "templates"];
+    let lists = [
+        "clusters",
+        "data-centers",
+        "disks",
+        "jobs",
+        "pools",
+        "quotas",
+        "search/vms?search=theirs",
+        "storage",
+        "templates",
+    ];
     for list in lists.map(|list| format!("/v1/{list}")) {
         assert_eq!(call_as_ann(&site, Method::GET, &list, "").await.1["items"], json!([]), "{list}");
     }

@@ -1,19 +1,23 @@
-//! Commands for clusters, quotas, and the metadata and cluster of VMs. Level 12; new variants go last.
+//! Commands for data centers, clusters, quotas, instance types, custom roles, and the metadata, cluster and id of VMs.
+//! Level 12; new variants go last.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-use super::{Command, Original, VmSpecChange};
-use crate::ids::{ClusterId, DomainId, HostId, VmId};
+use super::{Command, DiskOrigin, NewDisk, Original, VmSchedulingChange, VmSpecChange};
+use crate::ids::{ClusterId, DataCenterId, DomainId, HostId, VmId};
 use crate::quota::Quota;
-use crate::state::{ClusterSettings, CpuModel, INVENTORY_LEVEL};
+use crate::state::{ClusterSettings, CpuModel, INVENTORY_LEVEL, Permission, Principal, RunStrategy, Scope, VmSpec};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum InventoryCommand {
     ClusterCreate {
         name: String,
         settings: ClusterSettings,
+        /// Default: that of the default cluster.
+        data_center: Option<DataCenterId>,
     },
     /// `None` leaves a field unchanged.
     ClusterChange {
@@ -21,6 +25,7 @@ pub enum InventoryCommand {
         name: Option<String>,
         description: Option<String>,
         cpu_model: Option<CpuModel>,
+        isolated: Option<bool>,
     },
     /// Deletes an empty cluster with its roles and policies.
     ClusterRemove {
@@ -64,12 +69,90 @@ pub enum InventoryCommand {
         ballooning: Option<bool>,
         ksm: Option<bool>,
     },
+    DataCenterCreate {
+        name: String,
+    },
+    DataCenterRename {
+        data_center: DataCenterId,
+        name: String,
+    },
+    /// Deletes a data center without clusters and storage domains, with its roles.
+    DataCenterRemove {
+        data_center: DataCenterId,
+    },
+    /// Moves a detached storage domain.
+    DomainDataCenterSet {
+        domain: DomainId,
+        data_center: DataCenterId,
+    },
+    /// With `is_new` the type must not exist, and otherwise it must. `None` leaves a field unchanged.
+    InstanceTypeSet {
+        name: String,
+        is_new: bool,
+        description: Option<String>,
+        vcpus: Option<u32>,
+        memory_mib: Option<u64>,
+    },
+    InstanceTypeRemove {
+        name: String,
+    },
+    /// With `is_new` the role must not exist, and otherwise it must. `None` leaves a field unchanged.
+    CustomRoleSet {
+        name: String,
+        is_new: bool,
+        description: Option<String>,
+        permissions: Option<BTreeSet<Permission>>,
+    },
+    CustomRoleRemove {
+        name: String,
+    },
+    CustomRoleGrant {
+        role: String,
+        principal: Principal,
+        scope: Scope,
+        is_granted: bool,
+    },
+    /// Creates a VM or a disk with an id that the caller has chosen.
+    CreateWithId {
+        id: Uuid,
+        object: NewObject,
+    },
+}
+
+/// The arguments of the commands that create a VM or a disk.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum NewObject {
+    Vm {
+        name: String,
+        cluster: Option<ClusterId>,
+        spec: Box<VmSpec>,
+        run_strategy: RunStrategy,
+        scheduling: Box<VmSchedulingChange>,
+    },
+    Clone {
+        name: String,
+        cluster: Option<ClusterId>,
+        from: Original,
+        full: bool,
+        domain: Option<DomainId>,
+        change: Box<VmSpecChange>,
+    },
+    Disk {
+        disk: NewDisk,
+        from: DiskOrigin,
+    },
 }
 
 impl InventoryCommand {
     pub(super) fn feature_level(&self) -> u32 {
         match self {
-            InventoryCommand::VmClone { change, .. } => change.feature_level().max(INVENTORY_LEVEL),
+            InventoryCommand::VmClone { change, .. }
+            | InventoryCommand::CreateWithId { object: NewObject::Clone { change, .. }, .. } => {
+                change.feature_level().max(INVENTORY_LEVEL)
+            }
+            InventoryCommand::CreateWithId { object: NewObject::Vm { spec, .. }, .. } => {
+                spec.feature_level().max(INVENTORY_LEVEL)
+            }
             _ => INVENTORY_LEVEL,
         }
     }

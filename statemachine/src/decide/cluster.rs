@@ -2,25 +2,31 @@
 
 use super::context::wrong_state;
 use super::storage::attach;
-use super::{Context, Decided, HOSTS_MAX, form, metadata};
+use super::{Context, Decided, HOSTS_MAX, data_center, form, metadata};
 use crate::command::ClusterSchedulingChange;
 use crate::event::{
     ClusterChanged, ClusterCreated, ClusterMemoryPolicyChanged, ClusterRemoved, ClusterSchedulingChanged,
     HostClusterChanged, VmClusterChanged,
 };
-use crate::ids::{ClusterId, HostId, VmId};
+use crate::ids::{ClusterId, DataCenterId, HostId, VmId};
 use crate::names;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{ClusterOptions, ClusterSettings, CpuModel, Created, MemoryPolicy, SchedulingPolicy};
 
-pub(super) fn create(context: &Context<'_>, name: &str, settings: &ClusterSettings) -> Result<Decided, Rejection> {
+pub(super) fn create(
+    context: &Context<'_>,
+    name: &str,
+    settings: &ClusterSettings,
+    data_center: Option<DataCenterId>,
+) -> Result<Decided, Rejection> {
     if context.state.clusters.len() >= HOSTS_MAX {
         return Err(form::invalid("cluster", format!("a site can have at most {HOSTS_MAX} clusters")));
     }
     let cluster = ClusterId(context.seq.0);
     let name = checked_name(context, cluster, name)?;
     check_settings(settings)?;
-    let data_center = context.cluster(context.cluster_or_default(None)?)?.data_center;
+    let data_center = data_center.unwrap_or(context.cluster(context.cluster_or_default(None)?)?.data_center);
+    context.data_center(data_center)?;
     let created = ClusterCreated { cluster, data_center, name: name.clone(), scheduling: SchedulingPolicy::default() };
     // Older hosts assume one cluster. The second event has the feature level that keeps them from getting another.
     let events = vec![created.into(), ClusterChanged { cluster, name, settings: settings.clone() }.into()];
@@ -33,11 +39,16 @@ pub(super) fn change(
     name: Option<&str>,
     description: Option<&str>,
     cpu_model: Option<CpuModel>,
+    isolated: Option<bool>,
 ) -> Result<Decided, Rejection> {
     let (known, before) = (context.cluster(cluster)?, context.state.settings_of_cluster(cluster));
     let name = checked_name(context, cluster, name.unwrap_or(&known.name))?;
     let description = description.unwrap_or(&before.description).to_owned();
-    let settings = ClusterSettings { description, cpu_model: cpu_model.unwrap_or(before.cpu_model) };
+    let settings = ClusterSettings {
+        description,
+        cpu_model: cpu_model.unwrap_or(before.cpu_model),
+        isolated: isolated.unwrap_or(before.isolated),
+    };
     check_settings(&settings)?;
     if settings.cpu_model != before.cpu_model {
         let mut members = context.state.hosts.iter().filter(|(_, host)| host.cluster == cluster);
@@ -49,15 +60,24 @@ pub(super) fn change(
     }
 }
 
-/// Commands take a name or an id, so a name is never a number.
 fn checked_name(context: &Context<'_>, cluster: ClusterId, typed: &str) -> Result<String, Rejection> {
-    let name = names::vm(typed).map_err(|why| form::invalid("cluster name", why))?;
+    let others = context.state.clusters.iter().filter(|(id, _)| **id != cluster);
+    unique_name(Noun::Cluster, typed, others.map(|(_, other)| &other.name))
+}
+
+/// Validates the name of a cluster or data center. Commands take a name or an id, so a name is never a number.
+pub(super) fn unique_name<'a>(
+    noun: Noun,
+    typed: &str,
+    mut others: impl Iterator<Item = &'a String>,
+) -> Result<String, Rejection> {
+    let field = format!("{noun} name");
+    let name = names::vm(typed).map_err(|why| form::invalid(&field, why))?;
     if name.parse::<u64>().is_ok() {
-        return Err(form::invalid("cluster name", "must not have the format of an id"));
+        return Err(form::invalid(&field, "must not have the format of an id"));
     }
-    let mut others = context.state.clusters.iter().filter(|(id, _)| **id != cluster);
-    match others.find(|(_, other)| other.name.to_lowercase() == name.to_lowercase()) {
-        Some((_, other)) => Err(Rejection::NameTaken { noun: Noun::Cluster, name: other.name.clone() }),
+    match others.find(|other| other.to_lowercase() == name.to_lowercase()) {
+        Some(other) => Err(Rejection::NameTaken { noun, name: other.clone() }),
         None => Ok(name),
     }
 }
@@ -117,7 +137,9 @@ pub(super) fn move_host(context: &Context<'_>, host: HostId, to: ClusterId) -> R
     } else if let Some(group) = state.affinity_groups.values().find(|group| group.has_host(host)) {
         in_affinity_group(&group.name)
     } else {
-        return Ok(Decided::one(HostClusterChanged { host, from: known.cluster, to }));
+        let mut events = vec![HostClusterChanged { host, from: known.cluster, to }.into()];
+        events.extend(data_center::move_host(context, host, target.data_center)?);
+        return Ok(Decided::many(events));
     };
     Err(Rejection::HostState { name: known.name.clone(), why })
 }

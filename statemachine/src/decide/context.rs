@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use super::site;
+use super::chosen_id::ChosenId;
+use super::{permission, site};
 use crate::command::{Actor, Objection, ReportId, Request};
-use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, VmId};
+use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, TokenId, VmId};
 use crate::mutant::{self, Mutant};
 use crate::rejection::{Noun, Rejection};
 use crate::scheduler::{self, Explanation};
@@ -19,6 +20,8 @@ pub(super) struct Context<'a> {
     pub(super) stamp: Stamp,
     /// The failed preflight checks of the hosts that were queried for a placement.
     pub(super) objections: &'a [Objection],
+    /// The id that the caller has chosen for the VM or disk that this request creates.
+    pub(super) chosen_id: Option<ChosenId>,
 }
 
 impl<'a> Context<'a> {
@@ -52,7 +55,21 @@ impl<'a> Context<'a> {
     /// The roles of the requesting user, unless they are a site admin. `None` for other actors too.
     pub(super) fn narrow_roles(&self) -> Option<Roles> {
         let Actor::User { token: Some(token), .. } = self.request.actor else { return None };
-        Some(self.state.roles_of(token)).filter(|roles| roles.on(self.state, Scope::Site) < Some(UserRole::Admin))
+        Some(self.roles_of(token)).filter(|roles| roles.on(self.state, Scope::Site) < Some(UserRole::Admin))
+    }
+
+    /// The roles of the token's user for this request, which may be one that a custom role allows.
+    pub(super) fn roles_of(&self, token: TokenId) -> Roles {
+        self.state.roles_for(token, permission::of_command(&self.request.command).as_slice())
+    }
+
+    /// The name of another VM for an error, unless the requesting user may not see that VM.
+    pub(super) fn shown_name(&self, vm: &Vm) -> String {
+        let id = self.state.vm_names.get(&vm.name);
+        match self.narrow_roles().zip(id).is_none_or(|(roles, id)| roles.sees(self.state, *id)) {
+            true => vm.name.clone(),
+            false => "(hidden)".to_owned(),
+        }
     }
 
     pub(super) fn vm(&self, id: VmId) -> Result<&'a Vm, Rejection> {

@@ -6,13 +6,17 @@
 
 mod affinity;
 mod audit;
+mod chosen_id;
 mod cluster;
 mod context;
+mod custom_role;
+mod data_center;
 mod devices;
 mod directory_sync;
 mod fencing;
 mod form;
 mod host;
+mod instance_type;
 mod metadata;
 mod migration;
 mod network;
@@ -77,7 +81,7 @@ impl Decided {
 
 /// Decides `request` as batch `seq` at `stamp`.
 pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Result<Decided, Rejection> {
-    let context = Context { state, request, seq, stamp, objections: &[] };
+    let context = Context { state, request, seq, stamp, objections: &[], chosen_id: None };
     check_idempotency_key(request)?;
     match (state.site.is_some(), matches!(request.command, Command::SiteInit { .. })) {
         (false, false) => return Err(Rejection::NotInitialised),
@@ -89,6 +93,8 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
     network::addresses::reconcile(&context, &mut decided.events)?;
     size_limit::check(state, &decided.events)?;
     quota::check(&context, &decided.events)?;
+    data_center::check(&context, &decided.events)?;
+    storage::record_job_owner(&context, &mut decided.events);
     let activated = decided.events.iter().filter_map(|event| match event {
         Event::FeatureLevelActivated(activated) => Some(activated.level),
         _ => None,
@@ -269,9 +275,9 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
 fn dispatch_inventory(context: &Context<'_>, command: &InventoryCommand) -> Result<Decided, Rejection> {
     use InventoryCommand::*;
     match command {
-        ClusterCreate { name, settings } => cluster::create(context, name, settings),
-        ClusterChange { cluster, name, description, cpu_model } => {
-            cluster::change(context, *cluster, name.as_deref(), description.as_deref(), *cpu_model)
+        ClusterCreate { name, settings, data_center } => cluster::create(context, name, settings, *data_center),
+        ClusterChange { cluster, name, description, cpu_model, isolated } => {
+            cluster::change(context, *cluster, name.as_deref(), description.as_deref(), *cpu_model, *isolated)
         }
         ClusterRemove { cluster } => cluster::remove(context, *cluster),
         QuotaSet { cluster, quota } => quota::set(context, *cluster, *quota),
@@ -283,8 +289,24 @@ fn dispatch_inventory(context: &Context<'_>, command: &InventoryCommand) -> Resu
         VmMetadataSet { vm, change } => metadata::set(context, *vm, change),
         VmReboot { vm } => reboot::request(context, *vm),
         VmClone { cluster, name, from, full, domain, change } => {
-            storage::clone_into(context, *cluster, name, *from, *full, *domain, change)
+            storage::clone_into(context, Some(*cluster), name, *from, *full, *domain, change)
         }
+        DataCenterCreate { name } => data_center::create(context, name),
+        DataCenterRename { data_center, name } => data_center::rename(context, *data_center, name),
+        DataCenterRemove { data_center } => data_center::remove(context, *data_center),
+        DomainDataCenterSet { domain, data_center } => data_center::move_domain(context, *domain, *data_center),
+        InstanceTypeSet { name, is_new, description, vcpus, memory_mib } => {
+            instance_type::set(context, name, *is_new, description.as_deref(), *vcpus, *memory_mib)
+        }
+        InstanceTypeRemove { name } => instance_type::remove(context, name),
+        CustomRoleSet { name, is_new, description, permissions } => {
+            custom_role::set(context, name, *is_new, description.as_deref(), permissions.as_ref())
+        }
+        CustomRoleRemove { name } => custom_role::remove(context, name),
+        CustomRoleGrant { role, principal, scope, is_granted } => {
+            custom_role::grant(context, role, principal, *scope, *is_granted)
+        }
+        CreateWithId { id, object } => chosen_id::create(context, *id, object),
     }
 }
 

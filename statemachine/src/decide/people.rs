@@ -136,23 +136,7 @@ pub(super) fn role_set(
     scope: Scope,
     role: Option<UserRole>,
 ) -> Result<Decided, Rejection> {
-    check_principal(context, principal)?;
-    match scope {
-        Scope::Site => {}
-        Scope::Pool(key) => {
-            super::context::found(context.state.pool_name(key), crate::rejection::Noun::Pool, key.0).map(drop)?
-        }
-        Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
-        Scope::Vm(vm) => context.vm(vm).map(drop)?,
-        Scope::Domain(domain) => found(context.state.domains.get(&domain), Noun::Domain, domain).map(drop)?,
-        Scope::Template(key) => found(context.state.has_template(key).then_some(()), Noun::Template, key.0)?,
-    }
-    // A misspelled name would grant the role to any user who is later created with that name.
-    if let Principal::User(name) = principal
-        && name.is_local()
-    {
-        known(context, name)?;
-    }
+    check_assignment(context, principal, scope)?;
     let principal = principal.clone();
     match (context.state.roles.get(&(principal.clone(), scope)).copied(), role) {
         (None, None) => {
@@ -164,17 +148,52 @@ pub(super) fn role_set(
             Err(form::invalid("role", why))
         }
         (had, _) if had == role => Ok(Decided::nothing()),
-        (None, _) if context.state.roles.len() >= ROLES_MAX => Err(form::invalid(
-            "role",
-            format!("the limit of {ROLES_MAX} role assignments is reached; grant roles to groups, or on clusters"),
-        )),
-        (None, Some(role)) if becomes_case_sensitive(context, &principal) => {
-            let marked = GroupMadeCaseSensitive { group: principal.account().clone() };
-            Ok(Decided::many(vec![marked.into(), RoleGranted { principal, scope, role }.into()]))
+        (None, Some(role)) => {
+            new_assignment(context, &principal.clone(), RoleGranted { principal, scope, role }.into())
         }
         (_, Some(role)) => Ok(Decided::one(RoleGranted { principal, scope, role })),
         (Some(role), None) => Ok(Decided::one(RoleRevoked { principal, scope, role })),
     }
+}
+
+/// Checks that both sides of a role assignment exist.
+pub(super) fn check_assignment(context: &Context<'_>, principal: &Principal, scope: Scope) -> Result<(), Rejection> {
+    check_principal(context, principal)?;
+    match scope {
+        Scope::Site => {}
+        Scope::Pool(key) => {
+            super::context::found(context.state.pool_name(key), crate::rejection::Noun::Pool, key.0).map(drop)?
+        }
+        Scope::Cluster(cluster) => context.cluster(cluster).map(drop)?,
+        Scope::DataCenter(id) => context.data_center(id).map(drop)?,
+        Scope::Network(key) => found(context.state.network_name(key), Noun::Network, key.0).map(drop)?,
+        Scope::Vm(vm) => context.vm(vm).map(drop)?,
+        Scope::Domain(domain) => found(context.state.domains.get(&domain), Noun::Domain, domain).map(drop)?,
+        Scope::Template(key) => found(context.state.has_template(key).then_some(()), Noun::Template, key.0)?,
+    }
+    // A misspelled name would grant the role to any user who is later created with that name.
+    if let Principal::User(name) = principal
+        && name.is_local()
+    {
+        known(context, name)?;
+    }
+    Ok(())
+}
+
+/// The events for `granted`, which adds a built-in or custom role assignment.
+pub(super) fn new_assignment(
+    context: &Context<'_>,
+    principal: &Principal,
+    granted: Event,
+) -> Result<Decided, Rejection> {
+    if context.state.roles.len() + context.state.custom_grants.len() >= ROLES_MAX {
+        let why =
+            format!("the limit of {ROLES_MAX} role assignments is reached; grant roles to groups, or on clusters");
+        return Err(form::invalid("role", why));
+    }
+    let marked = becomes_case_sensitive(context, principal)
+        .then(|| GroupMadeCaseSensitive { group: principal.account().clone() }.into());
+    Ok(Decided::many(marked.into_iter().chain([granted]).collect()))
 }
 
 /// Whether this is the first role of an OpenID Connect group. The marker distinguishes it from the grants of earlier

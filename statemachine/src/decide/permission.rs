@@ -5,9 +5,12 @@
 //! every command.
 
 mod disks;
+mod isolation;
+mod named;
 mod scope;
 mod storage;
 
+pub(super) use self::named::of_command;
 use super::Context;
 use crate::command::{Actor, Command, InboundCommand, InventoryCommand, Placing, Request, StorageCommand};
 use crate::ids::{HostId, TokenId};
@@ -286,20 +289,21 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     }
     let needed = [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).may(command, state));
     let needed = needed.ok_or_else(|| forbidden(actor, "this actor does not have the required permission"))?;
-    let roles = state.roles_of(token);
+    let roles = context.roles_of(token);
     if roles.on(state, Scope::Site) >= Some(needed) {
         return Ok(());
     }
     let scope = scope::required(context, &roles);
+    let check_isolation = || isolation::check(context, &roles).map_err(|why| forbidden(actor, &why));
     if roles.on(state, scope) >= Some(needed) {
-        return Ok(());
+        return check_isolation();
     }
     let (scope, needed) = match storage::required(state, command) {
         // A user who has none of these roles is pointed to the general one.
         Some(required) if required.iter().any(|(scope, _)| roles.on(state, *scope).is_some()) => {
             match required.into_iter().find(|(scope, role)| roles.on(state, *scope) < Some(*role)) {
                 Some(missing) => missing,
-                None => return Ok(()),
+                None => return check_isolation(),
             }
         }
         _ => (scope, needed),

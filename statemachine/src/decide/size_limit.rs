@@ -21,6 +21,7 @@ fn check_below(state: &State, events: &[Event], limit: u64) -> Result<(), Reject
             event,
             Event::VmDefined(_)
                 | Event::VmSpecChanged(_)
+                | Event::VmMetadataChanged(_)
                 | Event::TokenCreated(_)
                 | Event::SignedIn(_)
                 | Event::HostJoined(_)

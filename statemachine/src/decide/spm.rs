@@ -18,6 +18,10 @@ pub(super) fn grant(context: &Context<'_>, data_center: DataCenterId, host: Host
         let holder = context.state.hosts.get(&spm.host).map_or_else(|| spm.host.to_string(), |it| it.name.clone());
         return Err(Rejection::SpmHeld { name: known.name.clone(), holder });
     }
+    if context.state.is_outside(host, data_center) {
+        let why = "the SPM must be a host of its data center".to_owned();
+        return Err(Rejection::HostState { name: candidate.name.clone(), why });
+    }
     if !view::may_be_spm(candidate) {
         let why = "the SPM must be up, not in maintenance, and have an SPM priority of 0 or more".to_owned();
         return Err(Rejection::HostState { name: candidate.name.clone(), why });

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::chosen_id::ChosenId;
 use super::context::{migration_in_progress, running, wrong_state};
 use super::storage::attach;
 use super::{Context, Decided, affinity, devices, form, migration, network, run_once, suspension};
@@ -26,6 +27,9 @@ const VMS_MAX: usize = 20_000;
 
 /// The id of the VM that this batch defines. Only the import of a domain can bring back a VM whose seq was lost.
 pub(super) fn new_id(context: &Context<'_>) -> VmId {
+    if let Some(ChosenId::Vm(id)) = context.chosen_id {
+        return id;
+    }
     let history = context.state.history_id();
     let has_domains = !context.state.domains.is_empty();
     ids::vm_id(if has_domains { ids::at_time(history, context.stamp.at_ms) } else { history }, context.seq)
@@ -172,7 +176,7 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
             // A running or suspended guest keeps its old address until it stops.
             let held = context.state.held_spec(id, other).into_iter().flat_map(|spec| &spec.nics);
             if other.spec.nics.iter().chain(held).any(|nic| same(&nic, *id)) {
-                return Err(Rejection::MacInUse { mac: mac.to_string(), holder: other.name.clone() });
+                return Err(Rejection::MacInUse { mac: mac.to_string(), holder: context.shown_name(other) });
             }
         }
     }
@@ -183,13 +187,14 @@ pub(super) fn check_macs(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Resu
 /// confuse two machines with one UUID. Serial numbers may repeat, as under oVirt's serial number policies.
 pub(super) fn check_smbios_uuid(context: &Context<'_>, vm: VmId, spec: &VmSpec) -> Result<(), Rejection> {
     let (state, uuid) = (context.state, spec.smbios.uuid_of(vm));
-    // Only a change is checked: a new VM cannot choose its ID, which is its UUID at first. A domain import replaces a
-    // default UUID that is in use.
+    // Only a change is checked: a new VM's UUID is its ID, which is new, or was checked when the caller chose it. A
+    // domain import replaces a default UUID that is in use.
     if uuid == state.vms.get(&vm).map_or(vm.0, |known| known.spec.smbios.uuid_of(vm)) {
         return Ok(());
     }
     let Some(other) = other_vm_with_uuid(state, vm, uuid) else { return Ok(()) };
-    let why = format!("{uuid} is in use by VM {}; specify another UUID, or change that VM first", other.name);
+    let why =
+        format!("{uuid} is in use by VM {}; specify another UUID, or change that VM first", context.shown_name(other));
     Err(form::invalid("SMBIOS uuid", why))
 }
 
@@ -312,7 +317,7 @@ pub(super) fn check_volumes<'a>(
     for volume in volumes {
         let holder = state.open_volumes.clashing(vm, &volume).or_else(|| suspended(&volume));
         if let Some(holder) = holder {
-            let holder = context.vm(holder)?.name.clone();
+            let holder = context.shown_name(context.vm(holder)?);
             return Err(Rejection::DiskInUse { name: name.to_owned(), path: volume.path.to_owned(), holder });
         }
     }

@@ -24,7 +24,12 @@ pub(super) fn cluster_removed(state: &mut State, e: &event::ClusterRemoved) {
     state.memory_policies.remove(&e.cluster);
     state.quotas.remove(&e.cluster);
     state.network_roles.retain(|(cluster, _), _| *cluster != e.cluster);
-    state.roles.retain(|(_, scope), _| *scope != Scope::Cluster(e.cluster));
+    state.retain_roles(|_, scope| scope != Scope::Cluster(e.cluster));
+}
+
+pub(super) fn data_center_removed(state: &mut State, e: &event::DataCenterRemoved) {
+    state.data_centers.remove(&e.data_center);
+    state.retain_roles(|_, scope| scope != Scope::DataCenter(e.data_center));
 }
 
 pub(super) fn quota_changed(state: &mut State, e: &event::QuotaChanged) {
@@ -38,6 +43,9 @@ pub(super) fn host_moved(state: &mut State, e: &event::HostClusterChanged) {
     state.hosts.update(&e.host, |host| host.cluster = e.to);
     // Guests cannot fail back to a host of another cluster.
     state.evacuees.retain(|_, evacuee| evacuee.from != e.host);
+    if state.data_center_of(e.from) != state.data_center_of(e.to) {
+        state.domain_troubles.retain(|(host, _), _| *host != e.host);
+    }
 }
 
 pub(super) fn vm_moved(state: &mut State, e: &event::VmClusterChanged) {

@@ -209,6 +209,17 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmMetadataChanged(e) => inventory::metadata_changed(state, e),
         Event::VmRebootRequested(e) => state.reboots.insert(e.vm, ()),
         Event::DiskClusterAssigned(e) => state.disk_clusters.insert(e.disk, e.cluster),
+        Event::DataCenterChanged(e) => state.data_centers.update(&e.data_center, |it| it.name = e.name.clone()),
+        Event::DataCenterRemoved(e) => inventory::data_center_removed(state, e),
+        Event::InstanceTypeDefined(e) => state.instance_types.insert(e.name.clone(), e.definition.clone()),
+        Event::InstanceTypeRemoved(e) => drop(state.instance_types.remove(&e.name)),
+        Event::CustomRoleDefined(e) => state.custom_roles.insert(e.name.clone(), e.definition.clone()),
+        Event::CustomRoleRemoved(e) => drop(state.custom_roles.remove(&e.name)),
+        Event::CustomRoleGranted(e) => state.custom_grants.insert((e.principal.clone(), e.scope, e.role.clone()), ()),
+        Event::CustomRoleRevoked(e) => {
+            state.custom_grants.remove(&(e.principal.clone(), e.scope, e.role.clone())).unwrap_or_default()
+        }
+        Event::JobOwnerRecorded(e) => state.job_owners.insert(e.job, e.user.clone()),
 
         Event::DomainDefined(e) => storage::domain_defined(state, e),
         Event::DomainRemoved(e) => storage::domain_removed(state, e),

@@ -63,6 +63,8 @@ pub(super) fn mac_assigned(state: &mut State, e: &event::MacAssigned) {
 pub(super) fn removed(state: &mut State, e: &event::NetworkRemoved) {
     state.physical_networks.remove(&e.name);
     state.floating_ranges.remove(&e.name);
+    let removed = crate::state::Scope::Network(crate::state::NetworkKey::of(&e.name));
+    state.retain_roles(|_, scope| scope != removed);
     if let Some(network) = state.networks.remove(&e.name) {
         state.address_cursors.remove(&network.vni);
     }

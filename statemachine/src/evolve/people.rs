@@ -6,7 +6,8 @@ use crate::state::{Account, LdapFilters, PoolKey, Principal, Scope, State, Token
 pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
     state.users.remove(&e.user);
     state.directory_entries.remove(&e.user);
-    state.roles.retain(|(principal, _), _| !matches!(principal, Principal::User(name) if *name == e.user));
+    state.job_owners.retain(|_, owner| *owner != e.user);
+    state.retain_roles(|principal, _| !matches!(principal, Principal::User(name) if *name == e.user));
     revoke_tokens(state, |name| *name == e.user);
 }
 
@@ -17,7 +18,8 @@ pub(super) fn directory_removed(state: &mut State, e: &event::DirectoryRemoved) 
     state.exact_groups.retain(|group, _| !is_its(group));
     state.directory_entries.retain(|name, _| name.directory() != e.name);
     state.users.retain(|name, _| !is_its(name));
-    state.roles.retain(|(principal, _), _| !is_its(principal.account()));
+    state.job_owners.retain(|_, owner| !is_its(owner));
+    state.retain_roles(|principal, _| !is_its(principal.account()));
     revoke_tokens(state, is_its);
 }
 
@@ -31,7 +33,7 @@ pub(super) fn directory_filters_changed(state: &mut State, e: &event::DirectoryF
 
 pub(super) fn pool_removed(state: &mut State, e: &event::PoolRemoved) {
     let removed = Scope::Pool(PoolKey::of(&e.name));
-    state.roles.retain(|(_, scope), _| *scope != removed);
+    state.retain_roles(|_, scope| scope != removed);
 }
 
 fn revoke_tokens(state: &mut State, is_gone: impl Fn(&Account) -> bool) {

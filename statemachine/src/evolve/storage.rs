@@ -102,6 +102,7 @@ pub(super) fn job_ended(state: &mut State, e: &event::JobEnded, at: At) {
     let oldest = state.ended_jobs.iter().min_by_key(|(_, job)| job.ended).map(|(id, _)| *id);
     if let Some(oldest) = oldest.filter(|_| state.ended_jobs.len() >= Job::MAX) {
         state.ended_jobs.remove(&oldest);
+        state.job_owners.remove(&oldest);
     }
     state
         .ended_jobs

@@ -109,7 +109,7 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.pool_members.remove(&e.vm);
         state.vm_metadata.remove(&e.vm);
         state.vm_times.remove(&e.vm);
-        state.roles.retain(|(_, scope), _| *scope != Scope::Vm(e.vm));
+        state.retain_roles(|_, scope| scope != Scope::Vm(e.vm));
         affinity::forget_vm(state, e.vm);
     }
 }

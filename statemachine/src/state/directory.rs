@@ -97,7 +97,7 @@ impl State {
     pub fn group_has_role(&self, group: &Account) -> bool {
         let principal = Principal::Group(group.clone());
         let next = self.roles.iter_from((principal.clone(), Scope::Site)).next();
-        next.is_some_and(|((holder, _), _)| *holder == principal)
+        next.is_some_and(|((holder, _), _)| *holder == principal) || self.custom_grants_of(&principal).next().is_some()
     }
 
     /// The stored name of a group, for a grant as well as for a sign-in. LDAP and local groups ignore case. The groups

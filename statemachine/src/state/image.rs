@@ -256,4 +256,11 @@ maps! {
     MemoryPolicy: memory_policies as "memory_policy", ClusterId => super::MemoryPolicy;
     /// Part of the usage of hosts that have such guests (R3).
     ExplicitGuarantees: explicit_guarantees as "explicit_guarantees", HostId => super::ExplicitGuarantees;
+    /// The instance types that the site has defined, by name.
+    InstanceType: instance_types as "instance_type", String => super::InstanceType;
+    CustomRole: custom_roles as "custom_role", String => super::CustomRole;
+    /// The holders of custom roles, with the name of the role.
+    CustomGrant: custom_grants as "custom_grant", (Principal, Scope, String) => ();
+    /// The users who requested jobs, unless they were site admins.
+    JobOwner: job_owners as "job_owner", JobId => Account;
 }

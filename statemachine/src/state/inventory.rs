@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{CpuModel, State};
-use crate::ids::ClusterId;
+use crate::ids::{ClusterId, DataCenterId, HostId};
 
 /// The feature level of further clusters, VM metadata, quotas and reboots.
 pub(crate) const INVENTORY_LEVEL: u32 = 12;
@@ -43,9 +43,46 @@ pub struct ClusterSettings {
     pub description: String,
     /// The model of guests whose own is `cluster`. Here `cluster` means the best model that all hosts support.
     pub cpu_model: CpuModel,
+    /// The cluster's admins use only the networks, storage domains and templates that they have a role on, and no files
+    /// or bridges of the hosts.
+    #[serde(default)]
+    pub isolated: bool,
+}
+
+/// A named size. A VM copies it, so a later change of the type affects no VM.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct InstanceType {
+    pub description: String,
+    pub vcpus: u32,
+    pub memory_mib: u64,
+}
+
+impl InstanceType {
+    /// The types of oVirt, with their vCPUs and MiB.
+    const BUILT_IN: [(&str, u32, u64); 5] =
+        [("tiny", 1, 512), ("small", 1, 2048), ("medium", 2, 4096), ("large", 2, 8192), ("xlarge", 4, 16384)];
+
+    pub fn built_in() -> impl Iterator<Item = (&'static str, InstanceType)> {
+        let named = |(name, vcpus, memory_mib)| (name, InstanceType { description: String::new(), vcpus, memory_mib });
+        InstanceType::BUILT_IN.into_iter().map(named)
+    }
 }
 
 impl State {
+    pub(crate) fn is_isolated(&self, cluster: ClusterId) -> bool {
+        self.cluster_settings.get(&cluster).is_some_and(|settings| settings.isolated)
+    }
+
+    pub(crate) fn data_center_of(&self, cluster: ClusterId) -> Option<DataCenterId> {
+        Some(self.clusters.get(&cluster)?.data_center)
+    }
+
+    /// Whether the host belongs to another data center. False for an unknown host.
+    pub fn is_outside(&self, host: HostId, data_center: DataCenterId) -> bool {
+        let own = self.hosts.get(&host).and_then(|host| self.data_center_of(host.cluster));
+        own.is_some_and(|own| own != data_center)
+    }
+
     pub fn settings_of_cluster(&self, cluster: ClusterId) -> ClusterSettings {
         self.cluster_settings.get(&cluster).cloned().unwrap_or_default()
     }

@@ -5,6 +5,7 @@
 //! [`crate::invariants`].
 
 mod affinity;
+mod custom_role;
 mod directory;
 mod former_image;
 mod guest_facts;
@@ -35,6 +36,7 @@ mod volumes;
 mod webhook;
 
 pub use affinity::*;
+pub use custom_role::*;
 pub use directory::*;
 pub use former_image::*;
 pub use guest::*;

@@ -1,5 +1,4 @@
-//! Users, their groups, and the roles that both have on the site, a cluster, a VM, a pool, a storage domain or a
-//! template (ADR 0029).
+//! Users, their groups, and the roles that both have on the site and its objects (ADR 0029).
 //!
 //! A group is only a name that users carry and that roles are granted to. `decide/permission.rs` defines what each role
 //! allows.
@@ -11,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use super::{Sealed, State, TokenPurpose};
-use crate::ids::{ClusterId, DomainId, TokenId, VmId};
+use super::{Permission, Sealed, State, TokenPurpose};
+use crate::ids::{ClusterId, DataCenterId, DomainId, TokenId, VmId};
 use crate::names;
 
 /// The name of a user or a group with that of its directory: `alice@corp`. It is in lower case, except for the groups
@@ -172,6 +171,21 @@ pub enum Scope {
     Domain(DomainId),
     /// All versions of a template. Level 12.
     Template(TemplateKey),
+    /// All clusters of a data center, and for an admin its storage domains. Level 12.
+    DataCenter(DataCenterId),
+    /// Allows connecting the NICs of isolated clusters. Level 12.
+    Network(NetworkKey),
+}
+
+/// Identifies a network in a [`Scope`]. Networks have no id and cannot be renamed, so this is a hash of the name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(transparent)]
+pub struct NetworkKey(pub Uuid);
+
+impl NetworkKey {
+    pub fn of(name: &str) -> NetworkKey {
+        NetworkKey(hash_of_name(name))
+    }
 }
 
 /// Identifies all versions of a template in a [`Scope`]. They share only their name, so this is a hash of the name.
@@ -211,7 +225,9 @@ impl Scope {
     pub(crate) fn feature_level(self) -> u32 {
         match self {
             Scope::Site | Scope::Cluster(_) | Scope::Vm(_) => User::FEATURE_LEVEL,
-            Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) => PoolKey::FEATURE_LEVEL,
+            Scope::Pool(_) | Scope::Domain(_) | Scope::Template(_) | Scope::DataCenter(_) | Scope::Network(_) => {
+                PoolKey::FEATURE_LEVEL
+            }
         }
     }
 
@@ -223,6 +239,8 @@ impl Scope {
             Scope::Pool(_) => "the pool",
             Scope::Domain(_) => "the storage domain",
             Scope::Template(_) => "the template",
+            Scope::DataCenter(_) => "the data center",
+            Scope::Network(_) => "the network",
         }
     }
 }
@@ -262,14 +280,28 @@ impl From<UserRole> for TokenPurpose {
 pub struct Roles(BTreeMap<Scope, UserRole>);
 
 impl Roles {
+    /// A custom role counts as `viewer`.
     pub fn of(state: &State, name: &Account, user: &User) -> Roles {
+        Roles::for_permissions(state, name, user, &[])
+    }
+
+    /// A custom role that has one of `permissions` counts as the built-in role of that permission.
+    fn for_permissions(state: &State, name: &Account, user: &User, permissions: &[Permission]) -> Roles {
         let groups = user.groups.iter().cloned().map(Principal::Group);
         let mut roles = BTreeMap::new();
+        let mut add = |scope: Scope, role: UserRole| {
+            let highest = roles.entry(scope).or_insert(role);
+            *highest = (*highest).max(role);
+        };
         for principal in groups.chain([Principal::User(name.clone())]) {
             let from_the_first = state.roles.iter_from((principal.clone(), Scope::Site));
             for ((_, scope), role) in from_the_first.take_while(|((holder, _), _)| *holder == principal) {
-                let highest = roles.entry(*scope).or_insert(*role);
-                *highest = (*highest).max(*role);
+                add(*scope, *role);
+            }
+            for (scope, custom) in state.custom_grants_of(&principal) {
+                let is_held =
+                    |it: &&Permission| state.custom_roles.get(custom).is_some_and(|role| role.permissions.contains(it));
+                add(scope, permissions.iter().filter(is_held).map(|it| it.role()).max().unwrap_or(UserRole::Viewer));
             }
         }
         Roles(roles)
@@ -277,17 +309,30 @@ impl Roles {
 
     /// The highest role on `scope`, including roles inherited from enclosing scopes.
     pub fn on(&self, state: &State, scope: Scope) -> Option<UserRole> {
-        let cluster = match scope {
-            Scope::Vm(vm) => state.vms.get(&vm).map(|vm| Scope::Cluster(vm.cluster)),
-            Scope::Pool(_) => state.default_cluster().map(Scope::Cluster),
-            Scope::Site | Scope::Cluster(_) => None,
-            // Only `admin` is inherited from the site: an operator of the site creates neither disks nor VMs.
-            Scope::Domain(_) | Scope::Template(_) => {
-                let inherited = self.0.get(&Scope::Site).filter(|role| **role == UserRole::Admin);
-                return self.0.get(&scope).max(inherited).copied();
-            }
+        let data_center = |id: Option<DataCenterId>| id.map_or(Scope::Site, Scope::DataCenter);
+        let cluster = |id: Option<ClusterId>| id.map_or(Scope::Site, Scope::Cluster);
+        // Some objects inherit only `admin`: an operator of the site creates neither disks nor VMs.
+        let (parent, lowest_inherited) = match scope {
+            Scope::Site => return self.0.get(&scope).copied(),
+            Scope::DataCenter(_) => (Scope::Site, UserRole::Viewer),
+            Scope::Cluster(id) => (data_center(state.data_center_of(id)), UserRole::Viewer),
+            Scope::Vm(vm) => (cluster(state.vms.get(&vm).map(|vm| vm.cluster)), UserRole::Viewer),
+            Scope::Pool(_) => (cluster(state.default_cluster()), UserRole::Viewer),
+            Scope::Domain(id) => (data_center(state.domains.get(&id).map(|it| it.data_center)), UserRole::Admin),
+            Scope::Template(_) | Scope::Network(_) => (Scope::Site, UserRole::Admin),
         };
-        [scope, Scope::Site].into_iter().chain(cluster).filter_map(|scope| self.0.get(&scope).copied()).max()
+        self.0.get(&scope).copied().max(self.on(state, parent).filter(|role| *role >= lowest_inherited))
+    }
+
+    /// Such a user may add the NICs of that network to security groups.
+    pub fn administers_a_network(&self) -> bool {
+        self.0.iter().any(|(scope, role)| matches!(scope, Scope::Network(_)) && *role == UserRole::Admin)
+    }
+
+    /// Whether the user has a role of their own on an isolated cluster.
+    pub(crate) fn is_tenant(&self, state: &State) -> bool {
+        let mut clusters = self.0.range(Scope::Cluster(ClusterId(0))..=Scope::Cluster(ClusterId(u64::MAX)));
+        clusters.any(|(scope, _)| matches!(scope, Scope::Cluster(id) if state.is_isolated(*id)))
     }
 
     pub fn sees(&self, state: &State, vm: VmId) -> bool {
@@ -321,7 +366,35 @@ impl State {
 
     /// The roles of the user who owns this token. Empty for tokens without a user.
     pub fn roles_of(&self, token: TokenId) -> Roles {
-        let roles = |name| Some(Roles::of(self, name, self.users.get(name)?));
+        self.roles_for(token, &[])
+    }
+
+    /// The same for a request that each of `permissions` allows.
+    pub fn roles_for(&self, token: TokenId, permissions: &[Permission]) -> Roles {
+        let roles = |name| Some(Roles::for_permissions(self, name, self.users.get(name)?, permissions));
         self.token_users.get(&token).and_then(roles).unwrap_or_default()
+    }
+
+    /// The scopes and names of the principal's custom roles.
+    pub(crate) fn custom_grants_of<'a>(
+        &'a self,
+        principal: &'a Principal,
+    ) -> impl Iterator<Item = (Scope, &'a String)> {
+        let from_the_first = self.custom_grants.iter_from((principal.clone(), Scope::Site, String::new()));
+        from_the_first
+            .take_while(move |((holder, ..), _)| holder == principal)
+            .map(|((_, scope, role), _)| (*scope, role))
+    }
+
+    /// Removes the built-in and custom role assignments that `keep` rejects.
+    pub(crate) fn retain_roles(&mut self, keep: impl Fn(&Principal, Scope) -> bool) {
+        self.roles.retain(|(principal, scope), _| keep(principal, *scope));
+        self.custom_grants.retain(|(principal, scope, _), _| keep(principal, *scope));
+    }
+
+    pub fn network_name(&self, key: NetworkKey) -> Option<&str> {
+        let names =
+            self.networks.iter().map(|(name, _)| name).chain(self.physical_networks.iter().map(|(name, _)| name));
+        names.map(String::as_str).find(|name| NetworkKey::of(name) == key)
     }
 }

@@ -237,7 +237,7 @@ impl State {
 
     /// Why this host cannot use the domain.
     pub fn out_of_reach(&self, id: DomainId, host: HostId) -> Option<String> {
-        let Some(Domain { name, place, .. }) = self.domains.get(&id) else {
+        let Some(Domain { name, place, data_center, .. }) = self.domains.get(&id) else {
             return Some(format!("storage domain {id} is not imported"));
         };
         if self.is_witness(host) {
@@ -245,6 +245,9 @@ impl State {
         }
         if place.only_host().is_some_and(|only| only != host) {
             return Some(format!("storage domain {name} is local to another host"));
+        }
+        if self.is_outside(host, *data_center) {
+            return Some(format!("storage domain {name} is in another data center"));
         }
         self.domain_troubles.get(&(host, id)).map(|why| format!("it cannot reach storage domain {name}: {why}"))
     }

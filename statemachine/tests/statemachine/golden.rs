@@ -334,7 +334,7 @@ fn samples() -> Vec<Event> {
         ClusterChanged {
             cluster: ClusterId(2),
             name: text(),
-            settings: ClusterSettings { description: text(), cpu_model: CpuModel::V3 },
+            settings: ClusterSettings { description: text(), cpu_model: CpuModel::V3, isolated: true },
         }
         .into(),
         ClusterRemoved { cluster: ClusterId(2), name: text() }.into(),
@@ -359,6 +359,33 @@ fn samples() -> Vec<Event> {
         ClusterMemoryPolicyChanged { cluster: ClusterId(2), policy: MemoryPolicy { ballooning: true, ksm: false } }
             .into(),
         DiskClusterAssigned { disk: DiskId(Uuid::from_u128(2)), cluster: ClusterId(2) }.into(),
+        DataCenterChanged { data_center: DataCenterId(2), name: text() }.into(),
+        DataCenterRemoved { data_center: DataCenterId(2), name: text() }.into(),
+        InstanceTypeDefined {
+            name: text(),
+            definition: InstanceType { description: text(), vcpus: 8, memory_mib: 4096 },
+        }
+        .into(),
+        InstanceTypeRemoved { name: text() }.into(),
+        CustomRoleDefined {
+            name: text(),
+            definition: CustomRole { description: text(), permissions: Permission::ALL.map(|(it, ..)| it).into() },
+        }
+        .into(),
+        CustomRoleRemoved { name: text() }.into(),
+        CustomRoleGranted {
+            principal: Principal::User(Account::user("ann").unwrap()),
+            scope: Scope::DataCenter(DataCenterId(2)),
+            role: text(),
+        }
+        .into(),
+        CustomRoleRevoked {
+            principal: Principal::User(Account::user("ann").unwrap()),
+            scope: Scope::Site,
+            role: text(),
+        }
+        .into(),
+        JobOwnerRecorded { job: JobId(9), user: Account::user("ann").unwrap() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),

@@ -18,7 +18,11 @@ use crate::cluster::{Cluster, boot};
 use crate::escalation::site::{DEFAULT, NAS, OTHER, Site, change, clone_vm, define_diskless, plug, restore, unplug};
 
 pub fn create_cluster(cluster: &mut Cluster, name: &str) -> ClusterId {
-    let create = InventoryCommand::ClusterCreate { name: name.to_owned(), settings: ClusterSettings::default() };
+    let create = InventoryCommand::ClusterCreate {
+        name: name.to_owned(),
+        settings: ClusterSettings::default(),
+        data_center: None,
+    };
     match cluster.root(create.into()).unwrap().created {
         Some(Created::Cluster(id)) => id,
         other => panic!("created {other:?}"),
@@ -76,7 +80,11 @@ fn a_vm_runs_only_on_the_hosts_of_its_cluster() {
 #[test]
 fn cluster_names_are_unique_and_need_feature_level_12() {
     let mut cluster = Cluster::of(1);
-    let create = |name: &str| InventoryCommand::ClusterCreate { name: name.to_owned(), settings: Default::default() };
+    let create = |name: &str| InventoryCommand::ClusterCreate {
+        name: name.to_owned(),
+        settings: Default::default(),
+        data_center: None,
+    };
     for (name, expected) in [("default", "cluster Default already exists"), ("7", "an id"), ("a b", "contains ' '")] {
         assert_rejected(&mut cluster, create(name), expected);
     }
@@ -137,6 +145,7 @@ fn guests_get_the_cpu_model_of_their_cluster() {
     report_cpu(&mut cluster, old, &[CpuModel::V2]);
     let set = |cluster, model| InventoryCommand::ClusterChange {
         cluster,
+        isolated: None,
         name: None,
         description: None,
         cpu_model: Some(model),

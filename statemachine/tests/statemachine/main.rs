@@ -6,6 +6,7 @@
 mod cluster;
 mod world;
 
+mod data_center_rules;
 mod device_rules;
 mod encodings;
 mod escalation;
@@ -38,5 +39,6 @@ mod security_group_rules;
 mod session_rules;
 mod storage_simulation;
 mod suspension_rules;
+mod tenant_rules;
 mod upgrade_rules;
 mod witness_rules;

@@ -178,7 +178,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "ApiAddressActivated",
         "ApiAddressFailed",
     ];
-    // `inventory_rules.rs`, `memory_rules.rs` and `quota_rules.rs` cover these.
+    // The rules of the inventory, quotas, memory, data centers and tenants have tests of their own.
     let of_inventory = [
         "ClusterChanged",
         "ClusterRemoved",
@@ -189,6 +189,15 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "VmMetadataChanged",
         "VmRebootRequested",
         "DiskClusterAssigned",
+        "DataCenterChanged",
+        "DataCenterRemoved",
+        "InstanceTypeDefined",
+        "InstanceTypeRemoved",
+        "CustomRoleDefined",
+        "CustomRoleRemoved",
+        "CustomRoleGranted",
+        "CustomRoleRevoked",
+        "JobOwnerRecorded",
     ];
     let all =
         all.filter(|name| !of_sign_in.contains(name) && !of_networks.contains(name) && !of_inventory.contains(name));

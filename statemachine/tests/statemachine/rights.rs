@@ -189,9 +189,16 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         InboundCommand::ApiSet { address: None }.into(),
         InboundCommand::ApiAssign { host }.into(),
         InboundCommand::ApiReport { host, since: Seq(1), report: ApiReport::Active }.into(),
-        InventoryCommand::ClusterCreate { name: text(), settings: ClusterSettings::default() }.into(),
-        InventoryCommand::ClusterChange { cluster: ClusterId(1), name: None, description: None, cpu_model: None }
+        InventoryCommand::ClusterCreate { name: text(), settings: ClusterSettings::default(), data_center: None }
             .into(),
+        InventoryCommand::ClusterChange {
+            cluster: ClusterId(1),
+            name: None,
+            description: None,
+            cpu_model: None,
+            isolated: None,
+        }
+        .into(),
         InventoryCommand::ClusterRemove { cluster: ClusterId(1) }.into(),
         InventoryCommand::QuotaSet { cluster: ClusterId(1), quota: Default::default() }.into(),
         InventoryCommand::MemoryPolicySet { cluster: ClusterId(1), ballooning: Some(true), ksm: None }.into(),
@@ -206,6 +213,33 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             full: true,
             domain: None,
             change: Box::default(),
+        }
+        .into(),
+        InventoryCommand::DataCenterCreate { name: text() }.into(),
+        InventoryCommand::DataCenterRename { data_center: DataCenterId(1), name: text() }.into(),
+        InventoryCommand::DataCenterRemove { data_center: DataCenterId(1) }.into(),
+        InventoryCommand::DomainDataCenterSet { domain: Default::default(), data_center: DataCenterId(1) }.into(),
+        InventoryCommand::InstanceTypeSet {
+            name: text(),
+            is_new: true,
+            description: None,
+            vcpus: None,
+            memory_mib: None,
+        }
+        .into(),
+        InventoryCommand::InstanceTypeRemove { name: text() }.into(),
+        InventoryCommand::CustomRoleSet { name: text(), is_new: true, description: None, permissions: None }.into(),
+        InventoryCommand::CustomRoleRemove { name: text() }.into(),
+        InventoryCommand::CustomRoleGrant {
+            role: text(),
+            principal: Principal::User(world::people::account("ann")),
+            scope: Scope::Site,
+            is_granted: true,
+        }
+        .into(),
+        InventoryCommand::CreateWithId {
+            id: uuid::Uuid::from_u128(7),
+            object: NewObject::Disk { disk: NewDisk::default(), from: DiskOrigin::Blank },
         }
         .into(),
     ]

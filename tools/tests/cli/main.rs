@@ -2,6 +2,7 @@
 
 mod access;
 mod compat;
+mod data_centers;
 mod device_changes;
 mod disarm;
 mod enable_ha;

@@ -191,7 +191,7 @@ impl Storage {
         if state.is_witness(own) {
             return;
         }
-        for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(domain, own)) {
+        for (&id, _) in state.domains.iter().filter(|(_, domain)| monitor::concerns(state, domain, own)) {
             self.start(vec![Subject::Domain(id)], move |storage| monitor::watch(storage, id));
         }
         // Release attempts without a thread: those of an earlier hostd, or those whose response was lost.

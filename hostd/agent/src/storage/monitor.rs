@@ -62,8 +62,10 @@ impl DomainHealth {
     }
 }
 
-pub(super) fn concerns(domain: &Domain, host: HostId) -> bool {
-    domain.is_attached() && domain.place.only_host().is_none_or(|only| only == host)
+pub(super) fn concerns(state: &State, domain: &Domain, host: HostId) -> bool {
+    domain.is_attached()
+        && !state.is_outside(host, domain.data_center)
+        && domain.place.only_host().is_none_or(|only| only == host)
 }
 
 /// Runs for as long as the domain applies to this host.
@@ -75,7 +77,9 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
     let password = PasswordCache::default();
     loop {
         let fold = storage.log.fold();
-        let Some(domain) = fold.state.domains.get(&id).filter(|domain| concerns(domain, storage.log.host())) else {
+        let Some(domain) =
+            fold.state.domains.get(&id).filter(|domain| concerns(&fold.state, domain, storage.log.host()))
+        else {
             break;
         };
         let started = Instant::now();

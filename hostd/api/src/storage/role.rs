@@ -31,7 +31,9 @@ impl StorageRoleView {
             let mut view =
                 StorageRoleView { role: *role, user: None, group: None, storage: None, template: None, pool: None };
             match scope {
-                Scope::Site | Scope::Cluster(_) | Scope::Vm(_) => return None,
+                Scope::Site | Scope::Cluster(_) | Scope::Vm(_) | Scope::DataCenter(_) | Scope::Network(_) => {
+                    return None;
+                }
                 Scope::Domain(id) => view.storage = Some(state.domains.get(id)?.name.clone()),
                 Scope::Template(key) => view.template = Some((*templates.get(key)?).to_owned()),
                 Scope::Pool(key) => view.pool = Some((*pools.get(key)?).to_owned()),

@@ -12,7 +12,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
-use super::extract::{Create, Params, Write};
+use super::extract::{Create, CreateWithId, Params, Write};
 use super::failure::Failure;
 use crate::operations::{FilteredReader, disks};
 
@@ -37,8 +37,10 @@ pub async fn list(reader: FilteredReader, Params(query): Params<ReadQuery>) -> R
 /// Creates an empty disk, a copy, or a disk for an upload. The response's `seq` is the job id.
 #[utoipa::path(post, path = "/v1/disks", tag = "disks",
     request_body = DiskCreate, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn create(Create(Write { writer, body }): Create<DiskCreate>) -> Result<Json<WriteAnswer>, Failure> {
-    Ok(Json(disks::create(&writer, body).await?))
+pub async fn create(
+    CreateWithId(Write { writer, body }, id): CreateWithId<DiskCreate>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(disks::create(&writer, body, id).await?))
 }
 
 /// One disk.

@@ -9,16 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::Bytes;
-use axum::extract::{FromRequest, FromRequestParts, Query, RawPathParams, Request};
+use axum::extract::{FromRequest, FromRequestParts, MatchedPath, Query, RawPathParams, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
+use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES};
 use serde::de::DeserializeOwned;
 
-use super::Api;
 use super::csrf::{Speaker, session_cookie};
 use super::failure::Failure;
+use super::{Api, permissions};
 use crate::auth::{self, Peer, Shown};
 use crate::operations::access::{self, RequestScope, WriteAccess};
 use crate::operations::{FilteredReader, Reader, Requester, Writer};
@@ -33,9 +34,11 @@ impl FromRequestParts<Api> for Requester {
         let host = api.host()?;
         let parameters = RawPathParams::from_request_parts(parts, api).await.ok();
         let query = Query::<BTreeMap<String, String>>::try_from_uri(&parts.uri);
+        let route = parts.extensions.get::<MatchedPath>();
         let scope = RequestScope {
             vm: parameters.iter().flatten().find(|(key, _)| *key == "vm").map(|(_, name)| name),
             is_historical: query.is_ok_and(|query| query.contains_key("at")),
+            permissions: route.map_or(&[], |route| permissions::of_route(&parts.method, route.as_str())),
         };
         Ok(Requester::authenticate(host, peer(parts)?, credentials(parts)?, api.process.own_uid(), scope)?)
     }
@@ -165,6 +168,25 @@ pub struct Operate<T>(pub Write<T>);
 /// A change whose scope the path does not give, such as a new VM or a disk. The state machine checks a user's role.
 pub struct Create<T>(pub Write<T>);
 
+/// A [`Create`] of a VM or a disk, whose body may have the field `id`.
+pub struct CreateWithId<T>(pub Write<T>, pub Option<ChosenId>);
+
+impl<T: DeserializeOwned> FromRequest<Api> for CreateWithId<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, api: &Api) -> Result<CreateWithId<T>, Failure> {
+        let (writer, mut json) = writer_and_body(WriteAccess::Create, request, api).await?;
+        let mut fields: serde_json::Map<_, _> = serde_json::from_slice(&json).unwrap_or_default();
+        let mut id = None;
+        if let Some(value) = fields.remove("id") {
+            let invalid = |_| Failure::new(Code::BadRequest, "invalid request body: `id` must be a UUID");
+            id = serde_json::from_value(value).map_err(invalid)?;
+            json = serde_json::Value::Object(fields).to_string().into();
+        }
+        Ok(CreateWithId(Write { writer, body: decode(&json)? }, id))
+    }
+}
+
 /// A request for a VM of a pool. The state machine checks a user's role on that pool.
 pub struct Take<T>(pub Write<T>);
 
@@ -202,25 +224,30 @@ impl<T: DeserializeOwned> FromRequest<Api> for Operate<T> {
 
 impl<T: DeserializeOwned> Write<T> {
     async fn extract(access: WriteAccess, request: Request, api: &Api) -> Result<Write<T>, Failure> {
-        let (mut parts, body) = request.into_parts();
-        let permit = Requester::from_request_parts(&mut parts, api).await?.into_write_permit(access)?;
-        let Address(address) = Address::from_request_parts(&mut parts, api).await?;
-        let key = text_header(&parts.headers, IDEMPOTENCY_KEY_HEADER)?.map(str::to_owned);
-        // This hash is stored with the idempotency key. The path is hashed without its version prefix, as in the first
-        // release.
-        let path = parts.uri.path();
-        let path = path.strip_prefix("/v1").unwrap_or(path);
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes()).update(b"\n");
-        let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
-        let json = json_of(Request::from_parts(parts, body), api).await?;
-        let body_hash = *hasher.update(&json).finalize().as_bytes();
-        // The flag is a field of the body, so that a host that does not support it rejects the write instead of
-        // executing it.
-        let (dry_run, json) = take_flag(DRY_RUN, json);
-        flag.0.store(dry_run, Ordering::Relaxed);
-        Ok(Write { writer: permit.into_writer(address, key, body_hash, dry_run), body: decode(&json)? })
+        let (writer, json) = writer_and_body(access, request, api).await?;
+        Ok(Write { writer, body: decode(&json)? })
     }
+}
+
+async fn writer_and_body(access: WriteAccess, request: Request, api: &Api) -> Result<(Writer, Bytes), Failure> {
+    let (mut parts, body) = request.into_parts();
+    let permit = Requester::from_request_parts(&mut parts, api).await?.into_write_permit(access)?;
+    let Address(address) = Address::from_request_parts(&mut parts, api).await?;
+    let key = text_header(&parts.headers, IDEMPOTENCY_KEY_HEADER)?.map(str::to_owned);
+    // This hash is stored with the idempotency key. The path is hashed without its version prefix, as in the first
+    // release.
+    let path = parts.uri.path();
+    let path = path.strip_prefix("/v1").unwrap_or(path);
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes()).update(b"\n");
+    let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
+    let json = json_of(Request::from_parts(parts, body), api).await?;
+    let body_hash = *hasher.update(&json).finalize().as_bytes();
+    // The flag is a field of the body, so that a host that does not support it rejects the write instead of
+    // executing it.
+    let (dry_run, json) = take_flag(DRY_RUN, json);
+    flag.0.store(dry_run, Ordering::Relaxed);
+    Ok((permit.into_writer(address, key, body_hash, dry_run), json))
 }
 
 impl<T: std::fmt::Debug> Write<T> {

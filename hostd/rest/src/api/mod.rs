@@ -12,6 +12,7 @@ mod clusters;
 mod console;
 mod content;
 mod csrf;
+mod data_centers;
 mod difference;
 mod digest;
 mod disks;
@@ -23,6 +24,7 @@ mod guests;
 mod host_networks;
 mod hosts;
 mod inbound;
+mod instance_types;
 mod jobs;
 mod list;
 mod migrations;
@@ -30,10 +32,12 @@ mod networks;
 mod observe;
 pub mod openapi;
 mod people;
+mod permissions;
 mod portal;
 mod ports;
 mod power;
 mod rehearsals;
+mod roles;
 mod rows;
 mod samples;
 mod sessions;
@@ -141,6 +145,8 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(support::router())
         .merge(rehearsals::router())
         .merge(clusters::router())
+        .merge(data_centers::router())
+        .merge(instance_types::router())
         .merge(affinity::router())
         .merge(vms::router())
         .merge(boot::router())
@@ -157,6 +163,7 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(snapshots::router())
         .merge(templates::router())
         .merge(storage_roles::router())
+        .merge(roles::router())
         .merge(jobs::router())
         .merge(events::router())
         .merge(rows::router())

@@ -11,7 +11,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
-use super::extract::{Create, Params, Take, Write};
+use super::extract::{Create, CreateWithId, Params, Take, Write};
 use super::failure::Failure;
 use crate::operations::{FilteredReader, templates};
 
@@ -56,8 +56,10 @@ pub async fn remove(
 /// Creates a VM from a template, a VM or a snapshot. The response's `seq` is the job id.
 #[utoipa::path(post, path = "/v1/clones", tag = "templates",
     request_body = VmClone, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn clone(Create(Write { writer, body }): Create<VmClone>) -> Result<Json<WriteAnswer>, Failure> {
-    Ok(Json(templates::clone(&writer, None, body).await?))
+pub async fn clone(
+    CreateWithId(Write { writer, body }, id): CreateWithId<VmClone>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(templates::clone(&writer, None, body, id).await?))
 }
 
 /// Like `POST /v1/clones`, and creates the VM in this cluster.
@@ -66,9 +68,9 @@ pub async fn clone(Create(Write { writer, body }): Create<VmClone>) -> Result<Js
     request_body = VmClone, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn clone_into(
     Path(name): Path<String>,
-    Create(Write { writer, body }): Create<VmClone>,
+    CreateWithId(Write { writer, body }, id): CreateWithId<VmClone>,
 ) -> Result<Json<WriteAnswer>, Failure> {
-    Ok(Json(templates::clone(&writer, Some(&name), body).await?))
+    Ok(Json(templates::clone(&writer, Some(&name), body, id).await?))
 }
 
 /// The pools that the caller may see.

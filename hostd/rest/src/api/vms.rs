@@ -15,7 +15,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::Api;
-use super::extract::{Create, Operate, Params, Write};
+use super::extract::{CreateWithId, Operate, Params, Write};
 use super::failure::Failure;
 use super::list;
 use crate::operations::{FilteredReader, Reader, vms};
@@ -52,8 +52,10 @@ pub async fn list(reader: FilteredReader, Params(query): Params<SearchQuery>) ->
 /// Creates a VM. `Always` VMs start as soon as a host has capacity.
 #[utoipa::path(post, path = "/v1/vms", tag = "vms", request_body = VmCreate,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn create(Create(Write { writer, body }): Create<VmCreate>) -> Result<Json<WriteAnswer>, Failure> {
-    Ok(Json(vms::create(&writer, body).await?))
+pub async fn create(
+    CreateWithId(Write { writer, body }, id): CreateWithId<VmCreate>,
+) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(vms::create(&writer, body, id).await?))
 }
 
 /// One VM, by name or id.

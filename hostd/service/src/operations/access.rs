@@ -9,6 +9,7 @@ use std::sync::Arc;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, List, ReadQuery};
+use statemachine::state::Permission;
 use statemachine::{Fold, State};
 
 use super::Writer;
@@ -24,6 +25,8 @@ pub struct RequestScope<'a> {
     pub vm: Option<&'a str>,
     /// The request reads a past state.
     pub is_historical: bool,
+    /// The named permissions that allow the request. Empty if only a built-in role does.
+    pub permissions: &'static [Permission],
 }
 
 /// An authenticated caller. Operations that take this type check the permission themselves.
@@ -83,6 +86,7 @@ impl Requester {
         let fold = host.member.fold();
         let mut caller = auth::identify(peer, credentials, &fold.state, host.member.now_ms(), own_uid)?;
         if let Caller::User { .. } = caller {
+            caller = caller.for_permissions(&fold.state, scope.permissions);
             // A role on one VM gives no access to its history, which may be that of a previous owner.
             if scope.is_historical {
                 caller.require(Right::Look)?;

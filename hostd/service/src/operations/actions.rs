@@ -6,10 +6,11 @@ use hostd_api::action::{HostActions, Possibility, VmActions};
 use hostd_api::problem::Code;
 use statemachine::command::{Actor, Command, Request, VmChange, VmSpecChange};
 use statemachine::fold::Decision;
-use statemachine::state::StopMode;
+use statemachine::state::{Permission, Scope, StopMode};
 use statemachine::{Fold, HostId, VmId};
 
 use super::built_in_domain::missing_target;
+use crate::auth::{Caller, Right};
 
 /// The caller, state and time for which actions are evaluated.
 pub struct Possibilities<'a> {
@@ -38,8 +39,7 @@ impl Possibilities<'_> {
             },
             cancel_migration: self.of(Command::VmCancelMigration { vm }),
             delete: self.of(Command::VmDelete { vm }),
-            // Console access requires the same permission as a reset.
-            console: self.right_to(Command::VmReset { vm }),
+            console: self.console(vm),
             change: self.right_to(change(VmSpecChange::default())),
             plug: self.right_to(change(VmSpecChange { disks: Some(Vec::new()), ..VmSpecChange::default() })),
             reboot: Some(self.of(statemachine::command::InventoryCommand::VmReboot { vm }.into())),
@@ -53,6 +53,16 @@ impl Possibilities<'_> {
             call_back: self.of(Command::HostCallBack { host }),
             confirm_off: self.of(Command::HostConfirmOff { host }),
             remove: self.of(Command::HostRemove { host }),
+        }
+    }
+
+    /// A console is no command. A token needs the same permission as for a reset, and a user may have a custom role.
+    fn console(&self, vm: VmId) -> Possibility {
+        let Actor::User { token: Some(token), .. } = self.actor else { return self.right_to(Command::VmReset { vm }) };
+        let user = Caller::User { token, scope: Scope::Site, role: None, permissions: &[Permission::VmConsole] };
+        match user.on(&self.fold.state, Scope::Vm(vm)).require(Right::Operate) {
+            Ok(()) => Possibility::Possible,
+            Err(denial) => Possibility::Refused(Box::new(denial.into())),
         }
     }
 

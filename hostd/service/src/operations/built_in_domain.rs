@@ -39,14 +39,19 @@ fn has_local_domain(state: &State, host: HostId) -> bool {
 impl Writer {
     /// Writes a command that creates disks, on the domain of this name or on any. A host that can use no domain gets
     /// its built-in one first.
-    pub async fn write_on_domain(
+    pub async fn write_on_domain<C: Into<Command>>(
         &self,
         name: Option<&str>,
-        command: impl FnOnce(Option<DomainId>) -> StorageCommand,
+        command: impl FnOnce(Option<DomainId>) -> C,
     ) -> Result<WriteAnswer, Problem> {
-        let (command, host) = (Command::from(command(self.domain_if_named(name).await?)), self.host.member.own());
-        let has_shared =
-            self.host.member.fold().state.domains.values().any(|domain| domain.place.only_host().is_none());
+        let (command, host): (Command, _) = (command(self.domain_if_named(name).await?).into(), self.host.member.own());
+        let has_shared = {
+            let state = &self.host.member.fold().state;
+            // A cluster admin's disks go to the data center of their cluster, whichever host gets the request.
+            let is_any_usable = self.require_site_admin().is_err();
+            let mut shared = state.domains.values().filter(|domain| domain.place.only_host().is_none());
+            shared.any(|domain| is_any_usable || !state.is_outside(host, domain.data_center))
+        };
         if name.is_none() && !has_shared {
             let lacks_domain = !has_local_domain(&self.host.member.fold().state, host);
             let is_site_admin = self.require_site_admin().is_ok();

@@ -36,15 +36,20 @@ impl Writer {
 pub async fn create(writer: &Writer, body: ClusterBody) -> Result<WriteAnswer, Problem> {
     let name = body.name.ok_or_else(|| Problem::new(Code::BadRequest, "a new cluster needs a name"))?;
     let (description, cpu_model) = (body.description.unwrap_or_default(), body.cpu_model.unwrap_or_default());
-    writer
-        .write(InventoryCommand::ClusterCreate { name, settings: ClusterSettings { description, cpu_model } }.into())
-        .await
+    let settings = ClusterSettings { description, cpu_model, isolated: body.isolated.unwrap_or_default() };
+    let typed = body.data_center.as_deref();
+    let data_center = writer.named(|state| typed.map(|name| find::data_center(state, name)).transpose()).await?;
+    writer.write(InventoryCommand::ClusterCreate { name, settings, data_center }.into()).await
 }
 
 pub async fn change_settings(writer: &Writer, name: &str, body: ClusterBody) -> Result<WriteAnswer, Problem> {
     let cluster = writer.cluster(name).await?;
-    let ClusterBody { name, description, cpu_model } = body;
-    writer.write(InventoryCommand::ClusterChange { cluster, name, description, cpu_model }.into()).await
+    let ClusterBody { name, description, cpu_model, isolated, data_center } = body;
+    if data_center.is_some() {
+        let problem = Problem::new(Code::BadRequest, "a cluster cannot change its data center");
+        return Err(problem.action("create a cluster there, and move the hosts and VMs into it"));
+    }
+    writer.write(InventoryCommand::ClusterChange { cluster, name, description, cpu_model, isolated }.into()).await
 }
 
 pub async fn change_memory_policy(

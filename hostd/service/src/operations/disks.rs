@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 
 use hostd_api::Problem;
+use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::read::{Item, ReadQuery};
 use hostd_api::storage::{
     DiskAdopt, DiskCreate, DiskDetails, DiskMove, DiskPatch, DiskPaths, DiskResize, DiskView, attachments, find,
 };
 use hostd_api::write::WriteAnswer;
-use statemachine::command::{DiskOrigin, NewDisk, StorageCommand};
+use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
 use statemachine::rejection::Noun;
 use statemachine::state::{Roles, UserRole};
-use statemachine::storage::{DiskContent, DiskId};
+use statemachine::storage::{DiskContent, DiskId, DomainId};
 use statemachine::{Seq, State};
 
 use super::domains::problem;
@@ -23,7 +24,8 @@ use crate::storage::apart;
 /// disks that they manage and the ISO images. It is computed once per request, so that no check scans the VMs.
 struct DiskFilter {
     roles: Roles,
-    is_cluster_admin: bool,
+    /// The domains whose ISO images the user may insert as a cluster admin.
+    domains: BTreeSet<DomainId>,
     managed: BTreeSet<DiskId>,
 }
 
@@ -31,13 +33,14 @@ impl DiskFilter {
     /// `None` for a reader who sees all disks.
     fn of(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
         let roles = reader.caller.narrow_roles(state)?;
-        let is_cluster_admin = roles.first_admin_cluster(state).is_some();
-        Some(DiskFilter { managed: roles.managed_disks(state), is_cluster_admin, roles })
+        let domains = state.domains.iter().map(|(id, _)| *id).filter(|id| roles.sees_domain(state, *id)).collect();
+        Some(DiskFilter { managed: roles.managed_disks(state), domains, roles })
     }
 
     fn apply(filter: Option<&DiskFilter>, state: &State, mut disk: DiskView) -> Option<DiskView> {
-        let Some(DiskFilter { roles, is_cluster_admin, managed }) = filter else { return Some(disk) };
-        let is_usable_iso = disk.content == DiskContent::Iso && *is_cluster_admin;
+        let Some(DiskFilter { roles, domains, managed }) = filter else { return Some(disk) };
+        let is_usable_iso = disk.content == DiskContent::Iso
+            && state.disks.get(&disk.id).is_some_and(|it| domains.contains(&it.domain));
         if !is_usable_iso && !managed.contains(&disk.id) && roles.on_domain_of(state, disk.id).is_none() {
             return None;
         }
@@ -81,7 +84,7 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
     Ok(Item { applied_seq: fold.head.seq, item: DiskDetails { disk, split_over } })
 }
 
-pub async fn create(writer: &Writer, body: DiskCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
     if body.upload.is_some() || body.copy_of.is_some() {
         writer.reject_without_admin_cluster()?;
     }
@@ -96,10 +99,15 @@ pub async fn create(writer: &Writer, body: DiskCreate) -> Result<WriteAnswer, Pr
     let is_copy = matches!(from, DiskOrigin::Copy(_));
     let create = |domain| {
         let disk = NewDisk { name, domain, bytes, allocation, shareable, wipe, with_vm };
-        StorageCommand::DiskCreate { disk, from }
+        match id {
+            Some(ChosenId(id)) => {
+                Command::from(InventoryCommand::CreateWithId { id, object: NewObject::Disk { disk, from } })
+            }
+            None => StorageCommand::DiskCreate { disk, from }.into(),
+        }
     };
     match is_copy {
-        true => writer.write(create(writer.domain_if_named(storage.as_deref()).await?).into()).await,
+        true => writer.write(create(writer.domain_if_named(storage.as_deref()).await?)).await,
         false => writer.write_on_domain(storage.as_deref(), create).await,
     }
 }

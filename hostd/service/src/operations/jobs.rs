@@ -2,51 +2,46 @@
 
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::storage::{JobStatus, JobView, find};
+use hostd_api::storage::{JobView, find};
 use hostd_api::write::WriteAnswer;
-use statemachine::State;
+use statemachine::HostId;
 use statemachine::command::StorageCommand;
 use statemachine::rejection::Noun;
-use statemachine::state::{Roles, UserRole};
 use statemachine::storage::JobKind;
 
 use super::{FilteredReader, Writer};
 
-/// A user without a role on the site sees the jobs of their VMs, and those that their other roles let them start.
-/// Cluster admins have to wait for jobs that record no VM: new disks, resizes of detached disks and clones of templates.
+/// The feature level of `JobOwnerRecorded`.
+const OWNER_LEVEL: u32 = 12;
+
+/// A user without a role on the site sees the jobs that they requested, and those of the VMs and disks that they see.
 fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
     let fold = reader.host.member.fold();
     let roles = reader.caller.narrow_roles(&fold.state);
+    let managed = roles.as_ref().map(|roles| roles.managed_disks(&fold.state)).unwrap_or_default();
+    let user = reader.caller.actor(HostId::default()).token().and_then(|it| fold.state.token_users.get(&it).cloned());
     move |job| {
-        roles.as_ref().is_none_or(|roles| {
-            let is_own = match job.vm {
-                Some(vm) => roles.sees(&fold.state, vm),
-                None => {
-                    matches!(job.kind, JobKind::Create | JobKind::Resize | JobKind::Clone)
-                        && roles.first_admin_cluster(&fold.state).is_some()
-                }
-            };
-            is_own || is_visible_by_storage_role(&fold.state, roles, job)
-        })
-    }
-}
-
-/// A job records only the name of its disk or clone. A failed job has deleted its product, and is then shown to every
-/// user who could have started it, because that user needs the cause.
-fn is_visible_by_storage_role(state: &State, roles: &Roles, job: &JobView) -> bool {
-    let has_failed = job.status == JobStatus::Failed;
-    match job.kind {
-        JobKind::Create | JobKind::Resize | JobKind::Move => match state.find_disk(&job.subject) {
-            Some(disk) => roles.on_domain_of(state, disk).is_some(),
-            None => {
-                has_failed && job.kind == JobKind::Create && roles.highest_on_domains(state) >= Some(UserRole::Operator)
-            }
-        },
-        JobKind::Clone if job.vm.is_none() => match state.vm_by_name(&job.subject) {
-            Some((vm, _)) => roles.sees(state, vm),
-            None => has_failed && roles.highest_on_templates(state) >= Some(UserRole::Operator),
-        },
-        _ => false,
+        let (Some(roles), state) = (&roles, &fold.state) else { return true };
+        if user.is_some() && state.job_owners.get(&job.id) == user.as_ref() {
+            return true;
+        }
+        // A job records only the name of its disk or clone, which a later object may have.
+        let is_of_own_object = match (job.vm, job.kind) {
+            (Some(vm), _) if roles.sees(state, vm) => true,
+            (_, JobKind::Create | JobKind::Resize | JobKind::Move) => state
+                .find_disk(&job.subject)
+                .is_some_and(|disk| managed.contains(&disk) || roles.on_domain_of(state, disk).is_some()),
+            (None, JobKind::Clone) => state.vm_by_name(&job.subject).is_some_and(|(vm, _)| roles.sees(state, vm)),
+            _ => false,
+        };
+        // Below level 12 no owner is recorded and there is one cluster, whose admins wait for such jobs.
+        let may_have_requested = || {
+            state.feature_level() < OWNER_LEVEL
+                && job.vm.is_none()
+                && matches!(job.kind, JobKind::Create | JobKind::Resize | JobKind::Clone)
+                && roles.first_admin_cluster(state).is_some()
+        };
+        is_of_own_object || may_have_requested()
     }
 }
 

@@ -23,6 +23,7 @@ pub mod captures;
 pub mod clusters;
 pub mod console;
 pub mod content;
+pub mod data_centers;
 pub mod directories;
 pub mod disks;
 pub mod domains;
@@ -32,6 +33,7 @@ pub mod hosts;
 mod image_check;
 mod import_notes;
 pub mod inbound;
+pub mod instance_types;
 pub mod jobs;
 pub mod migrations;
 pub mod monitoring;
@@ -41,6 +43,7 @@ pub mod physical_networks;
 pub mod ports;
 pub mod power;
 pub mod rehearsal;
+pub mod roles;
 pub mod samples;
 pub mod security_groups;
 pub mod sessions;
@@ -130,9 +133,11 @@ impl Writer {
         self.host.member.propose(self.actor(), idempotency, command).await
     }
 
-    /// For operations that reach the files or the network of a host, which no command would authorize.
+    /// For operations that reach the files or the network of a host, which no command would authorize. A custom role is
+    /// never enough.
     fn require_site_admin(&self) -> Result<(), Problem> {
-        Ok(self.caller.on(&self.host.member.fold().state, Scope::Site).require(Right::Administer)?)
+        let state = &self.host.member.fold().state;
+        Ok(self.caller.for_permissions(state, &[]).on(state, Scope::Site).require(Right::Administer)?)
     }
 
     /// Rejects a user who has no role on the site and is admin of no cluster. It precedes the lookup of names, whose

@@ -10,27 +10,36 @@ use hostd_api::write::WriteAnswer;
 use overlay::HostNetwork;
 use statemachine::command::{Command, NetworkSettings};
 use statemachine::rejection::Noun;
+use statemachine::state::{NetworkKey, Roles, Scope};
 use statemachine::{Rejection, State};
 
 use super::{FilteredReader, Reader, Writer, physical_networks};
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
-    list_for_vm_admins(reader, query, NetworkView::all).await
+    list_for_vm_admins(reader, query, NetworkView::all, |state, roles, network| {
+        roles.on(state, Scope::Network(NetworkKey::of(&network.name))).is_some()
+    })
+    .await
 }
 
-/// A list that the admin of a cluster may read too, because NICs refer to its items.
+/// A list that the admin of a cluster may read too, because NICs refer to its items. `is_granted` selects the items for
+/// a user who has only roles on networks or on isolated clusters.
 pub(super) async fn list_for_vm_admins<T>(
     reader: &FilteredReader,
     query: &ReadQuery,
     view: fn(&State) -> Vec<T>,
+    is_granted: fn(&State, &Roles, &T) -> bool,
 ) -> Result<List<T>, Problem> {
     let fold = reader.host.member.read(query).await?;
-    let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
-    if roles.is_some_and(|roles| roles.first_admin_cluster(state).is_none()) {
-        let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
-        return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
+    let (state, mut items) = (&fold.state, view(&fold.state));
+    if let Some(roles) = reader.caller.narrow_roles(state).filter(|roles| !roles.shares_objects(state)) {
+        items.retain(|item| is_granted(state, &roles, item));
+        if items.is_empty() && roles.first_admin_cluster(state).is_none() {
+            let why = "the request is not permitted: it needs a role on the site, or the role admin on a cluster";
+            return Err(Problem::new(Code::Forbidden, why).action("request that role from an administrator"));
+        }
     }
-    Ok(List { applied_seq: fold.head.seq, items: view(state) })
+    Ok(List { applied_seq: fold.head.seq, items })
 }
 
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<NetworkDetails>, Problem> {

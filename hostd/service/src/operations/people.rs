@@ -95,7 +95,7 @@ pub(super) async fn principal(
 }
 
 /// The pool's name as it is stored.
-fn find_pool(state: &State, typed: &str) -> Result<String, Rejection> {
+pub(super) fn find_pool(state: &State, typed: &str) -> Result<String, Rejection> {
     let name = names::normal(typed);
     match state.pools.get(&name) {
         Some(_) => Ok(name),

@@ -12,7 +12,8 @@ use statemachine::network::{Rule, TrafficExplanation};
 use super::{FilteredReader, Reader, Writer, networks};
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<SecurityGroupView>, Problem> {
-    networks::list_for_vm_admins(reader, query, SecurityGroupView::all).await
+    networks::list_for_vm_admins(reader, query, SecurityGroupView::all, |_, roles, _| roles.administers_a_network())
+        .await
 }
 
 pub async fn show(reader: &Reader, name: &str, query: &ReadQuery) -> Result<Item<SecurityGroupDetails>, Problem> {

@@ -20,7 +20,7 @@ pub enum RoleObject<'a> {
 }
 
 impl RoleObject<'_> {
-    fn scope(self, state: &State) -> Result<Scope, Rejection> {
+    pub(super) fn scope(self, state: &State) -> Result<Scope, Rejection> {
         match self {
             RoleObject::Domain(name) => find::domain(state, name).map(Scope::Domain),
             // `NAME@VERSION` and ids name one version. Accepting them would grant more than the request specifies.

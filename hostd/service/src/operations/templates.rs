@@ -1,11 +1,12 @@
 //! Templates, clones and VM pools.
 
 use hostd_api::Problem;
+use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::{OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateView, VmClone, find};
 use hostd_api::write::WriteAnswer;
-use statemachine::command::{InventoryCommand, Original, StorageCommand};
+use statemachine::command::{InventoryCommand, NewObject, Original, StorageCommand};
 use statemachine::names;
 use statemachine::state::{PoolKey, Roles, Scope, UserRole};
 use statemachine::storage::VmPool;
@@ -46,7 +47,12 @@ pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem>
 }
 
 /// Without `cluster`, the state machine chooses one.
-pub async fn clone(writer: &Writer, cluster: Option<&str>, body: VmClone) -> Result<WriteAnswer, Problem> {
+pub async fn clone(
+    writer: &Writer,
+    cluster: Option<&str>,
+    body: VmClone,
+    id: Option<ChosenId>,
+) -> Result<WriteAnswer, Problem> {
     match body.from {
         OriginalBody::Template(_) => {
             writer.reject_without_role(UserRole::Operator, "the template", Roles::highest_on_templates)?;
@@ -56,11 +62,20 @@ pub async fn clone(writer: &Writer, cluster: Option<&str>, body: VmClone) -> Res
     let VmClone { name, from, full, storage, spec } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
     let change = Box::new(spec.into());
-    let Some(cluster) = cluster else {
-        return writer.write(StorageCommand::VmClone { name, from, full, domain, change }.into()).await;
+    let cluster = match cluster {
+        Some(name) => Some(writer.cluster(name).await?),
+        None => None,
     };
-    let cluster = writer.cluster(cluster).await?;
-    writer.write(InventoryCommand::VmClone { cluster, name, from, full, domain, change }.into()).await
+    let command = match (id, cluster) {
+        (Some(ChosenId(id)), _) => InventoryCommand::CreateWithId {
+            id,
+            object: NewObject::Clone { name, cluster, from, full, domain, change },
+        }
+        .into(),
+        (None, Some(cluster)) => InventoryCommand::VmClone { cluster, name, from, full, domain, change }.into(),
+        (None, None) => StorageCommand::VmClone { name, from, full, domain, change }.into(),
+    };
+    writer.write(command).await
 }
 
 /// A user without a role on the site sees only the pools and the VMs that they have a role on.

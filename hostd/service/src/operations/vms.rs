@@ -4,23 +4,28 @@ use std::sync::Arc;
 
 use hostd_api::Problem;
 use hostd_api::action::VmActions;
-use hostd_api::inventory::VmMetadataPatch;
+use hostd_api::inventory::{ChosenId, VmMetadataPatch};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmStop, VmView, WhyView};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteAnswer;
-use statemachine::command::{Command, InventoryCommand, VmSubject};
+use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
 use statemachine::{Fold, HostId, Seq, VmId};
 
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
 use crate::placing;
 
-pub async fn create(writer: &Writer, body: VmCreate) -> Result<WriteAnswer, Problem> {
+pub async fn create(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
     let VmCreate { name, cluster, run_strategy, spec, scheduling } = body;
     image_check::check(writer, spec.disks.iter().flatten()).await?;
     let spec = spec.into_spec();
+    if let Some(ChosenId(id)) = id {
+        let scheduling = Box::new(scheduling.map(Into::into).unwrap_or_default());
+        let object = NewObject::Vm { name, cluster, spec: Box::new(spec), run_strategy, scheduling };
+        return writer.write(InventoryCommand::CreateWithId { id, object }.into()).await;
+    }
     let Some(scheduling) = scheduling else {
         return writer.write(Command::VmDefine { name, cluster, spec, run_strategy }).await;
     };

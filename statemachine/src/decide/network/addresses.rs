@@ -150,7 +150,11 @@ fn choose(state: &State, vm: VmId, nic: &Nic) -> Result<Ipv4Addr, Rejection> {
         ));
     }
     let Some(other) = holder(ip) else { return Ok(ip) };
+    let own = state.vms.get(&vm).map(|vm| vm.cluster);
+    let is_hidden =
+        |cluster| own.is_some_and(|own| own != cluster && (state.is_isolated(own) || state.is_isolated(cluster)));
     let user = match state.vms.get(other).filter(|_| *other != vm) {
+        Some(other) if is_hidden(other.cluster) => "a VM of another cluster".to_owned(),
         Some(other) => format!("VM {}", other.name),
         None => "another NIC of this VM".to_owned(),
     };

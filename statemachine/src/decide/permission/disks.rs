@@ -13,7 +13,11 @@ impl Roles {
 
     /// The first cluster on which the user is admin.
     pub fn first_admin_cluster(&self, state: &State) -> Option<ClusterId> {
-        state.clusters.iter().map(|(id, _)| *id).find(|id| self.is_cluster_admin(state, *id))
+        self.admin_clusters(state).next()
+    }
+
+    pub(super) fn admin_clusters<'a>(&'a self, state: &'a State) -> impl Iterator<Item = ClusterId> + 'a {
+        state.clusters.iter().map(|(id, _)| *id).filter(move |id| self.is_cluster_admin(state, *id))
     }
 
     /// The disks that the user may attach, resize and delete as a cluster admin: never ISO images or disks of templates.

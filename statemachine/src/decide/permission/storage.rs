@@ -2,9 +2,9 @@
 //! none of them reads or attaches a disk, or names a path or an address that hosts would open.
 
 use crate::command::{Command, DiskOrigin, DomainChange, Original, StorageCommand, VmChange};
-use crate::ids::{DiskId, DomainId, TemplateId};
+use crate::ids::{ClusterId, DiskId, DomainId, TemplateId};
 use crate::state::{Roles, Scope, State, TemplateKey, UserRole};
-use crate::storage::DomainPhase;
+use crate::storage::{DiskContent, DomainPhase};
 
 /// The roles that together permit `command`. `None` if no role on a domain or a template does.
 pub(super) fn required(state: &State, command: &Command) -> Option<Vec<(Scope, UserRole)>> {
@@ -50,19 +50,42 @@ fn is_routine_change(current: DomainPhase, change: &DomainChange) -> bool {
 }
 
 impl Roles {
-    /// Cluster admins see every domain, because they may create disks on each.
+    /// Whether the user administers a cluster that is not isolated, and so may use every network and template.
+    pub fn shares_objects(&self, state: &State) -> bool {
+        self.admin_clusters(state).any(|cluster| !state.is_isolated(cluster))
+    }
+
+    /// Whether the user may create disks on the domain.
+    pub(crate) fn may_use_domain(&self, state: &State, domain: DomainId) -> bool {
+        let data_center = state.domains.get(&domain).map(|domain| domain.data_center);
+        self.on(state, Scope::Domain(domain)) >= Some(UserRole::Operator)
+            || self.admin_clusters(state).any(|it| !state.is_isolated(it) && state.data_center_of(it) == data_center)
+    }
+
+    /// The cluster that the user's new disk on the domain belongs to, until it is attached.
+    pub(crate) fn cluster_for_disk(&self, state: &State, domain: DomainId) -> Option<ClusterId> {
+        let data_center = state.domains.get(&domain).map(|domain| domain.data_center);
+        let beside = self.admin_clusters(state).find(|cluster| state.data_center_of(*cluster) == data_center);
+        beside.or_else(|| self.first_admin_cluster(state))
+    }
+
     pub fn sees_domain(&self, state: &State, domain: DomainId) -> bool {
-        self.on(state, Scope::Domain(domain)).is_some() || self.first_admin_cluster(state).is_some()
+        self.on(state, Scope::Domain(domain)).is_some() || self.may_use_domain(state, domain)
     }
 
-    /// Cluster admins see every template, because they may clone each. `name` is the template's name as it is stored.
+    /// `name` is the template's name as it is stored.
     pub fn sees_template(&self, state: &State, name: &str) -> bool {
-        self.first_admin_cluster(state).is_some() || self.on(state, Scope::Template(TemplateKey::of(name))).is_some()
+        self.on(state, Scope::Template(TemplateKey::of(name))).is_some() || self.shares_objects(state)
     }
 
-    /// The role on the domain of the disk. Such a role shows the disk, but never its contents.
+    /// The role on the domain of the disk. Such a role shows the disk, but never its contents. Only `admin` shows the
+    /// disks of an isolated cluster to others, or the disks of others to a user of an isolated cluster.
     pub fn on_domain_of(&self, state: &State, disk: DiskId) -> Option<UserRole> {
-        self.on(state, Scope::Domain(state.disks.get(&disk)?.domain))
+        let known = state.disks.get(&disk)?;
+        let is_private =
+            || state.disk_clusters.get(&disk).is_some_and(|it| state.is_isolated(*it)) || self.is_tenant(state);
+        self.on(state, Scope::Domain(known.domain))
+            .filter(|role| *role == UserRole::Admin || known.content == DiskContent::Iso || !is_private())
     }
 
     pub fn highest_on_domains(&self, state: &State) -> Option<UserRole> {

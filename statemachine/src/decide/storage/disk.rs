@@ -4,6 +4,7 @@ use super::draft::{Draft, free_name, new_name, state_error};
 use super::job::{self, Order};
 use super::{RuleResult, attach, domain};
 use crate::command::{DiskOrigin, NewDisk};
+use crate::decide::chosen_id::ChosenId;
 use crate::decide::context::wrong_state;
 use crate::decide::form;
 use crate::event::{DiskClusterAssigned, DiskDefined, DiskRemoved, VolumeDefined};
@@ -39,7 +40,7 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
         StoredDisk { shareable: new.shareable, wipe: new.wipe, ..without_volume(&name, content, domain, owner) };
     let disk = define(draft, definition)?;
     let creator = draft.base.narrow_roles().filter(|_| draft.base.level() >= INVENTORY_LEVEL);
-    if let Some(cluster) = creator.and_then(|roles| roles.first_admin_cluster(&draft.state)) {
+    if let Some(cluster) = creator.and_then(|roles| roles.cluster_for_disk(&draft.state, domain)) {
         draft.emit(DiskClusterAssigned { disk, cluster });
     }
     let bytes = new.bytes.map(size).transpose()?.unwrap_or(0);
@@ -67,7 +68,10 @@ pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> RuleR
         return Err(form::invalid("disk", format!("a site can have at most {} disks", StoredDisk::MAX)));
     }
     definition.name = free_name(&definition.name, |name| draft.state.disk_names.get(name).is_some());
-    let disk = DiskId(draft.new_id());
+    let disk = match draft.base.chosen_id {
+        Some(ChosenId::Disk(chosen)) => chosen,
+        _ => DiskId(draft.new_id()),
+    };
     draft.emit(DiskDefined { disk, definition });
     Ok(disk)
 }

@@ -312,11 +312,13 @@ pub(super) fn sweep(draft: &mut Draft<'_>, domain: DomainId) -> RuleResult {
 }
 
 /// The domain for a new disk: the specified one, else the shared one with the most free space, else a local one of the
-/// requesting host.
+/// requesting host. A cluster admin gets a domain that they may use, and others one of that host's data center.
 pub(super) fn choose(draft: &Draft<'_>, named: Option<DomainId>) -> RuleResult<DomainId> {
     let (state, origin) = (&draft.state, draft.base.request.origin);
+    let roles = draft.base.narrow_roles();
     let usable = state.domains.iter().filter(|(id, domain)| {
-        state.domain_status(**id, domain) == DomainStatus::Active
+        roles.as_ref().map_or(!state.is_outside(origin, domain.data_center), |roles| roles.may_use_domain(state, **id))
+            && state.domain_status(**id, domain) == DomainStatus::Active
             && domain.place.only_host().is_none_or(|host| host == origin)
     });
     let rank = |(id, domain): &(&DomainId, &Domain)| {
@@ -334,7 +336,8 @@ pub(super) fn report_reachability(
 ) -> RuleResult {
     error.iter().try_for_each(|why| form::text("error message", why, form::DETAIL_MAX))?;
     let known = draft.domain(domain)?;
-    if known.is_attached() && draft.state.domain_troubles.get(&(host, domain)) != error.as_ref() {
+    let applies = known.is_attached() && !draft.state.is_outside(host, known.data_center);
+    if applies && draft.state.domain_troubles.get(&(host, domain)) != error.as_ref() {
         draft.emit(DomainObserved { domain, name: known.name, host, trouble: error });
     }
     Ok(())

@@ -23,9 +23,11 @@ mod template;
 use self::draft::Draft;
 pub(super) use self::job::{fence, forget_host};
 use super::{Context, Decided};
-use crate::command::{Original, StorageCommand, StorageReport, VmSpecChange};
+use crate::command::{Actor, Original, StorageCommand, StorageReport, VmSpecChange};
+use crate::event::{Event, JobOwnerRecorded};
 use crate::ids::{ClusterId, DomainId, HostId};
 use crate::rejection::Rejection;
+use crate::state::INVENTORY_LEVEL;
 
 type RuleResult<T = ()> = Result<T, Rejection>;
 
@@ -74,14 +76,22 @@ pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleR
 
 pub(super) fn clone_into(
     context: &Context<'_>,
-    cluster: ClusterId,
+    cluster: Option<ClusterId>,
     name: &str,
     from: Original,
     full: bool,
     domain: Option<DomainId>,
     change: &VmSpecChange,
 ) -> RuleResult<Decided> {
-    Draft::decide(context, |draft| template::clone(draft, Some(cluster), name, from, full, domain, change).map(drop))
+    Draft::decide(context, |draft| template::clone(draft, cluster, name, from, full, domain, change).map(drop))
+}
+
+/// A failed job has deleted its product, so nothing else would tell which user may see its error.
+pub(super) fn record_job_owner(context: &Context<'_>, events: &mut Vec<Event>) {
+    let Actor::User { name, .. } = &context.request.actor else { return };
+    let ordered = events.iter().find_map(|event| if let Event::JobOrdered(e) = event { Some(e.job) } else { None });
+    let job = ordered.filter(|_| context.level() >= INVENTORY_LEVEL && context.narrow_roles().is_some());
+    events.extend(job.map(|job| JobOwnerRecorded { job, user: name.clone() }.into()));
 }
 
 fn handle_report(draft: &mut Draft<'_>, host: HostId, report: &StorageReport) -> RuleResult {

@@ -20,6 +20,8 @@ const POOLS_MAX: usize = 500;
 pub(super) fn set(draft: &mut Draft<'_>, name: &str, pool: VmPool) -> RuleResult {
     let name = new_name(Noun::Pool, name, |_| false)?;
     own_disks_of(&draft.template(pool.template)?.spec).try_for_each(|disk| job::check_free(&draft.state, disk))?;
+    let cluster = draft.state.default_cluster().ok_or(crate::rejection::Rejection::NotInitialised)?;
+    crate::decide::data_center::check_disks(&draft.state, cluster, None, &draft.template(pool.template)?.spec)?;
     if pool.size > VmPool::MAX_SIZE || pool.prestarted > pool.size {
         return Err(form::invalid(
             "size",
@@ -79,6 +81,15 @@ pub(super) fn revoke_stateless_roles(draft: &mut Draft<'_>, vm: VmId) {
         .collect();
     for event in events {
         draft.emit(event);
+    }
+    for ((principal, scope, role), ()) in draft.state.custom_grants.clone().iter() {
+        if *scope == Scope::Vm(vm) {
+            draft.emit(crate::event::CustomRoleRevoked {
+                principal: principal.clone(),
+                scope: *scope,
+                role: role.clone(),
+            });
+        }
     }
 }
 

@@ -88,7 +88,9 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
         Described::Vm { id: vm, name, spec } if !state.vms.contains(&vm) => {
             let name = free_name(&name, |name| state.vm_by_name(name).is_some());
             let spec = checked(draft, &name, &without_used_identifiers(draft, vm, &spec))?;
-            let cluster = draft.context().cluster_or_default(None)?;
+            let data_center = draft.domain(domain)?.data_center;
+            let first = state.clusters.iter().find(|(_, it)| it.data_center == data_center);
+            let cluster = draft.context().cluster_or_default(first.map(|(id, _)| *id))?;
             check_can_define(&draft.context(), vm, &spec)?;
             draft.emit(VmDefined { vm, name, cluster, spec, run_strategy: RunStrategy::Manual });
             generation::renew(draft, vm);

@@ -144,7 +144,7 @@ impl Site {
         site
     }
 
-    fn add_domain(&mut self, domain: DomainId, name: &str) {
+    pub fn add_domain(&mut self, domain: DomainId, name: &str) {
         let place = DomainPlace::Shared { path: format!("/srv/{name}") };
         let add = StorageCommand::DomainAdd { domain, name: name.to_owned(), place, secret: None, generation: 1 };
         self.cluster.root(add.into()).expect("a new domain");

@@ -110,6 +110,9 @@ pub enum DiskCommand {
     #[command(after_help = "Example:\n  quorate disk create data1 --size 100GiB")]
     Create {
         name: String,
+        /// UUID of the disk, which only a site admin may choose [default: a new one]
+        #[arg(long, value_name = "UUID")]
+        id: Option<hostd_api::inventory::ChosenId>,
         #[command(flatten)]
         disk: NewDiskArgs,
         #[command(flatten)]

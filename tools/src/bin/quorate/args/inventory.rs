@@ -1,4 +1,4 @@
-//! `quorate cluster ...`, `quorate quota ...`, and the metadata options of a VM.
+//! `quorate data-center ...`, `cluster ...`, `quota ...`, `instance-type ...`, and the metadata options of a VM.
 
 use clap::{Args, Subcommand};
 use hostd_api::cluster::MemoryPolicyPatch;
@@ -8,6 +8,67 @@ use statemachine::state::CpuModel;
 use super::{
     ClusterSchedulingArgs, MigrationArgs, Setting, labels, parse_count, parse_memory_mib, parse_model, parse_size,
 };
+
+#[derive(Debug, Subcommand)]
+pub enum DataCenterCommand {
+    /// List data centers with their clusters, storage domains and SPM
+    #[command(after_help = "Example:\n  quorate data-center list")]
+    List,
+    /// Create an empty data center
+    #[command(
+        after_help = "Example:\n  quorate data-center create east && quorate cluster create lab --data-center east"
+    )]
+    Create { name: String },
+    /// Rename a data center, or move a detached storage domain into it
+    #[command(
+        after_help = "Examples:\n  quorate data-center set Default --rename west\n  quorate data-center set east --add-storage data"
+    )]
+    #[command(group = clap::ArgGroup::new("change").required(true))]
+    Set {
+        data_center: String,
+        /// New name
+        #[arg(long, group = "change", value_name = "NAME")]
+        rename: Option<String>,
+        /// Move this detached storage domain into the data center
+        #[arg(long, group = "change", value_name = "DOMAIN")]
+        add_storage: Option<String>,
+    },
+    /// Delete a data center that has no clusters or storage domains, with its roles
+    #[command(alias = "remove", after_help = "Example:\n  quorate data-center delete east")]
+    Delete { data_center: String },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum InstanceTypeCommand {
+    /// List the built-in instance types and the site's own
+    #[command(after_help = "Example:\n  quorate instance-type list")]
+    List,
+    /// Create an instance type
+    #[command(after_help = "Example:\n  quorate instance-type create db --vcpus 8 --memory 64GiB")]
+    #[command(mut_arg("vcpus", |arg| arg.required(true)), mut_arg("memory", |arg| arg.required(true)))]
+    Create(InstanceTypeArgs),
+    /// Change an instance type; existing VMs keep their size
+    #[command(after_help = "Example:\n  quorate instance-type set db --memory 96GiB")]
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["vcpus", "memory", "description"]))]
+    Set(InstanceTypeArgs),
+    /// Delete an instance type; existing VMs keep their size
+    #[command(alias = "remove", after_help = "Example:\n  quorate instance-type delete db")]
+    Delete { name: String },
+}
+
+#[derive(Debug, Args)]
+pub struct InstanceTypeArgs {
+    pub name: String,
+    /// Number of virtual CPUs
+    #[arg(long, value_name = "N")]
+    pub vcpus: Option<u32>,
+    /// Memory: 512MiB, 2GiB
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory_mib)]
+    pub memory: Option<u64>,
+    /// One line of text; '' clears it
+    #[arg(long, value_name = "TEXT")]
+    pub description: Option<String>,
+}
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
@@ -20,6 +81,9 @@ pub enum ClusterCommand {
     )]
     Create {
         name: String,
+        /// [default: the first data center]
+        #[arg(long, value_name = "NAME")]
+        data_center: Option<String>,
         #[command(flatten)]
         settings: ClusterSettingsArgs,
     },
@@ -58,11 +122,21 @@ pub struct ClusterSettingsArgs {
     /// support [default: auto]
     #[arg(long, value_name = "MODEL", value_parser = parse_cluster_model)]
     cpu: Option<CpuModel>,
+    /// Its admins use only the networks, storage domains and templates that they have a role on, and no files or bridges
+    /// of the hosts [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    isolated: Option<bool>,
 }
 
 impl ClusterSettingsArgs {
     pub fn into_body(self, name: Option<String>) -> ClusterBody {
-        ClusterBody { name, description: self.description, cpu_model: self.cpu }
+        ClusterBody {
+            name,
+            description: self.description,
+            cpu_model: self.cpu,
+            isolated: self.isolated,
+            data_center: None,
+        }
     }
 }
 

@@ -12,6 +12,7 @@ mod inventory;
 mod network;
 mod parts;
 mod people;
+mod roles;
 mod scheduling;
 mod smbios;
 mod snapshots;
@@ -32,6 +33,7 @@ pub use inventory::*;
 pub use network::*;
 pub use parts::*;
 pub use people::*;
+pub use roles::*;
 pub use scheduling::*;
 pub use snapshots::*;
 pub use storage::*;
@@ -126,6 +128,9 @@ pub enum Command {
     /// Manage the roles of users and groups (RBAC)
     #[command(subcommand)]
     Role(RoleCommand),
+    /// Define roles from named permissions
+    #[command(subcommand)]
+    CustomRole(CustomRoleCommand),
     /// Manage LDAP, Active Directory and OpenID Connect authentication
     #[command(subcommand)]
     Directory(DirectoryCommand),
@@ -138,6 +143,12 @@ pub enum Command {
     /// Limit the vCPUs, memory and storage of clusters
     #[command(subcommand)]
     Quota(QuotaCommand),
+    /// Manage data centers: clusters that share storage domains and an SPM
+    #[command(subcommand, alias = "datacenter")]
+    DataCenter(DataCenterCommand),
+    /// Manage named VM sizes
+    #[command(subcommand)]
+    InstanceType(InstanceTypeCommand),
     /// Manage hosts
     #[command(subcommand)]
     Host(HostCommand),

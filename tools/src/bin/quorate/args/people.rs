@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
-use statemachine::state::UserRole;
+use clap::{Args, Subcommand};
 use tools::duration::parse_duration;
 
 #[derive(Debug, Subcommand)]
@@ -60,84 +59,6 @@ pub struct UserArgs {
     /// Enable the user
     #[arg(long)]
     pub enable: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum RoleCommand {
-    /// List role assignments
-    #[command(after_help = "Examples:\n  quorate role list\n  quorate role list --vm web1")]
-    List {
-        /// Show only the roles that apply to this VM
-        #[arg(long)]
-        vm: Option<String>,
-        /// The roles on this pool, which are not listed otherwise
-        #[arg(long, conflicts_with = "vm")]
-        pool: Option<String>,
-        /// The roles on this storage domain, which are not listed otherwise
-        #[arg(long, value_name = "DOMAIN", conflicts_with_all = ["vm", "pool"])]
-        storage: Option<String>,
-        /// The roles on this template, which are not listed otherwise
-        #[arg(long, conflicts_with_all = ["vm", "pool", "storage"])]
-        template: Option<String>,
-    },
-    /// Grant a role on the site, a cluster, VM, pool, storage domain or template, replacing any previous role there
-    #[command(after_help = "Examples:
-  quorate role grant admin --group 'virt admins@corp'
-  quorate role grant operator --user alice --vm web1")]
-    Grant {
-        #[arg(value_enum, ignore_case = true)]
-        role: RoleName,
-        #[command(flatten)]
-        binding: BindingArgs,
-    },
-    /// Revoke a role
-    #[command(after_help = "Example:\n  quorate role revoke --user alice --vm web1")]
-    Revoke(BindingArgs),
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub enum RoleName {
-    /// Read-only access
-    Viewer,
-    /// Also start, stop and migrate VMs, and use their serial and graphical consoles
-    Operator,
-    /// Also change the configuration
-    Admin,
-}
-
-impl From<RoleName> for UserRole {
-    fn from(name: RoleName) -> UserRole {
-        match name {
-            RoleName::Viewer => UserRole::Viewer,
-            RoleName::Operator => UserRole::Operator,
-            RoleName::Admin => UserRole::Admin,
-        }
-    }
-}
-
-#[derive(Debug, Args)]
-pub struct BindingArgs {
-    /// User: NAME, or NAME@DIRECTORY
-    #[arg(long, value_name = "NAME", required_unless_present = "group", conflicts_with = "group")]
-    pub user: Option<String>,
-    /// Group: NAME, or NAME@DIRECTORY
-    #[arg(long, value_name = "NAME")]
-    pub group: Option<String>,
-    /// On the VMs of this cluster instead of the whole site
-    #[arg(long, conflicts_with = "vm")]
-    pub cluster: Option<String>,
-    /// On this pool: an operator may take one of its VMs
-    #[arg(long, conflicts_with_all = ["cluster", "vm"])]
-    pub pool: Option<String>,
-    /// On this storage domain and the disks on it
-    #[arg(long, value_name = "DOMAIN", conflicts_with_all = ["cluster", "vm", "pool"])]
-    pub storage: Option<String>,
-    /// On all versions of this template: an operator may create VMs from it
-    #[arg(long, conflicts_with_all = ["cluster", "vm", "pool", "storage"])]
-    pub template: Option<String>,
-    /// On this VM only
-    #[arg(long)]
-    pub vm: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

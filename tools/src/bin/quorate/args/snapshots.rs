@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use hostd_api::storage::OriginalBody;
 use statemachine::state::DiskBus;
 
@@ -191,31 +191,4 @@ pub struct OriginArgs {
     /// Storage domain for the new disks
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,
-}
-
-/// The instance types of oVirt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum InstanceType {
-    /// 1 vCPU, 512 MiB
-    Tiny,
-    /// 1 vCPU, 2 GiB
-    Small,
-    /// 2 vCPUs, 4 GiB
-    Medium,
-    /// 2 vCPUs, 8 GiB
-    Large,
-    /// 4 vCPUs, 16 GiB
-    Xlarge,
-}
-
-impl InstanceType {
-    pub fn vcpus_and_mib(self) -> (u32, u64) {
-        match self {
-            InstanceType::Tiny => (1, 512),
-            InstanceType::Small => (1, 2 << 10),
-            InstanceType::Medium => (2, 4 << 10),
-            InstanceType::Large => (2, 8 << 10),
-            InstanceType::Xlarge => (4, 16 << 10),
-        }
-    }
 }

@@ -8,8 +8,8 @@ use statemachine::state::{MachineType, Nic};
 
 use super::smbios::{SmbiosOptions, parse_smbios};
 use super::{
-    CpuArgs, DuplicateArgs, FirstBootArgs, FirstBootFiles, InstanceType, MetadataArgs, MigrationArgs, OriginArgs, Os,
-    Pages, Panic, Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
+    CpuArgs, DuplicateArgs, FirstBootArgs, FirstBootFiles, MetadataArgs, MigrationArgs, OriginArgs, Os, Pages, Panic,
+    Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
     parse_memory_mib, parse_nic,
 };
 
@@ -268,6 +268,9 @@ pub struct SshArgs {
 
 #[derive(Debug, Args)]
 pub struct CreateArgs {
+    /// UUID of the VM, which only a site admin may choose [default: a new one]
+    #[arg(long, value_name = "UUID")]
+    pub id: Option<hostd_api::inventory::ChosenId>,
     /// Name, unique in the site: letters, digits, periods, -, _ and +
     #[arg(required_unless_present = "file")]
     pub name: Option<String>,
@@ -430,9 +433,9 @@ pub struct MachineArgs {
     /// Kernel command line
     #[arg(long, value_name = "TEXT")]
     pub cmdline: Option<String>,
-    /// Preset for vCPUs and memory, as in oVirt
-    #[arg(long, value_enum, value_name = "TYPE", ignore_case = true)]
-    pub instance_type: Option<InstanceType>,
+    /// Preset for vCPUs and memory: tiny, small, medium, large, xlarge, or one of `quorate instance-type list`
+    #[arg(long, value_name = "TYPE")]
+    pub instance_type: Option<String>,
     /// Number of virtual CPUs
     #[arg(long, value_name = "N")]
     pub vcpus: Option<u32>,
@@ -517,9 +520,8 @@ impl MachineArgs {
         over(&mut spec.kernel, self.kernel);
         over(&mut spec.initrd, self.initrd);
         over(&mut spec.cmdline, self.cmdline);
-        let (vcpus, mib) = self.instance_type.map(InstanceType::vcpus_and_mib).unzip();
-        over(&mut spec.vcpus, self.vcpus.or(vcpus));
-        over(&mut spec.memory_mib, self.memory.or(mib));
+        over(&mut spec.vcpus, self.vcpus);
+        over(&mut spec.memory_mib, self.memory);
         over(&mut spec.guaranteed_memory_mib, self.guaranteed_memory);
         over(&mut spec.disks, (!self.disk.is_empty()).then_some(self.disk));
         over(&mut spec.nics, (!self.nic.is_empty()).then_some(self.nic));

@@ -36,8 +36,9 @@ pub async fn run(context: &Context, command: ClusterCommand) -> Result<(), Failu
     let client = &context.client;
     match command {
         ClusterCommand::List => output::show(context.format, &client.clusters().await?),
-        ClusterCommand::Create { name, settings } => {
-            let response = client.post(&["v1", "clusters"], &settings.into_body(Some(name.clone()))).await?;
+        ClusterCommand::Create { name, data_center, settings } => {
+            let body = ClusterBody { data_center, ..settings.into_body(Some(name.clone())) };
+            let response = client.post(&["v1", "clusters"], &body).await?;
             confirm(context, &response, &format!("cluster {name} created"))?;
             output::advise(context.format, &format!("add hosts with `quorate host set HOST --cluster {name}`"));
             Ok(())

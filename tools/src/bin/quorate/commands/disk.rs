@@ -1,5 +1,6 @@
 //! `quorate disk ...`.
 
+use hostd_api::inventory::WithId;
 use hostd_api::read::{Item, List};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{
@@ -26,9 +27,10 @@ pub async fn run(context: &Context, command: DiskCommand) -> Result<(), Failure>
         DiskCommand::Show { disk } => {
             output::show(context.format, &client.get::<Item<DiskDetails>>(&["v1", "disks", &disk], &()).await?)
         }
-        DiskCommand::Create { name, disk, follow } => {
-            finish(context, &create(context, &disk.named(name.clone())).await?, follow, &format!("disk {name} created"))
-                .await
+        DiskCommand::Create { name, id, disk, follow } => {
+            let response =
+                context.client.post(&["v1", "disks"], &WithId { body: &disk.named(name.clone()), id }).await?;
+            finish(context, &response, follow, &format!("disk {name} created")).await
         }
         DiskCommand::Copy { original, name, disk, follow } => {
             let response = create(context, &DiskCreate { copy_of: Some(original), ..disk.named(name.clone()) }).await?;

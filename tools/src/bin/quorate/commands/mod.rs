@@ -8,6 +8,7 @@ mod checksum;
 mod cluster;
 mod confirmation;
 mod console;
+mod data_center;
 mod definition;
 mod device_changes;
 mod device_notes;
@@ -26,6 +27,7 @@ mod host_network;
 mod image_format;
 mod import;
 mod inbound;
+mod instance_type;
 mod job;
 mod login;
 mod lookup;
@@ -39,6 +41,7 @@ mod power;
 mod provision;
 mod recover;
 mod rehearse;
+mod role;
 mod screen;
 mod security_group;
 mod site;
@@ -152,6 +155,9 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::Network(_)
             | Command::MacPool(_)
             | Command::Quota(_)
+            | Command::DataCenter(_)
+            | Command::InstanceType(_)
+            | Command::CustomRole(_)
             | Command::SecurityGroup(_)
     ) || matches!(
         command,
@@ -193,7 +199,10 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Status => site::status(context).await,
         Command::Token(command) => token::run(context, command).await,
         Command::User(command) => people::user(context, command).await,
-        Command::Role(command) => people::role(context, command).await,
+        Command::Role(command) => role::run(context, command).await,
+        Command::CustomRole(command) => role::custom(context, command).await,
+        Command::DataCenter(command) => data_center::run(context, command).await,
+        Command::InstanceType(command) => instance_type::run(context, command).await,
         Command::Directory(command) => people::directory(context, command).await,
         Command::Site(command) => site::run(context, command).await,
         Command::Fencing(command) => power::run(context, command).await,

@@ -1,21 +1,18 @@
-//! `quorate user ...`, `role ...`, `directory ...`.
+//! `quorate user ...`, `directory ...`.
 
 use std::fs::File;
 use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hostd_api::people::{
-    DirectoryBody, PoolRoleView, RoleBinding, RoleBody, RolesQuery, UserDetails, UserPatch, UserTokenCreate,
-};
-use hostd_api::people::{DirectoryDetails, DirectoryUserReport, RoleResponse};
+use hostd_api::people::{DirectoryBody, UserDetails, UserPatch, UserTokenCreate};
+use hostd_api::people::{DirectoryDetails, DirectoryUserReport};
 use hostd_api::read::List;
-use hostd_api::storage::StorageRoleView;
 use hostd_api::write::WriteAnswer;
-use statemachine::state::{Account, Directory, DirectoryProtocol, LdapDirectory, LdapFilters, OidcProvider, UserRole};
+use statemachine::state::{Account, Directory, DirectoryProtocol, LdapDirectory, LdapFilters, OidcProvider};
 
 use super::Context;
-use crate::args::{BindingArgs, DirectoryArgs, DirectoryCommand, RoleCommand, UserArgs, UserCommand};
+use crate::args::{DirectoryArgs, DirectoryCommand, UserArgs, UserCommand};
 use crate::exit::Failure;
 use crate::wait::format_duration;
 use crate::{output, password};
@@ -80,45 +77,6 @@ fn user_patch(args: UserArgs) -> Result<(String, UserPatch), Failure> {
         password_file.as_deref().map(password::read).or_else(|| prompt.then(password::prompt_new)).transpose()?;
     let groups = group.map(|groups| groups.into_iter().filter(|name| !name.trim().is_empty()).collect());
     Ok((user, UserPatch { full_name, groups, disabled: (disable || enable).then_some(disable), password }))
-}
-
-pub async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
-    let (role, BindingArgs { user, group, cluster, pool, storage, template, vm }) = match command {
-        RoleCommand::List { pool: Some(pool), .. } => {
-            let roles: List<PoolRoleView> = context.client.get(&["v1", "pools", pool.as_str(), "roles"], &()).await?;
-            return output::show(context.format, &roles);
-        }
-        RoleCommand::List { storage: Some(name), .. } => return list_storage_roles(context, "storage", &name).await,
-        RoleCommand::List { template: Some(name), .. } => return list_storage_roles(context, "templates", &name).await,
-        RoleCommand::List { vm, .. } => {
-            return output::show(context.format, &context.client.roles(&RolesQuery { vm, at: None }).await?);
-        }
-        RoleCommand::Grant { role, binding } => (Some(UserRole::from(role)), binding),
-        RoleCommand::Revoke(binding) => (None, binding),
-    };
-    let binding = RoleBinding { role, user, group, cluster, vm };
-    let [who, what] = output::who_and_what(&binding);
-    let objects =
-        [("pools", "pool", pool), ("storage", "storage domain", storage), ("templates", "template", template)];
-    let object = objects.into_iter().find_map(|(collection, noun, name)| Some((collection, noun, name?)));
-    let (response, what): (RoleResponse, String) = match object {
-        Some((collection, noun, name)) => {
-            let body = RoleBody { role, user: binding.user, group: binding.group };
-            let result = context.client.put(&["v1", collection, name.as_str(), "roles"], &body).await?;
-            (result, format!("{noun} {name}"))
-        }
-        None => (context.client.put(&["v1", "roles"], &binding).await?, what),
-    };
-    if let Some(warning) = &response.warning {
-        output::warn(warning);
-    }
-    let has = role.map_or_else(|| "no longer has a role".to_owned(), |role| format!("is {role}"));
-    output::done(context.format, &response, &format!("{who} {has} on {what} (seq {})", response.write.seq))
-}
-
-async fn list_storage_roles(context: &Context, collection: &str, name: &str) -> Result<(), Failure> {
-    let roles: List<StorageRoleView> = context.client.get(&["v1", collection, name, "roles"], &()).await?;
-    output::show(context.format, &roles)
 }
 
 pub async fn directory(context: &Context, command: DirectoryCommand) -> Result<(), Failure> {

@@ -3,11 +3,12 @@
 
 mod resume;
 
+use hostd_api::inventory::{ChosenId, WithId};
 use hostd_api::spec::{DiskBody, VmSpecBody};
 use hostd_api::storage::{DiskCreate, DiskView, OriginalBody, VmClone};
 use hostd_api::vm::{VmCreate, VmPatch};
 use hostd_api::write::WriteAnswer;
-use statemachine::state::VmScheduling;
+use statemachine::state::{RunStrategy, VmScheduling};
 use statemachine::storage::{Allocation, DISK_PREFIX, DiskContent, ImageFormat};
 use statemachine::{Seq, decide, names};
 use tools::client::ClientError;
@@ -29,6 +30,7 @@ pub async fn create(
     mut body: VmCreate,
     origin: OriginArgs,
     is_cloud_image: bool,
+    id: Option<ChosenId>,
 ) -> Result<WriteAnswer, Failure> {
     let OriginArgs { image, checksum, size, bus, template, full, storage } = origin;
     if let Some(template) = template {
@@ -40,9 +42,15 @@ pub async fn create(
         let cluster = cluster.map(|id| id.to_string());
         check_scheduling(context, &body).await?;
         let clone = VmClone { name: body.name, from: OriginalBody::Template(template), full, storage, spec: body.spec };
-        let response: WriteAnswer =
-            context.client.post(&super::template::clones_path(cluster.as_deref()), &clone).await?;
+        let response: WriteAnswer = context
+            .client
+            .post(&super::template::clones_path(cluster.as_deref()), &WithId { body: &clone, id })
+            .await?;
         job::wait(context, response.seq).await?;
+        // A custom role may allow creating a VM, but not changing it.
+        if body.run_strategy == RunStrategy::Manual && body.scheduling.is_none() {
+            return Ok(response);
+        }
         let rest = VmPatch { run_strategy: Some(body.run_strategy), scheduling: body.scheduling, ..VmPatch::default() };
         let changed = context.client.vm_change(&clone.name, &rest).await;
         if changed.is_err() {
@@ -77,13 +85,13 @@ pub async fn create(
                 body.name
             )));
         }
-        return Ok(context.client.vm_create(&body).await?);
+        return Ok(context.client.post(&["v1", "vms"], &WithId { body: &body, id }).await?);
     }
     let device = DiskBody { id: "root".to_owned(), bus: bus.unwrap_or_default(), ..DiskBody::default() };
     body.spec.disks.get_or_insert_default().insert(0, device);
     let has_image = root.file.is_some() || root.body.copy_of.is_some();
     let note = if is_cloud_image && has_image { network::add_default_cloud_init(&mut body)? } else { None };
-    let response = with_disks(context, body, vec![root], None).await?;
+    let response = with_disks(context, body, vec![root], None, id).await?;
     note.iter().for_each(|note| crate::output::advise(context.format, note));
     Ok(response)
 }
@@ -128,6 +136,7 @@ pub async fn with_disks(
     mut body: VmCreate,
     disks: Vec<NewDisk>,
     variables: Option<NewDisk>,
+    vm_id: Option<ChosenId>,
 ) -> Result<WriteAnswer, Failure> {
     let name = names::vm(&body.name).map_err(|why| Failure::Local(format!("invalid VM name: {why}")))?;
     let disk_name =
@@ -163,7 +172,8 @@ pub async fn with_disks(
             };
             body.spec.uefi_variables = Some(format!("{DISK_PREFIX}{id}"));
         }
-        let defined = vm.insert(context.client.vm_create(&body).await?);
+        let defined =
+            vm.insert(context.client.post::<WriteAnswer>(&["v1", "vms"], &WithId { body: &body, id: vm_id }).await?);
         // Wait for the job that creates the UEFI variables.
         job::wait(context, defined.seq).await?;
         for (response, new) in announced.iter().zip(&disks) {

@@ -89,7 +89,9 @@ pub async fn run(context: &Context, command: VmCommand) -> Result<(), Failure> {
     }
 }
 
-async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
+async fn create(context: &Context, mut args: CreateArgs) -> Result<(), Failure> {
+    super::instance_type::apply(context, &mut args.machine).await?;
+    let chosen_id = args.id;
     let (start_it, wait, origin) = (args.start, args.wait, args.origin.clone());
     let is_from_template = origin.template.is_some();
     let cluster = args.cluster.clone();
@@ -108,7 +110,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     if let Some(typed) = cluster {
         body.cluster = Some(cluster::resolve(context, &typed).await?);
     }
-    let created = provision::create(context, body.clone(), origin, adds_cloud_init).await;
+    let created = provision::create(context, body.clone(), origin, adds_cloud_init, chosen_id).await;
     let response = device_notes::annotate(context, &body.spec, created).await?;
     // Use the ID, so that a concurrent rename cannot make the next requests reach another VM.
     let id = response.id.clone().unwrap_or_else(|| body.name.clone());
@@ -179,7 +181,8 @@ fn definition(args: CreateArgs) -> Result<VmCreate, Failure> {
     }
 }
 
-async fn change(context: &Context, args: ChangeArgs) -> Result<(), Failure> {
+async fn change(context: &Context, mut args: ChangeArgs) -> Result<(), Failure> {
+    super::instance_type::apply(context, &mut args.machine).await?;
     let machine = &args.machine;
     machine_type::check_options(machine)?;
     let (mut parts, mut name) = (VmSpecBody::default(), args.vm.clone());

@@ -51,8 +51,8 @@ impl Names {
     /// Records the name from an event that creates or renames an entity.
     fn learn_from(&mut self, event: &EventView) {
         let name = match event.kind.as_str() {
-            "SiteInitialised" | "DataCenterCreated" | "ClusterCreated" | "ClusterChanged" | "VmDefined"
-            | "VmRenamed" => event.data.get("name"),
+            "SiteInitialised" | "DataCenterCreated" | "DataCenterChanged" | "ClusterCreated" | "ClusterChanged"
+            | "VmDefined" | "VmRenamed" => event.data.get("name"),
             "HostJoined" => event.data.get("candidate").and_then(|candidate| candidate.get("name")),
             _ => None,
         };

@@ -71,7 +71,7 @@ fn named(noun: &str, name: Option<&str>) -> Option<String> {
 }
 
 /// `user alice@corp`, `vm web1`.
-pub fn who_and_what(binding: &RoleBinding) -> [String; 2] {
+fn who_and_what(binding: &RoleBinding) -> [String; 2] {
     let who = named("user", binding.user.as_deref()).or_else(|| named("group", binding.group.as_deref()));
     let what = named("vm", binding.vm.as_deref()).or_else(|| named("cluster", binding.cluster.as_deref()));
     [who.unwrap_or_default(), what.unwrap_or_else(|| "the site".to_owned())]

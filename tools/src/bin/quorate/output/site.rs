@@ -105,6 +105,7 @@ impl Show for List<ClusterView> {
             "BALANCE",
             "HA RESERVATION",
             "MEMORY",
+            "ISOLATED",
             "DESCRIPTION",
         ]);
         for cluster in &self.items {
@@ -122,6 +123,7 @@ impl Show for List<ClusterView> {
                 yes_no(cluster.scheduling.balance).to_owned(),
                 yes_no(cluster.scheduling.ha_reservation).to_owned(),
                 memory_policy(cluster),
+                yes_no(cluster.settings.isolated).to_owned(),
                 cluster.settings.description.clone(),
             ]);
         }

@@ -1,0 +1,253 @@
+//! Every route of the API, as seen by a tenant of an isolated cluster and by the holder of a custom role.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::body::Body;
+use axum::http::{Method, Request, StatusCode};
+use futures::StreamExt;
+use serde_json::{Value, json};
+use statemachine::state::Permission;
+
+use crate::test_host::{Answered, DEADLINE, TestHost, root, stranger};
+
+struct Site(TestHost);
+
+impl Site {
+    /// Sends a request as root, and waits for its jobs.
+    async fn set_up(&self, method: Method, path: &str, body: Value) -> Value {
+        let (status, response) = self.0.request(root(), method, path, &[], &body.to_string()).await;
+        assert_eq!(status, StatusCode::OK, "{path}: {response}");
+        self.wait_for_jobs().await;
+        response
+    }
+
+    async fn wait_for_jobs(&self) {
+        let mut fold = self.0.daemon.host().unwrap().member.node().watch_fold();
+        tokio::time::timeout(DEADLINE, fold.wait_for(|it| it.state.jobs.is_empty())).await.unwrap().unwrap();
+    }
+
+    /// Creates a user, and returns their `Authorization` header.
+    async fn user(&self, name: &str) -> String {
+        self.set_up(Method::PATCH, &format!("/v1/users/{name}"), json!({})).await;
+        let created = self.set_up(Method::POST, &format!("/v1/users/{name}/tokens"), json!({"ttl_ms": 600_000})).await;
+        format!("Bearer {}", created["token"].as_str().unwrap())
+    }
+
+    async fn grant(&self, user: &str, role: &str, scope: &str, object: Option<&str>) {
+        let body = json!({"user": user, "role": role, "scope": scope, "object": object});
+        self.set_up(Method::POST, "/v1/role-assignments", body).await;
+    }
+
+    async fn call(&self, bearer: &str, method: &str, path: &str, body: &Value) -> Answered {
+        let method = method.to_uppercase().parse().unwrap();
+        self.0.request(stranger(), method, path, &[("authorization", bearer)], &body.to_string()).await
+    }
+
+    /// The method and path of every operation, except those of sessions, which would sign the caller out.
+    async fn routes(&self) -> Vec<(String, String)> {
+        let (_, description) = self.0.get("/v1/openapi.json").await;
+        let paths =
+            description["paths"].as_object().unwrap().iter().filter(|(path, _)| !path.starts_with("/v1/session"));
+        paths
+            .flat_map(|(path, item)| item.as_object().unwrap().keys().map(move |method| (method.clone(), path.clone())))
+            .collect()
+    }
+
+    /// Gives a user an isolated cluster and the shared domain. The user then creates a disk and a VM, and root a template.
+    /// All of these have the user's name.
+    async fn tenant(&self, name: &str) -> String {
+        let bearer = self.user(name).await;
+        self.set_up(Method::POST, "/v1/clusters", json!({"name": name, "isolated": true})).await;
+        self.set_up(Method::PUT, &format!("/v1/clusters/{name}/quota"), json!({"vcpus": 4})).await;
+        self.set_up(Method::POST, "/v1/security-groups", json!({"name": name})).await;
+        self.grant(name, "admin", "cluster", Some(name)).await;
+        self.grant(name, "operator", "storage", Some("shared")).await;
+        let spec = json!({"machine": "q-bios-1", "disks": [{"id": "root", "path": format!("disk:{name}")}]});
+        for (path, body) in [
+            ("/v1/disks".to_owned(), json!({"name": name, "bytes": 1 << 20})),
+            ("/v1/disks".to_owned(), json!({"name": format!("{name}-spare"), "bytes": 1 << 20})),
+            ("/v1/vms".to_owned(), json!({"name": name, "spec": spec})),
+            (format!("/v1/vms/{name}/snapshots"), json!({"name": name})),
+        ] {
+            let (status, response) = self.call(&bearer, "post", &path, &body).await;
+            assert_eq!(status, StatusCode::OK, "{path}: {response}");
+            self.wait_for_jobs().await;
+        }
+        self.set_up(Method::POST, "/v1/templates", json!({"name": name, "from": {"vm": name}})).await;
+        self.grant(name, "operator", "template", Some(name)).await;
+        bearer
+    }
+
+    async fn first_rows(&self, bearer: &str) -> String {
+        let request = Request::get("/v1/rows").header("authorization", bearer).body(Body::empty()).unwrap();
+        let (mut frames, mut rows) =
+            (self.0.send(stranger(), request).await.into_body().into_data_stream(), String::new());
+        while !rows.contains("event: synced") {
+            rows += str::from_utf8(&frames.next().await.unwrap().unwrap()).unwrap();
+        }
+        rows
+    }
+}
+
+/// `path` with `name` for each parameter that `numbers` lacks.
+fn fill(path: &str, name: &str, numbers: &[(&str, String)]) -> String {
+    let parts = path.split('/').map(|part| match numbers.iter().find(|(key, _)| *key == part) {
+        Some((_, value)) => value,
+        None if part.starts_with('{') => name,
+        None => part,
+    });
+    parts.collect::<Vec<_>>().join("/")
+}
+
+#[tokio::test]
+async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
+    let site = Site(TestHost::first("h1").await);
+    let path = site.0.directory.path().join("shared");
+    std::fs::create_dir(&path).unwrap();
+    site.set_up(Method::POST, "/v1/storage", json!({"name": "shared", "place": {"shared": {"path": path}}})).await;
+    let (ann, canary) = (site.tenant("ann").await, site.tenant("canary").await);
+    let views = ["vms", "disks", "jobs", "templates", "clusters", "quotas", "vms/canary/snapshots"];
+    let seen_by_canary = async || {
+        let mut items = Vec::new();
+        for view in views {
+            items.push(site.call(&canary, "get", &format!("/v1/{view}"), &json!({})).await.1["items"].take());
+        }
+        items
+    };
+    let before = seen_by_canary().await;
+    assert!(before.iter().all(|items| items.to_string().contains("canary")), "{before:#?}");
+
+    // Requests name the objects by id, so the word can only come from the site.
+    let id = |list: usize, key: &str| before[list][0][key].to_string().replace('"', "");
+    let ids = [
+        ("{vm}", id(0, "id")),
+        ("{disk}", id(1, "id")),
+        ("{job}", id(2, "id")),
+        ("{template}", id(3, "id")),
+        ("{cluster}", id(4, "id")),
+        ("{domain}", "shared".to_owned()),
+        ("{host}", "h1".to_owned()),
+        ("{port}", "22".to_owned()),
+    ];
+    let (vm, disk, template) = (id(0, "id"), id(1, "id"), id(3, "id"));
+    let mut requests: Vec<(String, String, Value)> = site
+        .routes()
+        .await
+        .into_iter()
+        .filter(|(_, path)| path != "/v1/rows")
+        .map(|(method, path)| (method, fill(&path, "x", &ids), json!({})))
+        .collect();
+    let cluster: u64 = id(4, "id").parse().unwrap();
+    let writes = [
+        (
+            "patch",
+            "/v1/vms/ann".to_owned(),
+            json!({"plug": {"disks": [{"id": "d", "path": format!("disk:{disk}"), "read_only": true}]}}),
+        ),
+        (
+            "patch",
+            "/v1/vms/ann".to_owned(),
+            json!({"plug": {"disks": [{"id": "d", "path": format!("disk:{}", before[1][1]["id"].as_str().unwrap())}]}}),
+        ),
+        ("patch", "/v1/vms/ann".to_owned(), json!({"spec": {"cdroms": [path.join("any")]}})),
+        ("patch", "/v1/vms/ann".to_owned(), json!({"spec": {"smbios": {"uuid": vm}}})),
+        ("put", "/v1/vms/ann/cluster".to_owned(), json!({"cluster": cluster.to_string()})),
+        (
+            "post",
+            "/v1/vms".to_owned(),
+            json!({"name": "a", "cluster": cluster, "spec": {"machine": "q-bios-1", "cdroms": [""]}}),
+        ),
+        ("post", "/v1/clones".to_owned(), json!({"name": "a", "from": {"vm": vm}})),
+        ("post", "/v1/clones".to_owned(), json!({"name": "a", "from": {"template": template}})),
+        ("post", "/v1/disks".to_owned(), json!({"name": "a", "copy_of": disk})),
+        ("post", format!("/v1/disks/{disk}/resize"), json!({"bytes": 4 << 20})),
+        ("post", format!("/v1/disks/{disk}/move"), json!({"storage": "shared"})),
+    ];
+    for (method, path, body) in &writes {
+        let (status, response) = site.call(&ann, method, path, body).await;
+        let is_about_the_body = response.to_string().contains("invalid request body");
+        assert!(status.is_client_error() && !is_about_the_body, "{method} {path} {body}: {response}");
+    }
+    requests.extend(writes.map(|(method, path, body)| (method.to_owned(), path, body)));
+    requests.extend(
+        ["name=*", "cluster=c*", "name!=ann"]
+            .map(|search| ("get".to_owned(), format!("/v1/vms?search={search}"), json!({}))),
+    );
+    for (method, path, body) in requests {
+        let (_, response) = site.call(&ann, &method, &path, &body).await;
+        assert!(!response.to_string().contains("canary"), "{method} {path}: {response}");
+    }
+    let rows = site.first_rows(&ann).await;
+    assert!(rows.contains("ann") && !rows.contains("canary"), "{rows}");
+    assert_eq!(seen_by_canary().await, before);
+}
+
+#[tokio::test]
+async fn each_permission_opens_only_its_own_routes() {
+    let site = Site(TestHost::first("h1").await);
+    site.set_up(Method::POST, "/v1/vms", json!({"name": "x", "spec": {"kernel": "/images/k"}})).await;
+    let ann = site.user("ann").await;
+    site.set_up(Method::POST, "/v1/custom-roles/own", json!({"permissions": ["vm.power"]})).await;
+    site.grant("ann", "viewer", "site", None).await;
+    let mut routes = site.routes().await;
+    routes.retain(|(_, path)| !["/v1/rows", "/v1/events"].contains(&path.as_str()));
+    // A route checks the permission before it reads the body, so this body reaches the check and changes nothing.
+    let denied = async |routes: &[(String, String)]| {
+        let mut denied = BTreeSet::new();
+        for (method, path) in routes {
+            let target = fill(path, "x", &[("{host}", "h1".to_owned()), ("{port}", "22".to_owned())]);
+            let body = if path.ends_with("/agent/exec") {
+                json!({"path": "/bin/id"})
+            } else if path.contains("/agent/") {
+                json!({})
+            } else {
+                json!({"unknown": 1})
+            };
+            if site.call(&ann, method, &target, &body).await.0 == StatusCode::FORBIDDEN {
+                denied.insert((method.clone(), path.clone()));
+            }
+        }
+        denied
+    };
+    let to_viewer = denied(&routes).await;
+    let closed: Vec<_> = to_viewer.iter().cloned().collect();
+    site.grant("ann", "own", "site", None).await;
+    let mut opened = BTreeMap::new();
+    for (_, name, _) in Permission::ALL {
+        site.set_up(Method::PATCH, "/v1/custom-roles/own", json!({"permissions": [name]})).await;
+        let short = |(method, path): &(String, String)| {
+            format!("{method} {}", path.replace("/v1/", "").replace("vms/{vm}/", ""))
+        };
+        opened.insert(name, to_viewer.difference(&denied(&closed).await).map(short).collect::<Vec<_>>().join(", "));
+    }
+    // The routes that create VMs and disks leave the check to the state machine, whose own tests cover them.
+    let expected = [
+        (
+            "vm.power",
+            "post agent/reboot, post pause, post reboot, post reset, post resume, post start, post stop, post suspend",
+        ),
+        ("vm.migrate", "post cancel-migration, post migrate"),
+        ("vm.console", "get console, get picture, get screen"),
+        ("vm.connect", "get ports/{port}"),
+        ("vm.agent", "post agent/exec, post agent/freeze, post agent/set-time, post agent/thaw"),
+        (
+            "vm.snapshot",
+            "delete snapshot-schedule, delete snapshots/{snapshot}, post snapshots, post snapshots/{snapshot}/restore, put snapshot-schedule",
+        ),
+        (
+            "vm.edit",
+            "patch vms/{vm}, patch metadata, patch nics/{nic}, post memory, post run-once, put nics/{nic}/link",
+        ),
+        ("vm.create", ""),
+        ("vm.delete", "delete vms/{vm}"),
+        ("disk.manage", ""),
+        ("template.manage", "post templates"),
+        (
+            "security-group.manage",
+            "delete security-groups/{group}, patch security-groups/{group}, post security-groups",
+        ),
+        ("host.maintenance", "post hosts/{host}/activate, post hosts/{host}/call-back, post hosts/{host}/maintenance"),
+        ("host.power", "post hosts/{host}/power"),
+    ];
+    assert_eq!(opened, expected.map(|(name, routes)| (name, routes.to_owned())).into());
+}

@@ -1,0 +1,92 @@
+//! Defines custom roles, and grants them to users and groups.
+
+use std::collections::BTreeSet;
+
+use super::context::found;
+use super::{Context, Decided, form, metadata, people};
+use crate::event::{CustomRoleDefined, CustomRoleGranted, CustomRoleRemoved, CustomRoleRevoked};
+use crate::names;
+use crate::rejection::{Noun, Rejection};
+use crate::state::{CustomRole, Permission, Principal, Scope, UserRole};
+
+const CUSTOM_ROLES_MAX: usize = 256;
+
+pub(super) fn set(
+    context: &Context<'_>,
+    name: &str,
+    is_new: bool,
+    description: Option<&str>,
+    permissions: Option<&BTreeSet<Permission>>,
+) -> Result<Decided, Rejection> {
+    let (name, roles) = (stored_name(name)?, &context.state.custom_roles);
+    let before = match roles.get(&name) {
+        Some(_) if is_new => return Err(Rejection::NameTaken { noun: Noun::CustomRole, name }),
+        None if is_new && roles.len() >= CUSTOM_ROLES_MAX => {
+            return Err(form::invalid("role", format!("a site can have at most {CUSTOM_ROLES_MAX} custom roles")));
+        }
+        None if is_new => CustomRole::default(),
+        known => found(known, Noun::CustomRole, &name)?.clone(),
+    };
+    let definition = CustomRole {
+        description: description.unwrap_or(&before.description).to_owned(),
+        permissions: permissions.unwrap_or(&before.permissions).clone(),
+    };
+    form::text("description", &definition.description, metadata::DESCRIPTION_MAX)?;
+    if definition.permissions.is_empty() {
+        return Err(form::invalid("permissions", "a role needs at least one; for read access alone, grant viewer"));
+    }
+    Ok(if definition == before { Decided::nothing() } else { Decided::one(CustomRoleDefined { name, definition }) })
+}
+
+pub(super) fn remove(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
+    let name = known_name(context, name)?;
+    match context.state.custom_grants.iter().find(|((_, _, role), _)| *role == name) {
+        Some(((principal, ..), _)) => {
+            let why = format!("{} still has the role {name}; revoke it first", principal.account());
+            Err(form::invalid("role", why))
+        }
+        None => Ok(Decided::one(CustomRoleRemoved { name })),
+    }
+}
+
+/// Unlike built-in roles, a principal can have several custom roles on one scope.
+pub(super) fn grant(
+    context: &Context<'_>,
+    role: &str,
+    principal: &Principal,
+    scope: Scope,
+    is_granted: bool,
+) -> Result<Decided, Rejection> {
+    let role = known_name(context, role)?;
+    people::check_assignment(context, principal, scope)?;
+    if !matches!(scope, Scope::Site | Scope::DataCenter(_) | Scope::Cluster(_) | Scope::Vm(_)) {
+        return Err(form::invalid("role", "a custom role applies to the site, a data center, a cluster or a VM"));
+    }
+    let principal = principal.clone();
+    match (context.state.custom_grants.contains(&(principal.clone(), scope, role.clone())), is_granted) {
+        (true, true) => Ok(Decided::nothing()),
+        (true, false) => Ok(Decided::one(CustomRoleRevoked { principal, scope, role })),
+        (false, true) => {
+            people::new_assignment(context, &principal.clone(), CustomRoleGranted { principal, scope, role }.into())
+        }
+        (false, false) => {
+            let why = format!("{} does not have the role {role} on {}", principal.account(), scope.in_words());
+            Err(form::invalid("role", why))
+        }
+    }
+}
+
+fn known_name(context: &Context<'_>, typed: &str) -> Result<String, Rejection> {
+    let name = stored_name(typed)?;
+    found(context.state.custom_roles.get(&name), Noun::CustomRole, &name).map(|_| name)
+}
+
+fn stored_name(typed: &str) -> Result<String, Rejection> {
+    let name = names::vm(&typed.to_lowercase()).map_err(|why| form::invalid("role name", why))?;
+    match [UserRole::Viewer, UserRole::Operator, UserRole::Admin].iter().any(|role| role.to_string() == name) {
+        true => {
+            Err(form::invalid("role name", format!("{name} is built in, and cannot be changed; choose another name")))
+        }
+        false => Ok(name),
+    }
+}

@@ -1,0 +1,155 @@
+//! Data centers. Each has its own clusters, storage domains and SPM, and its hosts connect only to its own domains.
+
+use std::collections::BTreeSet;
+
+use super::context::found;
+use super::{Context, Decided, HOSTS_MAX, cluster, form};
+use crate::command::{Actor, Command, StorageCommand};
+use crate::event::{DataCenterChanged, DataCenterCreated, DataCenterRemoved, DomainDefined, Event};
+use crate::evolve::{At, evolve};
+use crate::ids::{ClusterId, DataCenterId, DomainId, HostId};
+use crate::rejection::{Noun, Rejection};
+use crate::state::{State, VmSpec};
+use crate::storage::{Domain, DomainPhase, disks_of};
+
+pub(super) fn create(context: &Context<'_>, name: &str) -> Result<Decided, Rejection> {
+    if context.state.data_centers.len() >= HOSTS_MAX {
+        return Err(form::invalid("data center", format!("a site can have at most {HOSTS_MAX} data centers")));
+    }
+    let data_center = DataCenterId(context.seq.0);
+    let name = checked_name(context, data_center, name)?;
+    // Older hosts assume one data center. The second event has the feature level that keeps them from getting another.
+    let created = DataCenterCreated { data_center, name: name.clone() };
+    Ok(Decided::many(vec![created.into(), DataCenterChanged { data_center, name }.into()]))
+}
+
+pub(super) fn rename(context: &Context<'_>, data_center: DataCenterId, name: &str) -> Result<Decided, Rejection> {
+    let name = checked_name(context, data_center, name)?;
+    match context.data_center(data_center)?.name == name {
+        true => Ok(Decided::nothing()),
+        false => Ok(Decided::one(DataCenterChanged { data_center, name })),
+    }
+}
+
+fn checked_name(context: &Context<'_>, data_center: DataCenterId, typed: &str) -> Result<String, Rejection> {
+    let others = context.state.data_centers.iter().filter(|(id, _)| **id != data_center);
+    cluster::unique_name(Noun::DataCenter, typed, others.map(|(_, other)| &other.name))
+}
+
+pub(super) fn remove(context: &Context<'_>, data_center: DataCenterId) -> Result<Decided, Rejection> {
+    let (state, name) = (context.state, context.data_center(data_center)?.name.clone());
+    let why = if let Some(cluster) = state.clusters.values().find(|it| it.data_center == data_center) {
+        format!("it still has cluster {0}; run `quorate cluster delete {0}`", cluster.name)
+    } else if let Some(domain) = state.domains.values().find(|it| it.data_center == data_center) {
+        format!("it still has storage domain {}; move or delete that domain", domain.name)
+    } else {
+        return Ok(Decided::one(DataCenterRemoved { data_center, name }));
+    };
+    Err(Rejection::StorageState { noun: Noun::DataCenter, name, why })
+}
+
+/// Detaching has ended all jobs and metadata writes, so the SPMs of the two data centers never both write the domain.
+pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCenterId) -> Result<Decided, Rejection> {
+    let known = found(context.state.domains.get(&domain), Noun::Domain, domain)?;
+    context.data_center(to)?;
+    let why = if known.data_center == to {
+        return Ok(Decided::nothing());
+    } else if known.place.only_host().is_some() {
+        "a local domain is always in the data center of its host".to_owned()
+    } else if known.phase != DomainPhase::Detached {
+        format!("it must be detached to change its data center; run `quorate storage detach {}`", known.name)
+    } else {
+        return Ok(Decided::one(DomainDefined { domain, definition: Domain { data_center: to, ..known.clone() } }));
+    };
+    Err(Rejection::StorageState { noun: Noun::Domain, name: known.name.clone(), why })
+}
+
+/// The further events of a host that enters a cluster of `to`: its empty local domains follow it.
+pub(super) fn move_host(context: &Context<'_>, host: HostId, to: DataCenterId) -> Result<Vec<Event>, Rejection> {
+    let (state, name) = (context.state, context.host(host)?.name.clone());
+    let local = || state.domains.iter().filter(|(_, domain)| domain.place.only_host() == Some(host));
+    let is_used = |id: &DomainId| {
+        state.disks.values().any(|it| it.domain == *id) || state.volumes.values().any(|it| it.domain == *id)
+    };
+    let why = if !state.is_outside(host, to) {
+        return Ok(Vec::new());
+    } else if state.data_centers.values().any(|it| it.spm.is_some_and(|spm| spm.host == host)) {
+        format!("it cannot change its data center while it is the SPM; run `quorate host maintenance {name} --wait`")
+    } else if state.attempts.values().any(|attempt| attempt.host == host) {
+        "it cannot change its data center while it runs a storage job; see `quorate job list`".to_owned()
+    } else if let Some((_, domain)) = local().find(|(id, _)| is_used(id)) {
+        format!(
+            "it cannot change its data center while its local domain {} has disks; move or delete them",
+            domain.name
+        )
+    } else {
+        let moved = |(id, domain): (&DomainId, &Domain)| {
+            DomainDefined { domain: *id, definition: Domain { data_center: to, ..domain.clone() } }.into()
+        };
+        return Ok(local().map(moved).collect());
+    };
+    Err(Rejection::HostState { name, why })
+}
+
+/// Rejects events that give a VM a disk of another data center, or that order a job across two. It looks at the result,
+/// so it covers every command without a rule of its own.
+pub(super) fn check(context: &Context<'_>, events: &[Event]) -> Result<(), Rejection> {
+    let Context { state, request, .. } = context;
+    // An import recovers what exists, and hosts only finish what was accepted before.
+    let is_import =
+        matches!(&request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
+    if state.data_centers.len() == 1 || is_import || matches!(request.actor, Actor::Host(_)) {
+        return Ok(());
+    }
+    let mut after = (*state).clone();
+    events.iter().for_each(|event| evolve(&mut after, event, At { seq: context.seq, at_ms: context.stamp.at_ms }));
+    for event in events {
+        let (vm, before) = match event {
+            Event::VmDefined(e) => (e.vm, None),
+            Event::VmClusterChanged(e) => (e.vm, None),
+            Event::VmSpecChanged(e) => (e.vm, state.vms.get(&e.vm).map(|vm| &*vm.spec)),
+            Event::JobOrdered(e) => {
+                check_job(&after, &e.definition.domains)?;
+                continue;
+            }
+            _ => continue,
+        };
+        after.vms.get(&vm).map_or(Ok(()), |vm| check_disks(&after, vm.cluster, before, &vm.spec))?;
+    }
+    Ok(())
+}
+
+/// Disks that `before` has are accepted, so that a VM whose domain has moved can still be changed.
+pub(super) fn check_disks(
+    state: &State,
+    cluster: ClusterId,
+    before: Option<&VmSpec>,
+    spec: &VmSpec,
+) -> Result<(), Rejection> {
+    let added = disks_of(spec).filter(|disk| before.is_none_or(|before| disks_of(before).all(|old| old != *disk)));
+    let mut placed =
+        added.filter_map(|id| state.disks.get(&id)).filter_map(|disk| Some((disk, state.domains.get(&disk.domain)?)));
+    match placed.find(|(_, domain)| Some(domain.data_center) != state.data_center_of(cluster)) {
+        Some((disk, domain)) => {
+            let why = format!(
+                "it is on storage domain {}, in another data center than the VM's cluster; choose a storage domain and \
+                 a cluster of one data center",
+                domain.name
+            );
+            Err(Rejection::StorageState { noun: Noun::Disk, name: disk.name.clone(), why })
+        }
+        None => Ok(()),
+    }
+}
+
+fn check_job(state: &State, domains: &BTreeSet<DomainId>) -> Result<(), Rejection> {
+    let mut domains = domains.iter().filter_map(|id| state.domains.get(id));
+    let Some(first) = domains.next() else { return Ok(()) };
+    let Some(other) = domains.find(|other| other.data_center != first.data_center) else { return Ok(()) };
+    let why = format!(
+        "it is in another data center than {}, so no host can copy between them; download and upload the disk, or move \
+         a whole domain",
+        first.name
+    );
+    Err(Rejection::StorageState { noun: Noun::Domain, name: other.name.clone(), why })
+}

@@ -1,0 +1,43 @@
+//! The tables of data centers and instance types.
+
+use hostd_api::data_center::DataCenterView;
+use hostd_api::instance_type::InstanceTypeView;
+use hostd_api::read::List;
+use statemachine::storage::{MIB, size_in_words};
+
+use super::Show;
+use super::table::{Table, or_dash};
+
+impl Show for List<DataCenterView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["NAME", "ID", "HOSTS", "SPM", "CLUSTERS", "STORAGE DOMAINS"]);
+        let joined = |names: &[String]| or_dash((!names.is_empty()).then(|| names.join(", ")));
+        for DataCenterView { id, name, clusters, storage, hosts, spm } in &self.items {
+            table.row(vec![
+                name.clone(),
+                id.to_string(),
+                hosts.to_string(),
+                or_dash(spm.as_ref()),
+                joined(clusters),
+                joined(storage),
+            ]);
+        }
+        table.render()
+    }
+}
+
+impl Show for List<InstanceTypeView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["NAME", "VCPUS", "MEMORY", "DESCRIPTION"]);
+        for InstanceTypeView { name, description, vcpus, memory_mib, built_in } in &self.items {
+            let description = Some(if *built_in { "built in" } else { description }).filter(|text| !text.is_empty());
+            table.row(vec![
+                name.clone(),
+                vcpus.to_string(),
+                size_in_words(memory_mib.saturating_mul(MIB)),
+                or_dash(description),
+            ]);
+        }
+        table.render()
+    }
+}

@@ -1,0 +1,61 @@
+//! The tables of role assignments, custom roles and permissions.
+
+use hostd_api::read::List;
+use hostd_api::role::{CustomRoleView, PermissionView, RoleAssignment, ScopeKind};
+
+use super::Show;
+use super::table::{Table, or_dash};
+
+/// `user alice@corp`, `vm web1`.
+pub fn holder_and_object(assignment: &RoleAssignment) -> [String; 2] {
+    let RoleAssignment { user, group, scope, object, .. } = assignment;
+    let user = user.as_ref().map(|name| format!("user {name}"));
+    let holder = user.or_else(|| group.as_ref().map(|name| format!("group {name}"))).unwrap_or_default();
+    let noun = match scope {
+        ScopeKind::Site => return [holder, "the site".to_owned()],
+        ScopeKind::DataCenter => "data center",
+        ScopeKind::Cluster => "cluster",
+        ScopeKind::Vm => "vm",
+        ScopeKind::Pool => "pool",
+        ScopeKind::Storage => "storage domain",
+        ScopeKind::Template => "template",
+        ScopeKind::Network => "network",
+    };
+    [holder, format!("{noun} {}", object.as_deref().unwrap_or_default())]
+}
+
+impl Show for List<RoleAssignment> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["WHO", "ROLE", "ON"]);
+        for assignment in &self.items {
+            let [holder, object] = holder_and_object(assignment);
+            table.row(vec![holder, or_dash(assignment.role.as_ref()), object]);
+        }
+        table.render()
+    }
+}
+
+impl Show for List<CustomRoleView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["NAME", "PERMISSIONS", "DESCRIPTION"]);
+        for CustomRoleView { name, description, permissions } in &self.items {
+            let permissions: Vec<String> = permissions.iter().map(ToString::to_string).collect();
+            table.row(vec![
+                name.clone(),
+                permissions.join(", "),
+                or_dash(Some(description).filter(|it| !it.is_empty())),
+            ]);
+        }
+        table.render()
+    }
+}
+
+impl Show for List<PermissionView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["PERMISSION", "ALLOWS"]);
+        for PermissionView { name, description } in &self.items {
+            table.row(vec![name.to_string(), description.clone()]);
+        }
+        table.render()
+    }
+}
