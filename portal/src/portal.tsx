@@ -18,6 +18,7 @@ import { NetworkPage } from "./pages/network.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
 import { NotFoundPage } from "./pages/not-found.tsx";
 import { Overview } from "./pages/overview.tsx";
+import { InstanceTypesPage } from "./pages/instance-types.tsx";
 import { PoolsPage } from "./pages/pools.tsx";
 import { SecurityGroupPage } from "./pages/security-group.tsx";
 import { SecurityGroupsPage } from "./pages/security-groups.tsx";
@@ -101,6 +102,7 @@ function Pages() {
       <Route path="/hosts/:host">{({ host }) => <HostPage key={host} host={decodeURIComponent(host)} />}</Route>
       <Route path={CLUSTERS_PAGE} component={ClustersPage} />
       <Route path="/pools" component={PoolsPage} />
+      <Route path="/instance-types" component={InstanceTypesPage} />
       <Route path="/affinity-groups" component={AffinityGroupsPage} />
       <Route path="/rehearse" component={SimulatePage} />
       <Route path="/networks" component={NetworksPage} />

@@ -1,5 +1,7 @@
 // Users, roles and directories as hosts list them (`hostd/api/src/people.rs`).
 
+import type { Schema } from "./schemas.ts";
+
 export const ROLES = ["viewer", "operator", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
@@ -11,21 +13,19 @@ export interface UserView {
   has_password: boolean;
 }
 
-/** A role of a user or group, scoped to a VM, a cluster or, if neither is set, the site. */
-export interface RoleBinding {
-  role: Role;
-  user?: string | null;
-  group?: string | null;
-  cluster?: string | null;
-  vm?: string | null;
+export type Permission = Schema<"Permission">;
+export type CustomRoleView = Schema<"CustomRoleView">;
+export type RoleAssignment = Schema<"RoleAssignment">;
+export type ScopeKind = Schema<"ScopeKind">;
+
+/** A built-in or custom role of a user or group. At most one object is set; without any, the role is on the site. */
+export type RoleBinding = { role: string } & Partial<Record<"user" | "group" | Exclude<ScopeKind, "site">, string | null>>;
+
+export function bindingOf({ role, user, group, scope, object }: RoleAssignment): RoleBinding {
+  return { role: role ?? "", user: user ?? null, group: group ?? null, ...(scope !== "site" && { [scope]: object }) };
 }
 
-/** Events and `/v1/storage-roles` also have roles on pools, storage domains and templates, which `/v1/roles` leaves out. */
-export interface ScopedRoleBinding extends RoleBinding {
-  pool?: string | null;
-  storage?: string | null;
-  template?: string | null;
-}
+export const isBuiltIn = (role: string): role is Role => ROLES.some((it) => it === role);
 
 export interface DirectoryView {
   name: string;

@@ -7,30 +7,23 @@ import { useItem } from "../item.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
-import { type Role, ROLES, type ScopedRoleBinding, type UserView } from "../users.ts";
+import { bindingOf, type CustomRoleView, isBuiltIn, type RoleAssignment, ROLES, type ScopeKind, type UserView } from "../users.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
 import { useDryRun } from "./dry-run.tsx";
 
-/** The API collections whose members have a separate `roles` route. */
-const COLLECTIONS = { storage: "storage", template: "templates", pool: "pools" } as const;
-const STORAGE_SCOPES = ["storage", "template", "pool"] as const;
-type Scope = "vm" | "cluster" | "site" | (typeof STORAGE_SCOPES)[number];
+/** The API collections of the objects that are not in the stream of rows. */
+const COLLECTIONS = { data_center: "data-centers", storage: "storage", template: "templates", pool: "pools", network: "networks" } as const;
+const LISTED_SCOPES = ["data_center", "storage", "template", "pool", "network"] as const;
+const CUSTOM_ROLE_SCOPES: readonly ScopeKind[] = ["site", "data_center", "cluster", "vm"];
 
-/** Sets the role of the binding's user or group, or revokes it with `null`. */
-function requestOf(binding: ScopedRoleBinding, role: Role | null): WriteRequest {
-  const scope = STORAGE_SCOPES.find((it) => binding[it]);
-  if (!scope) return { method: "PUT", path: "/v1/roles", body: { ...binding, role } };
-  const path = `/v1/${COLLECTIONS[scope]}/${encodeURIComponent(binding[scope] ?? "")}/roles`;
-  return { method: "PUT", path, body: { role, user: binding.user, group: binding.group } };
-}
+const grantRequest = (body: RoleAssignment): WriteRequest => ({ method: "POST", path: "/v1/role-assignments", body });
 
-function optionsOf(binding: ScopedRoleBinding): string {
-  return (["user", "group", "cluster", "vm", ...STORAGE_SCOPES] as const)
-    .flatMap((key) => (binding[key] ? `--${key} ${shellQuote(binding[key])}` : []))
-    .join(" ");
+function argumentsOf({ role, user, group, scope, object }: RoleAssignment): string {
+  const holder = user ? `--user ${shellQuote(user)}` : `--group ${shellQuote(group ?? "")}`;
+  return [shellQuote(role ?? ""), holder, ...(object ? [`--${scope.replace("_", "-")} ${shellQuote(object)}`] : [])].join(" ");
 }
 
 /** If `vm` is set, the scope is fixed to that VM. */
@@ -41,24 +34,31 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
   const users = useItem<UserView[]>("/v1/users").value ?? [];
   const [kind, setKind] = useState<"user" | "group">("user");
   const [who, setWho] = useState("");
-  const [role, setRole] = useState<Role>("operator");
-  const [scope, setScope] = useState<Scope>("vm");
+  const [chosenRole, setRole] = useState("operator");
+  const [scope, setScope] = useState<ScopeKind>("vm");
   const [what, setWhat] = useState(vm ?? "");
-  const binding: ScopedRoleBinding = { role, [kind]: who.trim(), ...(scope !== "site" && { [scope]: what.trim() }) };
-  const isWhole = Object.values(binding).every(Boolean);
-  const { error } = useDryRun(isWhole ? requestOf(binding, role) : null);
-  const storageScope = STORAGE_SCOPES.find((it) => it === scope);
-  const stored = useItem<{ name: string }[]>(storageScope ? `/v1/${COLLECTIONS[storageScope]}` : null).value ?? [];
-  const things: { name: string }[] = storageScope ? stored : [...(scope === "vm" ? vms : clusters).values()];
-  const means = storageScope ? texts.storageRoleMeans[storageScope] : texts.roleMeans;
-  const labels = { vm: catalog.vm, cluster: catalog.cluster, ...texts.storageScopes };
+  const customRoles = useItem<CustomRoleView[]>(CUSTOM_ROLE_SCOPES.includes(scope) ? "/v1/custom-roles" : null).value ?? [];
+  const role = isBuiltIn(chosenRole) || customRoles.some(({ name }) => name === chosenRole) ? chosenRole : "viewer";
+  const object = scope === "site" ? null : what.trim();
+  const assignment: RoleAssignment = { role, user: null, group: null, [kind]: who.trim(), scope, object };
+  const isWhole = who.trim() !== "" && object !== "";
+  const { error } = useDryRun(isWhole ? grantRequest(assignment) : null);
+  const listedScope = LISTED_SCOPES.find((it) => it === scope);
+  const listed = useItem<{ name: string }[]>(listedScope ? `/v1/${COLLECTIONS[listedScope]}` : null).value ?? [];
+  const things: { name: string }[] = listedScope ? listed : [...(scope === "vm" ? vms : clusters).values()];
+  const means = listedScope ? texts.objectRoleMeans[listedScope] : texts.roleMeans;
+  const labels = { vm: catalog.vm, cluster: catalog.cluster, ...texts.objectScopes };
+  const roles = [
+    ...ROLES.map((it) => [it, `${texts.roleNames[it]}: ${means[it]}`] as const),
+    ...customRoles.map(({ name, description }) => [name, description ? `${name}: ${description}` : name] as const),
+  ];
   return (
     <Dialog
       title={texts.grantTitle}
       does={texts.grant}
       isReady={isWhole}
-      {...(isWhole && { command: `quorate role grant ${role} ${optionsOf(binding)}` })}
-      submit={() => write(requestOf(binding, role)).then(() => lastCompletedAction.set(texts.binding(binding)))}
+      {...(isWhole && { command: `quorate role grant ${argumentsOf(assignment)}` })}
+      submit={() => write(grantRequest(assignment)).then(() => lastCompletedAction.set(texts.binding(bindingOf(assignment))))}
       close={close}
     >
       <Choice
@@ -78,7 +78,7 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
         known={users.flatMap((user) => (kind === "user" ? user.name : user.groups))}
         autoFocus
       />
-      <Choice label={texts.role} value={role} change={setRole} of={ROLES.map((it) => [it, `${texts.roleNames[it]}: ${means[it]}`])} />
+      <Choice label={texts.role} value={role} change={setRole} of={roles} />
       {vm === undefined && (
         <Choice
           label={texts.on}
@@ -87,9 +87,7 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
           of={[
             ["vm", texts.oneVm],
             ["cluster", texts.oneCluster],
-            ["storage", texts.storageScopes.storage],
-            ["template", texts.storageScopes.template],
-            ["pool", texts.storageScopes.pool],
+            ...LISTED_SCOPES.map((it) => [it, texts.objectScopes[it]] as const),
             ["site", texts.site],
           ]}
         />
@@ -102,15 +100,20 @@ export function GrantDialog({ vm, close }: { vm: string | undefined; close: () =
   );
 }
 
-export function RevokeDialog({ binding, close }: { binding: ScopedRoleBinding; close: () => void }) {
+export function RevokeDialog({ assignment, close }: { assignment: RoleAssignment; close: () => void }) {
+  const binding = bindingOf(assignment);
   const texts = useCatalog().users;
   return (
     <Dialog
       title={texts.revokeTitle}
       does={texts.revoke}
       isLossy
-      command={`quorate role revoke ${optionsOf(binding)}`}
-      submit={() => write(requestOf(binding, null)).then(() => lastCompletedAction.set(`${texts.revoke}: ${texts.binding(binding)}`))}
+      command={`quorate role revoke ${argumentsOf(assignment)}`}
+      submit={() =>
+        write({ method: "POST", path: "/v1/role-assignments/revoke", body: assignment }).then(() =>
+          lastCompletedAction.set(`${texts.revoke}: ${texts.binding(binding)}`),
+        )
+      }
       close={close}
     >
       <p>

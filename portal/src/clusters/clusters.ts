@@ -21,6 +21,8 @@ export const CPU_MODELS = [
 
 export type ClusterView = Schema<"ClusterView">;
 
+export type DataCenterView = Schema<"DataCenterView">;
+
 export const RESOURCES = ["vcpus", "memory_mib", "storage_bytes"] as const;
 export type Resource = (typeof RESOURCES)[number];
 

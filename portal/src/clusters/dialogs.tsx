@@ -6,8 +6,9 @@ import { WriteDialog } from "../actions/write-dialog.tsx";
 import type { WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
 import { shellQuote } from "../sanitize.ts";
-import { AUTOMATIC_CPU, changedFields, type ClusterView, CPU_MODELS, POLICIES } from "./clusters.ts";
+import { AUTOMATIC_CPU, changedFields, type ClusterView, CPU_MODELS, type DataCenterView, POLICIES } from "./clusters.ts";
 
 interface Props {
   cluster: ClusterView;
@@ -30,16 +31,28 @@ function patchRequest(path: string, body: object | null): WriteRequest | null {
 export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.clusters;
-  const before = { name: cluster?.name ?? "", ...(cluster?.settings ?? { description: "", cpu_model: AUTOMATIC_CPU }) };
+  const before = {
+    name: cluster?.name ?? "",
+    ...(cluster?.settings ?? { description: "", cpu_model: AUTOMATIC_CPU, isolated: false }),
+    data_center: "",
+  };
   const [name, setName] = useState(before.name);
   const [description, setDescription] = useState(before.description);
   const [cpuModel, setCpuModel] = useState<string>(before.cpu_model);
-  const body = name.trim() === "" ? null : changedFields(before, { name: name.trim(), description, cpu_model: cpuModel });
+  const [isolated, setIsolated] = useState(before.isolated ?? false);
+  const [dataCenter, setDataCenter] = useState("");
+  const dataCenters = useItem<DataCenterView[]>(cluster ? null : "/v1/data-centers").value ?? [];
+  const body =
+    name.trim() === ""
+      ? null
+      : changedFields(before, { name: name.trim(), description, cpu_model: cpuModel, isolated, data_center: dataCenter });
   const command = [
     cluster ? `quorate cluster set ${shellQuote(cluster.name)}` : `quorate cluster create ${shellQuote(name.trim() || "NAME")}`,
     cluster && body?.name !== undefined && `--rename ${shellQuote(body.name)}`,
     body?.description !== undefined && `--description ${shellQuote(description)}`,
     body?.cpu_model !== undefined && `--cpu ${cpuModel === AUTOMATIC_CPU ? "auto" : cpuModel}`,
+    body?.isolated !== undefined && `--isolated ${String(isolated)}`,
+    dataCenter && `--data-center ${shellQuote(dataCenter)}`,
   ];
   return (
     <WriteDialog
@@ -61,6 +74,15 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
             of={CPU_MODELS.map((model) => [model, model === AUTOMATIC_CPU ? texts.automaticCpu(null) : model])}
           />
           <p className="aside">{texts.cpuModelHelp}</p>
+          {dataCenters.length > 1 && (
+            <Choice
+              label={catalog.inventory.dataCenter}
+              value={dataCenter}
+              change={setDataCenter}
+              of={dataCenters.map(({ name }, index) => [index === 0 ? "" : name, name])}
+            />
+          )}
+          <Checkbox label={catalog.inventory.isolated} value={isolated} change={setIsolated} means={catalog.inventory.isolatedHelp} />
         </>
       )}
     </WriteDialog>

@@ -7,7 +7,6 @@ import { overlayProblems, severityOf } from "../event-filter.ts";
 import { type CommandEvents, type EventView, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
 import { useFormerNames } from "../names.ts";
-import type { Role } from "../users.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
@@ -148,12 +147,20 @@ export function useLogFormatter(catalog: Catalog, names: ReadonlyMap<string, str
         return typeof value === "object" && value !== null ? (Object.keys(value)[0] ?? "") : textOf(value);
       };
       const binding = () => {
-        type Scope = "site" | { vm?: string; cluster?: number; pool?: string; domain?: string; template?: string };
-        const { principal, scope, role } = data as { principal: object; scope: Scope; role: Role };
-        const { vm, cluster, pool, domain, template } = scope === "site" ? {} : scope;
+        type Scope =
+          | "site"
+          | { vm?: string; cluster?: number; pool?: string; domain?: string; template?: string; data_center?: number; network?: string };
+        const { principal, scope, role } = data as { principal: object; scope: Scope; role: string };
+        const { vm, cluster, pool, domain, template, data_center, network } = scope === "site" ? {} : scope;
         const vmName = vm && (vms.get(vm)?.name ?? names.get(vm) ?? vm.slice(0, 8));
         const short = (id: string | undefined) => id?.slice(0, 8) ?? null;
-        const onStorage = { pool: short(pool), storage: short(domain), template: short(template) };
+        const onStorage = {
+          pool: short(pool),
+          storage: short(domain),
+          template: short(template),
+          network: short(network),
+          data_center: data_center?.toString() ?? null,
+        };
         return catalog.users.binding({ role, ...principal, vm: vmName ?? null, cluster: clusterName(cluster), ...onStorage });
       };
       const overlay = () => {

@@ -6,7 +6,10 @@ import { Link } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
 import { GrantDialog, RevokeDialog } from "../actions/role.tsx";
 import { useItem } from "../item.ts";
-import type { RoleBinding, ScopedRoleBinding } from "../users.ts";
+import type { DataCenterView } from "../clusters/clusters.ts";
+import { useSignal } from "../signal.ts";
+import { site } from "../stream.ts";
+import { bindingOf, type RoleAssignment, type ScopeKind } from "../users.ts";
 import type { VmRow } from "../rows.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { Entries } from "./entries.tsx";
@@ -14,12 +17,14 @@ import { Section } from "./page.tsx";
 
 export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
   const texts = useCatalog().users;
-  const general = useItem<RoleBinding[]>(vm ? `/v1/roles?vm=${vm.id}` : "/v1/roles");
-  const onStorage = useItem<ScopedRoleBinding[]>(vm ? null : "/v1/storage-roles");
-  const more = vm ? [] : onStorage.value;
-  const value: ScopedRoleBinding[] | null = general.value && more && [...general.value, ...more];
-  const bindings = { value, error: general.error ?? onStorage.error };
-  const [dialogFor, setDialogFor] = useState<ScopedRoleBinding | "new" | null>(null);
+  const { value, error } = useItem<RoleAssignment[]>("/v1/role-assignments");
+  const cluster = useSignal(site, (it) => vm && it.clusters.get(vm.cluster)?.name);
+  const dataCenters = useItem<DataCenterView[]>(vm ? "/v1/data-centers" : null).value;
+  const dataCenter = dataCenters?.find((it) => cluster !== undefined && it.clusters.includes(cluster))?.name;
+  const parents: Partial<Record<ScopeKind, string | undefined>> = { vm: vm?.name, cluster, data_center: dataCenter };
+  const applies = ({ scope, object }: RoleAssignment) => !vm || scope === "site" || parents[scope] === object;
+  const bindings = { value: value?.filter(applies).map((it) => ({ ...bindingOf(it), assignment: it })) ?? null, error };
+  const [dialogFor, setDialogFor] = useState<RoleAssignment | "new" | null>(null);
   const close = () => setDialogFor(null);
   return (
     <Section
@@ -34,7 +39,7 @@ export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
         {(binding) => (
           <li key={texts.binding(binding)}>
             <span>{texts.who(binding)}</span>
-            <span>{texts.roleNames[binding.role]}</span>
+            <span>{texts.roleName(binding.role)}</span>
             {binding.vm && !vm ? (
               <Link href={`/vms/${encodeURIComponent(binding.vm)}`}>{texts.what(binding)}</Link>
             ) : (
@@ -45,14 +50,14 @@ export function Roles({ vm, query = "" }: { vm?: VmRow; query?: string }) {
                 variant="plain"
                 icon={<RemoveIcon />}
                 aria-label={`${texts.revoke}: ${texts.binding(binding)}`}
-                onClick={() => setDialogFor(binding)}
+                onClick={() => setDialogFor(binding.assignment)}
               />
             </div>
           </li>
         )}
       </Entries>
       {dialogFor &&
-        (dialogFor === "new" ? <GrantDialog vm={vm?.name} close={close} /> : <RevokeDialog binding={dialogFor} close={close} />)}
+        (dialogFor === "new" ? <GrantDialog vm={vm?.name} close={close} /> : <RevokeDialog assignment={dialogFor} close={close} />)}
     </Section>
   );
 }

@@ -18,6 +18,7 @@ import { storageInEnglish } from "./storage-en.ts";
 import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
 import { usersInEnglish } from "./users-en.ts";
+import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
 import { vmsInEnglish } from "./vms-en.ts";
 import type { MessageCatalog } from "./event-text.ts";
@@ -362,6 +363,7 @@ export const en = {
   access: accessInEnglish,
   affinity: affinityInEnglish,
   pools: poolsInEnglish,
+  inventory: inventoryInEnglish,
   domains: domainsInEnglish,
   site: siteInEnglish,
   hostAdmin: hostAdminInEnglish,

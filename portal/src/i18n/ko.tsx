@@ -19,6 +19,7 @@ import { storageInKorean } from "./storage-ko.ts";
 import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
+import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
 import { vmsInKorean } from "./vms-ko.ts";
 import { problemsInKorean } from "./problems-ko.ts";
@@ -335,6 +336,7 @@ export const ko: Catalog = {
   access: accessInKorean,
   affinity: affinityInKorean,
   pools: poolsInKorean,
+  inventory: inventoryInKorean,
   domains: domainsInKorean,
   site: siteInKorean,
   hostAdmin: hostAdminInKorean,

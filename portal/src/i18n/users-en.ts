@@ -1,11 +1,14 @@
 // Users, roles, directories and signing in, in English.
 
-import type { ScopedRoleBinding, RoleBinding } from "../users.ts";
+import { isBuiltIn, type RoleBinding } from "../users.ts";
 
 const site = "Entire site";
 const roleNames = { viewer: "Viewer", operator: "Operator", admin: "Admin" };
+const roleName = (role: string) => (isBuiltIn(role) ? roleNames[role] : role);
 const who = ({ user, group }: RoleBinding) => user ?? `Group ${group ?? ""}`;
-function what({ vm, cluster, pool, storage, template }: ScopedRoleBinding): string {
+function what({ vm, cluster, pool, storage, template, data_center, network }: RoleBinding): string {
+  if (data_center) return `Data center ${data_center}`;
+  if (network) return `Network ${network}`;
   if (storage) return `Storage domain ${storage}`;
   if (template) return `Template ${template}`;
   return vm ? `VM ${vm}` : cluster ? `Cluster ${cluster}` : pool ? `Pool ${pool}` : site;
@@ -14,9 +17,10 @@ function what({ vm, cluster, pool, storage, template }: ScopedRoleBinding): stri
 export const usersInEnglish = {
   site,
   roleNames,
+  roleName,
   who,
   what,
-  binding: (it: ScopedRoleBinding) => [who(it), roleNames[it.role], what(it)].join(" · "),
+  binding: (it: RoleBinding) => [who(it), roleName(it.role), what(it)].join(" · "),
   roleMeans: { viewer: "read-only access", operator: "start, stop, migrate, use consoles", admin: "also edit and delete" },
 
   title: "Users",
@@ -46,8 +50,14 @@ export const usersInEnglish = {
   grant: "Add",
   to: "Assign to",
   on: "Scope",
-  storageScopes: { storage: "Storage domain", template: "Template", pool: "Pool" },
-  storageRoleMeans: {
+  objectScopes: { data_center: "Data center", network: "Network", storage: "Storage domain", template: "Template", pool: "Pool" },
+  objectRoleMeans: {
+    data_center: { viewer: "view its clusters", operator: "also start and stop their VMs", admin: "also edit VMs and storage domains" },
+    network: {
+      viewer: "view the network",
+      operator: "also connect NICs in isolated clusters",
+      admin: "also use profiles and security groups",
+    },
     storage: { viewer: "list disks", operator: "also create empty disks", admin: "also resize, move and delete disks" },
     template: { viewer: "list versions", operator: "also create VMs from it", admin: "also delete versions" },
     pool: { viewer: "view the pool", operator: "also take a VM", admin: "same as operator" },

@@ -1,12 +1,15 @@
 // Users, roles, directories and signing in, in Korean.
 
-import type { ScopedRoleBinding, RoleBinding } from "../users.ts";
+import { isBuiltIn, type RoleBinding } from "../users.ts";
 import type { usersInEnglish } from "./users-en.ts";
 
 const site = "사이트 전체";
 const roleNames = { viewer: "조회자", operator: "운영자", admin: "관리자" };
+const roleName = (role: string) => (isBuiltIn(role) ? roleNames[role] : role);
 const who = ({ user, group }: RoleBinding) => user ?? `${group ?? ""} 그룹`;
-function what({ vm, cluster, pool, storage, template }: ScopedRoleBinding): string {
+function what({ vm, cluster, pool, storage, template, data_center, network }: RoleBinding): string {
+  if (data_center) return `${data_center} 데이터 센터`;
+  if (network) return `${network} 네트워크`;
   if (storage) return `${storage} 스토리지 도메인`;
   if (template) return `${template} 템플릿`;
   return vm ? `${vm} 가상 머신` : cluster ? `${cluster} 클러스터` : pool ? `${pool} 풀` : site;
@@ -15,9 +18,10 @@ function what({ vm, cluster, pool, storage, template }: ScopedRoleBinding): stri
 export const usersInKorean: typeof usersInEnglish = {
   site,
   roleNames,
+  roleName,
   who,
   what,
-  binding: (it) => [who(it), roleNames[it.role], what(it)].join(" · "),
+  binding: (it) => [who(it), roleName(it.role), what(it)].join(" · "),
   roleMeans: { viewer: "읽기 전용", operator: "시작, 종료, 마이그레이션, 콘솔", admin: "편집 및 삭제 포함" },
 
   title: "사용자",
@@ -47,8 +51,10 @@ export const usersInKorean: typeof usersInEnglish = {
   grant: "추가",
   to: "대상",
   on: "범위",
-  storageScopes: { storage: "스토리지 도메인", template: "템플릿", pool: "풀" },
-  storageRoleMeans: {
+  objectScopes: { data_center: "데이터 센터", network: "네트워크", storage: "스토리지 도메인", template: "템플릿", pool: "풀" },
+  objectRoleMeans: {
+    data_center: { viewer: "클러스터 조회", operator: "가상 머신 시작 및 종료 포함", admin: "가상 머신과 스토리지 도메인 편집 포함" },
+    network: { viewer: "네트워크 조회", operator: "격리된 클러스터의 NIC 연결 포함", admin: "프로필과 보안 그룹 사용 포함" },
     storage: { viewer: "디스크 목록 보기", operator: "빈 디스크 생성 포함", admin: "디스크 크기 변경, 이동, 삭제 포함" },
     template: { viewer: "버전 목록 보기", operator: "가상 머신 생성 포함", admin: "버전 삭제 포함" },
     pool: { viewer: "풀 보기", operator: "가상 머신 할당 포함", admin: "운영자와 동일" },

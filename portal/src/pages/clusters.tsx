@@ -3,7 +3,8 @@
 import { useState } from "react";
 import { Link } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
-import { AUTOMATIC_CPU, type ClusterView, type QuotaView } from "../clusters/clusters.ts";
+import { AUTOMATIC_CPU, type ClusterView, type DataCenterView, type QuotaView } from "../clusters/clusters.ts";
+import { DataCenters } from "../clusters/data-centers.tsx";
 import { ClusterDialog, DeleteClusterDialog, MigrationDialog, SchedulingDialog } from "../clusters/dialogs.tsx";
 import { QuotaDialog, QuotaUsage } from "../clusters/quotas.tsx";
 import { Commands } from "../components/commands.tsx";
@@ -24,6 +25,7 @@ export function ClustersPage() {
   const texts = catalog.clusters;
   const clusters = useItem<ClusterView[]>("/v1/clusters");
   const quotas = useItem<QuotaView[]>("/v1/quotas");
+  const dataCenters = useItem<DataCenterView[]>("/v1/data-centers");
   const error = clusters.error ?? quotas.error;
   const [isCreating, setCreating] = useState(false);
   const commands = [
@@ -47,15 +49,21 @@ export function ClustersPage() {
         {clusters.value
           ?.toSorted((a, b) => byName(a.name, b.name))
           .map((cluster) => (
-            <Card key={cluster.id} cluster={cluster} quota={quotas.value?.find((it) => it.cluster === cluster.id)} />
+            <Card
+              key={cluster.id}
+              cluster={cluster}
+              dataCenter={dataCenters.value?.find((it) => it.clusters.includes(cluster.name))?.name}
+              quota={quotas.value?.find((it) => it.cluster === cluster.id)}
+            />
           ))}
       </div>
+      <DataCenters list={dataCenters} />
       {isCreating && <ClusterDialog cluster={null} close={() => setCreating(false)} />}
     </Page>
   );
 }
 
-function Card({ cluster, quota }: { cluster: ClusterView; quota: QuotaView | undefined }) {
+function Card({ cluster, dataCenter, quota }: { cluster: ClusterView; dataCenter: string | undefined; quota: QuotaView | undefined }) {
   const catalog = useCatalog();
   const texts = catalog.clusters;
   const { purpose } = useSession();
@@ -92,6 +100,8 @@ function Card({ cluster, quota }: { cluster: ClusterView; quota: QuotaView | und
             cpu_model === AUTOMATIC_CPU ? texts.automaticCpu(cluster.cpu === AUTOMATIC_CPU ? null : cluster.cpu) : cpu_model,
           ],
           [texts.scheduling, texts.policies[cluster.scheduling.policy]],
+          [catalog.inventory.dataCenter, dataCenter],
+          [catalog.inventory.isolated, cluster.settings.isolated ? catalog.inventory.yes : catalog.inventory.no],
         ]}
       />
       {quota && (

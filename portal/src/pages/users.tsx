@@ -6,6 +6,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { Directories } from "../access/directories.tsx";
 import { Tokens } from "../access/tokens.tsx";
+import { CustomRoles } from "../access/custom-roles.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
 import { RemoveUserDialog, UserDialog } from "../actions/user.tsx";
 import { useItem } from "../item.ts";
@@ -37,6 +38,7 @@ export function UsersPage() {
         <div>
           <Users query={query} />
           <Roles query={query} />
+          <CustomRoles query={query} />
         </div>
         <div>
           <Directories />

@@ -8,6 +8,7 @@ import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-h-icon";
 import LinkIcon from "@patternfly/react-icons/dist/esm/icons/link-icon";
+import MicrochipIcon from "@patternfly/react-icons/dist/esm/icons/microchip-icon";
 import NetworkIcon from "@patternfly/react-icons/dist/esm/icons/network-wired-icon";
 import ServerIcon from "@patternfly/react-icons/dist/esm/icons/server-icon";
 import TachometerIcon from "@patternfly/react-icons/dist/esm/icons/tachometer-alt-icon";
@@ -46,6 +47,7 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
         { to: "/vms", Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true },
         { to: "/pools", Icon: CloneIcon, text: catalog.pools.title },
         { to: "/affinity-groups", Icon: LinkIcon, text: catalog.affinity.title },
+        { to: "/instance-types", Icon: MicrochipIcon, text: catalog.inventory.instanceTypes },
       ],
     },
     {

@@ -1,0 +1,52 @@
+// Data centers, isolated clusters, instance types and custom roles, in Korean.
+
+import type { inventoryInEnglish } from "./inventory-en.ts";
+
+export const inventoryInKorean: typeof inventoryInEnglish = {
+  dataCenters: "데이터 센터",
+  dataCenter: "데이터 센터",
+  createDataCenter: "데이터 센터 생성",
+  dataCenterHelp: "데이터 센터의 호스트는 그 데이터 센터의 스토리지 도메인만 사용하며 SPM을 따로 선출합니다.",
+  rename: "이름 변경",
+  addStorage: "스토리지 도메인 이동",
+  storageDomain: "스토리지 도메인",
+  selectDomain: "분리된 도메인 선택",
+  addStorageHelp: "먼저 도메인을 분리하고, 이동한 뒤 활성화하십시오. 가상 머신은 이 데이터 센터의 클러스터로 옮긴 뒤에 시작할 수 있습니다.",
+  deleteDataCenter: "데이터 센터의 권한도 삭제됩니다. 클러스터와 스토리지 도메인이 없어야 합니다.",
+  contents: (clusters, storage, spm) => `클러스터: ${clusters || "없음"} · 스토리지 도메인: ${storage || "없음"} · SPM: ${spm ?? "없음"}`,
+  isolated: "격리",
+  isolatedHelp: "이 클러스터의 관리자는 권한이 있는 네트워크, 스토리지 도메인, 템플릿만 사용하며 호스트의 파일은 사용할 수 없습니다.",
+  yes: "예",
+  no: "아니요",
+
+  instanceTypes: "인스턴스 유형",
+  instanceTypesLead: "이름을 붙인 가상 머신 크기입니다. 유형을 변경해도 기존 가상 머신에는 영향이 없습니다.",
+  createInstanceType: "인스턴스 유형 생성",
+  sizes: "크기",
+  builtIn: "기본 제공",
+  deleteInstanceType: "기존 가상 머신의 크기는 그대로 유지됩니다.",
+  wholeNumber: "정수를 입력하십시오.",
+  number: "단위 없이 숫자를 입력하십시오.",
+
+  customRoles: "사용자 정의 역할",
+  createRole: "역할 생성",
+  noCustomRoles: "사용자 정의 역할이 없습니다. 사용자 정의 역할은 조회자 역할에 선택한 작업을 더한 것입니다.",
+  deleteRole: "이 역할을 가진 사용자나 그룹이 없어야 합니다.",
+  allows: "허용할 작업",
+  permissions: {
+    "vm.power": "가상 머신 시작, 종료, 재부팅, 일시 정지",
+    "vm.migrate": "가상 머신 마이그레이션",
+    "vm.console": "콘솔 사용",
+    "vm.connect": "게스트 TCP 포트 연결",
+    "vm.agent": "게스트에서 명령 실행",
+    "vm.snapshot": "스냅샷 관리",
+    "vm.edit": "가상 머신 편집",
+    "vm.create": "가상 머신 생성 및 복제",
+    "vm.delete": "가상 머신 삭제",
+    "disk.manage": "디스크 생성, 크기 변경, 삭제",
+    "template.manage": "템플릿 관리(사이트 전체)",
+    "security-group.manage": "보안 그룹 관리(사이트 전체)",
+    "host.maintenance": "호스트 유지 보수(사이트 전체)",
+    "host.power": "호스트 전원 제어(사이트 전체)",
+  },
+};
