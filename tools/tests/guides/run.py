@@ -562,14 +562,39 @@ def memory(g: Guide) -> None:
 
 
 def clusters(g: Guide) -> None:
-    g.site(domain="")
+    g.site()
     g.diskless_vm("build1")
+    g.sh("quorate template create build1 debian-13; quorate network create backend --encrypt off")
     g.run("cluster create")
     g.run("host set", swap={"n4": HOST})
     g.run("vm set")
     g.run("role grant")
+    g.run("cluster set")
+    for _ in range(3):
+        g.run("role grant operator")
+    g.check("quorate role list --all", r"developers@local +operator +network backend")
     g.run("quota set")
     g.run("quota list", r"lab +1 of 64 ")
+
+
+def data_centers(g: Guide) -> None:
+    g.site(domain="")
+    only_host = {"n4": HOST}
+    g.run("data-center create")
+    g.run("cluster create")
+    g.run("host maintenance", swap=only_host)
+    g.wait_for("quorate data-center list", r"Default +1 +1 +- ")
+    g.run("host set", swap=only_host)
+    g.run("host activate", swap=only_host)
+    g.parse_nfs("storage create", "shared")
+    g.run("vm create", swap={"20GiB": "1MiB"})
+    g.run("vm stop")
+    g.run("storage detach")
+    g.run("data-center set")
+    g.run("storage activate")
+    g.run("vm set")
+    g.check("quorate data-center list", r"Default .* east-data\n")
+    g.run("role grant")
 
 
 def portal(g: Guide) -> None:
@@ -818,6 +843,9 @@ def users(g: Guide) -> None:
     g.sh("quorate user create alice")
     g.run("role grant operator --user")
     g.check("quorate role list", r"alice@local +operator")
+    g.run("custom-role create")
+    g.run("role grant helpdesk")
+    g.check("quorate role list --all", r"support@local +helpdesk +cluster Default")
     g.run("role grant admin --group san-team")
     g.check("quorate role list --storage san1", r"san-team@corp +admin")
     # Directory groups get members only through a sign-in, so local groups with the same roles replace them.
@@ -862,7 +890,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
     for scenario in (
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
-        *(security_groups, host_networking, inbound_access, webhooks, clusters, memory),
+        *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
     )
 }
 
