@@ -1,7 +1,7 @@
 // The VM table, used by the VM list and the host page.
 
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table/dist/esm/components/Table";
-import { Fragment, memo, useRef } from "react";
+import { Fragment, memo, useDeferredValue, useRef } from "react";
 import { Link } from "wouter";
 import { actionFailures } from "../actions/run-action.ts";
 import { ActionError } from "../actions/action-error.tsx";
@@ -26,6 +26,8 @@ type Hideable = Column | "usage";
 const NONE: readonly Hideable[] = [];
 const NUMBERS: readonly Column[] = ["vcpus", "memory", "since"];
 const TAGS_SHOWN = 2;
+/** About one screen. Rendering and layout of the rows dominate the first page load, so the others follow after it. */
+const FIRST_PAINT_ROWS = 25;
 
 type Choose = (ids: readonly string[], isChosen: boolean) => void;
 
@@ -47,6 +49,7 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE, 
   const place = useRef<HTMLDivElement>(null);
   const ids = useStableOrder(rows, `${question} ${sorting.by} ${sorting.down}`, place);
   const vms = useSignal(site, (it) => it.vms);
+  const rowLimit = useDeferredValue(Infinity, FIRST_PAINT_ROWS);
   const arrows = useArrowKeys();
   const columns = COLUMNS.filter((column) => !without.includes(column));
   const usageTitles = without.includes("usage") ? [] : [catalog.vmForm.cpuUse, catalog.vmForm.memoryUse];
@@ -88,7 +91,7 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE, 
           </Tr>
         </Thead>
         <Tbody>
-          {ids.map((id) => {
+          {ids.slice(0, rowLimit).map((id) => {
             const row = vms.get(id);
             return row ? (
               <Row key={id} row={row} columns={width} without={without} isChosen={chosen?.has(id) === true} {...(choose && { choose })} />
