@@ -58,6 +58,7 @@ pub mod support;
 pub mod time;
 pub mod token;
 pub mod token_text;
+pub mod top;
 pub mod usage;
 pub mod uuids;
 pub mod vm;

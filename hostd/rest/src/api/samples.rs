@@ -1,11 +1,12 @@
-//! `/v1/hosts/{host}/samples`, and `/usage` of hosts and VMs: the measurements of the last day. Any host accepts the
-//! request and forwards it to the host that has the samples.
+//! `/v1/hosts/{host}/samples`, `/v1/top`, and `/usage` of hosts and VMs: the measurements of the last day. Any host
+//! accepts the request and forwards it to the host that has the samples.
 
 use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::chart::{Chart, ChartQuery};
 use hostd_api::sample::{SamplePage, SamplesQuery};
+use hostd_api::top::TopView;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -15,7 +16,11 @@ use super::failure::Failure;
 use crate::operations::{Reader, samples};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(host_usage)).routes(routes!(vm_usage))
+    OpenApiRouter::new()
+        .routes(routes!(list))
+        .routes(routes!(host_usage))
+        .routes(routes!(vm_usage))
+        .routes(routes!(top))
 }
 
 /// Samples of a host, oldest first, a page at a time.
@@ -51,4 +56,11 @@ pub async fn vm_usage(
     Params(query): Params<ChartQuery>,
 ) -> Result<Json<Chart>, Failure> {
     Ok(Json(samples::vm_usage(&reader, &name, query).await?))
+}
+
+/// The current resource usage of the hosts, and the VMs with the highest CPU usage.
+#[utoipa::path(get, path = "/v1/top", tag = "hosts",
+    responses((status = 200, body = TopView), (status = "default", body = Problem)))]
+pub async fn top(reader: Reader) -> Json<TopView> {
+    Json(samples::top(&reader).await)
 }

@@ -1,13 +1,16 @@
 //! Resource usage of hosts and VMs. A request is forwarded to the host that has the samples.
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::{io, path};
 
+use futures::{StreamExt, stream};
 use hostd_api::chart::{Chart, ChartOf, ChartQuery, HistoryQuestion};
 use hostd_api::problem::Code;
-use hostd_api::sample::{SamplePage, SamplesQuery};
+use hostd_api::sample::{SAMPLE_EVERY_MS, SamplePage, SamplesQuery};
+use hostd_api::top::TopView;
 use hostd_api::{Problem, find};
-use statemachine::HostId;
+use statemachine::{HostId, view};
 
 use super::Reader;
 use crate::auth::Caller;
@@ -17,10 +20,37 @@ use crate::samples::{chart, ring};
 const PAGE: u32 = 1000;
 /// The maximum size of the samples in one response.
 const PAGE_BYTES: usize = 1 << 20;
+/// Long enough for two samples, even if a host is late.
+const TOP_WINDOW_MS: u64 = 3 * SAMPLE_EVERY_MS;
+const TOP_HOST_TIMEOUT: Duration = Duration::from_secs(3);
+const TOP_CONCURRENT_HOSTS: usize = 32;
 
 pub async fn list(reader: &Reader, name: &str, query: SamplesQuery) -> Result<SamplePage, Problem> {
+    let host = find::host(&reader.host.member.fold().state, name)?;
+    samples_of(reader, host, query).await
+}
+
+/// Omits a host that fails or is slow, so that it does not hide the others.
+pub async fn top(reader: &Reader) -> TopView {
     let (fold, member) = (reader.host.member.fold(), &reader.host.member);
-    let host = find::host(&fold.state, name)?;
+    let query = SamplesQuery { after: Some(member.now_ms().saturating_sub(TOP_WINDOW_MS)), limit: None };
+    let hosts = fold.state.hosts.iter().map(|(id, _)| *id);
+    let up: Vec<HostId> = hosts.filter(|id| view::is_up(&fold.state, *id)).collect();
+    let requests = stream::iter(up).map(|host| async move {
+        (host, tokio::time::timeout(TOP_HOST_TIMEOUT, samples_of(reader, host, query)).await)
+    });
+    let (mut responses, mut top) = (requests.buffer_unordered(TOP_CONCURRENT_HOSTS), TopView::default());
+    while let Some((host, response)) = responses.next().await {
+        if let Ok(Ok(page)) = response {
+            top.add(host, &page.samples);
+        }
+    }
+    top.hosts.sort_by_key(|load| load.host);
+    top
+}
+
+async fn samples_of(reader: &Reader, host: HostId, query: SamplesQuery) -> Result<SamplePage, Problem> {
+    let (fold, member) = (reader.host.member.fold(), &reader.host.member);
     if host == member.own() {
         return own(reader.host.clone(), query).await;
     }
