@@ -21,9 +21,11 @@ pub struct ClusterView {
     #[schema(inline)]
     pub migration: MigrationPolicy,
     #[serde(default)]
+    #[schema(required = true)]
     pub scheduling: ClusterSchedulingView,
     /// The description, and the CPU model that an admin has chosen.
     #[serde(default)]
+    #[schema(required = true)]
     pub settings: ClusterSettings,
     #[serde(default)]
     pub memory: MemoryPolicy,

@@ -111,10 +111,11 @@ pub struct EventView {
     pub origin: HostId,
     /// The client address of a request that was authenticated with a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, example = "192.0.2.7")]
+    #[schema(value_type = Option<String>, example = "192.0.2.7", nullable = false)]
     pub address: Option<IpAddr>,
     /// The request's idempotency key, chosen by the client or by the receiving host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub request: Option<String>,
     #[schema(value_type = EventData, inline)]
     pub data: Value,

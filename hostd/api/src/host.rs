@@ -26,7 +26,7 @@ pub struct HostView {
     /// `ip:port`.
     pub address: String,
     /// oVirt's `VDSStatus`: `Up`, `Maintenance`, `Connecting`, `NonResponsive`, ...
-    #[schema(value_type = String, example = "Up")]
+    #[schema(inline)]
     pub status: HostStatus,
     #[schema(value_type = u64)]
     pub cluster: ClusterId,
@@ -48,29 +48,38 @@ pub struct HostView {
     #[schema(value_type = String, format = Uuid)]
     pub boot: BootId,
     /// Timeout of its armed watchdog, if it has one.
+    #[schema(required = true)]
     pub watchdog_timeout_ms: Option<u32>,
     pub clock_runs_while_stopped: bool,
     /// Human-readable description of what happens to the host's guests if it is, or becomes, unreachable.
     #[serde(default)]
+    #[schema(required = true)]
     pub fencing: String,
     /// Labels that VMs can require.
     #[serde(default)]
+    #[schema(required = true)]
     pub labels: BTreeSet<String>,
     /// CPU load has been high for minutes. The host gets new guests only if no other host can run them.
     #[serde(default)]
+    #[schema(required = true)]
     pub busy: bool,
     /// Guests that remain on a host in maintenance, and how each is evacuated.
     #[serde(default)]
+    #[schema(required = true)]
     pub leaving: Vec<LeavingGuest>,
     #[serde(default)]
+    #[schema(required = true)]
     pub fence_devices: Vec<FenceDeviceView>,
+    #[schema(required = true)]
     pub power_order: Option<PowerOrderView>,
     /// The host's progress in the latest site upgrade.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     pub upgrade: Option<UpgradeStep>,
+    #[schema(required = true)]
     pub certificate: Option<CertificateView>,
     /// Not reported by hosts of older releases.
     #[serde(default)]
+    #[schema(required = true)]
     pub machine: Option<HostMachine>,
 }
 
@@ -210,7 +219,7 @@ pub struct PowerOrderView {
     /// The host that executes the action.
     pub by: String,
     /// `None` while the action is in progress.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     pub outcome: Option<PowerOutcome>,
 }
 

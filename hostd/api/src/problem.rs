@@ -23,10 +23,11 @@ pub struct Problem {
     pub detail: String,
     /// The next step, if `detail` does not include it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub action: Option<String>,
     /// For stream errors: the cursor at which the client can resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, nullable = false)]
     pub cursor: Option<Cursor>,
     /// The parameters of the message, for translation. `field` names a form field.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -32,12 +32,15 @@ pub struct FateView {
     pub vm: VmId,
     pub name: String,
     /// The VM's current host.
+    #[schema(required = true)]
     pub from: Option<String>,
     #[schema(inline)]
     pub fate: Fate,
     /// The host that the VM would start on or migrate to.
+    #[schema(required = true)]
     pub to: Option<String>,
     /// Why the VM would wait.
+    #[schema(required = true)]
     pub why: Option<String>,
 }
 

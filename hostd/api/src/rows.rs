@@ -44,9 +44,11 @@ pub struct Rows {
     pub clusters: Vec<ClusterRow>,
     /// All current alarms. Absent if unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub alarms: Option<Vec<AlarmRow>>,
     /// Absent if unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub site: Option<SiteRow>,
     #[serde(default, skip_serializing_if = "Gone::is_empty")]
     pub gone: Gone,
@@ -84,6 +86,7 @@ pub struct VmRow {
     pub memory_mib: u64,
     /// Absent for the default priority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub priority: Option<u8>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub highly_available: bool,
@@ -92,17 +95,22 @@ pub struct VmRow {
     /// IP addresses reported by the guest agent, without prefix lengths and link-local addresses.
     pub addresses: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub guest_host_name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub guest_os: Option<String>,
     /// When the VM entered its status, Unix time in ms, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub since_ms: Option<u64>,
     /// Present during a migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub progress: Option<Progress>,
     /// Why the VM is waiting or paused, and the next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub notice: Option<Message>,
 }
 
@@ -143,6 +151,7 @@ pub struct HostRow {
     pub busy: bool,
     /// The host's current problem, and the next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub notice: Option<Message>,
 }
 

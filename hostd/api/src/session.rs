@@ -113,7 +113,7 @@ pub struct SessionView {
     pub purpose: TokenPurpose,
     /// Absent for the local root user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
+    #[schema(value_type = Option<String>, format = DateTime, nullable = false)]
     pub expires: Option<Timestamp>,
     /// True for browser sessions. Other callers authenticate with each request.
     pub can_sign_out: bool,

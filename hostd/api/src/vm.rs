@@ -177,7 +177,7 @@ pub struct MigrationView {
     /// The permit has already passed to the target.
     pub committed: bool,
     /// The last report. Round 0 is the copy of local disks, or the memory of a paused guest.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     pub progress: Option<MigrationProgress>,
 }
 
@@ -213,7 +213,7 @@ pub struct VmView {
     pub name: String,
     /// oVirt's `VMStatus`: `Down`, `WaitForLaunch`, `PoweringUp`, `Up`, `Paused`, `PoweringDown`, `SavingState`, `Suspended`,
     /// `RestoringState`, `MigratingFrom`, `MigratingTo`, `Unknown`.
-    #[schema(value_type = String, example = "Up")]
+    #[schema(inline)]
     pub status: VmStatus,
     #[schema(value_type = u64)]
     pub cluster: ClusterId,
@@ -222,30 +222,35 @@ pub struct VmView {
     pub run_strategy: RunStrategy,
     pub desired: DesiredView,
     /// The host that holds the VM's permit.
-    #[schema(value_type = Option<u64>)]
+    #[schema(value_type = Option<u64>, required = true)]
     pub host: Option<HostId>,
+    #[schema(required = true)]
     pub host_name: Option<String>,
     /// The fencing token of the permit.
-    #[schema(value_type = Option<u64>)]
+    #[schema(value_type = Option<u64>, required = true)]
     pub epoch: Option<Epoch>,
     /// The evidence needed to end the permit without the host's confirmation.
     #[schema(value_type = String)]
     pub release: ReleaseClass,
     /// The guest status that the host last reported.
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, required = true)]
     pub observed: Option<GuestStatus>,
+    #[schema(required = true)]
     pub last_exit: Option<ExitView>,
     /// The restart backoff. Present while the VM should run but has exited repeatedly.
+    #[schema(required = true)]
     pub setback: Option<SetbackView>,
     /// Present during a migration.
+    #[schema(required = true)]
     pub migration: Option<MigrationView>,
     /// Present while the VM is being suspended, is suspended, or is resuming.
+    #[schema(required = true)]
     pub suspension: Option<SuspensionView>,
     /// The disk error that paused the guest. The guest resumes when the error clears, or immediately with `resume`.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     pub disk_fault: Option<DiskFault>,
     /// Host name, operating system, addresses and file systems, as reported by the guest agent. This data is untrusted.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     pub guest: Option<Arc<GuestFacts>>,
     #[schema(inline)]
     pub spec: Arc<VmSpec>,
@@ -253,6 +258,7 @@ pub struct VmView {
     pub spec_pending: bool,
     /// The settings that replace those of `spec` until the guest stops. Present after a run-once start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub run_once: Option<RunOnce>,
     /// Disks and NICs that were hot-plugged, or are being plugged or unplugged.
     pub devices: Vec<DeviceView>,
@@ -260,9 +266,10 @@ pub struct VmView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<NicAddress>,
     /// The balloon target for guest memory.
+    #[schema(required = true)]
     pub memory_target_mib: Option<u64>,
     /// Scheduling settings.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     #[serde(default)]
     pub scheduling: VmScheduling,
     /// Absent if the VM has no description, comment, tags or delete protection.
@@ -270,11 +277,11 @@ pub struct VmView {
     pub metadata: VmMetadata,
     /// Absent for a VM that was created below feature level 12.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
+    #[schema(value_type = Option<String>, format = DateTime, nullable = false)]
     pub created: Option<Timestamp>,
     /// The last start. A migration or a resume is not a start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>, format = DateTime)]
+    #[schema(value_type = Option<String>, format = DateTime, nullable = false)]
     pub started: Option<Timestamp>,
     /// The guest is shutting down, and starts again afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -297,6 +304,7 @@ pub struct SuspensionView {
     /// The host that has the file. The guest can resume only there.
     pub host_name: String,
     /// Size of the file, once it is complete.
+    #[schema(required = true)]
     pub bytes: Option<u64>,
 }
 
@@ -320,6 +328,7 @@ pub struct DeviceView {
     #[schema(example = "plugged")]
     pub state: String,
     /// Why the operation failed. It is retried.
+    #[schema(required = true)]
     pub why: Option<String>,
 }
 
@@ -359,7 +368,7 @@ pub enum DesiredView {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ExitView {
-    #[schema(value_type = String, example = "guest_powered_off")]
+    #[schema(inline)]
     pub reason: ExitReason,
     pub detail: String,
     #[schema(value_type = u64)]
@@ -427,14 +436,15 @@ pub struct WhyView {
     #[schema(value_type = String, format = Uuid)]
     pub vm: VmId,
     pub name: String,
-    #[schema(value_type = String)]
+    #[schema(inline)]
     pub status: VmStatus,
+    #[schema(required = true)]
     pub host_name: Option<String>,
     /// `None` if the VM was never placed or no host fits now; `waiting` distinguishes the two.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     pub placement: Option<Arc<Explanation>>,
     /// For a VM that waits for a host: the scheduler's current explanation.
-    #[schema(inline)]
+    #[schema(inline, required = true)]
     pub waiting: Option<Explanation>,
 }
 

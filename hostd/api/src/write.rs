@@ -15,11 +15,12 @@ pub struct WriteAnswer {
     #[schema(value_type = u64)]
     pub seq: Seq,
     /// Id of what the write created, if it created something.
+    #[schema(required = true)]
     pub id: Option<String>,
     /// For a `dry_run` write: the events that it would cause. `seq` is then the site's current seq.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     // Otherwise every route that returns this type builds the schemas of all events when hostd starts.
-    #[schema(no_recursion)]
+    #[schema(no_recursion, nullable = false)]
     pub events: Option<Vec<EventView>>,
 }
 

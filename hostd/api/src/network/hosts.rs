@@ -37,7 +37,9 @@ pub struct HostNetworkView {
     pub config: HostNetworkConfig,
     /// All interfaces, as the host last reported them.
     pub nics: Vec<HostNicView>,
+    #[schema(required = true)]
     pub pending: Option<PendingChange>,
+    #[schema(required = true)]
     pub last: Option<ChangeOutcome>,
     /// The files of the configuration that were edited on the host.
     pub edited: Vec<String>,

@@ -36,8 +36,9 @@ pub struct PortForwardView {
     pub vm_name: String,
     pub nic: String,
     pub target_port: u16,
+    #[schema(required = true)]
     pub network: Option<String>,
-    #[schema(value_type = Option<String>, example = "10.200.0.2")]
+    #[schema(value_type = Option<String>, example = "10.200.0.2", required = true)]
     pub target_ip: Option<Ipv4Addr>,
     pub problems: Vec<String>,
 }
@@ -47,7 +48,7 @@ pub struct FloatingRangeView {
     pub network: String,
     #[schema(value_type = String, example = "192.0.2.0/24")]
     pub subnet: ipnet::Ipv4Net,
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, required = true)]
     pub gateway: Option<Ipv4Addr>,
     #[schema(value_type = String)]
     pub first: Ipv4Addr,
@@ -96,13 +97,16 @@ pub struct FloatingIpView {
     /// The `seq` of the response that created it.
     #[schema(value_type = u64)]
     pub created_seq: Seq,
-    #[schema(value_type = Option<String>, format = Uuid)]
+    #[schema(value_type = Option<String>, format = Uuid, required = true)]
     pub vm: Option<VmId>,
+    #[schema(required = true)]
     pub vm_name: Option<String>,
+    #[schema(required = true)]
     pub nic: Option<String>,
-    #[schema(value_type = Option<String>, example = "10.200.0.2")]
+    #[schema(value_type = Option<String>, example = "10.200.0.2", required = true)]
     pub target_ip: Option<Ipv4Addr>,
     /// The host on which the guest runs.
+    #[schema(required = true)]
     pub host_name: Option<String>,
     pub problems: Vec<String>,
 }
@@ -125,8 +129,10 @@ pub struct ApiAddressView {
     pub ip: IpAddr,
     pub port: u16,
     pub url: String,
+    #[schema(required = true)]
     pub host_name: Option<String>,
     pub status: ApiAddressStatus,
+    #[schema(required = true)]
     pub problem: Option<String>,
     /// The hosts that are up and have an interface in its subnet.
     pub eligible_hosts: Vec<String>,

@@ -169,7 +169,7 @@ pub struct OverlayView {
     /// The router, the DHCP server and the name server.
     #[schema(value_type = String, example = "10.200.0.1")]
     pub gateway: Ipv4Addr,
-    #[schema(value_type = Option<String>, example = "fd12:3456:789a:1::/64")]
+    #[schema(value_type = Option<String>, example = "fd12:3456:789a:1::/64", required = true)]
     pub ipv6_subnet: Option<Ipv6Net>,
     pub domain: String,
     pub nat: bool,
@@ -202,7 +202,7 @@ pub struct NetworkDetails {
 pub struct AddressView {
     #[schema(value_type = String, example = "10.200.0.2")]
     pub ip: Ipv4Addr,
-    #[schema(value_type = Option<String>)]
+    #[schema(value_type = Option<String>, required = true)]
     pub ipv6: Option<Ipv6Addr>,
     pub mac: String,
     #[schema(value_type = String, format = Uuid)]
@@ -210,8 +210,10 @@ pub struct AddressView {
     pub vm_name: String,
     pub nic: String,
     /// Absent if the VM's name is not a unique host name, or if the address is reserved for the VM's next start.
+    #[schema(required = true)]
     pub dns_name: Option<String>,
     /// The host on which the guest uses the address.
+    #[schema(required = true)]
     pub host_name: Option<String>,
 }
 

@@ -15,10 +15,12 @@ pub const NO_LINK: &str = "its uplink has no link; check the cable and the switc
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PhysicalView {
     /// Null: the interface with each host's cluster address.
+    #[schema(required = true)]
     pub uplink: Option<String>,
     /// The uplinks of single hosts, by host name.
     pub host_uplinks: BTreeMap<String, String>,
     /// Null: untagged.
+    #[schema(required = true)]
     pub vlan: Option<u16>,
     pub required: bool,
     pub profiles: BTreeMap<String, NicProfile>,
@@ -35,6 +37,7 @@ pub struct NicView {
     pub profile: String,
     pub link_up: bool,
     /// The host on which the guest uses the NIC.
+    #[schema(required = true)]
     pub host_name: Option<String>,
 }
 
@@ -69,6 +72,7 @@ pub struct HostCheck {
     pub host_name: String,
     /// The number of other hosts that it exchanges frames with.
     pub peers: usize,
+    #[schema(required = true)]
     pub problem: Option<String>,
 }
 

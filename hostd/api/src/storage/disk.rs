@@ -129,6 +129,7 @@ pub struct LayerView {
     pub id: VolumeId,
     pub allocation: Allocation,
     /// Only for block domains.
+    #[schema(required = true)]
     pub allocated_bytes: Option<u64>,
 }
 
@@ -145,10 +146,13 @@ pub struct DiskView {
     pub with_vm: bool,
     /// Names of the VMs that the disk is attached to.
     pub vms: BTreeSet<String>,
+    #[schema(required = true)]
     pub template: Option<String>,
     /// The backing chain, top first.
     pub layers: Vec<LayerView>,
+    #[schema(required = true)]
     pub job: Option<JobId>,
+    #[schema(required = true)]
     pub upload: Option<UploadView>,
 }
 

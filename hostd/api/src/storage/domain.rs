@@ -128,14 +128,18 @@ pub struct DomainView {
     pub location: String,
     pub place: DomainPlace,
     pub status: DomainStatus,
+    #[schema(required = true)]
     pub space: Option<Space>,
+    #[schema(required = true)]
     pub space_level: Option<SpaceLevel>,
     pub required: bool,
     pub warning_percent: u8,
+    #[schema(required = true)]
     pub critical_bytes: Option<u64>,
     /// Disks with at least one layer on it.
     pub disks: usize,
     /// The metadata owner: the SPM, or the host of a local domain.
+    #[schema(required = true)]
     pub keeper: Option<String>,
     /// The fencing token of the domain metadata.
     pub generation: u64,

@@ -23,14 +23,17 @@ pub struct JobView {
     pub id: JobId,
     pub kind: JobKind,
     pub subject: String,
+    #[schema(required = true)]
     pub vm: Option<VmId>,
     #[schema(value_type = String, format = DateTime)]
     pub ordered: Timestamp,
     pub status: JobStatus,
+    #[schema(required = true)]
     pub host: Option<String>,
     /// Progress of the current step.
     pub progress: Progress,
     /// What the job is waiting for, or why it failed.
+    #[schema(required = true)]
     pub detail: Option<String>,
 }
 
