@@ -42,7 +42,9 @@ fn create_vm(
     rule: impl FnOnce(&Context<'_>) -> Result<Decided, Rejection>,
 ) -> Result<Decided, Rejection> {
     let state = context.state;
-    if let Some(other) = state.vms.get(&id).or_else(|| vm::other_vm_with_uuid(state, id, id.0)) {
+    // Requests look a name up before an id.
+    let named = || Some(state.vm_by_name(&id.to_string())?.1);
+    if let Some(other) = state.vms.get(&id).or_else(named).or_else(|| vm::other_vm_with_uuid(state, id, id.0)) {
         return Err(in_use(id.0, &format!("VM {}", other.name)));
     }
     let mut decided = rule(&Context { chosen_id: Some(ChosenId::Vm(id)), ..*context })?;

@@ -56,12 +56,34 @@ pub(super) fn move_domain(context: &Context<'_>, domain: DomainId, to: DataCente
         return Ok(Decided::nothing());
     } else if known.place.only_host().is_some() {
         "a local domain is always in the data center of its host".to_owned()
+    } else if let Some(pool) = pool_on(context.state, domain) {
+        format!("it has the template of pool {pool}, whose VMs are in the first data center; delete the pool first")
     } else if known.phase != DomainPhase::Detached {
         format!("it must be detached to change its data center; run `quorate storage detach {}`", known.name)
     } else {
         return Ok(Decided::one(DomainDefined { domain, definition: Domain { data_center: to, ..known.clone() } }));
     };
     Err(Rejection::StorageState { noun: Noun::Domain, name: known.name.clone(), why })
+}
+
+fn pool_on(state: &State, domain: DomainId) -> Option<&String> {
+    let is_on_domain = |spec: &VmSpec| state.domains_under(disks_of(spec)).contains(&domain);
+    let mut pools = state.pools.iter();
+    pools
+        .find(|(_, pool)| state.templates.get(&pool.template).is_some_and(|it| is_on_domain(&it.spec)))
+        .map(|(name, _)| name)
+}
+
+/// An attached shared domain that only this host can use. Without a host, nothing could detach it.
+fn stranded_domain(state: &State, host: HostId) -> Option<&Domain> {
+    let has_other = |domain: &Domain| {
+        state
+            .hosts
+            .iter()
+            .any(|(other, it)| *other != host && !it.is_witness() && !state.is_outside(*other, domain.data_center))
+    };
+    let mut shared = state.domains.values().filter(|it| it.is_attached() && it.place.only_host().is_none());
+    shared.find(|domain| !state.is_outside(host, domain.data_center) && !has_other(domain))
 }
 
 /// The further events of a host that enters a cluster of `to`: its empty local domains follow it.
@@ -77,6 +99,11 @@ pub(super) fn move_host(context: &Context<'_>, host: HostId, to: DataCenterId) -
         format!("it cannot change its data center while it is the SPM; run `quorate host maintenance {name} --wait`")
     } else if state.attempts.values().any(|attempt| attempt.host == host) {
         "it cannot change its data center while it runs a storage job; see `quorate job list`".to_owned()
+    } else if let Some(domain) = stranded_domain(state, host) {
+        format!(
+            "it is the last host of its data center, which has storage domain {}; detach that domain first",
+            domain.name
+        )
     } else if let Some((_, domain)) = local().find(|(id, _)| is_used(id)) {
         format!(
             "it cannot change its data center while its local domain {} has disks; move or delete them",

@@ -330,7 +330,7 @@ impl Roles {
     }
 
     /// Whether the user has a role of their own on an isolated cluster.
-    pub(crate) fn is_tenant(&self, state: &State) -> bool {
+    pub fn is_tenant(&self, state: &State) -> bool {
         let mut clusters = self.0.range(Scope::Cluster(ClusterId(0))..=Scope::Cluster(ClusterId(u64::MAX)));
         clusters.any(|(scope, _)| matches!(scope, Scope::Cluster(id) if state.is_isolated(*id)))
     }

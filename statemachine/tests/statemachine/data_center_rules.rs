@@ -104,6 +104,14 @@ fn the_spm_and_the_domain_errors_of_a_host_stay_in_their_data_center() {
     site.cluster.submit(Actor::Host(third), third, Command::SpmRelease { data_center: east.id }).unwrap();
     let error = site.cluster.duty(Command::SpmGrant { data_center: east.id, host: spm }).unwrap_err().to_string();
     assert!(error.contains("a host of its data center"), "{error}");
+    assert_rejected(
+        &mut site,
+        ROOT,
+        InventoryCommand::HostClusterSet { host: third, cluster: DEFAULT },
+        "the last host",
+    );
+    let pooled = InventoryCommand::DomainDataCenterSet { domain: NAS, data_center: east.id };
+    assert_rejected(&mut site, ROOT, pooled, "the template of pool lab");
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use statemachine::command::{
     Actor, Command, DiskOrigin, InventoryCommand, NetworkSettings, NicPolicyChange, Original, StorageCommand,
-    TrafficCommand, VmSpecChange,
+    TrafficCommand, VmSchedulingChange, VmSpecChange, VmSubject,
 };
 use statemachine::ids::VmId;
 use statemachine::state::{
-    Disk, NetworkKey, Nic, Permission, Principal, RunStrategy, Scope, StopMode, TemplateKey, UserRole, VmSpec,
+    Disk, NetworkKey, Nic, Permission, Principal, Probe, RunStrategy, Scope, StopMode, TemplateKey, UserRole, VmSpec,
 };
 use statemachine::storage::MIB;
 
@@ -56,6 +56,7 @@ fn nics(nic: Nic) -> VmSpecChange {
 #[test]
 fn a_tenant_names_no_file_or_bridge_of_a_host() {
     let (mut site, actor, payroll) = isolated_site();
+    grant(&mut site, UserRole::Operator, Scope::Domain(NAS));
     let (text, unset) = (|text: &str| Some(text.to_owned()), VmSpecChange::default);
     let mut plugged = unset();
     plugged.plug.disks.push(Disk::raw("extra", "/srv/other.raw"));
@@ -110,6 +111,64 @@ fn a_tenant_needs_a_role_on_each_network_domain_and_template() {
     site.set_up(Command::NetworkRemove { name: "shared".to_owned() });
     add_network(&mut site, "shared", "10.1.0.0/24");
     assert_rejected(&mut site, &actor, change(payroll, nics(Nic::on_network("net0", "shared"))), "on the network");
+}
+
+#[test]
+fn a_nic_that_only_the_running_guest_has_cannot_become_a_mirror() {
+    let (mut site, actor, payroll) = isolated_site();
+    let (shared, own) = (add_network(&mut site, "shared", "10.1.0.0/24"), add_network(&mut site, "own", "10.2.0.0/24"));
+    grant(&mut site, UserRole::Operator, shared);
+    grant(&mut site, UserRole::Admin, own);
+    site.set_up(change(payroll, nics(Nic::on_network("net0", "own"))));
+    let state = &mut site.cluster.fold.state;
+    let running = VmSpec {
+        nics: vec![Nic::on_network("net0", "shared")],
+        ..VmSpec::clone(&state.vms.get(&payroll).unwrap().spec)
+    };
+    state.vms.update(&payroll, |vm| vm.granted_spec = Some(running.into()));
+    let policy = NicPolicyChange { mirror: Some(true), ..Default::default() };
+    for command in [
+        TrafficCommand::NicChange { vm: payroll, nic: "net0".to_owned(), change: policy }.into(),
+        change(payroll, nics(Nic { mirror: true, ..Nic::on_network("net0", "own") })),
+    ] {
+        assert_rejected(&mut site, &actor, command, "admin on the network");
+    }
+}
+
+#[test]
+fn probes_clones_and_moves_bring_nothing_into_an_isolated_cluster() {
+    let (mut site, actor, payroll) = isolated_site();
+    let probe = |probe| Command::VmSchedule {
+        subject: VmSubject::Change { vm: payroll, change: Box::default() },
+        scheduling: VmSchedulingChange { probes: Some(vec![probe]), ..Default::default() },
+    };
+    assert_rejected(
+        &mut site,
+        &actor,
+        probe(Probe::Tcp { address: "192.0.2.9:443".parse().unwrap() }),
+        "TCP or HTTP probe",
+    );
+    site.submit(&actor, probe(Probe::Agent)).unwrap();
+    assert_rejected(
+        &mut site,
+        &actor,
+        clone_vm("copy", Original::Vm(payroll), Default::default()),
+        "on the storage domain",
+    );
+
+    grant(&mut site, UserRole::Admin, Scope::Cluster(DEFAULT));
+    let (vm, name) = (site.cluster.vm("web"), "copy".to_owned());
+    let clone = InventoryCommand::VmClone {
+        cluster: OTHER,
+        name,
+        from: Original::Vm(vm),
+        full: true,
+        domain: None,
+        change: Box::default(),
+    };
+    for command in [clone, InventoryCommand::VmClusterSet { vm, cluster: OTHER }] {
+        assert_rejected(&mut site, &actor, command, "files of its hosts");
+    }
 }
 
 #[test]
@@ -186,6 +245,8 @@ fn all_permissions_on_the_site_give_no_further_role() {
     site.set_up(define_role(&Permission::ALL.map(|(permission, ..)| permission), true));
     site.set_up(custom_grant(Scope::Site, true));
     site.submit(&actor, Command::HostMaintenance { host: site.cluster.host(2) }).unwrap();
+    let job = statemachine::ids::JobId(site.cluster.root(snapshot(site.cluster.vm("db"), "unfinished")).unwrap().seq.0);
+    assert_rejected(&mut site, &actor, StorageCommand::JobCancel { job }, "admin on the site");
     let assignments = site.state().roles.len();
     site.submit(&actor, clone_vm("copy", Original::Vm(site.cluster.vm("web")), Default::default())).unwrap();
     assert_eq!(site.state().roles.len(), assignments);

@@ -57,14 +57,19 @@ fn a_tenant_creates_vms_only_from_what_they_were_granted() {
     host.ok("cluster create lab --isolated");
     let ann = user_options(&dir, &host, "ann", "admin --cluster lab");
     for (line, denial, grant) in [
-        ("vm create thin --template base", "template", "--template base"),
         ("vm create own --size 16MiB --firmware uefi --memory 64MiB --storage one", "storage domain", "--storage one"),
+        ("vm create thin --template base", "template", "--template base"),
     ] {
         host.rejects(&format!("{ann} {line}"), &format!("the role operator on the {denial}"));
         host.ok(&format!("role grant operator --user ann {grant}"));
         host.ok(&format!("{ann} {line}"));
     }
     host.rejects(&format!("{ann} vm set own --cdrom ~/images/any.iso"), "files of its hosts");
+    // The job of an earlier disk with the same name stays hidden.
+    host.ok("disk create reused --size 1MiB");
+    host.when_idle("disk delete reused");
+    host.ok(&format!("{ann} disk create reused --size 1MiB"));
+    assert_eq!(host.ok(&format!("{ann} job list --all")).matches("reused").count(), 1);
     let disks = host.ok(&format!("{ann} disk list"));
     assert!(disks.contains("own-efivars") && !disks.contains("web-root"), "{disks}");
 }

@@ -62,6 +62,7 @@ impl Storage {
         let (fold, mounts) = (self.log.fold(), self.mounts());
         let is_here = |only| only == self.log.host();
         let domain = fold.state.domains.get(&id).filter(|domain| domain.place.only_host().is_none_or(is_here));
+        let domain = domain.filter(|domain| !fold.state.is_outside(self.log.host(), domain.data_center));
         let (Some(domain), Some(site)) = (domain, &fold.state.site) else { return Ok(()) };
         let password = || monitor::PasswordCache::default().get(self, id, domain);
         let Ok(medium) = medium::connect(&domain.place, &password, &mounts, Access::Look) else {

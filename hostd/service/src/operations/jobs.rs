@@ -2,7 +2,7 @@
 
 use hostd_api::Problem;
 use hostd_api::read::{Item, List, ReadQuery};
-use hostd_api::storage::{JobView, find};
+use hostd_api::storage::{JobStatus, JobView, find};
 use hostd_api::write::WriteAnswer;
 use statemachine::HostId;
 use statemachine::command::StorageCommand;
@@ -25,9 +25,11 @@ fn is_visible(reader: &FilteredReader) -> impl Fn(&JobView) -> bool {
         if user.is_some() && state.job_owners.get(&job.id) == user.as_ref() {
             return true;
         }
-        // A job records only the name of its disk or clone, which a later object may have.
+        // A job records only the name of its disk or clone, which a tenant may reuse once the job has ended.
+        let has_ended = matches!(job.status, JobStatus::Done | JobStatus::Failed);
         let is_of_own_object = match (job.vm, job.kind) {
             (Some(vm), _) if roles.sees(state, vm) => true,
+            _ if has_ended && roles.is_tenant(state) => false,
             (_, JobKind::Create | JobKind::Resize | JobKind::Move) => state
                 .find_disk(&job.subject)
                 .is_some_and(|disk| managed.contains(&disk) || roles.on_domain_of(state, disk).is_some()),

@@ -1,11 +1,13 @@
 //! Which shared objects a user's command may bring into a cluster (ADR 42). In an isolated cluster each needs a role,
 //! and the files and bridges of hosts need `admin` on the site. What a VM already has stays, whoever added it.
 
-use crate::command::{Command, InventoryCommand, Original, StorageCommand, TrafficCommand, VmSpecChange, VmSubject};
+use crate::command::{
+    Command, InventoryCommand, Original, StorageCommand, TrafficCommand, VmSchedulingChange, VmSpecChange, VmSubject,
+};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DomainId, VmId};
-use crate::state::{NetworkKey, Nic, Roles, Scope, State, TemplateKey, UserRole, VmSpec};
-use crate::storage::{DISK_PREFIX, DiskContent};
+use crate::state::{NetworkKey, Nic, Probe, Roles, Scope, State, TemplateKey, UserRole, VmSpec};
+use crate::storage::{DISK_PREFIX, DiskContent, own_disks_of};
 
 /// The error is the reason for the denial.
 type Checked = Result<(), String>;
@@ -16,26 +18,36 @@ pub(super) fn check(context: &Context<'_>, roles: &Roles) -> Checked {
     let rules = Isolation { context, state: context.state, roles };
     match &context.request.command {
         Command::VmDefine { cluster, spec, .. } => rules.define(*cluster, spec),
-        Command::VmSchedule { subject: VmSubject::Define { cluster, spec, .. }, .. } => rules.define(*cluster, spec),
+        Command::VmSchedule { subject: VmSubject::Define { cluster, spec, .. }, scheduling } => {
+            rules.define(*cluster, spec)?;
+            rules.probes(context.cluster_or_default(*cluster).ok(), &[], scheduling)
+        }
         Command::VmChange { vm, change } => rules.change(*vm, |spec| change.spec.over(spec)),
-        Command::VmSchedule { subject: VmSubject::Change { vm, change }, .. } => {
-            rules.change(*vm, |spec| change.spec.over(spec))
+        Command::VmSchedule { subject: VmSubject::Change { vm, change }, scheduling } => {
+            rules.change(*vm, |spec| change.spec.over(spec))?;
+            let before = context.state.vm_scheduling.get(vm).map_or(&[][..], |it| &it.probes);
+            rules.probes(context.state.vms.get(vm).map(|vm| vm.cluster), before, scheduling)
         }
         Command::VmRunOnce { vm, settings, .. } => rules.change(*vm, |spec| settings.over(spec)),
         Command::Traffic(command) => match &**command {
-            TrafficCommand::NicChange { vm, nic, change } => rules.change(*vm, |spec| {
-                let mut spec = spec.clone();
-                for changed in spec.nics.iter_mut().filter(|it| it.id == *nic) {
-                    changed.mirror |= change.mirror == Some(true);
-                    changed.security_groups.extend(change.security_groups.iter().flatten().cloned());
-                }
-                spec
-            }),
+            TrafficCommand::NicChange { vm, nic, change } => {
+                let Some(known) = context.state.vms.get(vm) else { return Ok(()) };
+                let (mirror, security_groups) =
+                    (change.mirror == Some(true), change.security_groups.clone().unwrap_or_default());
+                let wanted = Nic { id: nic.clone(), mirror, security_groups, ..Nic::default() };
+                context.state.specs_of(vm, known).try_for_each(|spec| rules.policy(known.cluster, spec, &wanted))
+            }
             _ => Ok(()),
         },
         Command::Inventory(command) => match &**command {
             InventoryCommand::VmClone { cluster, from, domain, change, .. } => {
                 rules.clone_vm(Some(*cluster), *from, *domain, change)
+            }
+            InventoryCommand::VmClusterSet { vm, cluster } => {
+                let Some(known) = context.state.vms.get(vm).filter(|vm| vm.cluster != *cluster) else { return Ok(()) };
+                let probes = context.state.vm_scheduling.get(vm).map(|it| it.probes.clone());
+                rules.probes(Some(*cluster), &[], &VmSchedulingChange { probes, ..VmSchedulingChange::default() })?;
+                rules.additions(*cluster, &VmSpec::default(), &known.spec)
             }
             _ => Ok(()),
         },
@@ -67,7 +79,36 @@ impl Isolation<'_> {
     }
 
     fn change(&self, vm: VmId, changed: impl FnOnce(&VmSpec) -> VmSpec) -> Checked {
-        self.state.vms.get(&vm).map_or(Ok(()), |vm| self.additions(vm.cluster, &vm.spec, &changed(&vm.spec)))
+        let Some(known) = self.state.vms.get(&vm) else { return Ok(()) };
+        let after = changed(&known.spec);
+        self.additions(known.cluster, &known.spec, &after)?;
+        // The running or suspended guest follows the policy of a changed NIC, but may have it on another network.
+        let Some(held) = self.state.held_spec(&vm, known) else { return Ok(()) };
+        let mut changed_nics = after.nics.iter().filter(|nic| !known.spec.nics.contains(nic));
+        changed_nics.try_for_each(|nic| self.policy(known.cluster, held, nic))
+    }
+
+    /// Checks that the NIC of `spec` with the id of `wanted` may get its mirroring and its security groups.
+    fn policy(&self, cluster: ClusterId, spec: &VmSpec, wanted: &Nic) -> Checked {
+        let Some(old) = spec.nics.iter().find(|nic| nic.id == wanted.id && self.state.is_isolated(cluster)) else {
+            return Ok(());
+        };
+        self.nic(
+            Some(old),
+            &Nic { mirror: wanted.mirror, security_groups: wanted.security_groups.clone(), ..old.clone() },
+        )
+    }
+
+    /// The host sends a TCP or HTTP probe from its own network, where it reaches other tenants and BMCs.
+    fn probes(&self, cluster: Option<ClusterId>, before: &[Probe], change: &VmSchedulingChange) -> Checked {
+        let is_new = |probe: &Probe| *probe != Probe::Agent && !before.contains(probe);
+        match cluster.is_some_and(|it| self.state.is_isolated(it)) && change.probes.iter().flatten().any(is_new) {
+            true => {
+                Err("the cluster is isolated, so only a site admin can set a TCP or HTTP probe; use the probe `agent`"
+                    .to_owned())
+            }
+            false => Ok(()),
+        }
     }
 
     fn clone_vm(
@@ -90,6 +131,7 @@ impl Isolation<'_> {
                 if self.state.is_isolated(cluster) {
                     self.require(UserRole::Operator, Scope::Template(TemplateKey::of(&template.name)), "the template")?;
                 }
+                self.domains_of_copies(cluster, domain, &template.spec)?;
                 // The role on a template includes its files, but not the networks of its NICs.
                 let included = VmSpec { nics: Vec::new(), ..VmSpec::clone(&template.spec) };
                 return self.additions(cluster, &included, &change.over(&template.spec));
@@ -97,7 +139,15 @@ impl Isolation<'_> {
         };
         let Some(source) = self.state.vms.get(&vm) else { return Ok(()) };
         let original = snapshot.map_or(&source.spec, |snapshot| &snapshot.spec);
-        self.additions(target.unwrap_or(source.cluster), &source.spec, &change.over(original))
+        let (cluster, nothing) = (target.unwrap_or(source.cluster), VmSpec::default());
+        self.domains_of_copies(cluster, domain, original)?;
+        self.additions(cluster, if cluster == source.cluster { &source.spec } else { &nothing }, &change.over(original))
+    }
+
+    /// Without a named domain, each disk of a clone is on the domain of its original.
+    fn domains_of_copies(&self, cluster: ClusterId, named: Option<DomainId>, original: &VmSpec) -> Checked {
+        let mut disks = own_disks_of(original).filter(|_| named.is_none() && self.state.is_isolated(cluster));
+        disks.try_for_each(|disk| self.domain(self.state.disks.get(&disk).map(|it| it.domain)))
     }
 
     fn domain(&self, named: Option<DomainId>) -> Checked {

@@ -1,10 +1,11 @@
 //! The named permission that allows a command, for custom roles.
 
 use crate::command::{Command, DiskOrigin, InventoryCommand, Placing, StorageCommand, TrafficCommand, VmSubject};
-use crate::state::Permission;
+use crate::state::{Permission, State};
+use crate::storage::JobKind;
 
 /// `None` if only a built-in role allows the command.
-pub(in crate::decide) fn of_command(command: &Command) -> Option<Permission> {
+pub(in crate::decide) fn of_command(state: &State, command: &Command) -> Option<Permission> {
     Some(match command {
         Command::VmStart { .. }
         | Command::Considered { placing: Placing::Start { .. }, .. }
@@ -49,8 +50,10 @@ pub(in crate::decide) fn of_command(command: &Command) -> Option<Permission> {
             StorageCommand::VmClone { .. } => Permission::VmCreate,
             StorageCommand::DiskCreate { from: DiskOrigin::Blank, .. }
             | StorageCommand::DiskResize { .. }
-            | StorageCommand::DiskRemove { .. }
-            | StorageCommand::JobCancel { .. } => Permission::DiskManage,
+            | StorageCommand::DiskRemove { .. } => Permission::DiskManage,
+            StorageCommand::JobCancel { job } if state.jobs.get(&job)?.kind == JobKind::Create => {
+                Permission::DiskManage
+            }
             StorageCommand::TemplateCreate { .. } | StorageCommand::TemplateRemove { .. } => Permission::TemplateManage,
             _ => return None,
         },
