@@ -22,7 +22,7 @@ export function DomainDetails({ domain, close }: { domain: DomainView; close: ()
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.domains;
-  const { space = null, critical_bytes = null } = domain;
+  const { space, critical_bytes } = domain;
   const iscsi = iscsiOf(domain);
   return (
     <ResultDialog title={domain.name} close={close}>
