@@ -26,7 +26,7 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetai
       now
     ) : (
       <>
-        {now} <small>{catalog.atNextStart(then)}</small>
+        {now} <small>({catalog.atNextStart(then)})</small>
       </>
     );
   return (
