@@ -287,7 +287,13 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
     // The scheduler places a VM with two vCPUs only on a host with two CPUs.
     let has_two_vcpus = scenarios.contains(&Scenario::Q35) && q35::Part::Queues.is_in(&options.parts()?);
     let cpus = if has_two_vcpus { cpus.max(2) } else { cpus };
-    let mut stage = stage::Stage::start(dir, hosts, cpus, system, options).await?;
+    let memory_mib = match scenarios {
+        [Scenario::Overcommit] => overcommit::HOST_MEMORY_MIB,
+        // The README's hosts have a guest each, and one an installer too.
+        _ if system.is_debian() => 3072,
+        _ => 2048,
+    };
+    let mut stage = stage::Stage::start(dir, hosts, cpus, memory_mib, system, options).await?;
     let mut result = Ok(());
     for scenario in scenarios {
         if scenario != first && result.is_ok() {

@@ -7,21 +7,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{Guest, INITRD, KERNEL};
+use super::guest::{BOOT_LIMIT, Guest, INITRD, KERNEL};
 use super::stage::Stage;
 use super::table::Table;
 use crate::state::HostId;
 
 const HOST: HostId = HostId(1);
-const GUESTS: u64 = 3;
-const GUARANTEED_MIB: u64 = 256;
+/// A small host with few guests, because nested, emulated guests fill memory slowly.
+pub const HOST_MEMORY_MIB: u32 = 1280;
+const GUESTS: u64 = 2;
+const GUARANTEED_MIB: u64 = 128;
 const DISK: &str = "/var/lib/quorate/images/zeros.raw";
 /// The balloon of a nested, emulated guest is slow, so the guests grow slowly too.
-const READ_MIB_PER_SECOND: u64 = 8;
+const READ_MIB_PER_SECOND: u64 = 5;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(900);
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Each sample costs the host CPU time that the guests need.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(3);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The host's view of one load.
 struct LoadResult {
@@ -60,7 +62,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         table.row(&format!("balloon of {}, MiB", guest.name), balloon_mib.to_string(), &limit);
     }
 
-    stage.log_step("hostd restarts, two guests stop, and the third gets its memory back");
+    stage.log_step("hostd restarts, one guest stops, and the other gets its memory back");
     stage.sh(HOST, "service hostd restart").await?;
     stage.hostd_answers(HOST).await?;
     for guest in &guests[1..] {
@@ -88,6 +90,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("the same load with KSM too, which merges the zeros that the guests read");
     stage.quorate(HOST, &["cluster", "set", "Default", "--ballooning", "true", "--ksm", "true"]).await?;
     start_all(stage, &guests).await?;
+    grow(stage, &guests).await?;
     let sharing = async || host_number(stage, "cat /sys/kernel/mm/ksm/pages_sharing").await;
     let has_merged = async || {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -113,14 +116,24 @@ async fn define(stage: &Stage, name: &str, memory_mib: u64) -> Result<Guest> {
     let disk = format!("id=data,path={DISK},ro,mib-per-second={READ_MIB_PER_SECOND}");
     let mut arguments = vec!["vm", "create", name, "--memory", &memory, "--guaranteed-memory", &guaranteed];
     arguments.extend(["--kernel", KERNEL, "--initrd", INITRD, "--disk", &disk]);
-    arguments.extend(["--cmdline", "console=ttyS0 quiet fill-cache"]);
+    arguments.extend(["--cmdline", "console=ttyS0 quiet disk=none"]);
     stage.quorate(HOST, &arguments).await?;
     Guest::defined(stage, HOST, name).await
 }
 
+/// One at a time, because guests that boot together starve each other on one emulated CPU.
 async fn start_all(stage: &Stage, guests: &[Guest]) -> Result<()> {
     for guest in guests {
+        let since_ns = stage.now_ns();
         stage.quorate(HOST, &["vm", "start", &guest.name]).await?;
+        stage.wait_for_console(HOST, "quorate-guest up", since_ns, BOOT_LIMIT).await?;
+    }
+    Ok(())
+}
+
+async fn grow(stage: &Stage, guests: &[Guest]) -> Result<()> {
+    for guest in guests {
+        guest.console(stage, HOST, &["sh /lib/guest/fill-cache /dev/vda >/dev/console 2>&1 &"]).await?;
     }
     Ok(())
 }
@@ -138,6 +151,7 @@ async fn run_load(stage: &Stage, guests: &[Guest]) -> Result<LoadResult> {
     let oom_kills = async || host_number(stage, "sed -n 's/^oom_kill //p' /proc/vmstat").await;
     let (kills_before, mut lowest_available_mib) = (oom_kills().await?, u64::MAX);
     start_all(stage, guests).await?;
+    grow(stage, guests).await?;
     let has_ended = async || {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let available_mib = host_number(stage, "awk '/^MemAvailable/ { print $2 }' /proc/meminfo").await? >> 10;

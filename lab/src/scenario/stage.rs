@@ -116,13 +116,19 @@ impl Stage {
     }
 
     /// Brings a fresh lab up.
-    pub async fn start(dir: &LabDir, hosts: u8, cpus: u32, system: System, options: &ScenarioOptions) -> Result<Stage> {
+    pub async fn start(
+        dir: &LabDir,
+        hosts: u8,
+        cpus: u32,
+        memory_mib: u32,
+        system: System,
+        options: &ScenarioOptions,
+    ) -> Result<Stage> {
         let config = LabConfig {
             hosts,
             system,
             accelerator: options.accel.resolve()?,
-            // The README's hosts have a guest each, and one an installer too.
-            memory_mib: if system.is_debian() { 3072 } else { 2048 },
+            memory_mib,
             cpus,
             ignore_flush: options.ignore_flush,
             netns: format!("quorate-lab-{}", dir.tag()),
