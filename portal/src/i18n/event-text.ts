@@ -264,6 +264,7 @@ type ParamName =
   | "subject"
   | "subnet"
   | "there"
+  | "available_mib"
   | "total_mib"
   | "up"
   | "used"
