@@ -290,6 +290,15 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
   assert.deepEqual(await axeViolations(page), []);
   await submitDialog(page);
   await card.getByText("Power saving").waitFor();
+  await chooseAction(page, "lab", "Memory policy");
+  await dialog.getByLabel("Ballooning").check();
+  await dialog.getByLabel("KSM").check();
+  await dialog.getByText("quorate cluster set lab --ballooning true --ksm true").waitFor();
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "memory-policy");
+  await submitDialog(page);
+  await card.getByText("100%, Ballooning, KSM").waitFor();
+  assert.match(first.quorate("cluster", "list"), /^lab .* 100%\+ballooning\+ksm/m);
   await chooseAction(page, "lab", "Migration policy");
   await dialog.getByLabel("Bandwidth limit").fill("200");
   await submitDialog(page);

@@ -82,7 +82,9 @@ export class Host {
   async start(): Promise<void> {
     const log = openSync(join(this.dir, "log"), "a");
     const [program, ...args] = [...(noMigration ? [] : ISOLATED), join(PROGRAMS, "hostd"), "--config", join(this.dir, "hostd.toml")];
-    this.process = spawn(program, args, { stdio: ["ignore", log, log] });
+    // No test may change the KSM settings of this machine.
+    const env = { ...process.env, QUORATE_TEST_MEMORY_DIR: join(this.dir, "memory") };
+    this.process = spawn(program, args, { env, stdio: ["ignore", log, log] });
     await until(`hostd of ${this.name} responds; its log is ${this.dir}/log`, () => this.quorate("status"));
   }
 

@@ -21,6 +21,8 @@ export const CPU_MODELS = [
 
 export type ClusterView = Schema<"ClusterView">;
 
+export const memoryPolicyOf = (cluster: ClusterView) => ({ ballooning: false, ksm: false, ...cluster.memory });
+
 export type DataCenterView = Schema<"DataCenterView">;
 
 export const RESOURCES = ["vcpus", "memory_mib", "storage_bytes"] as const;

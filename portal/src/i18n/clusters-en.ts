@@ -44,6 +44,14 @@ export const clustersInEnglish = {
   haReservation: "HA reservation",
   haReservationHelp: "Keeps enough capacity free to restart the highly available VMs of any one host.",
 
+  memory: "Memory policy",
+  memoryOf: (name: string) => `Memory policy of ${name}`,
+  ballooning: "Ballooning",
+  ballooningHelp: "A host that is low on memory reclaims it from guests, down to the guaranteed memory of each.",
+  ksm: "KSM",
+  ksmHelp:
+    "Merges identical memory pages of guests, from their next start or migration. A guest can then detect what others have in memory, so leave it off if tenants share hosts.",
+
   migration: "Migration policy",
   migrationOf: (name: string) => `Migration policy of ${name}`,
   migrationHelp: "These settings apply to VMs that have none of their own.",

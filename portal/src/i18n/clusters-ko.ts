@@ -46,6 +46,14 @@ export const clustersInKorean: typeof clustersInEnglish = {
   haReservation: "HA 예약",
   haReservationHelp: "어느 호스트 1대에 장애가 발생해도 고가용성 가상 머신을 다시 시작할 수 있도록 용량을 남겨 둡니다.",
 
+  memory: "메모리 정책",
+  memoryOf: (name) => `${name} 클러스터의 메모리 정책`,
+  ballooning: "메모리 벌루닝",
+  ballooningHelp: "호스트의 메모리가 부족하면 각 게스트의 보장 메모리까지 메모리를 회수합니다.",
+  ksm: "KSM",
+  ksmHelp:
+    "다음 시작 또는 마이그레이션부터 게스트의 동일한 메모리 페이지를 병합합니다. 게스트가 다른 게스트의 메모리 내용을 추측할 수 있으므로 여러 테넌트가 호스트를 공유하면 사용하지 마십시오.",
+
   migration: "마이그레이션 정책",
   migrationOf: (name) => `${name} 클러스터의 마이그레이션 정책`,
   migrationHelp: "자체 설정이 없는 가상 머신에 적용됩니다.",

@@ -3,9 +3,10 @@
 import { useState } from "react";
 import { Link } from "wouter";
 import { ActionButton } from "../actions/action-button.tsx";
-import { AUTOMATIC_CPU, type ClusterView, type DataCenterView, type QuotaView } from "../clusters/clusters.ts";
+import { AUTOMATIC_CPU, type ClusterView, type DataCenterView, memoryPolicyOf, type QuotaView } from "../clusters/clusters.ts";
 import { DataCenters } from "../clusters/data-centers.tsx";
 import { ClusterDialog, DeleteClusterDialog, MigrationDialog, SchedulingDialog } from "../clusters/dialogs.tsx";
+import { MemoryDialog } from "../clusters/memory-dialog.tsx";
 import { QuotaDialog, QuotaUsage } from "../clusters/quotas.tsx";
 import { Commands } from "../components/commands.tsx";
 import { Facts, Page } from "../components/page.tsx";
@@ -75,10 +76,13 @@ function Card({ cluster, dataCenter, quota }: { cluster: ClusterView; dataCenter
   const rowActions: RowAction[] = [
     { text: catalog.actions.change, dialog: ({ close }) => <ClusterDialog cluster={cluster} close={close} /> },
     { text: texts.scheduling, dialog: ({ close }) => <SchedulingDialog cluster={cluster} close={close} /> },
+    { text: texts.memory, dialog: ({ close }) => <MemoryDialog cluster={cluster} close={close} /> },
     { text: texts.migration, dialog: ({ close }) => <MigrationDialog cluster={cluster} close={close} /> },
     ...(quotaAction ? [quotaAction] : []),
     { text: catalog.actions.vm.delete, dialog: ({ close }) => <DeleteClusterDialog cluster={cluster} close={close} /> },
   ];
+  const { ballooning, ksm } = memoryPolicyOf(cluster);
+  const overcommit = [`${cluster.scheduling.memory_overcommit_percent}%`, ballooning && texts.ballooning, ksm && texts.ksm];
   return (
     <section className="panel" aria-label={cluster.name}>
       <header>
@@ -100,6 +104,7 @@ function Card({ cluster, dataCenter, quota }: { cluster: ClusterView; dataCenter
             cpu_model === AUTOMATIC_CPU ? texts.automaticCpu(cluster.cpu === AUTOMATIC_CPU ? null : cluster.cpu) : cpu_model,
           ],
           [texts.scheduling, texts.policies[cluster.scheduling.policy]],
+          [texts.memoryOvercommit, overcommit.filter(Boolean).join(", ")],
           [catalog.inventory.dataCenter, dataCenter],
           [catalog.inventory.isolated, cluster.settings.isolated ? catalog.inventory.yes : catalog.inventory.no],
         ]}
