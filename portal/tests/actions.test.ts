@@ -112,7 +112,7 @@ test("a bulk action shows each distinct rejection once", async () => {
 test("a VM gets more memory at its next start", async () => {
   const { page, context } = await on("/vms/old");
   await button(page, "Edit").click();
-  await page.getByRole("dialog").getByLabel("Memory").fill("3");
+  await page.getByRole("dialog").getByLabel("Memory", { exact: true }).fill("3");
   await button(page, "Save").click();
   await page.getByText("3 GiB").waitFor();
   await context.close();

@@ -26,7 +26,7 @@ test("the page of `quorate web` is marked stale, then fails over to another host
   t.diagnostic(`the page was marked stale ${staleAfter} s after the failure, and was live again after ${seconds()} s`);
 
   await button(page, "Edit").click();
-  await page.getByRole("dialog").getByLabel("Memory").fill("3");
+  await page.getByRole("dialog").getByLabel("Memory", { exact: true }).fill("3");
   await button(page, "Save").click();
   await page.getByText("3 GiB").waitFor();
 });

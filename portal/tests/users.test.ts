@@ -180,7 +180,7 @@ test("a user with per-VM roles sees only those VMs as roles are granted and revo
   await button(page, "Add disk").hover();
   await page.getByText("It needs the role admin on the cluster").waitFor();
   await button(page, "Edit").click();
-  await page.getByRole("dialog").getByLabel("Memory").fill("3");
+  await page.getByRole("dialog").getByLabel("Memory", { exact: true }).fill("3");
   await button(page, "Save").click();
   await page.getByText("3 GiB").waitFor();
   await sheet.take(page, "one of mine");

@@ -236,7 +236,8 @@ test("the editor changes the same settings as the CLI, and keeps the others", as
     "vm set bycli --firmware uefi --uefi-variables /srv/vars --tpm true --vcpus 4 --topology 1x2x2 --cpu x86-64-v2 --cpu-weight 200 " +
       "--cpu-cap 150 --clock-offset -03:30 --cdrom none --boot-order CD1,root --hostname new --address lan=192.0.2.5/24 " +
       "--gateway lan=192.0.2.1 --dns 192.0.2.53 --priority 80 --label ssd --eviction restart --probe http://192.0.2.5/healthz " +
-      "--release power --on-panic reset --on-watchdog pause --migrate-bandwidth 50 --migrate-automatically false --smbios serial=S1",
+      "--release power --on-panic reset --on-watchdog pause --migrate-bandwidth 50 --migrate-automatically false --smbios serial=S1 " +
+      "--guaranteed-memory 256MiB",
   );
   await open("/vms/byhand");
   await button(page, "Edit").click();
@@ -263,6 +264,7 @@ test("the editor changes the same settings as the CLI, and keeps the others", as
     "UEFI variable store": "/srv/vars",
     "CPU weight": "200",
     "CPU limit": "150",
+    "Guaranteed memory": "0.25",
     "Clock offset": "-210",
     Hostname: "new",
     "Addresses of lan": "192.0.2.5/24",

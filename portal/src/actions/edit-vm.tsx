@@ -34,6 +34,7 @@ const FIELDS = {
   "cpu topology": "topology",
   "cpu weight": "cpuWeight",
   "cpu cap": "cpuCap",
+  "guaranteed memory": "guaranteedGib",
   priority: "priority",
   label: "labels",
   labels: "labels",
@@ -212,6 +213,7 @@ function CpuGroup({ form }: Props) {
         <Text form={form} name="cpuWeight" label={texts.cpuWeight} means={texts.cpuWeightHelp} />
         <Text form={form} name="cpuCap" label={texts.cpuCap} means={texts.cpuCapHelp} />
       </div>
+      <Text form={form} name="guaranteedGib" label={texts.guaranteedMemory} unit="GiB" means={texts.guaranteedMemoryHelp} />
       <Select form={form} name="pages" label={texts.pages} of={Object.entries(texts.pageSizes)} />
     </Group>
   );

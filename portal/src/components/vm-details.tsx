@@ -35,6 +35,7 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetai
         of={[
           [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
           [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
+          spec?.guaranteed_memory_mib === undefined ? null : [catalog.vmForm.guaranteedMemory, format.mib(spec.guaranteed_memory_mib)],
           spec
             ? [
                 catalog.boots,

@@ -83,7 +83,7 @@ const vmForm = {
   initrd: "Initial RAM disk",
   cmdline: "Kernel command line",
 
-  cpu: "CPU and huge pages",
+  cpu: "CPU and memory tuning",
   asInCluster: "As in the cluster",
   topology: "CPU topology",
   topologyHelp: "Sockets, cores and threads, such as 1x2x2. The default is one socket.",
@@ -91,6 +91,9 @@ const vmForm = {
   cpuWeightHelp: "The default is 100.",
   cpuCap: "CPU limit",
   cpuCapHelp: "In percent of one thread.",
+  guaranteedMemory: "Guaranteed memory",
+  guaranteedMemoryHelp:
+    "Ballooning leaves at least this much to the guest. The default is its memory divided by the cluster's overcommit ratio.",
   pages: "Page size",
   pageSizes: { any: "Any", "2MiB": "2 MiB huge pages", "1GiB": "1 GiB huge pages" },
 
@@ -128,6 +131,7 @@ const vmForm = {
     machine: "Firmware or machine type",
     vcpus: "vCPUs",
     memory_mib: "Memory",
+    guaranteed_memory_mib: "Guaranteed memory",
     kernel: "Kernel",
     initrd: "Initial RAM disk",
     cmdline: "Kernel command line",

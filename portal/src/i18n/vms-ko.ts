@@ -85,7 +85,7 @@ const vmForm: Catalogs["vmForm"] = {
   initrd: "초기 RAM 디스크",
   cmdline: "커널 명령줄",
 
-  cpu: "CPU 및 대형 페이지",
+  cpu: "CPU 및 메모리 조정",
   asInCluster: "클러스터와 동일",
   topology: "CPU 토폴로지",
   topologyHelp: "소켓, 코어, 스레드 수를 1x2x2 형식으로 입력합니다. 기본값은 소켓 1개입니다.",
@@ -93,6 +93,8 @@ const vmForm: Catalogs["vmForm"] = {
   cpuWeightHelp: "기본값은 100입니다.",
   cpuCap: "CPU 제한",
   cpuCapHelp: "스레드 1개에 대한 백분율입니다.",
+  guaranteedMemory: "보장 메모리",
+  guaranteedMemoryHelp: "메모리 벌루닝이 게스트에 남겨 두는 최소 크기입니다. 기본값은 메모리를 클러스터의 오버커밋 비율로 나눈 값입니다.",
   pages: "페이지 크기",
   pageSizes: { any: "지정 안 함", "2MiB": "2 MiB 대형 페이지", "1GiB": "1 GiB 대형 페이지" },
 
@@ -129,6 +131,7 @@ const vmForm: Catalogs["vmForm"] = {
     machine: "펌웨어 또는 머신 유형",
     vcpus: "vCPU",
     memory_mib: "메모리",
+    guaranteed_memory_mib: "보장 메모리",
     kernel: "커널",
     initrd: "초기 RAM 디스크",
     cmdline: "커널 명령줄",

@@ -36,6 +36,7 @@ export function editDraft({ name, run_strategy, spec, scheduling }: VmDetails) {
     cpuWeight: textOf(cpu.weight),
     cpuCap: textOf(cpu.cap_percent),
     pages: textOf(spec.pages),
+    guaranteedGib: spec.guaranteed_memory_mib === undefined ? "" : gibOfMib(spec.guaranteed_memory_mib),
 
     release: textOf(spec.release),
     onWatchdog: textOf(spec.on_watchdog),
@@ -113,6 +114,7 @@ function specOf(draft: EditDraft, { cdroms = [] }: Spec) {
       cap_percent: optionalInteger("cpuCap", draft.cpuCap),
     },
     pages: draft.pages,
+    guaranteed_memory_mib: draft.guaranteedGib.trim() === "" ? 0 : memoryMib("guaranteedGib", draft.guaranteedGib),
     release: draft.release,
     on_watchdog: draft.onWatchdog,
     on_panic: draft.onPanic,
