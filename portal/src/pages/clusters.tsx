@@ -104,7 +104,7 @@ function Card({ cluster, dataCenter, quota }: { cluster: ClusterView; dataCenter
             cpu_model === AUTOMATIC_CPU ? texts.automaticCpu(cluster.cpu === AUTOMATIC_CPU ? null : cluster.cpu) : cpu_model,
           ],
           [texts.scheduling, texts.policies[cluster.scheduling.policy]],
-          [texts.memoryOvercommit, overcommit.filter(Boolean).join(", ")],
+          [texts.memory, overcommit.filter(Boolean).join(", ")],
           [catalog.inventory.dataCenter, dataCenter],
           [catalog.inventory.isolated, cluster.settings.isolated ? catalog.inventory.yes : catalog.inventory.no],
         ]}
