@@ -204,6 +204,15 @@ test("the Changes page lists what `quorate diff` does, from an event or a time",
   await page.getByText("Nothing differs.").waitFor();
 });
 
+test("a stopped VM's page shows the result of `quorate simulate start`", { skip: noKvm() }, async () => {
+  writeFileSync(site.image("stopped.raw"), Buffer.alloc(1 << 20));
+  cli(`vm create stopped --memory 128MiB --firmware bios --disk id=root,path=${site.image("stopped.raw")}`);
+  const [fate] = (json("simulate start stopped") as Schema<"RehearsalView">).vms;
+  await page.goto(`${site.first.url}/vms/stopped`);
+  await button(page, "Simulate start").click();
+  await page.getByText(`would start on ${fate?.to ?? assert.fail(fate?.why ?? "no result")}`).waitFor();
+});
+
 test("the severity filter and the search find events beyond the latest page", async () => {
   cli(`vm create huge --kernel ${site.image("kernel")} --memory 4TiB`);
   assert.throws(() => cli("vm start huge"), /no host can run/);

@@ -1,23 +1,27 @@
-// The simulated outcome for a host's guests. Changes nothing.
+// The simulated outcome for a host's guests, or for the start of a VM. Changes nothing.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useState } from "react";
 import { Link } from "wouter";
 import { postJson } from "../api.ts";
+import type { Schema } from "../schemas.ts";
 import type { SimulationView } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { capitalize, Sentence } from "./command.tsx";
 import { RequestError } from "./request-error.tsx";
 import { StatusIcon } from "./status.tsx";
 
-export function Simulation({ host }: { host: string }) {
+export function Simulation(of: { host: string } | { vm: string }) {
   const catalog = useCatalog();
   const [answer, setAnswer] = useState<{ title: string; view: SimulationView } | null>(null);
   const [error, setError] = useState<Error | null>(null);
-  const questions = [
-    [catalog.simulateFailure, { host_loss: [host] }],
-    [catalog.simulateMaintenance, { maintenance: host }],
-  ] as const;
+  const questions: [title: string, suppose: Schema<"Suppose">][] =
+    "vm" in of
+      ? [[catalog.tasks.simulateStart, { start: of.vm }]]
+      : [
+          [catalog.simulateFailure, { host_loss: [of.host] }],
+          [catalog.simulateMaintenance, { maintenance: of.host }],
+        ];
   const rehearse = (title: string, suppose: object) => {
     postJson<SimulationView>("/v1/rehearsals", suppose)
       .then((view) => {

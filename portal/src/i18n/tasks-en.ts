@@ -64,6 +64,7 @@ export const tasksInEnglish = {
   },
   cancel: "Cancel task",
   cancelMigrationHelp: "The VM keeps running on its current host.",
+  simulateStart: "Simulate start",
 
   events: {
     errors: "Errors",

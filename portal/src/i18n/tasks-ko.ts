@@ -45,6 +45,7 @@ export const tasksInKorean: typeof tasksInEnglish = {
   },
   cancel: "작업 취소",
   cancelMigrationHelp: "가상 머신은 현재 호스트에서 계속 실행됩니다.",
+  simulateStart: "시작 시뮬레이션",
 
   events: {
     errors: "오류",

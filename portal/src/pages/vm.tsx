@@ -20,6 +20,7 @@ import { HostMessage } from "../components/message.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { Roles } from "../components/roles.tsx";
+import { Simulation } from "../components/simulation.tsx";
 import { StatusIcon, toneOf } from "../components/status.tsx";
 import { Devices } from "../components/vm-devices.tsx";
 import { Guest, Machine } from "../components/vm-details.tsx";
@@ -95,6 +96,11 @@ function VmContent({ row }: { row: VmRow }) {
           {why?.waiting && (
             <Section title={catalog.whyWaits}>
               <Placement explanation={why.waiting} isWaiting />
+            </Section>
+          )}
+          {seesSite && pointInTime === null && row.status === "Down" && !why?.waiting && (
+            <Section title={catalog.whyHere}>
+              <Simulation vm={row.id} />
             </Section>
           )}
           {seesSite && !why?.waiting && why?.placement && row.host !== null && (
