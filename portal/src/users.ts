@@ -5,13 +5,7 @@ import type { Schema } from "./schemas.ts";
 export const ROLES = ["viewer", "operator", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
-export interface UserView {
-  name: string;
-  full_name: string;
-  groups: string[];
-  disabled: boolean;
-  has_password: boolean;
-}
+export type UserView = Schema<"UserView">;
 
 export type Permission = Schema<"Permission">;
 export type CustomRoleView = Schema<"CustomRoleView">;
@@ -27,15 +21,12 @@ export function bindingOf({ role, user, group, scope, object }: RoleAssignment):
 
 export const isBuiltIn = (role: string): role is Role => ROLES.some((it) => it === role);
 
-export interface DirectoryView {
-  name: string;
-  protocol: {
-    ldap?: { urls: string[]; base_dn: string } & Record<"group_base_dn" | "bind_dn" | "user_attribute", string | null>;
-    oidc?: { issuer: string; client_id: string } & Record<"scopes" | "user_claim" | "groups_claim", string | null>;
-  };
-  filters?: Record<"user_filter" | "group_filter", string | null>;
+/** The OpenAPI document lacks `filters` and `case_insensitive_groups`. */
+export type DirectoryView = Omit<Schema<"DirectoryView">, "protocol"> & {
+  protocol: { ldap?: Schema<"LdapDirectory">; oidc?: Schema<"OidcProvider"> };
+  filters?: Schema<"LdapFilters">;
   case_insensitive_groups?: string[];
-}
+};
 
 export const directoryPath = (name: string) => `/v1/directories/${encodeURIComponent(name)}`;
 

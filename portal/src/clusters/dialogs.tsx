@@ -45,7 +45,13 @@ export function ClusterDialog({ cluster, close }: { cluster: ClusterView | null;
   const body =
     name.trim() === ""
       ? null
-      : changedFields(before, { name: name.trim(), description, cpu_model: cpuModel, isolated, data_center: dataCenter });
+      : changedFields(before, {
+          name: name.trim(),
+          description,
+          cpu_model: cpuModel as typeof before.cpu_model,
+          isolated,
+          data_center: dataCenter,
+        });
   const command = [
     cluster ? `quorate cluster set ${shellQuote(cluster.name)}` : `quorate cluster create ${shellQuote(name.trim() || "NAME")}`,
     cluster && body?.name !== undefined && `--rename ${shellQuote(body.name)}`,

@@ -4,6 +4,7 @@ import { seqAt } from "../admin/seq.ts";
 import { read } from "../api.ts";
 import { readLog } from "../events.ts";
 import { tar } from "./tar.ts";
+import type { Schema } from "../schemas.ts";
 
 const HOUR_MS = 3_600_000;
 /** Cloud-init settings and unattend files often contain passwords. VMs, snapshots and templates have them at any depth. */
@@ -13,12 +14,7 @@ const SITE_NAME_CHARS = 32;
 const withoutUserData = (key: string, value: unknown) => (USER_DATA.includes(key) ? undefined : value);
 const pretty = (value: unknown) => JSON.stringify(value, withoutUserData, 2);
 
-interface SupportView {
-  log: string[];
-  configuration: string;
-  metrics: string;
-  vm_metrics: string;
-}
+type SupportView = Required<Schema<"SupportView">>;
 
 export async function collectBundle(eventDays: number): Promise<{ fileName: string; content: Blob; missing: string[] }> {
   const now = Date.now();

@@ -7,22 +7,11 @@ import { FormDialog } from "../vms/form-dialog.tsx";
 import { Check, Select, Text } from "../vms/form.tsx";
 import { integer } from "../vms/syntax.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
+import type { Schema } from "../schemas.ts";
 
-export interface SnapshotView {
-  id: number | string;
-  name: string;
-  note: string;
-  kind: "manual" | "scheduled" | "before_preview";
-  at: string;
-  consistency: string;
-  memory: boolean;
-  disks: string[];
-}
+export type SnapshotView = Schema<"SnapshotView">;
 
-export interface VmSnapshots {
-  snapshots: SnapshotView[];
-  schedule: { every_minutes: number; keep: number } | null;
-}
+export type VmSnapshots = Schema<"VmSnapshots">;
 
 /** The source of a template or a clone. */
 type Original = { vm: string } | { snapshot: { vm: string; snapshot: string } };
@@ -95,7 +84,7 @@ export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBasePr
   const initial = { every: String(schedule?.every_minutes ?? 24 * HOUR), keep: String(schedule?.keep ?? 7) };
   const path = `/v1/vms/${vm}/snapshot-schedule`;
   const request = ({ every, keep }: typeof initial) => {
-    if (every === "") return schedule && { method: "DELETE" as const, path };
+    if (every === "") return schedule ? { method: "DELETE" as const, path } : null;
     return { method: "PUT" as const, path, body: { every_minutes: Number(every), keep: integer("keep", keep) } };
   };
   const intervals = [...new Set([...INTERVALS, Number(initial.every)])].sort((a, b) => a - b);

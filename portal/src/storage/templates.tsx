@@ -7,16 +7,9 @@ import { Entries } from "../components/entries.tsx";
 import { Section } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { RowMenu, RequestDialog } from "./dialogs.tsx";
+import type { Schema } from "../schemas.ts";
 
-export interface TemplateView {
-  id: string;
-  name: string;
-  version: number;
-  note: string;
-  vcpus: number;
-  memory_mib: number;
-  ready: boolean;
-}
+export type TemplateView = Schema<"TemplateView">;
 
 export function Templates() {
   const catalog = useCatalog();
