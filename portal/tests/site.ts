@@ -117,7 +117,9 @@ export class Host {
 
   /** Sends an HTTPS request to the API. */
   async request(method: string, path: string, body: object, options: RequestOptions): Promise<ApiResponse> {
-    const sent = request(this.url + path, { method, rejectUnauthorized: false, ...options }).end(JSON.stringify(body));
+    const sent = request(this.url + path, { method, rejectUnauthorized: false, ...options });
+    // Node.js sends the body of a GET without a length, which corrupts the next request on the connection.
+    sent.end(method === "GET" ? undefined : JSON.stringify(body));
     const [response] = (await once(sent, "response")) as [IncomingMessage];
     return (await json(response)) as ApiResponse;
   }
