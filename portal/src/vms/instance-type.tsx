@@ -3,15 +3,9 @@
 import { Choice } from "../components/field.tsx";
 import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { useItem } from "../item.ts";
+import type { Schema } from "../schemas.ts";
 import { gibOfMib } from "./syntax.ts";
-
-const INSTANCE_TYPES = [
-  { name: "tiny", vcpus: 1, memory_mib: 512 },
-  { name: "small", vcpus: 1, memory_mib: 2048 },
-  { name: "medium", vcpus: 2, memory_mib: 4096 },
-  { name: "large", vcpus: 2, memory_mib: 8192 },
-  { name: "xlarge", vcpus: 4, memory_mib: 16384 },
-] as const;
 
 export interface SizeDraft {
   vcpus: string;
@@ -21,7 +15,7 @@ export interface SizeDraft {
 export function InstanceTypeChoice({ value, change }: { value: SizeDraft; change: (size: SizeDraft) => void }) {
   const catalog = useCatalog();
   const format = useFormat();
-  const types = INSTANCE_TYPES;
+  const types = useItem<Schema<"InstanceTypeView">[]>("/v1/instance-types").value ?? [];
   const selected = types.find((it) => String(it.vcpus) === value.vcpus && gibOfMib(it.memory_mib) === value.memoryGib);
   const select = (name: string) => {
     const type = types.find((it) => it.name === name);

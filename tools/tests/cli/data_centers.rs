@@ -117,5 +117,5 @@ fn a_vm_gets_the_size_of_its_instance_type_and_the_chosen_id() {
     host.rejects(&format!("vm create c --size 1MiB {SMALL} --id {}", ids[0]), "in use by VM a");
     host.ok(&format!("disk create data --size 1MiB --id {}", ids[2]));
     assert_eq!(host.json("disk show data")["item"]["id"], ids[2]);
-    assert_eq!(host.names("disk"), ["a-root", "b-root", "base-root", "data", "web-root"]);
+    assert_eq!(host.names("disk"), ["a-root", "b-root", "base.1-root", "data", "web-root"]);
 }

@@ -564,7 +564,8 @@ def memory(g: Guide) -> None:
 def clusters(g: Guide) -> None:
     g.site()
     g.diskless_vm("build1")
-    g.sh("quorate template create build1 debian-13; quorate network create backend --encrypt off")
+    g.bootable_vm("base")
+    g.sh("quorate template create base debian-13; quorate network create backend --encrypt off")
     g.run("cluster create")
     g.run("host set", swap={"n4": HOST})
     g.run("vm set")
