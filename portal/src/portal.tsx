@@ -28,6 +28,7 @@ import { SignIn } from "./pages/sign-in.tsx";
 import { SiteSettingsPage } from "./pages/site-settings.tsx";
 import { StoragePage } from "./pages/storage.tsx";
 import { TasksPage } from "./pages/tasks.tsx";
+import { TopPage } from "./pages/top.tsx";
 import { VmPage } from "./pages/vm.tsx";
 import { VmsPage } from "./pages/vms.tsx";
 import { Banners } from "./shell/banners.tsx";
@@ -113,6 +114,7 @@ function Pages() {
       <Route path="/storage" component={StoragePage} />
       <Route path={TASKS_PAGE} component={TasksPage} />
       <Route path="/events" component={EventsPage} />
+      <Route path="/top" component={TopPage} />
       <Route path="/changes" component={ChangesPage} />
       <Route path="/people" component={UsersPage} />
       <Route path="/site" component={SiteSettingsPage} />

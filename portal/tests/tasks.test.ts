@@ -1,4 +1,4 @@
-// The Tasks and Changes pages, and the search and export of events, compared with the CLI.
+// The Tasks, Changes and Resource usage pages, and the search and export of events, compared with the CLI.
 
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
@@ -11,7 +11,7 @@ import type { VmRow } from "../src/rows.ts";
 import type { Schema } from "../src/schemas.ts";
 import { tasksOf } from "../src/tasks/tasks.ts";
 import { axeViolations, button, clippedText, type Cookies, launch, rootOn, scrollsHorizontally, visit } from "./browser.ts";
-import { noKvm, powerOffAndClose, serialEcho } from "./guest.ts";
+import { noKvm, powerOffAndClose, serialEcho, start } from "./guest.ts";
 import { Sheet } from "./sheet.ts";
 import { noMigration, Site, until } from "./site.ts";
 
@@ -26,6 +26,8 @@ before(async () => {
   [site, browser] = await Promise.all([Site.create(), launch()]);
   cookies = await rootOn(browser, site.first);
   ({ page } = await visit(browser, { as: cookies }));
+  // The guest starts now, so that its first samples exist by the time that a test needs them.
+  if (!noKvm()) start(site, site.second, "measured", serialEcho("up"));
   const headers = { authorization: `Bearer ${cli("token create --purpose admin").trim()}` };
   api = async (method, path, body) => assert.equal((await site.first.request(method, path, body, { headers })).detail, undefined);
 });
@@ -253,4 +255,24 @@ test("the exported log has the bytes of `quorate events export`", async () => {
   const isPrefix = (part: string, all: string) => readFileSync(all).indexOf(readFileSync(part)) === 0;
   assert.ok(isPrefix(earlier, exported) && isPrefix(exported, later));
   assert.match(cli(`events verify ${exported}`), /intact, from the start of the log/);
+});
+
+test("the Resource usage page shows the values of `quorate top`", { skip: noKvm() }, async () => {
+  interface Load {
+    name: string;
+    cpu_percent: number | null;
+    memory_percent: number | null;
+  }
+  const percent = (value: number | null) => (value === null ? "" : `${value.toLocaleString("en", { maximumFractionDigits: 1 })} %`);
+  await page.goto(`${site.first.url}/top`);
+  const compare = async () => {
+    const { hosts, vms } = json("top") as Record<"hosts" | "vms", Load[]>;
+    assert.deepEqual([hosts.map(({ cpu_percent }) => cpu_percent !== null), vms.map(({ name }) => name)], [[true, true], ["measured"]]);
+    assert.deepEqual(
+      (await cells(4)).map(([name, , cpu, memory]) => [name, cpu, memory]).sort(),
+      [...hosts, ...vms].map(({ name, cpu_percent, memory_percent }) => [name, percent(cpu_percent), percent(memory_percent)]).sort(),
+    );
+  };
+  await until("the page and the CLI have the same samples", compare, 90);
+  await review("/top", "tbody tr");
 });

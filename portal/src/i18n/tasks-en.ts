@@ -1,4 +1,4 @@
-// Tasks, the export of events and the Changes page, in English.
+// Tasks, the export of events, and the Changes and Resource usage pages, in English.
 
 import type { TaskKind, TaskStatus } from "../tasks/tasks.ts";
 
@@ -74,6 +74,22 @@ export const tasksInEnglish = {
     download: "Download",
     exportHelp:
       "The file has all retained events in binary form, with their hash chain. Check it offline with `quorate events verify FILE`",
+  },
+
+  top: {
+    title: "Resource usage",
+    lead: "Averages over each host’s latest 15 seconds.",
+    notInPast: "This page shows only current usage. The pages of VMs and hosts have charts of the past.",
+    load: "Load average",
+    noSamples: "No recent samples",
+    busiestVms: "VMs with the highest CPU usage",
+    noVms: "No running VM has been measured yet.",
+    rates: {
+      read_bytes_per_s: "Disk read",
+      written_bytes_per_s: "Disk write",
+      received_bytes_per_s: "Network in",
+      sent_bytes_per_s: "Network out",
+    },
   },
 
   changes: {

@@ -1,4 +1,4 @@
-// Tasks, the export of events and the Changes page, in Korean.
+// Tasks, the export of events, and the Changes and Resource usage pages, in Korean.
 
 import { formatDuration, type tasksInEnglish } from "./tasks-en.ts";
 
@@ -54,6 +54,22 @@ export const tasksInKorean: typeof tasksInEnglish = {
     export: "로그 내보내기",
     download: "다운로드",
     exportHelp: "보관 중인 모든 이벤트를 해시 체인과 함께 바이너리 파일로 저장합니다. 오프라인 검증 명령: `quorate events verify FILE`",
+  },
+
+  top: {
+    title: "리소스 사용량",
+    lead: "각 호스트의 최근 15초 평균입니다.",
+    notInPast: "이 페이지는 현재 사용량만 표시합니다. 과거 사용량은 가상 머신과 호스트 페이지의 차트에 있습니다.",
+    load: "평균 부하",
+    noSamples: "최근 측정값 없음",
+    busiestVms: "CPU 사용률이 높은 가상 머신",
+    noVms: "아직 측정된 실행 중인 가상 머신이 없습니다.",
+    rates: {
+      read_bytes_per_s: "디스크 읽기",
+      written_bytes_per_s: "디스크 쓰기",
+      received_bytes_per_s: "네트워크 수신",
+      sent_bytes_per_s: "네트워크 송신",
+    },
   },
 
   changes: {

@@ -104,6 +104,7 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     [CLUSTERS_PAGE, catalog.clusters.title, catalog.clusters.quota],
     [TASKS_PAGE, catalog.tasks.title, catalog.storage.jobs],
     ["/events", catalog.events],
+    ["/top", catalog.tasks.top.title],
     ["/changes", catalog.tasks.changes.title],
     ["/networks", catalog.networks.title],
     ["/security-groups", catalog.traffic.groups],

@@ -2,6 +2,7 @@
 
 import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
 import CloneIcon from "@patternfly/react-icons/dist/esm/icons/clone-icon";
+import ChartIcon from "@patternfly/react-icons/dist/esm/icons/chart-line-icon";
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
 import CogIcon from "@patternfly/react-icons/dist/esm/icons/cog-icon";
 import DatabaseIcon from "@patternfly/react-icons/dist/esm/icons/database-icon";
@@ -62,6 +63,7 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
     {
       title: groups.activity,
       entries: [
+        { to: "/top", Icon: ChartIcon, text: catalog.tasks.top.title },
         { to: TASKS_PAGE, Icon: TasksIcon, text: catalog.tasks.title },
         { to: "/events", also: ["/changes"], Icon: BellIcon, text: catalog.events, isInBar: true },
       ],
