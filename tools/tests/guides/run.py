@@ -556,7 +556,7 @@ def memory(g: Guide) -> None:
     g.diskless_vm("db1")
     g.run("cluster set")
     g.run("vm set")
-    g.check("quorate vm show db1", r"guaranteed memory +4(\.0)? GiB")
+    g.check("quorate vm show db1", r"guaranteed memory: +4 GiB")
     g.run("cluster set")
     g.check("quorate cluster list", r"150%\+ballooning\+ksm")
 
