@@ -1,6 +1,7 @@
 //! Commands: user requests, leader tasks and host reports. One accepted command becomes one batch of events.
 
 mod audit;
+mod auth;
 mod host_network;
 mod inbound;
 mod inventory;
@@ -30,6 +31,7 @@ use crate::state::{
 };
 
 pub use audit::AuditRecord;
+pub use auth::{AccountAction, AuthCommand, CodeCheck};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
@@ -616,6 +618,7 @@ pub enum Command {
     HostNetwork(Box<HostNetworkCommand>),
     Inbound(Box<InboundCommand>),
     Inventory(Box<InventoryCommand>),
+    Auth(Box<AuthCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -714,6 +717,7 @@ impl Command {
             Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
             Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
             Command::UserAdd { .. } => 12,
+            Command::Auth(_) => crate::state::AUTH_LEVEL,
             Command::Inventory(command) => command.feature_level(),
             Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
             Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,

@@ -38,7 +38,7 @@ use crate::state::{
     AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DirectoryEntry,
     DiskFault, ExitReason, FenceDevice, Fingerprint, GuestFacts, GuestStatus, HostMachine, HostProcessor,
     MigrationPolicy, MigrationProgress, PowerAction, PowerOutcome, Principal, ReleaseClass, RunStrategy,
-    SchedulingPolicy, Scope, SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
+    SchedulingPolicy, Scope, Sealed, SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
 };
 use crate::storage::{
     Attempt, DiskId, Domain, DomainId, Job, JobId, JobKind, PoolMember, Progress, Snapshot, SnapshotId,
@@ -273,7 +273,7 @@ events! {
     81 LeaderChanged level 7 { host: HostId }
 
     /// A browser session was created. It has the permissions of the credential in `by`, and ends with it.
-    85 SignedIn level 9 max(|e| e.purpose.feature_level())
+    85 SignedIn level 9 max(|e| e.purpose.feature_level().max(e.by.feature_level()))
         { token: TokenId, by: SignedInBy, purpose: TokenPurpose, #[schema(ignore)] secret_hash: [u8; 32], expires_ms: u64, note: String }
 
     /// A user was created or changed.
@@ -477,6 +477,20 @@ events! {
 
     /// Automatic ballooning or KSM was turned on or off.
     260 ClusterMemoryPolicyChanged level 12 { cluster: ClusterId, policy: crate::state::MemoryPolicy }
+    /// The certificate for the site's own DNS names was set or replaced.
+    250 SiteCertificateChanged level 12 { site: SiteId, certificate: crate::state::SiteCertificate }
+    251 SiteCertificateRemoved level 12 { site: SiteId }
+    /// The user has enabled two-factor authentication, with the code of time step `step`.
+    252 TotpEnabled level 12 { user: Account, secret: Sealed, step: u64, recovery_codes: Vec<Sealed> }
+    /// The user has disabled two-factor authentication, or an administrator has reset it.
+    253 TotpDisabled level 12 { user: Account }
+    /// The codes up to this time step are no longer valid.
+    254 TotpCodeAccepted level 12 { user: Account, step: u64 }
+    /// The password was correct, but the code was wrong. `at_ms` is the leader's clock.
+    255 TotpCodeRejected level 12 { user: Account, at_ms: u64 }
+    /// `index` is the position among the unused codes.
+    256 RecoveryCodeUsed level 12 { user: Account, index: u32 }
+    257 RecoveryCodesReplaced level 12 { user: Account, recovery_codes: Vec<Sealed> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -541,6 +555,14 @@ impl Event {
             Event::TokenCreatorRecorded(e) => vec![format!("token/{}", e.token), user(&e.user)],
             Event::DirectoryEntryChanged(e) => vec![user(&e.user)],
             Event::UserAccessRevoked(e) => vec![user(&e.user)],
+            Event::TotpEnabled(e) => vec![user(&e.user)],
+            Event::TotpDisabled(e) => vec![user(&e.user)],
+            Event::TotpCodeAccepted(e) => vec![user(&e.user)],
+            Event::TotpCodeRejected(e) => vec![user(&e.user)],
+            Event::RecoveryCodeUsed(e) => vec![user(&e.user)],
+            Event::RecoveryCodesReplaced(e) => vec![user(&e.user)],
+            Event::SiteCertificateChanged(e) => vec![format!("site/{}", e.site)],
+            Event::SiteCertificateRemoved(e) => vec![format!("site/{}", e.site)],
             Event::RequestFailed(e) => e.user.iter().map(user).chain(e.vm.iter().map(vm)).collect(),
             Event::SignInFailed(e) => e.user.iter().map(user).collect(),
             Event::AuditRecordsDropped(e) => vec![host(&e.host)],

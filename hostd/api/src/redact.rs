@@ -22,6 +22,8 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         StateEntry::User(_, user) => clear(&mut user.password),
         StateEntry::Directory(_, directory) => clear(&mut Arc::make_mut(directory).secret),
         StateEntry::Domain(_, domain) => clear(&mut domain.secret),
+        StateEntry::SiteCertificate(_, certificate) => clear([&mut certificate.key]),
+        StateEntry::Totp(_, totp) => clear(totp.recovery_codes.iter_mut().chain([&mut totp.secret])),
         // No secrets.
         StateEntry::Site(..)
         | StateEntry::DataCenter(..)
@@ -125,6 +127,9 @@ pub(crate) fn event(mut event: Event) -> Event {
         Event::UserDefined(e) => clear(&mut e.definition.password),
         Event::DirectoryDefined(e) => clear(&mut Arc::make_mut(&mut e.directory).secret),
         Event::DomainDefined(e) => clear(&mut e.definition.secret),
+        Event::SiteCertificateChanged(e) => clear([&mut e.certificate.key]),
+        Event::TotpEnabled(e) => clear(e.recovery_codes.iter_mut().chain([&mut e.secret])),
+        Event::RecoveryCodesReplaced(e) => clear(&mut e.recovery_codes),
         // No secrets.
         Event::SiteInitialised(_)
         | Event::DataCenterCreated(_)
@@ -207,6 +212,11 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::DirectoryFiltersChanged(_)
         | Event::GroupMadeCaseSensitive(_)
         | Event::UserAccessRevoked(_)
+        | Event::SiteCertificateRemoved(_)
+        | Event::TotpDisabled(_)
+        | Event::TotpCodeAccepted(_)
+        | Event::TotpCodeRejected(_)
+        | Event::RecoveryCodeUsed(_)
         | Event::RequestFailed(_)
         | Event::SignInFailed(_)
         | Event::AuditRecordsDropped(_)

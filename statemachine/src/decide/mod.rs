@@ -6,6 +6,7 @@
 
 mod affinity;
 mod audit;
+mod auth;
 mod chosen_id;
 mod cluster;
 mod context;
@@ -127,6 +128,7 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
             people::token_create(context, user, secret_hash, *ttl_ms, note)
         }
         Command::PasswordChange { old, new } => people::password_change(context, old, new),
+        Command::Auth(command) => auth::dispatch(context, command),
         Command::RoleSet { principal, scope, role } => people::role_set(context, principal, *scope, *role),
         Command::DirectorySet { name, directory } => people::directory_set(context, name, directory),
         Command::DirectoryUserSync { user, subject, status } => {

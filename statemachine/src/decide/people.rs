@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::context::found;
-use super::{Context, Decided, form, session, site};
+use super::{Context, Decided, auth, form, session, site};
 use crate::codec;
 use crate::command::{Actor, Proof, UserChange};
 use crate::event::{
@@ -75,11 +75,23 @@ pub(super) fn user_remove(context: &Context<'_>, name: &Account) -> Result<Decid
 pub(super) fn password_change(context: &Context<'_>, old: &Sealed, new: &Sealed) -> Result<Decided, Rejection> {
     let name = calling_user(context)?;
     check_password(known(context, name)?, name, old)?;
+    auth::require_no_totp(context, name)?;
     user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
 }
 
-/// A directory may have thousands of unrelated users, so a user who is new to the site can sign in only with a role.
+/// Signs a user in who has no second factor.
 pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Proof) -> Result<Decided, Rejection> {
+    auth::require_no_totp(context, calling_user(context)?)?;
+    sign_in_by(context, SignedInBy::User, secret_hash, proof)
+}
+
+/// A directory may have thousands of unrelated users, so a user who is new to the site can sign in only with a role.
+pub(super) fn sign_in_by(
+    context: &Context<'_>,
+    by: SignedInBy,
+    secret_hash: &[u8; 32],
+    proof: &Proof,
+) -> Result<Decided, Rejection> {
     let name = calling_user(context)?;
     let before = context.state.users.get(name);
     let mut user = before.cloned().unwrap_or_default();
@@ -110,7 +122,7 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32], proof: &Pro
         );
         return Err(denied(name, why));
     }
-    let mut decided = session::sign_in_user(context, name, secret_hash)?;
+    let mut decided = session::sign_in_user(context, name, by, secret_hash)?;
     decided.events.extend(defined(context, name, user)?);
     Ok(decided)
 }
@@ -357,24 +369,24 @@ fn check_enabled(user: &User, name: &Account) -> Result<(), Rejection> {
 }
 
 /// The host that verified the password may have been behind the log, so compare the hash that it used.
-fn check_password(user: &User, name: &Account, compared: &Sealed) -> Result<(), Rejection> {
+pub(super) fn check_password(user: &User, name: &Account, compared: &Sealed) -> Result<(), Rejection> {
     match user.password.as_ref() == Some(compared) {
         true => Ok(()),
         false => Err(denied(name, "the password has just been changed")),
     }
 }
 
-fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejection> {
+pub(super) fn known<'a>(context: &Context<'a>, name: &Account) -> Result<&'a User, Rejection> {
     found(context.state.users.get(name), Noun::User, name)
 }
 
-fn calling_user<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {
+pub(super) fn calling_user<'a>(context: &Context<'a>) -> Result<&'a Account, Rejection> {
     match &context.request.actor {
         Actor::User { name, .. } => Ok(name),
         _ => Err(form::invalid("user", "the caller is not signed in as a user")),
     }
 }
 
-fn denied(name: &Account, why: impl Into<String>) -> Rejection {
+pub(super) fn denied(name: &Account, why: impl Into<String>) -> Rejection {
     Rejection::Forbidden { who: format!("user {name}"), why: why.into() }
 }

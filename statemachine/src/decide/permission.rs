@@ -156,6 +156,7 @@ impl Role {
             }
             // Users submit these for themselves, regardless of their roles (see `check_user`).
             Command::UserSignIn { .. } | Command::PasswordChange { .. } => false,
+            Command::Auth(command) => !command.is_self_service() && self == Role::Administrator,
             Command::SiteInit { .. }
             | Command::UserSet { .. }
             | Command::UserAdd { .. }
@@ -281,10 +282,13 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     let token = match (token, command) {
         (Some(token), _) => token,
         (None, Command::UserSignIn { .. }) => return Ok(()),
+        (None, Command::Auth(command)) if command.is_sign_in() => return Ok(()),
         (None, _) => return Err(forbidden(actor, "the user is not signed in")),
     };
     purpose(context, token, Some(name))?;
-    if matches!(command, Command::SignIn { .. } | Command::SignOut | Command::PasswordChange { .. }) {
+    if matches!(command, Command::SignIn { .. } | Command::SignOut | Command::PasswordChange { .. })
+        || matches!(command, Command::Auth(command) if command.is_self_service())
+    {
         return Ok(());
     }
     let needed = [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).may(command, state));

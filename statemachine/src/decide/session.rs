@@ -52,9 +52,10 @@ pub(super) fn sign_in(context: &Context<'_>, secret_hash: &[u8; 32]) -> Result<D
 pub(super) fn sign_in_user(
     context: &Context<'_>,
     name: &Account,
+    by: SignedInBy,
     secret_hash: &[u8; 32],
 ) -> Result<Decided, Rejection> {
-    let (by, purpose) = (SignedInBy::User, TokenPurpose::User);
+    let purpose = TokenPurpose::User;
     admit(
         context,
         Admission { by, purpose, user: Some(name), credential_expires_ms: u64::MAX, note: name.to_string() },

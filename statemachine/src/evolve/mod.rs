@@ -15,6 +15,7 @@ mod people;
 mod site;
 mod storage;
 mod suspension;
+mod totp;
 mod usage;
 mod vm;
 
@@ -59,6 +60,14 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
 
         Event::UserDefined(e) => state.users.insert(e.user.clone(), e.definition.clone()),
         Event::UserRemoved(e) => people::user_removed(state, e),
+        Event::TotpEnabled(e) => totp::enabled(state, e),
+        Event::TotpDisabled(e) => drop(state.totp.remove(&e.user)),
+        Event::TotpCodeAccepted(e) => totp::code_accepted(state, e),
+        Event::TotpCodeRejected(e) => totp::code_rejected(state, e),
+        Event::RecoveryCodeUsed(e) => totp::recovery_code_used(state, e),
+        Event::RecoveryCodesReplaced(e) => totp::recovery_codes_replaced(state, e),
+        Event::SiteCertificateChanged(e) => state.site_certificates.insert(e.site, e.certificate.clone()),
+        Event::SiteCertificateRemoved(e) => drop(state.site_certificates.remove(&e.site)),
         Event::TokenCreatorRecorded(e) => state.token_creators.insert(e.token, e.user.clone()),
         Event::DirectoryEntryChanged(e) => state.directory_entries.insert(e.user.clone(), e.entry.clone()),
         // Audit records change no state.

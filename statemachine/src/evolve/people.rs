@@ -5,6 +5,7 @@ use crate::state::{Account, LdapFilters, PoolKey, Principal, Scope, State, Token
 
 pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
     state.users.remove(&e.user);
+    state.totp.remove(&e.user);
     state.directory_entries.remove(&e.user);
     state.job_owners.retain(|_, owner| *owner != e.user);
     state.retain_roles(|principal, _| !matches!(principal, Principal::User(name) if *name == e.user));

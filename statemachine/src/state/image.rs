@@ -263,4 +263,7 @@ maps! {
     CustomGrant: custom_grants as "custom_grant", (Principal, Scope, String) => ();
     /// The users who requested jobs, unless they were site admins.
     JobOwner: job_owners as "job_owner", JobId => Account;
+    SiteCertificate: site_certificates as "site_certificate", SiteId => super::SiteCertificate;
+    /// The second factor of local users who have enabled it.
+    Totp: totp as "totp", Account => super::Totp;
 }

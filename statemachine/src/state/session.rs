@@ -27,4 +27,12 @@ pub enum SignedInBy {
     Root(HostId),
     /// A user, authenticated by password or by their directory. Level 10.
     User,
+    /// A user, through `quorate login`. Unlike a browser's session, it is valid as a bearer token. Level 12.
+    Login,
+}
+
+impl SignedInBy {
+    pub(crate) fn feature_level(self) -> u32 {
+        if self == SignedInBy::Login { super::AUTH_LEVEL } else { 1 }
+    }
 }

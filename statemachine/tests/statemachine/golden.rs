@@ -125,6 +125,27 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         UserAccessRevoked { user: account("bob@corp"), reason: text() }.into(),
+        SiteCertificateChanged {
+            site: SiteId(Uuid::from_u128(1)),
+            certificate: SiteCertificate {
+                names: vec!["virt.example.com".to_owned()],
+                issuer: "CN=CA".to_owned(),
+                fingerprint: "0A:1B".to_owned(),
+                not_before_ms: 1000,
+                not_after_ms: 2000,
+                chain: "PEM".to_owned(),
+                key: Sealed(vec![1, 2]),
+            },
+        }
+        .into(),
+        SiteCertificateRemoved { site: SiteId(Uuid::from_u128(1)) }.into(),
+        TotpEnabled { user: account("ann"), secret: Sealed(vec![1]), step: 7, recovery_codes: vec![Sealed(vec![2])] }
+            .into(),
+        TotpDisabled { user: account("ann") }.into(),
+        TotpCodeAccepted { user: account("ann"), step: 8 }.into(),
+        TotpCodeRejected { user: account("ann"), at_ms: 1000 }.into(),
+        RecoveryCodeUsed { user: account("ann"), index: 3 }.into(),
+        RecoveryCodesReplaced { user: account("ann"), recovery_codes: vec![Sealed(vec![3])] }.into(),
         RequestFailed {
             caller: "user/ann@local".to_owned(),
             user: Some(account("ann")),

@@ -40,5 +40,6 @@ mod session_rules;
 mod storage_simulation;
 mod suspension_rules;
 mod tenant_rules;
+mod totp_rules;
 mod upgrade_rules;
 mod witness_rules;

@@ -142,6 +142,14 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "RequestFailed",
         "SignInFailed",
         "AuditRecordsDropped",
+        "SiteCertificateChanged",
+        "SiteCertificateRemoved",
+        "TotpEnabled",
+        "TotpDisabled",
+        "TotpCodeAccepted",
+        "TotpCodeRejected",
+        "RecoveryCodeUsed",
+        "RecoveryCodesReplaced",
     ];
     // `network_simulation.rs`, and the tests of the rules of networks and security groups, cover these.
     let of_networks = [

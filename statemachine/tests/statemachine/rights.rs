@@ -60,6 +60,11 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::UserSignIn { secret_hash, proof: Proof::Password(Sealed::default()) },
         Command::UserTokenCreate { user: ann(), secret_hash, ttl_ms: 1, note: text() },
         Command::PasswordChange { old: Sealed::default(), new: Sealed::default() },
+        AuthCommand::CertificateSet { certificate: SiteCertificate::default() }.into(),
+        AuthCommand::CertificateRemove.into(),
+        AuthCommand::TotpReset { user: ann() }.into(),
+        with_credentials(AccountAction::Login { secret_hash }),
+        with_credentials(AccountAction::TotpDisable),
         Command::RoleSet { principal: Principal::User(ann()), scope: Scope::Vm(vm), role: None },
         Command::DirectorySet { name: text(), directory: directory().into() },
         Command::DirectoryRemove { name: text() },
@@ -248,6 +253,10 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     .collect()
 }
 
+fn with_credentials(action: AccountAction) -> Command {
+    AuthCommand::WithCredentials { proof: Proof::Password(Sealed::default()), code: None, action }.into()
+}
+
 fn variant(value: &impl Debug) -> String {
     format!("{value:?}").split([' ', '(']).next().unwrap_or_default().to_owned()
 }
@@ -339,6 +348,10 @@ fn permissions_match_the_golden_table() {
             Command::Traffic(command) => format!("Traffic {}", variant(command)),
             Command::Inbound(command) => format!("Inbound {}", variant(command)),
             Command::Inventory(command) => format!("Inventory {}", variant(command)),
+            Command::Auth(command) => match &**command {
+                AuthCommand::WithCredentials { action, .. } => format!("Auth {}", variant(action)),
+                command => format!("Auth {}", variant(command)),
+            },
             Command::HostNetwork(command) => format!("HostNetwork {}", variant(command)),
             _ => variant(command),
         };

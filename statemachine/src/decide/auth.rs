@@ -1,0 +1,156 @@
+//! The second factor of users, and the site certificate.
+//!
+//! A host compares a code and reports only the result of this decision. The log orders all attempts, so neither a
+//! second host nor parallel requests allow reusing a code or guessing during a delay.
+
+use std::collections::BTreeSet;
+
+use super::{Context, Decided, form, people};
+use crate::command::{AccountAction, AuthCommand, CodeCheck, Proof, UserChange};
+use crate::event::{
+    Event, RecoveryCodeUsed, RecoveryCodesReplaced, SiteCertificateChanged, SiteCertificateRemoved, TotpCodeAccepted,
+    TotpCodeRejected, TotpDisabled, TotpEnabled,
+};
+use crate::ids::{SiteId, TokenId};
+use crate::rejection::Rejection;
+use crate::state::{Account, Sealed, SignedInBy, SiteCertificate, Totp};
+
+pub(super) fn dispatch(context: &Context<'_>, command: &AuthCommand) -> Result<Decided, Rejection> {
+    match command {
+        AuthCommand::CertificateSet { certificate } => certificate_set(context, certificate),
+        AuthCommand::CertificateRemove => match context.state.site_certificate() {
+            Some(_) => Ok(Decided::one(SiteCertificateRemoved { site: site_id(context)? })),
+            None => Ok(Decided::nothing()),
+        },
+        AuthCommand::TotpReset { user } => {
+            people::known(context, user)?;
+            disable(context, user)
+        }
+        AuthCommand::WithCredentials { proof, code, action } => with_credentials(context, proof, code.as_ref(), action),
+    }
+}
+
+fn site_id(context: &Context<'_>) -> Result<SiteId, Rejection> {
+    context.state.site.as_ref().map(|site| site.id).ok_or(Rejection::NotInitialised)
+}
+
+fn certificate_set(context: &Context<'_>, certificate: &SiteCertificate) -> Result<Decided, Rejection> {
+    if certificate.chain.len() > SiteCertificate::MAX_CHAIN_BYTES {
+        let limit_kib = SiteCertificate::MAX_CHAIN_BYTES >> 10;
+        let why = format!("the chain exceeds {limit_kib} KiB; include only the certificate and its issuers");
+        return Err(form::invalid("certificate", why));
+    }
+    Ok(Decided::one(SiteCertificateChanged { site: site_id(context)?, certificate: certificate.clone() }))
+}
+
+/// Rejects the commands that carry only a password.
+pub(super) fn require_no_totp(context: &Context<'_>, name: &Account) -> Result<(), Rejection> {
+    match context.state.totp.contains(name) {
+        true => Err(people::denied(name, "two-factor authentication is enabled; enter a code too")),
+        false => Ok(()),
+    }
+}
+
+fn with_credentials(
+    context: &Context<'_>,
+    proof: &Proof,
+    code: Option<&CodeCheck>,
+    action: &AccountAction,
+) -> Result<Decided, Rejection> {
+    let name = people::calling_user(context)?;
+    // Decided before the code, so that a rejection of the action does not depend on whether the code was correct.
+    let mut decided = decide_action(context, name, proof, action)?;
+    let (Some(totp), Some(code)) = (context.state.totp.get(name), code) else {
+        return require_no_totp(context, name).map(|()| decided);
+    };
+    match consume(context, name, totp, code)? {
+        Some(consumed) => decided.events.insert(0, consumed),
+        None => decided = Decided::one(TotpCodeRejected { user: name.clone(), at_ms: context.clock_ms() }),
+    }
+    Ok(decided)
+}
+
+/// The event that invalidates a correct code. `None` for a wrong one.
+fn consume(context: &Context<'_>, name: &Account, totp: &Totp, code: &CodeCheck) -> Result<Option<Event>, Rejection> {
+    let user = name.clone();
+    match (code, totp.retry_after_s(context.clock_ms())) {
+        // Recovery codes are too long to guess. They work during a delay, so a stolen password locks no user out.
+        (CodeCheck::Recovery { hash }, _) => match totp.recovery_codes.iter().position(|known| known == hash) {
+            Some(index) => Ok(Some(RecoveryCodeUsed { user, index: index as u32 }.into())),
+            None => Err(people::denied(name, "the recovery code is wrong or was already used")),
+        },
+        (_, Some(seconds)) => Err(people::denied(name, format!("too many wrong codes; wait {seconds} seconds"))),
+        (CodeCheck::Wrong, None) => Ok(None),
+        (CodeCheck::Totp { secret, step }, None) if *secret == totp.secret && *step > totp.last_step => {
+            Ok(Some(TotpCodeAccepted { user, step: *step }.into()))
+        }
+        (CodeCheck::Totp { .. }, None) => Err(people::denied(name, "the code was already used; wait for the next one")),
+    }
+}
+
+fn decide_action(
+    context: &Context<'_>,
+    name: &Account,
+    proof: &Proof,
+    action: &AccountAction,
+) -> Result<Decided, Rejection> {
+    let user = name.clone();
+    match action {
+        AccountAction::SignIn { secret_hash } => people::sign_in_by(context, SignedInBy::User, secret_hash, proof),
+        AccountAction::Login { secret_hash } => people::sign_in_by(context, SignedInBy::Login, secret_hash, proof),
+        AccountAction::PasswordChange { new } => {
+            check_local_password(context, name, proof)?;
+            people::user_set(context, name, &UserChange { password: Some(new.clone()), ..UserChange::default() })
+        }
+        AccountAction::TotpEnable { secret, step, recovery_codes } => {
+            check_local_password(context, name, proof)?;
+            if context.state.totp.contains(name) {
+                return Err(form::invalid("user", "two-factor authentication is already enabled; disable it first"));
+            }
+            let enabled =
+                TotpEnabled { user, secret: secret.clone(), step: *step, recovery_codes: checked(recovery_codes)? };
+            Ok(people::revoking(Some(enabled.into()), other_sessions(context, name)))
+        }
+        AccountAction::TotpDisable => {
+            check_local_password(context, name, proof)?;
+            disable(context, name)
+        }
+        AccountAction::RecoveryCodesReplace { recovery_codes } => {
+            check_local_password(context, name, proof)?;
+            require_totp(context, name)?;
+            Ok(Decided::one(RecoveryCodesReplaced { user, recovery_codes: checked(recovery_codes)? }))
+        }
+    }
+}
+
+fn check_local_password(context: &Context<'_>, name: &Account, proof: &Proof) -> Result<(), Rejection> {
+    match proof {
+        Proof::Password(hash) => people::check_password(people::known(context, name)?, name, hash),
+        Proof::Directory { .. } => Err(people::denied(name, "the user's directory manages their credentials")),
+    }
+}
+
+fn checked(recovery_codes: &[Sealed]) -> Result<Vec<Sealed>, Rejection> {
+    match recovery_codes.len() == Totp::RECOVERY_CODES {
+        true => Ok(recovery_codes.to_vec()),
+        false => Err(form::invalid("recovery codes", format!("there must be {}", Totp::RECOVERY_CODES))),
+    }
+}
+
+fn require_totp(context: &Context<'_>, name: &Account) -> Result<(), Rejection> {
+    match context.state.totp.contains(name) {
+        true => Ok(()),
+        false => Err(form::invalid("user", format!("two-factor authentication is not enabled for {name}"))),
+    }
+}
+
+/// Also ends the user's other sessions, because a lost device may have one.
+fn disable(context: &Context<'_>, name: &Account) -> Result<Decided, Rejection> {
+    require_totp(context, name)?;
+    Ok(people::revoking(Some(TotpDisabled { user: name.clone() }.into()), other_sessions(context, name)))
+}
+
+fn other_sessions(context: &Context<'_>, name: &Account) -> BTreeSet<TokenId> {
+    let sessions = people::tokens_of(context, name).filter(|token| context.state.sessions.contains(token));
+    sessions.filter(|token| context.request.actor.token() != Some(*token)).collect()
+}
