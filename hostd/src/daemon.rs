@@ -298,7 +298,7 @@ impl Daemon {
         machine::check(data_dir, name, facts::boot_id()?, &Hardware::look(Path::new("/sys")))?;
         let cancel = self.cancel.child_token();
         let listener = serve::bind_tcp(self.config.listen()).await?;
-        let tls = Arc::new(identity.server_config(Clients::Optional, serve::ALPN)?);
+        let mut tls = identity.server_config(Clients::Optional, serve::ALPN)?;
         let metrics = Metrics::new().map_err(|error| Problem::new(Code::Internal, format!("metrics: {error}")))?;
         let is_new_site = genesis.is_some();
         let recovered = recover::begun(&self.config.identity_dir())?;
@@ -319,6 +319,8 @@ impl Daemon {
                 return Err(error);
             }
         };
+        host.site_certificate.install(&mut tls);
+        let tls = Arc::new(tls);
         crate::operations::built_in_domain::serve(&host);
         self.host.send_replace(Some(host.clone()));
         tasks::spawn(

@@ -28,6 +28,9 @@ pub struct UserDetails {
     /// The user's current name in their directory, if they were renamed there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renamed_to: Option<String>,
+    /// The user has enabled two-factor authentication.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_totp: bool,
 }
 
 impl UserView {
@@ -45,7 +48,11 @@ impl UserView {
 
 impl UserDetails {
     pub fn all(state: &State) -> Vec<UserDetails> {
-        let details = |user: UserView| UserDetails { renamed_to: renamed_to(state, &user.name), user };
+        let details = |user: UserView| UserDetails {
+            renamed_to: renamed_to(state, &user.name),
+            has_totp: state.totp.contains(&user.name),
+            user,
+        };
         UserView::all(state).into_iter().map(details).collect()
     }
 }

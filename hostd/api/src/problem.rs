@@ -90,6 +90,10 @@ pub enum Code {
     ShuttingDown,
     /// A bug or a disk failure; see the host's log for details.
     Internal,
+    /// The password is correct, and the user also needs a TOTP code or a recovery code.
+    CodeRequired,
+    /// The TOTP code is wrong.
+    WrongCode,
 }
 
 impl Code {
@@ -122,6 +126,8 @@ impl Code {
             Code::CursorForeign => ("cursor-foreign", 409, "The cursor belongs to another site"),
             Code::Overflow => ("overflow", 503, "The client was too slow"),
             Code::WrongPassword => ("wrong-password", 401, "Wrong user name or password"),
+            Code::CodeRequired => ("code-required", 401, "Authentication code required"),
+            Code::WrongCode => ("wrong-code", 401, "Wrong authentication code"),
             Code::DirectoryFailed => ("directory-failed", 502, "Directory request failed"),
             Code::RolesChanged => ("roles-changed", 409, "The client's roles changed"),
             Code::NoWarehouse => ("no-warehouse", 409, "No data warehouse is available"),

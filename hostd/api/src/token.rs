@@ -100,7 +100,11 @@ impl TokenView {
             created: time::of_ms(token.created_ms),
             expires: time::of_ms(token.expires_ms),
             note: token.note.clone(),
-            signed_in_by: state.sessions.get(&id).map(|session| session.by),
+            // Clients of earlier releases cannot parse `login`.
+            signed_in_by: state.sessions.get(&id).map(|session| match session.by {
+                SignedInBy::Login => SignedInBy::User,
+                by => by,
+            }),
             user: state.token_users.get(&id).cloned(),
         }
     }

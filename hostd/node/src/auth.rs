@@ -18,7 +18,7 @@ use statemachine::command::Actor;
 pub use statemachine::decide::Right;
 use statemachine::decide::Role;
 use statemachine::rejection::TokenFault;
-use statemachine::state::{Permission, Roles, Scope, TokenPurpose, UserRole, Vm};
+use statemachine::state::{Permission, Roles, Scope, SignedInBy, TokenPurpose, UserRole, Vm};
 use statemachine::{HostId, Seq, SiteId, State, TokenId, VmId};
 use thiserror::Error;
 
@@ -175,10 +175,13 @@ pub fn check_token(hash: &[u8; 32], state: &State, now_ms: u64) -> Result<Caller
     let Some((id, token)) = state.token_by_hash(hash) else {
         return Err(Refusal::Token { why: "this site never issued it, or it was altered" });
     };
-    if state.sessions.contains(&id) {
+    if state.sessions.get(&id).is_some_and(|session| session.by != SignedInBy::Login) {
         return Err(Refusal::Token { why: "it is a browser session token, which is valid only as a cookie" });
     }
     match (token.fault(now_ms), token.purpose) {
+        (Some(_), _) if state.sessions.contains(&id) => {
+            Err(Refusal::SignedOut { why: "the session of `quorate login` has expired or was ended" })
+        }
         (Some(TokenFault::Revoked), _) => Err(Refusal::Token { why: "it was revoked" }),
         (_, TokenPurpose::Join) => Err(Refusal::Token { why: "it is a join token, which only admits a host" }),
         (Some(TokenFault::Used), _) => Err(Refusal::Token { why: "it was already used" }),
@@ -322,7 +325,7 @@ impl From<Refusal> for Problem {
 mod tests {
     use hostd_api::JoinToken;
     use hostd_api::Secret;
-    use statemachine::state::{Fingerprint, Session, SignedInBy, Site, Token, TokenStatus};
+    use statemachine::state::{Fingerprint, Session, Site, Token, TokenStatus};
 
     use super::*;
 

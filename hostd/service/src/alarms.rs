@@ -71,6 +71,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     }
     alarms.extend(consensus_alarms(&raft));
     alarms.extend(member.certificates().alarms(member.now_ms()));
+    alarms.extend(host.site_certificate.alarms(&fold.state, member.now_ms()));
     if voters.contains(&own) && !is_witness && !member.authority().has_key() {
         let text = "this voter does not have the CA key yet; no host can join while it is the leader";
         alarms.push(Message::new("no-authority-key", [], text));

@@ -36,6 +36,7 @@ use crate::member::Member;
 use crate::migration::https::HttpsDialer;
 use crate::migration::target::Incoming;
 use crate::peer::{Router, kind};
+use crate::people::totp::TotpHandler;
 use crate::people::{DirectoryHandler, recheck};
 use crate::power;
 use crate::power::agents::Agents;
@@ -47,6 +48,7 @@ use crate::rows::Live;
 use crate::samples::warehouse::{HistoryHandler, Warehouse};
 use crate::samples::{self, Sampler};
 use crate::sign_in::SignIns;
+use crate::site_certificate::ServedCertificate;
 use crate::storage::resolve::Resolver;
 use crate::storage::{Log, Storage};
 use crate::stream::log::LogSource;
@@ -83,6 +85,8 @@ pub struct Host {
     pub incoming: Arc<Incoming>,
     /// Pending sign-in links and sign-in rate limits.
     pub sign_ins: SignIns,
+    /// The certificate for the site's own DNS names.
+    pub site_certificate: Arc<ServedCertificate>,
     /// The status of failing webhook deliveries.
     pub webhooks: Arc<Webhooks>,
     /// The latest fence device test results.
@@ -113,6 +117,8 @@ impl Host {
         tasks::spawn("power-fencing", shutdown, power::execute_orders(cluster.clone(), Arc::new(Agents::default())));
 
         tasks::spawn("address-report", shutdown, address_report::run(member.clone()));
+        let site_certificate = Arc::new(ServedCertificate::default());
+        tasks::spawn("site-certificate", shutdown, site_certificate.clone().run(member.clone()));
         let checks = Arc::new(Checks::default());
         tasks::spawn("fence-device-checks", shutdown, checks::keep(Arc::downgrade(&member), checks.clone()));
 
@@ -183,6 +189,7 @@ impl Host {
             grants,
             incoming: Arc::default(),
             sign_ins,
+            site_certificate,
             samples,
             warehouse: Warehouse::default(),
             samples_directory: config.samples_dir(),
@@ -233,6 +240,7 @@ fn router(
         .route(kind::JOIN, Arc::new(JoinHandler(weak.clone())))
         .route(kind::SECRETS, Arc::new(SecretsHandler(weak.clone())))
         .route(kind::DIRECTORY, Arc::new(DirectoryHandler(weak.clone())))
+        .route(kind::TOTP, Arc::new(TotpHandler(weak.clone())))
         .route(kind::HISTORY, Arc::new(HistoryHandler(config.run_dir.join(HistoryQuestion::SOCKET).into())))
         .route(kind::RENEWAL, Arc::new(RenewalHandler { member: weak, grants: grants.clone() }))
         .route(kind::CA_KEY, Arc::new(KeyHandler(member.authority().clone())))

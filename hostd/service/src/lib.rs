@@ -2,6 +2,7 @@
 //!
 //! - [`stream`]: the event log for subscribers. [`webhooks`]: event delivery. [`rows`]: the live view of the site.
 //! - [`people`]: sign-in by password, LDAP or OpenID Connect. [`sign_in`]: pending sign-ins. [`trust`]: outgoing TLS.
+//! - [`site_certificate`]: the certificate for the site's own DNS names.
 //! - [`host`]: starts and owns the tasks of all lower layers.
 //! - [`alarms`], [`scrape`]: the alarms and metrics of that host. [`operations`]: what an API may do with it.
 //!
@@ -24,6 +25,7 @@ mod row_feed;
 pub mod rows;
 pub mod scrape;
 pub mod sign_in;
+pub mod site_certificate;
 pub mod stream;
 pub mod trust;
 pub mod webhooks;

@@ -32,6 +32,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
+    set_site_certificate(metrics, &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
         set_usage(metrics, sample);
@@ -168,6 +169,14 @@ fn set_inbound(metrics: &Metrics, own: HostId, state: &State) {
     if let Some(api) = state.api_address() {
         let is_holder = api.holder == Some(own) && api.phase == ApiPhase::Active;
         metrics.network_api_address.with_label_values(&[api.address.to_string()]).set(is_holder.into());
+    }
+}
+
+fn set_site_certificate(metrics: &Metrics, state: &State) {
+    metrics.site_certificate_expiry.reset();
+    if let Some(certificate) = state.site_certificate() {
+        let name = certificate.names.first().map_or("", String::as_str);
+        metrics.site_certificate_expiry.with_label_values(&[name]).set((certificate.not_after_ms / 1000) as i64);
     }
 }
 

@@ -42,6 +42,13 @@ fn the_api_address_has_one_holder_through_a_freeze_a_handover_and_a_lost_quorum_
     assert_eq!(hosts[1].ok("events --kind ApiAddressFailed").matches("ApiAddressFailed").count(), 3);
     drop(blockers);
     until("the address responds", || holder(&dir).is_some() && responds(&dir));
+    dir.sh("openssl req -x509 -newkey ed25519 -noenc -keyout site.key -out site.crt -subj /CN=virt \
+         -addext subjectAltName=DNS:virt.test -addext basicConstraints=critical,CA:FALSE");
+    hosts[0].ok("site certificate set --cert site.crt --key site.key");
+    let by_name = format!("curl -so /dev/null -m1 --noproxy '*' --cacert site.crt --resolve virt.test:443:{API}");
+    until("the address presents the site certificate", || {
+        dir.sh(&format!("{by_name} -w '%{{http_code}}' https://virt.test/v1/vms || true")) == "401"
+    });
     until("all hosts vote", || hosts[0].json("status")["member"]["voters"].as_array().map_or(0, Vec::len) == 3);
 
     let (frozen, began) = (holder(&dir).unwrap(), Instant::now());

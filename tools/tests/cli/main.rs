@@ -26,6 +26,8 @@ mod openapi;
 mod portal;
 mod recovery;
 mod site;
+mod site_certificate;
 mod storage;
 mod supervision;
+mod totp;
 mod witness;

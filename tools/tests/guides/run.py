@@ -661,6 +661,14 @@ def sign_in(g: Guide) -> None:
     g.mock_server()
     g.site(domain="")
     g.corp_directory()
+    g.sh(
+        "openssl req -x509 -newkey ed25519 -noenc -keyout privkey.pem -out fullchain.pem -subj /CN=virt"
+        " -addext subjectAltName=DNS:virt.example.com -addext basicConstraints=critical,CA:FALSE"
+    )
+    g.run("site certificate set")
+    g.run("site certificate show", "virt.example.com")
+    g.parse("login", "needs a terminal and a DNS name")
+    g.parse("user totp reset", "needs a user with an authenticator app")
     token = g.new_token_id()
     g.run("token list", "viewer")
     g.run("token revoke", "revoked", swap={"41": token})

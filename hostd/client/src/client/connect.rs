@@ -24,7 +24,7 @@ pub enum Options {
     Servers {
         /// `https://host:7443`, tried in this order.
         urls: Vec<String>,
-        /// The site's CA certificate in PEM form. No other CA is trusted.
+        /// The trusted CA certificates in PEM form: the site's CA, or that of the site certificate.
         ca_file: PathBuf,
         /// A file with the text of an API token.
         token_file: PathBuf,
@@ -78,8 +78,12 @@ impl Endpoint {
         }
     }
 
+    pub(super) fn has_dns_name(&self) -> bool {
+        self.base.domain().is_some()
+    }
+
     pub fn is_socket(&self) -> bool {
-        self.token.is_none()
+        self.base.scheme() == "http"
     }
 }
 
@@ -100,6 +104,14 @@ fn socket(path: &Path) -> Result<Endpoint, ClientError> {
 fn servers(urls: &[String], ca_file: &Path, token_file: &Path) -> Result<Vec<Endpoint>, ClientError> {
     let token = token_text::tidied(&read_text(token_file)?);
     ApiToken::from_text(&token).map_err(|source| ClientError::Token { path: token_file.to_owned(), source })?;
+    servers_with(urls, ca_file, Some(SecretText::new(token)))
+}
+
+pub(super) fn servers_with(
+    urls: &[String],
+    ca_file: &Path,
+    token: Option<SecretText>,
+) -> Result<Vec<Endpoint>, ClientError> {
     let pem = read_text(ca_file)?;
     let ca = match Certificate::from_pem_bundle(pem.as_bytes()) {
         Ok(certificates) if !certificates.is_empty() => certificates,
@@ -110,7 +122,7 @@ fn servers(urls: &[String], ca_file: &Path, token_file: &Path) -> Result<Vec<End
     let endpoint = |url: &String| {
         let base = Url::parse(url).ok().filter(|base| base.scheme() == "https" && base.has_host());
         let base = base.ok_or_else(|| ClientError::NotAServer { url: url.clone() })?;
-        Ok(Endpoint { http: http.clone(), base, token: Some(SecretText::new(&token)), label: url.clone() })
+        Ok(Endpoint { http: http.clone(), base, token: token.clone(), label: url.clone() })
     };
     urls.iter().map(endpoint).collect()
 }

@@ -66,6 +66,10 @@ impl ClientError {
                 "run it as root, or use --server with --ca and --token-file"
             }
             (true, _) => "start it with `systemctl start hostd`, or name another host with --server",
+            (false, _) if endpoint.has_dns_name() && why.contains("certificate") => {
+                "a DNS name needs a valid site certificate (`quorate site certificate show`), whose CA is in --ca or, \
+                 without --ca, trusted by this machine; otherwise use a host's IP address and the site's CA"
+            }
             (false, _) if WrongTime::among(&error).is_some() => {
                 "compare `date -u` here and on that host, and correct the wrong clock; hosts renew their \
                  certificates automatically"

@@ -62,6 +62,18 @@ impl Client {
         Ok(Client { endpoints: connect::endpoints(options)?, dry_run: false, read_options: ReadOptions::default() })
     }
 
+    /// A client without credentials, for signing in.
+    pub fn anonymous(urls: &[String], ca_file: &std::path::Path) -> Result<Client, ClientError> {
+        let endpoints = connect::servers_with(urls, ca_file, None)?;
+        Ok(Client { endpoints, dry_run: false, read_options: ReadOptions::default() })
+    }
+
+    /// Ends the session whose token this client has.
+    pub async fn sign_out(&self) -> Result<(), ClientError> {
+        let path = ["v1", "session"];
+        self.send(|endpoint| endpoint.request(Method::DELETE, &path).timeout(REQUEST_TIMEOUT)).await.map(drop)
+    }
+
     /// Makes every write a dry run, which returns [`ClientError::Tried`] with the events that it would cause.
     pub fn trying(self) -> Client {
         Client { dry_run: true, ..self }

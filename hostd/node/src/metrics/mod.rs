@@ -72,6 +72,9 @@ metrics! {
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";
     storage_stale_writes: IntGaugeVec["domain"] = "quorate_storage_stale_writes", "Storage operations rejected because of a stale fencing token.";
 
+    // -- site certificate
+    site_certificate_expiry: IntGaugeVec["name"] = "quorate_site_certificate_expiry_timestamp_seconds", "Unix time at which the site certificate expires, labeled with its first DNS name.";
+
     // -- clusters
     cluster_quota: GaugeVec["cluster", "resource", "kind"] = "quorate_cluster_quota", "Limit and usage of each resource that the quota of a cluster limits.";
 

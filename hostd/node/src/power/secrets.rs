@@ -1,5 +1,5 @@
-//! Secrets of fence devices, iSCSI domains, webhooks and directories. The log stores them encrypted with the
-//! [`sealing`] keys, which only voters have.
+//! Secrets of fence devices, iSCSI domains, webhooks, directories, TOTP and the site certificate. The log stores them
+//! encrypted with the [`sealing`] keys, which only voters have.
 //!
 //! The host that receives a password from a user has the leader encrypt it. A host with a power order has a voter
 //! decrypt it.
@@ -105,6 +105,8 @@ enum SecretsRequest {
     Open { host: HostId, order: Seq },
     /// Decrypt the CHAP password of a storage domain, to which every host logs in.
     Domain(DomainId),
+    /// Decrypt the private key of the site certificate, which every host presents.
+    SiteCertificate { fingerprint: String },
 }
 
 fn load_keys(member: &Member) -> Result<Seal, String> {
@@ -128,8 +130,10 @@ const NO_HOST: HostId = HostId(0);
 pub const WEBHOOK: &str = "webhook";
 pub const DOMAIN: &str = "domain";
 pub const DIRECTORY: &str = "directory";
+pub const TOTP: &str = "totp";
+pub const CERTIFICATE: &str = "certificate";
 
-/// Has the leader encrypt the secret of a [`WEBHOOK`], a [`DOMAIN`] or a [`DIRECTORY`].
+/// Has the leader encrypt the secret of a named object. `kind` is a constant such as [`WEBHOOK`].
 pub async fn seal_named(member: &Member, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
     let secrets = BTreeMap::from([(name.to_owned(), secret)]);
     let sealed = seal(member, NO_HOST, kind, secrets).await?;
@@ -193,6 +197,31 @@ pub async fn of_domain(cluster: &dyn Cluster, domain: DomainId) -> Result<String
     serde_json::from_slice(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 
+/// The private key of the site certificate. Any voter can decrypt it, so the portal's name works without a quorum.
+pub async fn of_site_certificate(member: &Member, fingerprint: &str) -> Result<String, String> {
+    let mut why = match open_site_certificate(member, fingerprint) {
+        Ok(key) => return Ok(key),
+        Err(why) => why,
+    };
+    let request = SecretsRequest::SiteCertificate { fingerprint: fingerprint.to_owned() };
+    let body = Bytes::from(serde_json::to_vec(&request).map_err(|error| error.to_string())?);
+    let mut voters = member.raft().voters;
+    voters.retain(|id| *id != member.own() && !member.fold().state.is_witness(*id));
+    for voter in voters {
+        match member.node().peer_call(voter, kind::SECRETS, body.clone(), REQUEST_TIMEOUT).await {
+            Ok(response) => return serde_json::from_slice(&response).map_err(|_| "malformed response".to_owned()),
+            Err(error) => why = format!("no voter has decrypted its key ({error})"),
+        }
+    }
+    Err(why)
+}
+
+fn open_site_certificate(member: &Member, fingerprint: &str) -> Result<String, String> {
+    let fold = member.fold();
+    let certificate = fold.state.site_certificate().filter(|certificate| certificate.fingerprint == fingerprint);
+    open_named(member, CERTIFICATE, fingerprint, &certificate.ok_or("the certificate is not the current one")?.key)
+}
+
 /// Handles secret requests on a voter, from other hosts and from itself.
 pub struct SecretsHandler(pub Weak<Member>);
 
@@ -219,6 +248,12 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
         }
         SecretsRequest::Domain(_) if member.fold().state.is_witness(from) => {
             return Err(format!("host {from} is a witness, which uses no storage"));
+        }
+        SecretsRequest::SiteCertificate { .. } if member.fold().state.is_witness(from) => {
+            return Err(format!("host {from} is a witness, which does not present the site certificate"));
+        }
+        SecretsRequest::SiteCertificate { fingerprint } => {
+            serde_json::to_vec(&open_site_certificate(member, &fingerprint)?)
         }
         SecretsRequest::Domain(id) => {
             let sealed = member.fold().state.domains.get(&id).and_then(|domain| domain.secret.clone());

@@ -41,6 +41,7 @@ pub(super) async fn record_failure(State(api): State<Api>, request: Request, nex
 
 /// Sign-ins have separate audit records, and a simulation only reads.
 fn is_audited(method: &Method, route: &str) -> bool {
-    let is_sign_in = *method == Method::POST && route.starts_with("/v1/session");
+    let is_sign_in =
+        *method == Method::POST && route.starts_with("/v1/session") && !route.starts_with("/v1/session/totp");
     !method.is_safe() && !is_sign_in && route != "/v1/rehearsals"
 }

@@ -42,6 +42,7 @@ mod rows;
 mod samples;
 mod sessions;
 mod site;
+mod site_certificate;
 mod small_body;
 mod snapshots;
 mod sse;
@@ -50,6 +51,7 @@ mod storage_roles;
 mod support;
 mod templates;
 mod tokens;
+mod totp;
 mod traffic;
 mod vms;
 mod webhooks;
@@ -138,6 +140,8 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(site::router())
         .merge(tokens::router())
         .merge(sessions::router())
+        .merge(totp::router())
+        .merge(site_certificate::router())
         .merge(people::router())
         .merge(hosts::router())
         .merge(power::router())

@@ -38,7 +38,8 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 /// Local users, and those of directories who have signed in.
 #[utoipa::path(get, path = "/v1/users", tag = "people", params(ReadQuery),
     responses((status = 200, body = List<UserView>,
-        description = "A user who was renamed in their directory also has `renamed_to`, their current name there."),
+        description = "A user who was renamed in their directory also has `renamed_to`, their current name there. \
+            A user with two-factor authentication also has `has_totp`."),
         (status = "default", body = Problem)))]
 pub async fn users(reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<List<UserDetails>>, Failure> {
     Ok(Json(people::users(&reader, &query).await?))

@@ -9,10 +9,10 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
+use hostd_api::credentials::{LoginResponse, PasswordChangeBody, SignInBody};
 use hostd_api::problem::Code;
 use hostd_api::session::{
-    OidcSignIn, OidcStart, OidcStarted, PasswordChange, PasswordSignIn, SESSION_COOKIE, SessionView, SignIn,
-    SignInLink, SignInWays,
+    OidcSignIn, OidcStart, OidcStarted, SESSION_COOKIE, SessionView, SignIn, SignInLink, SignInWays,
 };
 use statemachine::state::Account;
 use utoipa_axum::router::OpenApiRouter;
@@ -23,7 +23,7 @@ use super::extract::{Address, Body, LocalRoot};
 use super::failure::Failure;
 use crate::host::Host;
 use crate::operations::sessions::{self, Admitted};
-use crate::operations::{FilteredReader, audit};
+use crate::operations::{FilteredReader, audit, credentials};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
@@ -31,6 +31,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(link))
         .routes(routes!(ways))
         .routes(routes!(password, change))
+        .routes(routes!(login))
         .routes(routes!(start))
         .routes(routes!(oidc))
 }
@@ -60,22 +61,31 @@ pub async fn ways(State(api): State<Api>) -> Result<Json<SignInWays>, Failure> {
 }
 
 /// Signs a browser in as a local or LDAP user.
-#[utoipa::path(post, path = "/v1/session/password", tag = "session", request_body = PasswordSignIn,
+#[utoipa::path(post, path = "/v1/session/password", tag = "session", request_body = SignInBody,
     responses((status = 200, body = SessionView), (status = "default", body = Problem)))]
-pub async fn password(attempt: Attempt, Body(body): Body<PasswordSignIn>) -> Result<Response, Failure> {
-    let user = audit::known_user(&attempt.host, &body);
-    attempt.respond(user, sessions::by_password(&attempt.host, attempt.address, body).await)
+pub async fn password(attempt: Attempt, Body(body): Body<SignInBody>) -> Result<Response, Failure> {
+    let user = audit::known_user(&attempt.host, &body.without_code());
+    attempt.respond(user, credentials::sign_in(&attempt.host, attempt.address, body).await)
+}
+
+/// Signs a client such as `quorate login` in as a local or LDAP user, and returns a bearer token for 12 hours.
+#[utoipa::path(post, path = "/v1/session/login", tag = "session", request_body = SignInBody,
+    responses((status = 200, body = LoginResponse), (status = "default", body = Problem)))]
+pub async fn login(attempt: Attempt, Body(body): Body<SignInBody>) -> Result<Json<LoginResponse>, Failure> {
+    let user = audit::known_user(&attempt.host, &body.without_code());
+    let outcome = credentials::login(&attempt.host, attempt.address, body).await;
+    Ok(Json(outcome.inspect_err(|problem| attempt.record_failure(user, problem))?))
 }
 
 /// A local user changes their own password.
-#[utoipa::path(put, path = "/v1/session/password", tag = "session", request_body = PasswordChange,
+#[utoipa::path(put, path = "/v1/session/password", tag = "session", request_body = PasswordChangeBody,
     responses((status = 204, description = "Their other browsers are signed out"), (status = "default", body = Problem)))]
 pub async fn change(
     reader: FilteredReader,
     attempt: Attempt,
-    Body(body): Body<PasswordChange>,
+    Body(body): Body<PasswordChangeBody>,
 ) -> Result<StatusCode, Failure> {
-    reader.change_password(attempt.address, body).await?;
+    reader.set_password(attempt.address, body).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -93,7 +103,7 @@ pub async fn oidc(attempt: Attempt, Body(body): Body<OidcSignIn>) -> Result<Resp
     attempt.respond(None, sessions::by_code(&attempt.host, attempt.address, body).await)
 }
 
-/// Signs this browser out.
+/// Ends the session of this browser, or of `quorate login`.
 #[utoipa::path(delete, path = "/v1/session", tag = "session",
     responses((status = 204, description = "The cookie is no longer valid"), (status = "default", body = Problem)))]
 pub async fn sign_out(reader: FilteredReader, Address(address): Address) -> Result<impl IntoResponse, Failure> {
@@ -112,7 +122,7 @@ pub async fn link(_: LocalRoot, State(api): State<Api>) -> Result<Json<SignInLin
 /// A sign-in attempt from an address that is within its rate limit.
 pub struct Attempt {
     host: Arc<Host>,
-    address: IpAddr,
+    pub(super) address: IpAddr,
 }
 
 impl FromRequestParts<Api> for Attempt {
@@ -136,13 +146,17 @@ impl FromRequestParts<Api> for Attempt {
 
 impl Attempt {
     /// `user` is the existing user that the attempt names. The typed name is not logged: it is sometimes a password.
-    fn respond(&self, user: Option<Account>, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
-        let record_failure = |problem: &Problem| {
+    fn record_failure(&self, user: Option<Account>, problem: &Problem) {
+        // The request for a code is the first step of a sign-in.
+        if !problem.is(Code::CodeRequired) {
             let name = user.as_ref().map(Account::as_str);
             tracing::warn!(address = %self.address, user = name, why = problem.detail, "a sign-in was rejected");
-            audit::sign_in_failed(&self.host, self.address, user.clone(), problem);
-        };
-        let Admitted { secret, session } = outcome.inspect_err(record_failure)?;
+            audit::sign_in_failed(&self.host, self.address, user, problem);
+        }
+    }
+
+    fn respond(&self, user: Option<Account>, outcome: Result<Admitted, Problem>) -> Result<Response, Failure> {
+        let Admitted { secret, session } = outcome.inspect_err(|problem| self.record_failure(user, problem))?;
         let cookie = cookie(secret.expose(), sessions::seconds_left(&self.host, &session));
         Ok(([(header::SET_COOKIE, cookie)], Json(session)).into_response())
     }

@@ -19,10 +19,10 @@ use statemachine::ids::TokenId;
 use statemachine::state::{Account, Created, DirectoryProtocol, Scope, TokenPurpose};
 
 use super::tokens::new_secret;
-use super::{FilteredReader, Writer};
+use super::{FilteredReader, Writer, credentials};
 use crate::auth::{self, Caller, Refusal};
 use crate::host::Host;
-use crate::people::{self, Credentials, oidc, password};
+use crate::people::{self, Credentials, oidc};
 use crate::sign_in::LINK_LASTS;
 
 /// A newly created browser session.
@@ -73,22 +73,9 @@ pub async fn sign_in(host: Arc<Host>, address: IpAddr, shown: &SecretText) -> Re
     admit(host, caller, address).await
 }
 
-/// Signs a browser in as a local or LDAP user.
-pub async fn by_password(host: &Host, address: IpAddr, mut shown: PasswordSignIn) -> Result<Admitted, Problem> {
-    let ending = format!("@{}", shown.directory);
-    shown.user = shown.user.trim().trim_end_matches(&ending).to_owned();
-    if shown.directory != Account::LOCAL {
-        let identified = people::identify(&host.member, Credentials::Password(shown)).await;
-        // During an outage of the directory, retries from behind one proxy must not lock local users out.
-        if identified.as_ref().is_err_and(|problem| problem.status >= 500) {
-            host.sign_ins.refund(address);
-        }
-        return admit_user(host, address, identified?).await;
-    }
-    let name = Account::user(&(shown.user + &ending)).map_err(|_| password::wrong())?;
-    // Read linearizably, so that a password just set on another host works.
-    let hash = host.member.read_linearizable().await?.state.users.get(&name).and_then(|user| user.password.clone());
-    admit_user(host, address, (name, Proof::Password(password::check(&shown.password, hash).await?))).await
+/// Signs a browser in as a local or LDAP user who has no second factor.
+pub async fn by_password(host: &Host, address: IpAddr, shown: PasswordSignIn) -> Result<Admitted, Problem> {
+    credentials::sign_in(host, address, shown.into()).await
 }
 
 pub fn start_oidc(host: &Host, start: &OidcStart) -> Result<OidcStarted, Problem> {
@@ -108,20 +95,14 @@ pub async fn by_code(host: &Host, address: IpAddr, shown: OidcSignIn) -> Result<
     admit_user(host, address, people::identify(&host.member, Credentials::Code(shown)).await?).await
 }
 
-/// Changes the caller's own password, and ends their other browser sessions.
+/// Changes the password of a caller who has no second factor, and ends their other sessions.
 pub async fn change_password(
     host: Arc<Host>,
     caller: Caller,
     address: IpAddr,
     change: PasswordChange,
 ) -> Result<(), Problem> {
-    let writer = writer(host, caller, Some(address));
-    let Actor::User { name, .. } = writer.actor() else {
-        return Err(Problem::new(Code::BadRequest, "only users have passwords"));
-    };
-    let hash = writer.host.member.fold().state.users.get(&name).and_then(|user| user.password.clone());
-    let (old, new) = (password::check(&change.old, hash).await?, password::hash(&change.new).await?);
-    writer.propose(None, Command::PasswordChange { old, new }).await.map(drop)
+    FilteredReader { host, caller }.set_password(address, change.into()).await
 }
 
 async fn admit_user(host: &Host, address: IpAddr, (name, proof): (Account, Proof)) -> Result<Admitted, Problem> {
@@ -136,14 +117,19 @@ async fn admit(host: Arc<Host>, caller: Caller, address: IpAddr) -> Result<Admit
     admitted(&writer.host, result, secret, address).await
 }
 
-async fn admitted(host: &Host, result: Answer, secret: Secret, address: IpAddr) -> Result<Admitted, Problem> {
+pub(super) async fn admitted(
+    host: &Host,
+    result: Answer,
+    secret: Secret,
+    address: IpAddr,
+) -> Result<Admitted, Problem> {
     let member = &host.member;
     host.sign_ins.refund(address);
     let Some(Created::Token(id)) = result.created else {
         return Err(Problem::new(Code::Internal, "the command created no token"));
     };
     let fold = member.catch_up(result.seq).await?;
-    tracing::info!(token = %id, %address, "a browser signed in");
+    tracing::info!(token = %id, %address, "a session was created");
     let secret = ApiToken { site: member.site(), secret }.to_text();
     Ok(Admitted { secret, session: session_of(&fold.state, id)? })
 }
@@ -219,10 +205,6 @@ pub fn seconds_left(host: &Host, session: &SessionView) -> u64 {
 impl FilteredReader {
     pub fn session(&self) -> Result<SessionView, Problem> {
         show(&self.host, self.caller)
-    }
-
-    pub async fn change_password(self, address: IpAddr, change: PasswordChange) -> Result<(), Problem> {
-        change_password(self.host, self.caller, address, change).await
     }
 
     pub async fn sign_out(self, address: Option<IpAddr>) -> Result<(), Problem> {

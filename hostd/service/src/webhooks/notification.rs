@@ -56,7 +56,7 @@ impl<'a> Notification<'a> {
             ("VmObservedExit", Some("guest_powered_off" | "powered_off")) => Severity::Normal,
             ("VmObservedExit", _) => Severity::Error,
             ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmObservedUnwell", _) => Severity::Warning,
-            ("RequestFailed" | "SignInFailed" | "AuditRecordsDropped", _) => Severity::Warning,
+            ("RequestFailed" | "SignInFailed" | "TotpCodeRejected" | "AuditRecordsDropped", _) => Severity::Warning,
             ("HostFirewallRestored" | "MigrationNetworkBypassed" | "ApiAddressFailed", _) => Severity::Warning,
             ("HostNetworkChangeEnded", _) if self.event.data["failure"].is_null() => Severity::Normal,
             ("HostNetworkChangeEnded", _) => Severity::Warning,

@@ -1,5 +1,5 @@
-//! The connections that `quorate login` saves. Each is a directory with the files `servers`, `ca.pem` and `token`, so a
-//! context only supplies the values of `--server`, `--ca` and `--token-file`.
+//! The connections that `quorate login` saves. Each is a directory with the files `servers`, `token` and, if `--ca` was
+//! given, `ca.pem`, so a context only supplies the values of `--server`, `--token-file` and `--ca`.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, Write};
@@ -99,12 +99,13 @@ impl Contexts {
     }
 
     /// Writes a context that has no name yet, so that a failed login leaves the saved one unchanged.
-    pub fn draft(&self, servers: &[String], ca: &[u8], token: &str) -> Result<(TempDir, Connection), Failure> {
+    pub fn draft(&self, servers: &[String], ca: Option<&[u8]>, token: &str) -> Result<(TempDir, Connection), Failure> {
         let write = || -> io::Result<TempDir> {
             self.create()?;
             let draft = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir_in(&self.0)?;
             let servers = servers.join("\n");
-            for (file, content) in [("servers", servers.as_bytes()), ("ca.pem", ca), ("token", token.as_bytes())] {
+            let files = [("servers", servers.as_bytes()), ("token", token.as_bytes())];
+            for (file, content) in files.into_iter().chain(ca.map(|ca| ("ca.pem", ca))) {
                 let mut written = NamedTempFile::new_in(&draft)?;
                 written.write_all(content)?;
                 written.as_file().sync_all()?;
@@ -146,6 +147,6 @@ fn connection_in(directory: &Path) -> Result<Connection, Failure> {
     if server.is_empty() {
         return Err(Failure::Local(format!("{} names no server; run `quorate login` again", path.display())));
     }
-    let (ca, token_file) = (Some(directory.join("ca.pem")), Some(directory.join("token")));
+    let (ca, token_file) = (Some(directory.join("ca.pem")).filter(|path| path.exists()), Some(directory.join("token")));
     Ok(Connection { socket: hostd_api::DEFAULT_SOCKET.into(), server, ca, token_file })
 }

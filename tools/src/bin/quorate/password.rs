@@ -2,7 +2,7 @@
 //! carry one.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use hostd_api::SecretText;
@@ -46,12 +46,35 @@ pub fn prompt_new() -> Result<SecretText, Failure> {
 
 /// Prompts for an API token, without echo.
 pub fn prompt_token() -> Result<SecretText, Failure> {
+    prompt_secret("API token", "`login` needs a terminal, or --token-file")
+}
+
+/// The user's current password.
+pub fn read_or_prompt(file: Option<&Path>) -> Result<SecretText, Failure> {
+    file.map_or_else(|| prompt_secret("Password", "the password prompt needs a terminal; use --password-file"), read)
+}
+
+fn prompt_secret(prompt: &str, without_terminal: &str) -> Result<SecretText, Failure> {
     let terminal = RawMode::enter().ok().filter(RawMode::is_terminal);
-    let _raw = terminal.ok_or_else(|| Failure::Usage("`login` needs a terminal, or --token-file".to_owned()))?;
-    eprint!("API token: ");
+    let _raw = terminal.ok_or_else(|| Failure::Usage(without_terminal.to_owned()))?;
+    eprint!("{prompt}: ");
     let line = line_of(io::stdin().lock().bytes().map_while(Result::ok));
     eprint!("\r\n");
-    line.map(SecretText::new).ok_or_else(|| Failure::Local("no token was entered; nothing was changed".to_owned()))
+    line.map(SecretText::new).ok_or_else(|| Failure::Local("canceled; nothing was changed".to_owned()))
+}
+
+/// Prompts for a TOTP code or a recovery code. It is echoed, because it is valid only once.
+pub fn prompt_code() -> Result<Option<SecretText>, Failure> {
+    eprint!("Authentication code: ");
+    let mut line = String::new();
+    io::stdin().read_line(&mut line).map_err(|error| Failure::Local(format!("cannot read the code: {error}")))?;
+    Ok(Some(line.trim()).filter(|code| !code.is_empty()).map(SecretText::new))
+}
+
+/// Like [`prompt_code`], for commands that also have `--code`. A script gets an error instead of waiting for input.
+pub fn require_code() -> Result<SecretText, Failure> {
+    let code = if io::stdin().is_terminal() { prompt_code()? } else { None };
+    code.ok_or_else(|| Failure::Usage("two-factor authentication needs a code; enter it, or use --code".to_owned()))
 }
 
 /// Reads keys up to Enter, handling Backspace and Ctrl-U. Returns `None` on Ctrl-C or Ctrl-D.

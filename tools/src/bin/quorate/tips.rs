@@ -45,7 +45,6 @@ fn tip(command: &str, typed: &str) -> Option<String> {
             return Some(format!("for VMs, use 'quorate vm {typed}'"));
         }
         ("", "reboot" | "restart") => "to reboot a VM, use 'quorate vm reboot VM'",
-        ("", "logout") => "to delete a saved login, use 'quorate context delete NAME'",
         ("vm list", "--host" | "--cluster" | "--tag" | "--status") => {
             return Some(format!("use a search, such as 'quorate vm list {}=VALUE'", &typed[2..]));
         }

@@ -1,5 +1,6 @@
 //! The command line: noun, then verb. Every command's help ends with an example.
 
+mod auth;
 mod contexts;
 mod devices;
 mod disks;
@@ -21,6 +22,7 @@ mod traffic;
 mod values;
 mod vm;
 
+pub use auth::*;
 pub use contexts::*;
 pub use devices::*;
 pub use disks::*;
@@ -107,15 +109,16 @@ pub enum Command {
         #[arg(long, value_name = "N")]
         port: Option<u16>,
     },
-    /// Save a site's address, CA certificate and API token as a context, and use it for later commands
-    #[command(after_help = "Needs --server and --ca. Without --token-file, it prompts for the token.\n\
-         \nExample:\n  \
+    /// Log in with a password or an API token, and save the connection as a context for later commands
+    #[command(after_help = "Needs --server, and --ca unless this machine trusts the site certificate. Without --user \
+         and --token-file, it prompts for an API token.\n\
+         \nExamples:\n  \
+         quorate login --server https://virt.example.com:7443 --user alice\n  \
          quorate login berlin --server https://192.0.2.11:7443 --ca berlin.pem")]
-    Login {
-        /// Name of the context
-        #[arg(default_value = "default")]
-        name: String,
-    },
+    Login(LoginArgs),
+    /// End the session of `quorate login --user`, and delete the current context
+    #[command(after_help = "Example:\n  quorate logout")]
+    Logout,
     /// Switch between the sites that `quorate login` has saved
     #[command(subcommand)]
     Context(ContextCommand),
@@ -345,6 +348,9 @@ pub enum SiteCommand {
     /// Manage the one address of the API and the portal, which moves between hosts
     #[command(subcommand)]
     Address(SiteAddressCommand),
+    /// Manage the TLS certificate of the portal and the API for a DNS name of your own
+    #[command(subcommand)]
+    Certificate(SiteCertificateCommand),
     /// Run a rolling upgrade of the hosts while guests keep running
     #[command(after_help = "Examples:\n  \
          quorate site upgrade --wait\n  \

@@ -31,6 +31,9 @@ pub enum UserCommand {
         #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
         note: String,
     },
+    /// Manage two-factor authentication with an authenticator app (TOTP)
+    #[command(subcommand)]
+    Totp(super::TotpCommand),
     /// Delete a user with their roles and tokens
     #[command(after_help = "Example:\n  quorate user delete alice")]
     #[command(name = "delete", alias = "remove")]

@@ -1,15 +1,21 @@
-//! `quorate login` and `quorate context ...`, and the choice of the context for other commands.
+//! `quorate login`, `logout` and `context ...`, and the choice of the context for other commands.
 
 use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use hostd_api::credentials::{LoginResponse, SignInBody};
+use hostd_api::problem::Code;
 use hostd_api::{ApiToken, SecretText};
 use serde::Serialize;
-use tools::client::{Client, Options};
+use statemachine::state::Account;
+use tools::client::{Client, ClientError, Options};
 use tools::connection::Connection;
 
-use crate::args::{Cli, Command, ContextCommand, Format, HostCommand};
+use super::Context;
+use crate::args::{Cli, Command, ContextCommand, CredentialArgs, Format, HostCommand, LoginArgs};
 use crate::contexts::{Contexts, LOCAL};
 use crate::exit::Failure;
 use crate::output::{self, Show, Table};
@@ -17,6 +23,8 @@ use crate::password;
 
 /// The same limit as in the client.
 const FILE_MAX_BYTES: usize = 1 << 20;
+/// Longer than hostd's timeout for a directory.
+pub(super) const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Replaces the connection options with those of a saved context, and returns its name. `--server` and `--socket` take
 /// precedence over the current context, but conflict with `--context`, so that no command reaches the wrong site.
@@ -55,28 +63,37 @@ fn is_for_this_host(command: &Command) -> bool {
         || matches!(command, Host(HostCommand::Check(_) | HostCommand::Drain))
 }
 
-pub async fn login(format: Format, connection: Connection, name: &str) -> Result<(), Failure> {
-    let contexts = Contexts::required()?;
+pub async fn login(format: Format, connection: Connection, args: &LoginArgs) -> Result<(), Failure> {
+    let (contexts, LoginArgs { name, user, credentials }) = (Contexts::required()?, args);
     contexts.check_name(name)?;
-    let Some(ca_file) = connection.ca.filter(|_| !connection.server.is_empty()) else {
+    let Some(ca_file) = connection.ca_file().filter(|_| !connection.server.is_empty()) else {
         let why = "`login` needs --server URL, and --ca with a copy of /var/lib/quorate/identity/ca.pem from a host";
         return Err(Failure::Usage(why.to_owned()));
     };
-    let token = match &connection.token_file {
-        Some(path) => {
+    let token = match (user, &connection.token_file) {
+        (Some(_), Some(_)) => {
+            let why = "--user conflicts with --token-file, also as QUORATE_TOKEN_FILE; specify only one";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        (Some(user), None) => by_password(&Client::anonymous(&connection.server, &ca_file)?, user, credentials).await?,
+        (None, _) if credentials.password_file.is_some() || credentials.code.is_some() => {
+            return Err(Failure::Usage("--password-file and --code need --user".to_owned()));
+        }
+        (None, Some(path)) => {
             // The client validates both files, and its errors name them.
             let (urls, token_file) = (connection.server.clone(), path.clone());
             if path.is_file() && ca_file.is_file() {
-                Client::new(&Options::Servers { urls, ca_file: ca_file.clone(), token_file })?;
+                Client::new(&Options::Servers { urls, ca_file, token_file })?;
             }
             let text = textfile::decode(&read(path)?).and_then(textfile::Text::whole);
             SecretText::new(text.map_err(|error| Failure::Local(format!("cannot read {}: {error}", path.display())))?)
         }
-        None => password::prompt_token()?,
+        (None, None) => password::prompt_token()?,
     };
     let token =
         ApiToken::from_text(token.expose()).map_err(|error| Failure::Local(format!("cannot log in: {error}")))?;
-    let (draft, connection) = contexts.draft(&connection.server, &read(&ca_file)?, token.to_text().expose())?;
+    let ca = connection.ca.as_deref().map(read).transpose()?;
+    let (draft, connection) = contexts.draft(&connection.server, ca.as_deref(), token.to_text().expose())?;
     let session = Client::new(&connection.options().map_err(Failure::Usage)?)?.session().await?;
     contexts.save(name, draft)?;
     contexts.select(name)?;
@@ -85,8 +102,42 @@ pub async fn login(format: Format, connection: Connection, name: &str) -> Result
     output::done(format, &session, &format!("logged in as {user}{until}; the current context is {name}"))
 }
 
+/// Returns the token of a new session. Prompts for a code if the user needs one.
+async fn by_password(client: &Client, user: &str, args: &CredentialArgs) -> Result<SecretText, Failure> {
+    let (user, directory) = user.rsplit_once('@').unwrap_or((user, Account::LOCAL));
+    let mut body = SignInBody {
+        directory: directory.to_lowercase(),
+        user: user.to_owned(),
+        password: password::read_or_prompt(args.password_file.as_deref())?,
+        code: args.code.clone().map(SecretText::new),
+    };
+    loop {
+        match client.post_once::<LoginResponse>(&["v1", "session", "login"], &body, CREDENTIALS_TIMEOUT).await {
+            Err(ClientError::Problem(problem)) if problem.is(Code::CodeRequired) && body.code.is_none() => {
+                body.code = Some(password::require_code()?);
+            }
+            response => return Ok(response?.token),
+        }
+    }
+}
+
+/// An API token stays valid, because other machines may use it too.
+pub async fn logout(context: &Context, name: Option<&str>) -> Result<(), Failure> {
+    let why = "not logged in: `logout` acts on a context of `quorate login`; see `quorate context list`";
+    let name = name.ok_or_else(|| Failure::Usage(why.to_owned()))?;
+    let outcome = match context.client.session().await {
+        Ok(session) if session.can_sign_out => context.client.sign_out().await.map(|()| "its session has ended")?,
+        Ok(_) => "its API token stays valid until `quorate token revoke`",
+        Err(ClientError::Problem(problem)) if problem.is(Code::Unauthenticated) => "its token was no longer valid",
+        Err(error) => return Err(error.into()),
+    };
+    let contexts = Contexts::required()?;
+    contexts.delete(name)?;
+    output::done(context.format, &ContextList::of(&contexts)?, &format!("context {name} deleted; {outcome}"))
+}
+
 /// `-` is standard input.
-fn read(path: &std::path::Path) -> Result<Vec<u8>, Failure> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     let bytes = match path.as_os_str() == "-" {
         true => textfile::read(std::io::stdin().lock(), FILE_MAX_BYTES),
         false => File::open(path).and_then(|file| textfile::read(file, FILE_MAX_BYTES)),

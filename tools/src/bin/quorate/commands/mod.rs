@@ -45,6 +45,7 @@ mod role;
 mod screen;
 mod security_group;
 mod site;
+mod site_certificate;
 mod snapshot;
 mod ssh;
 mod start_blockers;
@@ -55,6 +56,7 @@ mod support;
 mod template;
 mod token;
 mod top;
+mod totp;
 mod tunnel;
 mod unpack;
 mod upload;
@@ -106,7 +108,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         return Err(Failure::Usage(why.to_owned()));
     }
     match &cli.command {
-        Command::Login { name } if !cli.dry_run => return login::login(cli.output, cli.connection, name).await,
+        Command::Login(args) if !cli.dry_run => return login::login(cli.output, cli.connection, args).await,
         Command::Context(command) if !cli.dry_run => return login::context(cli.output, command),
         _ => {}
     }
@@ -121,6 +123,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         let context = Context { client, format: cli.output, is_local, is_dry_run: false };
         return match cli.command {
             Command::Web { port } => web::run(&context, &options, port).await,
+            Command::Logout => login::logout(&context, saved_context.as_deref()).await,
             Command::Vm(VmCommand::Ssh(args)) => ssh::run(&context, cli.connection, args).await,
             command => dispatch(&context, command).await,
         };
@@ -242,7 +245,8 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Completion { .. }
         | Command::Manual { .. }
         | Command::Web { .. }
-        | Command::Login { .. }
+        | Command::Login(_)
+        | Command::Logout
         | Command::Context(_) => Ok(()),
     }
 }

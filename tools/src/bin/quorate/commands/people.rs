@@ -56,6 +56,7 @@ pub async fn user(context: &Context, command: UserCommand) -> Result<(), Failure
             output::advise(*format, &advice);
             output::show(*format, &created)
         }
+        UserCommand::Totp(command) => super::totp::run(context, command).await,
         UserCommand::Remove { user } => {
             let result = client.user_remove(&user).await?;
             output::done(*format, &result, &format!("user {user} deleted (seq {})", result.seq))

@@ -23,6 +23,7 @@ const TOKEN_INPUT_MAX_BYTES: usize = 4096;
 pub async fn run(context: &Context, command: SiteCommand) -> Result<(), Failure> {
     let client = &context.client;
     match command {
+        SiteCommand::Certificate(command) => super::site_certificate::run(context, command).await,
         SiteCommand::Set { voters } => {
             let response = client.site_change(&SitePatch { voters: Some(voters), ..SitePatch::default() }).await?;
             output::done(

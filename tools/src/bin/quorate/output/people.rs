@@ -12,9 +12,10 @@ use super::table::{Table, or_dash};
 impl Show for List<UserDetails> {
     fn table(&self) -> String {
         let mut table = Table::with_header(&["NAME", "FULL NAME", "SIGN-IN", "GROUPS"]);
-        for UserDetails { user, renamed_to } in &self.items {
+        for UserDetails { user, renamed_to, has_totp } in &self.items {
             let signs_in = match user {
                 UserView { disabled: true, .. } => "disabled",
+                _ if *has_totp => "by password and code",
                 UserView { has_password: true, .. } => "by password",
                 _ if user.name.is_local() => "by token",
                 _ => "by directory",

@@ -173,7 +173,7 @@ pub(super) fn tokens(tokens: &[TokenDetails], now: Timestamp) -> String {
         table.row(vec![
             token.id.to_string(),
             token.user.as_ref().map_or_else(|| name(&token.purpose), |user| format!("user {user}"))
-                + if token.signed_in_by.is_some() { ", browser" } else { "" },
+                + if token.signed_in_by.is_some() { ", session" } else { "" },
             status,
             relative_time(token.expires, now),
             moment(token.created),

@@ -1,0 +1,26 @@
+//! The certificate of the portal and the API for the site's own DNS names.
+
+use hostd_api::Problem;
+use hostd_api::read::{Item, ReadQuery};
+use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
+use hostd_api::write::WriteAnswer;
+use statemachine::command::AuthCommand;
+
+use super::{Reader, Writer};
+use crate::power::secrets;
+use crate::site_certificate::validate;
+
+pub async fn show(reader: &Reader, query: &ReadQuery) -> Result<Item<Option<SiteCertificateView>>, Problem> {
+    reader.item(query, |state| Ok(SiteCertificateView::of(state))).await
+}
+
+pub async fn set(writer: &Writer, body: SiteCertificateBody) -> Result<WriteAnswer, Problem> {
+    let member = &writer.host.member;
+    let (mut certificate, key) = validate(&body, member.now_ms())?;
+    certificate.key = secrets::seal_named(member, secrets::CERTIFICATE, &certificate.fingerprint, key).await?;
+    writer.write(AuthCommand::CertificateSet { certificate }.into()).await
+}
+
+pub async fn remove(writer: &Writer) -> Result<WriteAnswer, Problem> {
+    writer.write(AuthCommand::CertificateRemove.into()).await
+}

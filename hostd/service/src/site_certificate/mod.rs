@@ -1,0 +1,165 @@
+//! The certificate that the portal and the API present for the site's own DNS names.
+//!
+//! The log has the chain and the encrypted key. Each host has a voter decrypt the key, keeps it only in memory, and
+//! selects the certificate by SNI. Every other connection gets the host's own certificate, so other hosts, joins, and
+//! clients that trust only the site's CA are unaffected.
+
+mod pem;
+mod validation;
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hostd_api::rows::Message;
+use hostd_api::time;
+use rustls::ServerConfig;
+use rustls::pki_types::ServerName;
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use statemachine::state::SiteCertificate;
+use statemachine::{Fold, State};
+
+pub(crate) use self::validation::validate;
+use crate::member::Member;
+use crate::power::secrets;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The first attempts can fail because the voters have not applied the change yet.
+const FAILURES_BEFORE_ALARM: u32 = 3;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+const EXPIRY_ALARM_MS: u64 = 30 * DAY_MS;
+
+/// The site certificate as this host serves it.
+#[derive(Default)]
+pub struct ServedCertificate(Mutex<Status>);
+
+#[derive(Default)]
+struct Status {
+    /// The previous certificate stays until its replacement is loaded.
+    loaded: Option<Arc<CertifiedKey>>,
+    error: Option<String>,
+}
+
+impl ServedCertificate {
+    fn status(&self) -> MutexGuard<'_, Status> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the listeners of `config` present the site certificate for its names.
+    pub fn install(self: &Arc<Self>, config: &mut ServerConfig) {
+        config.cert_resolver = Arc::new(Resolver { site: self.clone(), host: config.cert_resolver.clone() });
+    }
+
+    /// Loads each certificate that the log gets. Never returns.
+    pub(crate) async fn run(self: Arc<Self>, member: Arc<Member>) {
+        let mut folds = member.node().watch_fold();
+        let (mut current, mut failures) = (None::<SiteCertificate>, 0_u32);
+        loop {
+            let has_changed = |fold: &Arc<Fold>| wanted(&fold.state, &member) != current.as_ref();
+            let next = folds.wait_for(has_changed).await.ok().map(|fold| wanted(&fold.state, &member).cloned());
+            let Some(next) = next else { return std::future::pending().await };
+            let loaded = match &next {
+                Some(certificate) => load(&member, certificate).await.map(Some),
+                None => Ok(None),
+            };
+            match loaded {
+                Ok(loaded) => {
+                    tracing::info!(names = ?next.as_ref().map(|it| &it.names), "the site certificate has changed");
+                    *self.status() = Status { loaded, error: None };
+                    (current, failures) = (next, 0);
+                }
+                Err(why) => {
+                    failures = failures.saturating_add(1);
+                    self.status().error = (failures >= FAILURES_BEFORE_ALARM).then_some(why);
+                    // Differs from every state of the log, so that the removal of this certificate clears the error.
+                    current = Some(SiteCertificate::default());
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    pub(crate) fn alarms(&self, state: &State, now_ms: u64) -> Vec<Message> {
+        let Some(certificate) = state.site_certificate() else { return Vec::new() };
+        let not_loaded = self.status().error.clone().map(|why| {
+            let text = format!("this host cannot load the site certificate: {why}");
+            Message::new("site-certificate-not-loaded", [("why", why)], text)
+        });
+        expiry_alarm(certificate, now_ms).into_iter().chain(not_loaded).collect()
+    }
+}
+
+/// A witness often runs in a less trusted place, so it gets no private key.
+fn wanted<'a>(state: &'a State, member: &Member) -> Option<&'a SiteCertificate> {
+    state.site_certificate().filter(|_| !state.is_witness(member.own()))
+}
+
+async fn load(member: &Member, certificate: &SiteCertificate) -> Result<Arc<CertifiedKey>, String> {
+    let key = pem::private_key(&secrets::of_site_certificate(member, &certificate.fingerprint).await?)?;
+    let signer = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|error| error.to_string())?;
+    Ok(Arc::new(CertifiedKey::new(pem::certificates(&certificate.chain)?, signer)))
+}
+
+/// ACME clients renew when a third of the lifetime is left, so a short-lived certificate has an alarm in its last
+/// quarter only.
+fn expiry_alarm(certificate: &SiteCertificate, now_ms: u64) -> Option<Message> {
+    let lifetime_ms = certificate.not_after_ms.saturating_sub(certificate.not_before_ms);
+    if certificate.not_after_ms.saturating_sub(now_ms) > EXPIRY_ALARM_MS.min(lifetime_ms / 4) {
+        return None;
+    }
+    let (code, verb) = match now_ms > certificate.not_after_ms {
+        true => ("site-certificate-expired", "expired"),
+        false => ("site-certificate-expires", "expires"),
+    };
+    let (name, at) = (certificate.names.first().cloned().unwrap_or_default(), time::of_ms(certificate.not_after_ms));
+    let text =
+        format!("the site certificate for {name} {verb} at {at}; replace it with `quorate site certificate set`");
+    Some(Message::new(code, [("name", name), ("at", at.to_string())], text))
+}
+
+struct Resolver {
+    site: Arc<ServedCertificate>,
+    host: Arc<dyn ResolvesServerCert>,
+}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Resolver")
+    }
+}
+
+impl ResolvesServerCert for Resolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let loaded = self.site.status().loaded.clone();
+        let covering = loaded.filter(|loaded| hello.server_name().is_some_and(|name| covers(loaded, name)));
+        covering.or_else(|| self.host.resolve(hello))
+    }
+}
+
+fn covers(certificate: &CertifiedKey, name: &str) -> bool {
+    let parsed = certificate.end_entity_cert().and_then(ParsedCertificate::try_from);
+    matches!((parsed, ServerName::try_from(name)), (Ok(parsed), Ok(name))
+        if rustls::client::verify_server_name(&parsed, &name).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alarm_starts_30_days_or_a_quarter_of_the_lifetime_before_the_expiry() {
+        for (lifetime_days, day, expected) in [
+            (365, 334, None),
+            (365, 335, Some("site-certificate-expires")),
+            (90, 67, None),
+            (90, 68, Some("site-certificate-expires")),
+            (6, 4, None),
+            (6, 7, Some("site-certificate-expired")),
+        ] {
+            let certificate = SiteCertificate { not_after_ms: lifetime_days * DAY_MS, ..SiteCertificate::default() };
+            let code = expiry_alarm(&certificate, day * DAY_MS).map(|alarm| alarm.code);
+            assert_eq!(code.as_deref(), expected, "day {day} of {lifetime_days}");
+        }
+    }
+}

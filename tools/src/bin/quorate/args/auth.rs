@@ -1,0 +1,71 @@
+//! `quorate login`, `quorate user totp ...` and `quorate site certificate ...`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+#[derive(Debug, Args)]
+pub struct LoginArgs {
+    /// Name of the context
+    #[arg(default_value = "default")]
+    pub name: String,
+    /// Log in for 12 hours with the password of this user: NAME, or NAME@DIRECTORY
+    #[arg(long)]
+    pub user: Option<String>,
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct CredentialArgs {
+    /// Read the password from the first line of a file instead of prompting; - for standard input
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    /// Code from the authenticator app, or a recovery code, instead of prompting
+    #[arg(long)]
+    pub code: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TotpCommand {
+    /// Show whether you have enabled two-factor authentication
+    #[command(after_help = "Example:\n  quorate user totp show")]
+    Show,
+    /// Print a secret for your authenticator app, prompt for its code, and print recovery codes
+    #[command(after_help = "Example:\n  quorate user totp enable")]
+    Enable {
+        /// Read the password from the first line of a file instead of prompting
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
+    },
+    /// Disable your two-factor authentication
+    #[command(after_help = "Example:\n  quorate user totp disable")]
+    Disable(CredentialArgs),
+    /// Replace all of your recovery codes, and print the new ones
+    #[command(after_help = "Example:\n  quorate user totp recovery-codes")]
+    RecoveryCodes(CredentialArgs),
+    /// Remove the second factor of a user who has lost it, and end their sessions
+    #[command(after_help = "Example:\n  quorate user totp reset alice")]
+    Reset { user: String },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SiteCertificateCommand {
+    /// Show the DNS names, issuer and expiry of the site certificate
+    #[command(after_help = "Example:\n  quorate site certificate show")]
+    Show,
+    /// Set or replace the certificate on all hosts, without a restart
+    #[command(after_help = "Example:\n  quorate site certificate set --cert fullchain.pem --key privkey.pem")]
+    Set {
+        /// PEM file with the server certificate, followed by its intermediate CAs
+        #[arg(long, value_name = "FILE")]
+        cert: PathBuf,
+        /// PEM file with the unencrypted private key [default: the file of --cert]
+        #[arg(long, value_name = "FILE")]
+        key: Option<PathBuf>,
+    },
+    /// Delete the certificate; hosts stay reachable by their IP addresses
+    #[command(after_help = "Example:\n  quorate site certificate delete")]
+    #[command(alias = "remove")]
+    Delete,
+}

@@ -1,0 +1,56 @@
+//! `quorate site certificate ...`.
+
+use std::path::Path;
+
+use hostd_api::SecretText;
+use hostd_api::read::Item;
+use hostd_api::site_certificate::{SiteCertificateBody, SiteCertificateView};
+use hostd_api::words::moment;
+use hostd_api::write::WriteAnswer;
+
+use super::{Context, login};
+use crate::args::SiteCertificateCommand;
+use crate::exit::Failure;
+use crate::output::{self, Show, Table};
+
+const PATH: &[&str] = &["v1", "site", "certificate"];
+
+pub async fn run(context: &Context, command: SiteCertificateCommand) -> Result<(), Failure> {
+    let Context { client, format, .. } = context;
+    match command {
+        SiteCertificateCommand::Show => {
+            output::show(*format, &client.get::<Item<Option<SiteCertificateView>>>(PATH, &()).await?)
+        }
+        SiteCertificateCommand::Set { cert, key } => {
+            let body = SiteCertificateBody { certificate: read(&cert)?, key: key.as_deref().map(read).transpose()? };
+            let result: WriteAnswer = client.put(PATH, &body).await?;
+            output::done(*format, &result, &format!("site certificate set (seq {})", result.seq))
+        }
+        SiteCertificateCommand::Delete => {
+            let result: WriteAnswer = client.delete(PATH).await?;
+            output::done(*format, &result, &format!("site certificate deleted (seq {})", result.seq))
+        }
+    }
+}
+
+/// A binary file is sent too, because hostd's error explains how to convert it.
+fn read(path: &Path) -> Result<SecretText, Failure> {
+    let bytes = login::read(path)?;
+    let text = textfile::decode(&bytes).and_then(textfile::Text::whole);
+    Ok(SecretText::new(text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())))
+}
+
+impl Show for Item<Option<SiteCertificateView>> {
+    fn table(&self) -> String {
+        let Some(certificate) = &self.item else {
+            return "the site has no certificate of its own; set one with `quorate site certificate set`\n".to_owned();
+        };
+        let mut fields = Table::bare();
+        fields.field("DNS names", certificate.names.join(", "));
+        fields.field("issuer", &certificate.issuer);
+        fields.field("valid from", moment(certificate.valid_from));
+        fields.field("expires", moment(certificate.expires));
+        fields.field("SHA-256", &certificate.fingerprint);
+        fields.render()
+    }
+}
