@@ -116,8 +116,9 @@ export const session = {
   get: () => read<Session>("/v1/session"),
   begin: (secret: string) => postJson<Session>("/v1/session", { secret }),
   signInMethods: () => read<SignInMethods>("/v1/session/ways"),
-  byPassword: (shown: { directory: string; user: string; password: string }) => postJson<Session>("/v1/session/password", shown),
-  changePassword: (change: { old: string; new: string }) =>
+  byPassword: (shown: { directory: string; user: string; password: string; code?: string }) =>
+    postJson<Session>("/v1/session/password", shown),
+  changePassword: (change: { old: string; new: string; code?: string }) =>
     call("/v1/session/password", { method: "PUT", headers: JSON_BODY, body: JSON.stringify(change) }),
   end: async () => {
     await call("/v1/session", { method: "DELETE" });

@@ -14,6 +14,7 @@ export const WARNING_KINDS = [
   "VmObservedUnwell",
   "RequestFailed",
   "SignInFailed",
+  "TotpCodeRejected",
   "HostFirewallRestored",
   "MigrationNetworkBypassed",
   "HostNetworkChangeEnded",

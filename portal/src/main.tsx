@@ -9,6 +9,7 @@ import "./styles/tables.css";
 import "./styles/actions.css";
 import "./styles/tasks.css";
 import "./styles/users.css";
+import "./styles/auth.css";
 import "./styles/networks.css";
 import "./styles/clusters.css";
 import "./styles/admin.css";

@@ -52,8 +52,8 @@ function follow(): void {
   clearSite();
 }
 
-export function signIn(attempt: Promise<Session>): Promise<void> {
-  return attempt.then(setSignedIn, setSignedOut);
+export function signIn(attempt: Promise<Session | null>): Promise<void> {
+  return attempt.then((session) => (session ? setSignedIn(session) : setSignedOut(null)), setSignedOut);
 }
 
 function setSignedIn(session: Session): void {

@@ -5,7 +5,7 @@ import type { Schema } from "./schemas.ts";
 export const ROLES = ["viewer", "operator", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
-export type UserView = Schema<"UserView">;
+export type UserView = Schema<"UserView"> & { has_totp?: true };
 
 export type Permission = Schema<"Permission">;
 export type CustomRoleView = Schema<"CustomRoleView">;

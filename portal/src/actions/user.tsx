@@ -5,6 +5,8 @@ import { session, write } from "../api.ts";
 import { shellQuote } from "../sanitize.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice, Field } from "../components/field.tsx";
+import { CodeField } from "../two-factor/code-field.tsx";
+import { totp, useResponse } from "../two-factor/totp.ts";
 import { isLocal, LOCAL, type UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { lastCompletedAction } from "./run-action.ts";
@@ -94,12 +96,16 @@ export function PasswordDialog({ close }: { close: () => void }) {
   const [old, setOld] = useState("");
   const [next, setNext] = useState("");
   const [again, setAgain] = useState("");
+  const [code, setCode] = useState("");
+  const needsCode = useResponse(totp.status).value?.enabled === true;
   return (
     <Dialog
       title={texts.changePassword}
       does={catalog.actions.save}
       isReady={next !== "" && next === again}
-      submit={() => session.changePassword({ old, new: next }).then(() => lastCompletedAction.set(texts.changePassword))}
+      submit={() =>
+        session.changePassword({ old, new: next, ...(needsCode && { code }) }).then(() => lastCompletedAction.set(texts.changePassword))
+      }
       close={close}
     >
       <Field label={texts.oldPassword} type="password" value={old} change={setOld} autoComplete="current-password" autoFocus />
@@ -119,6 +125,7 @@ export function PasswordDialog({ close }: { close: () => void }) {
         {...(!next.startsWith(again) && { means: texts.differ })}
         autoComplete="new-password"
       />
+      {needsCode && <CodeField value={code} change={setCode} />}
     </Dialog>
   );
 }

@@ -28,7 +28,7 @@ interface Props {
   isRequired?: boolean;
   placeholder?: string;
   autoFocus?: boolean;
-  autoComplete?: "off" | "username" | "current-password" | "new-password";
+  autoComplete?: "off" | "username" | "current-password" | "new-password" | "one-time-code";
   /** Autocomplete suggestions. */
   known?: readonly string[];
   /** Makes the field a text area of this many lines. */

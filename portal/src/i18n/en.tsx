@@ -12,6 +12,7 @@ import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { hostAdminInEnglish } from "./host-admin-en.ts";
 import { hostNetworkInEnglish } from "./host-network-en.ts";
 import { inboundInEnglish } from "./inbound-en.ts";
+import { certificateInEnglish, twoFactorInEnglish } from "./auth-en.ts";
 import { networksInEnglish } from "./networks-en.ts";
 import { siteInEnglish } from "./site-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
@@ -372,6 +373,8 @@ export const en = {
   hostNetwork: hostNetworkInEnglish,
   traffic: trafficInEnglish,
   inbound: inboundInEnglish,
+  twoFactor: twoFactorInEnglish,
+  siteCertificate: certificateInEnglish,
   storage: storageInEnglish,
   users: usersInEnglish,
 

@@ -40,6 +40,14 @@ export type EventKind =
   | "SignedIn"
   | "UserDefined"
   | "UserRemoved"
+  | "SiteCertificateChanged"
+  | "SiteCertificateRemoved"
+  | "TotpEnabled"
+  | "TotpDisabled"
+  | "TotpCodeAccepted"
+  | "TotpCodeRejected"
+  | "RecoveryCodeUsed"
+  | "RecoveryCodesReplaced"
   | "TokenAssigned"
   | "TokenCreatorRecorded"
   | "DirectoryEntryChanged"
@@ -214,6 +222,7 @@ export type MessageCatalog = Readonly<Record<string, ((params: Params) => string
 /** The parameters of a message or an error. */
 type Params = Readonly<Record<ParamName, string>>;
 type ParamName =
+  | "at"
   | "active"
   | "address"
   | "chain"

@@ -13,6 +13,7 @@ import { messagesInKorean } from "./messages-ko.ts";
 import { hostAdminInKorean } from "./host-admin-ko.ts";
 import { hostNetworkInKorean } from "./host-network-ko.ts";
 import { inboundInKorean } from "./inbound-ko.ts";
+import { certificateInKorean, twoFactorInKorean } from "./auth-ko.ts";
 import { networksInKorean } from "./networks-ko.ts";
 import { siteInKorean } from "./site-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
@@ -345,6 +346,8 @@ export const ko: Catalog = {
   hostNetwork: hostNetworkInKorean,
   traffic: trafficInKorean,
   inbound: inboundInKorean,
+  twoFactor: twoFactorInKorean,
+  siteCertificate: certificateInKorean,
   storage: storageInKorean,
   users: usersInKorean,
   actions: actionsInKorean,

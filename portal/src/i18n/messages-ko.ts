@@ -82,6 +82,9 @@ export const messagesInKorean: MessageCatalog = {
   "leader-refused": () => "다른 호스트가 응답은 하지만 이 리더의 요청을 거부합니다. 호스트의 시계와 부하를 확인하십시오.",
   "heartbeat-too-short": ({ round_trip_ms, heartbeat_ms }) =>
     `호스트 사이의 왕복 시간이 ${round_trip_ms} ms에 이릅니다. 모든 호스트에서 timers.heartbeat_ms를 ${heartbeat_ms} 이상으로 설정하십시오.`,
+  "site-certificate-expires": ({ name, at }) => `${name}의 포털 인증서가 ${at}에 만료됩니다. 사이트 설정에서 교체하십시오.`,
+  "site-certificate-expired": ({ name, at }) => `${name}의 포털 인증서가 ${at}에 만료되었습니다. 사이트 설정에서 교체하십시오.`,
+  "site-certificate-not-loaded": ({ why }) => `이 호스트가 포털 인증서를 불러올 수 없습니다${detail(why)}.`,
   "certificate-expires": ({ days }) => `이 호스트의 인증서가 ${days}일 뒤에 만료됩니다.`,
   "certificate-not-good": ({ wrong }) =>
     `이 호스트의 인증서를 쓸 수 없습니다${detail(wrong)}. 시계가 맞지 않으면 동기화하십시오: \`timedatectl set-ntp true\``,

@@ -33,7 +33,9 @@ export const problemsInKorean: MessageCatalog = {
   invalid: ({ field, why }) => `잘못된 값입니다 (${field}: ${reasonInKorean(why)}).`,
   forbidden: ({ why }) => `권한이 없습니다 (${reasonInKorean(why)}).`,
   "wrong-password": () => "사용자 이름 또는 암호가 올바르지 않습니다.",
-  "too-many-tries": () => "로그인 시도가 너무 많습니다. 1분 뒤에 다시 시도하십시오.",
+  "code-required": () => "인증 앱의 코드 또는 복구 코드를 입력하십시오.",
+  "wrong-code": () => "코드가 올바르지 않거나 만료되었습니다. 현재 코드를 입력하고 기기의 시계를 확인하십시오.",
+  "too-many-tries": () => "로그인 시도가 너무 많습니다. 잠시 뒤에 다시 시도하십시오.",
   "foreign-sign-in": () => "이 탭에서 시작한 로그인이 아닙니다. 다시 로그인하십시오.",
   "no-warehouse": () =>
     "호스트는 사용량 데이터를 1일만 보관하며, 장기 데이터를 저장하는 dwhd가 응답하지 않습니다. 호스트에서 확인하십시오: `systemctl status dwhd`",

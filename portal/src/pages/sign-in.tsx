@@ -3,13 +3,14 @@
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Form } from "@patternfly/react-core/dist/esm/components/Form";
 import { type ReactNode, type SyntheticEvent, useEffect, useState } from "react";
-import { type Session, session, type SignInMethods } from "../api.ts";
+import { ApiError, type Session, session, type SignInMethods } from "../api.ts";
 import { Logo } from "../shell/masthead.tsx";
 import { redirectToProvider } from "../oidc.ts";
 import { Command } from "../components/command.tsx";
 import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { LOCAL } from "../users.ts";
+import { CodeField } from "../two-factor/code-field.tsx";
 import { signIn, setSignedOut } from "../session.ts";
 import { updateSettings, LANGUAGES, settings } from "../settings.ts";
 import { useSignal } from "../signal.ts";
@@ -62,13 +63,26 @@ function ByPassword({ directories }: { directories: string[] }) {
   const [password, setPassword] = useState("");
   const [chosen, setChosen] = useState(directories[0] ?? LOCAL);
   const directory = directories.find((name) => user.trim().endsWith(`@${name}`)) ?? chosen;
+  // `null` until the host requests a code.
+  const [code, setCode] = useState<string | null>(null);
+  const authenticate = () =>
+    session.byPassword({ directory, user, password, ...(code !== null && { code }) }).catch((error: unknown) => {
+      if (code !== null || !(error instanceof ApiError && error.code === "code-required")) throw error;
+      setCode("");
+      return null;
+    });
+  const changeUser = (name: string) => {
+    setUser(name);
+    setCode(null);
+  };
   return (
-    <Attempt authenticate={() => session.byPassword({ directory, user, password })}>
-      <Field label={texts.userName} value={user} change={setUser} autoComplete="username" autoFocus />
+    <Attempt authenticate={authenticate}>
+      <Field label={texts.userName} value={user} change={changeUser} autoComplete="username" autoFocus />
       <Field label={texts.password} type="password" value={password} change={setPassword} autoComplete="current-password" />
       {directories.length > 1 && (
         <Choice label={texts.directory} value={directory} change={setChosen} of={directories.map((it) => [it, it])} />
       )}
+      {code !== null && <CodeField value={code} change={setCode} autoFocus />}
     </Attempt>
   );
 }
@@ -88,7 +102,8 @@ function ByToken() {
   );
 }
 
-function Attempt({ authenticate, children }: { authenticate: () => Promise<Session>; children: ReactNode }) {
+/** `authenticate` returns `null` if the form has a further step. */
+function Attempt({ authenticate, children }: { authenticate: () => Promise<Session | null>; children: ReactNode }) {
   const catalog = useCatalog();
   const [isSubmitting, setSubmitting] = useState(false);
   const submit = (event: SyntheticEvent) => {

@@ -4,6 +4,7 @@ import { Commands } from "../components/commands.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { pointInTime } from "../point-in-time.ts";
+import { SiteCertificate } from "../site-settings/certificate.tsx";
 import { Diagnostics } from "../site-settings/diagnostics.tsx";
 import { Fencing } from "../site-settings/fencing.tsx";
 import { Quorum } from "../site-settings/quorum.tsx";
@@ -31,6 +32,7 @@ export function SiteSettingsPage() {
         </div>
         <div>
           <Fencing />
+          <SiteCertificate />
           {pointInTime === null && <Diagnostics />}
         </div>
       </div>

@@ -15,6 +15,7 @@ import { Entries } from "../components/entries.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { SearchBox } from "../components/search-box.tsx";
 import { Roles } from "../components/roles.tsx";
+import { TwoFactorBadge } from "../two-factor/badge.tsx";
 import type { UserView } from "../users.ts";
 import { useCatalog } from "../i18n/index.ts";
 
@@ -74,7 +75,10 @@ function Users({ query }: { query: string }) {
             <Link href={`/events?by=${encodeURIComponent(user.name)}`} title={texts.eventsOf(user.name)}>
               {user.name}
             </Link>
-            <span>{user.full_name}</span>
+            <span>
+              {user.full_name}
+              {user.has_totp && <TwoFactorBadge user={user.name} />}
+            </span>
             <span className="aside">{user.disabled ? <strong>{texts.disabled}</strong> : groupsOf(user).join(", ")}</span>
             <div>
               <ActionButton

@@ -10,6 +10,7 @@ import { PasswordDialog } from "../actions/user.tsx";
 import { signOut } from "../session.ts";
 import { updateSettings, type Language, LANGUAGES, settings, type Theme } from "../settings.ts";
 import { useSignal } from "../signal.ts";
+import { TwoFactorDialog } from "../two-factor/dialogs.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
 const THEMES: Theme[] = ["system", "light", "dark"];
@@ -18,7 +19,8 @@ export function UserMenu({ session }: { session: Session }) {
   const catalog = useCatalog();
   const { theme, language, singleKeys } = useSignal(settings);
   const [isOpen, setOpen] = useState(false);
-  const [isChanging, setChanging] = useState(false);
+  const [dialog, setDialog] = useState<"password" | "two-factor" | null>(null);
+  const close = () => setDialog(null);
   return (
     <>
       <Dropdown
@@ -69,7 +71,10 @@ export function UserMenu({ session }: { session: Session }) {
         <Divider />
         <DropdownGroup label={catalog.signedInAs(session.name)}>
           <DropdownList>
-            {session.can_change_password && <DropdownItem onClick={() => setChanging(true)}>{catalog.users.changePassword}</DropdownItem>}
+            {session.can_change_password && (
+              <DropdownItem onClick={() => setDialog("password")}>{catalog.users.changePassword}</DropdownItem>
+            )}
+            {session.can_change_password && <DropdownItem onClick={() => setDialog("two-factor")}>{catalog.twoFactor.title}</DropdownItem>}
             {session.can_sign_out ? (
               <DropdownItem onClick={() => void signOut()}>{catalog.signOut}</DropdownItem>
             ) : (
@@ -80,7 +85,8 @@ export function UserMenu({ session }: { session: Session }) {
           </DropdownList>
         </DropdownGroup>
       </Dropdown>
-      {isChanging && <PasswordDialog close={() => setChanging(false)} />}
+      {dialog === "password" && <PasswordDialog close={close} />}
+      {dialog === "two-factor" && <TwoFactorDialog close={close} />}
     </>
   );
 }

@@ -1,0 +1,48 @@
+// Two-factor authentication and the site certificate, in English.
+
+export const twoFactorInEnglish = {
+  title: "Two-factor authentication",
+  badge: "2FA",
+  code: "Authentication code",
+  codeHelp: "The code from your authenticator app, or a recovery code.",
+  scan: "Scan the QR code with an authenticator app, or enter the secret in the app. Every sign-in then needs a code from the app.",
+  qrCode: "QR code for an authenticator app",
+  secret: "Secret",
+  firstCodeHelp: "The 6 digits that the app shows now.",
+  enable: "Enable",
+  endsSessions: "Your other sessions end.",
+  isEnabled: (left: number) => `Two-factor authentication is enabled. Unused recovery codes: ${left}.`,
+  action: "Action",
+  replaceCodes: "Replace recovery codes",
+  disable: "Disable",
+  disabled: "Two-factor authentication disabled",
+  recoveryCodes: "Recovery codes",
+  keepCodes: "Keep these codes in a safe place, because they are not shown again. Each replaces a code from the app once.",
+  download: "Download",
+  done: "Done",
+  reset: "Reset",
+  resetOf: (user: string) => `Reset two-factor authentication of ${user}`,
+  resetHelp: "The user's sessions end, and their password alone signs them in. First confirm who has requested the reset.",
+};
+
+export const certificateInEnglish = {
+  title: "Portal certificate",
+  none: "Hosts present certificates of the site's CA for their IP addresses. To use a DNS name, upload a certificate for it.",
+  upload: "Upload certificate",
+  replace: "Replace certificate",
+  delete: "Delete certificate",
+  names: "DNS names",
+  issuer: "Issuer",
+  validFrom: "Valid from",
+  expires: "Expires",
+  fingerprint: "SHA-256",
+  help: "All hosts present it for its DNS names, without a restart. Their IP addresses keep the certificates of the site's CA.",
+  certificateFile: "Certificate file",
+  certificateHelp: "PEM: the server certificate, followed by its intermediate CAs.",
+  keyFile: "Private key file",
+  keyHelp: "PEM, without a passphrase. Not needed if the certificate file contains the key.",
+  tooLarge: "This file is too large for a certificate or a key.",
+  unreadable: "The file cannot be read. Select it again.",
+  deleteWarning: (names: string) =>
+    `Browsers and API clients can no longer connect to ${names}. The IP addresses of the hosts keep working.`,
+};
