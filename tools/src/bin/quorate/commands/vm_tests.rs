@@ -156,6 +156,7 @@ fn show_has_every_setting_that_is_not_the_default() {
         machine: MachineType::QUefi1,
         vcpus: 4,
         memory_mib: 2048,
+        guaranteed_memory_mib: 1024,
         kernel: "/k".into(),
         initrd: Some("/i".into()),
         cmdline: "quiet".into(),
@@ -213,7 +214,8 @@ fn show_has_every_setting_that_is_not_the_default() {
         | cpu cap: 50 % of one thread | huge pages: 2MiB | cloud-init hostname: web | cloud-init user: ann, 1 SSH key
         | cloud-init dns: 192.0.2.53 | cloud-init nic lan: 192.0.2.2/24, gateway 192.0.2.1 | cloud-init user data: yes
         | on watchdog: pause | on panic: power-off | migrate automatically: no | migrate downtime: 1 ms
-        | migrate bandwidth: 2 MiB/s | migrate timeout: 3 s per GiB | smbios serial: S-42 | boot order: CD1, root",
+        | migrate bandwidth: 2 MiB/s | migrate timeout: 3 s per GiB | smbios serial: S-42 | boot order: CD1, root
+        | guaranteed memory: 1 GiB",
     );
 }
 
