@@ -24,6 +24,10 @@ pub(super) fn dispatch(context: &Context<'_>, command: &AuthCommand) -> Result<D
         },
         AuthCommand::TotpReset { user } => {
             people::known(context, user)?;
+            if people::calling_user(context).is_ok_and(|caller| caller == user) {
+                let why = "a reset needs no code, so it is for other users; run `quorate user totp disable`";
+                return Err(people::denied(user, why));
+            }
             disable(context, user)
         }
         AuthCommand::WithCredentials { proof, code, action } => with_credentials(context, proof, code.as_ref(), action),
@@ -61,6 +65,13 @@ fn with_credentials(
     // Decided before the code, so that a rejection of the action does not depend on whether the code was correct.
     let mut decided = decide_action(context, name, proof, action)?;
     let (Some(totp), Some(code)) = (context.state.totp.get(name), code) else {
+        // The second factor was reset after the host compared the code, and the host reports that code as wrong.
+        if matches!(code, Some(CodeCheck::Wrong)) {
+            return Err(people::denied(
+                name,
+                "two-factor authentication has just been reset; try again without a code",
+            ));
+        }
         return require_no_totp(context, name).map(|()| decided);
     };
     match consume(context, name, totp, code)? {

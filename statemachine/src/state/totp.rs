@@ -10,7 +10,8 @@ pub(crate) const AUTH_LEVEL: u32 = 12;
 /// Consecutive wrong codes before the first delay.
 const FREE_FAILURES: u32 = 5;
 const FIRST_DELAY_MS: u64 = 30_000;
-/// Three codes in a million are valid at a time, so a year of guessing succeeds with a chance below 3 %.
+/// Three codes in a million are valid at a time, so a year of guessing at this delay succeeds with a chance below 3 %.
+/// Each correct code of the user ends the delay, and so allows about a dozen more guesses.
 const MAX_DELAY_MS: u64 = 60 * 60 * 1000;
 
 /// The second factor of one user.

@@ -42,7 +42,7 @@ fn the_api_address_has_one_holder_through_a_freeze_a_handover_and_a_lost_quorum_
     assert_eq!(hosts[1].ok("events --kind ApiAddressFailed").matches("ApiAddressFailed").count(), 3);
     drop(blockers);
     until("the address responds", || holder(&dir).is_some() && responds(&dir));
-    dir.sh("openssl req -x509 -newkey ed25519 -noenc -keyout site.key -out site.crt -subj /CN=virt \
+    dir.sh("openssl req -x509 -newkey rsa:2048 -noenc -keyout site.key -out site.crt -subj /CN=virt \
          -addext subjectAltName=DNS:virt.test -addext basicConstraints=critical,CA:FALSE");
     hosts[0].ok("site certificate set --cert site.crt --key site.key");
     let by_name = format!("curl -so /dev/null -m1 --noproxy '*' --cacert site.crt --resolve virt.test:443:{API}");

@@ -25,10 +25,13 @@ pub(crate) fn validate(body: &SiteCertificateBody, now_ms: u64) -> Result<(SiteC
     let chain = pem::certificates(body.certificate.expose()).map_err(invalid("certificate"))?;
     let key_text = body.key.as_ref().filter(|key| !key.expose().trim().is_empty()).unwrap_or(&body.certificate);
     let key = pem::private_key(key_text.expose()).map_err(invalid("private key"))?;
-    let signer = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| {
-        let why = "its type is not supported; use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
-        invalid("private key")(why.to_owned())
-    })?;
+    // Browsers do not accept Ed25519 for TLS.
+    let signer = rustls::crypto::ring::sign::any_supported_type(&key).ok();
+    let signer =
+        signer.filter(|signer| signer.algorithm() != rustls::SignatureAlgorithm::ED25519).ok_or_else(|| {
+            let why = "its type is not supported; use RSA with 2048 to 4096 bits, or ECDSA with P-256 or P-384";
+            invalid("private key")(why.to_owned())
+        })?;
     if let Err(error) = ParsedCertificate::try_from(&chain[0]) {
         let why = format!("TLS clients cannot use it ({error}); request an X.509 v3 certificate with a subjectAltName");
         return Err(invalid("certificate")(why));
@@ -118,6 +121,14 @@ fn dns_names(server: &X509Certificate<'_>) -> Result<Vec<String>, String> {
     let names: Vec<String> = names.collect();
     if let Some(name) = names.iter().find(|name| name.trim_end_matches('.').ends_with(HOST_DOMAIN)) {
         return Err(format!("{name} ends in {HOST_DOMAIN}, which hosts use among themselves; choose another name"));
+    }
+    // webpki skips such a name, so no host would ever present the certificate for it.
+    let is_usable = |name: &&String| match name.strip_prefix("*.") {
+        Some(domain) => domain.contains('.') && !domain.contains('*'),
+        None => !name.contains('*'),
+    };
+    if let Some(name) = names.iter().find(|name| !is_usable(name)) {
+        return Err(format!("clients do not accept the wildcard {name}; use a full name, or one like *.example.com"));
     }
     match names.is_empty() {
         true => Err("it has no DNS name in its subjectAltName; request one that has, because clients ignore the \
