@@ -31,10 +31,13 @@ pub fn host() -> HostSample {
     }
 }
 
-/// `MemTotal` and `MemAvailable` in bytes, from a file in the format of `/proc/meminfo`.
+/// The total and the available memory in bytes, from a file in the format of `/proc/meminfo`. The total excludes the
+/// huge page pool, which is never available.
 pub(crate) fn total_and_available_memory(meminfo: &Path) -> Option<(u64, u64)> {
     let meminfo = fs::read_to_string(meminfo).ok()?;
-    Some((number_after(&meminfo, "MemTotal:")? * 1024, number_after(&meminfo, "MemAvailable:")? * 1024))
+    let total_kib =
+        number_after(&meminfo, "MemTotal:")?.saturating_sub(number_after(&meminfo, "Hugetlb:").unwrap_or(0));
+    Some((total_kib * 1024, number_after(&meminfo, "MemAvailable:")? * 1024))
 }
 
 /// This host's cumulative CPU times since boot.
@@ -135,10 +138,10 @@ pub fn process(pid: i32) -> Option<ProcessTimes> {
     })
 }
 
-/// Cheaper than [`process`], which reads the files of every thread.
-pub(crate) fn resident_bytes(pid: i32) -> Option<u64> {
-    let (_, _, pages) = stat_of(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
-    Some(pages * rustix::param::page_size() as u64)
+/// The memory of a process, including what the host has swapped out: a guest still uses those pages.
+pub(crate) fn touched_bytes(pid: i32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?.replace('\t', " ");
+    Some((number_after(&status, "VmRSS:")? + number_after(&status, "VmSwap:").unwrap_or(0)) * 1024)
 }
 
 /// `utime`, `stime` and `rss` from `/proc/<pid>/stat`. A process name may contain spaces and parentheses.
@@ -151,6 +154,13 @@ fn stat_of(stat: &str) -> Option<(u64, u64, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_huge_page_pool_is_not_part_of_the_total() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "MemTotal:  1000 kB\nMemAvailable:  150 kB\nHugetlb:  800 kB\n").unwrap();
+        assert_eq!(total_and_available_memory(file.path()), Some((200 << 10, 150 << 10)));
+    }
 
     #[test]
     fn iowait_is_not_busy_and_guest_time_counts_once() {

@@ -55,8 +55,11 @@ impl Ksm {
                 self.write("run", STOP)?;
                 return Ok(saved_bytes);
             }
-            self.write("run", UNMERGE)?;
-            self.write("run", STOP)?;
+            // With a read-only sysfs the daemon never started, and a write would keep the alarm raised.
+            if is_running || saved_bytes > 0 {
+                self.write("run", UNMERGE)?;
+                self.write("run", STOP)?;
+            }
             fs::remove_file(&self.marker).map_err(failure("delete", &self.marker))?;
             return Ok(0);
         }

@@ -172,7 +172,7 @@ impl MemoryManager {
             floor_mib: guaranteed_mib.max(VmSpec::MIN_MEMORY_TARGET_MIB).min(ceiling_mib),
             ceiling_mib,
             target_mib: counters.target_bytes >> 20,
-            resident_mib: reading.actual_mib.min(kernel::resident_bytes(guest.pid?)? >> 20),
+            resident_mib: reading.actual_mib.min(kernel::touched_bytes(guest.pid?)? >> 20),
             used_mib: None,
         };
         Some(PolledGuest { vm, client, counters, reading, read_at_ms: now_ms(), sizes })

@@ -24,7 +24,10 @@ pub(super) fn follow(view: &View<'_>, vm: VmId, known: &Vm, guest: &Guest, actio
         return;
     }
     let epoch = guest.epoch;
-    if let Some(mib) = state.memory_targets.get(&vm).copied().filter(|mib| guest.memory_told != Some(*mib)) {
+    // With automatic ballooning the target is only an upper limit, and sending it would deflate the balloon at once.
+    let is_automatic = known.permit.and_then(|it| state.memory_policy_on(it.host)).is_some_and(|it| it.ballooning);
+    let target = state.memory_targets.get(&vm).copied().filter(|_| !is_automatic);
+    if let Some(mib) = target.filter(|mib| guest.memory_told != Some(*mib)) {
         actions.push(Action::Order { vm, epoch, order: Order::Memory { mib }, desired_at: known.desired_at });
     }
     let due = |id: &str| guest.device_tries.get(id).is_none_or(|tries| tries.is_due(Seq::ZERO, view.now));
