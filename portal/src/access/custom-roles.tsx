@@ -75,7 +75,7 @@ function RoleDialog({ role, ...dialogProps }: DialogBaseProps & { role: CustomRo
         <>
           {!role && <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />}
           <Field label={catalog.metadata.description} {...bind("description")} syntaxError={errorOf("description")} />
-          <fieldset>
+          <fieldset className="group-choice">
             <legend>{texts.allows}</legend>
             {(Object.keys(texts.permissions) as Permission[]).map((it) => (
               <Checkbox key={it} label={texts.permissions[it]} value={draft.permissions.includes(it)} change={(isOn) => toggle(it, isOn)} />

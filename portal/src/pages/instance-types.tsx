@@ -89,6 +89,7 @@ function TypeDialog({ type, ...dialogProps }: DialogBaseProps & { type: Instance
             <Field label={resources.vcpus} {...bind("vcpus")} syntaxError={vcpus === null ? texts.wholeNumber : errorOf("vcpus")} />
             <Field
               label={resources.memory_mib}
+              type="number"
               unit="GiB"
               {...bind("memory")}
               syntaxError={memory_mib === null ? texts.number : errorOf("memory")}
