@@ -72,7 +72,7 @@ function Row({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
   const texts = catalog.vmSnapshots;
   const isSiteAdmin = useSession().purpose === "admin";
   const { id, name, note, at, memory, consistency } = snapshot;
-  const from = { snapshot: { vm, snapshot: String(id) } };
+  const from = { snapshot: { vm, snapshot: id } };
   const template: RowAction = { text: catalog.storage.makeTemplate, dialog: (props) => <CreateTemplate {...props} from={from} /> };
   const rowActions: RowAction[] = [
     { text: texts.preview, dialog: (props) => <RestoreSnapshot {...props} vm={vm} snapshot={snapshot} isPreview /> },

@@ -34,10 +34,10 @@ fn a_domain_moves_between_data_centers_with_its_data() {
     until("each data center has its SPM", || summary() == json!([["Default", "n1", ["one"]], ["east", "n2", ["two"]]]));
 
     // The upload goes through a host that is not connected to the domain.
-    west.ok(&format!("vm create web --image writer.raw {SMALL} --storage two --cluster far"));
+    west.ok(&format!("vm create web --image writer.raw {SMALL} --cluster far"));
     let content = std::fs::read(dir.path("writer.raw")).unwrap();
     assert_eq!(west.content("web-root")[..content.len()], content);
-    west.rejects(&format!("vm create mixed --size 1MiB {SMALL} --cluster far"), "in another data center");
+    west.rejects(&format!("vm create mixed --size 1MiB {SMALL} --storage one --cluster far"), "in another data center");
     west.rejects("disk move web-root one", "in another data center");
     west.rejects("vm set web --cluster Default", "in another data center");
     west.rejects("data-center set Default --add-storage two", "storage detach two");

@@ -50,8 +50,7 @@ fn all_hosts_present_the_certificate_for_its_names_only_and_replace_it_without_a
     let dir = TestDir::new();
     create_pki(&dir);
     let (mut n1, mut n2) = (dir.site("n1"), dir.host("n2"));
-    // n2 never gets the key of the secrets.
-    n1.ok("site set --voters 1");
+    // The second of two hosts does not vote, so n2 never gets the key of the secrets.
     n1.ok("site certificate set --cert first.pem --key first.key");
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     let ports = [&port(&n1, "n1"), &port(&n1, "n2")];

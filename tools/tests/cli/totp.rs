@@ -97,7 +97,6 @@ fn a_password_login_has_the_roles_of_its_user_and_ends_with_logout_or_a_new_pass
 fn a_code_is_required_and_valid_once_on_all_hosts_and_guesses_on_all_hosts_count_together() {
     let dir = TestDir::new();
     let (n1, n2) = (site(&dir), dir.host("n2"));
-    n1.ok("site set --voters 1");
     n2.ok(&format!("join --wait {}", n1.ok("token create")));
     let logins = ["n1", "n2"].map(|name| format!("{} --password-file password", login_at(&n1, name)));
     workstation(&dir, &logins[1], "").unwrap();

@@ -2,12 +2,35 @@
 
 use hostd_api::data_center::{DataCenterBody, DataCenterChoice, DataCenterView};
 use hostd_api::read::List;
+use hostd_api::storage::DomainView;
+use statemachine::ClusterId;
+use statemachine::storage::DomainStatus;
 
 use super::Context;
 use super::job::confirm;
 use crate::args::DataCenterCommand;
 use crate::exit::Failure;
 use crate::output;
+
+/// The shared domain with the most free space in the data center of `cluster`, if the site has several data centers. A
+/// host would choose one of its own, because the disks of a VM are created before its definition names the cluster.
+pub async fn default_storage(context: &Context, cluster: ClusterId) -> Result<Option<String>, Failure> {
+    let client = &context.client;
+    let data_centers = match client.get::<List<DataCenterView>>(&["v1", "data-centers"], &()).await {
+        Ok(list) if list.items.len() > 1 => list.items,
+        Err(error) if !error.is_not_found() => return Err(error.into()),
+        _ => return Ok(None),
+    };
+    let name = client.clusters().await?.items.into_iter().find(|it| it.id == cluster).map(|it| it.name);
+    let own = data_centers.iter().find(|it| name.as_ref().is_some_and(|name| it.clusters.contains(name)));
+    let domains = client.get::<List<DomainView>>(&["v1", "storage"], &()).await?.items.into_iter();
+    let usable = domains.filter(|it| {
+        it.status == DomainStatus::Active
+            && it.place.only_host().is_none()
+            && own.is_some_and(|own| own.storage.contains(&it.name))
+    });
+    Ok(usable.max_by_key(|it| it.space.map(|space| space.free_bytes)).map(|it| it.name))
+}
 
 pub async fn run(context: &Context, command: DataCenterCommand) -> Result<(), Failure> {
     let Context { client, format, .. } = context;

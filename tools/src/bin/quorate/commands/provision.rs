@@ -62,6 +62,10 @@ pub async fn create(
         }
         return Ok(changed.map(|_| response)?);
     }
+    let storage = match body.cluster.filter(|_| storage.is_none() && (image.is_some() || size.is_some())) {
+        Some(cluster) => super::data_center::default_storage(context, cluster).await?,
+        None => storage,
+    };
     let mut root =
         NewDisk { body: DiskCreate { bytes: size, storage: storage.clone(), ..DiskCreate::default() }, file: None };
     if let Some(path) = image {
