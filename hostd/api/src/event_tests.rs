@@ -114,6 +114,11 @@ fn an_event_is_read_back_from_the_stream_as_the_log_has_it() {
             }
             Event::UserDefined(defined) => defined.definition.password = Some(Sealed::default()),
             Event::DirectoryDefined(defined) => Arc::make_mut(&mut defined.directory).secret = Some(Sealed::default()),
+            Event::TotpEnabled(enabled) => {
+                (enabled.secret, enabled.recovery_codes) = (Sealed::default(), vec![Sealed::default()])
+            }
+            Event::RecoveryCodesReplaced(replaced) => replaced.recovery_codes = vec![Sealed::default()],
+            Event::SiteCertificateChanged(changed) => changed.certificate.key = Sealed::default(),
             Event::WebhookDefined(defined) => defined.webhook.secret = Sealed::default(),
             _ => {}
         }

@@ -110,7 +110,8 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
     let seen_by_canary = async || {
         let mut items = Vec::new();
         for view in views {
-            items.push(site.call(&canary, "get", &format!("/v1/{view}"), &json!({})).await.1["items"].take());
+            let (_, response) = site.call(&canary, "get", &format!("/v1/{view}"), &json!({})).await;
+            items.push(response.get("items").unwrap_or(&response["item"]).clone());
         }
         items
     };
