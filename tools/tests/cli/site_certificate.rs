@@ -81,20 +81,19 @@ fn all_hosts_present_the_certificate_for_its_names_only_and_replace_it_without_a
     let fingerprint = dir.sh("openssl x509 -in first.crt -noout -fingerprint -sha256 | cut -d= -f2");
     assert!(shown.contains(&fingerprint), "{shown}");
     assert!(workstation(&dir, "site certificate delete", "").unwrap_err().contains("read-only"));
-    let expiry =
-        dir.sh("date +%s -d \"$(openssl x509 -in first.crt -noout -enddate | cut -d= -f2)\"").trim().to_owned();
+    let expiry = dir.sh("date +%s -d \"$(openssl x509 -in first.crt -noout -enddate | cut -d= -f2)\"");
     let metrics = dir.sh(&format!("curl -sSf --unix-socket {} http://hostd/metrics", n2.socket().display()));
-    let metric = format!("quorate_site_certificate_expiry_timestamp_seconds{{name=\"virt.example.test\"}} {expiry}\n");
-    assert!(metrics.contains(&metric), "{metrics}");
+    let metric = format!("quorate_site_certificate_expiry_timestamp_seconds{{name=\"virt.example.test\"}} {expiry}");
+    assert!(metrics.lines().any(|line| line == metric), "{metrics}");
 
     // One file from Windows with a traditional RSA key first: byte order marks, CRLF, and no final newlines.
     issue(&dir, "second", "issuing", "-newkey rsa:2048", 90, NAMES);
     let parts = ["openssl rsa -traditional -in second.key", "cat second.crt", "cat issuing.crt"];
-    let windows = parts.map(|part| format!("\u{feff}{}", dir.sh(part).trim().replace('\n', "\r\n"))).concat();
+    let windows = parts.map(|part| format!("\u{feff}{}", dir.sh(part).replace('\n', "\r\n"))).concat();
     fs::write(dir.path("windows.pem"), windows).unwrap();
     n2.ok("site certificate set --cert windows.pem");
     wait_for(&dir, &ports, "second");
-    let key_line = dir.sh("openssl rsa -traditional -in second.key | sed -n 9p").trim().to_owned();
+    let key_line = dir.sh("openssl rsa -traditional -in second.key | sed -n 9p");
     assert_eq!(dir.sh(&format!("grep -rlF -e '{key_line}' n1/data n1/log n2/data n2/log || true")), "");
     assert!(!n1.ok("-o json events --from oldest").contains(&key_line));
 
