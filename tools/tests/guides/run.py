@@ -662,7 +662,7 @@ def sign_in(g: Guide) -> None:
     g.site(domain="")
     g.corp_directory()
     g.sh(
-        "openssl req -x509 -newkey ed25519 -noenc -keyout privkey.pem -out fullchain.pem -subj /CN=virt"
+        "openssl req -x509 -newkey rsa:2048 -noenc -keyout privkey.pem -out fullchain.pem -subj /CN=virt"
         " -addext subjectAltName=DNS:virt.example.com -addext basicConstraints=critical,CA:FALSE"
     )
     g.run("site certificate set")
