@@ -201,8 +201,7 @@ test("API tokens are shown once, have the chosen rights and lifetime, and are re
     await admin.dismiss("Done");
     return secret;
   };
-  const sessionOf = (token: string) =>
-    site.first.request("GET", "/v1/session", {}, { headers: { authorization: `Bearer ${token}`, "content-length": 2 } });
+  const sessionOf = (token: string) => site.first.request("GET", "/v1/session", {}, { headers: { authorization: `Bearer ${token}` } });
   admin.cli("user create robot");
   admin.cli("role grant viewer --user robot");
   await admin.open("/people");
