@@ -115,3 +115,15 @@ export function clippedText(page: Page): Promise<string[]> {
     return clipped.map((element) => element.innerText);
   });
 }
+
+/** Ends the color transitions after a change of the theme, during which a screenshot or a contrast check would be wrong. */
+export async function finishTransitions(page: Page): Promise<void> {
+  await page.evaluate(() => {
+    // An inherited color starts the transition of a child only when that of its parent ends.
+    for (let depth = 0; depth < 32; depth++) {
+      const running = document.getAnimations().filter((it) => it instanceof CSSTransition);
+      if (running.length === 0) return;
+      for (const transition of running) transition.finish();
+    }
+  });
+}

@@ -229,7 +229,7 @@ test("filters restrict the users and groups of an LDAP directory, and directory 
   assert.match(quorate("directory test bob@it"), /does not match the user filter/);
   assert.throws(() => quorate("directory test unknown@it"), { status: 3 });
   const headers = { authorization: `Bearer ${quorate("token create --purpose operator").trim()}` };
-  const denied = await site.first.request("GET", "/v1/directories/it/users/rosa", {}, { headers: { ...headers, "content-length": 2 } });
+  const denied = await site.first.request("GET", "/v1/directories/it/users/rosa", {}, { headers });
   assert.equal(denied.status, 403);
 
   assert.equal(await signIn("sam"), "sam@it viewer");
