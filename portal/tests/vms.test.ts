@@ -407,6 +407,8 @@ test("a cluster admin creates VMs from a template and an ISO, and changes a CD o
   const { page, context, consoleErrors } = await signIn("carl", "admin --cluster Default");
   await newVm("thin", "Template", page);
   await field("Memory", page).fill("1");
+  await page.getByText("Cloud-init", { exact: true }).click();
+  await page.getByText("all of the template’s cloud-init settings are replaced").waitFor();
   await review("template, dark", page);
   await create("thin", page);
   assert.deepEqual([vm("thin").spec.memory_mib, disk("thin-root").layers.length], [1024, 2]);

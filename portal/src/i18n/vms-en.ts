@@ -98,6 +98,8 @@ const vmForm = {
   pageSizes: { any: "Any", "2MiB": "2 MiB huge pages", "1GiB": "1 GiB huge pages" },
 
   cloudInit: "Cloud-init",
+  replacesCloudInit:
+    "If you fill in any of these fields, all of the template’s cloud-init settings are replaced, including its user and SSH keys.",
   hostname: "Hostname",
   hostnameHelp: "The default is derived from the VM’s name.",
   user: "User",

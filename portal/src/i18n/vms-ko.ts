@@ -99,6 +99,7 @@ const vmForm: Catalogs["vmForm"] = {
   pageSizes: { any: "지정 안 함", "2MiB": "2 MiB 대형 페이지", "1GiB": "1 GiB 대형 페이지" },
 
   cloudInit: "Cloud-init",
+  replacesCloudInit: "이 필드를 하나라도 입력하면 사용자와 SSH 키를 포함한 템플릿의 모든 cloud-init 설정이 대체됩니다.",
   hostname: "호스트 이름",
   hostnameHelp: "기본값은 가상 머신 이름으로 정해집니다.",
   user: "사용자",

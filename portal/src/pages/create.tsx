@@ -112,7 +112,7 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
             <FirmwareFields form={form} />
           </Group>
         )}
-        <CloudInitFields form={form} nics={isFromTemplate && draft.keepsNics ? [] : ["net0"]} />
+        <CloudInitFields form={form} nics={isFromTemplate && draft.keepsNics ? [] : ["net0"]} isFromTemplate={isFromTemplate} />
         <FormError form={form} />
         <Leftovers of={creation.leftovers} change={creation.setLeftovers} />
         {creation.job && <Progress job={creation.job} />}

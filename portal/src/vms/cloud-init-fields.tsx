@@ -5,11 +5,19 @@ import { useCatalog } from "../i18n/index.ts";
 import type { CloudInitDraft } from "./cloud-init.ts";
 import { type Form, Group, Slot, Text } from "./form.tsx";
 
-export function CloudInitFields({ form, nics }: { form: Form<CloudInitDraft>; nics: readonly string[] }) {
+interface Props {
+  form: Form<CloudInitDraft>;
+  nics: readonly string[];
+  /** The API does not show a template's settings, so the form cannot merge its own with them. */
+  isFromTemplate?: boolean;
+}
+
+export function CloudInitFields({ form, nics, isFromTemplate = false }: Props) {
   const texts = useCatalog().vmForm;
   const { ipConfig } = form.draft;
   return (
     <Group title={texts.cloudInit}>
+      {isFromTemplate && <p className="banner">{texts.replacesCloudInit}</p>}
       <Text form={form} name="hostname" label={texts.hostname} means={texts.hostnameHelp} />
       <Text form={form} name="user" label={texts.user} means={texts.userHelp} />
       <Text form={form} name="sshKeys" label={texts.sshKeys} means={texts.onePerLine} rows={2} />
