@@ -40,3 +40,12 @@ test("cloud-init settings with two gateways and DHCP survive the form", () => {
   assert.deepEqual(firstBootOf(cloudInitDraft(firstBoot)), firstBoot);
   assert.equal(firstBootOf(cloudInitDraft(null)), null);
 });
+
+test("editing the hostname keeps interface entries that the form cannot express", () => {
+  const interfaces = [
+    { nic: "lan", addresses: ["192.0.2.5/24"], gateway: "192.0.2.1" },
+    { nic: "lan", addresses: ["198.51.100.5/24"], gateway: null },
+  ];
+  const stored = { host_name: "old", user: null, interfaces, dns: [], user_data: null };
+  assert.deepEqual(firstBootOf({ ...cloudInitDraft(stored), hostname: "new" }, stored), { ...stored, host_name: "new" });
+});

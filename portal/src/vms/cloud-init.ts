@@ -48,14 +48,19 @@ function interfacesOf(nic: string, config: CloudInitDraft["ipConfig"][string]): 
   return [...routed, ...(others.length > 0 ? [{ nic, addresses: others, gateway: null }] : [])];
 }
 
-/** Returns `null` if all fields are empty. */
-export function firstBootOf(draft: CloudInitDraft): FirstBoot | null {
+/** Returns `null` if all fields are empty. An unedited NIC keeps its `stored` entries, which the form shows merged. */
+export function firstBootOf(draft: CloudInitDraft, stored?: FirstBoot | null): FirstBoot | null {
+  const before = cloudInitDraft(stored).ipConfig;
+  const entriesOf = ([nic, config]: [string, CloudInitDraft["ipConfig"][string]]) =>
+    config.addresses === before[nic]?.addresses && config.gateways === before[nic].gateways
+      ? (stored?.interfaces ?? []).filter((it) => it.nic === nic)
+      : interfacesOf(nic, config);
   const [name, ssh_keys] = [draft.user.trim(), linesOf(draft.sshKeys)];
   const firstBoot = {
     host_name: draft.hostname.trim(),
     // Keys without a user are sent too, so that the server rejects them instead of the form dropping them.
     user: name !== "" || ssh_keys.length > 0 ? { name, ssh_keys } : null,
-    interfaces: Object.entries(draft.ipConfig).flatMap(([nic, config]) => interfacesOf(nic, config)),
+    interfaces: Object.entries(draft.ipConfig).flatMap(entriesOf),
     dns: wordsOf(draft.dns),
     user_data: draft.userData.trim() === "" ? null : draft.userData,
   };

@@ -87,7 +87,7 @@ function parseTopology(text: string): NonNullable<Spec["cpu"]["topology"]> | nul
 export const machineOf = ({ firmware, version }: Pick<EditDraft, "firmware" | "version">) =>
   `q-${firmware}-${firmware === "direct" ? 1 : version}`;
 
-function specOf(draft: EditDraft, { cdroms = [] }: Spec) {
+function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
   const isDirect = draft.firmware === "direct";
   const { manufacturer, product, serial, sku, family } = draft;
   return {
@@ -126,7 +126,7 @@ function specOf(draft: EditDraft, { cdroms = [] }: Spec) {
     },
     smbios: { uuid: draft.uuid.trim() || null, manufacturer, product, version: draft.smbiosVersion, serial, sku, family },
     // An empty object removes the settings.
-    first_boot: firstBootOf(draft) ?? {},
+    first_boot: firstBootOf(draft, first_boot) ?? {},
   };
 }
 
