@@ -1,8 +1,8 @@
 // The dialogs that create, edit and delete a cluster. Each sends only the fields that the user has changed.
 
 import { useState } from "react";
-import { parseInteger } from "../actions/draft.ts";
 import { WriteDialog } from "../actions/write-dialog.tsx";
+import { parseWhole } from "../admin/draft.ts";
 import type { WriteRequest } from "../api.ts";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
@@ -22,6 +22,9 @@ const MIGRATION_FIELDS = { "migration downtime": "downtime", "migration bandwidt
 
 /** The API cannot unset a migration limit, so clearing a field sends a value with the same effect. */
 const MIGRATION_DEFAULTS = { downtime_ms: 300, mib_per_second: 100_000, seconds_per_gib: 800 };
+
+/** The largest number that a request can carry. The host enforces the real limits. */
+const U32_MAX = 2 ** 32 - 1;
 
 function patchRequest(path: string, body: object | null): WriteRequest | null {
   return body && { method: "PATCH", path: `/v1/clusters/${path}`, body };
@@ -104,13 +107,17 @@ export function SchedulingDialog({ cluster, close }: Props) {
   const [cpu, setCpu] = useState(String(before.cpu_overcommit_percent));
   const [balance, setBalance] = useState(before.balance);
   const [haReservation, setHaReservation] = useState(before.ha_reservation);
-  const scheduling = changedFields(before, {
-    policy,
-    memory_overcommit_percent: parseInteger(memory),
-    cpu_overcommit_percent: parseInteger(cpu),
-    balance,
-    ha_reservation: haReservation,
-  });
+  const [memoryPercent, cpuPercent] = [parseWhole(memory, 0, U32_MAX), parseWhole(cpu, 0, U32_MAX)];
+  const scheduling =
+    memoryPercent === null || cpuPercent === null
+      ? null
+      : changedFields(before, {
+          policy,
+          memory_overcommit_percent: memoryPercent,
+          cpu_overcommit_percent: cpuPercent,
+          balance,
+          ha_reservation: haReservation,
+        });
   return (
     <WriteDialog
       title={texts.schedulingOf(cluster.name)}
@@ -124,8 +131,24 @@ export function SchedulingDialog({ cluster, close }: Props) {
           <Choice label={texts.policy} value={policy} change={setPolicy} of={POLICIES.map((it) => [it, texts.policies[it]])} />
           <p className="aside">{texts.policyHelp[policy]}</p>
           <div className="side-by-side">
-            <Field label={texts.memoryOvercommit} type="number" unit="%" value={memory} change={setMemory} error={errorOf("memory")} />
-            <Field label={texts.cpuOvercommit} type="number" unit="%" value={cpu} change={setCpu} error={errorOf("cpu")} />
+            <Field
+              label={texts.memoryOvercommit}
+              type="number"
+              unit="%"
+              value={memory}
+              change={setMemory}
+              error={errorOf("memory")}
+              syntaxError={memoryPercent === null && catalog.inventory.wholeNumber}
+            />
+            <Field
+              label={texts.cpuOvercommit}
+              type="number"
+              unit="%"
+              value={cpu}
+              change={setCpu}
+              error={errorOf("cpu")}
+              syntaxError={cpuPercent === null && catalog.inventory.wholeNumber}
+            />
           </div>
           <Checkbox label={texts.balance} value={balance} change={setBalance} means={texts.balanceHelp} />
           <Checkbox label={texts.haReservation} value={haReservation} change={setHaReservation} means={texts.haReservationHelp} />
@@ -144,17 +167,19 @@ export function MigrationDialog({ cluster, close }: Props) {
   const limit = (name: keyof typeof MIGRATION_DEFAULTS) => {
     const text = typed[name];
     if (text === undefined) return before[name];
-    if (text !== "") return parseInteger(text);
+    if (text.trim() !== "") return parseWhole(text, 0, U32_MAX) ?? undefined;
     return before[name] === null ? null : MIGRATION_DEFAULTS[name];
   };
-  const migration = changedFields(before, {
-    automatic,
+  const limits = {
     downtime_ms: limit("downtime_ms"),
     mib_per_second: limit("mib_per_second"),
     seconds_per_gib: limit("seconds_per_gib"),
-  });
+  };
+  const isMistyped = (name: string) => name in typed && limits[name as keyof typeof limits] === undefined;
+  const migration = Object.keys(limits).some(isMistyped) ? null : changedFields<object>(before, { automatic, ...limits });
+  // These are text inputs, because a number input reports a typing mistake as an empty text, which would reset the limit.
   const bind = (name: keyof typeof MIGRATION_DEFAULTS) => ({
-    type: "number" as const,
+    syntaxError: isMistyped(name) && catalog.inventory.wholeNumber,
     value: typed[name] ?? String(before[name] ?? ""),
     change: (text: string) => setTyped({ ...typed, [name]: text }),
     placeholder: name === "mib_per_second" ? texts.unlimited : String(MIGRATION_DEFAULTS[name]),
