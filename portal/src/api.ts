@@ -75,6 +75,15 @@ export async function item<T>(path: string, signal?: AbortSignal): Promise<T> {
   return "item" in result ? result.item : result.items;
 }
 
+/**
+ * Reads an item for a write that replaces it. The read includes every completed write, and its texts are not sanitized,
+ * because they are written back.
+ */
+export async function latestItem<T>(path: string): Promise<T> {
+  const result = (await (await call(`${path}?consistency=linearizable`)).json()) as { item: T } | { items: T };
+  return "item" in result ? result.item : result.items;
+}
+
 export function post(path: string, body: object, signal: AbortSignal | null = null): Promise<Response> {
   return call(path, { method: "POST", headers: JSON_BODY, body: JSON.stringify(body), signal });
 }

@@ -3,7 +3,7 @@
 import { AdminMenu } from "../admin/admin-menu.tsx";
 import { useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../admin/form-dialog.tsx";
-import type { WriteRequest } from "../api.ts";
+import { latestItem, write, type WriteRequest } from "../api.ts";
 import { Entries } from "../components/entries.tsx";
 import { Checkbox, Field } from "../components/field.tsx";
 import { Section } from "../components/page.tsx";
@@ -62,6 +62,14 @@ function RoleDialog({ role, ...dialogProps }: DialogBaseProps & { role: CustomRo
   const [draft, bind, update] = useDraft(role ?? { name: "", description: "", permissions: [] as Permission[] });
   const { name, ...body } = draft;
   const request: WriteRequest = { method: role ? "PATCH" : "POST", path: pathOf(name.trim()), body };
+  // The request replaces all permissions, so an outdated list would restore one that another admin has removed.
+  const sendEdits = async ({ description, permissions: initial }: CustomRoleView) => {
+    const latest = (await latestItem<CustomRoleView[]>("/v1/custom-roles")).find((it) => it.name === name)?.permissions ?? initial;
+    const added = draft.permissions.filter((it) => !initial.includes(it));
+    const kept = latest.filter((it) => !initial.includes(it) || draft.permissions.includes(it));
+    const edits = { permissions: [...kept, ...added], ...(draft.description !== description && { description: draft.description }) };
+    return write({ ...request, body: edits });
+  };
   const toggle = (permission: Permission, isOn: boolean) =>
     update({ permissions: isOn ? [...draft.permissions, permission] : draft.permissions.filter((it) => it !== permission) });
   return (
@@ -70,6 +78,7 @@ function RoleDialog({ role, ...dialogProps }: DialogBaseProps & { role: CustomRo
       does={role ? catalog.actions.save : catalog.actions.create}
       request={name.trim() !== "" && draft.permissions.length > 0 ? request : null}
       fields={FIELDS}
+      send={role ? () => sendEdits(role) : write}
     >
       {(errorOf) => (
         <>

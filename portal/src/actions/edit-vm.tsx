@@ -2,7 +2,8 @@
 
 import { useEffect, useState } from "react";
 import { useLocation } from "wouter";
-import { call } from "../api.ts";
+import { rebaseDraft } from "../admin/draft.ts";
+import { call, latestItem } from "../api.ts";
 import { CPU_MODELS } from "../clusters/clusters.ts";
 import { Dialog } from "../components/dialog.tsx";
 import { Choice } from "../components/field.tsx";
@@ -61,13 +62,19 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
         <RequestError error={view} />
       </Dialog>
     );
-  const request = (draft: EditDraft) => {
-    const body = patchOf(view, draft);
-    return body && { method: "PATCH" as const, path: `/v1/vms/${id}`, body };
+  const [path, initial] = [`/v1/vms/${id}`, editDraft(view)];
+  const requestFor = (base: VmDetails, draft: EditDraft) => {
+    const body = patchOf(base, draft);
+    return body && { method: "PATCH" as const, path, body };
+  };
+  // The API replaces the CPU, migration, SMBIOS and cloud-init settings and the list of CDs as a whole.
+  const rebase = async (draft: EditDraft) => {
+    const latest = await latestItem<VmDetails>(path);
+    return requestFor(latest, rebaseDraft(draft, initial, editDraft(latest)));
   };
   const done = (draft: EditDraft) => draft.name !== view.name && go(`/vms/${encodeURIComponent(draft.name.trim())}`, { replace: true });
   return (
-    <FormDialog {...dialogProps} initial={editDraft(view)} request={request} fields={FIELDS} done={done}>
+    <FormDialog {...dialogProps} initial={initial} request={(draft) => requestFor(view, draft)} rebase={rebase} fields={FIELDS} done={done}>
       {(form) => (
         <>
           <Text form={form} name="name" label={catalog.columns.name} />

@@ -10,6 +10,8 @@ import { lastCompletedAction } from "./run-action.ts";
 interface Props<F> extends Omit<ComponentProps<typeof Dialog>, "isReady" | "submit" | "children"> {
   /** `null` while the form is incomplete or unchanged. */
   writeRequest: WriteRequest | null;
+  /** For a request that replaces more than the user has edited: builds it again from the latest state when it is sent. */
+  rebase?: () => Promise<WriteRequest>;
   /** Maps field names in validation errors to form fields. */
   fields?: Readonly<Record<string, F>>;
   /** Runs after the write has succeeded. */
@@ -17,12 +19,12 @@ interface Props<F> extends Omit<ComponentProps<typeof Dialog>, "isReady" | "subm
   children: ReactNode | ((errorOf: (field: F) => Error | null) => ReactNode);
 }
 
-export function WriteDialog<F extends string>({ writeRequest, fields = {}, done, children, ...dialogProps }: Props<F>) {
+export function WriteDialog<F extends string>({ writeRequest, rebase, fields = {}, done, children, ...dialogProps }: Props<F>) {
   const { error } = useDryRun(writeRequest);
   const rejectedField = fields[fieldOf(error) ?? ""];
   const submit = async () => {
     if (!writeRequest) return;
-    await write(writeRequest);
+    await write(rebase ? await rebase() : writeRequest);
     lastCompletedAction.set(dialogProps.title);
     done?.();
   };

@@ -13,6 +13,12 @@ export function useDraft<T extends object>(initial: T) {
   return [draft, bind, update] as const;
 }
 
+/** Applies the fields that the user has changed since `initial` to the `latest` values. */
+export function rebaseDraft<T extends object>(draft: T, initial: T, latest: T): T {
+  const edits = Object.entries(draft).filter(([key, value]) => JSON.stringify(value) !== JSON.stringify(initial[key as keyof T]));
+  return { ...latest, ...Object.fromEntries(edits) };
+}
+
 export function parseWhole(text: string, min: number, max: number): number | null {
   const value = /^-?\d+$/.test(text.trim()) ? Number(text) : NaN;
   return value >= min && value <= max ? value : null;

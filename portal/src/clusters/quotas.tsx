@@ -2,6 +2,7 @@
 
 import { useState } from "react";
 import { WriteDialog } from "../actions/write-dialog.tsx";
+import { latestItem } from "../api.ts";
 import { Field } from "../components/field.tsx";
 import { Meter } from "../components/meter.tsx";
 import { Facts, Section } from "../components/page.tsx";
@@ -63,12 +64,19 @@ export function QuotaDialog({ quota, close }: { quota: QuotaView; close: () => v
   const isValid = RESOURCES.every((resource) => body[resource] !== undefined);
   const changed = isValid ? changedFields<typeof body>(quota.limits, body) : null;
   const options = RESOURCES.flatMap((resource) => (changed && resource in changed ? limitOption(resource, body[resource] ?? null) : []));
+  const request = { method: "PUT" as const, path: `/v1/clusters/${quota.cluster}/quota`, body };
+  // The request replaces all limits.
+  const rebase = async () => {
+    const latest = (await latestItem<QuotaView[]>("/v1/quotas")).find(({ cluster }) => cluster === quota.cluster);
+    return { ...request, body: { ...latest?.limits, ...changed } };
+  };
   return (
     <WriteDialog
       title={texts.quotaOf(quota.cluster_name)}
       does={catalog.actions.save}
       {...(changed && { command: `quorate quota set ${shellQuote(quota.cluster_name)} ${options.join(" ")}` })}
-      writeRequest={changed && { method: "PUT", path: `/v1/clusters/${quota.cluster}/quota`, body }}
+      writeRequest={changed && request}
+      rebase={rebase}
       close={close}
     >
       <p className="aside">{texts.quotaHelp}</p>

@@ -185,6 +185,7 @@ const vmDisks = {
   bandwidth: "Limit in MiB/s",
   serial: "Serial number",
   detach: "Detach",
+  replaced: (id: string) => `Device ${id} was detached or replaced while you were editing it. Cancel, and check the disks of the VM.`,
   detachHelp: "A running guest must release the disk first. The disk and its data are kept.",
   resizeHelp: (size: string) => `The disk has ${size}. It can grow, but not shrink.`,
   move: "Move",

@@ -184,6 +184,7 @@ const vmDisks: Catalogs["vmDisks"] = {
   bandwidth: "대역폭 제한(MiB/s)",
   serial: "일련번호",
   detach: "분리",
+  replaced: (id: string) => `편집하는 동안 장치 ${id}이(가) 분리되거나 교체되었습니다. 취소한 후 VM의 디스크를 확인하십시오.`,
   detachHelp: "실행 중인 게스트는 먼저 디스크를 해제해야 합니다. 디스크와 데이터는 유지됩니다.",
   resizeHelp: (size) => `현재 크기는 ${size}입니다. 늘릴 수는 있지만 줄일 수는 없습니다.`,
   move: "이동",

@@ -4,6 +4,7 @@ import { AdminMenu } from "../admin/admin-menu.tsx";
 import { parseWhole, useDraft } from "../admin/draft.ts";
 import { FormDialog } from "../admin/form-dialog.tsx";
 import type { WriteRequest } from "../api.ts";
+import { changedFields } from "../clusters/clusters.ts";
 import { formatLimit, parseLimit } from "../clusters/limits.ts";
 import { Entries } from "../components/entries.tsx";
 import { Field } from "../components/field.tsx";
@@ -71,8 +72,9 @@ function TypeDialog({ type, ...dialogProps }: DialogBaseProps & { type: Instance
     memory: formatLimit("memory_mib", type?.memory_mib ?? 4096),
   });
   const [vcpus, memory_mib] = [parseWhole(draft.vcpus, 0, U32_MAX), parseLimit("memory_mib", draft.memory) ?? null];
-  const body = { description: draft.description, vcpus, memory_mib };
-  const request: WriteRequest = { method: type ? "PATCH" : "POST", path: pathOf(draft.name.trim()), body };
+  const definition = { description: draft.description, vcpus, memory_mib };
+  const body = type ? changedFields<typeof definition>(type, definition) : definition;
+  const request: WriteRequest | null = body && { method: type ? "PATCH" : "POST", path: pathOf(draft.name.trim()), body };
   const isComplete = draft.name.trim() !== "" && vcpus !== null && memory_mib !== null;
   return (
     <FormDialog

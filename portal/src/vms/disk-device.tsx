@@ -1,6 +1,8 @@
 // The menu of a VM's disk, and the dialogs for its device options, for CDs, and for adopting image files.
 
 import { useMemo } from "react";
+import { rebaseDraft } from "../admin/draft.ts";
+import { ApiError, latestItem } from "../api.ts";
 import { type DiskView, isStored } from "../disks.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
@@ -88,12 +90,17 @@ function editedDevice(device: DiskDevice, draft: DeviceDraft): object {
 function EditDevice({ vm, device, ...props }: DialogBaseProps & { vm: VmDetails; device: DiskDevice }) {
   const texts = useCatalog().vmDisks;
   const initial = deviceDraft(device);
-  const request = (draft: typeof initial) =>
-    JSON.stringify(draft) === JSON.stringify(initial)
-      ? null
-      : patch(vm, { spec: { disks: vm.spec.disks.map((it) => (it.id === device.id ? editedDevice(it, draft) : it)) } });
+  const requestFor = ({ spec }: VmDetails, draft: DeviceDraft) => {
+    const isEdited = ({ id, path }: DiskDevice) => id === device.id && path === device.path;
+    if (!spec.disks.some(isEdited)) throw new ApiError({ type: "", title: "", status: 409, detail: texts.replaced(device.id) });
+    const disks = spec.disks.map((it) => (isEdited(it) ? editedDevice(it, rebaseDraft(draft, initial, deviceDraft(it))) : it));
+    return patch(vm, { spec: { disks } });
+  };
+  const request = (draft: DeviceDraft) => (JSON.stringify(draft) === JSON.stringify(initial) ? null : requestFor(vm, draft));
+  // The request replaces all disks, so an outdated list would detach those that were attached since.
+  const rebase = async (draft: DeviceDraft) => requestFor(await latestItem<VmDetails>(`/v1/vms/${vm.id}`), draft);
   return (
-    <FormDialog {...props} initial={initial} request={request} fields={{ "disk bus": "bus", "disk serial": "serial" }}>
+    <FormDialog {...props} initial={initial} request={request} rebase={rebase} fields={{ "disk bus": "bus", "disk serial": "serial" }}>
       {(form) => (
         <>
           <BusField form={form} />

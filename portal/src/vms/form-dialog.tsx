@@ -14,6 +14,8 @@ interface Props<D> extends Pick<ComponentProps<typeof Dialog>, "title" | "does" 
   initial: D;
   /** Returns `null` while the form is incomplete or unchanged. May throw a `FieldSyntaxError`. */
   request: (draft: D) => WriteRequest | null;
+  /** For a request that replaces more than the user has edited: builds it again from the latest state when it is sent. */
+  rebase?: (draft: D) => Promise<WriteRequest | null>;
   fields?: Fields;
   /** The request starts a storage job. */
   isJob?: boolean;
@@ -22,17 +24,30 @@ interface Props<D> extends Pick<ComponentProps<typeof Dialog>, "title" | "does" 
   children: (form: Form<D>) => ReactNode;
 }
 
-export function FormDialog<D extends object>({ initial, request, fields, isJob = false, done, children, ...dialogProps }: Props<D>) {
+export function FormDialog<D extends object>({
+  initial,
+  request,
+  rebase,
+  fields,
+  isJob = false,
+  done,
+  children,
+  ...dialogProps
+}: Props<D>) {
   const [draft, change] = useDraft(initial);
   const [writeRequest, syntaxError] = parsed(() => request(draft));
   const { error } = useDryRun(writeRequest);
   const form = useForm(draft, change, syntaxError ?? error, fields);
   const submit = async () => {
     if (!writeRequest) return;
-    const { seq } = await write(writeRequest).catch((error: unknown) => Promise.reject(forForm(error as Error)));
+    const send = async () => {
+      const latest = rebase ? await rebase(draft) : writeRequest;
+      return latest && write(latest);
+    };
+    const result = await send().catch((error: unknown) => Promise.reject(forForm(error as Error)));
     lastCompletedAction.set(dialogProps.title);
     // Polling refreshes the page as soon as the job ends. The list of jobs shows a failure.
-    if (isJob) waitForJobs([seq]).catch(() => undefined);
+    if (isJob && result) waitForJobs([result.seq]).catch(() => undefined);
     done?.(draft);
   };
   return (
