@@ -241,6 +241,9 @@ fn unreachable_host(fold: &Fold, host: HostId, error: &reqwest::Error) -> Proble
         return Problem::new(Code::HostUnreachable, message)
             .action("compare the sites in `quorate status` on both hosts, and rejoin the wrong one with a new token");
     }
+    // reqwest and its connector each time a connection attempt, and describe the timeout differently.
+    let why =
+        if error.is_connect() && error.is_timeout() { "the connection attempt timed out".to_owned() } else { why };
     let message = format!("host {name} does not respond: {why}");
     Problem::new(Code::HostUnreachable, message).action("try again when `quorate host list` shows it as up")
 }

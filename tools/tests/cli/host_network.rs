@@ -53,7 +53,7 @@ fn migrations_and_consoles_use_their_subnets_or_fall_back_with_tun_with_kvm_with
     assert_eq!(one.json("vm show web")["item"]["host_name"], "n1");
     let bypasses = || one.ok("-o json events --kind MigrationNetworkBypassed");
     until("the fallback is recorded", || bypasses().contains("MigrationNetworkBypassed"));
-    assert!(bypasses().contains("tcp connect error"), "{}", bypasses());
+    assert!(bypasses().contains("host n1 does not respond: the connection attempt timed out"), "{}", bypasses());
     one.ok("vm stop web --power-off --wait");
 
     // A hostd outside its unit must never start a trial on this machine.
