@@ -67,7 +67,10 @@ pub enum AgentError {
     NotBase64,
     #[error("the guest's file systems are frozen for a snapshot; try again when it has finished")]
     Frozen,
-    #[error("the guest's file systems were thawed too early; data captured during the freeze is not consistent")]
+    #[error(
+        "the guest's file systems are not frozen: they were never frozen, or thawed too early; data captured during \
+         such a freeze is not consistent"
+    )]
     ThawedEarly,
     #[error("{what} is longer than {limit} bytes or contains a NUL; shorten it")]
     BadArgument { what: &'static str, limit: usize },
