@@ -197,6 +197,14 @@ pub struct SourceNic {
 }
 
 impl SourceNic {
+    /// The name by which `--bridge` maps the NIC: its network, followed by the VLAN or port group if it has one.
+    pub fn segment(&self) -> String {
+        self.restrictions.iter().fold(self.network.clone(), |name, restriction| match restriction {
+            Restriction::Vlan(part) | Restriction::PortGroup(part) => format!("{name}.{part}"),
+            _ => name,
+        })
+    }
+
     /// On bus 0, a guest names a NIC by its slot; on other buses, by bus and slot.
     pub(crate) fn set_pci_address(&mut self, bus: u8, slot: u8) {
         match bus {

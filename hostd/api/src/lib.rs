@@ -10,6 +10,7 @@
 //! - [`action`]: which actions a VM or host allows now, and why the others are unavailable.
 //! - [`storage`]: domains, disks, snapshots, templates, pools, jobs. [`network`]: networks and their addresses.
 //! - [`inventory`]: new clusters, quotas, and the metadata of VMs. [`search`]: the search language of lists.
+//! - [`transfer`]: the import and export of VMs.
 //! - [`guest`]: guest agent requests.
 //! - [`support`]: host diagnostics.
 //! - [`sample`]: host measurements; [`usage`]: rates between two samples; [`chart`]: time series of those rates.
@@ -61,6 +62,7 @@ pub mod time;
 pub mod token;
 pub mod token_text;
 pub mod top;
+pub mod transfer;
 pub mod usage;
 pub mod uuids;
 pub mod vm;

@@ -9,3 +9,4 @@ mod sessions;
 mod small_body;
 mod storage_roles;
 mod tenants;
+mod transfer;

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::body::Body;
+use axum::body::{Body, BodyDataStream};
 use axum::http::{Method, Request, StatusCode};
 use futures::StreamExt;
 use serde_json::{Value, json};
 use statemachine::state::Permission;
 
 use crate::test_host::{Answered, DEADLINE, TestHost, root, stranger};
+
+const UNUSED_ID: &str = "11111111-2222-4333-8444-555555555555";
 
 struct Site(TestHost);
 
@@ -78,15 +80,18 @@ impl Site {
         bearer
     }
 
-    async fn first_rows(&self, bearer: &str) -> String {
+    async fn rows(&self, bearer: &str) -> BodyDataStream {
         let request = Request::get("/v1/rows").header("authorization", bearer).body(Body::empty()).unwrap();
-        let (mut frames, mut rows) =
-            (self.0.send(stranger(), request).await.into_body().into_data_stream(), String::new());
-        while !rows.contains("event: synced") {
-            rows += str::from_utf8(&frames.next().await.unwrap().unwrap()).unwrap();
-        }
-        rows
+        self.0.send(stranger(), request).await.into_body().into_data_stream()
     }
+}
+
+async fn read_until(stream: &mut BodyDataStream, end: &str) -> String {
+    let mut text = String::new();
+    while !text.contains(end) {
+        text += str::from_utf8(&stream.next().await.unwrap().unwrap()).unwrap();
+    }
+    text
 }
 
 /// `path` with `name` for each parameter that `numbers` lacks.
@@ -161,6 +166,8 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
         ("post", "/v1/clones".to_owned(), json!({"name": "a", "from": {"vm": vm}})),
         ("post", "/v1/clones".to_owned(), json!({"name": "a", "from": {"template": template}})),
         ("post", "/v1/disks".to_owned(), json!({"name": "a", "copy_of": disk})),
+        ("post", "/v1/templates".to_owned(), json!({"name": "a", "from": {"vm": vm}})),
+        ("patch", format!("/v1/disks/{disk}"), json!({"name": "a"})),
         ("post", format!("/v1/disks/{disk}/resize"), json!({"bytes": 4 << 20})),
         ("post", format!("/v1/disks/{disk}/move"), json!({"storage": "shared"})),
     ];
@@ -174,13 +181,35 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
         ["name=*", "cluster=c*", "name!=ann"]
             .map(|search| ("get".to_owned(), format!("/v1/vms?search={search}"), json!({}))),
     );
+    // The other tenant's objects must look like objects that do not exist.
+    let unused =
+        |text: &str| [&vm, &disk, &template].iter().fold(text.to_owned(), |text, id| text.replace(*id, UNUSED_ID));
+    let mut revealing = Vec::new();
     for (method, path, body) in requests {
         let (_, response) = site.call(&ann, &method, &path, &body).await;
         assert!(!response.to_string().contains("canary"), "{method} {path}: {response}");
+        let (other_path, other_body) = (unused(&path), unused(&body.to_string()).parse().unwrap());
+        if (&other_path, &other_body) != (&path, &body) && body["spec"]["smbios"].is_null() {
+            let (_, expected) = site.call(&ann, &method, &other_path, &other_body).await;
+            if unused(&response["detail"].to_string()) != expected["detail"].to_string() {
+                revealing.push(format!("{method} {path} {body}: {response}, but for an unused ID {expected}"));
+            }
+        }
     }
-    let rows = site.first_rows(&ann).await;
-    assert!(rows.contains("ann") && !rows.contains("canary"), "{rows}");
+    assert_eq!(revealing, [""; 0]);
     assert_eq!(seen_by_canary().await, before);
+
+    let mut rows = site.rows(&ann).await;
+    let first = read_until(&mut rows, "event: synced").await;
+    for (bearer, name) in [(&canary, "canary"), (&ann, "ann")] {
+        let body = json!({"name": format!("{name}-renamed")});
+        assert_eq!(site.call(bearer, "patch", &format!("/v1/vms/{name}"), &body).await.0, StatusCode::OK);
+    }
+    let later = read_until(&mut rows, "ann-renamed").await;
+    assert!(first.contains("ann") && !format!("{first}{later}").contains("canary"), "{first}{later}");
+    for path in ["/metrics", "/v1/events?follow=false&from=oldest", "/v1/log", "/v1/state"] {
+        assert_eq!(site.call(&ann, "get", path, &json!({})).await.0, StatusCode::FORBIDDEN, "{path}");
+    }
 }
 
 #[tokio::test]

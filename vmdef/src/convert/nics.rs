@@ -34,14 +34,14 @@ pub(super) fn convert(
     check_used(
         bridge_option(options),
         &options.bridges,
-        source.iter().flat_map(|nic| [nic.network.clone(), segment(nic)]),
+        source.iter().flat_map(|nic| [nic.network.clone(), nic.segment()]),
     )?;
     let max = VmSpec::MAX_NICS.min(usize::from(machine.slots()) - disks);
     let mut nics = Nics::default();
     for nic in source {
         let chosen = options.nics.get(&nic.id);
         let found = networks::find(&options.networks, &nic).map(|it| format!("{NETWORK_PREFIX}{}", it.name));
-        let mapped = options.bridges.get(&segment(&nic)).or(found.as_ref());
+        let mapped = options.bridges.get(&nic.segment()).or(found.as_ref());
         let target = chosen.or(mapped);
         let site_network = target.and_then(|target| target.strip_prefix(NETWORK_PREFIX));
         let bridge = target.unwrap_or(&nic.network).clone();
@@ -166,14 +166,6 @@ pub(super) fn convert(
         nics.attached.push(nic);
     }
     Ok(nics)
-}
-
-/// The name by which `--bridge` maps the NIC: its network, followed by the VLAN or port group if it has one.
-fn segment(nic: &SourceNic) -> String {
-    nic.restrictions.iter().fold(nic.network.clone(), |name, restriction| match restriction {
-        Restriction::Vlan(part) | Restriction::PortGroup(part) => format!("{name}.{part}"),
-        _ => name,
-    })
 }
 
 fn describe(restriction: &Restriction) -> String {

@@ -19,6 +19,8 @@ const MAX_XML_NODES: u32 = 1_000_000;
 /// Bounds the expansion of YAML aliases, in units of one node or [`BYTES_PER_NODE`] of text.
 const MAX_YAML_NODES: usize = 200_000;
 const BYTES_PER_NODE: usize = 64;
+/// The YAML scanner's time per token grows with the open brackets, and it reports its depth limit only at their end.
+const MAX_OPEN_BRACKETS: usize = 1000;
 
 /// Names have no namespace, because products disagree about namespaces but not about names.
 pub(crate) fn xml(text: &str) -> Result<Node> {
@@ -45,6 +47,10 @@ fn element(source: roxmltree::Node<'_, '_>, depth: usize) -> Option<Node> {
 /// Returns one node per document. The items of a list become sibling nodes with the list's name, as in XML.
 pub(crate) fn yaml(text: &str) -> Result<Vec<Node>> {
     let damaged = |error: serde_norway::Error| Error::Syntax { format: "YAML", cause: error.to_string() };
+    if open_brackets(text).any(|open| open > MAX_OPEN_BRACKETS) {
+        let cause = format!("it has more than {MAX_OPEN_BRACKETS} nested brackets");
+        return Err(Error::Syntax { format: "YAML", cause });
+    }
     let remaining = Cell::new(MAX_YAML_NODES);
     for document in serde_norway::Deserializer::from_str(text) {
         NodeBudget(&remaining).deserialize(document).map_err(damaged)?;
@@ -56,6 +62,14 @@ pub(crate) fn yaml(text: &str) -> Result<Vec<Node>> {
         documents.extend(nodes("", &value));
     }
     Ok(documents)
+}
+
+/// The number of open brackets after each byte, including those in strings and comments.
+fn open_brackets(text: &str) -> impl Iterator<Item = usize> {
+    text.bytes().scan(0_usize, |open, byte| {
+        *open = (*open + usize::from(b"[{".contains(&byte))).saturating_sub(usize::from(b"]}".contains(&byte)));
+        Some(*open)
+    })
 }
 
 fn nodes(name: &str, value: &Value) -> Vec<Node> {

@@ -39,9 +39,9 @@ pub(super) async fn record_failure(State(api): State<Api>, request: Request, nex
     response
 }
 
-/// Sign-ins have separate audit records, and a simulation only reads.
+/// Sign-ins have separate audit records, and a simulation or a preview only reads.
 fn is_audited(method: &Method, route: &str) -> bool {
     let is_sign_in =
         *method == Method::POST && route.starts_with("/v1/session") && !route.starts_with("/v1/session/totp");
-    !method.is_safe() && !is_sign_in && route != "/v1/rehearsals"
+    !method.is_safe() && !is_sign_in && !["/v1/rehearsals", "/v1/imports/preview"].contains(&route)
 }

@@ -267,7 +267,7 @@ async fn json_of(request: Request, api: &Api) -> Result<Bytes, Failure> {
 }
 
 /// Parses a body. serde_json's errors reveal the line, column and field, and of a wrong value only its type.
-fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
+pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
     let json = if json.iter().all(u8::is_ascii_whitespace) { b"{}" } else { json };
     serde_json::from_slice(json)
         .map_err(|error| Failure::new(Code::BadRequest, format!("invalid request body: {error}")))

@@ -53,6 +53,7 @@ mod templates;
 mod tokens;
 mod totp;
 mod traffic;
+mod transfer;
 mod vms;
 mod webhooks;
 mod websocket;
@@ -154,6 +155,7 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(affinity::router())
         .merge(vms::router())
         .merge(boot::router())
+        .merge(transfer::router())
         .merge(console::router())
         .merge(ports::router())
         .merge(guests::router())

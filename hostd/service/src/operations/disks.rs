@@ -13,7 +13,7 @@ use hostd_api::write::WriteAnswer;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
 use statemachine::rejection::Noun;
 use statemachine::state::{Roles, UserRole};
-use statemachine::storage::{DiskContent, DiskId, DomainId};
+use statemachine::storage::{DiskContent, DiskId, DomainId, StoredDisk};
 use statemachine::{Seq, State};
 
 use super::domains::problem;
@@ -32,16 +32,24 @@ struct DiskFilter {
 impl DiskFilter {
     /// `None` for a reader who sees all disks.
     fn of(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
-        let roles = reader.caller.narrow_roles(state)?;
+        Some(DiskFilter::for_roles(reader.caller.narrow_roles(state)?, state))
+    }
+
+    fn for_roles(roles: Roles, state: &State) -> DiskFilter {
         let domains = state.domains.iter().map(|(id, _)| *id).filter(|id| roles.sees_domain(state, *id)).collect();
-        Some(DiskFilter { managed: roles.managed_disks(state), domains, roles })
+        DiskFilter { managed: roles.managed_disks(state), domains, roles }
+    }
+
+    fn shows(&self, state: &State, id: DiskId) -> bool {
+        let is_usable_iso = |disk: &StoredDisk| disk.content == DiskContent::Iso && self.domains.contains(&disk.domain);
+        state.disks.get(&id).is_some_and(is_usable_iso)
+            || self.managed.contains(&id)
+            || self.roles.on_domain_of(state, id).is_some()
     }
 
     fn apply(filter: Option<&DiskFilter>, state: &State, mut disk: DiskView) -> Option<DiskView> {
-        let Some(DiskFilter { roles, domains, managed }) = filter else { return Some(disk) };
-        let is_usable_iso = disk.content == DiskContent::Iso
-            && state.disks.get(&disk.id).is_some_and(|it| domains.contains(&it.domain));
-        if !is_usable_iso && !managed.contains(&disk.id) && roles.on_domain_of(state, disk.id).is_none() {
+        let Some(filter @ DiskFilter { roles, .. }) = filter else { return Some(disk) };
+        if !filter.shows(state, disk.id) {
             return None;
         }
         let attached = disk.vms.len();
@@ -51,6 +59,13 @@ impl DiskFilter {
             disk.vms.insert("(hidden VM)".to_owned());
         }
         Some(disk)
+    }
+}
+
+impl Writer {
+    async fn disk(&self, name: &str) -> Result<DiskId, Problem> {
+        let sees = |roles: &Roles, state: &State, id| DiskFilter::for_roles(roles.clone(), state).shows(state, id);
+        self.visible(|state| find::disk(state, name), sees, || find::missing(Noun::Disk, name)).await
     }
 }
 
@@ -93,7 +108,7 @@ pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> 
     let from = match (upload, copy_of) {
         (None, None) => DiskOrigin::Blank,
         (Some(image), None) => DiskOrigin::Upload(image),
-        (None, Some(original)) => DiskOrigin::Copy(writer.named(|state| find::disk(state, &original)).await?),
+        (None, Some(original)) => DiskOrigin::Copy(writer.disk(&original).await?),
         (Some(_), Some(_)) => return Err(Problem::new(Code::BadRequest, "a disk is uploaded or copied, not both")),
     };
     let is_copy = matches!(from, DiskOrigin::Copy(_));
@@ -113,33 +128,33 @@ pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> 
 }
 
 pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<WriteAnswer, Problem> {
-    let disk = writer.named(|state| find::disk(state, name)).await?;
+    let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskChange { disk, name: body.name, wipe: body.wipe }.into()).await
 }
 
 pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteAnswer, Problem> {
     writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
-    let disk = writer.named(|state| find::disk(state, name)).await?;
+    let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskResize { disk, bytes: body.bytes }.into()).await
 }
 
 pub async fn relocate(writer: &Writer, name: &str, body: DiskMove) -> Result<WriteAnswer, Problem> {
     writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
-    let disk = writer.named(|state| find::disk(state, name)).await?;
+    let disk = writer.disk(name).await?;
     let domain = writer.domain(&body.storage).await?;
     writer.write(StorageCommand::DiskMove { disk, domain }.into()).await
 }
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
     writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
-    let disk = writer.named(|state| find::disk(state, name)).await?;
+    let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskRemove { disk }.into()).await
 }
 
 /// Links the volumes of a disk on this host and returns their paths.
 pub async fn paths(writer: &Writer, name: &str) -> Result<DiskPaths, Problem> {
     writer.require_site_admin()?;
-    let disk = writer.named(|state| find::disk(state, name)).await?;
+    let disk = writer.disk(name).await?;
     let (fold, volumes) = (writer.host.member.read_linearizable().await?, writer.host.storage.volumes.clone());
     let top = fold.state.disks.get(&disk).and_then(|disk| disk.top).ok_or_else(|| find::missing(Noun::Disk, name))?;
     writer.host.storage.connected(fold.state.domains_under([disk].into_iter())).await;

@@ -44,11 +44,12 @@ pub fn problem(error: storage::Error) -> Problem {
 
 impl Writer {
     pub async fn domain(&self, name: &str) -> Result<DomainId, Problem> {
-        self.named(|state| find::domain(state, name)).await
+        self.visible(|state| find::domain(state, name), Roles::sees_domain, || find::missing(Noun::Domain, name)).await
     }
 
     pub async fn domain_if_named(&self, name: Option<&str>) -> Result<Option<DomainId>, Problem> {
-        self.named(|state| name.map(|name| find::domain(state, name)).transpose()).await
+        let Some(name) = name else { return Ok(None) };
+        self.domain(name).await.map(Some)
     }
 
     /// Proposes one command of a multi-step request. Steps depend on the storage contents and differ on a retry, so

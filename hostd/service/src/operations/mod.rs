@@ -57,6 +57,7 @@ pub mod subscriptions;
 pub mod support;
 pub mod templates;
 pub mod tokens;
+pub mod transfer;
 mod viewer;
 pub mod vms;
 pub mod webhooks;
@@ -93,7 +94,23 @@ pub struct Writer {
 
 impl Writer {
     pub async fn vm(&self, name: &str) -> Result<VmId, Problem> {
-        self.named(|state| find::vm(state, name)).await
+        self.visible(|state| find::vm(state, name), Roles::sees, || find::no_vm(name)).await
+    }
+
+    /// Like [`Writer::named`], but to a user of an isolated cluster an object that they do not see is `missing`. The
+    /// state machine would deny the command, and that denial would confirm the name or ID.
+    async fn visible<T: Copy>(
+        &self,
+        find: impl Fn(&State) -> Result<T, Rejection>,
+        sees: impl Fn(&Roles, &State, T) -> bool,
+        missing: impl Fn() -> Rejection,
+    ) -> Result<T, Problem> {
+        let find_visible = |state: &State| {
+            let tenant = self.caller.narrow_roles(state).filter(|roles| roles.is_tenant(state));
+            let Some(roles) = tenant else { return find(state) };
+            find(state).ok().filter(|found| sees(&roles, state, *found)).ok_or_else(&missing)
+        };
+        self.named(find_visible).await
     }
 
     pub async fn host(&self, name: &str) -> Result<HostId, Problem> {

@@ -7,16 +7,24 @@ use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::{OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateView, VmClone, find};
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{InventoryCommand, NewObject, Original, StorageCommand};
-use statemachine::names;
+use statemachine::rejection::Noun;
 use statemachine::state::{PoolKey, Roles, Scope, UserRole};
-use statemachine::storage::VmPool;
+use statemachine::storage::{TemplateId, VmPool};
+use statemachine::{State, names};
 
 use super::{FilteredReader, Writer};
+
+async fn template(writer: &Writer, name: &str) -> Result<TemplateId, Problem> {
+    let sees = |roles: &Roles, state: &State, id| {
+        state.templates.get(&id).is_some_and(|template| roles.sees_template(state, &template.name))
+    };
+    writer.visible(|state| find::template(state, name), sees, || find::missing(Noun::Template, name)).await
+}
 
 async fn original(writer: &Writer, from: &OriginalBody) -> Result<Original, Problem> {
     match from {
         OriginalBody::Vm(vm) => writer.vm(vm).await.map(Original::Vm),
-        OriginalBody::Template(name) => writer.named(|state| find::template(state, name)).await.map(Original::Template),
+        OriginalBody::Template(name) => template(writer, name).await.map(Original::Template),
         OriginalBody::Snapshot { vm, snapshot } => {
             let vm = writer.vm(vm).await?;
             Ok(Original::Snapshot(vm, writer.named(|state| find::snapshot(state, vm, snapshot)).await?))
@@ -42,7 +50,7 @@ pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteAnswer
 
 pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
     writer.reject_without_role(UserRole::Admin, "the template", Roles::highest_on_templates)?;
-    let template = writer.named(|state| find::template(state, name)).await?;
+    let template = template(writer, name).await?;
     writer.write(StorageCommand::TemplateRemove { template }.into()).await
 }
 

@@ -10,7 +10,6 @@ mod args;
 mod commands;
 mod contexts;
 mod exit;
-mod import;
 mod output;
 mod password;
 mod terminal;

@@ -37,7 +37,7 @@ fn definition(text: &Text, given: Option<&str>) -> Result<VmCreate, String> {
         return Err("not a VM definition: expected `name: NAME`, followed by `spec:`".to_owned());
     };
     // The output of `quorate import --show -o json` is a definition, followed by a report.
-    body.retain(|key, _| !key.as_str().is_some_and(|key| crate::import::REPORT_FIELDS.contains(&key)));
+    body.retain(|key, _| !key.as_str().is_some_and(|key| vmtransfer::import::REPORT_FIELDS.contains(&key)));
     if let Some(name) = given
         && !body.contains_key("name")
     {

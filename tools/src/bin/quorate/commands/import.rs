@@ -3,13 +3,10 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use hostd_api::network::NetworkView;
 use hostd_api::storage::DiskCreate;
 use hostd_api::words::printable;
 use hostd_api::write::WriteAnswer;
 use serde::Serialize;
-use statemachine::network::NicFilter;
-use statemachine::state::Nic;
 use tools::client::ClientError;
 use vmdef::{Image, Location, Selection};
 
@@ -17,8 +14,8 @@ use super::provision::{self, NewDisk};
 use super::{Context, device_notes, ovf_package};
 use crate::args::{Format, ImportArgs, unique_pairs};
 use crate::exit::Failure;
-use crate::import::{self, ImportOptions, Imported, native, quoted, site, text};
 use crate::output;
+use vmtransfer::import::{self, ImportOptions, Imported, quoted, site};
 
 const NOT_IMPORTED: &str = "not imported or changed:";
 const COPY_DISKS: &str = "shut down the source VM and run these commands on the machine that has its disks; if that is not a host of this \
@@ -59,7 +56,7 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
         conversion: vmdef::Options {
             bridges: unique_pairs(if args.network.is_empty() { "--bridge" } else { "--network" }, mappings)
                 .map_err(Failure::Usage)?,
-            networks: physical_networks(networks.as_deref().unwrap_or_default()),
+            networks: site::physical_networks(networks.as_deref().unwrap_or_default()),
             nics: unique_pairs("--attach", args.attach.clone()).map_err(Failure::Usage)?,
             force_bios: args.bios,
             force_virtio: args.virtio,
@@ -131,18 +128,6 @@ pub async fn run(context: &Context, args: ImportArgs) -> Result<(), Failure> {
     result
 }
 
-fn physical_networks(networks: &[NetworkView]) -> Vec<vmdef::SiteNetwork> {
-    let physical = networks.iter().filter_map(|network| Some((network.name.clone(), network.physical()?)));
-    physical
-        .map(|(name, it)| vmdef::SiteNetwork {
-            name,
-            uplink: it.uplink.clone(),
-            vlan: it.vlan,
-            filters_macs: it.profiles.get(Nic::DEFAULT_PROFILE).is_some_and(|it| it.filter == NicFilter::Mac),
-        })
-        .collect()
-}
-
 fn warn_list(title: &str, lines: &[String]) {
     if !lines.is_empty() {
         output::warn(&format!("{title}\n  {}", lines.join("\n  ")));
@@ -174,31 +159,13 @@ fn check_outside_files(args: &ImportArgs, imported: &mut Imported) -> Result<(),
 }
 
 fn read(context: &Context, args: &ImportArgs, options: &ImportOptions) -> Result<Imported, String> {
-    let bytes = text::in_declared_encoding(ovf_package::definition(&args.file)?);
-    let text = textfile::decode(&bytes).map_err(|error| text::explain(&error, &bytes))?;
-    let saved = native::saved_definition(text.as_str())?;
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
     let selection = Selection { vm: args.vm.clone(), configuration: args.configuration.clone() };
-    let source = vmdef::read(text.as_str(), &stem, &selection).map_err(|why| match textfile::cause(text.as_str()) {
-        // XML parsers accept tabs, and name the other characters themselves.
-        Some(cause) if matches!(why, vmdef::Error::Syntax { format, .. } if format != "XML") => {
-            format!("{why} ({cause})")
-        }
-        _ => why.to_string(),
-    })?;
-    // Without --upload, a VM with direct kernel boot is read like another product's, and its kernel is reported.
-    if let Some(saved) = saved.filter(|saved| !args.bios && (args.upload || saved.spec.kernel.is_none())) {
-        if args.upload {
-            ovf_package::verify_envelope(context, &args.file)?;
-        }
-        return native::restore(saved, options);
+    let imported = import::read(ovf_package::definition(&args.file)?, &stem, &selection, options);
+    if args.upload && imported.as_ref().is_ok_and(|imported| imported.is_native) {
+        ovf_package::verify_envelope(context, &args.file)?;
     }
-    // Undecodable bytes are tolerated in comments and descriptions, but not in the values that are imported.
-    let values = format!("{:?}", vmdef::SourceVm { notices: Vec::new(), ..source.clone() });
-    match text.unreadable(&values) {
-        Some(why) => Err(text::explain(why, &bytes)),
-        None => import::from_source(source, options),
-    }
+    imported
 }
 
 fn show(context: &Context, imported: &Imported) -> Result<(), Failure> {

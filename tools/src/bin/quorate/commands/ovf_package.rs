@@ -5,17 +5,16 @@ use std::io::{self, Read, Seek};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use hostd_api::transfer::DEFINITION_MAX_BYTES;
 use ring::digest;
 
 use super::image_format::{self, Container};
 use super::upload::ImageFile;
 use super::{Context, job, unpack};
 use crate::exit::Failure;
-use crate::import::text::DISK_IMAGE_ADVICE;
+use vmtransfer::import::text::DISK_IMAGE_ADVICE;
 
 const MANIFEST_MAX_BYTES: u64 = 1 << 20;
-/// Real definitions are a few kilobytes.
-const DEFINITION_MAX_BYTES: usize = 4 << 20;
 const TAR_BLOCK_BYTES: u64 = 512;
 
 /// A file, or a part of the archive.

@@ -12,8 +12,8 @@ use statemachine::storage::ImageFormat;
 use super::NewDisk;
 use crate::commands::{Context, disk, job};
 use crate::exit::Failure;
-use crate::import::quoted;
 use crate::output;
+use vmtransfer::import::quoted;
 
 /// `disks` has the name of each disk, including the one with the UEFI variables.
 pub(super) async fn run(

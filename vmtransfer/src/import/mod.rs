@@ -1,9 +1,9 @@
 //! Turns what `vmdef` reads from another product's definition into a request that creates the VM.
 //!
-//! [`from_source`] names the VM, and [`placement`] decides where its disks go and which commands copy them. [`native`]
-//! reads the packages of `vm export` instead. [`site`] adapts the result to the site that receives it.
+//! Start at [`read`]. `from_source` names the VM, and `placement` decides where its disks go and which commands copy
+//! them. `native` reads the packages of `vm export` instead. [`site`] adapts the result to the site that receives it.
 
-pub mod native;
+pub(crate) mod native;
 mod placement;
 pub mod site;
 pub mod text;
@@ -14,7 +14,7 @@ use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::VmCreate;
 use statemachine::names;
 use statemachine::state::{RunStrategy, VmSpec};
-use vmdef::{Converted, Image, SourceVm};
+use vmdef::{Converted, Image, Selection, SourceVm};
 
 use self::placement::Placement;
 pub use self::placement::allowed_paths_note;
@@ -42,6 +42,14 @@ pub struct Imported {
     /// The source of each disk of the definition.
     pub images: Vec<Image>,
     pub uefi_variables: Option<Image>,
+    /// The disks, by index, whose image is an overlay of other images.
+    pub overlays: BTreeSet<usize>,
+    /// The names by which the source's networks can be mapped.
+    pub source_networks: BTreeSet<String>,
+    /// The source started with its host.
+    pub had_autostart: bool,
+    /// The definition is Quorate's own, from a package of `vm export`.
+    pub is_native: bool,
     /// Networks that need a `--bridge` option before a site accepts the definition.
     pub invalid_bridges: BTreeSet<String>,
     /// Shell commands that copy the disks.
@@ -53,7 +61,39 @@ pub struct Imported {
     pub next_steps: String,
 }
 
-pub fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported, String> {
+/// Converts the content of a definition file. `file_stem` names a VM whose definition has no name.
+pub fn read(
+    bytes: Vec<u8>,
+    file_stem: &str,
+    selection: &Selection,
+    options: &ImportOptions,
+) -> Result<Imported, String> {
+    let bytes = text::in_declared_encoding(bytes);
+    let text = textfile::decode(&bytes).map_err(|error| text::explain(&error, &bytes))?;
+    let source = vmdef::read(text.as_str(), file_stem, selection).map_err(|why| match textfile::cause(text.as_str()) {
+        // XML parsers accept tabs, and name the other characters themselves.
+        Some(cause) if matches!(why, vmdef::Error::Syntax { format, .. } if format != "XML") => {
+            format!("{why} ({cause})")
+        }
+        _ => why.to_string(),
+    });
+    let (saved, source) = (native::saved_definition(text.as_str())?, source?);
+    // Without an upload, a VM with direct kernel boot is read like another product's, and its kernel is reported.
+    let is_usable =
+        |saved: &VmCreate| !options.conversion.force_bios && (options.upload || saved.spec.kernel.is_none());
+    if let Some(saved) = saved.filter(is_usable) {
+        return native::restore(saved, options);
+    }
+    // Undecodable bytes are tolerated in comments and descriptions, but not in the values that are imported.
+    let values = format!("{:?}", SourceVm { notices: Vec::new(), ..source.clone() });
+    match text.unreadable(&values) {
+        Some(why) => Err(text::explain(why, &bytes)),
+        None => from_source(source, options),
+    }
+}
+
+fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported, String> {
+    let source_networks = source.nics.iter().map(vmdef::SourceNic::segment).collect();
     let mut not_imported = Vec::new();
     let name = match &options.name {
         Some(name) => name.clone(),
@@ -95,6 +135,10 @@ pub fn from_source(source: SourceVm, options: &ImportOptions) -> Result<Imported
         (request_body(&spec)?, start_steps(&name, autostart, !options.upload && !images.is_empty()));
     Ok(Imported {
         definition: VmCreate { name, cluster: None, run_strategy, spec, scheduling: None },
+        overlays: (0..images.len()).filter(|index| images[*index].len() > 1).collect(),
+        source_networks,
+        had_autostart: autostart,
+        is_native: false,
         images: images.into_iter().filter_map(|chain| chain.into_iter().next()).collect(),
         uefi_variables,
         invalid_bridges,

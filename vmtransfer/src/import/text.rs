@@ -33,7 +33,7 @@ fn encoding_of(label: &str) -> Option<&'static Encoding> {
 
 /// Converts a file that declares a legacy encoding to UTF-8. Valid UTF-8 stays as it is, because editors that convert a
 /// file do not update its declaration.
-pub fn in_declared_encoding(bytes: Vec<u8>) -> Vec<u8> {
+pub(super) fn in_declared_encoding(bytes: Vec<u8>) -> Vec<u8> {
     let declared = || {
         let encoding = encoding_of(declared_encoding(&bytes)?)?;
         let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
@@ -43,7 +43,7 @@ pub fn in_declared_encoding(bytes: Vec<u8>) -> Vec<u8> {
 }
 
 /// Explains why `bytes`, a result of [`in_declared_encoding`], cannot be decoded.
-pub fn explain(error: &TextError, bytes: &[u8]) -> String {
+pub(super) fn explain(error: &TextError, bytes: &[u8]) -> String {
     let declared = declared_encoding(bytes).filter(|label| !label.to_ascii_lowercase().starts_with("utf"));
     match (error, declared) {
         (TextError::NotText, _) => format!("{error}; {DISK_IMAGE_ADVICE}"),

@@ -12,10 +12,10 @@ use vmdef::{Image, Location};
 use super::placement::Placement;
 use super::{ImportOptions, Imported, start_steps};
 
-pub const NAMESPACE: &str = "urn:quorate:ovf:1";
+pub(crate) const NAMESPACE: &str = "urn:quorate:ovf:1";
 
 /// The definition of `vm` with only the disks in `files`, which has their device ids and file names.
-pub fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<&str>) -> serde_json::Result<VmCreate> {
+pub(crate) fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<&str>) -> serde_json::Result<VmCreate> {
     let mut spec = (*vm.spec).clone();
     spec.disks.retain_mut(|disk| {
         files.iter().find(|(id, _)| *id == disk.id).map(|(_, file)| disk.path = (*file).to_owned()).is_some()
@@ -36,7 +36,7 @@ pub fn definition(vm: &VmView, files: &[(&str, &str)], variables: Option<&str>) 
 }
 
 /// The definition in the envelope. `None` if it has no such section.
-pub fn saved_definition(envelope: &str) -> Result<Option<VmCreate>, String> {
+pub(crate) fn saved_definition(envelope: &str) -> Result<Option<VmCreate>, String> {
     let Ok(document) = roxmltree::Document::parse(envelope.trim_start()) else { return Ok(None) };
     let section = document.descendants().find(|node| node.has_tag_name((NAMESPACE, "Definition")));
     let saved = section.map(|section| serde_json::from_str(section.text().unwrap_or_default())).transpose();
@@ -45,7 +45,7 @@ pub fn saved_definition(envelope: &str) -> Result<Option<VmCreate>, String> {
 
 /// A package may come from anywhere, so it must not give its guest a file of the hosts or a disk of the site. Every path
 /// in it is replaced, removed or rejected.
-pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, String> {
+pub(crate) fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, String> {
     let VmCreate { name, cluster: _, run_strategy, mut spec, scheduling } = saved;
     if let Some(file) = spec.kernel.iter().chain(&spec.initrd).next() {
         return Err(format!(
@@ -57,6 +57,7 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
     spec.cdroms.iter_mut().flatten().for_each(String::clear);
     let vmdef::Options { bridges, nics: attached, .. } = &options.conversion;
     let nics = spec.nics.as_deref().unwrap_or_default();
+    let source_networks = nics.iter().map(|nic| nic.attachment().to_owned()).collect();
     let unused_bridge = bridges.keys().find(|old| nics.iter().all(|nic| nic.attachment() != *old));
     let unused_nic = attached.keys().find(|id| nics.iter().all(|nic| nic.id != **id));
     if let Some(key) = unused_bridge.or(unused_nic) {
@@ -112,6 +113,10 @@ pub fn restore(saved: VmCreate, options: &ImportOptions) -> Result<Imported, Str
         definition: VmCreate { name, cluster: None, run_strategy: RunStrategy::Manual, spec, scheduling },
         images,
         uefi_variables,
+        overlays: BTreeSet::new(),
+        source_networks,
+        had_autostart: run_strategy == RunStrategy::Always,
+        is_native: true,
         invalid_bridges: BTreeSet::new(),
         copy_commands,
         copy_targets,

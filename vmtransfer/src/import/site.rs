@@ -1,12 +1,27 @@
 //! Adapts an imported definition to the site that receives it.
 
+use hostd_api::network::NetworkView;
 use hostd_api::vm::VmView;
-use statemachine::state::{DiskBus, NicModel, Smbios, Volume};
+use statemachine::network::NicFilter;
+use statemachine::state::{DiskBus, Nic, NicModel, Smbios, Volume};
 
 use super::Imported;
 
 /// The feature level of SMBIOS settings, disk serials, the boot order, SATA disks and e1000e NICs.
 pub const IDENTITY_LEVEL: u32 = 12;
+
+/// The networks that an imported NIC can be matched with.
+pub fn physical_networks(networks: &[NetworkView]) -> Vec<vmdef::SiteNetwork> {
+    let physical = networks.iter().filter_map(|network| Some((network.name.clone(), network.physical()?)));
+    physical
+        .map(|(name, it)| vmdef::SiteNetwork {
+            name,
+            uplink: it.uplink.clone(),
+            vlan: it.vlan,
+            filters_macs: it.profiles.get(Nic::DEFAULT_PROFILE).is_some_and(|it| it.filter == NicFilter::Mac),
+        })
+        .collect()
+}
 
 /// Removes and reports the settings that a site below [`IDENTITY_LEVEL`] would reject.
 pub fn remove_identity(imported: &mut Imported) {
@@ -25,6 +40,8 @@ pub fn remove_identity(imported: &mut Imported) {
         removed.push(format!("the order of its disks, because the boot disk {} must be first", disks[index].id));
         disks[..=index].rotate_right(1);
         imported.images[..=index].rotate_right(1);
+        let rotated = |old: &usize| if *old > index { *old } else { (old + 1) % (index + 1) };
+        imported.overlays = imported.overlays.iter().map(rotated).collect();
     }
     removed.extend(spec.boot_order.take().map(|order| format!("its boot order {}", order.join(","))));
     removed.extend(spec.guaranteed_memory_mib.take().map(|mib| format!("its guaranteed memory of {mib} MiB")));

@@ -1,0 +1,133 @@
+//! The definitions for an import or export. Both need the role that uploads and downloads disks.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use hostd_api::Problem;
+use hostd_api::network::NetworkView;
+use hostd_api::problem::Code;
+use hostd_api::storage::{DiskView, find};
+use hostd_api::transfer::{
+    DEFINITION_MAX_BYTES, ImportImage, ImportPreview, ImportPreviewBody, OvfDisk, OvfPackage, OvfVariables,
+};
+use hostd_api::vm::VmView;
+use hostd_api::words::printable;
+use statemachine::State;
+use statemachine::rejection::Noun;
+use statemachine::state::{MachineType, Scope};
+use statemachine::storage::StoredDisk;
+use tokio::sync::Semaphore;
+use vmdef::{Image, Location, Selection};
+use vmtransfer::export::{Contents, DiskSizes, ExportedDisk};
+use vmtransfer::import::{self, ImportOptions, site};
+
+use super::Requester;
+use crate::auth::Right;
+
+/// Bounds the CPU time and memory that conversions take from the host.
+static CONVERSIONS: Semaphore = Semaphore::const_new(2);
+
+/// A caller who may import VMs. An API gets one before it reads the large body of the request.
+pub struct Importer(Requester);
+
+impl Importer {
+    pub fn authorize(requester: Requester) -> Result<Importer, Problem> {
+        requester.caller.require(Right::Administer)?;
+        Ok(Importer(requester))
+    }
+
+    /// Converts a definition without changing anything.
+    pub async fn preview(&self, body: ImportPreviewBody) -> Result<ImportPreview, Problem> {
+        let fold = self.0.host.member.read_linearizable().await?;
+        let permit = CONVERSIONS.acquire().await;
+        let conversion = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let file = body.file_name.clone();
+            convert(&fold.state, body)
+                .map_err(|why| Problem::new(Code::BadRequest, printable(&format!("cannot import {file}: {why}"))))
+        });
+        conversion.await.map_err(|error| Problem::new(Code::Internal, format!("the conversion failed: {error}")))?
+    }
+}
+
+fn convert(state: &State, body: ImportPreviewBody) -> Result<ImportPreview, String> {
+    let bytes = BASE64_STANDARD.decode(&body.content_base64).map_err(|_| "content_base64 is not valid base64")?;
+    if bytes.len() > DEFINITION_MAX_BYTES {
+        return Err(format!("it has more than {DEFINITION_MAX_BYTES} bytes, too many for a VM's definition"));
+    }
+    let conversion = vmdef::Options {
+        bridges: body.networks,
+        networks: site::physical_networks(&NetworkView::all(state)),
+        force_bios: body.bios,
+        force_virtio: body.virtio,
+        new_macs: body.unique,
+        version_2: state.feature_level() >= MachineType::VERSION_2_LEVEL,
+        local_time_minutes: body.utc_offset_minutes.into(),
+        ..vmdef::Options::default()
+    };
+    let options = ImportOptions { name: body.name, upload: true, conversion, ..ImportOptions::default() };
+    let stem = Path::new(&body.file_name).file_stem().unwrap_or_default().to_string_lossy();
+    let mut imported =
+        import::read(bytes, &stem, &Selection { vm: body.vm, configuration: body.configuration }, &options)?;
+    if body.unique {
+        site::make_unique(&mut imported);
+    }
+    if state.feature_level() < site::IDENTITY_LEVEL {
+        site::remove_identity(&mut imported);
+    } else {
+        let uuid = imported.definition.spec.smbios.as_ref().and_then(|smbios| smbios.uuid);
+        let owners = state.vms.iter().filter(|(id, vm)| Some(vm.spec.smbios.uuid_of(**id)) == uuid);
+        let owners: Vec<_> = owners.map(|(id, vm)| VmView::of(state, *id, vm)).collect();
+        site::remove_used_uuid(&mut imported, &owners);
+    }
+    let mut definition = imported.definition;
+    definition.spec.uefi_variables.take_if(|_| imported.uefi_variables.is_none());
+    let disk = |(index, image)| ImportImage { has_backing: imported.overlays.contains(&index), ..describe(image) };
+    Ok(ImportPreview {
+        definition,
+        disks: imported.images.iter().enumerate().map(disk).collect(),
+        uefi_variables: imported.uefi_variables.as_ref().map(describe),
+        source_networks: imported.source_networks,
+        invalid_networks: imported.invalid_bridges,
+        notices: imported.not_imported.iter().map(|notice| printable(notice)).collect(),
+        had_autostart: imported.had_autostart,
+    })
+}
+
+fn describe(image: &Image) -> ImportImage {
+    let (location, format) = (printable(&image.location.to_string()), image.format.clone());
+    let common = ImportImage { location, format, encrypted: image.encrypted, ..ImportImage::default() };
+    match image.location.clone() {
+        Location::File { name, gzip, chunked } => ImportImage { file: Some(name), gzip, chunked, ..common },
+        Location::Path(path) => ImportImage { file: Some(path), ..common },
+        Location::Empty { bytes } => ImportImage { empty_bytes: Some(bytes.next_multiple_of(512)), ..common },
+        _ => common,
+    }
+}
+
+pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Problem> {
+    let fold = requester.host.member.read_linearizable().await?;
+    let state = &fold.state;
+    let (id, vm) = requester.caller.vm(state, name)?;
+    // A role on the VM does not allow downloading its disks.
+    requester.caller.on(state, Scope::Site).require(Right::Administer)?;
+    let vm = VmView::of(state, id, vm);
+    let contents = Contents::of(&vm);
+    let sizes_of = |disk: &ExportedDisk<'_>| {
+        let view = DiskView::of(state, disk.id, BTreeSet::new());
+        let view = view.ok_or_else(|| find::missing(Noun::Disk, &disk.id.to_string()))?;
+        Ok(DiskSizes { capacity: view.bytes, file: None })
+    };
+    let sizes: Vec<_> = contents.disks.iter().map(sizes_of).collect::<Result<_, Problem>>()?;
+    let failed = |error| Problem::new(Code::Internal, format!("cannot describe VM {}: {error}", vm.name));
+    let variables =
+        |(disk, file): (_, &str)| OvfVariables { disk, file: file.to_owned(), bytes: StoredDisk::VARIABLES_BYTES };
+    Ok(OvfPackage {
+        envelope: contents.envelope(&sizes).map_err(failed)?,
+        disks: contents.disks.iter().map(|disk| OvfDisk { disk: disk.id, file: disk.file.clone() }).collect(),
+        uefi_variables: contents.variables.zip(contents.variables_file()).map(variables),
+        omitted: contents.omitted().into_iter().map(str::to_owned).collect(),
+    })
+}
