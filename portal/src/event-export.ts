@@ -3,11 +3,11 @@
 import { call } from "./api.ts";
 
 /** The record format of `statemachine/src/codec.rs`, which stored data depends on. */
-const HEADER_BYTES = 12;
-const LENGTH_OFFSET = 4;
+export const HEADER_BYTES = 12;
+export const LENGTH_OFFSET = 4;
 
 /** Reads a bincode varint: one byte up to 250, or a marker followed by 2, 4 or 8 bytes. */
-function varintAt(view: DataView, offset: number): number {
+export function varintAt(view: DataView, offset: number): number {
   const first = view.getUint8(offset);
   if (first === 251) return view.getUint16(offset + 1, true);
   if (first === 252) return view.getUint32(offset + 1, true);

@@ -16,6 +16,8 @@ interface Props {
   does: string;
   isLossy?: boolean;
   isReady?: boolean;
+  /** Keeps a stray Escape from cancelling long work. */
+  ignoresEscape?: boolean;
   /** The equivalent CLI command. */
   command?: string;
   /** Throws if the request is rejected. */
@@ -24,7 +26,7 @@ interface Props {
   children?: ReactNode;
 }
 
-export function Dialog({ title, does, isLossy = false, isReady = true, command, submit, close, children }: Props) {
+export function Dialog({ title, does, isLossy = false, isReady = true, ignoresEscape = false, command, submit, close, children }: Props) {
   const catalog = useCatalog();
   const id = useId();
   const [error, setError] = useState<Error | null>(null);
@@ -43,7 +45,14 @@ export function Dialog({ title, does, isLossy = false, isReady = true, command, 
     );
   };
   return (
-    <Modal isOpen onClose={close} variant={ModalVariant.small} aria-labelledby={`${id}-title`} className="dialog">
+    <Modal
+      isOpen
+      onClose={close}
+      {...(ignoresEscape && { onEscapePress: () => undefined })}
+      variant={ModalVariant.small}
+      aria-labelledby={`${id}-title`}
+      className="dialog"
+    >
       <ModalHeader title={title} labelId={`${id}-title`} />
       <ModalBody tabIndex={0} aria-label={title}>
         <form id={id} onSubmit={send} noValidate>

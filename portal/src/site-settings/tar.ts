@@ -1,4 +1,4 @@
-// Writes a tar archive of text files in the POSIX ustar format.
+// Writes a tar archive in the POSIX ustar format.
 
 const BLOCK = 512;
 const [NAME_BYTES, PREFIX_BYTES] = [100, 155];
@@ -8,17 +8,25 @@ const AT = { name: 0, mode: 100, uid: 108, gid: 116, size: 124, mtime: 136, chec
 const encode = (text: string) => new TextEncoder().encode(text);
 const octal = (value: number, digits: number) => value.toString(8).padStart(digits, "0");
 
-function header(directory: string, name: string, size: number, mtimeSeconds: number): Uint8Array<ArrayBuffer> {
+/** A size of 8 GiB or more does not fit in octal digits, and is stored in GNU's base 256. */
+function sizeField(size: number): Uint8Array {
+  if (size < 8 ** 11) return encode(octal(size, 11));
+  const field = new Uint8Array(12);
+  field[0] = 0x80;
+  new DataView(field.buffer).setBigUint64(4, BigInt(size));
+  return field;
+}
+
+export function header(directory: string, name: string, size: number, mtimeSeconds: number): Uint8Array<ArrayBuffer> {
   if (encode(name).length > NAME_BYTES || encode(directory).length > PREFIX_BYTES) {
     throw new Error(`cannot archive ${directory}/${name}: the path is too long`);
   }
   const block = new Uint8Array(BLOCK);
-  const fields: Record<keyof typeof AT, string> = {
+  const fields: Record<Exclude<keyof typeof AT, "size">, string> = {
     name,
     mode: octal(0o600, 7),
     uid: octal(0, 7),
     gid: octal(0, 7),
-    size: octal(size, 11),
     mtime: octal(mtimeSeconds, 11),
     // The checksum counts its own field as spaces.
     checksum: " ".repeat(8),
@@ -26,18 +34,19 @@ function header(directory: string, name: string, size: number, mtimeSeconds: num
     magic: "ustar\u000000",
     prefix: directory,
   };
-  for (const [field, offset] of Object.entries(AT)) block.set(encode(fields[field as keyof typeof AT]), offset);
+  for (const [field, text] of Object.entries(fields)) block.set(encode(text), AT[field as keyof typeof AT]);
+  block.set(sizeField(size), AT.size);
   const checksum = block.reduce((sum, byte) => sum + byte, 0);
   block.set(encode(`${octal(checksum, 6)}\0`), AT.checksum);
   return block;
 }
 
 /** `files` maps paths below `directory` to their content. */
-export function tar(directory: string, files: ReadonlyMap<string, string>, mtimeMs: number): Blob {
-  const members = [...files].flatMap(([name, text]) => {
-    const content = encode(text);
-    const padding = new Uint8Array((BLOCK - (content.length % BLOCK)) % BLOCK);
-    return [header(directory, name, content.length, Math.floor(mtimeMs / 1000)), content, padding];
+export function tar(directory: string, files: ReadonlyMap<string, string | Blob>, mtimeMs: number): Blob {
+  const members = [...files].flatMap(([name, data]) => {
+    const content = typeof data === "string" ? new Blob([data]) : data;
+    const padding = new Uint8Array((BLOCK - (content.size % BLOCK)) % BLOCK);
+    return [header(directory, name, content.size, Math.floor(mtimeMs / 1000)), content, padding];
   });
   return new Blob([...members, new Uint8Array(2 * BLOCK)]);
 }

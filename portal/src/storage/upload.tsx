@@ -26,7 +26,7 @@ async function startsWithReceived(path: string, file: File, signal: AbortSignal)
   return true;
 }
 
-async function send(path: string, file: File, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<void> {
+export async function sendImage(path: string, file: Blob, signal: AbortSignal, reportProgress: (bytes: number) => void): Promise<void> {
   let at = (await item<DiskView>(path, signal)).upload?.received_bytes ?? 0;
   while (at < file.size) {
     reportProgress(at);
@@ -83,7 +83,7 @@ export function UploadDialog({ disk, done, ...dialogProps }: Props) {
     const body = { name, upload: { format, bytes: file.size, sha256: sum }, ...(storage && { storage }) };
     const made = id ?? (await write({ method: "POST", path: "/v1/disks", body })).id ?? name;
     setId(made);
-    await send(`/v1/disks/${made}`, file, signal, (bytes) => setProgress({ step: catalog.storage.sent, bytes }));
+    await sendImage(`/v1/disks/${made}`, file, signal, (bytes) => setProgress({ step: catalog.storage.sent, bytes }));
     lastCompletedAction.set(dialogProps.title);
     done?.(made, format);
   };

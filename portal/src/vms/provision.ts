@@ -37,14 +37,14 @@ export interface Plan {
 /** The dry run of the plan's disk. Its name is irrelevant, because `provision` finds an unused one. */
 export const diskDryRun = ({ disk }: Plan): WriteRequest | null => disk && diskRequest("portal-dry-run", disk.body);
 
-const diskRequest = (name: string, body: object): WriteRequest => ({
+export const diskRequest = (name: string, body: object): WriteRequest => ({
   method: "POST",
   path: "/v1/disks",
   body: { ...body, name, with_vm: true },
 });
 
 /** Names the disk `VM-DEVICE`, as the CLI does. A detached disk may still have that name. */
-async function createDisk(vmName: string, { device, body }: NonNullable<Plan["disk"]>): Promise<Created> {
+export async function createDisk(vmName: string, { device, body }: NonNullable<Plan["disk"]>): Promise<Created> {
   for (let attempt = 1; ; attempt += 1) {
     const suffix = attempt === 1 ? `-${device}` : `-${device}-${attempt}`;
     const name =
@@ -79,7 +79,7 @@ async function rollBack(created: readonly Created[]): Promise<Created[]> {
   return remove(created);
 }
 
-async function fail(error: unknown, created: readonly Created[], isCertain: boolean): Promise<never> {
+export async function fail(error: unknown, created: readonly Created[], isCertain: boolean): Promise<never> {
   // After a lost response the write may have succeeded, and a rollback would take the disk from a working VM.
   const remaining = isCertain ? await rollBack(created) : created;
   throw remaining.length > 0 ? new PartialFailure(error as Error, remaining) : error;
