@@ -14,6 +14,7 @@ import "./styles/networks.css";
 import "./styles/clusters.css";
 import "./styles/admin.css";
 import "./styles/vms.css";
+import "./styles/transfer.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
 import { applySettings } from "./settings.ts";

@@ -11,7 +11,6 @@ import { PROGRAMS } from "./site.ts";
 
 const TABLE = "../docs/reference/portal-commands.md";
 const ROUTER = "src/portal.tsx";
-const MISSING = "Not in the portal";
 const EXEMPT = "Exempt";
 /** The page name of the masthead and the sign-in form, which have no route. */
 const SHELL = "any page";
@@ -102,7 +101,6 @@ test("each place in the command table is a route whose page uses the label", () 
   // `does` has the captions of the "CLI commands" popovers, which are no controls.
   const texts = textsOf({ ...en, does: {} });
   const problems = rows.flatMap(({ command, page, control, labels }) => {
-    if (page === MISSING) return [];
     if (page === EXEMPT) return control === "" ? [`${command}: the exemption has no reason`] : [];
     const source = pages.get(page);
     if (source === undefined) return [`${command}: ${page} is not a route`];

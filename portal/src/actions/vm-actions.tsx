@@ -10,9 +10,10 @@ import { useItem } from "../item.ts";
 import { MoveToClusterDialog } from "../clusters/choice.tsx";
 import { Dialog } from "../components/dialog.tsx";
 import type { VmRow, VmStatus } from "../rows.ts";
-import { useSeesSite } from "../session.ts";
+import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import { ExportVmDialog } from "../transfer/export-dialog.tsx";
 import { useCatalog, type Catalog } from "../i18n/index.ts";
 import { commandOf, isDestructive, type Availabilities, VM_ACTIONS, type VmAction, vmRequest } from "./actions.ts";
 import { CloneDialog } from "./clone.tsx";
@@ -21,7 +22,7 @@ import { type ActionItem, ActionMenuItems, ActionMenu, ActionButtons, actionItem
 import { MigrateDialog } from "./migrate.tsx";
 import { RunOnceDialog } from "./run-once.tsx";
 
-type DialogAction = VmAction | "move_to" | "run_once" | "clone" | "change_cluster";
+type DialogAction = VmAction | "move_to" | "run_once" | "clone" | "export" | "change_cluster";
 
 /** The most common actions, in button order. The others appear in the menu. */
 const PRIMARY_ACTIONS: readonly string[] = ["start", "resume", "screen", "console", "cancel_migration", "shut_down", "migrate"];
@@ -39,6 +40,7 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
   const catalog = useCatalog();
   const { value } = useItem<Availabilities<VmAction | "console" | "plug">>(`/v1/vms/${row.id}/actions`);
   const seesSite = useSeesSite();
+  const isSiteAdmin = useSession().purpose === "admin";
   const hasClusters = useSignal(site, (it) => it.clusters.size > 1);
   if (!value) return null;
   const choose = (action: VmAction) => (isDestructive(VM_ACTIONS[action]) ? setDialogFor(action) : runVmAction(action, row, catalog));
@@ -51,9 +53,16 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
   // Like a hot plug, these need the admin role on the VM's cluster.
   if (value.plug === "possible") {
     const clone = { id: "clone", text: catalog.actions.clone.open, choose: () => setDialogFor("clone") };
+    const exportVm = { id: "export", text: catalog.transfer.export.open, choose: () => setDialogFor("export") };
     const move = { id: "change_cluster", text: catalog.clusters.moveToCluster, choose: () => setDialogFor("change_cluster") };
     // Destructive actions stay last.
-    offers.splice(offers.findLastIndex(({ isLossy }) => !isLossy) + 1, 0, clone, ...(hasClusters ? [move] : []));
+    offers.splice(
+      offers.findLastIndex(({ isLossy }) => !isLossy) + 1,
+      0,
+      clone,
+      ...(isSiteAdmin ? [exportVm] : []),
+      ...(hasClusters ? [move] : []),
+    );
   }
   if (row.host !== null && value.start === "pointless") {
     const name = encodeURIComponent(row.name);
@@ -71,6 +80,7 @@ function VmDialog({ row, dialogFor, close }: { row: VmRow; dialogFor: DialogActi
   if (dialogFor === "move_to") return <MigrateDialog row={row} close={close} />;
   if (dialogFor === "run_once") return <RunOnceDialog row={row} close={close} />;
   if (dialogFor === "clone") return <CloneDialog row={row} close={close} />;
+  if (dialogFor === "export") return <ExportVmDialog row={row} close={close} />;
   if (dialogFor === "change_cluster") return <MoveToClusterDialog noun="vm" row={row} close={close} />;
   const submit = async () => {
     const written = await runAction(`vm/${row.id}`, actionLabel(dialogFor, row, catalog), vmRequest(row.id, dialogFor));

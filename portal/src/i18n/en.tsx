@@ -18,6 +18,7 @@ import { siteInEnglish } from "./site-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
+import { transferInEnglish } from "./transfer-en.ts";
 import { usersInEnglish } from "./users-en.ts";
 import { inventoryInEnglish } from "./inventory-en.ts";
 import { affinityInEnglish, poolsInEnglish } from "./workloads-en.ts";
@@ -365,6 +366,7 @@ export const en = {
   affinity: affinityInEnglish,
   pools: poolsInEnglish,
   inventory: inventoryInEnglish,
+  transfer: transferInEnglish,
   domains: domainsInEnglish,
   site: siteInEnglish,
   hostAdmin: hostAdminInEnglish,

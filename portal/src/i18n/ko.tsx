@@ -19,6 +19,7 @@ import { siteInKorean } from "./site-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
+import { transferInKorean } from "./transfer-ko.ts";
 import { usersInKorean } from "./users-ko.ts";
 import { inventoryInKorean } from "./inventory-ko.ts";
 import { affinityInKorean, poolsInKorean } from "./workloads-ko.ts";
@@ -338,6 +339,7 @@ export const ko: Catalog = {
   affinity: affinityInKorean,
   pools: poolsInKorean,
   inventory: inventoryInKorean,
+  transfer: transferInKorean,
   domains: domainsInKorean,
   site: siteInKorean,
   hostAdmin: hostAdminInKorean,

@@ -37,7 +37,7 @@ export const storageInEnglish = {
   format: "Format",
   uploadMeans: "Keep this dialog open. If the upload is interrupted, resume it from the disk’s menu with the same file.",
   otherFile: "This file does not match the interrupted upload. Select the original file.",
-  noImage: "Unsupported image format. Extract the file or convert it to qcow2 first. For an OVA, use “quorate import”.",
+  noImage: "Unsupported image format. Extract the file or convert it to qcow2 first. For an OVA, use “Import VM” on the VMs page.",
   checksum: "Computing checksum",
   sent: "Uploading",
   templates: "Templates",

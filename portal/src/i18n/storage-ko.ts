@@ -52,7 +52,8 @@ export const storageInKorean: typeof storageInEnglish = {
   format: "형식",
   uploadMeans: "이 창을 열어 두십시오. 업로드가 중단되면 디스크 메뉴에서 같은 파일로 재개하십시오.",
   otherFile: "중단된 업로드의 파일과 다릅니다. 원래 파일을 선택하십시오.",
-  noImage: "지원되지 않는 이미지 형식입니다. 먼저 압축을 풀거나 qcow2로 변환하십시오. OVA는 “quorate import”로 가져옵니다.",
+  noImage:
+    "지원되지 않는 이미지 형식입니다. 먼저 압축을 풀거나 qcow2로 변환하십시오. OVA는 가상 머신 페이지의 “가상 머신 가져오기”로 가져옵니다.",
   checksum: "체크섬 계산 중",
   sent: "업로드 중",
   templates: "템플릿",

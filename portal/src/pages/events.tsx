@@ -16,6 +16,7 @@ import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { VerifyLogButton } from "../transfer/verify-log.tsx";
 
 /** The batches that one click on "Search older events" loads. */
 const SEARCH_PAGE_SIZE = 10_000;
@@ -41,6 +42,7 @@ export function EventsPage() {
       <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>
       <Link href="/changes">{catalog.tasks.changes.title}</Link>
       <ExportLogButton />
+      <VerifyLogButton />
     </>
   );
   return (

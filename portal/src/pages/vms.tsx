@@ -19,6 +19,7 @@ import { useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import type { Site } from "../site.ts";
 import { site } from "../stream.ts";
+import { ImportVmButton } from "../transfer/import-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
 const SHOWN = 100;
@@ -66,7 +67,12 @@ export function VmsPage({ children }: { children?: ReactNode }) {
     () => matches && firstOf(rowsOf(vms, matches.ids), orderOf(sorting, { hosts, clusters }), SHOWN),
     [vms, hosts, clusters, matches, sorting],
   );
-  const create = <CreateButton />;
+  const create = (
+    <>
+      <CreateButton />
+      <ImportVmButton />
+    </>
+  );
   const [chosen, setChosen] = useState<ReadonlySet<string>>(NONE);
   const choose = useCallback((ids: readonly string[], isChosen: boolean) => {
     setChosen((before) => {

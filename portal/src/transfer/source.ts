@@ -1,0 +1,67 @@
+// The files that the user has selected for an import: an OVA, or a definition with its images.
+
+import { type Bytes, bytesOf } from "./bytes.ts";
+import { TransferError } from "./errors.ts";
+import { entriesFor, type ManifestEntry, readManifest, verify } from "./manifest.ts";
+import { hasTarMagic, type Member, tarMembers } from "./tar-reader.ts";
+
+const DEFINITION_MAX_BYTES = 4 << 20;
+const DEFINITION_NAME = /\.(ova|ovf|xml|conf|vmx|ya?ml|json)$/i;
+/** The namespace of the section in which `quorate vm export` saves the whole definition. */
+const NATIVE_NAMESPACE = "urn:quorate:ovf:1";
+
+export interface Source {
+  /** The selected file that has the definition. */
+  fileName: string;
+  definitionBase64: string;
+  isOvf: boolean;
+  /** A browser does not reveal the directory of a selected file, so only an archive has paths. */
+  isArchive: boolean;
+  members: readonly Member[];
+  /** Empty if the package has none. */
+  manifest: readonly ManifestEntry[];
+}
+
+/** The separators are those of Unix, of Windows, and of Proxmox VE's `STORAGE:VOLUME`. */
+export const baseName = (path: string) => path.split(/[/\\:]/).at(-1) ?? "";
+
+/** The tar of macOS adds a `._NAME` file with attributes before each member. */
+const isAttributes = (path: string) => baseName(path).startsWith("._");
+
+function base64Of(bytes: Bytes): string {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+}
+
+function definitionFile(files: readonly File[]): File {
+  const candidates = files.length === 1 ? files : files.filter(({ name }) => DEFINITION_NAME.test(name) && !isAttributes(name));
+  const [only, ...others] = candidates;
+  if (only && others.length === 0) return only;
+  throw new TransferError((texts) => (only ? texts.severalDefinitions(candidates.map(({ name }) => name).join(", ")) : texts.noDefinition));
+}
+
+export async function openSource(files: readonly File[], signal: AbortSignal): Promise<Source> {
+  const file = definitionFile(files);
+  const isArchive = /\.ova$/i.test(file.name) || (await hasTarMagic(file));
+  const all = isArchive ? await tarMembers(file, file.name) : files.map((it) => ({ path: it.name, content: it }));
+  const members = all.filter(({ path }) => !isAttributes(path));
+  const definition = isArchive ? members.find(({ path }) => /\.ovf$/i.test(path)) : { path: file.name, content: file };
+  if (!definition) throw new TransferError((texts) => texts.noEnvelope(file.name));
+  if (definition.content.size > DEFINITION_MAX_BYTES) throw new TransferError((texts) => texts.definitionTooLarge(definition.path));
+  const bytes = await bytesOf(definition.content);
+  const manifestFile = members.find(({ path }) => /\.mf$/i.test(path));
+  const manifest = manifestFile ? await readManifest(manifestFile.content) : [];
+  // Like the CLI, this accepts an edited envelope of another product, because editing is how users fix those.
+  if (new TextDecoder().decode(bytes).includes(NATIVE_NAMESPACE)) {
+    await verify(definition.content, entriesFor(manifest, "vm.ovf"), [], signal);
+  }
+  return { fileName: file.name, definitionBase64: base64Of(bytes), isOvf: /\.ovf$/i.test(definition.path), isArchive, members, manifest };
+}
+
+/** Returns the file that the definition calls `name`, unless there is none or more than one. */
+export function findMember({ members, isArchive }: Source, name: string): Member | undefined {
+  const wanted = isArchive ? name.replace(/^(\.\/)+/, "") : baseName(name);
+  const matches = members.filter(({ path }) => `/${path}`.endsWith(`/${wanted}`));
+  const exact = matches.filter(({ path }) => path === wanted);
+  const [only, ...others] = exact.length > 0 ? exact : matches;
+  return others.length === 0 ? only : undefined;
+}
