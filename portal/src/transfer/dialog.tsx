@@ -1,6 +1,6 @@
 // The dialog of a long operation that runs in the browser: its progress, its cancellation and its error.
 
-import { type ComponentProps, useEffect, useRef, useState } from "react";
+import { type ComponentProps, type ReactNode, useEffect, useRef, useState } from "react";
 import { ApiError, NetworkError } from "../api.ts";
 import { Dialog, STAY_OPEN } from "../components/dialog.tsx";
 import { RequestError } from "../components/request-error.tsx";
@@ -15,9 +15,11 @@ import type { Monitor, Progress } from "./progress.ts";
 interface Props extends Omit<ComponentProps<typeof Dialog>, "submit"> {
   /** May return `STAY_OPEN`. After a cancellation, it undoes its changes and throws. */
   run: (monitor: Monitor) => Promise<unknown>;
+  /** Why the form is not ready. An error of `run` replaces it, because that usually has the same cause. */
+  formError?: ReactNode;
 }
 
-export function TransferDialog({ run, close, children, ...dialogProps }: Props) {
+export function TransferDialog({ run, formError, close, children, ...dialogProps }: Props) {
   const [isRunning, setRunning] = useState(false);
   const [progress, report] = useState<Progress | null>(null);
   const [error, setError] = useState<Error | null>(null);
@@ -55,10 +57,10 @@ export function TransferDialog({ run, close, children, ...dialogProps }: Props) 
       <fieldset className="transfer" disabled={isRunning} onChange={() => setError(null)}>
         {children}
       </fieldset>
-      {(progress !== null || error !== null || leftovers.length > 0) && (
+      {(progress !== null || error !== null || Boolean(formError) || leftovers.length > 0) && (
         <div className="form-error transfer">
           {progress && <ProgressBar {...progress} />}
-          {error && <TransferErrorText error={error} />}
+          {error ? <TransferErrorText error={error} /> : formError}
           <Leftovers of={leftovers} change={setLeftovers} />
         </div>
       )}

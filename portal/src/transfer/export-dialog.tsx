@@ -48,6 +48,7 @@ export function ExportVmDialog({ row: { id, name }, close }: { row: VmRow; close
       does={texts.start}
       command={`quorate vm export ${shellQuote(name)} ${shellQuote(fileName)}`}
       isReady={ovf.isCurrent && !error}
+      formError={error && <TransferErrorText error={error} />}
       run={run}
       close={close}
     >
@@ -56,7 +57,6 @@ export function ExportVmDialog({ row: { id, name }, close }: { row: VmRow; close
       <Notices title={texts.omitted} of={ovf.value?.omitted.map((it) => capitalize(catalog.reason(it))) ?? []} />
       {snapshots.map((it) => isExportSnapshot(it.name) && <p key={it.name}>{texts.otherSnapshot(it.name)}</p>)}
       <p className="aside">{texts.limit}</p>
-      {error && <TransferErrorText error={error} />}
     </TransferDialog>
   );
 }

@@ -70,8 +70,14 @@ function ImportVmDialog({ close }: { close: () => void }) {
   // A file with several VMs has no preview until one is named. The networks of one VM are no valid keys for another.
   const asksForVm = draft.vm !== null || (preview.error !== null && !preview.value);
   const notices = preview.value ? noticesOf(preview.value, images.value ?? [], catalog) : [];
+  const formError = error && (
+    <>
+      <TransferErrorText error={error} />
+      {!draft.unique && error.message.includes("MAC address") && <p>{texts.macConflict}</p>}
+    </>
+  );
   return (
-    <TransferDialog title={texts.title} does={texts.start} isReady={plan !== null && !error} run={run} close={close}>
+    <TransferDialog title={texts.title} does={texts.start} isReady={plan !== null && !error} formError={formError} run={run} close={close}>
       <FileField label={texts.files} help={texts.filesHelp} isMultiple change={selectFiles} />
       {source && (
         <>
@@ -101,12 +107,6 @@ function ImportVmDialog({ close }: { close: () => void }) {
           <Checkbox label={texts.virtio} means={texts.virtioHelp} value={draft.virtio} change={(virtio) => change({ virtio })} />
           {preview.value && <Summary definition={preview.value.definition} notices={notices} />}
         </>
-      )}
-      {error && (
-        <div className="form-error">
-          <TransferErrorText error={error} />
-          {!draft.unique && error.message.includes("MAC address") && <p>{texts.macConflict}</p>}
-        </div>
       )}
     </TransferDialog>
   );
