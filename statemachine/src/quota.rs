@@ -93,6 +93,20 @@ fn snapshot_bytes(state: &State, pending: &Pending<'_>, id: VmId, vm: &Vm) -> u6
     manual + existing.max(scheduled.iter().rev().take(keep).sum())
 }
 
+/// A pool reserves the VMs that it has yet to create, so that the quota never has to reject one.
+fn add_missing_pool_vms(state: &State, usage: &mut QuotaUsage) {
+    let mut members: BTreeMap<&str, u64> = BTreeMap::new();
+    state.pool_members.values().for_each(|member| *members.entry(&member.pool).or_default() += 1);
+    for (name, pool) in state.pools.iter() {
+        let Some(spec) = state.templates.get(&pool.template).map(|template| &template.spec) else { continue };
+        let missing = u64::from(pool.size).saturating_sub(members.get(name.as_str()).copied().unwrap_or(0));
+        let bytes: u64 = own_disks_of(spec).map(|disk| top_bytes(state, disk)).sum();
+        usage.vcpus += missing * u64::from(spec.vcpus);
+        usage.memory_mib += missing * spec.memory_mib;
+        usage.storage_bytes = usage.storage_bytes.saturating_add(missing.saturating_mul(bytes));
+    }
+}
+
 /// The usage of the given clusters. It takes one pass over the site's VMs and disks.
 pub fn usage(state: &State, clusters: impl IntoIterator<Item = ClusterId>) -> BTreeMap<ClusterId, QuotaUsage> {
     let mut all: BTreeMap<_, _> = clusters.into_iter().map(|cluster| (cluster, QuotaUsage::default())).collect();
@@ -107,6 +121,9 @@ pub fn usage(state: &State, clusters: impl IntoIterator<Item = ClusterId>) -> BT
         usage.vcpus += specs().map(|spec| u64::from(spec.vcpus)).max().unwrap_or(0);
         usage.memory_mib += specs().map(|spec| spec.memory_mib).max().unwrap_or(0);
         usage.storage_bytes = usage.storage_bytes.saturating_add(snapshot_bytes(state, &pending, *id, vm));
+    }
+    if let Some(usage) = state.default_cluster().and_then(|cluster| all.get_mut(&cluster)) {
+        add_missing_pool_vms(state, usage);
     }
     for (disk, cluster) in state.disk_clusters.iter() {
         if let Some(usage) = all.get_mut(cluster) {

@@ -52,6 +52,7 @@ fn can_raise_usage(event: &Event) -> bool {
             | Event::VmSpecChanged(_)
             | Event::VmClusterChanged(_)
             | Event::JobOrdered(_)
+            | Event::PoolDefined(_)
             | Event::SnapshotScheduleChanged(_)
     )
 }

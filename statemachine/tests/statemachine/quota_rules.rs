@@ -6,7 +6,7 @@ use statemachine::ids::HostId;
 use statemachine::quota::{self, Quota, QuotaUsage};
 use statemachine::rejection::Rejection;
 use statemachine::state::{RunStrategy, Scope, UserRole};
-use statemachine::storage::{GIB, MIB, SnapshotSchedule};
+use statemachine::storage::{GIB, MIB, SnapshotSchedule, VmPool};
 
 use crate::cluster::Cluster;
 use crate::escalation::site::{
@@ -98,6 +98,33 @@ fn a_schedule_reserves_its_snapshots_and_keeps_running_at_the_limit() {
         let newest_ms = site.state().snapshots_of(vm).last().unwrap().1.at_ms;
         assert!(site.cluster.clock_ms - newest_ms < 60_000);
     }
+}
+
+#[test]
+fn a_pool_reserves_the_vms_that_it_will_create() {
+    let (mut site, root) = (Site::new(), Actor::Root(HostId(1)));
+    let usage = |site: &Site| quota::usage(&site.state(), [DEFAULT])[&DEFAULT];
+    let (before, pool) = (usage(&site), *site.state().pools.get("lab").unwrap());
+    let grow = |more: u32| -> Command {
+        StorageCommand::PoolSet { name: "lab".to_owned(), pool: VmPool { size: pool.size + more, ..pool } }.into()
+    };
+    let full = QuotaUsage {
+        vcpus: before.vcpus + 3,
+        memory_mib: before.memory_mib + 3 * 64,
+        storage_bytes: before.storage_bytes + 3 * MIB,
+    };
+    for (quota, resource) in [
+        (Quota { vcpus: Some(full.vcpus), ..Quota::default() }, "vCPU"),
+        (Quota { memory_mib: Some(full.memory_mib), ..Quota::default() }, "memory"),
+        (storage_quota(full.storage_bytes), "storage"),
+    ] {
+        site.set_up(InventoryCommand::QuotaSet { cluster: DEFAULT, quota }.into());
+        assert_exceeds(&mut site, &root, grow(4), resource);
+    }
+    site.cluster.submit(root, HostId(1), grow(3)).unwrap();
+    assert_eq!((site.state().members_of("lab").count(), usage(&site)), (2, full));
+    site.set_up(grow(3));
+    assert_eq!((site.state().members_of("lab").count(), usage(&site)), (5, full));
 }
 
 #[test]
