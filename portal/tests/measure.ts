@@ -1,7 +1,8 @@
-// measure PROGRAMS VMS TABS HOSTS: benchmarks a large site in a browser. Prints the cost of the first page load, the search latency,
+// measure PROGRAMS VMS TABS HOSTS: benchmarks a large site in a browser. Prints the cost of the first page load, the search latencies,
 // and the effect of many open tabs on commit latency.
 
 import { rmSync } from "node:fs";
+import type { RequestOptions } from "node:https";
 import { join } from "node:path";
 import type { Page } from "playwright-core";
 import { launch, visit } from "./browser.ts";
@@ -14,6 +15,8 @@ const HOSTS = Number(process.argv[4] ?? 500);
 const HOSTS_UP = 7;
 const CLIENTS = 8;
 const COMMITS = 400;
+const ROUNDS = 9;
+const SEARCHES = ["name=machine-1* and status=down and tag=prod", "name=*", "memory>1GiB or host=n1", "not name=*7*", "19999"];
 
 const site = await Site.create();
 const browser = await launch();
@@ -38,7 +41,11 @@ try {
   let next = 0;
   await Promise.all(
     Array.from({ length: CLIENTS }, async () => {
-      while (next < VMS) await create(`machine-${(next += 1)}`);
+      while (next < VMS) {
+        const number = (next += 1);
+        await create(`machine-${number}`);
+        if (number % 10 === 0) await post(`/v1/vms/machine-${number}/metadata`, token, { add_tags: ["prod"] }, "PATCH");
+      }
     }),
   );
   console.log(`${VMS} VMs`);
@@ -48,13 +55,29 @@ try {
     await context.request.post(`${site.first.url}/v1/session`, { data: { secret: token } });
     return page;
   };
+  for (const search of SEARCHES) {
+    const path = `/v1/search/vms?search=${encodeURIComponent(search)}`;
+    const { items } = (await site.first.request("GET", path, {}, bearer(token))) as unknown as { items: unknown[] };
+    const times = await repeat(() => timed(() => site.first.request("GET", path, {}, bearer(token))));
+    console.log(`API search "${search}", ${items.length} matches: ${times}`);
+  }
+
+  const open = async (page: Page) => {
+    await page.goto(`${site.first.url}/vms`, { waitUntil: "commit" });
+    // A role locator would compute the accessible name of every link in each poll, in the page that is being measured.
+    await page.locator('a[href="/vms/machine-1"]').first().waitFor();
+  };
+  const firstVisit = async () => {
+    const page = await signIn();
+    const took = await timed(() => open(page));
+    await page.context().close();
+    return took;
+  };
+  console.log(`first page, with an empty cache: ${await repeat(firstVisit)}`);
   const page = await signIn();
   const bytes = await bytesOf(page);
-  const opened = performance.now();
-  await page.goto(`${site.first.url}/vms`);
-  await page.getByRole("link", { name: "machine-1", exact: true }).waitFor();
-  console.log(`first page: ${ms(performance.now() - opened)}, ${mib(bytes())} on the wire`);
-  console.log(`memory of the tab: ${mib(await heapOf(page))}`);
+  await open(page);
+  console.log(`on the wire: ${mib(bytes())}; memory of the tab: ${mib(await heapOf(page))}`);
 
   const last = `machine-${VMS}`;
   const typed = performance.now();
@@ -70,10 +93,8 @@ try {
 
   const baseline = await commits(token);
   // Open the tabs sequentially, because the browser shares the CPUs with the hosts.
-  for (let open = 0; open < TABS; open += 1) {
-    const tab = await page.context().newPage();
-    await tab.goto(`${site.first.url}/vms`);
-    await tab.locator('a[href="/vms/machine-1"]').first().waitFor();
+  for (let tabs = 0; tabs < TABS; tabs += 1) {
+    await open(await page.context().newPage());
   }
   const loaded = await commits(token);
   console.log(`commits, p50 and p99: ${baseline.map(ms).join(" and ")}; with ${TABS} open pages ${loaded.map(ms).join(" and ")}`);
@@ -94,8 +115,26 @@ async function commits(token: string): Promise<number[]> {
   return [0.5, 0.99].map((part) => latencies[Math.floor(latencies.length * part)] ?? 0);
 }
 
+function bearer(token: string): RequestOptions {
+  return { headers: { authorization: `Bearer ${token}` } };
+}
+
+async function timed(action: () => Promise<unknown>): Promise<number> {
+  const started = performance.now();
+  await action();
+  return performance.now() - started;
+}
+
+/** Returns the median and the range of the measurements. */
+async function repeat(measure: () => Promise<number>): Promise<string> {
+  const times: number[] = [];
+  for (let round = 0; round < ROUNDS; round += 1) times.push(await measure());
+  times.sort((a, b) => a - b);
+  return `${ms(times[ROUNDS >> 1] ?? 0)} (${ms(Math.min(...times))} to ${ms(Math.max(...times))})`;
+}
+
 async function post(path: string, token: string, body: object, method = "POST"): Promise<void> {
-  const { detail } = await site.first.request(method, path, body, { headers: { authorization: `Bearer ${token}` } });
+  const { detail } = await site.first.request(method, path, body, bearer(token));
   if (detail !== undefined) throw new Error(`${path}: ${detail}`);
 }
 
