@@ -156,6 +156,7 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
             json!({"plug": {"disks": [{"id": "d", "path": format!("disk:{}", before[1][1]["id"].as_str().unwrap())}]}}),
         ),
         ("patch", "/v1/vms/ann".to_owned(), json!({"spec": {"cdroms": [path.join("any")]}})),
+        ("post", "/v1/vms/ann/run-once".to_owned(), json!({"cdroms": [format!("disk:{disk}")]})),
         ("patch", "/v1/vms/ann".to_owned(), json!({"spec": {"smbios": {"uuid": vm}}})),
         ("put", "/v1/vms/ann/cluster".to_owned(), json!({"cluster": cluster.to_string()})),
         (
@@ -191,12 +192,14 @@ async fn a_tenant_neither_sees_nor_changes_the_other_through_any_route() {
         let (other_path, other_body) = (unused(&path), unused(&body.to_string()).parse().unwrap());
         if (&other_path, &other_body) != (&path, &body) && body["spec"]["smbios"].is_null() {
             let (_, expected) = site.call(&ann, &method, &other_path, &other_body).await;
-            if unused(&response["detail"].to_string()) != expected["detail"].to_string() {
+            if response["detail"].as_str().map(unused).as_deref() != expected["detail"].as_str() {
                 revealing.push(format!("{method} {path} {body}: {response}, but for an unused ID {expected}"));
             }
         }
     }
     assert_eq!(revealing, [""; 0]);
+    let (_, response) = site.call(&ann, "post", "/v1/vms/ann/start", &json!({"host": "h1"})).await;
+    assert_eq!(response["detail"], "host h1 does not exist; see `quorate host list`");
     assert_eq!(seen_by_canary().await, before);
 
     let mut rows = site.rows(&ann).await;

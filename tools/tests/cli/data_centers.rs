@@ -56,11 +56,15 @@ fn a_tenant_creates_vms_only_from_what_they_were_granted() {
     let host = site_with_template(&dir);
     host.ok("cluster create lab --isolated");
     let ann = user_options(&dir, &host, "ann", "admin --cluster lab");
-    for (line, denial, grant) in [
-        ("vm create own --size 16MiB --firmware uefi --memory 64MiB --storage one", "storage domain", "--storage one"),
-        ("vm create thin --template base", "template", "--template base"),
+    for (line, object, grant) in [
+        (
+            "vm create own --size 16MiB --firmware uefi --memory 64MiB --storage one",
+            "storage domain one",
+            "--storage one",
+        ),
+        ("vm create thin --template base", "template base", "--template base"),
     ] {
-        host.rejects(&format!("{ann} {line}"), &format!("the role operator on the {denial}"));
+        host.rejects(&format!("{ann} {line}"), &format!("{object} does not exist"));
         host.ok(&format!("role grant operator --user ann {grant}"));
         host.ok(&format!("{ann} {line}"));
     }

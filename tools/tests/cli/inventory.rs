@@ -63,13 +63,14 @@ fn a_tenant_works_in_their_cluster_and_does_not_see_the_other() {
     host.ok("cluster create lab");
     host.ok("quota set lab --storage 40MiB");
     let ann = user_options(&dir, &host, "ann", "admin --cluster lab");
+    host.when_idle("disk create own-root --size 1MiB");
     host.ok(&format!("{ann} vm create own --size 16MiB {SMALL} --tag Prod,eu"));
     host.ok(&format!("{ann} vm create thin --template base"));
     host.rejects(&format!("{ann} vm create large --size 16MiB {SMALL}"), "32 MiB in use, 16 MiB more requested");
     host.rejects(&format!("{ann} vm clone own copy"), "storage quota");
     assert_eq!(found(&host, "vm list cluster=lab"), ["own", "thin"]);
     assert_eq!(found(&host, &format!("{ann} vm list name=* or cluster=finance")), ["own", "thin"]);
-    assert_eq!(found(&host, &format!("{ann} disk list")), ["own-root", "thin-root"]);
+    assert_eq!(found(&host, &format!("{ann} disk list")), ["own-root-2", "thin-root"]);
     assert_eq!(found(&host, &format!("{ann} cluster list")), ["lab"]);
     for line in ["vm set own --cluster finance", "vm clone own out --cluster finance"] {
         host.rejects(&format!("{ann} {line}"), "cluster finance does not exist");

@@ -45,13 +45,15 @@ pub fn document() -> Value {
     let mut document = serde_json::to_value(operations().into_openapi()).expect("a description is JSON");
     name_operations(&mut document["paths"]);
     let paths = document["paths"].as_object().into_iter().flat_map(|paths| paths.values());
-    let (mut in_responses, mut written) = (BTreeSet::new(), BTreeSet::new());
+    // An import preview contains a request, whose schemas stay closed. Listing it as known ends the search there.
+    let (mut in_responses, mut written) = (BTreeSet::from(["VmCreate".to_owned()]), BTreeSet::new());
     for (_, operation) in paths.flat_map(operations_of) {
         collect_schemas(&operation["responses"], &document, &mut in_responses);
         if is_write(operation) {
             written.extend(operation.pointer(BODY).and_then(Value::as_str).map(str::to_owned));
         }
     }
+    in_responses.remove("VmCreate");
     let schemas = document["components"]["schemas"].as_object_mut().expect("there are schemas");
     schemas
         .iter_mut()

@@ -13,7 +13,7 @@ use hostd_api::write::WriteAnswer;
 use statemachine::command::{Command, DiskOrigin, InventoryCommand, NewDisk, NewObject, StorageCommand};
 use statemachine::rejection::Noun;
 use statemachine::state::{Roles, UserRole};
-use statemachine::storage::{DiskContent, DiskId, DomainId, StoredDisk};
+use statemachine::storage::{DISK_PREFIX, DiskContent, DiskId, DomainId, StoredDisk};
 use statemachine::{Seq, State};
 
 use super::domains::problem;
@@ -66,6 +66,23 @@ impl Writer {
     async fn disk(&self, name: &str) -> Result<DiskId, Problem> {
         let sees = |roles: &Roles, state: &State, id| DiskFilter::for_roles(roles.clone(), state).shows(state, id);
         self.visible(|state| find::disk(state, name), sees, || find::missing(Noun::Disk, name)).await
+    }
+
+    /// Runs a write whose definition has these `paths`. If it is denied, a disk among them that the caller does not
+    /// see is reported as missing. A check in advance would reject the disks that a VM already has.
+    pub(super) async fn hiding_disks<T>(
+        &self,
+        paths: Vec<String>,
+        write: impl Future<Output = Result<T, Problem>>,
+    ) -> Result<T, Problem> {
+        let result = write.await;
+        let fold = self.host.member.fold();
+        if result.as_ref().is_err_and(|problem| problem.status == 403) && self.tenant_roles(&fold.state).is_some() {
+            for name in paths.iter().filter_map(|path| path.strip_prefix(DISK_PREFIX)) {
+                self.disk(name).await?;
+            }
+        }
+        result
     }
 }
 

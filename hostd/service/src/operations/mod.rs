@@ -97,6 +97,12 @@ impl Writer {
         self.visible(|state| find::vm(state, name), Roles::sees, || find::no_vm(name)).await
     }
 
+    /// The roles of a user of an isolated cluster who has no role on the site.
+    fn tenant_roles(&self, state: &State) -> Option<Roles> {
+        // On a route of one VM, the caller has the role on that VM.
+        self.caller.on(state, Scope::Site).narrow_roles(state).filter(|roles| roles.is_tenant(state))
+    }
+
     /// Like [`Writer::named`], but to a user of an isolated cluster an object that they do not see is `missing`. The
     /// state machine would deny the command, and that denial would confirm the name or ID.
     async fn visible<T: Copy>(
@@ -106,8 +112,7 @@ impl Writer {
         missing: impl Fn() -> Rejection,
     ) -> Result<T, Problem> {
         let find_visible = |state: &State| {
-            let tenant = self.caller.narrow_roles(state).filter(|roles| roles.is_tenant(state));
-            let Some(roles) = tenant else { return find(state) };
+            let Some(roles) = self.tenant_roles(state) else { return find(state) };
             find(state).ok().filter(|found| sees(&roles, state, *found)).ok_or_else(&missing)
         };
         self.named(find_visible).await

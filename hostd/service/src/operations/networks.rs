@@ -16,10 +16,16 @@ use statemachine::{Rejection, State};
 use super::{FilteredReader, Reader, Writer, physical_networks};
 
 pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<NetworkView>, Problem> {
-    list_for_vm_admins(reader, query, NetworkView::all, |state, roles, network| {
+    let is_granted = |state: &State, roles: &Roles, network: &NetworkView| {
         roles.on(state, Scope::Network(NetworkKey::of(&network.name))).is_some()
-    })
-    .await
+    };
+    let mut list = list_for_vm_admins(reader, query, NetworkView::all, is_granted).await?;
+    let state = &reader.host.member.fold().state;
+    // A problem names the hosts of all clusters.
+    if reader.caller.narrow_roles(state).is_some_and(|roles| roles.is_tenant(state)) {
+        list.items.iter_mut().for_each(|network| network.problems.clear());
+    }
+    Ok(list)
 }
 
 /// A list that the admin of a cluster may read too, because NICs refer to its items. `is_granted` selects the items for

@@ -69,7 +69,7 @@ pub async fn clone(
     }
     let VmClone { name, from, full, storage, spec } = body;
     let (from, domain) = (original(writer, &from).await?, writer.domain_if_named(storage.as_deref()).await?);
-    let change = Box::new(spec.into());
+    let (paths, change) = (super::vms::paths_of(&spec).collect(), Box::new(spec.into()));
     let cluster = match cluster {
         Some(name) => Some(writer.cluster(name).await?),
         None => None,
@@ -83,7 +83,7 @@ pub async fn clone(
         (None, Some(cluster)) => InventoryCommand::VmClone { cluster, name, from, full, domain, change }.into(),
         (None, None) => StorageCommand::VmClone { name, from, full, domain, change }.into(),
     };
-    writer.write(command).await
+    writer.hiding_disks(paths, writer.write(command)).await
 }
 
 /// A user without a role on the site sees only the pools and the VMs that they have a role on.

@@ -108,11 +108,11 @@ fn describe(image: &Image) -> ImportImage {
 }
 
 pub async fn package(requester: &Requester, name: &str) -> Result<OvfPackage, Problem> {
+    // A role on the VM does not allow downloading its disks.
+    requester.caller.on(&requester.host.member.fold().state, Scope::Site).require(Right::Administer)?;
     let fold = requester.host.member.read_linearizable().await?;
     let state = &fold.state;
     let (id, vm) = requester.caller.vm(state, name)?;
-    // A role on the VM does not allow downloading its disks.
-    requester.caller.on(state, Scope::Site).require(Right::Administer)?;
     let vm = VmView::of(state, id, vm);
     let contents = Contents::of(&vm);
     let sizes_of = |disk: &ExportedDisk<'_>| {

@@ -2,22 +2,35 @@
 
 use std::sync::Arc;
 
-use hostd_api::Problem;
 use hostd_api::action::VmActions;
 use hostd_api::inventory::{ChosenId, VmMetadataPatch};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
+use hostd_api::spec::VmSpecBody;
 use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmStop, VmView, WhyView};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteAnswer;
+use hostd_api::{Problem, find};
 use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
-use statemachine::{Fold, HostId, Seq, VmId};
+use statemachine::rejection::Noun;
+use statemachine::state::Roles;
+use statemachine::{Fold, HostId, Seq, State, VmId};
 
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
 use crate::cluster::Cluster;
 use crate::placing;
 
 pub async fn create(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
+    writer.hiding_disks(paths_of(&body.spec).collect(), define(writer, body, id)).await
+}
+
+/// The files and disks that a definition names.
+pub(super) fn paths_of(spec: &VmSpecBody) -> impl Iterator<Item = String> {
+    let disks = spec.disks.iter().flatten().map(|disk| &disk.path);
+    disks.chain(spec.cdroms.iter().flatten()).chain(&spec.uefi_variables).cloned()
+}
+
+async fn define(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
     let VmCreate { name, cluster, run_strategy, spec, scheduling } = body;
     image_check::check(writer, spec.disks.iter().flatten()).await?;
     let spec = spec.into_spec();
@@ -33,7 +46,13 @@ pub async fn create(writer: &Writer, body: VmCreate, id: Option<ChosenId>) -> Re
     writer.write(Command::VmSchedule { subject, scheduling: scheduling.into() }).await
 }
 
-pub async fn change(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<WriteAnswer, Problem> {
+pub async fn change(writer: &Writer, name: &str, patch: VmPatch) -> Result<WriteAnswer, Problem> {
+    let plugged = patch.plug.iter().flat_map(|plug| &plug.disks).map(|disk| disk.path.clone());
+    let paths = patch.spec.iter().flat_map(paths_of).chain(plugged).collect();
+    writer.hiding_disks(paths, apply(writer, name, patch)).await
+}
+
+async fn apply(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<WriteAnswer, Problem> {
     let vm = writer.vm(name).await?;
     let all = patch.spec.iter().flat_map(|spec| spec.disks.iter().flatten());
     image_check::check(writer, all.chain(patch.plug.iter().flat_map(|plug| &plug.disks))).await?;
@@ -46,27 +65,32 @@ pub async fn change(writer: &Writer, name: &str, mut patch: VmPatch) -> Result<W
 
 /// Starts a VM, on `host` if it is given.
 pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
-    let (vm, host) = (writer.vm(name).await?, chosen(writer, host).await?);
+    let (vm, host) = vm_and_host(writer, name, host).await?;
     writer.write(Command::VmStart { vm, host }).await
 }
 
 /// Starts a stopped VM with a boot order or CD-ROM images for this run only.
 pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnce) -> Result<WriteAnswer, Problem> {
-    let (vm, host) = (writer.vm(name).await?, chosen(writer, body.host.as_deref()).await?);
-    writer.write(Command::VmRunOnce { vm, host, settings: body.into_settings(), objections: Vec::new() }).await
+    let (vm, host) = vm_and_host(writer, name, body.host.as_deref()).await?;
+    let paths = body.cdroms.clone().unwrap_or_default();
+    let command = Command::VmRunOnce { vm, host, settings: body.into_settings(), objections: Vec::new() };
+    writer.hiding_disks(paths, writer.write(command)).await
 }
 
 /// Live-migrates a VM, to `host` if it is given.
 pub async fn migrate(writer: &Writer, name: &str, host: Option<&str>) -> Result<WriteAnswer, Problem> {
-    let (vm, host) = (writer.vm(name).await?, chosen(writer, host).await?);
+    let (vm, host) = vm_and_host(writer, name, host).await?;
     built_in_domain::migrate(writer, vm, host).await
 }
 
-async fn chosen(writer: &Writer, host: Option<&str>) -> Result<Option<HostId>, Problem> {
-    match host {
-        Some(host) => writer.host(host).await.map(Some),
-        None => Ok(None),
-    }
+async fn vm_and_host(writer: &Writer, name: &str, host: Option<&str>) -> Result<(VmId, Option<HostId>), Problem> {
+    let vm = writer.vm(name).await?;
+    let Some(host) = host else { return Ok((vm, None)) };
+    let is_in_cluster = |_: &Roles, state: &State, id| {
+        state.hosts.get(&id).map(|host| host.cluster) == state.vms.get(&vm).map(|vm| vm.cluster)
+    };
+    let missing = || hostd_api::storage::find::missing(Noun::Host, host);
+    Ok((vm, Some(writer.visible(|state| find::host(state, host), is_in_cluster, missing).await?)))
 }
 
 /// The VMs that the caller has a role on, and that match the search.

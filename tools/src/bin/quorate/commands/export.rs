@@ -9,8 +9,10 @@ use std::path::Path;
 use std::process::Command;
 
 use hostd_api::storage::{ContentQuery, SnapshotCreate};
+use hostd_api::transfer::OvfPackage;
 use ring::digest;
 use statemachine::storage::StoredDisk;
+use tools::client::ClientError;
 use vmtransfer::export::{Contents, DiskSizes, VARIABLES_FILE};
 
 use super::{Context, checksum, download, job, snapshot};
@@ -33,6 +35,11 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
     })?;
     let (vm, moment) =
         (context.client.vm(name, None).await?.item, format!("{SNAPSHOT_PREFIX}{}", jiff::Timestamp::now().as_second()));
+    // A user who may take the snapshot may still not download it. Hosts of earlier releases lack this route.
+    match context.client.get::<OvfPackage>(&["v1", "vms", name, "ovf"], &()).await {
+        Err(ClientError::Problem(problem)) if problem.status == 403 => return Err(ClientError::Problem(problem).into()),
+        _ => {}
+    }
     let is_of_export = |name: &&str| name.strip_prefix(SNAPSHOT_PREFIX).is_some_and(|time| time.parse::<u64>().is_ok());
     for other in snapshot::list(context, name).await?.item.snapshots.iter().map(|it| &*it.name).filter(is_of_export) {
         output::warn(&format!(

@@ -2,7 +2,9 @@
 
 use hostd_api::storage::{OriginalBody, VmClone};
 use hostd_api::vm::VmCreate;
+use serde_json::json;
 use statemachine::state::MachineType;
+use tools::client::ClientError;
 
 use super::Context;
 use crate::args::{Firmware, MachineArgs, OriginArgs};
@@ -22,10 +24,17 @@ pub(super) fn check_options(args: &MachineArgs) -> Result<(), Failure> {
     }
 }
 
-/// False if the user may not read the site's status, because every site accepts version 1.
+/// False if that cannot be determined, because every site accepts version 1.
 pub(super) async fn site_has_version_2(context: &Context) -> bool {
-    let member = context.client.status().await.ok().and_then(|status| status.member);
-    member.is_some_and(|member| member.feature_level >= MachineType::VERSION_2_LEVEL)
+    match context.client.status().await {
+        Ok(status) => status.member.is_some_and(|member| member.feature_level >= MachineType::VERSION_2_LEVEL),
+        // The admin of a cluster may not read the status, but may try the smallest VM of that version.
+        Err(ClientError::Problem(problem)) if problem.status == 403 => {
+            let spec = json!({"machine": with_firmware(Firmware::Bios, true), "memory_mib": 64, "cdroms": [""]});
+            context.client.check_post(&["v1", "vms"], &json!({"name": "quorate-dry-run", "spec": spec})).await.is_ok()
+        }
+        Err(_) => false,
+    }
 }
 
 /// The machine type to request for a new VM. `body` has the type from `--machine` or a definition file, if any.

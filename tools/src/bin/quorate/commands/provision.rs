@@ -154,10 +154,7 @@ pub async fn with_disks(
     let made = async {
         for (device, new) in body.spec.disks.iter_mut().flatten().zip(&disks) {
             let create = DiskCreate { name: disk_name(&device.id), with_vm: true, ..new.body.clone() };
-            let response = match &new.file {
-                Some(file) => file.announce(context, create).await?,
-                None => disk::create(context, &create).await?,
-            };
+            let response = create_disk(context, create, new.file.as_ref()).await?;
             device.path = format!("{DISK_PREFIX}{}", response.id.as_deref().unwrap_or_default());
             announced.push(response);
         }
@@ -194,6 +191,25 @@ pub async fn with_disks(
         roll_back(context, vm, &announced).await;
     }
     made
+}
+
+/// Disk names are unique in the site. If a disk that the user does not see has the name, a number is appended.
+async fn create_disk(context: &Context, body: DiskCreate, file: Option<&ImageFile>) -> Result<WriteAnswer, Failure> {
+    let stem: String = body.name.chars().take(names::VM_MAX - 3).collect();
+    let (mut body, mut numbers) = (body, 2..100);
+    loop {
+        let result = match file {
+            Some(file) => file.announce(context, body.clone()).await,
+            None => disk::create(context, &body).await,
+        };
+        let is_taken = matches!(&result, Err(Failure::Client(ClientError::Problem(it))) if it.code() == "name-taken");
+        match numbers.next() {
+            Some(number) if is_taken && disk::find(context, &body.name).await?.is_none() => {
+                body.name = format!("{stem}-{number}");
+            }
+            _ => return result,
+        }
+    }
 }
 
 /// The id of the disk `name` if an interrupted run has uploaded all of `file` to it, and no VM has it yet.
