@@ -4,8 +4,10 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
 import { closeSync, mkdtempSync, openSync, readFileSync, readSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { gzipSync } from "node:zlib";
 import { transferInEnglish } from "../src/i18n/transfer-en.ts";
@@ -13,8 +15,9 @@ import { header } from "../src/site-settings/tar.ts";
 import { TransferError } from "../src/transfer/errors.ts";
 import { type ImportImage, planImage } from "../src/transfer/images.ts";
 import { readManifest, verify } from "../src/transfer/manifest.ts";
-import type { Source } from "../src/transfer/source.ts";
+import { openSource, type Source } from "../src/transfer/source.ts";
 import { tarMembers } from "../src/transfer/tar-reader.ts";
+import { GRAIN_BYTES, streamOptimizedVmdk } from "../src/transfer/vmdk.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "quorate-transfer-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -97,12 +100,16 @@ test("manifests are verified in the spellings of VMware, VirtualBox, OpenSSL and
 });
 
 /** Returns the file, format, size and notices of the first image, or why it cannot be imported. */
-async function planned(files: Record<string, Buffer | string>, ...images: Partial<ImportImage>[]): Promise<string> {
+function planned(files: Record<string, Buffer | string>, ...images: Partial<ImportImage>[]): Promise<string> {
   const members = Object.entries(files).map(([path, data]) => ({ path, content: blobOf(data) }));
-  const source: Source = { fileName: "", definitionBase64: "", isOvf: false, isArchive: false, members, manifest: [] };
+  const source: Source = { fileName: "", definitionBase64: "", isOvf: false, isArchive: false, members, manifest: [], hasManifest: false };
+  return plannedFrom(source, images);
+}
+
+async function plannedFrom(source: Source, images: Partial<ImportImage>[], selection?: File): Promise<string> {
   const flags = { gzip: false, chunked: false, encrypted: false, has_backing: false };
   const all = images.map((it) => ({ location: "there", file: null, format: null, empty_bytes: null, ...flags, ...it }));
-  const plan = await planImage(source, all[0] ?? assert.fail(), all);
+  const plan = await planImage(source, all[0] ?? assert.fail(), all, selection);
   if (!("file" in plan)) return "error" in plan ? textOf(plan.error) : "empty";
   const { name, format, isGzip, content, notices } = plan.file;
   return [name, format, isGzip ? "gzip" : content.size, ...notices.map((text) => text(transferInEnglish.messages))].join(" ");
@@ -135,4 +142,46 @@ test("a flat VMDK and chunks are assembled only if they are complete", async () 
   const chunked = { file: "a", chunked: true };
   assert.equal(await planned({ "a.000000000": "12", "a.000000001": "3" }, chunked), "a raw 3");
   assert.match(await planned({ "a.000000000": "12", "a.000000002": "3" }, chunked), /^a.000000001 is not among the files/);
+});
+
+/** Node.js 18 has no global `File`. */
+const fileOf = (name: string, data: Buffer | string) => Object.assign(blobOf(data), { name }) as File;
+function sourceOf(files: Record<string, Buffer | string>): Promise<Source> {
+  const selected = Object.entries(files).map(([name, data]) => fileOf(name, data));
+  return openSource(selected, new AbortController().signal);
+}
+
+test("two descriptors of the same name do not share one flat extent", async () => {
+  sh("qemu-img create -q -f vmdk -o subformat=monolithicFlat vm.vmdk 1M");
+  const [descriptor, flat] = [fileOf("vm.vmdk", contentOf("vm.vmdk")), contentOf("vm-flat.vmdk")];
+  const source = await sourceOf({ "vm.vmx": "", "vm-flat.vmdk": flat });
+  const images = [{ file: "/vmfs/volumes/second/vm/vm.vmdk" }, { file: "vm.vmdk" }];
+  assert.equal(await plannedFrom(source, images, descriptor), "Another disk has the same file name. Select vm-flat.vmdk.");
+  assert.equal(await plannedFrom(source, images, fileOf("vm-flat.vmdk", flat)), "vm-flat.vmdk raw 1048576");
+  assert.equal(await plannedFrom(source, images.slice(0, 1), descriptor), "vm-flat.vmdk raw 1048576");
+});
+
+test("a separately selected raw image is decompressed if the envelope declares gzip", async () => {
+  const [source, images] = [await sourceOf({ "vm.ovf": "" }), [{ file: "a", format: "raw", gzip: true }]];
+  assert.equal(await plannedFrom(source, images, fileOf("a", gzipSync("data"))), "a raw gzip");
+  assert.equal(await plannedFrom(source, images, fileOf("a", "data")), "a raw 4");
+});
+
+test("the envelope's own manifest is used, and one without checksums is reported", async () => {
+  const source = await sourceOf({ "old.mf": "SHA1(a)= 01", "vm.ovf": "", "vm.mf": "SHA1(a)= 02" });
+  assert.deepEqual(source.manifest, [{ file: "a", algorithm: "SHA1", checksum: "02" }]);
+  const plan = async (files: Record<string, string>) => plannedFrom(await sourceOf({ "vm.ovf": "", a: "data", ...files }), [{ file: "a" }]);
+  assert.match(await plan({ "vm.mf": "0123  a\n" }), /a is not verified/);
+  assert.equal(await plan({}), "a raw 4");
+});
+
+test("qemu-img reads the VMDK of an empty disk, and of a disk above 2 TiB", async () => {
+  await writeFile(join(dir, "zero.vmdk"), streamOptimizedVmdk(1 << 20, Readable.from([])));
+  sh("truncate -s 1M zero.raw; qemu-img check -f vmdk zero.vmdk; qemu-img compare -f vmdk -F raw zero.vmdk zero.raw");
+  const offset = 2 ** 41 + GRAIN_BYTES;
+  const parts = Readable.from([{ offset, bytes: new Uint8Array(512).fill(7) }]);
+  await writeFile(join(dir, "large.vmdk"), streamOptimizedVmdk(offset + 512, parts));
+  assert.match(sh("qemu-img info large.vmdk"), new RegExp(`\\(${offset + 512} bytes\\)`));
+  sh(`qemu-img convert --image-opts driver=raw,offset=${offset - 512},file.driver=vmdk,file.file.filename=large.vmdk end.raw`);
+  assert.deepEqual(contentOf("end.raw"), Buffer.alloc(1024).fill(7, 512));
 });

@@ -54,15 +54,19 @@ function partOf(source: Source, name: string): Part {
 /** The location of a volume, such as `local:100/vm-100-disk-0.qcow2`, often ends with the name of its file. */
 const nameOf = ({ file, location }: ImportImage) => file ?? location;
 
+/** Whether another disk has a file of the same name in another directory. */
+function sharesBaseName(image: ImportImage, all: readonly ImportImage[]): boolean {
+  const name = nameOf(image);
+  return all.map(nameOf).some((other) => other !== name && baseName(other) === baseName(name));
+}
+
 function locate(source: Source, image: ImportImage, all: readonly ImportImage[]): Located {
   const [name, { location }] = [nameOf(image), image];
   if (image.has_backing) throw new TransferError((texts) => texts.overlay(location));
   if (image.encrypted) throw new TransferError((texts) => texts.encrypted(location));
   if (image.file === null && !findMember(source, name)) throw new TransferError((texts) => texts.unnamedFile(location));
   // Without their directories, such files cannot be told apart.
-  if (!source.isArchive && all.map(nameOf).some((other) => other !== name && baseName(other) === baseName(name))) {
-    throw new TransferError((texts) => texts.ambiguousFile(name));
-  }
+  if (!source.isArchive && sharesBaseName(image, all)) throw new TransferError((texts) => texts.ambiguousFile(name));
   const chunks = image.chunked ? chunksOf(source, name) : [];
   const content = image.chunked ? new Blob(chunks.map((it) => it.content)) : partOf(source, name).content;
   return { name: baseName(name), content, expected: entriesFor(source.manifest, name), chunks, declared: image.format, isGzip: image.gzip };
@@ -76,11 +80,13 @@ function selected(source: Source, image: ImportImage, file: File): Located {
 }
 
 /** ESXi stores a disk as a text descriptor and a raw `-flat.vmdk`. Returns that file. */
-function flatExtent(source: Source, name: string, descriptor: string): Located {
+function flatExtent(source: Source, name: string, descriptor: string, isAmbiguous: boolean): Located {
   const [extent, ...others] = descriptor.match(/^(?:RW|RDONLY|NOACCESS) .*/gm) ?? [];
   const [, sectors, file] = /^\w+ (\d+) (?:VMFS|FLAT) "(.+)"(?: 0)?\s*$/.exec(extent ?? "") ?? [];
   if (/^parentFileNameHint/m.test(descriptor)) throw new TransferError((texts) => texts.overlay(name));
   if (file === undefined || others.length > 0) throw new TransferError((texts) => texts.unsupportedImage(name));
+  // Descriptors of the same name also give their extents the same name.
+  if (isAmbiguous) throw new TransferError((texts) => texts.ambiguousFile(file));
   const part = partOf(source, file);
   if (part.content.size !== Number(sectors) * 512) throw new TransferError((texts) => texts.wrongSize(file));
   return { ...part, name: file, chunks: [], declared: "raw", isGzip: false };
@@ -107,16 +113,16 @@ function qcow2Notices(name: string, head: Bytes): Text[] {
   return view.getUint32(QCOW2.snapshots) > 0 ? [(texts) => texts.internalSnapshots(name)] : [];
 }
 
-async function inspect(source: Source, image: ImportImage, located: Located): Promise<ImageFile> {
+async function inspect(source: Source, image: ImportImage, all: readonly ImportImage[], located: Located): Promise<ImageFile> {
   const { name } = located;
   // A guest controls every byte of a raw disk, so no signature in one may decide how it is read.
   const isRaw = located.declared === "raw" || /-flat\.vmdk$/i.test(name);
   const hasGzipMagic = hasMagic(await bytesOf(located.content.slice(0, 3)), "\x1f\x8b\x08");
-  const file = { ...located, isGzip: located.isGzip || (hasGzipMagic && (!isRaw || /\.gz$/i.test(name))) };
+  const file = { ...located, isGzip: located.isGzip || (hasGzipMagic && (!isRaw || image.gzip || /\.gz$/i.test(name))) };
   const head = await headOf(file);
   if (head.length === 0) throw new TransferError((texts) => texts.wrongSize(name));
   if (!isRaw && hasMagic(head, "# Disk DescriptorFile")) {
-    return inspect(source, image, flatExtent(source, name, new TextDecoder().decode(head)));
+    return inspect(source, image, all, flatExtent(source, name, new TextDecoder().decode(head), sharesBaseName(image, all)));
   }
   if (image.encrypted && hasMagic(head, "LUKS\xba\xbe")) throw new TransferError((texts) => texts.encrypted(name));
   // A disk may have a CD file system, and is still a disk.
@@ -128,7 +134,7 @@ async function inspect(source: Source, image: ImportImage, located: Located): Pr
   if (isRaw && probed !== "raw") notices.push((texts) => texts.keptRaw(name));
   if (!isRaw && declared && declared !== format) notices.push((texts) => texts.otherFormat(name, declared, format));
   const isVerified = isListed(file) || (file.chunks.length > 0 && file.chunks.every(isListed));
-  if (source.manifest.length > 0 && !isVerified) notices.push((texts) => texts.unverified(name));
+  if (source.hasManifest && !isVerified) notices.push((texts) => texts.unverified(name));
   return { ...file, format, notices };
 }
 
@@ -136,7 +142,7 @@ async function inspect(source: Source, image: ImportImage, located: Located): Pr
 export async function planImage(source: Source, image: ImportImage, all: readonly ImportImage[], file?: File): Promise<ImagePlan> {
   if (image.empty_bytes !== null) return { emptyBytes: image.empty_bytes };
   try {
-    return { file: await inspect(source, image, file ? selected(source, image, file) : locate(source, image, all)) };
+    return { file: await inspect(source, image, all, file ? selected(source, image, file) : locate(source, image, all)) };
   } catch (error) {
     return { error: error as Error };
   }

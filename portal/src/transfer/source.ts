@@ -20,6 +20,8 @@ export interface Source {
   members: readonly Member[];
   /** Empty if the package has none. */
   manifest: readonly ManifestEntry[];
+  /** True also for a manifest without a readable checksum. */
+  hasManifest: boolean;
 }
 
 /** The separators are those of Unix, of Windows, and of Proxmox VE's `STORAGE:VOLUME`. */
@@ -39,6 +41,13 @@ function definitionFile(files: readonly File[]): File {
   throw new TransferError((texts) => (only ? texts.severalDefinitions(candidates.map(({ name }) => name).join(", ")) : texts.noDefinition));
 }
 
+/** DSP0243 gives the manifest the base name of the envelope, but some packages deviate. */
+function findManifest(members: readonly Member[], definitionPath: string): Member | undefined {
+  const stemOf = (path: string) => path.replace(/\.\w+$/, "");
+  const manifests = members.filter(({ path }) => /\.mf$/i.test(path));
+  return manifests.find(({ path }) => stemOf(path) === stemOf(definitionPath)) ?? manifests[0];
+}
+
 export async function openSource(files: readonly File[], signal: AbortSignal): Promise<Source> {
   const file = definitionFile(files);
   const isArchive = /\.ova$/i.test(file.name) || (await hasTarMagic(file));
@@ -48,13 +57,14 @@ export async function openSource(files: readonly File[], signal: AbortSignal): P
   if (!definition) throw new TransferError((texts) => texts.noEnvelope(file.name));
   if (definition.content.size > DEFINITION_MAX_BYTES) throw new TransferError((texts) => texts.definitionTooLarge(definition.path));
   const bytes = await bytesOf(definition.content);
-  const manifestFile = members.find(({ path }) => /\.mf$/i.test(path));
+  const manifestFile = findManifest(members, definition.path);
   const manifest = manifestFile ? await readManifest(manifestFile.content) : [];
   // Like the CLI, this accepts an edited envelope of another product, because editing is how users fix those.
   if (new TextDecoder().decode(bytes).includes(NATIVE_NAMESPACE)) {
     await verify(definition.content, entriesFor(manifest, "vm.ovf"), [], signal);
   }
-  return { fileName: file.name, definitionBase64: base64Of(bytes), isOvf: /\.ovf$/i.test(definition.path), isArchive, members, manifest };
+  const [isOvf, hasManifest] = [/\.ovf$/i.test(definition.path), manifestFile !== undefined];
+  return { fileName: file.name, definitionBase64: base64Of(bytes), isOvf, isArchive, members, manifest, hasManifest };
 }
 
 /** Returns the file that the definition calls `name`, unless there is none or more than one. */
