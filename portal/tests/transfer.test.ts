@@ -203,7 +203,20 @@ test("an OVA of the CLI is imported, and a damaged one creates nothing", async (
   await checkAppearance(page, "import of a corrupt OVA");
   assert.deepEqual(inventory(), existing);
 
-  await page.route("**/content", (route) => route.abort(), { times: 1 });
+  // The first upload request is lost. The second completes its disk, but its response is lost.
+  await page.evaluate(() => {
+    const original = fetch;
+    let uploads = 0;
+    window.fetch = async (path, init) => {
+      if (typeof path !== "string" || init?.method !== "PUT" || ++uploads > 2) return original(path, init);
+      if (uploads === 2) {
+        await original(path, init);
+        const readDisk = async () => (await (await original(path.replace("/content", ""))).json()) as { item: { upload: unknown } };
+        while ((await readDisk()).item.upload) await new Promise((done) => setTimeout(done, 100));
+      }
+      throw new TypeError("Failed to fetch");
+    };
+  });
   await importAsCopy("cli.ova");
   await page.getByRole("heading", { name: "copy", level: 1 }).waitFor();
   assert.ok(contentOf("copy-root").equals(ROOT));

@@ -1,7 +1,8 @@
 // Creates an imported VM with its disks, in the order of the CLI's `provision::with_disks`: the disks, then the VM, and
 // the uploads last, so that an invalid definition fails before a long upload. A failure deletes what was created.
 
-import { dryRun, isTransient, write, type WriteRequest } from "../api.ts";
+import { dryRun, isTransient, latestItem, write, type WriteRequest } from "../api.ts";
+import type { DiskView } from "../disks.ts";
 import type { Schema } from "../schemas.ts";
 import { sendImage } from "../storage/upload.tsx";
 import { waitForJobs } from "../vms/jobs.ts";
@@ -88,13 +89,16 @@ async function fill({ id, name, seq }: Created, { upload }: NewDisk, monitor: Mo
   if (upload) {
     const reportProgress = byteCounter(monitor, "upload", upload.name, upload.content.size);
     let sentBytes = 0;
-    await withRetries(monitor.signal, (resetRetries) =>
-      sendImage(`/v1/disks/${id}`, upload.content, monitor.signal, (bytes) => {
+    const path = `/v1/disks/${id}`;
+    await withRetries(monitor.signal, async (resetRetries) => {
+      // If only the last response was lost, the job may have ended, and the host would reject more data.
+      if (!(await latestItem<DiskView>(path)).upload) return;
+      await sendImage(path, upload.content, monitor.signal, (bytes) => {
         if (bytes > sentBytes) resetRetries();
         sentBytes = bytes;
         reportProgress(bytes);
-      }),
-    );
+      });
+    });
   }
   await waitForJob(seq, name, monitor);
 }
