@@ -1,6 +1,8 @@
 // Downloads the raw log, as `quorate events export` does, so that `quorate events verify` can check the file offline.
 
 import { call } from "./api.ts";
+import type { Bytes } from "./transfer/bytes.ts";
+import { spoolBlob } from "./transfer/spool.ts";
 
 /** The record format of `statemachine/src/codec.rs`, which stored data depends on. */
 export const HEADER_BYTES = 12;
@@ -24,14 +26,14 @@ export function lastSeqOf(page: ArrayBuffer): number {
   }
 }
 
-/** Returns all retained batches. */
-export async function readRawLog(signal: AbortSignal): Promise<Blob> {
-  // A browser can keep blobs on disk, unlike buffers.
-  const pages: Blob[] = [];
+async function* logPages(signal: AbortSignal): AsyncGenerator<Bytes> {
   for (let after = 0; ;) {
     const page = await (await call(`/v1/log?after=${after}`, { signal })).arrayBuffer();
-    if (page.byteLength === 0) return new Blob(pages, { type: "application/octet-stream" });
-    pages.push(new Blob([page]));
+    if (page.byteLength === 0) return;
     after = lastSeqOf(page);
+    yield new Uint8Array(page);
   }
 }
+
+/** Returns all retained batches. */
+export const readRawLog = (signal: AbortSignal): Promise<Blob> => spoolBlob(logPages(signal), "application/octet-stream");

@@ -1,6 +1,6 @@
 // The button and the dialog that export the event log.
 
-import { useEffect, useRef, useState } from "react";
+import { useState } from "react";
 import { ActionButton } from "../actions/action-button.tsx";
 import { download } from "../download.ts";
 import { readRawLog } from "../event-export.ts";
@@ -8,8 +8,8 @@ import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
+import { TransferDialog } from "../transfer/dialog.tsx";
 import { Sentence } from "./command.tsx";
-import { Dialog } from "./dialog.tsx";
 
 export function ExportLogButton() {
   const texts = useCatalog().tasks.events;
@@ -27,23 +27,17 @@ export function ExportLogButton() {
 function ExportDialog({ close }: { close: () => void }) {
   const texts = useCatalog().tasks.events;
   const fileName = `quorate-${useSignal(site, (it) => it.site.name)}-events.log`;
-  const request = useRef<AbortController | null>(null);
-  useEffect(() => () => request.current?.abort(), []);
-  const submit = async () => {
-    request.current = new AbortController();
-    download(await readRawLog(request.current.signal), fileName);
-  };
   return (
-    <Dialog
+    <TransferDialog
       title={texts.export}
       does={texts.download}
       command={`quorate events export ${shellQuote(fileName)}`}
-      submit={submit}
+      run={async ({ signal }) => download(await readRawLog(signal), fileName)}
       close={close}
     >
       <p>
         <Sentence text={texts.exportHelp} />
       </p>
-    </Dialog>
+    </TransferDialog>
   );
 }

@@ -69,6 +69,7 @@ export const transferInEnglish = {
   messages: {
     unreadable: (why: string) => `Cannot read the file: ${why} Select it again.`,
     storeFull: "Cannot store the data: the browser’s temporary storage is full. Free disk space, leave private browsing, or use the CLI.",
+    vmChanged: "Cannot export the VM: its definition or one of its disks changed while the snapshot was created. Export it again.",
     vmdkTooLarge: "Cannot export the disk: a VMDK file is limited to 2 TiB. Download the disk as a raw image instead.",
     noLog: "Verification failed: the file is not an exported log, or its first record is damaged.",
     badRecord: (seq: number) => `Verification failed after seq ${seq}: the next record is not a valid batch.`,

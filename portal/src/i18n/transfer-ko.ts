@@ -72,6 +72,7 @@ export const transferInKorean: typeof transferInEnglish = {
     unreadable: (why) => `파일을 읽을 수 없습니다: ${why} 파일을 다시 선택하십시오.`,
     storeFull:
       "브라우저의 임시 저장 공간이 가득 차 데이터를 저장할 수 없습니다. 디스크 공간을 확보하거나, 시크릿 모드를 끄거나, CLI를 사용하십시오.",
+    vmChanged: "스냅샷을 만드는 동안 가상 머신의 정의나 디스크가 변경되어 내보낼 수 없습니다. 다시 내보내십시오.",
     vmdkTooLarge: "VMDK 파일은 2 TiB까지만 가능하여 디스크를 내보낼 수 없습니다. 디스크를 raw 이미지로 다운로드하십시오.",
     noLog: "검증 실패: 내보낸 로그 파일이 아니거나 첫 레코드가 손상되었습니다.",
     badRecord: (seq) => `seq ${seq} 다음에서 검증 실패: 다음 레코드가 올바른 배치가 아닙니다.`,

@@ -6,6 +6,7 @@ import { tar } from "../site-settings/tar.ts";
 import { waitForJobs } from "../vms/jobs.ts";
 import type { Bytes } from "./bytes.ts";
 import { openDisk } from "./disk-reader.ts";
+import { TransferError } from "./errors.ts";
 import { checksumsOf } from "./manifest.ts";
 import { byteCounter, type Monitor, withRetries } from "./progress.ts";
 import { checkStored, spool, type Spooled } from "./spool.ts";
@@ -43,14 +44,12 @@ async function packVariables({ disk, file, bytes }: NonNullable<OvfPackage["uefi
 }
 
 /** The standard requires this order: envelope, manifest, and the files as the envelope lists them. */
-async function buildOva(vm: string, snapshot: string, monitor: Monitor): Promise<Blob> {
-  const { signal } = monitor;
-  const { envelope, disks, uefi_variables: variables } = await withRetries(signal, () => readPackage(vm, signal));
+async function buildOva({ envelope, disks, uefi_variables: variables }: OvfPackage, snapshot: string, monitor: Monitor): Promise<Blob> {
   const files = new Map<string, Spooled>();
   for (const disk of disks) files.set(disk.file, await packDisk(disk, snapshot, monitor));
   if (variables) files.set(variables.file, await packVariables(variables, snapshot, monitor));
   const ovf = new Blob([envelope]);
-  const { SHA256: ovfChecksum = "" } = await checksumsOf(ovf, ["SHA256"], signal);
+  const { SHA256: ovfChecksum = "" } = await checksumsOf(ovf, ["SHA256"], monitor.signal);
   const manifest = [["vm.ovf", { sha256: ovfChecksum }] as const, ...files].map(([name, { sha256 }]) => `SHA256(${name})= ${sha256}\n`);
   const images = [...files].map(([name, { content }]) => [name, content] as const);
   const ova = tar("", new Map([["vm.ovf", ovf], ["vm.mf", new Blob(manifest)], ...images]), Date.now());
@@ -64,6 +63,8 @@ interface Effects {
 }
 
 export async function exportVm(vm: string, monitor: Monitor, { save, deleteSnapshot }: Effects): Promise<void> {
+  const currentPackage = () => withRetries(monitor.signal, () => readPackage(vm, monitor.signal));
+  const ovfPackage = await currentPackage();
   const name = `export-${Math.floor(Date.now() / 1000)}`;
   const cleanUp = async () => {
     monitor.report({ step: "cleanUp" });
@@ -78,7 +79,9 @@ export async function exportVm(vm: string, monitor: Monitor, { save, deleteSnaps
   try {
     // A cancellation also waits, because a snapshot cannot be deleted while it is created.
     await waitForJobs([seq]);
-    const ova = await buildOva(vm, name, monitor);
+    // The envelope describes the current VM, so it matches the snapshot only if nothing changed meanwhile.
+    if (JSON.stringify(await currentPackage()) !== JSON.stringify(ovfPackage)) throw new TransferError((texts) => texts.vmChanged);
+    const ova = await buildOva(ovfPackage, name, monitor);
     monitor.signal.throwIfAborted();
     save(ova);
   } finally {

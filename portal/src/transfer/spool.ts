@@ -34,11 +34,10 @@ async function store(chunks: readonly Bytes[], length: number): Promise<Blob> {
   return checkStored(blob, length);
 }
 
-export async function spool(chunks: AsyncIterable<Bytes>): Promise<Spooled> {
-  const [hash, parts] = [sha256.create(), [] as Blob[]];
+export async function spoolBlob(chunks: AsyncIterable<Bytes>, type = ""): Promise<Blob> {
+  const parts: Blob[] = [];
   let [pending, pendingBytes, totalBytes] = [[] as Bytes[], 0, 0];
   for await (const chunk of chunks) {
-    hash.update(chunk);
     pending.push(chunk);
     [pendingBytes, totalBytes] = [pendingBytes + chunk.length, totalBytes + chunk.length];
     if (pendingBytes < PART_BYTES) continue;
@@ -46,5 +45,17 @@ export async function spool(chunks: AsyncIterable<Bytes>): Promise<Spooled> {
     [pending, pendingBytes] = [[], 0];
   }
   parts.push(await store(pending, pendingBytes));
-  return { content: await checkStored(new Blob(parts), totalBytes), sha256: bytesToHex(hash.digest()) };
+  return checkStored(new Blob(parts, { type }), totalBytes);
+}
+
+/** Like `spoolBlob`, and computes the checksum in the same pass. */
+export async function spool(chunks: AsyncIterable<Bytes>): Promise<Spooled> {
+  const hash = sha256.create();
+  async function* hashed() {
+    for await (const chunk of chunks) {
+      hash.update(chunk);
+      yield chunk;
+    }
+  }
+  return { content: await spoolBlob(hashed()), sha256: bytesToHex(hash.digest()) };
 }
