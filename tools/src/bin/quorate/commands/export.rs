@@ -57,6 +57,10 @@ pub async fn run(context: &Context, name: &str, path: &Path) -> Result<(), Failu
         (ContentQuery { snapshot: Some(moment.clone()), since: None }, directory.path().join("raw"), Vec::new());
     let contents = Contents::of(&vm);
     let fetched = async {
+        // The snapshot may have other disks than the definition that was read before it.
+        if context.client.vm(name, None).await?.item.spec != vm.spec {
+            return Err(failed(io::Error::other("the VM was changed during its snapshot; export it again")));
+        }
         if let Some(id) = contents.variables {
             let file = directory.path().join(VARIABLES_FILE);
             download::into(context, &id.to_string(), &query, &file).await?;
