@@ -168,7 +168,7 @@ test("a network is created and edited, and the list shows other users' networks 
   await button(page, "Create network").click();
   await select(dialog, "Encryption").selectOption("off");
   await textbox(dialog, "Subnet").fill("10.231.1.0/24");
-  await dialog.getByRole("spinbutton", { name: "MTU" }).fill("1400");
+  await dialog.getByRole("textbox", { name: "MTU" }).fill("1400");
   await textbox(dialog, "Allowed destinations").fill("192.0.2.0/28, 198.51.100.0/28");
   await textbox(dialog, "Name").fill("lab");
   await dialog.getByText("Network lab created or updated: 10.231.1.0/24, MTU 1400").waitFor();
@@ -276,7 +276,7 @@ test("a VLAN network is created and edited, and shows its problem", async () => 
   await textbox(dialog, "VLAN").fill("20");
   await textbox(dialog, "Uplink").fill("absent0");
   await textbox(dialog, "Per-host uplinks").fill("n1=absent1");
-  await dialog.getByRole("spinbutton", { name: "MTU" }).fill("9000");
+  await dialog.getByRole("textbox", { name: "MTU" }).fill("9000");
   await select(dialog, "Required").selectOption("on");
   await submit(page, "quorate network create lan20 --vlan 20 --uplink absent0 --uplink n1=absent1 --mtu 9000 --required on");
   assert.deepEqual(settings(), { vlan: 20, uplink: "absent0", host_uplinks: { n1: "absent1" }, mtu: 9000, required: true });

@@ -9,7 +9,7 @@ import { Choice, Field } from "../components/field.tsx";
 import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
-import { changesOf, cliOptions, draftOf, type NetworkDraft } from "./network-draft.ts";
+import { changesOf, cliOptions, draftOf, type NetworkDraft, parseMtu } from "./network-draft.ts";
 import { networkApiPath, type NetworkView } from "./networks.ts";
 import { parseHostUplinks, parseVlan } from "./syntax.ts";
 
@@ -74,6 +74,12 @@ export function useSwitchStates() {
   ] as const;
 }
 
+/** A text input, because a number input reports a typing mistake as an empty text, which would be ignored. */
+function MtuField(props: { value: string; change: (value: string) => void; placeholder: string }) {
+  const catalog = useCatalog();
+  return <Field label={catalog.networks.mtu} {...props} syntaxError={parseMtu(props.value) === null && catalog.inventory.wholeNumber} />;
+}
+
 function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft }) {
   const texts = useCatalog().networks;
   const switchStates = useSwitchStates();
@@ -81,7 +87,7 @@ function OverlayFields({ bind, initial }: { bind: Bind; initial: NetworkDraft })
     <>
       <div className="side-by-side">
         <Field label={texts.subnet} {...bind("subnet")} placeholder={initial.subnet || texts.automatic} />
-        <Field label={texts.mtu} type="number" {...bind("mtu")} placeholder={initial.mtu || texts.automatic} />
+        <MtuField {...bind("mtu")} placeholder={initial.mtu || texts.automatic} />
       </div>
       <div className="side-by-side">
         <Choice label={texts.nat} {...bind("nat")} of={switchStates} />
@@ -102,7 +108,7 @@ function PhysicalFields({ bind, initial }: { bind: Bind; initial: NetworkDraft }
     <>
       <div className="side-by-side">
         <Field label={texts.vlan} {...vlan} placeholder={texts.untagged} syntaxError={parseVlan(vlan.value) === null && texts.vlanSyntax} />
-        <Field label={texts.mtu} type="number" {...bind("mtu")} placeholder={initial.mtu || "1500"} />
+        <MtuField {...bind("mtu")} placeholder={initial.mtu || "1500"} />
       </div>
       <Field label={texts.uplink} {...bind("uplink")} placeholder={texts.clusterInterface} means={texts.uplinkHelp} />
       <Field

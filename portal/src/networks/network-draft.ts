@@ -1,6 +1,6 @@
 // The form state for a network of either kind, and its conversion to a request body and to CLI options.
 
-import { parseInteger } from "../actions/draft.ts";
+import { parseWhole } from "../admin/draft.ts";
 import { shellQuote } from "../sanitize.ts";
 import type { NetworkView } from "./networks.ts";
 import { formatHostUplinks, parseHostUplinks, parseVlan } from "./syntax.ts";
@@ -71,11 +71,15 @@ export function draftOf(network: NetworkView | null): NetworkDraft {
   };
 }
 
+/** Returns `undefined` for an empty field and `null` for a malformed one. The host enforces the range. */
+export const parseMtu = (text: string) => (text.trim() === "" ? undefined : parseWhole(text, 0, Number.MAX_SAFE_INTEGER));
+
 /** Returns the settings that differ from `initial`, or `null` if a field is malformed. */
 export function changesOf(draft: NetworkDraft, initial: NetworkDraft): NetworkPatch | null {
   const changes = draft.kind === "overlay" ? overlayChanges(draft, initial) : physicalChanges(draft, initial);
-  const mtu = parseInteger(draft.mtu);
-  return changes && { ...changes, ...(draft.mtu !== "" && String(mtu) !== initial.mtu && { mtu }) };
+  const mtu = parseMtu(draft.mtu);
+  if (mtu === null) return null;
+  return changes && { ...changes, ...(mtu !== undefined && String(mtu) !== initial.mtu && { mtu }) };
 }
 
 function overlayChanges(draft: NetworkDraft, initial: NetworkDraft): NetworkPatch {
