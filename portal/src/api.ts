@@ -24,6 +24,9 @@ export class NetworkError extends Error {}
 /** Whether the same request may succeed later. */
 export const isTransient = (error: unknown) => error instanceof NetworkError || (error instanceof ApiError && error.problem.status === 503);
 
+/** Whether a write certainly had no effect. After any other error, such as a proxy's timeout, it may have succeeded. */
+export const isRejection = (error: unknown) => error instanceof ApiError && error.problem.status >= 400 && error.problem.status < 500;
+
 /** `purpose` is the user's site role. `user` means no site role: the user sees only the VMs on which they have a role. */
 export type Session = Schema<"SessionView"> & { purpose: Role | "user" };
 
@@ -45,6 +48,14 @@ export const lastWriteSeq = new Signal(0);
 let noWrite = new AbortController();
 /** Returns a signal that aborts on this page's next write, and is already aborted while a write is in flight. */
 export const abortOnWrite = () => noWrite.signal;
+
+/** The number of writes and other POST requests that await their response. */
+export const writesInFlight = new Signal(0);
+
+function inFlight<T>(response: Promise<T>): Promise<T> {
+  writesInFlight.set(writesInFlight.value + 1);
+  return response.finally(() => writesInFlight.set(writesInFlight.value - 1));
+}
 
 const JSON_BODY = { "content-type": "application/json" };
 const RETRY_DELAYS_MS = [200, 500, 1_000, 2_000, 4_000];
@@ -91,7 +102,7 @@ export function post(path: string, body: object, signal: AbortSignal | null = nu
 /** Sends an idempotent write. If the cluster is busy or electing a leader, retries with the same key. */
 export function write<T = WriteResult>(writeRequest: WriteRequest): Promise<T> {
   noWrite.abort();
-  return send<T>(writeRequest).finally(() => (noWrite = new AbortController()));
+  return inFlight(send<T>(writeRequest)).finally(() => (noWrite = new AbortController()));
 }
 
 async function send<T>({ method, path, body = {} }: WriteRequest): Promise<T> {
@@ -118,7 +129,7 @@ export function dryRun({ path, method, body }: WriteRequest, signal?: AbortSigna
 
 /** Sends a POST request with a JSON body. */
 export async function postJson<T>(path: string, body: object): Promise<T> {
-  return JSON.parse(sanitizeJson(await (await post(path, body)).text())) as T;
+  return JSON.parse(sanitizeJson(await inFlight(post(path, body).then((response) => response.text())))) as T;
 }
 
 export const session = {

@@ -3,7 +3,9 @@
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { Modal, ModalBody, ModalFooter, ModalHeader, ModalVariant } from "@patternfly/react-core/dist/esm/components/Modal";
 import { type SubmitEvent, type ReactNode, useId, useState } from "react";
+import { writesInFlight } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { useSignal } from "../signal.ts";
 import { Command } from "./command.tsx";
 import { RequestError } from "./request-error.tsx";
 
@@ -31,6 +33,9 @@ export function Dialog({ title, does, isLossy = false, isReady = true, ignoresEs
   const id = useId();
   const [error, setError] = useState<Error | null>(null);
   const [isBusy, setBusy] = useState(false);
+  // Closing cannot stop a write, and would lose its error or a secret that is shown only once.
+  const isLocked = useSignal(writesInFlight, (count) => count > 0) && isBusy;
+  const dismiss = () => isLocked || close();
   const send = (event: SubmitEvent) => {
     event.preventDefault();
     if (isBusy || !isReady) return;
@@ -47,7 +52,7 @@ export function Dialog({ title, does, isLossy = false, isReady = true, ignoresEs
   return (
     <Modal
       isOpen
-      onClose={close}
+      onClose={dismiss}
       {...(ignoresEscape && { onEscapePress: () => undefined })}
       variant={ModalVariant.small}
       aria-labelledby={`${id}-title`}
@@ -69,7 +74,7 @@ export function Dialog({ title, does, isLossy = false, isReady = true, ignoresEs
         <Button type="submit" form={id} variant={isLossy ? "danger" : "primary"} isLoading={isBusy} isAriaDisabled={isBusy || !isReady}>
           {does}
         </Button>
-        <Button variant="link" onClick={close}>
+        <Button variant="link" isAriaDisabled={isLocked} onClick={close}>
           {catalog.actions.cancel}
         </Button>
       </ModalFooter>
