@@ -7,3 +7,5 @@ const PREFIX = "disk:";
 export type DiskView = Schema<"DiskView">;
 
 export const isStored = (path: string) => path.startsWith(PREFIX);
+
+export const diskApiPath = (path: string) => `/v1/disks/${encodeURIComponent(path.slice(PREFIX.length))}`;

@@ -94,6 +94,7 @@ function Pages() {
     <Switch>
       <Route path="/new-vm" component={CreatePage} />
       <Route path="/vms/:vm">{({ vm }) => <VmPage key={vm} vm={decodeURIComponent(vm)} />}</Route>
+      <Route path={TASKS_PAGE} component={TasksPage} />
       {!seesSite && <Route component={MyVmsPage} />}
       <Route path="/" component={Overview} />
       <Route path="/vms">
@@ -112,7 +113,6 @@ function Pages() {
       <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/inbound-access" component={InboundAccessPage} />
       <Route path="/storage" component={StoragePage} />
-      <Route path={TASKS_PAGE} component={TasksPage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/top" component={TopPage} />
       <Route path="/changes" component={ChangesPage} />

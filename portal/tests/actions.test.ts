@@ -263,6 +263,12 @@ test("inventory: pending changes offer a reboot", { skip }, async () => {
   await button(page, "Reboot now").click();
   await page.getByText(/^Rebooting on n1/).waitFor();
   await page.getByText("Reboot of VM deaf requested").waitFor();
+  site.first.quorate("vm", "stop", "deaf");
+  await page.reload();
+  await page.getByText(/^Powering down on n1/).waitFor();
+  await button(page, "Power off").waitFor();
+  await page.getByRole("link", { name: "Console", exact: true }).waitFor();
+  await sheet.take(page, "powering down");
   await context.close();
 });
 

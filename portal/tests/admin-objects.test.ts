@@ -95,7 +95,7 @@ test("a pool is created, edited and deleted, and a user with a role on it takes 
   admin.cli("role grant operator --user student --pool lab");
   const student = await visit(browser);
   await student.page.goto(`${site.first.url}/#signin=${admin.cli("user token student").trim()}`);
-  await button(student.page, "Take VM").click();
+  await button(student.page, "Allocate VM").click();
   await student.page.getByRole("dialog").locator("[type=submit]").click();
   await student.page.getByRole("link", { name: "My VMs" }).waitFor();
   const taken = Object.entries(named("pool list", "lab")?.vms as Row).flatMap(([vm, isTaken]) => (isTaken ? [vm] : []));
@@ -105,9 +105,9 @@ test("a pool is created, edited and deleted, and a user with a role on it takes 
 
   admin.cli("pool take lab");
   await card("lab")
-    .getByText(/^Free\s*None$/)
+    .getByText(/^Available\s*None$/)
     .waitFor();
-  await admin.click("Take VM");
+  await admin.click("Allocate VM");
   await admin.expectError(null, /all its VMs are taken; an admin can raise/);
   await admin.inspect("take");
   await admin.dismiss("Cancel");

@@ -144,6 +144,8 @@ test("a webhook is created with a secret that is shown once, resends events, and
   const [webhook] = admin.json<Record<string, unknown>[]>("webhook list");
   assert.deepEqual([webhook?.name, webhook?.url, webhook?.kinds], ["chat", `${origin}/...`, ["ClusterCreated"]]);
 
+  await admin.page.getByText(/^next delivery starts after seq \d+$/).waitFor();
+
   admin.cli("cluster create later");
   const { path, body, signature } = await until("the event arrives", () => received[0] ?? assert.fail());
   const [, time = "", hash] = /^t=(\d+),v1=(\w+)$/.exec(signature) ?? [];

@@ -5,6 +5,7 @@ import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { VmDetails } from "../src/vms/details.ts";
 import { Admin } from "./admin.ts";
+import { bootFromFile, nameField } from "./vm-form.ts";
 
 type Row = Record<string, unknown>;
 
@@ -19,6 +20,18 @@ after(() => admin.close("edit-forms"));
 const named = (command: string, name: string) => admin.json<Row[]>(command).find((it) => it.name === name);
 const specOf = (vm: string) => admin.json<VmDetails>(`vm show ${vm}`).spec;
 const disk = (vm: string, id: string) => `--disk id=${id},path=/srv/${vm}-${id}`;
+
+test("a site without VMs links to the form and to Storage", async () => {
+  for (const path of ["/", "/vms"]) {
+    await admin.open(path);
+    const empty = admin.page.locator(".empty");
+    await empty.waitFor();
+    const links = await empty.getByRole("link").evaluateAll((all) => all.map((link) => link.getAttribute("href")));
+    assert.deepEqual(links, ["/new-vm", "/storage"]);
+    assert.doesNotMatch(await empty.innerText(), /quorate|root/);
+  }
+  await admin.inspectPage("no VMs");
+});
 
 test("editing a disk keeps the disks that were attached and detached meanwhile", async () => {
   admin.cli(`vm create db --firmware bios ${disk("db", "root")} ${disk("db", "old")}`);
@@ -114,4 +127,127 @@ test("a mistyped cluster limit is an error, and is neither rounded nor removed",
     await admin.inspect(action);
     await admin.dismiss("Cancel");
   }
+});
+
+test("a fractional MTU is an error, and is not truncated", async () => {
+  await admin.open("/networks");
+  await admin.click("Create network");
+  await admin.fill({ Name: "lab", MTU: "1400.5" });
+  await admin.expectError("MTU", /whole number/);
+  assert.equal(await admin.submitButton.getAttribute("aria-disabled"), "true");
+});
+
+test("the memory policy has the memory overcommit", async () => {
+  await admin.open("/clusters");
+  await admin.choose("Default", "Memory policy");
+  await admin.fill({ "Memory overcommit": "999", KSM: true });
+  await admin.expectError("Memory overcommit", /100 to/);
+  await admin.fill({ "Memory overcommit": "150" });
+  await admin.dialog.locator("[type=submit]:not([aria-disabled=true])").waitFor();
+  await admin.inspect("memory policy");
+  await admin.submit();
+  assert.match(admin.cli("cluster list"), /^Default .* 150%\+ksm/m);
+});
+
+test("the quota dialog names what is reserved", async () => {
+  await admin.open("/clusters");
+  await admin.choose("Default", "Quota");
+  await admin.dialog.getByText(/A snapshot schedule reserves .* a pool /).waitFor();
+});
+
+test("a dialog stays open until its write has a response", async (t) => {
+  const { page, dialog } = admin;
+  let release = () => undefined as unknown;
+  const released = new Promise((done) => (release = () => done(null)));
+  t.after(release);
+  await admin.open("/people");
+  await page.route("**/v1/tokens", async (route) => {
+    if (route.request().method() === "POST" && !route.request().postData()?.includes("dry_run")) await released;
+    await route.fallback();
+  });
+  await admin.click("Create token");
+  await admin.fill({ Description: "slow" });
+  await admin.submitButton.click();
+  await dialog.getByRole("button", { name: "Cancel", disabled: true }).waitFor();
+  await page.keyboard.press("Escape");
+  await dialog.getByRole("button", { name: "Close" }).click();
+  release();
+  const headers = { authorization: `Bearer ${await dialog.locator(".command code").innerText()}` };
+  assert.equal((await admin.site.first.request("GET", "/v1/session", {}, { headers })).detail, undefined);
+  await page.unrouteAll();
+  await admin.dismiss("Done");
+});
+
+test("memory that no host has gets a warning", async () => {
+  const warning = admin.page.getByText(/^2 TiB is more than the largest host has/);
+  await admin.open("/instance-types");
+  await admin.click("Create instance type");
+  await admin.fill({ Memory: "2048" });
+  await warning.waitFor();
+  await admin.inspect("too much memory");
+  await admin.fill({ Memory: "0.125" });
+  await admin.page.getByText("largest host").waitFor({ state: "detached" });
+  await admin.open("/new-vm");
+  await admin.page.getByLabel("Memory", { exact: true }).fill("2048");
+  await warning.waitFor();
+});
+
+test("editing a VM dismisses the error of its start", async () => {
+  admin.cli("vm create huge --kernel /srv/kernel --memory 4TiB");
+  await admin.open("/vms?q=huge");
+  await admin.click("Start huge");
+  const failure = admin.page.getByText("Start huge: failed");
+  await failure.waitFor();
+  await admin.page.getByRole("link", { name: "huge", exact: true }).click();
+  await admin.click("Edit");
+  await admin.fill({ Memory: "0.125" });
+  assert.equal(await failure.count(), 1);
+  await admin.submit();
+  await failure.waitFor({ state: "detached" });
+});
+
+test("a VM's form falls back to version 1 of the machine type if the site rejects version 2", async () => {
+  const { page } = admin;
+  await page.route("**/v1/vms", (route) => {
+    if (!route.request().postData()?.includes("q-uefi-2")) return route.fallback();
+    const problem = { type: "urn:quorate:problem:feature-level", detail: "too old", params: { needed: "12", level: "11" } };
+    return route.fulfill({ status: 409, json: problem });
+  });
+  await admin.open("/new-vm");
+  await nameField(page).fill("compatible");
+  await page.getByLabel("Start after creation").selectOption("No");
+  await Promise.all([
+    page.waitForRequest((request) => request.postData()?.includes("q-uefi-1") === true),
+    bootFromFile(page, "/srv/compatible"),
+  ]);
+  await admin.click("Create");
+  await page.getByRole("heading", { name: "compatible", level: 1 }).waitFor();
+  await page.unrouteAll();
+  assert.equal(specOf("compatible").machine, "q-uefi-1");
+});
+
+test("a cluster move that an affinity group blocks names the page, and the group's event has its name", async () => {
+  for (const line of ["vm create bound --kernel /srv/kernel", "cluster create target", "affinity create pair --vms apart --vm bound"])
+    admin.cli(line);
+  await admin.open("/vms/bound");
+  await admin.choose("bound", "Move to cluster…");
+  await admin.fill({ Cluster: ["target"] });
+  await admin.expectError(null, /remove it from the group on the “Affinity groups” page/);
+  await admin.open("/events");
+  await admin.page.getByText("Affinity group pair created or updated").waitFor();
+});
+
+test("the registers of a crashed guest are collapsed", async () => {
+  const { page } = admin;
+  admin.cli("vm create crashed --kernel /srv/kernel");
+  const view = admin.json<VmDetails>("vm show crashed");
+  const last_exit = { reason: "guest_fault", detail: "vCPU 0: triple fault\nrip=000000000000fff0 rsp=0\nrax=0" };
+  await page.route(`**/v1/vms/${view.id}`, (route) => route.fulfill({ json: { item: { ...view, last_exit } } }));
+  await admin.open("/vms/crashed");
+  const fact = page.locator(".facts > div", { hasText: "Last exit" }).locator("dd");
+  assert.deepEqual((await fact.innerText()).trim().split(/\n+/), ["The guest crashed: vCPU 0: triple fault", "Details"]);
+  await fact.getByText("Details").click();
+  await fact.getByText("rip=000000000000fff0").waitFor();
+  await admin.inspectPage("last exit");
+  await page.unrouteAll();
 });

@@ -111,6 +111,34 @@ test("a migration with local disks is one task, and one that began before the lo
   );
 });
 
+test("the deletion of unused volumes is listed only if it failed", () => {
+  const ended = (job: number, failure: string | null) => ({ JobEnded: { job, kind: "cleanup", subject: "data", failure } });
+  assert.deepEqual(
+    tasksOf(log(ended(1, null), ended(2, "I/O error")), [], []).map(({ job }) => job),
+    [2],
+  );
+});
+
+test("the failed tasks link to the failed requests", async () => {
+  cli("vm create giant --kernel /srv/kernel --memory 4TiB");
+  assert.throws(() => cli("vm start giant"), /no host can run/);
+  await page.goto(`${site.first.url}/tasks`);
+  await button(page, "Failed").click();
+  await page.getByRole("link", { name: "Show failed requests" }).click();
+  await page.locator(".log > li", { hasText: "no host can run VM giant" }).waitFor();
+  assert.equal(await page.locator(".log > li", { hasText: "giant" }).count(), 1, "the creation is not listed");
+  cli("vm delete giant");
+});
+
+test("the fencing summary of a host is a list", async () => {
+  const clauses = (json("host show n1") as { item: Schema<"HostView"> }).item.fencing.split("; ");
+  assert.ok(clauses.length > 1);
+  await page.goto(`${site.first.url}/hosts/n1`);
+  await page.locator(".fencing li").nth(1).waitFor();
+  assert.doesNotMatch(await page.locator(".fencing").innerText(), /;/);
+  await sheet.take(page, "fencing");
+});
+
 test("each storage job is one line, which stays with its result, and a running one can be canceled", async () => {
   cli("disk create data --size 1MiB");
   await api("POST", "/v1/disks", { name: "image", upload: { format: "raw", bytes: 1024 } });
@@ -133,13 +161,10 @@ test("each storage job is one line, which stays with its result, and a running o
   await until("the job is canceled", () => assert.equal(jobs().find(({ id }) => id === waiting.id)?.detail, "it was cancelled"));
   await page.getByLabel("Task, VM, disk, host, user").fill("a");
   await until("the results are listed", async () =>
-    assert.deepEqual(
-      (await cells(3)).filter(([task]) => task !== "Delete unused volumes"),
-      [
-        ["Upload image", "image", "Canceled"],
-        ["Create disk", "data", "Completed"],
-      ],
-    ),
+    assert.deepEqual(await cells(3), [
+      ["Upload image", "image", "Canceled"],
+      ["Create disk", "data", "Completed"],
+    ]),
   );
   await page.getByLabel("Task, VM, disk, host, user").fill("data");
   await expectRows([["Create disk", "data", "Completed"]]);
@@ -167,7 +192,11 @@ test("a migration shows its progress and can be canceled; its retry and a suspen
   assert.equal(hostOfVm(), from);
 
   cli("cluster set Default --migrate-bandwidth 1000");
-  await until("the second migration completes", () => cli(`vm migrate web1 --to ${to} --wait`));
+  await until("the second migration completes", () => cli("vm migrate web1 --wait"));
+  await page.goto(`${site.first.url}/vms/web1`);
+  await page.getByText(`${from}: source of the migration`).waitFor();
+  await page.goto(`${site.first.url}/tasks`);
+  await page.getByLabel("Task, VM, disk, host, user").fill("web1");
   await until("the suspend completes", () => cli("vm suspend web1 --wait"));
   await expectRows([
     ["Suspend VM", "web1", "Completed"],

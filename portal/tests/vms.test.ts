@@ -211,6 +211,7 @@ test("a creation that fails halfway is rolled back, or names what remains", asyn
   await page.unrouteAll();
   await idle();
   await button(page, "Delete").click();
+  await button(page, "Delete permanently").click();
   await page.getByText("left behind").waitFor({ state: "detached" });
   assert.deepEqual([namesOf("disk"), namesOf("vm")], before);
 
@@ -223,6 +224,31 @@ test("a creation that fails halfway is rolled back, or names what remains", asyn
   await page.getByRole("alert").getByText("No space left").waitFor();
   await page.unrouteAll();
   assert.deepEqual([namesOf("disk"), namesOf("vm")], before);
+});
+
+test("a creation whose result is unknown is not rolled back, and nothing is offered for deletion", async () => {
+  // The host creates the VM, but a proxy reports a timeout.
+  const headers = { authorization: `Bearer ${quorate("token create --purpose admin").trim()}` };
+  await page.route("**/v1/vms", async (route) => {
+    if (route.request().postData()?.includes("dry_run")) return route.fallback();
+    await site.first.request("POST", "/v1/vms", route.request().postDataJSON() as object, { headers });
+    await route.fulfill({ status: 504, body: "Gateway Timeout" });
+  });
+  await newVm("proxied", "Install from ISO");
+  await button(page, "Create").click();
+  const banner = page.locator(".leftovers");
+  assert.match(await banner.innerText(), /may have succeeded.*Disk proxied-root/);
+  assert.equal(await banner.getByRole("button").count(), 0);
+  await review("unknown result");
+  await page.unrouteAll();
+  await idle();
+  assert.deepEqual([disk("proxied-root").vms, disk("proxied-root").bytes], [["proxied"], 20 * GIB]);
+});
+
+test("an ISO image in use names the VM's page, not a command", async () => {
+  await open("/storage");
+  await choose("rescue.iso", "Delete");
+  assert.match(await dialog.getByRole("alert").innerText(), /attached to VM rescue; detach or eject it on that VM’s page first$/);
 });
 
 test("the editor changes the same settings as the CLI, and keeps the others", async () => {
@@ -302,6 +328,7 @@ test("a disk is added, edited, resized, moved, detached and attached, and a CD i
   await choose("disk1", "Move");
   await pick("Storage domain", "slow");
   await submit("move");
+  await page.locator(".devices li", { hasText: "win1-disk1" }).getByText("on slow").waitFor();
   await choose("disk1", "Detach");
   await submit("detach");
   const { bytes, storage, vms } = disk("win1-disk1");
@@ -379,6 +406,7 @@ test("a snapshot is previewed, undone and committed, scheduled, and becomes a cl
   await button(page, "Schedule").click();
   await field("Interval").selectOption("Every 4 hours");
   await field("Snapshots to keep").fill("3");
+  await dialog.getByText(/first snapshot is taken immediately.* storage quota/).waitFor();
   await submit("schedule");
   assert.deepEqual(snapshots("web3").schedule, { every_minutes: 240, keep: 3 });
   await page.getByText("Schedule: every 4 hours, keeping 3.").waitFor();
@@ -417,6 +445,7 @@ test("a cluster admin creates VMs from a template and an ISO, and changes a CD o
   await page.setViewportSize({ width: 320, height: 640 });
   assert.equal(await scrollsHorizontally(page), false);
   await create("fresh", page);
+  assert.equal(vm("fresh").spec.machine, "q-uefi-2");
   await page.goto(site.first.url);
   const card = page.getByRole("region", { name: "fresh" });
   await card.getByText("Disk: fresh-root, 20 GiB").waitFor();
@@ -434,6 +463,12 @@ test("the operator of a VM sees the names and sizes of its disks", async () => {
   const { page, context, consoleErrors } = await signIn("olga", "operator --vm win1");
   await page.getByText("Disk: win1-root, 3 GiB").waitFor();
   await page.getByText("CD-ROM: rescue.iso, 1 MiB").waitFor();
+  await page.getByRole("link", { name: "Tasks" }).click();
+  await page
+    .getByRole("row", { name: /win1-disk1/ })
+    .first()
+    .waitFor();
+  await review("tasks of a user", page);
   assert.deepEqual(consoleErrors(), []);
   await context.close();
 });
@@ -444,6 +479,11 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
   await open("/vms/web1");
   const pending = page.locator(".facts > div", { hasText: "Pending changes" }).locator("dd");
   assert.equal(await pending.innerText(), "Kernel panic action, vCPUs");
+  quorate("vm set web1 --boot-order root");
+  await page
+    .locator(".facts > div", { hasText: /^Boot order/ })
+    .getByText("root (at next start)")
+    .waitFor();
   await review("pending changes");
   await choose("guest of web1", "Set balloon target");
   await field("Memory").fill("0.09375");
@@ -490,4 +530,27 @@ test("a running VM has named pending changes, a balloon, memory snapshots, guest
   await page.getByRole("row", { name: /web1.* 42 % 70 %/ }).waitFor();
   assert.deepEqual(requested, [`/v1/vms/${vm("web1").id}/usage`], "stopped VMs have no usage");
   await review("list");
+});
+
+test("the preview of a snapshot of a running VM names the next step", { skip: noKvm() }, async () => {
+  await open("/vms/web1");
+  await choose(snapshots("web1").snapshots[0]?.name ?? "", "Preview");
+  assert.match(await dialog.getByRole("alert").innerText(), /must be stopped for this operation; shut that VM down first$/);
+});
+
+test("a user without a site role sees the name of a VM's host", { skip: noKvm() }, async () => {
+  const { page, context } = await signIn("hana", "operator --vm web1");
+  await page.goto(`${site.first.url}/vms?q=web1`);
+  await page.locator("td.col-host").getByText("n1", { exact: true }).waitFor();
+  await context.close();
+});
+
+test("a paused VM names the Resume button", { skip: noKvm() }, async () => {
+  quorate("vm pause web1");
+  await open("/vms/web1");
+  assert.equal(
+    await page.locator(".banner", { hasText: "Paused by a user" }).innerText(),
+    "Paused by a user. Select “Resume” to continue.",
+  );
+  quorate("vm resume web1");
 });

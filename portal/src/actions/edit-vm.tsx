@@ -18,6 +18,7 @@ import { FirmwareFields, SizeFields } from "../vms/fields.tsx";
 import { FormDialog } from "../vms/form-dialog.tsx";
 import { Check, type Form, Group, Select, Slot, Text } from "../vms/form.tsx";
 import { VM_FIELDS } from "../vms/new-vm.ts";
+import { dismissError } from "./run-action.ts";
 
 const FIELDS = {
   ...VM_FIELDS,
@@ -72,7 +73,11 @@ export function EditVmDialog({ vm: { id, name }, close }: { vm: { id: string; na
     const latest = await latestItem<VmDetails>(path);
     return requestFor(latest, rebaseDraft(draft, initial, editDraft(latest)));
   };
-  const done = (draft: EditDraft) => draft.name !== view.name && go(`/vms/${encodeURIComponent(draft.name.trim())}`, { replace: true });
+  const done = (draft: EditDraft) => {
+    // The error of an earlier action, such as a start, is about the previous settings.
+    dismissError(`vm/${id}`);
+    if (draft.name !== view.name) go(`/vms/${encodeURIComponent(draft.name.trim())}`, { replace: true });
+  };
   return (
     <FormDialog {...dialogProps} initial={initial} request={(draft) => requestFor(view, draft)} rebase={rebase} fields={FIELDS} done={done}>
       {(form) => (
@@ -118,7 +123,7 @@ function FirmwareGroup({ form, view }: Props) {
   const { draft } = form;
   const before = editDraft(view);
   const current = machineOf({ ...draft, version: before.version });
-  const upgrade = useUpgrade(current);
+  const upgrade = useUpgrade(view.id, current);
   // Settings that the new firmware lacks are visibly turned off with it.
   const change = (changes: Partial<EditDraft>) =>
     form.change({

@@ -26,6 +26,8 @@ type DialogAction = VmAction | "move_to" | "run_once" | "clone" | "export" | "ch
 
 /** The most common actions, in button order. The others appear in the menu. */
 const PRIMARY_ACTIONS: readonly string[] = ["start", "resume", "screen", "console", "cancel_migration", "shut_down", "migrate"];
+/** A guest can ignore the power button, and then only a power-off stops it. */
+const POWERING_DOWN_ACTIONS: readonly string[] = ["screen", "console", "power_off"];
 /** Rarely used actions, listed only while they are applicable. */
 const SELDOM: readonly string[] = ["resume", "cancel_migration"];
 
@@ -64,7 +66,7 @@ function useActionItems(row: VmRow, setDialogFor: (dialogFor: DialogAction) => v
       ...(hasClusters ? [move] : []),
     );
   }
-  if (row.host !== null && value.start === "pointless") {
+  if (row.host !== null && (value.start === "pointless" || row.status === "PoweringDown")) {
     const name = encodeURIComponent(row.name);
     const refused = typeof value.console === "object" ? value.console.refused : undefined;
     offers.push({ id: "console", refused, text: catalog.actions.console, href: `/console/${name}` });
@@ -105,7 +107,12 @@ export function VmButtons({ row, children }: { row: VmRow; children?: ReactNode 
   const [dialogFor, setDialogFor] = useState<DialogAction | null>(null);
   return (
     <>
-      <ActionButtons name={row.name} offers={useActionItems(row, setDialogFor)} inFront={PRIMARY_ACTIONS} hasFirst>
+      <ActionButtons
+        name={row.name}
+        offers={useActionItems(row, setDialogFor)}
+        inFront={row.status === "PoweringDown" ? POWERING_DOWN_ACTIONS : PRIMARY_ACTIONS}
+        hasFirst
+      >
         {children}
       </ActionButtons>
       <VmDialog row={row} dialogFor={dialogFor} close={() => setDialogFor(null)} />

@@ -12,6 +12,8 @@ const REMEDIES: Record<keyof AdminCatalog["remedies"], RegExp> = {
   maintenance: /evacuate it first with `quorate host maintenance [^`]*`/,
   stopUpgrade: /to cancel that, run `quorate site upgrade --stop`/,
   stopVm: /run `quorate vm stop [^`]*`/,
+  detachDisk: /run `quorate disk detach [^`]*`/,
+  leaveGroup: /remove it with `quorate affinity set [^`]*`/,
   moveDisk: /run `quorate disk move [^`]*`/,
   detachOrForce: /run `quorate storage detach [^`]*`, or add --force if it is permanently lost/,
   deleteDomain: /run `quorate storage delete [^`]*`/,
@@ -22,6 +24,16 @@ const REMEDIES: Record<keyof AdminCatalog["remedies"], RegExp> = {
   enlargePool: /enlarge it with `quorate pool set [^`]*`/,
   correctCredentials: /set the directory with the correct credentials/,
 };
+
+/** The remedies that name no control of one particular form. */
+const GENERAL_REMEDIES = ["stopVm", "detachDisk", "leaveGroup"] as const;
+
+/** Replaces the commands for which the portal has a step, and keeps the others. */
+export function withPortalSteps(error: Error, { remedies }: AdminCatalog): Error {
+  if (!(error instanceof ApiError)) return error;
+  const rewrite = (text: string) => GENERAL_REMEDIES.reduce((rest, name) => rest.replace(REMEDIES[name], remedies[name]), text);
+  return new ApiError(rewriteProblem(error.problem, rewrite));
+}
 
 /** A command with the words that introduce it, up to the end of its clause. */
 const COMMAND = /[;,:]? *(?:\b(?:or |then )?(?:run|see|use|try|with) )?`quorate [^`]*`[^;]*/g;
@@ -36,12 +48,14 @@ export function withoutCli(text: string, { remedies, flags }: AdminCatalog): str
     .replace(/(?<=^|[ (])--([a-z-]+)/g, (flag, name: string) => (labels[name] ? `“${labels[name]}”` : flag));
 }
 
-export function problemWithoutCli({ detail, action, params = {}, ...problem }: Problem, texts: AdminCatalog): Problem {
+export const problemWithoutCli = (problem: Problem, texts: AdminCatalog) => rewriteProblem(problem, (text) => withoutCli(text, texts));
+
+function rewriteProblem({ detail, action, params = {}, ...problem }: Problem, rewrite: (text: string) => string): Problem {
   return {
     ...problem,
-    detail: withoutCli(detail, texts),
-    ...(action !== undefined && { action: withoutCli(action, texts) }),
-    params: { ...params, ...(params.why !== undefined && { why: withoutCli(params.why, texts) }) },
+    detail: rewrite(detail),
+    ...(action !== undefined && { action: rewrite(action) }),
+    params: { ...params, ...(params.why !== undefined && { why: rewrite(params.why) }) },
   };
 }
 

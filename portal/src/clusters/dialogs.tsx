@@ -17,16 +17,16 @@ interface Props {
 
 /** `fieldOf` reports every name that is taken as `vm name`. */
 const SETTINGS_FIELDS = { "cluster name": "name", "vm name": "name", description: "description" } as const;
-const SCHEDULING_FIELDS = { "memory overcommit": "memory", "cpu overcommit": "cpu" } as const;
+const SCHEDULING_FIELDS = { "cpu overcommit": "cpu" } as const;
 const MIGRATION_FIELDS = { "migration downtime": "downtime", "migration bandwidth": "bandwidth", "migration time": "timeout" } as const;
 
 /** The API cannot unset a migration limit, so clearing a field sends a value with the same effect. */
 const MIGRATION_DEFAULTS = { downtime_ms: 300, mib_per_second: 100_000, seconds_per_gib: 800 };
 
 /** The largest number that a request can carry. The host enforces the real limits. */
-const U32_MAX = 2 ** 32 - 1;
+export const U32_MAX = 2 ** 32 - 1;
 
-function patchRequest(path: string, body: object | null): WriteRequest | null {
+export function patchRequest(path: string, body: object | null): WriteRequest | null {
   return body && { method: "PATCH", path: `/v1/clusters/${path}`, body };
 }
 
@@ -103,17 +103,15 @@ export function SchedulingDialog({ cluster, close }: Props) {
   const texts = catalog.clusters;
   const before = cluster.scheduling;
   const [policy, setPolicy] = useState(before.policy);
-  const [memory, setMemory] = useState(String(before.memory_overcommit_percent));
   const [cpu, setCpu] = useState(String(before.cpu_overcommit_percent));
   const [balance, setBalance] = useState(before.balance);
   const [haReservation, setHaReservation] = useState(before.ha_reservation);
-  const [memoryPercent, cpuPercent] = [parseWhole(memory, 0, U32_MAX), parseWhole(cpu, 0, U32_MAX)];
+  const cpuPercent = parseWhole(cpu, 0, U32_MAX);
   const scheduling =
-    memoryPercent === null || cpuPercent === null
+    cpuPercent === null
       ? null
-      : changedFields(before, {
+      : changedFields<Partial<typeof before>>(before, {
           policy,
-          memory_overcommit_percent: memoryPercent,
           cpu_overcommit_percent: cpuPercent,
           balance,
           ha_reservation: haReservation,
@@ -130,26 +128,15 @@ export function SchedulingDialog({ cluster, close }: Props) {
         <>
           <Choice label={texts.policy} value={policy} change={setPolicy} of={POLICIES.map((it) => [it, texts.policies[it]])} />
           <p className="aside">{texts.policyHelp[policy]}</p>
-          <div className="side-by-side">
-            <Field
-              label={texts.memoryOvercommit}
-              type="number"
-              unit="%"
-              value={memory}
-              change={setMemory}
-              error={errorOf("memory")}
-              syntaxError={memoryPercent === null && catalog.inventory.wholeNumber}
-            />
-            <Field
-              label={texts.cpuOvercommit}
-              type="number"
-              unit="%"
-              value={cpu}
-              change={setCpu}
-              error={errorOf("cpu")}
-              syntaxError={cpuPercent === null && catalog.inventory.wholeNumber}
-            />
-          </div>
+          <Field
+            label={texts.cpuOvercommit}
+            type="number"
+            unit="%"
+            value={cpu}
+            change={setCpu}
+            error={errorOf("cpu")}
+            syntaxError={cpuPercent === null && catalog.inventory.wholeNumber}
+          />
           <Checkbox label={texts.balance} value={balance} change={setBalance} means={texts.balanceHelp} />
           <Checkbox label={texts.haReservation} value={haReservation} change={setHaReservation} means={texts.haReservationHelp} />
         </>

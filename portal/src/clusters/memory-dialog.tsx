@@ -1,30 +1,58 @@
-// The dialog that turns ballooning and KSM on or off in a cluster.
+// The dialog for a cluster's memory overcommit, ballooning and KSM.
 
 import { useState } from "react";
-import { WriteDialog } from "../actions/write-dialog.tsx";
-import { Checkbox } from "../components/field.tsx";
+import { fieldOf, useDryRun } from "../actions/dry-run.tsx";
+import { lastCompletedAction } from "../actions/run-action.ts";
+import { parseWhole, useDraft } from "../admin/draft.ts";
+import { write } from "../api.ts";
+import { Dialog } from "../components/dialog.tsx";
+import { Checkbox, Field } from "../components/field.tsx";
+import { RequestError } from "../components/request-error.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { shellQuote } from "../sanitize.ts";
 import { changedFields, type ClusterView, memoryPolicyOf } from "./clusters.ts";
+import { patchRequest, U32_MAX } from "./dialogs.tsx";
 
 export function MemoryDialog({ cluster, close }: { cluster: ClusterView; close: () => void }) {
   const catalog = useCatalog();
   const texts = catalog.clusters;
-  const before = memoryPolicyOf(cluster);
-  const [ballooning, setBallooning] = useState(before.ballooning);
-  const [ksm, setKsm] = useState(before.ksm);
-  const body = changedFields(before, { ballooning, ksm });
-  const flags = Object.entries(body ?? {}).map(([name, value]) => ` --${name} ${String(value)}`);
+  const [before] = useState({ ...memoryPolicyOf(cluster), percent: cluster.scheduling.memory_overcommit_percent });
+  const [{ ballooning, ksm, overcommit }, bind] = useDraft({ ...before, overcommit: String(before.percent) });
+  const percent = parseWhole(overcommit, 0, U32_MAX);
+  // The API keeps the overcommit in the scheduling policy, so saving may take two writes. Both can be repeated.
+  const scheduling = percent !== null && percent !== before.percent ? { scheduling: { memory_overcommit_percent: percent } } : null;
+  const policy = changedFields<Partial<typeof before>>(before, { ballooning, ksm });
+  const [overcommitRequest, policyRequest] = [patchRequest(String(cluster.id), scheduling), patchRequest(`${cluster.id}/memory`, policy)];
+  const [overcommitCheck, policyCheck] = [useDryRun(overcommitRequest), useDryRun(policyRequest)];
+  const error = overcommitCheck.error ?? policyCheck.error;
+  const isAtField = fieldOf(error) === "memory overcommit";
+  const requests = [overcommitRequest, policyRequest].filter((request) => request !== null);
+  const options = Object.entries({ ...(scheduling && { "memory-overcommit": percent }), ...policy });
+  const title = texts.memoryOf(cluster.name);
+  const submit = async () => {
+    for (const request of requests) await write(request);
+    lastCompletedAction.set(title);
+  };
   return (
-    <WriteDialog
-      title={texts.memoryOf(cluster.name)}
+    <Dialog
+      title={title}
       does={catalog.actions.save}
-      command={`quorate cluster set ${shellQuote(cluster.name)}${flags.join("")}`}
-      writeRequest={body && { method: "PATCH", path: `/v1/clusters/${cluster.id}/memory`, body }}
+      command={`quorate cluster set ${shellQuote(cluster.name)}${options.map(([name, value]) => ` --${name} ${String(value)}`).join("")}`}
+      isReady={percent !== null && requests.length > 0 && !error}
+      submit={submit}
       close={close}
     >
-      <Checkbox label={texts.ballooning} value={ballooning} change={setBallooning} means={texts.ballooningHelp} />
-      <Checkbox label={texts.ksm} value={ksm} change={setKsm} means={texts.ksmHelp} />
-    </WriteDialog>
+      <Field
+        label={texts.memoryOvercommit}
+        type="number"
+        unit="%"
+        {...bind("overcommit")}
+        error={isAtField ? error : null}
+        syntaxError={percent === null && catalog.inventory.wholeNumber}
+      />
+      <Checkbox label={texts.ballooning} {...bind("ballooning")} means={texts.ballooningHelp} />
+      <Checkbox label={texts.ksm} {...bind("ksm")} means={texts.ksmHelp} />
+      {error && !isAtField && <RequestError error={error} />}
+    </Dialog>
   );
 }

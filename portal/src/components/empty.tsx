@@ -1,8 +1,9 @@
 // The empty state of a page: the first step and its CLI command.
 
+import type { ReactNode } from "react";
 import { Command, Sentence } from "./command.tsx";
 
-export function Empty({ title, text, command }: { title: string; text: string; command?: string }) {
+export function Empty({ title, text, command, children }: { title: string; text: string; command?: string; children?: ReactNode }) {
   return (
     <div className="empty">
       <h2>{title}</h2>
@@ -10,6 +11,7 @@ export function Empty({ title, text, command }: { title: string; text: string; c
         <Sentence text={text} />
       </p>
       {command !== undefined && <Command line={command} />}
+      {children}
     </div>
   );
 }

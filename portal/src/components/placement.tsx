@@ -5,6 +5,9 @@ import { Fragment } from "react";
 import type { Explanation } from "../views.ts";
 import { useCatalog } from "../i18n/index.ts";
 
+/** The scheduler's reason for excluding the source of a migration. It reads as false once the VM has left that host. */
+const SOURCE_REASON = "the guest already runs there";
+
 export function Placement({ explanation, isWaiting }: { explanation: Explanation; isWaiting: boolean }) {
   const catalog = useCatalog();
   const chosen = explanation.best.find(({ host }) => host === explanation.chosen);
@@ -15,7 +18,7 @@ export function Placement({ explanation, isWaiting }: { explanation: Explanation
       {reasons.length > 0 && (
         <ul>
           {reasons.map((reason) => (
-            <li key={reason}>{catalog.reason(reason)}</li>
+            <li key={reason}>{catalog.reason(reason.replace(SOURCE_REASON, catalog.migrationSource))}</li>
           ))}
         </ul>
       )}

@@ -1,5 +1,6 @@
 // An inline error for a rejected request.
 
+import { withPortalSteps } from "../admin/errors.ts";
 import { ApiError } from "../api.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { Sentence } from "./command.tsx";
@@ -7,9 +8,10 @@ import { localizeProblem } from "./message.tsx";
 
 export function RequestError({ error, again }: { error: Error; again?: () => void }) {
   const catalog = useCatalog();
+  const shown = withPortalSteps(error, catalog.admin);
   return (
     <p className="refused" role="alert">
-      {error instanceof ApiError ? <Sentence text={localizeProblem(error.problem, error.code, catalog)} /> : catalog.noResponse}{" "}
+      {shown instanceof ApiError ? <Sentence text={localizeProblem(shown.problem, shown.code, catalog)} /> : catalog.noResponse}{" "}
       {again && (
         <button type="button" className="plain-link" onClick={again}>
           {catalog.tryAgain}

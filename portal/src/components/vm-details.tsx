@@ -6,6 +6,7 @@ import type { VmRow } from "../rows.ts";
 import type { VmView } from "../views.ts";
 import type { VmDetails } from "../vms/details.ts";
 import { useCatalog } from "../i18n/index.ts";
+import { capitalize } from "./command.tsx";
 import { Facts, Section } from "./page.tsx";
 
 const MIB = 1024 * 1024;
@@ -29,26 +30,43 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetai
         {now} <small>({catalog.atNextStart(then)})</small>
       </>
     );
+  /** Marks a configured value if one of its fields differs in the running guest, whose own value the API does not report. */
+  const marked = (value: string, ...fields: string[]) =>
+    fields.some((field) => view?.pending_changes?.includes(field)) ? (
+      <>
+        {value} <small>({catalog.fromNextStart})</small>
+      </>
+    ) : (
+      value
+    );
   return (
     <Section title={catalog.machine}>
       <Facts
         of={[
+          pending ? [catalog.vmForm.pendingChanges, <strong key="pending">{pending.join(", ")}</strong>] : null,
           [catalog.columns.vcpus, next(format.number(row.vcpus), spec && format.number(spec.vcpus))],
           [catalog.columns.memory, next(format.mib(row.memory_mib), spec && format.mib(spec.memory_mib))],
-          spec?.guaranteed_memory_mib === undefined ? null : [catalog.vmForm.guaranteedMemory, format.mib(spec.guaranteed_memory_mib)],
+          spec?.guaranteed_memory_mib === undefined
+            ? null
+            : [catalog.vmForm.guaranteedMemory, marked(format.mib(spec.guaranteed_memory_mib), "guaranteed_memory_mib")],
           spec
             ? [
                 catalog.boots,
-                [catalog.firmware(spec.machine), spec.secure_boot && catalog.vmForm.secureBoot, spec.tpm && catalog.vmForm.tpm]
-                  .filter(Boolean)
-                  .join(", "),
+                marked(
+                  [catalog.firmware(spec.machine), spec.secure_boot && catalog.vmForm.secureBoot, spec.tpm && catalog.vmForm.tpm]
+                    .filter(Boolean)
+                    .join(", "),
+                  "machine",
+                  "secure_boot",
+                  "tpm",
+                ),
               ]
             : null,
-          spec ? [catalog.machineType, spec.machine] : null,
-          spec?.boot_order ? [catalog.bootOrder, spec.boot_order.join(", ")] : null,
-          spec ? [catalog.cpuModel, spec.cpu.model] : null,
+          spec ? [catalog.machineType, marked(spec.machine, "machine")] : null,
+          spec?.boot_order ? [catalog.bootOrder, marked(spec.boot_order.join(", "), "boot_order")] : null,
+          spec ? [catalog.cpuModel, marked(spec.cpu.model, "cpu")] : null,
           view ? [catalog.runStrategy, catalog.runStrategies[view.run_strategy] ?? view.run_strategy] : null,
-          spec ? [catalog.highlyAvailable, spec.highly_available ? catalog.yes : catalog.no] : null,
+          spec ? [catalog.highlyAvailable, marked(spec.highly_available ? catalog.yes : catalog.no, "highly_available")] : null,
           view ? [catalog.cluster, view.cluster_name] : null,
           view && view.scheduling.priority !== MEDIUM ? [catalog.priority, view.scheduling.priority] : null,
           view?.suspension
@@ -60,17 +78,13 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetai
               ]
             : null,
           view && view.scheduling.labels.length > 0 ? [catalog.labels, view.scheduling.labels.join(", ")] : null,
-          view?.last_exit
-            ? [
-                catalog.lastExit,
-                [catalog.exits[view.last_exit.reason] ?? view.last_exit.reason, view.last_exit.detail].filter(Boolean).join(": "),
-              ]
-            : null,
+          view?.last_exit ? [catalog.lastExit, <LastExit key="exit" {...view.last_exit} />] : null,
           view?.created ? [catalog.created, format.exact(Date.parse(view.created))] : null,
           view?.started ? [catalog.lastStart, format.exact(Date.parse(view.started))] : null,
           [catalog.id, <code key="id">{row.id}</code>],
-          ...SMBIOS_FIELDS.map((field) => (spec?.smbios?.[field] ? ([catalog.smbios[field], spec.smbios[field]] as const) : null)),
-          pending ? [catalog.vmForm.pendingChanges, pending.join(", ")] : null,
+          ...SMBIOS_FIELDS.map((field) =>
+            spec?.smbios?.[field] ? ([catalog.smbios[field], marked(spec.smbios[field], "smbios")] as const) : null,
+          ),
         ]}
       />
       {view?.run_once && <p className="aside">{catalog.runOnce}</p>}
@@ -80,6 +94,23 @@ export function Machine({ row, view, applyPending }: { row: VmRow; view: VmDetai
         </p>
       )}
     </Section>
+  );
+}
+
+/** The lines after the first one are diagnostics, such as the registers of a vCPU. */
+function LastExit({ reason, detail }: NonNullable<VmView["last_exit"]>) {
+  const catalog = useCatalog();
+  const [cause, ...diagnostics] = detail.trim().split("\n");
+  return (
+    <>
+      {capitalize([catalog.exits[reason] ?? reason, cause].filter(Boolean).join(": "))}
+      {diagnostics.length > 0 && (
+        <details className="diagnostics">
+          <summary>{catalog.vmDisks.details}</summary>
+          <pre>{diagnostics.join("\n")}</pre>
+        </details>
+      )}
+    </>
   );
 }
 

@@ -8,8 +8,9 @@ import type { Availability } from "../actions/actions.ts";
 import { ActionButton } from "../actions/action-button.tsx";
 import { AddNicDialog, RemoveNicDialog } from "../actions/devices.tsx";
 import { runAction } from "../actions/run-action.ts";
-import { isStored } from "../disks.ts";
+import { diskApiPath, type DiskView, isStored } from "../disks.ts";
 import { type Format, useFormat } from "../format.ts";
+import { useItem } from "../item.ts";
 import { CaptureDialog } from "../networks/capture.tsx";
 import { networkPage, nicApiPath } from "../networks/networks.ts";
 import { NicPolicyDialog, PolicySummary } from "../networks/nic-policy.tsx";
@@ -35,6 +36,8 @@ export function Devices({ view, may }: { view: VmDetails; may: Availability | un
   const [dialog, setDialog] = useState<{ removeNic: string } | { drive: number } | null>(null);
   const close = () => setDialog(null);
   const isSiteAdmin = useSession().purpose === "admin";
+  const seesSite = useSeesSite();
+  const pending = (["disks", "cdroms", "nics"] as const).filter((field) => view.pending_changes?.includes(field));
   const hasFiles = disks.some(({ path, read_only }) => !isStored(path) && !read_only);
   const texts = catalog.actions.devices;
   const state = (id: string) => {
@@ -51,15 +54,19 @@ export function Devices({ view, may }: { view: VmDetails; may: Availability | un
       id: disk.id,
       kind: catalog.disk,
       source: <code>{diskLabel(view, disk.path, format)}</code>,
-      more: [
-        !isStored(disk.path) && disk.format,
-        disk.bus && BUS_NAMES[disk.bus],
-        disk.read_only && catalog.readOnly,
-        disk.shareable && catalog.shared,
-        disk.serial && catalog.diskSerial(disk.serial),
-      ]
-        .filter(Boolean)
-        .join(", "),
+      more: (
+        <DiskDetails
+          path={disk.path}
+          isReadable={seesSite || may === "possible"}
+          settings={[
+            !isStored(disk.path) && disk.format,
+            disk.bus && BUS_NAMES[disk.bus],
+            disk.read_only && catalog.readOnly,
+            disk.shareable && catalog.shared,
+            disk.serial && catalog.diskSerial(disk.serial),
+          ]}
+        />
+      ),
       action: (isSiteAdmin || may === "possible") && <DiskMenu vm={view} device={disk} />,
     })),
     ...cdroms.map((image, index) => ({
@@ -113,6 +120,11 @@ export function Devices({ view, may }: { view: VmDetails; may: Availability | un
           ))}
         </ul>
       )}
+      {pending.length > 0 && (
+        <p className="aside">
+          {catalog.vmForm.pendingChanges}: {pending.map((field) => catalog.vmForm.specFields[field]).join(", ")} ({catalog.fromNextStart})
+        </p>
+      )}
       {view.addresses && (
         <p className="aside">
           {catalog.networks.ssh}: <Command line={`quorate vm ssh ${shellQuote(view.name)}`} />
@@ -122,6 +134,21 @@ export function Devices({ view, may }: { view: VmDetails; may: Availability | un
       {dialog && "drive" in dialog && <ChangeCdDialog vm={view} drive={dialog.drive} close={close} />}
     </Section>
   );
+}
+
+/** Shows a disk's storage domain before its settings. A role on the VM alone does not permit reading the disk. */
+function DiskDetails({
+  path,
+  isReadable,
+  settings,
+}: {
+  path: string;
+  isReadable: boolean;
+  settings: (string | boolean | null | undefined)[];
+}) {
+  const texts = useCatalog().vmDisks;
+  const disk = useItem<DiskView>(isReadable && isStored(path) ? diskApiPath(path) : null).value;
+  return [disk && texts.onDomain(disk.storage), ...settings].filter(Boolean).join(", ");
 }
 
 /** Shows a NIC's host bridge, or its network and allocated address. */

@@ -7,6 +7,7 @@ import { actionFailures } from "../actions/run-action.ts";
 import { ActionError } from "../actions/action-error.tsx";
 import { VmMenu } from "../actions/vm-actions.tsx";
 import { useFormat } from "../format.ts";
+import { useHostName } from "../host-name.ts";
 import { pointInTime } from "../point-in-time.ts";
 import type { VmRow } from "../rows.ts";
 import { type Column, COLUMNS, type Sorting } from "../search.ts";
@@ -144,7 +145,8 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
   const catalog = useCatalog();
   const format = useFormat();
   const hosts = useSignal(site, (it) => it.hosts);
-  const name = (id: number | null) => (id === null ? "" : (hosts.get(id)?.name ?? String(id)));
+  const hostName = useHostName(row);
+  const target = row.progress && hosts.get(row.progress.to)?.name;
   const cluster = useSignal(site, (it) => it.clusters.get(row.cluster)?.name);
   const link = <Link href={`/vms/${encodeURIComponent(row.name)}`}>{row.name}</Link>;
   const [address, ...others] = row.addresses;
@@ -174,11 +176,13 @@ const Row = memo(function Row({ row, columns, without, isChosen, choose }: RowPr
         </Td>
         <Td tooltip={null} className="col-status" dataLabel={catalog.columns.status}>
           <VmState status={row.status} />
-          {row.progress && <span className="progress">{catalog.towards(name(row.progress.to), row.progress.percent)}</span>}
+          {row.progress && (
+            <span className="progress">{target ? catalog.towards(target, row.progress.percent) : `${row.progress.percent} %`}</span>
+          )}
         </Td>
         {!without.includes("host") && (
           <Td tooltip={null} className="col-host" dataLabel={catalog.columns.host}>
-            {row.host !== null && <Link href={`/hosts/${encodeURIComponent(name(row.host))}`}>{name(row.host)}</Link>}
+            {hostName && hosts.size > 0 ? <Link href={`/hosts/${encodeURIComponent(hostName)}`}>{hostName}</Link> : hostName}
           </Td>
         )}
         {!without.includes("cluster") && (

@@ -25,6 +25,8 @@ export const adminInEnglish = {
     maintenance: "put it into maintenance first",
     stopUpgrade: "to cancel that, select “Stop upgrade”",
     stopVm: "shut that VM down first",
+    detachDisk: "detach or eject it on that VM’s page first",
+    leaveGroup: "remove it from the group on the “Affinity groups” page first",
     moveDisk: "move the disk again",
     detachOrForce: "detach it first, or select “Force” if it is permanently lost",
     deleteDomain: "delete the storage domain",

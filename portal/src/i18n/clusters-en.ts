@@ -64,7 +64,8 @@ export const clustersInEnglish = {
   quota: "Quota",
   quotaOf: (name: string) => `Quota of cluster ${name}`,
   listQuotas: "List quotas",
-  quotaHelp: "All VMs count, whether they run or not. Storage is the virtual size of disks and snapshots.",
+  quotaHelp:
+    "All VMs count, whether they run or not. Storage is the virtual size of disks and snapshots. A snapshot schedule reserves all the snapshots that it keeps, and a pool reserves the VMs that it has yet to create. ISO images and templates do not count.",
   resources: { vcpus: "vCPUs", memory_mib: "Memory", storage_bytes: "Storage" },
   unlimited: "Unlimited",
   usedWithoutLimit: (used: string) => `${used} (no limit)`,

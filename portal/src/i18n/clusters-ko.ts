@@ -66,7 +66,8 @@ export const clustersInKorean: typeof clustersInEnglish = {
   quota: "할당량",
   quotaOf: (name) => `${name} 클러스터의 할당량`,
   listQuotas: "할당량 목록",
-  quotaHelp: "실행 여부와 관계없이 모든 가상 머신이 합산됩니다. 스토리지는 디스크와 스냅샷의 가상 크기입니다.",
+  quotaHelp:
+    "실행 여부와 관계없이 모든 가상 머신이 합산됩니다. 스토리지는 디스크와 스냅샷의 가상 크기입니다. 스냅샷 일정은 보관할 모든 스냅샷을, 풀은 아직 생성하지 않은 가상 머신을 미리 예약합니다. ISO 이미지와 템플릿은 합산되지 않습니다.",
   resources: { vcpus: "vCPU", memory_mib: "메모리", storage_bytes: "스토리지" },
   unlimited: "무제한",
   usedWithoutLimit: (used) => `${used}(제한 없음)`,

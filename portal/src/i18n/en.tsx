@@ -195,8 +195,8 @@ export const en = {
   previousResults: "The list shows the previous results.",
   moreVms: (shown: string, more: string) => `Showing the first ${shown}; ${more} more match.`,
   noVms: "No VMs",
-  firstVm: "A VM boots from its first disk, such as a cloud image or an existing VM disk. To create one, run as root on a host:",
-  firstVmCommand: "quorate vm create web1 --disk id=root,path=/var/lib/quorate/images/web1.raw --start",
+  firstVm: "Create a VM from an ISO image, a disk image or a template. Storage has the images, and the storage domains that hold disks.",
+  goToStorage: "Go to Storage",
   noSuchVm: "VM not found.",
 
   // VM page.
@@ -220,6 +220,7 @@ export const en = {
   notThere: "The last migration has not completed. Its target was selected as follows:",
   fitsNowhere: (considered: number) =>
     `${considered === 0 ? "The cluster has no hosts." : considered === 1 ? "The only host cannot run this VM now." : `None of the ${considered} hosts can run this VM now.`} The VM starts automatically when a host can run it.`,
+  migrationSource: "source of the migration",
   ranks: "Host ranking",
   sum: "Total",
   machine: "Details",
@@ -254,6 +255,7 @@ export const en = {
   exits: byCode(EXITS),
   id: "ID",
   atNextStart: (value: string) => `${value} at next start`,
+  fromNextStart: "at next start",
   runOnce: "Run once: the boot order or the CD-ROM media differ from the definition until the VM stops.",
   pending: "Pending changes take effect at the next start.",
   metadata: {
@@ -380,8 +382,8 @@ export const en = {
   storage: storageInEnglish,
   users: usersInEnglish,
 
-  /** Host messages are already in English. */
-  messages: {} as MessageCatalog,
+  /** Host messages are already in English. These replace the ones that name a command for which the page has a button. */
+  messages: { "vm-paused": () => "Paused by a user. Select “Resume” to continue." } as MessageCatalog,
   problems: {} as MessageCatalog,
   reason: (why: string) => why,
 };

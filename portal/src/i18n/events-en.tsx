@@ -190,7 +190,7 @@ export const eventsInEnglish = sentences({
   ),
   VmObservedExit: ({ vm, text }) => (
     <>
-      VM {vm} is down ({EXITS[text("reason")] ?? text("reason")}){because(text("detail"))}
+      VM {vm} is down ({EXITS[text("reason")] ?? text("reason")}){because(text("detail").replace(/\n.*/s, ""))}
     </>
   ),
   VmObservedGuest: ({ vm }) => <>Guest agent data of VM {vm} updated</>,
@@ -247,7 +247,7 @@ export const eventsInEnglish = sentences({
   SuspensionDiscarded: ({ vm }) => <>Saved memory of VM {vm} discarded</>,
   SpmGranted: ({ host }) => <>Host {host} became the SPM</>,
   SpmReleased: ({ host }) => <>Host {host} is no longer the SPM</>,
-  AffinityGroupDefined: () => "Affinity group created or updated",
+  AffinityGroupDefined: ({ text }) => `Affinity group ${text("definition.name")} created or updated`,
   AffinityGroupRemoved: () => "Affinity group deleted",
   ClusterSchedulingChanged: ({ cluster }) => `Scheduling policy of cluster ${cluster} updated`,
   SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "Rolling upgrade stopped" : "Rolling upgrade requested"),

@@ -206,7 +206,7 @@ export const eventsInKorean = sentences({
   ),
   VmObservedExit: ({ vm, text }) => (
     <>
-      {vm} 가상 머신 꺼짐({EXITS[text("reason")] ?? text("reason")}){because(text("detail"))}
+      {vm} 가상 머신 꺼짐({EXITS[text("reason")] ?? text("reason")}){because(text("detail").replace(/\n.*/s, ""))}
     </>
   ),
   VmObservedGuest: ({ vm }) => <>{vm} 가상 머신의 게스트 에이전트 정보 갱신</>,
@@ -263,7 +263,7 @@ export const eventsInKorean = sentences({
   SuspensionDiscarded: ({ vm }) => <>{vm} 가상 머신의 저장된 메모리 폐기</>,
   SpmGranted: ({ host }) => <>{host} 호스트에 SPM 역할 할당</>,
   SpmReleased: ({ host }) => <>{host} 호스트의 SPM 역할 해제</>,
-  AffinityGroupDefined: () => "선호도 그룹 생성 또는 변경",
+  AffinityGroupDefined: ({ text }) => `${text("definition.name")} 선호도 그룹 생성 또는 변경`,
   AffinityGroupRemoved: () => "선호도 그룹 삭제",
   ClusterSchedulingChanged: ({ cluster }) => `${cluster} 클러스터의 스케줄링 정책 변경`,
   SiteUpgradeOrdered: ({ text }) => (text("hosts") === "[]" ? "롤링 업그레이드 중지" : "롤링 업그레이드 요청"),

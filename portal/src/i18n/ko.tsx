@@ -180,8 +180,8 @@ export const ko: Catalog = {
   moreVms: (shown, more) => `처음 ${shown}개를 표시합니다. 일치하는 항목이 ${more}개 더 있습니다.`,
   noVms: "가상 머신이 없습니다",
   firstVm:
-    "가상 머신은 첫 번째 디스크로 부팅합니다. 클라우드 이미지나 기존 가상 머신 디스크를 사용할 수 있습니다. 생성하려면 호스트에서 root로 실행하십시오.",
-  firstVmCommand: "quorate vm create web1 --disk id=root,path=/var/lib/quorate/images/web1.raw --start",
+    "ISO 이미지, 디스크 이미지 또는 템플릿으로 가상 머신을 생성하십시오. 이미지와 디스크를 보관하는 스토리지 도메인은 스토리지 페이지에 있습니다.",
+  goToStorage: "스토리지로 이동",
   noSuchVm: "가상 머신을 찾을 수 없습니다.",
 
   vmNow: (status: string, host: ReactNode, since: string | null) => (
@@ -203,6 +203,7 @@ export const ko: Catalog = {
   chosen: (host, considered) => `호스트 ${count(considered)}대 중 ${host} 호스트의 순위가 가장 높았습니다.`,
   fitsNowhere: (considered) =>
     `${considered === 0 ? "클러스터에 호스트가 없습니다." : `호스트 ${count(considered)}대 중 지금 이 가상 머신을 실행할 수 있는 호스트가 없습니다.`} 실행 가능한 호스트가 생기면 자동으로 시작됩니다.`,
+  migrationSource: "마이그레이션 원본 호스트",
   ranks: "호스트 순위",
   sum: "합계",
   machine: "세부 정보",
@@ -236,6 +237,7 @@ export const ko: Catalog = {
   exits: EXITS,
   id: "ID",
   atNextStart: (value) => `다음 시작 시 ${value}`,
+  fromNextStart: "다음 시작 시 적용",
   runOnce: "한 번 실행: 가상 머신이 중지될 때까지 부팅 순서 또는 CD-ROM 미디어가 정의와 다릅니다.",
   pending: "보류 중인 변경 사항은 다음 시작 시 적용됩니다.",
   metadata: {

@@ -386,6 +386,8 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     /\bit is in affinity group (\S+) of its cluster; remove it with/g,
     "현재 클러스터의 $1 선호도 그룹에 속해 있습니다. 그룹에서 제거하려면:",
   ],
+  [/\bit is in affinity group (\S+) of its cluster;/g, "현재 클러스터의 $1 선호도 그룹에 속해 있습니다."],
+  [/\bit must be stopped for this operation/g, "이 작업을 하려면 중지되어 있어야 합니다"],
   [/\bmust be 100 to (\d+) percent/g, "100~$1 % 사이의 값을 입력하십시오"],
   [/\b(\d+) is out of range; use 1 to (\d+)/g, "범위를 벗어난 값입니다: $1. 1~$2 사이의 값을 입력하십시오"],
   // Names, notes and tags, reboots and clones.

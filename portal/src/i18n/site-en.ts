@@ -63,7 +63,7 @@ export const siteInEnglish = {
     cloudEvents: "Use the CloudEvents format",
     allEvents: "All events",
     kinds: "Event kinds",
-    delivered: (seq: number) => `delivered up to seq ${seq}`,
+    delivered: (seq: number) => `next delivery starts after seq ${seq}`,
     stuck: (since: string, why: string) => `Delivery has been failing since ${since}: ${why}`,
     deleteWarning: "Events that are not delivered yet are dropped, and the URL and the secret are deleted.",
     resend: "Resend events",

@@ -66,7 +66,7 @@ export const siteInKorean: typeof siteInEnglish = {
     cloudEvents: "CloudEvents 형식 사용",
     allEvents: "모든 이벤트",
     kinds: "이벤트 종류",
-    delivered: (seq) => `seq ${seq}까지 전달됨`,
+    delivered: (seq) => `다음 전달은 seq ${seq} 이후부터`,
     stuck: (since, why) => `${since}부터 전달에 실패하고 있습니다: ${why}`,
     deleteWarning: "아직 전달되지 않은 이벤트는 버려지고 URL과 비밀 키는 삭제됩니다.",
     resend: "이벤트 재전송",

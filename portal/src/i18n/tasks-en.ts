@@ -48,6 +48,8 @@ export const tasksInEnglish = {
   filters: { all: "All", active: "Running", failed: "Failed" },
   none: "No recent tasks. Storage jobs, migrations, suspends, and host upgrades, network changes and power operations appear here.",
   older: "Load older tasks",
+  rejectedAreNoTasks: "A rejected request, such as a start for which no host has capacity, creates no task.",
+  failedRequests: "Show failed requests",
   listJobs: "List storage jobs",
   task: "Task",
   object: "Object",

@@ -8,6 +8,8 @@ export const tasksInKorean: typeof tasksInEnglish = {
   search: "작업, 가상 머신, 디스크, 호스트, 사용자",
   filters: { all: "전체", active: "실행 중", failed: "실패" },
   none: "최근 작업이 없습니다. 스토리지 작업, 마이그레이션, 절전, 호스트의 업그레이드, 네트워크 변경, 전원 작업이 여기에 표시됩니다.",
+  rejectedAreNoTasks: "용량이 있는 호스트가 없어 실패한 시작처럼 거부된 요청은 작업을 만들지 않습니다.",
+  failedRequests: "실패한 요청 보기",
   older: "이전 작업 불러오기",
   listJobs: "스토리지 작업 목록",
   task: "작업",

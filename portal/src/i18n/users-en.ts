@@ -60,7 +60,7 @@ export const usersInEnglish = {
     },
     storage: { viewer: "list disks", operator: "also create empty disks", admin: "also resize, move and delete disks" },
     template: { viewer: "list versions", operator: "also create VMs from it", admin: "also delete versions" },
-    pool: { viewer: "view the pool", operator: "also take a VM", admin: "same as operator" },
+    pool: { viewer: "view the pool", operator: "also allocate a VM", admin: "same as operator" },
   },
   oneVm: "VM",
   oneCluster: "Cluster (all its VMs)",

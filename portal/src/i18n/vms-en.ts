@@ -58,6 +58,11 @@ const vmForm = {
   continueInBackground: "Continue in the background",
   leftovers: (names: string) => `The operation did not finish and left behind: ${names}.`,
   deleteLeftovers: "Delete",
+  confirmLeftovers: "Delete permanently",
+  keepLeftovers: "Keep",
+  unknownResult: (names: string) =>
+    `The operation may have succeeded, so nothing was deleted. Before you try again, check the VM and: ${names}.`,
+  exceedsHosts: (size: string, largest: string) => `${size} is more than the largest host has (${largest}). The unit of this field is GiB.`,
 
   firmwareAndOs: "Firmware and operating system",
   systems: { other: "Linux or other", windows: "Windows" },
@@ -162,6 +167,7 @@ const vmForm = {
 };
 
 const vmDisks = {
+  onDomain: (domain: string) => `on ${domain}`,
   sources: { new: "New disk", existing: "Existing disk" },
   allocation: "Allocation",
   allocations: { thin: "Thin (qcow2)", sparse: "Sparse (raw)", preallocated: "Preallocated (raw)" },
@@ -230,6 +236,8 @@ const vmSnapshots = {
     `Every ${minutes % 1440 === 0 ? counted(minutes / 1440, "day") : minutes % 60 === 0 ? counted(minutes / 60, "hour") : counted(minutes, "minute")}`,
   keep: "Snapshots to keep",
   keepHelp: "Older scheduled snapshots are deleted.",
+  scheduleHelp:
+    "The first snapshot is taken immediately. From the start, each snapshot to keep counts against the cluster’s storage quota with the full size of the VM’s disks.",
   scheduled: (every: string, keep: number) => `Schedule: ${every.toLowerCase()}, keeping ${keep}.`,
   templateNameHelp: "The name of an existing template creates its next version.",
   seal: "Seal (Linux only)",

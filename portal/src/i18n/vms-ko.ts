@@ -60,6 +60,11 @@ const vmForm: Catalogs["vmForm"] = {
   continueInBackground: "백그라운드에서 계속",
   leftovers: (names) => `작업이 완료되지 않아 다음 항목이 남아 있습니다: ${names}`,
   deleteLeftovers: "삭제",
+  confirmLeftovers: "영구 삭제",
+  keepLeftovers: "유지",
+  unknownResult: (names) =>
+    `작업이 성공했을 수 있어 아무것도 삭제하지 않았습니다. 다시 시도하기 전에 가상 머신과 다음 항목을 확인하십시오: ${names}`,
+  exceedsHosts: (size, largest) => `입력한 값(${size})이 가장 큰 호스트의 메모리(${largest})보다 큽니다. 이 필드의 단위는 GiB입니다.`,
 
   firmwareAndOs: "펌웨어 및 운영 체제",
   systems: { other: "Linux 또는 기타", windows: "Windows" },
@@ -162,6 +167,7 @@ const vmForm: Catalogs["vmForm"] = {
 
 const vmDisks: Catalogs["vmDisks"] = {
   sources: { new: "새 디스크", existing: "기존 디스크" },
+  onDomain: (domain) => `${domain} 도메인`,
   allocation: "할당 방식",
   allocations: { thin: "씬(qcow2)", sparse: "스파스(raw)", preallocated: "사전 할당(raw)" },
   shareable: "가상 머신 간 공유 가능",
@@ -227,6 +233,8 @@ const vmSnapshots: Catalogs["vmSnapshots"] = {
   noSchedule: "일정 없음",
   every: (minutes) => `${minutes % 1440 === 0 ? `${minutes / 1440}일` : minutes % 60 === 0 ? `${minutes / 60}시간` : `${minutes}분`}마다`,
   keep: "보관할 스냅샷 수",
+  scheduleHelp:
+    "첫 스냅샷은 즉시 생성됩니다. 보관할 스냅샷마다 가상 머신 디스크의 전체 크기가 처음부터 클러스터의 스토리지 할당량에 합산됩니다.",
   keepHelp: "일정으로 생성된 오래된 스냅샷은 삭제됩니다.",
   scheduled: (every, keep) => `일정: ${every} 생성, ${keep}개 보관`,
   templateNameHelp: "기존 템플릿의 이름을 입력하면 다음 버전이 생성됩니다.",

@@ -12,7 +12,7 @@ import { Checkbox, Choice } from "../components/field.tsx";
 import { Page } from "../components/page.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
-import { useUpgrade } from "../machine-type.ts";
+import { lacksVersion2 } from "../machine-type.ts";
 import { type NetworkView, useNetworkChoices } from "../networks/networks.ts";
 import { networkOf, withDefaultSource } from "../networks/nic-draft.ts";
 import { NicForm } from "../networks/nic-form.tsx";
@@ -70,13 +70,14 @@ function CreateForm({ inventory, networks }: { inventory: Inventory; networks: r
   };
   const nic = withDefaultSource(draft.nic, networks, false);
   const isOnOverlay = networks.some(({ name, kind }) => kind === "overlay" && name === networkOf(nic.source));
-  const version1 = `q-${draft.firmware}-1`;
-  const machine = useUpgrade(version1) ?? version1;
+  const [version, setVersion] = useState(2);
+  const machine = `q-${draft.firmware}-${version}`;
   const missing = missingField(draft);
   const [plan, syntaxError] = parsed(() => planOf(draft, { nic, isOnOverlay, machine }));
   const checked = missing === null && !creation.isBusy ? plan : null;
   const vmCheck = useDryRun(checked?.request(PLANNED_DISK) ?? null);
   const diskCheck = useDryRun(checked && diskDryRun(checked));
+  if (version === 2 && [vmCheck.error, creation.error].some(lacksVersion2)) setVersion(1);
   const form = useForm(draft, change, creation.error ?? syntaxError ?? vmCheck.error ?? diskCheck.error, fieldsOf(draft));
   const element = useRef<HTMLFormElement>(null);
   // The button is far below most fields.

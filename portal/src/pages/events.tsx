@@ -23,13 +23,14 @@ const SEARCH_PAGE_SIZE = 10_000;
 const LINES_PER_PAGE = 200;
 const RANKS: Record<Severity, number> = { normal: 0, warning: 1, error: 2 };
 
-/** With `?by=USER`, shows all retained actions of that user. */
+/** With `?by=USER`, shows all retained actions of that user. `?severity=warning` and `?q=TEXT` preset the filters. */
 export function EventsPage() {
-  const user = useSearchParams()[0].get("by");
+  const [address] = useSearchParams();
+  const user = address.get("by");
   const catalog = useCatalog();
   const [onlyUsers, setOnlyUsers] = useState(false);
-  const [minSeverity, setMinSeverity] = useState<Severity>("normal");
-  const [query, setQuery] = useState("");
+  const [minSeverity, setMinSeverity] = useState<Severity>(address.get("severity") === "warning" ? "warning" : "normal");
+  const [query, setQuery] = useState(address.get("q") ?? "");
   const severityItem = (severity: Severity, text: string) => (
     <ToggleGroupItem
       text={text}

@@ -176,9 +176,16 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
   return (
     <>
       <Section title={catalog.ifLost}>
-        <p>
-          <Sentence text={capitalize(catalog.reason(view.fencing))} />
-        </p>
+        <ul className="fencing">
+          {catalog
+            .reason(view.fencing)
+            .split("; ")
+            .map((clause, index) => (
+              <li key={index}>
+                <Sentence text={view.fence_devices.some(({ name }) => clause.startsWith(`${name} `)) ? clause : capitalize(clause)} />
+              </li>
+            ))}
+        </ul>
         <Facts
           of={[
             [catalog.failureDomain, view.failure_domain || catalog.noDomain],

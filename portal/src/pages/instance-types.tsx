@@ -14,6 +14,7 @@ import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import { type DialogBaseProps, DialogButton, type RowAction } from "../storage/dialogs.tsx";
+import { MemoryWarning } from "../vms/memory-warning.tsx";
 
 type InstanceType = Schema<"InstanceTypeView">;
 
@@ -97,6 +98,7 @@ function TypeDialog({ type, ...dialogProps }: DialogBaseProps & { type: Instance
               syntaxError={memory_mib === null ? texts.number : errorOf("memory")}
             />
           </div>
+          <MemoryWarning gib={draft.memory} />
         </>
       )}
     </FormDialog>

@@ -24,7 +24,7 @@ import { site } from "../stream.ts";
 import type { VmDetails } from "../vms/details.ts";
 import { ChangeCdDialog } from "../vms/disk-device.tsx";
 import { useCatalog } from "../i18n/index.ts";
-import { CreateButton, VmsPage } from "./vms.tsx";
+import { CreateButton, TasksLink, VmsPage } from "./vms.tsx";
 
 const CARDS_MAX = 12;
 
@@ -41,7 +41,15 @@ export function MyVmsPage() {
       </VmsPage>
     );
   return (
-    <Page title={texts.myVms} actions={session.can_create_vms && <CreateButton />}>
+    <Page
+      title={texts.myVms}
+      actions={
+        <>
+          <TasksLink />
+          {session.can_create_vms && <CreateButton />}
+        </>
+      }
+    >
       {vms.size === 0 && <Empty title={texts.noneOfYours} text={texts.noVmsHint(session.name)} />}
       <div className="cards">
         {[...vms.values()]

@@ -6,10 +6,10 @@ import { VmMenu } from "../actions/vm-actions.tsx";
 import { isUserCommand, useLog } from "../events.ts";
 import { useFormat } from "../format.ts";
 import { pointInTime } from "../point-in-time.ts";
-import { Empty } from "../components/empty.tsx";
 import { Log } from "../components/log.tsx";
 import { HostMessage } from "../components/message.tsx";
 import { Meter } from "../components/meter.tsx";
+import { NoVms } from "../components/no-vms.tsx";
 import { Page, Section } from "../components/page.tsx";
 import { StatusIcon, toneOf, VmState } from "../components/status.tsx";
 import type { HostRow, VmRow } from "../rows.ts";
@@ -50,7 +50,7 @@ export function Overview() {
       <Figures hosts={[...hosts.values()]} vms={[...vms.values()]} />
       <div className="columns">
         <div>
-          {vms.size === 0 && <Empty title={catalog.noVms} text={catalog.firstVm} command={catalog.firstVmCommand} />}
+          {vms.size === 0 && <NoVms />}
           {underWay.length > 0 && <RunningTasks vms={underWay} />}
           <RecentEvents />
         </div>

@@ -15,6 +15,7 @@ import { useItem } from "../item.ts";
 import { useFormerNames } from "../names.ts";
 import { searchRows } from "../networks/tables.tsx";
 import type { Schema } from "../schemas.ts";
+import { useSeesSite } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { TaskTable } from "../tasks/table.tsx";
@@ -26,10 +27,22 @@ const KINDS = TASK_EVENT_KINDS.join();
 const FILTERS = { all: () => true, active: isActive, failed: ({ status }: Task) => status === "failed" };
 type Filter = keyof typeof FILTERS;
 
+const FAILED_REQUESTS_PAGE = "/events?severity=warning&q=RequestFailed";
+const NO_LOG: ReturnType<typeof useLog> = { commands: [], after: 0, error: null, hasMore: false, older: () => undefined };
+
+/** A user without a site role may not read the log, and gets only their storage jobs and running migrations. */
 export function TasksPage() {
+  return useSeesSite() ? <SiteTasks /> : <Tasks log={NO_LOG} />;
+}
+
+function SiteTasks() {
+  return <Tasks log={useLog(KINDS, "kind")} />;
+}
+
+function Tasks({ log }: { log: ReturnType<typeof useLog> }) {
   const catalog = useCatalog();
   const texts = catalog.tasks;
-  const log = useLog(KINDS, "kind");
+  const seesSite = useSeesSite();
   const jobs = useItem<Schema<"JobView">[]>("/v1/jobs");
   const { vms, hosts } = useSignal(site);
   const formerNames = useFormerNames(log.commands ?? undefined);
@@ -59,7 +72,7 @@ export function TasksPage() {
   ] as const;
   const actions = (
     <>
-      <Link href="/events">{catalog.events}</Link>
+      {seesSite && <Link href="/events">{catalog.events}</Link>}
       <Commands of={commands} />
     </>
   );
@@ -78,6 +91,11 @@ export function TasksPage() {
           ))}
         </ToggleGroup>
       </div>
+      {filter === "failed" && seesSite && (
+        <p className="aside failed-requests">
+          {texts.rejectedAreNoTasks} <Link href={FAILED_REQUESTS_PAGE}>{texts.failedRequests}</Link>
+        </p>
+      )}
       {tasks && (
         <div className="panel">
           {found.length === 0 && <p className="aside">{tasks.length === 0 ? texts.none : catalog.nothingFound}</p>}

@@ -2,7 +2,7 @@
 
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
 import { type ReactNode, useCallback, useMemo, useState, useSyncExternalStore } from "react";
-import { useLocation, useSearchParams } from "wouter";
+import { Link, useLocation, useSearchParams } from "wouter";
 import { Bulk } from "../actions/bulk.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
 import { useFormat } from "../format.ts";
@@ -10,15 +10,17 @@ import { useVmSearch } from "../live-search.ts";
 import { pointInTime } from "../point-in-time.ts";
 import { SEARCH_ID } from "../shell/shortcuts.ts";
 import { Empty } from "../components/empty.tsx";
+import { NoVms } from "../components/no-vms.tsx";
 import { Page } from "../components/page.tsx";
 import { SearchError } from "../components/search-error.tsx";
 import { VmTable } from "../components/vm-table.tsx";
 import { VM_STATUSES, type VmStatus } from "../rows.ts";
 import { COLUMNS, firstOf, orderOf, rowsOf, type Sorting, splitStatus } from "../search.ts";
-import { useSession } from "../session.ts";
+import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import type { Site } from "../site.ts";
 import { site } from "../stream.ts";
+import { TASKS_PAGE } from "../tasks/tasks.ts";
 import { ImportVmButton } from "../transfer/import-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
@@ -69,6 +71,7 @@ export function VmsPage({ children }: { children?: ReactNode }) {
   );
   const create = (
     <>
+      <TasksLink />
       <CreateButton />
       <ImportVmButton />
     </>
@@ -87,7 +90,7 @@ export function VmsPage({ children }: { children?: ReactNode }) {
   if (vms.size === 0) {
     return (
       <Page title={catalog.vms} actions={create}>
-        <Empty title={catalog.noVms} text={catalog.firstVm} command={catalog.firstVmCommand} />
+        <NoVms />
         {children}
       </Page>
     );
@@ -131,6 +134,12 @@ export function VmsPage({ children }: { children?: ReactNode }) {
       {children}
     </Page>
   );
+}
+
+/** A user without a site role has no navigation. */
+export function TasksLink() {
+  const catalog = useCatalog();
+  return !useSeesSite() && <Link href={TASKS_PAGE}>{catalog.tasks.title}</Link>;
 }
 
 export function CreateButton() {

@@ -95,6 +95,7 @@ export function ScheduleSnapshots({ vm, schedule, ...dialogProps }: DialogBasePr
         <>
           <Select form={form} name="every" label={texts.interval} of={[["", texts.noSchedule], ...options]} />
           {form.draft.every !== "" && <Text form={form} name="keep" label={texts.keep} type="number" means={texts.keepHelp} />}
+          {form.draft.every !== "" && <p className="aside">{texts.scheduleHelp}</p>}
         </>
       )}
     </FormDialog>

@@ -12,7 +12,7 @@ import { useFormat } from "../format.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { DetailsTable } from "../networks/tables.tsx";
 import { shellQuote } from "../sanitize.ts";
-import { useSession } from "../session.ts";
+import { useSeesSite, useSession } from "../session.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
 import { isActive, type Task } from "./tasks.ts";
@@ -72,12 +72,13 @@ export function TaskTable({ tasks, formatter }: { tasks: readonly Task[]; format
 
 function Subject({ task: { subject, vm, host, to }, formatter }: { task: Task; formatter: LogFormatter }) {
   const vmName = useSignal(site, (it) => it.vms.get(vm ?? "")?.name);
+  const seesSite = useSeesSite();
   if (subject !== undefined && subject !== vmName) return subject;
   if (!vm) return formatter.host(host);
   return (
     <>
       {formatter.vm(vm)}
-      {to !== undefined && (
+      {to !== undefined && seesSite && (
         <span className="aside">
           {" "}
           {formatter.host(host)} → {formatter.host(to)}

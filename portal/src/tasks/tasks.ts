@@ -211,8 +211,10 @@ export function tasksOf(commands: readonly CommandEvents[], jobs: readonly JobVi
   }
   // The job that copies a VM's local disks has the ID of its migration, and starts and ends with it.
   const isPartOfMigration = ({ job }: Task) => job !== undefined && tasks.get(`vm/${job}`)?.kind === "migrate";
+  // Hosts start these by themselves after most deletions.
+  const isRoutine = ({ kind, status }: Task) => kind === "cleanup" && status !== "failed";
   const timeOf = ({ started, ended }: Task) => started ?? ended ?? 0;
   return [...tasks.values()]
-    .filter((task) => !isPartOfMigration(task))
+    .filter((task) => !isPartOfMigration(task) && !isRoutine(task))
     .sort((a, b) => Number(isActive(b)) - Number(isActive(a)) || timeOf(b) - timeOf(a));
 }

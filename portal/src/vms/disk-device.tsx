@@ -3,7 +3,7 @@
 import { useMemo } from "react";
 import { rebaseDraft } from "../admin/draft.ts";
 import { ApiError, latestItem } from "../api.ts";
-import { type DiskView, isStored } from "../disks.ts";
+import { diskApiPath, type DiskView, isStored } from "../disks.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { useItem } from "../item.ts";
 import { byName } from "../search.ts";
@@ -44,7 +44,7 @@ export function DiskMenu({ vm, device }: { vm: VmDetails; device: DiskDevice }) 
 }
 
 function WithDisk({ path, Dialog, ...props }: DialogBaseProps & { path: string; Dialog: typeof MoveDisk }) {
-  const { value: disk, error } = useItem<DiskView>(`/v1/disks/${encodeURIComponent(path.replace(/^disk:/, ""))}`);
+  const { value: disk, error } = useItem<DiskView>(diskApiPath(path));
   if (disk) return <Dialog {...props} disk={disk} />;
   return (
     error && (

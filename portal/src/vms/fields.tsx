@@ -7,6 +7,7 @@ import { useItem } from "../item.ts";
 import type { Firmware } from "./details.ts";
 import { Check, type Form, LongSelect, Select, Text } from "./form.tsx";
 import { InstanceTypeChoice, type SizeDraft } from "./instance-type.tsx";
+import { MemoryWarning } from "./memory-warning.tsx";
 
 export function SizeFields({ form }: { form: Form<SizeDraft> }) {
   const catalog = useCatalog();
@@ -17,6 +18,7 @@ export function SizeFields({ form }: { form: Form<SizeDraft> }) {
         <Text form={form} name="memoryGib" label={catalog.columns.memory} type="number" unit="GiB" />
         <Text form={form} name="vcpus" label={catalog.columns.vcpus} type="number" />
       </div>
+      <MemoryWarning gib={form.draft.memoryGib} />
     </>
   );
 }

@@ -2,6 +2,7 @@
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { type ComponentProps, type ReactNode, useEffect, useLayoutEffect, useRef, useState } from "react";
+import { withPortalSteps } from "../admin/errors.ts";
 import { ApiError } from "../api.ts";
 import { capitalize } from "../components/command.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
@@ -40,7 +41,7 @@ export function useDraft<D extends object>(initial: D | (() => D)): [draft: D, c
 
 export function errorText(error: Error, catalog: Catalog, isAtField = false): string {
   if (error instanceof FieldSyntaxError) return catalog.vmForm.expected[error.expected];
-  const shown = forForm(error);
+  const shown = forForm(withPortalSteps(error, catalog.admin));
   if (!(shown instanceof ApiError)) return catalog.noResponse;
   // A validation error also names the field, which the label already shows.
   const why = isAtField && shown.code === "invalid" ? shown.problem.params?.why : undefined;

@@ -23,21 +23,43 @@ export function Progress({ job: { progress, detail } }: { job: JobProgress }) {
 
 export function Leftovers({ of, change }: { of: readonly Created[]; change: (remaining: readonly Created[]) => void }) {
   const catalog = useCatalog();
-  const [isBusy, setBusy] = useState(false);
-  if (of.length === 0) return null;
+  const texts = catalog.vmForm;
+  const [step, setStep] = useState<"offered" | "confirming" | "deleting">("offered");
+  const [uncertain, failed] = [of.filter((it) => it.isUncertain), of.filter((it) => !it.isUncertain)];
   const retry = () => {
-    setBusy(true);
-    void remove(of)
-      .then(change)
-      .finally(() => setBusy(false));
+    setStep("deleting");
+    void remove(failed)
+      .then((remaining) => change([...uncertain, ...remaining]))
+      .finally(() => setStep("offered"));
   };
-  const names = of.map(({ kind, name }) => `${kind === "vms" ? catalog.vm : catalog.disk} ${name}`);
+  const namesOf = (objects: Created[]) =>
+    objects.map(({ kind, name }) => `${kind === "vms" ? catalog.vm : catalog.disk} ${name}`).join(", ");
+  // The confirmation is inline, because this banner also appears in a dialog.
   return (
-    <div className="banner leftovers" role="alert">
-      <span>{catalog.vmForm.leftovers(names.join(", "))}</span>
-      <Button variant="danger" size="sm" isLoading={isBusy} isDisabled={isBusy} onClick={retry}>
-        {catalog.vmForm.deleteLeftovers}
-      </Button>
-    </div>
+    <>
+      {uncertain.length > 0 && (
+        <p className="banner leftovers" role="alert">
+          {texts.unknownResult(namesOf(uncertain))}
+        </p>
+      )}
+      {failed.length > 0 && (
+        <div className="banner leftovers" role="alert">
+          <span>{texts.leftovers(namesOf(failed))}</span>
+          {step !== "offered" && (
+            <Button variant="danger" size="sm" isLoading={step === "deleting"} isDisabled={step === "deleting"} onClick={retry}>
+              {texts.confirmLeftovers}
+            </Button>
+          )}
+          <Button
+            variant="secondary"
+            size="sm"
+            isDisabled={step === "deleting"}
+            onClick={() => setStep(step === "offered" ? "confirming" : "offered")}
+          >
+            {step === "offered" ? texts.deleteLeftovers : texts.keepLeftovers}
+          </Button>
+        </div>
+      )}
+    </>
   );
 }

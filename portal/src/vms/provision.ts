@@ -1,6 +1,6 @@
 // Operations of several writes: a VM or a device together with its new disk. A failure undoes the earlier writes.
 
-import { ApiError, dryRun, isTransient, write, type WriteRequest, type WriteResult } from "../api.ts";
+import { ApiError, dryRun, isRejection, write, type WriteRequest, type WriteResult } from "../api.ts";
 import { JobError, type JobProgress, waitForJobs } from "./jobs.ts";
 
 /** Stands for a disk that does not exist yet. A dry run accepts any absolute path. */
@@ -14,6 +14,8 @@ export interface Created {
   name: string;
   /** The job that creates it, if any. */
   seq: number;
+  /** The operation may have succeeded, so the object may be in use. */
+  isUncertain?: true;
 }
 
 /** The operation failed, and `remaining` could not be deleted. */
@@ -81,7 +83,7 @@ async function rollBack(created: readonly Created[]): Promise<Created[]> {
 
 export async function fail(error: unknown, created: readonly Created[], isCertain: boolean): Promise<never> {
   // After a lost response the write may have succeeded, and a rollback would take the disk from a working VM.
-  const remaining = isCertain ? await rollBack(created) : created;
+  const remaining = isCertain ? await rollBack(created) : created.map((it) => ({ ...it, isUncertain: true as const }));
   throw remaining.length > 0 ? new PartialFailure(error as Error, remaining) : error;
 }
 
@@ -91,7 +93,7 @@ export async function createVm(plan: Plan, report: (job: JobProgress) => void): 
   const disk = plan.disk && (await createDisk(plan.vmName, plan.disk));
   const disks = disk ? [disk] : [];
   const { id, seq }: WriteResult = await write(plan.request(disk ? `disk:${disk.id}` : "")).catch((error: unknown) =>
-    fail(error, disks, !isTransient(error)),
+    fail(error, disks, isRejection(error)),
   );
   const vm: Created = { kind: "vms", id: id ?? plan.vmName, name: plan.vmName, seq };
   const created = [vm, ...disks];
@@ -107,6 +109,6 @@ export async function addDisk(plan: Plan, report: (job: JobProgress) => void): P
     if (disk) await waitForJobs([disk.seq], report);
     await write(plan.request(disk ? `disk:${disk.id}` : ""));
   } catch (error) {
-    await fail(error, disk ? [disk] : [], !isTransient(error));
+    await fail(error, disk ? [disk] : [], isRejection(error) || error instanceof JobError);
   }
 }

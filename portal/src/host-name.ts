@@ -1,0 +1,31 @@
+// The name of a VM's host. A user without a site role gets no host rows, but the details of their VMs have the name.
+
+import { useEffect } from "react";
+import { item } from "./api.ts";
+import type { VmRow } from "./rows.ts";
+import { useSeesSite } from "./session.ts";
+import { Signal, useSignal } from "./signal.ts";
+import { site } from "./stream.ts";
+import type { VmView } from "./views.ts";
+
+const names = new Signal<ReadonlyMap<number, string>>(new Map());
+/** One request for each host is enough, however many VMs it runs. */
+const requested = new Set<number>();
+
+export function useHostName({ id, host }: VmRow): string | undefined {
+  const seesSite = useSeesSite();
+  const fromRows = useSignal(site, (it) => it.hosts.get(host ?? -1)?.name);
+  const fetched = useSignal(names, (it) => it.get(host ?? -1));
+  useEffect(() => {
+    if (!seesSite && host !== null && !names.value.has(host) && !requested.has(host)) void fetchName(id, host);
+  }, [seesSite, id, host]);
+  return fromRows ?? fetched;
+}
+
+async function fetchName(vm: string, host: number): Promise<void> {
+  requested.add(host);
+  // On failure the name stays empty, which does not justify an error message.
+  const view = await item<VmView>(`/v1/vms/${vm}`).catch(() => null);
+  requested.delete(host);
+  if (view?.host != null && view.host_name !== null) names.set(new Map(names.value).set(view.host, view.host_name));
+}
