@@ -1,6 +1,6 @@
 // Builds an OVA (DMTF DSP0243) from a temporary snapshot, as `quorate vm export` does.
 
-import { call, isTransient, write, type WriteRequest } from "../api.ts";
+import { call, isRejection, write, type WriteRequest } from "../api.ts";
 import type { Schema } from "../schemas.ts";
 import { tar } from "../site-settings/tar.ts";
 import { waitForJobs } from "../vms/jobs.ts";
@@ -73,7 +73,7 @@ export async function exportVm(vm: string, monitor: Monitor, { save, deleteSnaps
   monitor.report({ step: "snapshot" });
   const { seq } = await write(snapshotRequest(vm, name)).catch(async (error: unknown) => {
     // After a lost response the snapshot may exist. After a rejection, a snapshot of this name belongs to another export.
-    if (isTransient(error)) await cleanUp();
+    if (!isRejection(error)) await cleanUp();
     throw error;
   });
   try {

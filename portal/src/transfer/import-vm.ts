@@ -1,7 +1,7 @@
 // Creates an imported VM with its disks, in the order of the CLI's `provision::with_disks`: the disks, then the VM, and
 // the uploads last, so that an invalid definition fails before a long upload. A failure deletes what was created.
 
-import { dryRun, isTransient, latestItem, write, type WriteRequest } from "../api.ts";
+import { dryRun, isRejection, latestItem, write, type WriteRequest } from "../api.ts";
 import type { DiskView } from "../disks.ts";
 import type { Schema } from "../schemas.ts";
 import { sendImage } from "../storage/upload.tsx";
@@ -132,7 +132,7 @@ export async function importVm(plan: ImportPlan, monitor: Monitor): Promise<void
       paths.variables = `disk:${disk.id}`;
     }
     const { id, seq } = await write(vmRequest(plan, paths)).catch((error: unknown) => {
-      isCertain = !isTransient(error);
+      isCertain = isRejection(error);
       throw error;
     });
     // The VM is deleted first, because the site keeps a disk that a VM uses.
