@@ -18,6 +18,8 @@ interface Props {
   does: string;
   isLossy?: boolean;
   isReady?: boolean;
+  /** A dialog that only shows information has nothing to cancel. */
+  isReadOnly?: boolean;
   /** Keeps a stray Escape from cancelling long work. */
   ignoresEscape?: boolean;
   /** The equivalent CLI command. */
@@ -28,7 +30,7 @@ interface Props {
   children?: ReactNode;
 }
 
-export function Dialog({ title, does, isLossy = false, isReady = true, ignoresEscape = false, command, submit, close, children }: Props) {
+export function Dialog({ title, does, isLossy, isReady = true, isReadOnly, ignoresEscape, command, submit, close, children }: Props) {
   const catalog = useCatalog();
   const id = useId();
   const [error, setError] = useState<Error | null>(null);
@@ -74,9 +76,11 @@ export function Dialog({ title, does, isLossy = false, isReady = true, ignoresEs
         <Button type="submit" form={id} variant={isLossy ? "danger" : "primary"} isLoading={isBusy} isAriaDisabled={isBusy || !isReady}>
           {does}
         </Button>
-        <Button variant="link" isAriaDisabled={isLocked} onClick={close}>
-          {catalog.actions.cancel}
-        </Button>
+        {!isReadOnly && (
+          <Button variant="link" isAriaDisabled={isLocked} onClick={close}>
+            {catalog.actions.cancel}
+          </Button>
+        )}
       </ModalFooter>
     </Modal>
   );

@@ -36,7 +36,7 @@ export function NetworkRoles() {
     <Section
       title={texts.networkRoles}
       beside={
-        <ActionButton hideIfDenied variant="secondary" onClick={() => setDialogFor({ set: null })}>
+        <ActionButton hideIfDenied variant="link" isInline onClick={() => setDialogFor({ set: null })}>
           {texts.setRole}
         </ActionButton>
       }

@@ -45,7 +45,7 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
     {
       title: groups.compute,
       entries: [
-        { to: "/vms", Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true },
+        { to: "/vms", also: ["/new-vm"], Icon: DesktopIcon, text: catalog.vms, count: format.number(vms), isInBar: true },
         { to: "/pools", Icon: CloneIcon, text: catalog.pools.title },
         { to: "/affinity-groups", Icon: LinkIcon, text: catalog.affinity.title },
         { to: "/instance-types", Icon: MicrochipIcon, text: catalog.inventory.instanceTypes },
@@ -54,7 +54,7 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
     {
       title: groups.infrastructure,
       entries: [
-        { to: "/hosts", Icon: ServerIcon, text: catalog.hosts, count: format.number(hosts), isInBar: true },
+        { to: "/hosts", also: ["/rehearse"], Icon: ServerIcon, text: catalog.hosts, count: format.number(hosts), isInBar: true },
         { to: CLUSTERS_PAGE, Icon: ClusterIcon, text: catalog.clusters.title },
         { to: "/networks", also: ["/security-groups", "/inbound-access"], Icon: NetworkIcon, text: catalog.networks.title, isInBar: true },
         { to: "/storage", Icon: DatabaseIcon, text: catalog.storage.title, isInBar: true },

@@ -39,7 +39,7 @@ export function DiskDetails({ disk, ...dialogProps }: Props) {
   const allocations: Partial<Record<string, string>> = texts.allocations;
   const yesNo = (value: boolean) => (value ? catalog.yes : catalog.no);
   return (
-    <Dialog {...dialogProps} does={catalog.vmGuest.close} submit={() => Promise.resolve()}>
+    <Dialog {...dialogProps} does={catalog.vmGuest.close} isReadOnly submit={() => Promise.resolve()}>
       <Facts
         of={[
           [catalog.storage.size, format.bytes(disk.bytes)],

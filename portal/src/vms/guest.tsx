@@ -101,7 +101,7 @@ function AgentStatus({ vm, ...props }: Props) {
   const usage = ({ used_bytes, total_bytes }: Agent["filesystems"][number]) =>
     used_bytes === null || total_bytes === null ? "" : catalog.usedOf(format.bytes(used_bytes), format.bytes(total_bytes));
   return (
-    <Dialog {...props} does={texts.close} submit={() => Promise.resolve()}>
+    <Dialog {...props} does={texts.close} isReadOnly submit={() => Promise.resolve()}>
       {agent === null ? (
         <p>{catalog.actions.loadingText}</p>
       ) : agent instanceof Error ? (
@@ -135,7 +135,7 @@ function Exec({ vm, close, ...props }: Props) {
   if (result) {
     const outcome = !result.ended ? texts.stillRunning : result.code === null ? texts.killed(result.signal) : texts.exited(result.code);
     return (
-      <Dialog key="result" {...props} does={texts.close} submit={() => Promise.resolve()} close={close}>
+      <Dialog key="result" {...props} does={texts.close} isReadOnly submit={() => Promise.resolve()} close={close}>
         <p role="status">{outcome}</p>
         {result.output && <pre className="guest-output">{decode(result.output)}</pre>}
         {result.errors && <pre className="guest-output refused">{decode(result.errors)}</pre>}
