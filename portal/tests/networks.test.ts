@@ -616,12 +616,13 @@ test("the API address is set, a floating IP address is allocated and moved, and 
 });
 
 test("network pages are accessible and fit a phone", async () => {
-  for (const options of [{}, { width: 320 }, { theme: "dark", language: "ko", width: 320 }] as const) {
+  for (const options of [{}, { theme: "dark" }, { width: 320 }, { theme: "dark", language: "ko", width: 320 }] as const) {
     const { page, context, consoleErrors } = await visit(browser, { ...options, as: root });
     for (const [path, loaded] of [
       ["/networks", ".entries li"],
       ["/networks/lab", ".log li"],
       ["/networks/office", ".log li"],
+      ["/security-groups", ".entries li"],
       ["/security-groups/web", ".log li"],
       ["/inbound-access", ".row-actions"],
       ["/vms/isolated", ".nic-link button"],

@@ -27,6 +27,7 @@ const PAGES = [
   { path: "/pools", en: "Pools", ko: "풀", loaded: ".empty" },
   { path: "/affinity-groups", en: "Affinity groups", ko: "선호도 그룹", loaded: ".empty" },
   { path: "/site", en: "Site settings", ko: "사이트 설정", loaded: ".facts .aside" },
+  { path: "/no-such-page", en: "Page not found", ko: "페이지를 찾을 수 없습니다", loaded: "main a" },
 ] as const;
 const HOSTILE = "<img src=x onerror=alert(1)>\u202egnp.exe";
 
