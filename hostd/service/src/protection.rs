@@ -26,7 +26,7 @@ pub(crate) fn warnings(state: &State, voters: &[HostId], vm: &Vm) -> Vec<Message
                 "{name} will not restart elsewhere if {host} fails, because disk {disk} is on that host's local \
                  storage; move it to a shared domain with `quorate disk move {disk} DOMAIN`"
             );
-            Some(Message::new("ha-on-local-disk", [("disk", disk), ("host", host)], text))
+            Some(Message::new("ha-on-local-disk", [("vm", name.clone()), ("disk", disk), ("host", host)], text))
         }
         gap => {
             let text = format!("VM {name} would not restart after the loss of its host: {gap}");
