@@ -16,6 +16,7 @@ const bundled = await build({
   absWorkingDir: here,
   entryPoints: {
     portal: "src/main.tsx",
+    early: "src/early.ts",
     console: "src/console/console.ts",
     screen: "src/console/screen.ts",
     guest: "src/console/page.css",
@@ -85,7 +86,14 @@ function document(source, names) {
   const text = readFileSync(join(here, source), "utf8");
   return Buffer.from(Object.entries(all).reduce((text, [name, built]) => text.replace(name, built), text));
 }
-files.set("index.html", document("src/index.html", { "portal.js": named("portal", ".js"), "portal.css": named("portal", ".css") }));
+files.set(
+  "index.html",
+  document("src/index.html", {
+    "early.js": named("early", ".js"),
+    "portal.js": named("portal", ".js"),
+    "portal.css": named("portal", ".css"),
+  }),
+);
 for (const part of ["console", "screen"]) {
   files.set(`${part}.html`, document("src/console/page.html", { "page.js": named(part, ".js"), "page.css": named("guest", ".css") }));
 }

@@ -1,5 +1,6 @@
 // Typed client for the `/v1` API, and its error types.
 
+import { takePrefetched } from "./prefetch.ts";
 import { sanitizeJson } from "./sanitize.ts";
 import type { Role } from "./users.ts";
 import { Signal } from "./signal.ts";
@@ -61,7 +62,8 @@ const JSON_BODY = { "content-type": "application/json" };
 const RETRY_DELAYS_MS = [200, 500, 1_000, 2_000, 4_000];
 
 export async function call(path: string, init: RequestInit = {}): Promise<Response> {
-  const response = await fetch(path, { credentials: "same-origin", ...init }).catch((error: unknown) => {
+  const sent = takePrefetched(path, init) ?? fetch(path, { credentials: "same-origin", ...init });
+  const response = await sent.catch((error: unknown) => {
     throw init.signal?.aborted ? error : new NetworkError(String(error));
   });
   if (response.ok) return response;

@@ -1,8 +1,8 @@
 // The OpenID Connect redirect flow. Its state is stored per tab, so a link from another user cannot sign this tab in.
 
 import { postJson, ApiError, type Session } from "./api.ts";
+import { CALLBACK_PATH } from "./prefetch.ts";
 
-const CALLBACK_PATH = "/signed-in";
 const STORAGE_KEY = "quorate.oidc";
 
 interface PendingSignIn {

@@ -5,7 +5,7 @@ import { streamState } from "./stream.ts";
 
 export const isOutdated = new Signal(false);
 
-const own = document.querySelector<HTMLScriptElement>("script[src]")?.getAttribute("src") ?? "";
+const own = document.querySelector<HTMLScriptElement>('script[src*="/portal-"]')?.getAttribute("src") ?? "";
 
 /** Checks the version after each reconnection. */
 export function watchVersion(): void {

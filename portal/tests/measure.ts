@@ -16,6 +16,7 @@ const HOSTS_UP = 7;
 const CLIENTS = 8;
 const COMMITS = 400;
 const ROUNDS = 9;
+const SETTLE_MS = 1_000;
 const SEARCHES = ["name=machine-1* and status=down and tag=prod", "name=*", "memory>1GiB or host=n1", "not name=*7*", "19999"];
 
 const site = await Site.create();
@@ -64,11 +65,12 @@ try {
 
   const open = async (page: Page) => {
     await page.goto(`${site.first.url}/vms`, { waitUntil: "commit" });
-    // A role locator would compute the accessible name of every link in each poll, in the page that is being measured.
-    await page.locator('a[href="/vms/machine-1"]').first().waitFor();
+    await painted(page, "/vms/machine-1");
   };
   const firstVisit = async () => {
     const page = await signIn();
+    // Chromium still starts this tab's process and ends the previous one, on the same CPUs as the hosts.
+    await page.waitForTimeout(SETTLE_MS);
     const took = await timed(() => open(page));
     await page.context().close();
     return took;
@@ -81,13 +83,13 @@ try {
 
   const last = `machine-${VMS}`;
   const typed = performance.now();
-  await page.getByRole("textbox").first().fill(last);
-  await page.getByRole("link", { name: last, exact: true }).waitFor();
+  await page.locator(".search input").fill(last);
+  await painted(page, `/vms/${last}`);
   console.log(`search: ${ms(performance.now() - typed)}`);
 
   const clicked = performance.now();
   await page.getByRole("navigation").getByText("Hosts").click();
-  await page.locator(`a[href="/hosts/n${HOSTS}"]`).waitFor();
+  await painted(page, `/hosts/n${HOSTS}`);
   console.log(`all hosts: ${ms(performance.now() - clicked)}`);
   await page.goBack();
 
@@ -113,6 +115,18 @@ async function commits(token: string): Promise<number[]> {
   }
   latencies.sort((a, b) => a - b);
   return [0.5, 0.99].map((part) => latencies[Math.floor(latencies.length * part)] ?? 0);
+}
+
+/** Waits until a frame with this link is painted. A locator would add up to 500 ms, the interval of its polls. */
+function painted(page: Page, href: string): Promise<void> {
+  return page.evaluate(
+    (href) =>
+      new Promise<void>((done) => {
+        const check = () => (document.querySelector(`a[href="${href}"]`) ? setTimeout(done) : requestAnimationFrame(check));
+        requestAnimationFrame(check);
+      }),
+    href,
+  );
 }
 
 function bearer(token: string): RequestOptions {

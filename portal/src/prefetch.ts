@@ -1,0 +1,40 @@
+// The first requests of a page. `early.ts` sends them while the browser still loads and compiles the portal, and `call`
+// takes their responses. On a large site, the rows take about as long as the script.
+
+import { withPointInTime } from "./point-in-time.ts";
+
+export const CALLBACK_PATH = "/signed-in";
+
+interface Prefetched {
+  response: Promise<Response>;
+  abort: AbortController;
+}
+
+/** Global, because the two scripts are separate bundles. */
+const pending = ((globalThis as { quoratePrefetched?: Map<string, Prefetched> }).quoratePrefetched ??= new Map<string, Prefetched>());
+
+/** Returns whether the request succeeded. Whoever takes the response reports an error. */
+function send(path: string): Promise<boolean> {
+  const abort = new AbortController();
+  const response = fetch(path, { credentials: "same-origin", signal: abort.signal });
+  pending.set(path, { response, abort });
+  return response.then(
+    ({ ok }) => ok,
+    () => false,
+  );
+}
+
+export async function prefetch(): Promise<void> {
+  // These pages sign in first, possibly as another user.
+  if (location.hash !== "" || location.pathname === CALLBACK_PATH) return;
+  if (await send("/v1/session")) await send(withPointInTime("/v1/rows"));
+}
+
+/** Returns the prefetched response to a request, only once. */
+export function takePrefetched(path: string, { method, signal }: RequestInit): Promise<Response> | undefined {
+  const found = pending.get(path);
+  pending.delete(path);
+  if (!found || method !== undefined) return undefined;
+  signal?.addEventListener("abort", () => found.abort.abort());
+  return found.response;
+}
