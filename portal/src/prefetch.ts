@@ -13,7 +13,7 @@ interface Prefetched {
 /** Global, because the two scripts are separate bundles. */
 const pending = ((globalThis as { quoratePrefetched?: Map<string, Prefetched> }).quoratePrefetched ??= new Map<string, Prefetched>());
 
-/** Returns whether the request succeeded. Whoever takes the response reports an error. */
+/** Returns whether the request succeeded. The caller of `takePrefetched` reports an error. */
 function send(path: string): Promise<boolean> {
   const abort = new AbortController();
   const response = fetch(path, { credentials: "same-origin", signal: abort.signal });

@@ -26,7 +26,7 @@ export function TransferDialog({ run, formError, close, children, ...dialogProps
   const [leftovers, setLeftovers] = useState<readonly Created[]>([]);
   const controller = useRef<AbortController>(null);
   useEffect(() => () => controller.current?.abort(), []);
-  // A closed tab cannot clean up, so the browser asks for confirmation.
+  // A closed tab cannot clean up, so the browser prompts for confirmation.
   useEffect(() => {
     if (!isRunning) return undefined;
     const confirm = (event: Event) => event.preventDefault();

@@ -65,7 +65,7 @@ function locate(source: Source, image: ImportImage, all: readonly ImportImage[])
   if (image.has_backing) throw new TransferError((texts) => texts.overlay(location));
   if (image.encrypted) throw new TransferError((texts) => texts.encrypted(location));
   if (image.file === null && !findMember(source, name)) throw new TransferError((texts) => texts.unnamedFile(location));
-  // Without their directories, such files cannot be told apart.
+  // Without their directories, such files are indistinguishable.
   if (!source.isArchive && sharesBaseName(image, all)) throw new TransferError((texts) => texts.ambiguousFile(name));
   const chunks = image.chunked ? chunksOf(source, name) : [];
   const content = image.chunked ? new Blob(chunks.map((it) => it.content)) : partOf(source, name).content;
