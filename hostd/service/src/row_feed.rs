@@ -21,15 +21,34 @@ use crate::rows::{Latest, Live, passed, waits};
 const COALESCE_INTERVAL: Duration = Duration::from_millis(100);
 /// Alarms are polled, because they depend on time and on host-local state.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the first subscriber waits for the times at which VMs entered their status. Times that arrive later make the
+/// stream send every row again.
+const TIMES_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Live {
     pub fn subscribe(host: &Arc<Host>) -> watch::Receiver<Latest> {
+        Self::subscribe_from(host, Times::default())
+    }
+
+    /// Like [`subscribe`](Self::subscribe), but the first rows already have their times if the log yields them quickly.
+    pub(crate) async fn subscribe_with_times(host: &Arc<Host>) -> watch::Receiver<Latest> {
+        let mut times = Times::default();
+        let is_first = host.rows.following().is_none();
+        if is_first {
+            let fold = host.member.fold();
+            let found = passed::look_up(host.member.node().events().clone(), times.missing(&fold.state));
+            times.learn(&fold.state, &tokio::time::timeout(TIMES_TIMEOUT, found).await.unwrap_or_default());
+        }
+        Self::subscribe_from(host, times)
+    }
+
+    fn subscribe_from(host: &Arc<Host>, times: Times) -> watch::Receiver<Latest> {
         let mut following = host.rows.following();
         if let Some(latest) = following.as_ref() {
             return latest.subscribe();
         }
         let polled = Polled::at(host);
-        let scene = scene(host, host.member.fold(), &polled, &BTreeMap::new(), Times::default());
+        let scene = scene(host, host.member.fold(), &polled, &BTreeMap::new(), times);
         let (latest, reader) = watch::channel(Latest::of(scene));
         let latest = Arc::new(latest);
         *following = Some(latest.clone());
@@ -89,10 +108,11 @@ async fn follow(host: Weak<Host>, latest: Arc<watch::Sender<Latest>>, mut polled
         "rows-waiting-vms",
         waits::keep(Arc::new(member.node().clone()), waits_tx),
     ));
-    let (mut known, mut times) = (latest.borrow().scene.fold.clone(), Times::default());
+    let first = latest.borrow().scene.clone();
+    let (mut known, mut times) = (first.fold, first.beside.times.clone());
     let passed = passed::look_up(member.node().events().clone(), times.missing(&known.state));
     let (mut passed, mut is_looked_up) = (AbortOnDropHandle::new(tokio::spawn(passed)), false);
-    let mut poll = tokio::time::interval(POLL_INTERVAL);
+    let mut poll = tokio::time::interval_at(Instant::now() + POLL_INTERVAL, POLL_INTERVAL);
     poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let mut is_poll_due = false;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use statemachine::digest::DigestMap;
 use statemachine::state::{Administrative, GuestStatus, Host, Vm};
 use statemachine::view::VmStatus;
 use statemachine::{HostId, State, VmId, fencing};
@@ -80,22 +81,43 @@ fn backoff(scene: &Scene, id: VmId, vm: &Vm) -> Option<Message> {
     Some(Message::new("vm-ended", params, text))
 }
 
-/// Notices for hosts that are unreachable, or in maintenance with guests left. This scans all their guests, so call it
-/// only periodically.
+/// Notices for hosts that are unreachable, or in maintenance with guests left. This scans all VMs, so call it only
+/// periodically.
 pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
     let concerned = state.hosts.iter().filter(|(id, host)| {
         state.losses.contains(id) || host.administrative == Administrative::Maintenance && host.usage.vms > 0
     });
-    let notices = concerned.take(HOSTS_MAX).filter_map(|(id, host)| Some((*id, of_host(state, *id, host)?)));
-    notices.collect()
+    let (lost, in_maintenance): (Vec<_>, Vec<_>) =
+        concerned.take(HOSTS_MAX).partition(|(id, _)| state.losses.contains(id));
+    let lost = outlooks(state, lost.iter().map(|(id, _)| **id)).filter_map(|(id, outlook)| {
+        let params = [("host", state.hosts.get(&id)?.name.clone()), ("outlook", outlook.clone())];
+        Some((id, Message::new("host-lost", params, outlook)))
+    });
+    let in_maintenance =
+        in_maintenance.into_iter().filter_map(|(id, host)| Some((*id, kept_guests(state, *id, host)?)));
+    lost.chain(in_maintenance).collect()
 }
 
-fn of_host(state: &State, id: HostId, host: &Host) -> Option<Message> {
-    let name = ("host", host.name.clone());
-    if state.losses.contains(&id) {
-        let outlook = fencing::outlook(state, id);
-        return Some(Message::new("host-lost", [name, ("outlook", outlook.clone())], outlook));
+/// [`fencing::outlook`] depends only on the host's own guests, but scans all VMs six times to find them. Here it gets a
+/// state with just those guests, so that the whole site is scanned once for all hosts.
+fn outlooks(state: &State, hosts: impl Iterator<Item = HostId>) -> impl Iterator<Item = (HostId, String)> {
+    let mut guests: BTreeMap<_, _> = hosts.map(|host| (host, DigestMap::new("vm"))).collect();
+    if !guests.is_empty() {
+        for (id, vm) in state.vms.iter() {
+            if let Some(of_host) = vm.permit.and_then(|permit| guests.get_mut(&permit.host)) {
+                of_host.insert(*id, vm.clone());
+            }
+        }
     }
+    let mut narrowed = state.clone();
+    guests.into_iter().map(move |(host, vms)| {
+        narrowed.vms = vms;
+        (host, fencing::outlook(&narrowed, host))
+    })
+}
+
+fn kept_guests(state: &State, id: HostId, host: &Host) -> Option<Message> {
+    let name = ("host", host.name.clone());
     let staying: Vec<LeavingGuest> = LeavingGuest::of_host(state, id, host).into_iter().filter(|it| it.stays).collect();
     let LeavingGuest { vm, how, .. } = staying.first()?;
     let others = match staying.len() - 1 {

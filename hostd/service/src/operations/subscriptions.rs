@@ -90,7 +90,7 @@ pub async fn rows(
     let (sender, receiver) = outlet::buffer_of(QUEUED_FRAMES);
     let clock = member.clone();
     let stream = Stream {
-        latest: Live::subscribe(&host),
+        latest: Live::subscribe_with_times(&host).await,
         host: member.configured().0.clone(),
         patience: StreamTimeouts::default(),
         cancel: member.cancel().clone(),

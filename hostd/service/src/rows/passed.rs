@@ -6,13 +6,28 @@ use std::sync::Arc;
 use consensus::store::event_store::EventStore;
 use statemachine::Seq;
 
-/// Returns the times of the batches that are still retained. Each is a separate read, even if batches are adjacent.
+use crate::stream::log::LogSource;
+use crate::stream::source::Source;
+
+/// Batches within this distance are read together. A read from a segment costs about as much as decoding that many.
+const READ_SPAN: u64 = 64;
+
+/// Returns the times of the batches that are still retained.
 pub async fn look_up(events: Arc<EventStore>, seqs: BTreeSet<Seq>) -> BTreeMap<Seq, u64> {
+    times_in(&LogSource(EventStore::clone(&events)), &seqs).await
+}
+
+pub(crate) async fn times_in(source: &impl Source, seqs: &BTreeSet<Seq>) -> BTreeMap<Seq, u64> {
     let mut found = BTreeMap::new();
-    for seq in seqs.range(events.oldest()..) {
-        if let Ok(at_ms) = events.stamp_ms(*seq).await {
-            found.insert(*seq, at_ms);
-        }
+    let mut from = source.oldest();
+    while let Some(first) = seqs.range(from..).next().copied() {
+        let last = seqs.range(first..Seq(first.0.saturating_add(READ_SPAN))).next_back().unwrap_or(&first);
+        let (after, count) = (Seq(first.0.saturating_sub(1)), (last.0 - first.0 + 1) as usize);
+        // A batch that cannot be read, for example because it was just trimmed, has no time.
+        let batches = source.read(after, count).await.unwrap_or_default();
+        from = batches.last().map_or(first, |batch| batch.seq().max(first)).next();
+        let wanted = batches.iter().filter(|batch| seqs.contains(&batch.seq()));
+        found.extend(wanted.map(|batch| (batch.seq(), batch.stamp.at_ms)));
     }
     found
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use hostd_api::rows::{Beside, Rows, Scene, VmRow};
+use hostd_api::rows::{Beside, Rows, Scene, VmRow, notice};
 use serde_json::Value;
-use statemachine::VmId;
-use statemachine::command::Command;
+use statemachine::command::{Actor, Command};
 use statemachine::state::ReleaseClass;
+use statemachine::{VmId, fencing};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -163,4 +163,24 @@ async fn an_idle_stream_sends_bookmarks_until_access_is_revoked() {
         }
     }
     assert_eq!(events, ["rows", "synced", "bookmark", "bookmark", "bookmark", "closed"]);
+}
+
+#[test]
+fn the_notice_of_a_lost_host_counts_only_its_own_guests() {
+    let site = Site::with_hosts(7);
+    for (host, guests) in site.hosts.iter().zip([1, 2, 3]) {
+        for guest in 0..guests {
+            site.start(site.define(&format!("vm-{}-{guest}", host.0), spec(ReleaseClass::Operator)), *host);
+        }
+    }
+    for host in &site.hosts[1..4] {
+        site.must(Actor::Duty(site.hosts[0]), Command::HostLost { host: *host });
+    }
+    let state = site.now().state;
+    let notices = notice::of_hosts(&state);
+    assert_eq!(notices.keys().collect::<Vec<_>>(), site.hosts[1..4].iter().collect::<Vec<_>>());
+    for ((host, notice), guests) in notices.iter().zip(["2 guests", "3 guests", "no guest"]) {
+        assert_eq!(notice.text, fencing::outlook(&state, *host));
+        assert!(notice.text.contains(guests), "{}", notice.text);
+    }
 }

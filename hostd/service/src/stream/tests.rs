@@ -433,3 +433,14 @@ async fn a_cursor_that_another_host_gave_a_moment_ago_is_waited_for() {
     source.append(batch(4, vec![suspected(1)]));
     assert_eq!(resolving.await.unwrap().unwrap().after.seq, Seq(4));
 }
+
+#[tokio::test]
+async fn the_times_of_batches_are_found_without_reading_the_gaps() {
+    let stamped = |seq| Batch { stamp: Stamp { at_ms: 1000 + seq, ..Stamp::default() }, ..batch(seq, Vec::new()) };
+    let source = List { oldest: Seq(5), ..List::of((1..=1000).map(stamped).collect()) };
+    let retained: Vec<u64> = (5..200).step_by(2).chain([600, 1000]).collect();
+    let wanted = retained.iter().chain(&[0, 4, 1001]).copied().map(Seq).collect();
+    let found = crate::rows::passed::times_in(&source, &wanted).await;
+    assert_eq!(found, retained.iter().map(|seq| (Seq(*seq), 1000 + seq)).collect());
+    assert!(source.read.load(Ordering::Relaxed) <= 200);
+}
