@@ -52,6 +52,11 @@ pub trait Backend: Send {
         false
     }
 
+    /// Whether a completed write may need an [`Io::Settle`] to reach the file, even with O_DIRECT.
+    fn caches_metadata(&self) -> bool {
+        false
+    }
+
     /// Readable when [`reap`](Self::reap) has completions to return.
     fn completions(&self) -> &EventFd;
 

@@ -16,10 +16,10 @@ use super::backend::{Backend, DISCARD_MODE};
 use super::config::{BlockConfig, SECTOR_BYTES};
 use super::dirty::{DirtyLog, Logged};
 use super::files::DiskFiles;
-use super::qcow2::Image;
-use super::qcow2::chain::{self, Layer};
+use super::qcow2::chain::{Checked, Layer};
 use super::qcow2::header::{self, HEADER_REGION_BYTES};
-use super::uring::Uring;
+use super::qcow2::{Image, ImageError, driver};
+use super::uring::{Ring, Uring};
 use super::worker::Workers;
 
 /// A disk's size and storage capabilities. They must match when the disk is reopened ([`FileFacts::is_as`]).
@@ -51,13 +51,14 @@ impl FileFacts {
 pub struct OpenDisk {
     medium: OpenMedium,
     pub facts: FileFacts,
-    /// The alignment of buffers, offsets and lengths if O_DIRECT is in use. `None` for qcow2, which copies the data.
+    /// The alignment of buffers, offsets and lengths if O_DIRECT is in use. `None` if the backend copies the data.
     pub direct: Option<usize>,
 }
 
 enum OpenMedium {
     Raw(File, Option<Arc<DirtyLog>>),
-    Qcow2(Box<Image>),
+    Qcow2(Box<dyn Backend>),
+    BlockingQcow2(Box<Image>),
 }
 
 impl OpenDisk {
@@ -91,17 +92,34 @@ impl OpenDisk {
         for (under, image) in config.backing.iter().enumerate() {
             layers.push(layer(under + 1, &image.path, image.format, false)?.0);
         }
-        let image = chain::open(layers, config.read_only)
-            .map_err(|source| BlockError::Image { disk: config.name.clone(), source })?;
-        let facts = FileFacts { bytes: image.bytes(), can_discard: image.can_discard(), ..facts };
-        Ok(Self { medium: OpenMedium::Qcow2(Box::new(image)), facts, direct: None })
+        let opened = Checked::new(layers, config.read_only).and_then(|chain| Self::on_chain(config, chain, facts));
+        opened.map_err(|source| BlockError::Image { disk: config.name.clone(), source })
+    }
+
+    fn on_chain(config: &BlockConfig, chain: Checked, top: FileFacts) -> Result<Self, ImageError> {
+        let facts = FileFacts { bytes: chain.header().size, can_discard: chain.header().version > 2, ..top };
+        // A block size that follows the storage stays as it was at boot when the disk moves to other storage.
+        let block_bytes = config.block_size.bytes(SECTOR_BYTES as u32);
+        let ring = match driver::why_unsupported(&chain, block_bytes.into()) {
+            Some(cause) => Err(cause.to_owned()),
+            None => Ring::new().map_err(|error| format!("io_uring is not available: {error}")),
+        };
+        let (direct, medium) = match ring {
+            Ok(ring) => (chain.alignment(), OpenMedium::Qcow2(driver::open(chain, ring)?)),
+            Err(cause) => {
+                tracing::warn!(disk = %config.name, cause, "using the slower qcow2 driver on worker threads");
+                (None, OpenMedium::BlockingQcow2(Box::new(chain.into_image()?)))
+            }
+        };
+        Ok(Self { medium, facts, direct })
     }
 
     /// Selects the best available I/O backend.
     pub fn into_backend(self, disk: &str) -> Result<Box<dyn Backend>, BlockError> {
         let failed = |source| BlockError::Backend { disk: disk.to_owned(), source };
         let (file, log) = match self.medium {
-            OpenMedium::Qcow2(image) => return Ok(Box::new(Workers::new(*image).map_err(failed)?)),
+            OpenMedium::Qcow2(backend) => return Ok(backend),
+            OpenMedium::BlockingQcow2(image) => return Ok(Box::new(Workers::new(*image).map_err(failed)?)),
             OpenMedium::Raw(file, log) => (file, log),
         };
         let backend: Box<dyn Backend> = match Uring::new(file) {

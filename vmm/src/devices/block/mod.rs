@@ -2,8 +2,8 @@
 //!
 //! Request path: [`thread`] wakes on the doorbell and runs the [`engine`]. The engine pops a chain, parses it with
 //! [`request`] (pure), checks the rate [`limit`], submits it to the [`backend`] directly from guest memory
-//! ([`pending`]), and returns the chain on completion. The backend is io_uring ([`uring`]), or [`worker`] threads for
-//! [`qcow2`] and where io_uring is unavailable. Each disk has one thread, which never blocks on storage, so it can
+//! ([`pending`]), and returns the chain on completion. The backend is io_uring ([`uring`], [`qcow2`]), or [`worker`]
+//! threads where it is unavailable. Each disk has one thread, which never blocks on storage, so it can
 //! always handle a cancellation. That thread serves all request queues, whose number the [`profile`] determines.
 //!
 //! The disk's error policy ([`fault`]) handles a failed request: either the error is reported to the guest, or the

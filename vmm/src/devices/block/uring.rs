@@ -25,24 +25,15 @@ const OPERATIONS: [u8; 5] = [
 /// From linux/io_uring.h; the `io-uring` crate does not export it.
 const IORING_REGISTER_ENABLE_RINGS: u8 = 12;
 
-pub struct Uring {
+/// A restricted ring and the eventfd that signals its completions.
+pub(super) struct Ring {
     ring: IoUring,
-    file: File,
     completions: EventFd,
 }
 
-impl Uring {
-    /// Fails if io_uring is missing, is disabled (`kernel.io_uring_disabled`) or lacks a required operation. The error
-    /// returns the file.
-    pub fn new(file: File) -> Result<Self, (File, io::Error)> {
-        match Self::ring() {
-            Ok((ring, completions)) => Ok(Self { ring, file, completions }),
-            Err(error) => Err((file, error)),
-        }
-    }
-
-    /// Creates a restricted ring and the eventfd that signals its completions.
-    fn ring() -> io::Result<(IoUring, EventFd)> {
+impl Ring {
+    /// Fails if io_uring is missing, is disabled (`kernel.io_uring_disabled`) or lacks a required operation.
+    pub(super) fn new() -> io::Result<Self> {
         // The kernel accepts restrictions only while the ring is disabled.
         let ring: IoUring = IoUring::builder().setup_r_disabled().build(u32::from(QUEUE_SIZE))?;
         let submitter = ring.submitter();
@@ -60,11 +51,18 @@ impl Uring {
         restrictions.push(Restriction::register_op(IORING_REGISTER_ENABLE_RINGS));
         submitter.register_restrictions(&mut restrictions)?;
         submitter.register_enable_rings()?;
-        Ok((ring, completions))
+        Ok(Self { ring, completions })
     }
 
-    fn push(&mut self, entry: &squeue::Entry) -> io::Result<()> {
-        // SAFETY: the caller of `start` guarantees that the entry's pointers stay valid until its completion.
+    pub(super) fn completions(&self) -> &EventFd {
+        &self.completions
+    }
+
+    /// # Safety
+    ///
+    /// The entry's descriptor and pointers must stay valid until its completion is reaped.
+    pub(super) unsafe fn push(&mut self, entry: &squeue::Entry) -> io::Result<()> {
+        // SAFETY: the caller guarantees it.
         if unsafe { self.ring.submission().push(entry) }.is_ok() {
             return Ok(());
         }
@@ -72,6 +70,58 @@ impl Uring {
         self.submit()?;
         // SAFETY: as above.
         unsafe { self.ring.submission().push(entry) }.map_err(|_| io::Error::from(io::ErrorKind::WouldBlock))
+    }
+
+    pub(super) fn submit(&mut self) -> io::Result<()> {
+        if self.ring.submission().is_empty() {
+            return Ok(());
+        }
+        loop {
+            match self.ring.submit() {
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                // The completion queue is full, or the kernel is short of memory. The remaining entries stay queued for
+                // the next submit, after completions are reaped.
+                Err(error) if matches!(error.raw_os_error(), Some(libc::EBUSY | libc::EAGAIN)) => {
+                    let _ = self.completions.write(1);
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    pub(super) fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+        for token in tokens {
+            // SAFETY: a cancel request has no descriptor and no pointer.
+            unsafe { self.push(&opcode::AsyncCancel::new(*token).build().user_data(CANCEL)) }?;
+        }
+        self.submit()
+    }
+
+    pub(super) fn reap(&mut self, ended: &mut Vec<Completion>) {
+        let _ = self.completions.read();
+        let own = self.ring.completion().filter(|e| e.user_data() != CANCEL);
+        ended.extend(own.map(|entry| Completion { token: entry.user_data(), result: i64::from(entry.result()) }));
+        // Submit the entries that `submit` left in the queue.
+        let _ = self.submit();
+    }
+}
+
+/// The backend of a raw disk.
+pub struct Uring {
+    ring: Ring,
+    file: File,
+}
+
+impl Uring {
+    /// Fails if io_uring is missing, is disabled (`kernel.io_uring_disabled`) or lacks a required operation. The error
+    /// returns the file.
+    pub fn new(file: File) -> Result<Self, (File, io::Error)> {
+        match Ring::new() {
+            Ok(ring) => Ok(Self { ring, file }),
+            Err(error) => Err((file, error)),
+        }
     }
 }
 
@@ -81,7 +131,7 @@ impl Backend for Uring {
     }
 
     fn completions(&self) -> &EventFd {
-        &self.completions
+        self.ring.completions()
     }
 
     unsafe fn start(&mut self, token: Token, io: Io<'_>) -> io::Result<()> {
@@ -100,41 +150,20 @@ impl Backend for Uring {
                 opcode::Fallocate::new(fd, len).offset(offset).mode(zero_mode(unmap)).build()
             }
         };
-        self.push(&entry.user_data(token))
+        // SAFETY: the caller keeps the buffers valid, and `self` keeps the file open.
+        unsafe { self.ring.push(&entry.user_data(token)) }
     }
 
     fn submit(&mut self) -> io::Result<()> {
-        loop {
-            match self.ring.submit() {
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The completion queue is full, or the kernel is short of memory. The remaining entries stay queued for
-                // the next submit, after completions are reaped.
-                Err(error) if matches!(error.raw_os_error(), Some(libc::EBUSY | libc::EAGAIN)) => {
-                    let _ = self.completions.write(1);
-                    return Ok(());
-                }
-                Err(error) => return Err(error),
-            }
-        }
+        self.ring.submit()
     }
 
     fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
-        for token in tokens {
-            let entry = opcode::AsyncCancel::new(*token).build();
-            self.push(&entry.user_data(CANCEL))?;
-        }
-        self.submit()
+        self.ring.cancel(tokens)
     }
 
     fn reap(&mut self, ended: &mut Vec<Completion>) {
-        let _ = self.completions.read();
-        let own = self.ring.completion().filter(|e| e.user_data() != CANCEL);
-        ended.extend(own.map(|entry| Completion { token: entry.user_data(), result: i64::from(entry.result()) }));
-        // Submit the entries that `submit` left in the queue.
-        if !self.ring.submission().is_empty() {
-            let _ = self.submit();
-        }
+        self.ring.reap(ended);
     }
 }
 
@@ -144,8 +173,8 @@ mod tests {
 
     #[test]
     fn the_ring_rejects_other_operations_with_io_uring() {
-        let mut uring = Uring::new(tempfile::tempfile().unwrap()).unwrap();
-        let file = types::Fd(uring.file.as_raw_fd());
+        let (mut uring, open) = (Ring::new().unwrap(), tempfile::tempfile().unwrap());
+        let file = types::Fd(open.as_raw_fd());
         let sync = opcode::Fsync::new(file).build();
         let entries = [
             (sync.clone(), 0),
@@ -154,7 +183,8 @@ mod tests {
             (sync.flags(squeue::Flags::ASYNC), -libc::EACCES),
         ];
         for (entry, expected) in entries {
-            uring.push(&entry).unwrap();
+            // SAFETY: the file outlives the entry, which has no pointer.
+            unsafe { uring.push(&entry) }.unwrap();
             uring.ring.submit_and_wait(1).unwrap();
             assert_eq!(uring.ring.completion().next().unwrap().result(), expected, "{entry:?}");
         }

@@ -1,4 +1,4 @@
-//! The blocking thread pool backend, for qcow2 images and for raw disks where io_uring is unavailable. It is slower,
+//! The blocking thread pool backend, for disks that cannot use io_uring. It is slower,
 //! and can cancel only requests that no thread has started.
 
 use std::collections::VecDeque;

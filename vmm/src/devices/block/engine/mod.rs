@@ -93,7 +93,7 @@ pub struct Engine {
     bounce_bytes: u64,
     /// The data buffers of all requests that have a slot.
     pending_buffers: usize,
-    /// Written through the page cache since the last flush.
+    /// A write has left data in the page cache, or metadata in the backend, since the last drain.
     dirty: bool,
     /// A write began after the last flush of a drain did, which happens if the guest resumes before that flush ends.
     written_since_flush: bool,
@@ -352,7 +352,7 @@ impl Engine {
             Ok(()) => {
                 pending.in_flight = true;
                 self.in_flight += 1;
-                self.dirty |= writes && open.direct.is_none();
+                self.dirty |= writes && (open.direct.is_none() || open.backend.caches_metadata());
                 self.written_since_flush |= writes;
             }
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return Some(Served::Stalled),

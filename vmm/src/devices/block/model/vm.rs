@@ -16,10 +16,11 @@ use super::driver::{Driver, Kind, MAX_BYTES_IN_FLIGHT, Request, Response};
 use super::images::Chain;
 use crate::devices::block::backend::Backend;
 use crate::devices::block::profile::DiskProfile;
-use crate::devices::block::qcow2::chain::{self, Layer};
+use crate::devices::block::qcow2::chain::{Checked, Layer};
+use crate::devices::block::qcow2::driver;
 use crate::devices::block::tests::Faults;
 use crate::devices::block::thread::Command;
-use crate::devices::block::uring::Uring;
+use crate::devices::block::uring::{Ring, Uring};
 use crate::devices::block::worker::Workers;
 use crate::devices::block::{Block, BlockConfig, BlockHandle, DiskFiles};
 use crate::interrupt::fake::{FakeIoEvents, FakeMsi};
@@ -32,7 +33,7 @@ use crate::virtio::testing::attach;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Host {
     Probed,
-    /// With the alignment of O_DIRECT, or through the page cache. qcow2 images never use io_uring.
+    /// With the alignment of O_DIRECT, or through the page cache.
     Imitated {
         direct: Option<usize>,
         io_uring: bool,
@@ -120,7 +121,12 @@ impl Vm {
             let layers = [(config.path, config.format)].into_iter().chain(backing);
             let layers =
                 layers.map(|(path, format)| Layer::new(path.clone(), format, open_file(&path, direct), direct));
-            (Box::new(Workers::new(chain::open(layers.collect(), false).unwrap()).unwrap()), None)
+            let chain = Checked::new(layers.collect(), false).unwrap();
+            let is_supported = io_uring && driver::why_unsupported(&chain, self.hardware.block_bytes as u64).is_none();
+            match Ring::new().ok().filter(|_| is_supported) {
+                Some(ring) => (driver::open(chain, ring).unwrap(), direct),
+                None => (Box::new(Workers::new(chain.into_image().unwrap()).unwrap()), None),
+            }
         };
         let (done, opened) = std::sync::mpsc::channel();
         self.handle.link.send(Command::Open { backend, direct, done }).unwrap();

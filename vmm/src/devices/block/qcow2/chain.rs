@@ -34,56 +34,107 @@ impl Layer {
         Self { path, format, file, identity }
     }
 
-    fn failed(&self, source: std::io::Error) -> ImageError {
-        ImageError::Read { path: self.path.clone(), source }
-    }
-
-    /// Reads and checks header and tables.
-    fn header(&self) -> Result<(Header, Tables), ImageError> {
-        let bytes = self.file.bytes().map_err(|e| self.failed(e))?;
-        let region = usize::try_from(bytes).unwrap_or(usize::MAX).min(HEADER_REGION_BYTES);
-        let start = self.file.read_at(0, region).map_err(|e| self.failed(e))?;
-        let header = header::parse(&self.path, &start, bytes)?;
-        let tables = tables::check(&self.path, &header, &*self.file, bytes)?;
-        Ok((header, tables))
+    fn check(self, below: Option<&Layer>) -> Result<CheckedLayer, ImageError> {
+        let failed = |source| ImageError::Read { path: self.path.clone(), source };
+        let file_bytes = self.file.bytes().map_err(failed)?;
+        let mut metadata = None;
+        if self.format == DiskFormat::Qcow2 {
+            let region = usize::try_from(file_bytes).unwrap_or(usize::MAX).min(HEADER_REGION_BYTES);
+            let header = header::parse(&self.path, &self.file.read_at(0, region).map_err(failed)?, file_bytes)?;
+            let tables = tables::check(&self.path, &header, &*self.file, file_bytes)?;
+            check_link(&self.path, &header, below.map(|below| (below.path.as_path(), below.format)))?;
+            metadata = Some(Metadata { header, tables });
+        }
+        Ok(CheckedLayer { path: self.path, file: self.file, file_bytes, metadata })
     }
 }
 
-/// Opens a chain. The first layer is the disk, and may be written unless `read_only`.
+pub(super) struct Metadata {
+    pub header: Header,
+    pub tables: Tables,
+}
+
+pub(super) struct CheckedLayer {
+    pub path: PathBuf,
+    pub file: Arc<ImageFile>,
+    pub file_bytes: u64,
+    /// `None` for a raw layer.
+    pub metadata: Option<Metadata>,
+}
+
+/// A chain whose images and links are valid. The first layer is the disk.
+pub(in crate::devices::block) struct Checked {
+    pub(super) layers: Vec<CheckedLayer>,
+    pub(super) is_read_only: bool,
+}
+
+impl Checked {
+    /// Also repairs the refcounts of a top that will be written.
+    pub fn new(layers: Vec<Layer>, is_read_only: bool) -> Result<Self, ImageError> {
+        if layers.first().is_none_or(|top| top.format != DiskFormat::Qcow2) {
+            let path = layers.into_iter().next().map(|layer| layer.path).unwrap_or_default();
+            return Err(ImageError::NotQcow2 { path });
+        }
+        let mut identities = std::collections::BTreeSet::new();
+        let (mut unchecked, mut layers) = (layers.into_iter().peekable(), Vec::new());
+        while let Some(layer) = unchecked.next() {
+            if layer.identity.is_some_and(|identity| !identities.insert(identity)) {
+                return Err(ImageError::Twice { path: layer.path });
+            }
+            layers.push(layer.check(unchecked.peek())?);
+        }
+        let chain = Self { layers, is_read_only };
+        let (top, Metadata { header, tables }) = (&chain.layers[0], chain.top());
+        if !is_read_only && !tables.uncounted.is_empty() {
+            repair(&top.path, header, tables, &*top.file)?;
+        }
+        Ok(chain)
+    }
+
+    pub(super) fn top(&self) -> &Metadata {
+        self.layers[0].metadata.as_ref().expect("`new` accepts only a qcow2 top")
+    }
+
+    pub fn header(&self) -> &Header {
+        &self.top().header
+    }
+
+    /// The largest O_DIRECT alignment of any layer.
+    pub fn alignment(&self) -> Option<usize> {
+        self.layers.iter().filter_map(|layer| layer.file.alignment()).max()
+    }
+
+    /// Opens the chain with `imago`.
+    pub fn into_image(self) -> Result<Image, ImageError> {
+        let (top, Metadata { header, tables }) = (&self.layers[0], self.top());
+        // Start at the base, because each image takes ownership of its backing image.
+        let mut backing = None;
+        for layer in self.layers[1..].iter().rev() {
+            backing = Some(open_layer(layer, false, backing)?);
+        }
+        let access = open_layer(top, !self.is_read_only, backing)?;
+        if !self.is_read_only {
+            // The library has rewritten the header if it had features that writing clears.
+            top.file.sync().map_err(|source| ImageError::Read { path: top.path.clone(), source })?;
+            top.file.keep_order(Order::new(header, tables));
+        }
+        Ok(Image::new(access, Arc::clone(&top.file), header))
+    }
+}
+
+/// Opens a chain for blocking I/O. The first layer is the disk, and may be written unless `read_only`.
 pub fn open(layers: Vec<Layer>, read_only: bool) -> Result<Image, ImageError> {
-    let headers = check(&layers)?;
-    let mut pairs = layers.iter().zip(&headers);
-    let Some((top, Some((header, tables)))) = pairs.next() else {
-        let path = layers.into_iter().next().map(|layer| layer.path).unwrap_or_default();
-        return Err(ImageError::NotQcow2 { path });
-    };
-    let below: Vec<_> = pairs.collect();
-    // Start at the base, because each image takes ownership of its backing image.
-    let mut backing = None;
-    for (layer, header) in below.into_iter().rev() {
-        backing = Some(open_layer(layer, header.is_some(), false, backing)?);
-    }
-    if !read_only && !tables.uncounted.is_empty() {
-        repair(&top.path, header, tables, &*top.file)?;
-    }
-    let access = open_layer(top, true, !read_only, backing)?;
-    if !read_only {
-        // The library has rewritten the header if it had features that writing clears.
-        top.file.sync().map_err(|e| top.failed(e))?;
-        top.file.keep_order(Order::new(header, tables));
-    }
-    Ok(Image::new(access, Arc::clone(&top.file), header))
+    Checked::new(layers, read_only)?.into_image()
 }
 
 fn open_layer(
-    layer: &Layer,
-    is_qcow2: bool,
+    layer: &CheckedLayer,
     write: bool,
     backing: Option<FormatAccess<ImageStorage>>,
 ) -> Result<FormatAccess<ImageStorage>, ImageError> {
     let storage = ImageStorage::new(Arc::clone(&layer.file));
     let opened = catch_unwind(AssertUnwindSafe(|| {
-        if is_qcow2 {
+        if layer.metadata.is_some() {
             let data = Some(storage.for_data());
             let builder = Qcow2::<ImageStorage>::builder(storage).write(write).backing(backing).data_file(data);
             builder.open(DenyImplicitOpenGate::default()).map(FormatAccess::new)
@@ -100,25 +151,4 @@ fn open_layer(
             Err(ImageError::Panic { path: layer.path.clone() })
         }
     }
-}
-
-/// Validates each image and its link to its backing image. A raw layer has no header.
-fn check(layers: &[Layer]) -> Result<Vec<Option<(Header, Tables)>>, ImageError> {
-    let mut identities = std::collections::BTreeSet::new();
-    let mut headers = Vec::with_capacity(layers.len());
-    for (at, layer) in layers.iter().enumerate() {
-        if layer.identity.is_some_and(|identity| !identities.insert(identity)) {
-            return Err(ImageError::Twice { path: layer.path.clone() });
-        }
-        headers.push(match layer.format {
-            DiskFormat::Raw => None,
-            DiskFormat::Qcow2 => {
-                let (header, tables) = layer.header()?;
-                let below = layers.get(at + 1).map(|below| (below.path.as_path(), below.format));
-                check_link(&layer.path, &header, below)?;
-                Some((header, tables))
-            }
-        });
-    }
-    Ok(headers)
 }

@@ -1,19 +1,21 @@
-//! qcow2 images, using the `imago` crate. An image is untrusted input: it may come from any source, and its header
-//! names other files.
+//! qcow2 images. An image is untrusted input: it may come from any source, and its header names other files.
 //!
-//! An image is opened in this order, and the guest runs only after every step has succeeded:
+//! The guest runs only after these steps have succeeded:
 //! 1. [`chain`] opens only the files that the configuration lists. A header that names another file is an error.
-//! 2. [`header`] and [`tables`] validate each image's header and tables, which `imago` trusts. They reject metadata
-//!    that is malformed, exceeds the file, or would let guest data overwrite the image's tables.
-//! 3. `imago` opens the image on [`storage`], our file wrapper, which has a fence that blocks all writes. Tables are
-//!    written in a crash-safe [`order`]; [`repair`] fixes any refcounts that are still too low when the image is
-//!    opened. `overlap` keeps guest data from overwriting the tables.
-//! 4. [`image`] executes requests. A panic in `imago` disables the image, not the process: every later request fails.
+//! 2. [`header`] and [`tables`] validate each image's header and top-level tables. They reject metadata that is
+//!    malformed, exceeds the file, or would let guest data overwrite the image's tables.
+//! 3. [`repair`] fixes refcounts that a power loss left too low.
 //!
-//! `imago` uses blocking I/O, so the [`worker`](super::worker) threads serve an image.
+//! `driver` then executes the requests on the disk thread, through io_uring (ADR 44).
+//!
+//! Where it cannot run, [`image`] executes them with the `imago` crate, on [`worker`](super::worker) threads. `imago`
+//! uses [`storage`], our file wrapper, which writes tables in a crash-safe [`order`] and has a fence that blocks all
+//! writes. `overlap` keeps guest data from overwriting the tables. A panic in `imago` disables the image, not the
+//! process.
 
 pub mod chain;
 pub mod counts;
+pub(super) mod driver;
 pub mod exercise;
 pub mod image;
 pub mod order;

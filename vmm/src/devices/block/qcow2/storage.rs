@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
@@ -83,6 +83,19 @@ impl ImageFile {
         self.align > 1
     }
 
+    pub(super) fn alignment(&self) -> Option<usize> {
+        self.is_direct().then_some(self.align)
+    }
+
+    /// False for a block device.
+    pub(super) fn is_regular(&self) -> bool {
+        self.file.metadata().is_ok_and(|metadata| metadata.is_file())
+    }
+
+    pub(super) fn descriptor(&self) -> RawFd {
+        self.file.as_raw_fd()
+    }
+
     /// Blocks all further writes to the file, including those of cached metadata.
     pub fn fence(&self) {
         self.fenced.store(true, Ordering::SeqCst);
@@ -96,13 +109,13 @@ impl ImageFile {
         let _ = self.dirty.set(log);
     }
 
-    fn mark_dirty(&self, offset: u64, len: u64) {
+    pub(super) fn mark_dirty(&self, offset: u64, len: u64) {
         if let Some(log) = self.dirty.get() {
             log.mark(offset, len);
         }
     }
 
-    fn will_write(&self, end: u64) -> io::Result<()> {
+    pub(super) fn will_write(&self, end: u64) -> io::Result<()> {
         if let Some(written) = self.written.get() {
             written.fetch_max(end, Ordering::Relaxed);
         }

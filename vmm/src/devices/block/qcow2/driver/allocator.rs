@@ -1,0 +1,210 @@
+//! Hands out free clusters of the top file, lowest first.
+//!
+//! Each refcount block is scanned once, and from then on its free clusters are tracked in memory. So an allocation needs
+//! no I/O of its own, and the refcounts change only in a [commit](super::commit).
+//!
+//! A regular file is extended ahead of the allocations. Its new clusters read as zeros, so a small write needs no
+//! padding, and no write extends the file, which file systems do for one write at a time.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
+
+use rustix::io::{Errno, Result};
+
+use super::format::Layout;
+use super::kernel::Operation;
+use super::locks::{Mutex, MutexGuard};
+use super::refcounts::Refcounts;
+use super::runtime::Task;
+use crate::devices::block::pending::ERESTARTSYS;
+
+/// The file is extended by as much as it has grown since it was opened, up to this size.
+const MAX_PREALLOCATION_BYTES: u64 = 32 << 20;
+
+pub(super) struct Allocation {
+    pub clusters: Range<u64>,
+    /// The clusters lie within the file and read as zeros.
+    pub is_zeroed: bool,
+}
+
+pub(super) struct Allocator {
+    layout: Layout,
+    refcounts: Mutex<Refcounts>,
+    /// The ends of the runs of free clusters, by their starts.
+    free: RefCell<BTreeMap<u64, u64>>,
+    /// The clusters of the header and of all active tables.
+    metadata: RefCell<HashSet<u64>>,
+    /// The length of the file in clusters, when it was opened and with all that was preallocated since.
+    initial_end: u64,
+    end: Cell<u64>,
+    extension: Mutex<()>,
+    can_preallocate: Cell<bool>,
+    /// Free clusters from this one on have never been written.
+    first_unwritten: Cell<u64>,
+}
+
+impl Allocator {
+    pub fn new(layout: Layout, refcounts: Refcounts, metadata: HashSet<u64>, file_bytes: u64, is_file: bool) -> Self {
+        let end = file_bytes.div_ceil(layout.cluster_bytes());
+        Self {
+            layout,
+            refcounts: Mutex::new(refcounts),
+            free: RefCell::default(),
+            metadata: RefCell::new(metadata),
+            initial_end: end,
+            end: Cell::new(end),
+            extension: Mutex::new(()),
+            can_preallocate: Cell::new(is_file),
+            first_unwritten: Cell::new(end),
+        }
+    }
+
+    pub fn has_metadata_in(&self, mut clusters: Range<u64>) -> bool {
+        let metadata = self.metadata.borrow();
+        clusters.any(|cluster| metadata.contains(&cluster))
+    }
+
+    pub fn add_metadata(&self, cluster: u64) {
+        self.metadata.borrow_mut().insert(cluster);
+    }
+
+    pub fn remove_metadata(&self, cluster: u64) {
+        self.metadata.borrow_mut().remove(&cluster);
+    }
+
+    pub async fn refcounts<'a>(&'a self, task: &'a Task) -> Result<MutexGuard<'a, Refcounts>> {
+        self.refcounts.lock(task).await
+    }
+
+    /// Returns at least one and at most `count` adjacent clusters.
+    pub async fn allocate(&self, task: &Task, count: u64) -> Result<Allocation> {
+        let clusters = loop {
+            match self.take_free(count) {
+                Some(clusters) => break clusters,
+                None => self.scan_next_block(task).await?,
+            }
+        };
+        let is_unwritten = clusters.start >= self.first_unwritten.get();
+        self.mark_written(clusters.end);
+        let mut allocation = Allocation { clusters, is_zeroed: false };
+        if is_unwritten {
+            match self.extend_file(task, &allocation.clusters).await {
+                Ok(is_within_file) => allocation.is_zeroed = is_within_file,
+                Err(errno) => {
+                    self.give_back(allocation, errno);
+                    return Err(errno);
+                }
+            }
+        }
+        Ok(allocation)
+    }
+
+    /// Takes back clusters whose write has failed.
+    pub fn give_back(&self, allocation: Allocation, errno: Errno) {
+        // An aborted NFS write may still reach the server. These clusters stay unused until the image is reopened.
+        if errno.raw_os_error() != ERESTARTSYS {
+            self.add_free(allocation.clusters);
+        }
+    }
+
+    fn mark_written(&self, end: u64) {
+        self.first_unwritten.update(|first| first.max(end));
+    }
+
+    fn take_free(&self, count: u64) -> Option<Range<u64>> {
+        let mut free = self.free.borrow_mut();
+        let (start, end) = free.pop_first()?;
+        if start + count < end {
+            free.insert(start + count, end);
+        }
+        Some(start..end.min(start + count))
+    }
+
+    fn add_free(&self, run: Range<u64>) {
+        let mut free = self.free.borrow_mut();
+        let end = free.remove(&run.end).unwrap_or(run.end);
+        let before = free.range(..run.start).next_back().filter(|(_, end)| **end == run.start);
+        let start = before.map_or(run.start, |(start, _)| *start);
+        free.insert(start, end);
+    }
+
+    async fn scan_next_block(&self, task: &Task) -> Result<()> {
+        let mut refcounts = self.refcounts(task).await?;
+        if !self.free.borrow().is_empty() {
+            return Ok(());
+        }
+        let index = refcounts.scanned_blocks;
+        let clusters = refcounts.clusters_of(index).ok_or(Errno::NOSPC)?;
+        if !refcounts.has_block(index) {
+            self.add_metadata(clusters.start);
+            self.mark_written(clusters.start + 1);
+            refcounts.create_block(task, index, clusters.start).await?;
+        }
+        for run in refcounts.free_runs(task, index, clusters).await? {
+            self.add_free(run);
+        }
+        refcounts.scanned_blocks += 1;
+        Ok(())
+    }
+
+    /// Returns whether the clusters lie within the file afterwards.
+    async fn extend_file(&self, task: &Task, clusters: &Range<u64>) -> Result<bool> {
+        let is_within_file = || clusters.end <= self.end.get();
+        if is_within_file() || !self.can_preallocate.get() {
+            return Ok(is_within_file());
+        }
+        let _lock = self.extension.lock(task).await?;
+        if is_within_file() || !self.can_preallocate.get() {
+            return Ok(is_within_file());
+        }
+        let bits = self.layout.cluster_bits;
+        let ahead = (self.end.get() - self.initial_end).min(MAX_PREALLOCATION_BYTES >> bits);
+        let (start, end) = (self.end.get().max(clusters.start), clusters.end + ahead);
+        match task.run([Operation::Preallocate { offset: start << bits, len: (end - start) << bits }]).await {
+            Ok(()) => self.end.set(end),
+            // NFS before version 4.2, for example.
+            Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) => self.can_preallocate.set(false),
+            // The write itself needs less space.
+            Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG) => {}
+            Err(errno) => return Err(errno),
+        }
+        Ok(is_within_file())
+    }
+
+    /// Lowers the refcounts of clusters whose entries are gone from the disk, and frees those that reach zero. After an
+    /// error the next call continues, but the clusters that were freed so far may stay unused until the image is reopened.
+    pub async fn release(&self, task: &Task, refcounts: &mut Refcounts, runs: Vec<Range<u64>>) -> Result<()> {
+        refcounts.unreferenced.extend(runs);
+        // In file order, so that each block is read once.
+        refcounts.unreferenced.sort_unstable_by_key(|run| std::cmp::Reverse(run.start));
+        let mut freed: Vec<Range<u64>> = Vec::new();
+        while let Some(Range { start: cluster, end }) = refcounts.unreferenced.last().cloned() {
+            // A damaged entry may point to a cluster that was free, and has become a table since.
+            let is_data = !self.has_metadata_in(cluster..cluster + 1);
+            if is_data && refcounts.update(task, cluster, |count| count.saturating_sub(1)).await? == 1 {
+                self.mark_written(cluster + 1);
+                match freed.last_mut() {
+                    Some(run) if run.end == cluster => run.end += 1,
+                    _ => freed.push(cluster..cluster + 1),
+                }
+            }
+            refcounts.unreferenced.pop();
+            refcounts.unreferenced.extend(Some(cluster + 1..end).filter(|rest| !rest.is_empty()));
+        }
+        refcounts.write_changed(task).await?;
+        let bits = self.layout.cluster_bits;
+        let punch =
+            |run: &Range<u64>| Operation::Punch { offset: run.start << bits, len: (run.end - run.start) << bits };
+        match task.run(freed.iter().map(punch)).await {
+            // Not all storage can return space.
+            Ok(()) | Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS | Errno::REMOTEIO) => {}
+            Err(errno) => return Err(errno),
+        }
+        let scanned_end = refcounts.scanned_blocks as u64 * refcounts.clusters_per_block();
+        for run in freed.into_iter().filter(|run| run.start < scanned_end) {
+            self.add_free(run.start..run.end.min(scanned_end));
+        }
+        Ok(())
+    }
+}

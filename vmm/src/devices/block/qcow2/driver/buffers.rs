@@ -1,0 +1,102 @@
+//! Scatter-gather lists that can be split at cluster boundaries without copying the data.
+
+use std::marker::PhantomData;
+
+use crate::devices::block::disk::AlignedBuffer;
+
+/// Memory that stays valid for `'a`. It may belong to the guest, so it is never accessed through a reference.
+#[derive(Default)]
+pub(super) struct Buffers<'a> {
+    list: Vec<libc::iovec>,
+    len: u64,
+    lifetime: PhantomData<&'a mut [u8]>,
+}
+
+impl<'a> Buffers<'a> {
+    /// # Safety
+    ///
+    /// The memory must stay valid for `'a`, and be writable if it is the target of a read.
+    pub unsafe fn from_raw(list: Vec<libc::iovec>) -> Self {
+        Self { len: list.iter().map(|part| part.iov_len as u64).sum(), list, lifetime: PhantomData }
+    }
+
+    pub fn of(bytes: &'a mut [u8]) -> Self {
+        // SAFETY: the slice is borrowed exclusively for `'a`.
+        unsafe { Self::from_raw(vec![libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() }]) }
+    }
+
+    /// `len` bytes that repeat `source`.
+    ///
+    /// # Safety
+    ///
+    /// The result must only be the source of a write.
+    pub unsafe fn repeat(source: &'a AlignedBuffer, len: u64) -> Self {
+        let part = |at| libc::iovec {
+            iov_base: source.bytes().as_ptr().cast_mut().cast(),
+            iov_len: source.len().min((len - at) as usize),
+        };
+        // SAFETY: `source` is borrowed for `'a`, and the caller does not write to it.
+        unsafe { Self::from_raw((0..len).step_by(source.len()).map(part).collect()) }
+    }
+
+    /// # Safety
+    ///
+    /// The result must not be used after `'a`.
+    pub unsafe fn extend_lifetime(self) -> Buffers<'static> {
+        Buffers { list: self.list, len: self.len, lifetime: PhantomData }
+    }
+
+    pub fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn list(&self) -> &[libc::iovec] {
+        &self.list
+    }
+
+    pub fn append(&mut self, other: Self) {
+        self.list.extend(other.list);
+        self.len += other.len;
+    }
+
+    /// Splits off the first `len` bytes, or everything if there are fewer.
+    pub fn take_front(&mut self, len: u64) -> Self {
+        if len >= self.len {
+            return std::mem::take(self);
+        }
+        let (mut whole, mut left) = (0, len as usize);
+        while self.list[whole].iov_len <= left {
+            left -= self.list[whole].iov_len;
+            whole += 1;
+        }
+        let mut list: Vec<_> = self.list.drain(..whole).collect();
+        if left > 0 {
+            let cut = &mut self.list[0];
+            list.push(libc::iovec { iov_base: cut.iov_base, iov_len: left });
+            *cut = libc::iovec { iov_base: cut.iov_base.wrapping_byte_add(left), iov_len: cut.iov_len - left };
+        }
+        self.len -= len;
+        Self { list, len, lifetime: PhantomData }
+    }
+
+    pub fn fill_with_zeros(self) {
+        for part in self.list {
+            // SAFETY: the memory is valid and writable for `'a`.
+            unsafe { part.iov_base.cast::<u8>().write_bytes(0, part.iov_len) };
+        }
+    }
+
+    /// Copies the start of `source`, which must not be shorter than the buffers.
+    pub fn fill_from(self, mut source: &[u8]) {
+        for part in self.list {
+            let (bytes, rest) = source.split_at(part.iov_len);
+            // SAFETY: the memory is valid and writable for `'a`, so `source` cannot be part of it.
+            unsafe { part.iov_base.cast::<u8>().copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+            source = rest;
+        }
+    }
+}

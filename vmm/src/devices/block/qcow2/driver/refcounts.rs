@@ -1,0 +1,142 @@
+//! The refcount table and blocks of the top image.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use rustix::io::{Errno, Result};
+
+use super::buffers::Buffers;
+use super::disk::new_buffer;
+use super::format::{self, Layout};
+use super::kernel::Operation;
+use super::runtime::Task;
+use crate::devices::block::disk::AlignedBuffer;
+
+/// With 64 KiB clusters, these blocks count 32 GiB of the file.
+const CACHE_BYTES: u64 = 1 << 20;
+
+struct Block {
+    bytes: AlignedBuffer,
+    /// The bytes that are not written yet.
+    changed: Option<Range<u64>>,
+}
+
+pub(super) struct Refcounts {
+    layout: Layout,
+    /// A refcount has `2^order` bits.
+    order: u32,
+    table_offset: u64,
+    /// The offsets of the blocks; zero for none.
+    table: Vec<u64>,
+    /// By table index.
+    blocks: BTreeMap<usize, Block>,
+    /// The allocator knows the free clusters of the blocks before this one.
+    pub scanned_blocks: usize,
+    /// Clusters that no entry on disk references any more, and whose refcounts are still to be lowered.
+    pub unreferenced: Vec<Range<u64>>,
+}
+
+impl Refcounts {
+    pub fn new(layout: Layout, order: u32, table_offset: u64, table: Vec<u64>) -> Self {
+        let (blocks, unreferenced) = (BTreeMap::new(), Vec::new());
+        Self { layout, order, table_offset, table, blocks, scanned_blocks: 0, unreferenced }
+    }
+
+    pub fn clusters_per_block(&self) -> u64 {
+        (self.layout.cluster_bytes() * 8) >> self.order
+    }
+
+    /// The clusters that a block counts. `None` beyond the table, which this driver does not grow.
+    pub fn clusters_of(&self, index: usize) -> Option<Range<u64>> {
+        let start = index as u64 * self.clusters_per_block();
+        let end = start + self.clusters_per_block();
+        (index < self.table.len() && end <= format::MAX_FILE_BYTES >> self.layout.cluster_bits).then_some(start..end)
+    }
+
+    pub fn has_block(&self, index: usize) -> bool {
+        self.table.get(index).is_some_and(|offset| *offset != 0)
+    }
+
+    async fn block(&mut self, task: &Task, index: usize) -> Result<&mut Block> {
+        if !self.blocks.contains_key(&index) {
+            if self.blocks.len() as u64 * self.layout.cluster_bytes() >= CACHE_BYTES {
+                self.write_changed(task).await?;
+                self.blocks.clear();
+            }
+            let mut bytes = new_buffer(self.layout.cluster_bytes())?;
+            let buffers = Buffers::of(bytes.bytes_mut());
+            task.run([Operation::Read { layer: 0, offset: self.table[index], buffers }]).await?;
+            self.blocks.insert(index, Block { bytes, changed: None });
+        }
+        self.blocks.get_mut(&index).ok_or(Errno::IO)
+    }
+
+    /// Changes a refcount in memory, and returns its old value. A cluster without a block has the refcount 0.
+    pub async fn update(&mut self, task: &Task, cluster: u64, change: impl FnOnce(u64) -> u64) -> Result<u64> {
+        let (index, in_block) = ((cluster / self.clusters_per_block()) as usize, cluster % self.clusters_per_block());
+        if !self.has_block(index) {
+            return Ok(0);
+        }
+        let order = self.order;
+        let block = self.block(task, index).await?;
+        let old = format::refcount(block.bytes.bytes(), in_block, order);
+        format::set_refcount(block.bytes.bytes_mut(), in_block, order, change(old));
+        let place = format::refcount_bytes(in_block, order);
+        let changed = block.changed.get_or_insert(place.clone());
+        *changed = changed.start.min(place.start)..changed.end.max(place.end);
+        Ok(old)
+    }
+
+    /// Writes a refcount of 1 for newly allocated clusters.
+    pub async fn count_new(&mut self, task: &Task, runs: &[Range<u64>]) -> Result<()> {
+        for cluster in runs.iter().cloned().flatten() {
+            self.update(task, cluster, |_| 1).await?;
+        }
+        self.write_changed(task).await
+    }
+
+    pub async fn write_changed(&mut self, task: &Task) -> Result<()> {
+        let writes = self.blocks.iter_mut().filter_map(|(index, block)| {
+            let part = format::widen(block.changed.as_ref()?, self.layout.slice_bytes());
+            let buffers = Buffers::of(&mut block.bytes.bytes_mut()[part.start as usize..part.end as usize]);
+            Some(Operation::Write { offset: self.table[*index] + part.start, buffers })
+        });
+        task.run(writes).await?;
+        self.blocks.values_mut().for_each(|block| block.changed = None);
+        Ok(())
+    }
+
+    /// The runs of free clusters among `clusters`, which are those of an existing block.
+    pub async fn free_runs(&mut self, task: &Task, index: usize, clusters: Range<u64>) -> Result<Vec<Range<u64>>> {
+        let order = self.order;
+        let block = self.block(task, index).await?.bytes.bytes();
+        let mut runs: Vec<Range<u64>> = Vec::new();
+        for cluster in clusters.clone().filter(|cluster| format::refcount(block, cluster - clusters.start, order) == 0)
+        {
+            match runs.last_mut() {
+                Some(run) if run.end == cluster => run.end += 1,
+                _ => runs.push(cluster..cluster + 1),
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Creates a missing block in the first cluster that it counts. The table entry becomes durable with the first sync
+    /// of the next commit, so before any L2 entry that depends on it.
+    pub async fn create_block(&mut self, task: &Task, index: usize, cluster: u64) -> Result<()> {
+        let offset = cluster << self.layout.cluster_bits;
+        let mut block = new_buffer(self.layout.cluster_bytes())?;
+        format::set_refcount(block.bytes_mut(), 0, self.order, 1);
+        task.run([Operation::Write { offset, buffers: Buffers::of(block.bytes_mut()) }]).await?;
+        task.run([Operation::Sync]).await?;
+
+        let mut slice = new_buffer(self.layout.slice_bytes())?;
+        let start = index - index % (slice.len() / 8);
+        let entries = (start..self.table.len()).map(|at| if at == index { offset } else { self.table[at] });
+        format::encode_entries(entries, slice.bytes_mut());
+        let buffers = Buffers::of(slice.bytes_mut());
+        task.run([Operation::Write { offset: self.table_offset + start as u64 * 8, buffers }]).await?;
+        self.table[index] = offset;
+        Ok(())
+    }
+}

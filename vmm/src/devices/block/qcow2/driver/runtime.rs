@@ -1,0 +1,293 @@
+//! A single-threaded executor that runs each guest request as a task.
+//!
+//! A task suspends only in [`Task::run`] and [`Task::wait_until`], so the code between two `await`s is atomic. A task
+//! is never dropped before it ends. Cancellation makes its I/O and its waits fail with `ECANCELED` instead, so it takes
+//! the same path as after a storage error.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use rustix::io::{Errno, Result};
+use slab::Slab;
+use vmm_sys_util::eventfd::EventFd;
+
+use super::kernel::{Kernel, Operation};
+use crate::devices::block::backend::{Completion, Token};
+use crate::devices::block::config::QUEUE_SIZE;
+
+/// The size of the ring. Further operations wait in a queue.
+const MAX_IN_KERNEL: usize = QUEUE_SIZE as usize;
+
+#[derive(Default)]
+struct Scheduler {
+    tasks: Slab<TaskState>,
+    ready: VecDeque<usize>,
+    /// The tasks in [`Task::wait_until`].
+    waiting: VecDeque<usize>,
+    operations: Slab<Started>,
+    queued: VecDeque<usize>,
+    /// The top file has changed since the last successful sync began.
+    needs_sync: bool,
+}
+
+struct TaskState {
+    token: Token,
+    /// `None` while it is polled.
+    future: Option<Pin<Box<dyn Future<Output = Result<u64>>>>>,
+    outstanding: usize,
+    /// The first error of the current [`Task::run`].
+    error: Option<Errno>,
+    is_canceled: bool,
+}
+
+struct Started {
+    task: usize,
+    operation: Operation<'static>,
+    is_in_kernel: bool,
+}
+
+impl Scheduler {
+    fn end_operation(&mut self, id: usize, result: Result<()>) {
+        let task = self.operations.remove(id).task;
+        let state = &mut self.tasks[task];
+        state.error = state.error.or(result.err());
+        state.outstanding -= 1;
+        if state.outstanding == 0 {
+            self.ready.push_back(task);
+        }
+    }
+
+    fn wake_waiting(&mut self) {
+        self.ready.append(&mut self.waiting);
+    }
+}
+
+/// The handle through which a request does I/O and waits for other requests.
+pub(super) struct Task {
+    id: usize,
+    scheduler: Rc<RefCell<Scheduler>>,
+}
+
+impl Task {
+    /// Executes the operations concurrently, and waits for all of them even if one fails. Transfers are complete: a read
+    /// beyond the end of its file returns zeros.
+    pub async fn run<'a>(&self, operations: impl IntoIterator<Item = Operation<'a>>) -> Result<()> {
+        for operation in operations {
+            self.queue(operation)?;
+        }
+        poll_fn(|_| {
+            let state = &mut self.scheduler.borrow_mut().tasks[self.id];
+            if state.outstanding > 0 { Poll::Pending } else { Poll::Ready(state.error.take().map_or(Ok(()), Err)) }
+        })
+        .await
+    }
+
+    /// Can fail only for the first operation of a `run`, because cancellation cannot interrupt a running task.
+    fn queue(&self, operation: Operation<'_>) -> Result<()> {
+        let scheduler = &mut *self.scheduler.borrow_mut();
+        let state = &mut scheduler.tasks[self.id];
+        if state.is_canceled {
+            return Err(Errno::CANCELED);
+        }
+        state.outstanding += 1;
+        // SAFETY: `run` returns only after the operation has ended, and its future is never dropped before that.
+        let operation = unsafe {
+            match operation {
+                Operation::Read { layer, offset, buffers } => {
+                    Operation::Read { layer, offset, buffers: buffers.extend_lifetime() }
+                }
+                Operation::Write { offset, buffers } => Operation::Write { offset, buffers: buffers.extend_lifetime() },
+                Operation::Sync => Operation::Sync,
+                Operation::Preallocate { offset, len } => Operation::Preallocate { offset, len },
+                Operation::Punch { offset, len } => Operation::Punch { offset, len },
+            }
+        };
+        let id = scheduler.operations.insert(Started { task: self.id, operation, is_in_kernel: false });
+        scheduler.queued.push_back(id);
+        Ok(())
+    }
+
+    /// Makes all completed changes of the top file durable. Only one task may call this at a time.
+    pub async fn sync(&self) -> Result<()> {
+        if !std::mem::take(&mut self.scheduler.borrow_mut().needs_sync) {
+            return Ok(());
+        }
+        self.run([Operation::Sync]).await.inspect_err(|_| self.scheduler.borrow_mut().needs_sync = true)
+    }
+
+    /// Evaluates `is_met` now and after each [`wake_waiting`](Self::wake_waiting) of another task.
+    pub async fn wait_until(&self, is_met: impl Fn() -> bool) -> Result<()> {
+        poll_fn(|_| {
+            if is_met() {
+                return Poll::Ready(Ok(()));
+            }
+            let mut scheduler = self.scheduler.borrow_mut();
+            if scheduler.tasks[self.id].is_canceled {
+                return Poll::Ready(Err(Errno::CANCELED));
+            }
+            scheduler.waiting.push_back(self.id);
+            Poll::Pending
+        })
+        .await
+    }
+
+    pub fn wake_waiting(&self) {
+        self.scheduler.borrow_mut().wake_waiting();
+    }
+}
+
+pub(super) struct Runtime<K> {
+    kernel: K,
+    scheduler: Rc<RefCell<Scheduler>>,
+    /// The O_DIRECT alignment, or 1.
+    alignment: u64,
+    in_kernel: usize,
+    reaped: Vec<Completion>,
+    finished: Vec<Completion>,
+}
+
+impl<K: Kernel> Runtime<K> {
+    pub fn new(kernel: K, alignment: u64) -> Self {
+        Self { kernel, scheduler: Rc::default(), alignment, in_kernel: 0, reaped: Vec::new(), finished: Vec::new() }
+    }
+
+    pub fn completions(&self) -> &EventFd {
+        self.kernel.completions()
+    }
+
+    /// Adds a task, which starts with the next [`submit`](Self::submit).
+    pub fn spawn<F: Future<Output = Result<u64>> + 'static>(&mut self, token: Token, body: impl FnOnce(Task) -> F) {
+        let mut scheduler = self.scheduler.borrow_mut();
+        let id = scheduler.tasks.vacant_key();
+        let future = Box::pin(body(Task { id, scheduler: Rc::clone(&self.scheduler) }));
+        let state = TaskState { token, future: Some(future), outstanding: 0, error: None, is_canceled: false };
+        scheduler.tasks.insert(state);
+        scheduler.ready.push_back(id);
+    }
+
+    pub fn submit(&mut self) -> io::Result<()> {
+        let submitted = self.advance();
+        if !self.finished.is_empty() {
+            let _ = self.completions().write(1);
+        }
+        submitted
+    }
+
+    pub fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
+        let mut in_kernel = Vec::new();
+        {
+            let scheduler = &mut *self.scheduler.borrow_mut();
+            for (_, task) in &mut scheduler.tasks {
+                task.is_canceled |= tokens.contains(&task.token);
+            }
+            for (id, started) in &scheduler.operations {
+                if started.is_in_kernel && scheduler.tasks[started.task].is_canceled {
+                    in_kernel.push(id as Token);
+                }
+            }
+            for id in std::mem::take(&mut scheduler.queued) {
+                match scheduler.tasks[scheduler.operations[id].task].is_canceled {
+                    true => scheduler.end_operation(id, Err(Errno::CANCELED)),
+                    false => scheduler.queued.push_back(id),
+                }
+            }
+            scheduler.wake_waiting();
+        }
+        let canceled = self.kernel.cancel(&in_kernel);
+        self.submit().and(canceled)
+    }
+
+    pub fn reap(&mut self, ended: &mut Vec<Completion>) {
+        let mut reaped = std::mem::take(&mut self.reaped);
+        self.kernel.reap(&mut reaped);
+        for completion in reaped.drain(..) {
+            self.complete(completion);
+        }
+        self.reaped = reaped;
+        if let Err(error) = self.advance() {
+            // The operations stay in the ring and are retried with the next submit.
+            tracing::warn!(%error, "cannot submit qcow2 operations to the kernel");
+        }
+        ended.append(&mut self.finished);
+    }
+
+    /// Ends an operation, or queues the rest of a short transfer.
+    fn complete(&mut self, Completion { token, result }: Completion) {
+        let (id, scheduler) = (token as usize, &mut *self.scheduler.borrow_mut());
+        let started = &mut scheduler.operations[id];
+        started.is_in_kernel = false;
+        self.in_kernel -= 1;
+        self.kernel.ended(&started.operation);
+        // Also after a failure, which may have changed some of the range.
+        scheduler.needs_sync |= started.operation.changed_range().is_some();
+        let Ok(done) = u64::try_from(result) else {
+            return scheduler.end_operation(id, Err(Errno::from_raw_os_error(-result as i32)));
+        };
+        let is_read = matches!(started.operation, Operation::Read { .. });
+        let (Operation::Read { offset, buffers, .. } | Operation::Write { offset, buffers }) = &mut started.operation
+        else {
+            return scheduler.end_operation(id, Ok(()));
+        };
+        buffers.take_front(done);
+        *offset += done;
+        let result = if buffers.is_empty() {
+            Ok(())
+        } else if is_read && (done == 0 || !done.is_multiple_of(self.alignment)) {
+            std::mem::take(buffers).fill_with_zeros();
+            Ok(())
+        } else if done == 0 {
+            Err(Errno::IO)
+        } else if scheduler.tasks[started.task].is_canceled {
+            Err(Errno::CANCELED)
+        } else {
+            return scheduler.queued.push_back(id);
+        };
+        scheduler.end_operation(id, result);
+    }
+
+    /// Runs the tasks until all of them wait, and submits their operations.
+    fn advance(&mut self) -> io::Result<()> {
+        while let Some(id) = self.next_ready() {
+            self.poll(id);
+        }
+        self.kernel.submit()
+    }
+
+    fn next_ready(&mut self) -> Option<usize> {
+        let scheduler = &mut *self.scheduler.borrow_mut();
+        while let Some(id) = scheduler.queued.front().copied().filter(|_| self.in_kernel < MAX_IN_KERNEL) {
+            let started = &mut scheduler.operations[id];
+            // SAFETY: the operation stays in the slab until it is reaped, and its list is on the heap. For the buffers,
+            // see `Task::queue`.
+            match unsafe { self.kernel.start(id as Token, &started.operation) } {
+                Ok(()) => (started.is_in_kernel, self.in_kernel) = (true, self.in_kernel + 1),
+                // The ring is full, and has signaled its eventfd for another attempt.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => scheduler.end_operation(id, Err(Errno::from_io_error(&error).unwrap_or(Errno::IO))),
+            }
+            scheduler.queued.pop_front();
+        }
+        scheduler.ready.pop_front()
+    }
+
+    fn poll(&mut self, id: usize) {
+        let Some(mut future) = self.scheduler.borrow_mut().tasks[id].future.take() else { return };
+        match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Pending => self.scheduler.borrow_mut().tasks[id].future = Some(future),
+            Poll::Ready(result) => {
+                drop(future);
+                let token = self.scheduler.borrow_mut().tasks.remove(id).token;
+                let result = result.map_or_else(|errno| -i64::from(errno.raw_os_error()), |bytes| bytes as i64);
+                self.finished.push(Completion { token, result });
+            }
+        }
+    }
+}
+
+// There is no `Drop`: an unfinished task and the scheduler own each other, so they leak with the buffers that the kernel
+// may still use.

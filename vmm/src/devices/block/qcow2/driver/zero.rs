@@ -1,0 +1,81 @@
+//! Discard and write-zeroes, which change the L2 entries of whole clusters.
+
+use std::ops::Range;
+
+use rustix::io::{Errno, Result};
+
+use super::disk::Disk;
+use super::format::{self, Entry};
+use super::runtime::Task;
+
+impl Disk {
+    /// Frees the clusters that a range covers completely. The rest of the range keeps its data.
+    pub async fn discard(&self, task: &Task, range: Range<u64>) -> Result<()> {
+        self.zero_clusters(task, self.whole_clusters(&range), true).await
+    }
+
+    pub async fn write_zeros(&self, task: &Task, range: Range<u64>, unmap: bool) -> Result<()> {
+        let whole = self.whole_clusters(&range);
+        self.zero_clusters(task, whole.clone(), unmap).await?;
+        for partial in [range.start..whole.start, whole.end..range.end] {
+            if !partial.is_empty() && !self.is_already_zero(task, partial.clone()).await? {
+                self.write(task, partial.start, self.zeros(partial.end - partial.start)?).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The part of a range that covers clusters completely; it may be empty. The last cluster of the disk may be short.
+    fn whole_clusters(&self, range: &Range<u64>) -> Range<u64> {
+        let cluster_bytes = self.layout.cluster_bytes();
+        let start = range.start.next_multiple_of(cluster_bytes).min(range.end);
+        let end = if range.end == self.layers[0].bytes { range.end } else { range.end - range.end % cluster_bytes };
+        start..end.max(start)
+    }
+
+    async fn is_already_zero(&self, task: &Task, range: Range<u64>) -> Result<bool> {
+        let _lock = self.locks.shared(task, range.clone()).await?;
+        self.is_mapped_to_zeros(task, range).await
+    }
+
+    async fn zero_clusters(&self, task: &Task, range: Range<u64>, unmap: bool) -> Result<()> {
+        if !self.layout.has_zero_flag {
+            return Err(Errno::OPNOTSUPP);
+        }
+        let mut has_released = false;
+        for part in format::split(range, self.layout.slice_span()) {
+            let has_table = format::table_offset(self.l1_entry(part.start).get()).is_some();
+            if !has_table && self.is_already_zero(task, part.clone()).await? {
+                continue;
+            }
+            self.own_table(task, part.start).await?;
+            has_released |= self.zero_in_slice(task, part, unmap).await?;
+            self.commit_if_large(task).await?;
+        }
+        // Only a commit frees clusters. Without it, a guest that discards and rewrites would grow the file until its
+        // next flush.
+        if has_released { self.flush(task).await } else { Ok(()) }
+    }
+
+    /// Returns whether a cluster lost its reference.
+    async fn zero_in_slice(&self, task: &Task, range: Range<u64>, unmap: bool) -> Result<bool> {
+        let whole = format::widen(&range, self.layout.cluster_bytes());
+        let _lock = self.locks.exclusive(task, whole.clone()).await?;
+        let slice = self.top_slice(task, whole.start).await?;
+        let (mut changes, mut has_released) = (self.changes.borrow_mut(), false);
+        for start in whole.step_by(self.layout.cluster_bytes() as usize) {
+            let old = self.entry(0, self.layout, &slice, start)?;
+            if old == Entry::Unallocated && self.layers.len() == 1 {
+                continue;
+            }
+            let kept = old.owned_offset().filter(|_| !unmap);
+            changes.set_entry(self.layout, &slice, start, format::zero_entry(kept));
+            if kept.is_none() {
+                let clusters = self.layout.clusters_of(old);
+                has_released |= !clusters.is_empty();
+                changes.release(clusters);
+            }
+        }
+        Ok(has_released)
+    }
+}
