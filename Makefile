@@ -15,6 +15,7 @@ SECONDS := 60
 SEEDS := 0..100
 SITES := 200
 MINUTES :=
+ARGS :=
 PACKAGED := -p hostd -p vmm -p watchdog -p netd -p tools -p dwh --features hostd/jemalloc
 SCENARIOS := package(lab) and test(/^scenarios::/)
 # The tests link to optimised libraries (ADR 32). The extra thread is for the simulation: see .config/nextest.toml.
@@ -24,7 +25,7 @@ NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run
 # hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -81,6 +82,11 @@ semver: ## Compare the public Rust API with each release
 
 shows: build ## The long runs behind docs/reference/measurements.md (over three hours)
 	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian cloud-image vlan security-groups inbound host-loss plug overcommit suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
+
+bench: setup ## Disks and NICs beside QEMU, fio and vhost-net, without KVM; ARGS=--help lists the options
+	command -v fio >/dev/null || $(SUDO) apt-get install -y -qq --no-install-recommends fio >&2
+	cargo build --release -p vmm-bench
+	$(SUDO) target/release/vmm-bench $(ARGS)
 
 storage-model: setup ## Random storage commands against a content model, for SEEDS (0..100) but at most MINUTES
 	QUORATE_MODEL_SEEDS=$(SEEDS) QUORATE_MODEL_MINUTES=$(MINUTES) $(NEXTEST) --profile long -E 'test(/^storage::model::/)'

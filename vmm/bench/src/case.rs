@@ -1,0 +1,68 @@
+//! A benchmark case: one load, run in alternating rounds on the VMM's device and on its peers.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use crate::sample::Sample;
+
+/// The error of a side that this machine cannot run. The table shows the reason.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Skipped(pub String);
+
+/// One implementation under the load of a case.
+pub struct Side {
+    name: &'static str,
+    /// Sets up a new device, loads it for about the given time, and verifies the result.
+    measure: Box<dyn Fn(Duration) -> Result<Sample>>,
+}
+
+impl Side {
+    pub fn new(name: &'static str, measure: impl Fn(Duration) -> Result<Sample> + 'static) -> Self {
+        Self { name, measure: Box::new(measure) }
+    }
+}
+
+pub struct Case {
+    pub name: String,
+    pub vmm: Side,
+    pub peers: Vec<Side>,
+}
+
+/// One sample per round, or the reason why the side was skipped.
+pub type Rounds = Result<Vec<Sample>, String>;
+
+pub struct CaseResult {
+    pub name: String,
+    pub vmm: Rounds,
+    pub peers: Vec<(&'static str, Rounds)>,
+}
+
+impl Case {
+    pub fn run(&self, rounds: u32, duration: Duration) -> Result<CaseResult> {
+        let all = std::iter::once(&self.vmm).chain(&self.peers);
+        let mut sides: Vec<(&Side, Rounds)> = all.map(|side| (side, Ok(Vec::new()))).collect();
+        for round in 1..=rounds {
+            // The order alternates, so that drift and the after-effects of a run affect each side equally.
+            let mut order: Vec<_> = sides.iter_mut().collect();
+            if round % 2 == 0 {
+                order.reverse();
+            }
+            for (side, result) in order {
+                let Ok(samples) = result else { continue };
+                match (side.measure)(duration).map_err(anyhow::Error::downcast::<Skipped>) {
+                    Ok(sample) => {
+                        eprintln!("{} {round}/{rounds} {}: {sample}", self.name, side.name);
+                        samples.push(sample);
+                    }
+                    Err(Ok(Skipped(reason))) => *result = Err(reason),
+                    Err(Err(error)) => return Err(error).context(side.name),
+                }
+            }
+        }
+        let (_, vmm) = sides.remove(0);
+        let peers = sides.into_iter().map(|(side, result)| (side.name, result)).collect();
+        Ok(CaseResult { name: self.name.clone(), vmm, peers })
+    }
+}

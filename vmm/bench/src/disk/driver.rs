@@ -1,0 +1,210 @@
+//! A virtio-blk driver that keeps a load's requests in flight, then verifies the disk's content.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use virtio_bindings::virtio_blk::{VIRTIO_BLK_S_OK, VIRTIO_BLK_T_FLUSH, VIRTIO_BLK_T_IN, VIRTIO_BLK_T_OUT};
+
+use super::content::{self, BLOCK_BYTES, CLUSTER_BYTES, Expected};
+use super::images::Image;
+use super::load::Load;
+use crate::ram::Ram;
+use crate::ring::{Buffer, Ring};
+use crate::sample::{DeviceThreads, Recorder, Sample};
+
+const SECTOR_BYTES: u64 = 512;
+const HEADER_BYTES: u32 = 16;
+/// A large request is a list of buffers, as in a guest with fragmented memory.
+const SEGMENT_BYTES: u64 = 64 << 10;
+/// The number of a run's writes that are read back.
+const VERIFIED_WRITES: usize = 64;
+const STATUS_UNSET: u8 = 0xff;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Request {
+    Read { offset: u64, bytes: u64 },
+    Write { offset: u64, bytes: u64 },
+    Flush,
+}
+
+/// The memory of one request. Its index is the head of the request's chain.
+struct Slot {
+    /// The header, followed by the status byte.
+    header: u64,
+    data: u64,
+    in_flight: Option<(Request, Instant)>,
+}
+
+struct Driver<'a> {
+    ram: &'a Ram,
+    ring: Ring<'a>,
+    image: &'a Image,
+    load: Load,
+    /// Readers, then writers, then one slot for verification.
+    slots: Vec<Slot>,
+    buffers: Vec<Buffer>,
+    issued: u64,
+    /// Identifies the writes of this run.
+    tag: u64,
+    written: Vec<u64>,
+    /// The offset of each reader's last read, whose data is still in its slot.
+    last_reads: Vec<Option<u64>>,
+}
+
+pub fn run<'a>(
+    ram: &'a Ram,
+    ring: Ring<'a>,
+    image: &'a Image,
+    load: Load,
+    duration: Duration,
+    device: DeviceThreads,
+) -> Result<Sample> {
+    let mut driver = Driver::new(ram, ring, image, load)?;
+    if load.order.repeats() {
+        // Warm up, so that metadata caches are filled and worker threads are started.
+        driver.apply_load(duration / 4, &mut Recorder::start(device)?)?;
+    }
+    let mut recorder = Recorder::start(device)?;
+    driver.apply_load(duration, &mut recorder)?;
+    let sample = recorder.finish()?;
+    driver.verify()?;
+    Ok(sample)
+}
+
+impl<'a> Driver<'a> {
+    fn new(ram: &'a Ram, ring: Ring<'a>, image: &'a Image, load: Load) -> Result<Self> {
+        let slot = |_| {
+            let data = ram.allocate(load.bytes.max(CLUSTER_BYTES));
+            ram.write_bytes(data, &content::blocks(u64::MAX / 2, load.bytes, 0));
+            Slot { header: ram.allocate(u64::from(HEADER_BYTES) + 1), data, in_flight: None }
+        };
+        Ok(Self {
+            ram,
+            ring,
+            image,
+            load,
+            slots: (0..=load.readers + load.writers).map(slot).collect(),
+            buffers: Vec::new(),
+            issued: 0,
+            tag: SystemTime::UNIX_EPOCH.elapsed()?.as_nanos() as u64,
+            written: Vec::new(),
+            last_reads: vec![None; load.readers.into()],
+        })
+    }
+
+    /// Returns when the time or the load has run out, and all requests are complete.
+    fn apply_load(&mut self, duration: Duration, recorder: &mut Recorder) -> Result<()> {
+        let started = Instant::now();
+        let mut in_flight = 0;
+        for head in 0..self.load.readers + self.load.writers {
+            in_flight += u32::from(self.submit_next(head, started)?);
+        }
+        while in_flight > 0 {
+            let (head, request, submitted) = self.complete()?;
+            let now = Instant::now();
+            // In a mixed load, the p99 is that of the reads.
+            let is_timed = self.load.readers == 0 || head < self.load.readers;
+            recorder.record(is_timed.then(|| now - submitted));
+            if self.load.flushes && matches!(request, Request::Write { .. }) {
+                self.submit(head, Request::Flush, now)?;
+            } else if now - started >= duration || !self.submit_next(head, now)? {
+                in_flight -= 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the load has no further request.
+    fn submit_next(&mut self, head: u16, now: Instant) -> Result<bool> {
+        let Some(offset) = self.load.offset(self.issued, self.image.bytes) else {
+            return Ok(false);
+        };
+        self.issued += 1;
+        let bytes = self.load.bytes;
+        let request = if let Some(last_read) = self.last_reads.get_mut(usize::from(head)) {
+            *last_read = Some(offset);
+            Request::Read { offset, bytes }
+        } else {
+            self.written.push(offset);
+            Request::Write { offset, bytes }
+        };
+        self.submit(head, request, now).map(|()| true)
+    }
+
+    fn submit(&mut self, head: u16, request: Request, now: Instant) -> Result<()> {
+        let slot = &mut self.slots[usize::from(head)];
+        slot.in_flight = Some((request, now));
+        let (kind, offset, bytes) = match request {
+            Request::Read { offset, bytes } => (VIRTIO_BLK_T_IN, offset, bytes),
+            Request::Write { offset, bytes } => (VIRTIO_BLK_T_OUT, offset, bytes),
+            Request::Flush => (VIRTIO_BLK_T_FLUSH, 0, 0),
+        };
+        if kind == VIRTIO_BLK_T_OUT {
+            for at in (0..bytes).step_by(BLOCK_BYTES as usize) {
+                self.ram.write(slot.data + at, content::stamp(offset + at, self.tag));
+            }
+        }
+        let status = slot.header + u64::from(HEADER_BYTES);
+        self.ram.write(slot.header, [u64::from(kind), offset / SECTOR_BYTES]);
+        self.ram.write(status, STATUS_UNSET);
+        self.buffers.clear();
+        self.buffers.push(Buffer { address: slot.header, len: HEADER_BYTES, writable: false });
+        self.buffers.extend((0..bytes).step_by(SEGMENT_BYTES as usize).map(|at| Buffer {
+            address: slot.data + at,
+            len: (bytes - at).min(SEGMENT_BYTES) as u32,
+            writable: kind == VIRTIO_BLK_T_IN,
+        }));
+        self.buffers.push(Buffer { address: status, len: 1, writable: true });
+        self.ring.add(head, &self.buffers);
+        self.ring.publish()
+    }
+
+    /// Waits for a request and checks its status.
+    fn complete(&mut self) -> Result<(u16, Request, Instant)> {
+        let (head, _) = self.ring.next_used()?;
+        let in_flight = self.slots.get_mut(usize::from(head)).and_then(|slot| slot.in_flight.take());
+        let (request, submitted) =
+            in_flight.with_context(|| format!("chain {head} completed, but was not in flight"))?;
+        let status: u8 = self.ram.read(self.slots[usize::from(head)].header + u64::from(HEADER_BYTES));
+        ensure!(u32::from(status) == VIRTIO_BLK_S_OK, "{request:?} failed with status {status}");
+        Ok((head, request, submitted))
+    }
+
+    /// Checks the data of the last timed reads, and reads back the whole clusters of a sample of the writes.
+    fn verify(&mut self) -> Result<()> {
+        let written: HashSet<u64> = self.written.iter().copied().collect();
+        for (slot, offset) in self.slots.iter().zip(&self.last_reads) {
+            if let Some(offset) = offset {
+                // These reads may have run before a write to the same block, so the writes are not considered.
+                self.check(slot.data, *offset, self.load.bytes, &HashSet::new())?;
+            }
+        }
+        let head = self.load.readers + self.load.writers;
+        self.submit(head, Request::Flush, Instant::now())?;
+        self.complete()?;
+        let bytes = self.load.bytes.max(CLUSTER_BYTES);
+        for at in (0..self.written.len()).step_by(self.written.len().div_ceil(VERIFIED_WRITES).max(1)) {
+            let offset = self.written[at] / bytes * bytes;
+            self.submit(head, Request::Read { offset, bytes }, Instant::now())?;
+            self.complete()?;
+            self.check(self.slots[usize::from(head)].data, offset, bytes, &written)?;
+        }
+        Ok(())
+    }
+
+    /// Compares the data at `address` with what the disk must contain after the writes at the offsets `written`.
+    fn check(&self, address: u64, offset: u64, bytes: u64, written: &HashSet<u64>) -> Result<()> {
+        for at in (0..bytes).step_by(BLOCK_BYTES as usize) {
+            let (offset, block) = (offset + at, self.ram.read_bytes(address + at, BLOCK_BYTES as usize));
+            let is_written = written.contains(&(offset / self.load.bytes * self.load.bytes));
+            let expected = if is_written { Expected::Tag(self.tag) } else { (self.image.content)(offset) };
+            let start = &block[..24];
+            ensure!(
+                expected.matches(offset, &block),
+                "wrong data at {offset:#x}: expected {expected:x?}, read {start:x?}"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,46 @@
+//! `fio` with io_uring and O_DIRECT on the same file: the rate of the storage without a virtqueue. Its CPU time includes
+//! generating the load, which the other sides leave to the driver thread.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use super::images::Image;
+use super::load::{Load, Order};
+use crate::sample::Sample;
+use crate::tool;
+
+pub fn measure(image: &Image, load: Load, duration: Duration) -> Result<Sample> {
+    let direction = if load.writers == 0 { "read" } else { "write" };
+    let order = if load.order == Order::Random { "rand" } else { "" };
+    // fio's writes would destroy the content that the other sides verify, so they go to a copy.
+    let original = &image.layers[0].path;
+    let path = if load.writers == 0 { original.clone() } else { original.with_extension("fio") };
+    if !path.exists() {
+        tool::run(
+            Command::new("qemu-img").args("convert -f raw -O raw -t none -T none".split(' ')).args([original, &path]),
+        )?;
+    }
+    let mut command = Command::new("fio");
+    command.args("--name=bench --ioengine=io_uring --direct=1 --time_based --norandommap".split(' '));
+    command.args([
+        "--output-format=json".to_owned(),
+        // A colon separates file names.
+        format!("--filename={}", path.display().to_string().replace(':', "\\:")),
+        format!("--rw={order}{direction}"),
+        format!("--bs={}", load.bytes),
+        format!("--iodepth={}", load.readers + load.writers),
+        format!("--runtime={}ms", duration.as_millis().max(1)),
+    ]);
+    let report: Value = serde_json::from_slice(&tool::run(&mut command)?).context("cannot parse fio's report")?;
+    let number = |path: &str| {
+        let value = report.pointer(&format!("/jobs/0/{path}")).and_then(Value::as_f64);
+        value.with_context(|| format!("fio's report has no {path}"))
+    };
+    let per_second = number(&format!("{direction}/iops"))?;
+    let cpu_percent = number("usr_cpu")? + number("sys_cpu")?;
+    let p99_ns = number(&format!("{direction}/clat_ns/percentile/99.000000"))?;
+    Ok(Sample { per_second, p99_us: p99_ns / 1e3, cpu_us: cpu_percent * 1e4 / per_second })
+}

@@ -1,0 +1,151 @@
+//! The part of the FUSE protocol (`linux/fuse.h`, version 7.38) that is needed to use existing files of one directory.
+
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
+
+const MAX_WRITE_BYTES: u32 = 1 << 20;
+pub const MAX_REQUEST_BYTES: usize = MAX_WRITE_BYTES as usize + 4096;
+const REQUEST_HEADER_BYTES: usize = 40;
+const RESPONSE_HEADER_BYTES: usize = 16;
+/// How long the kernel may cache names and attributes. Nothing else changes a file while it is in use.
+const VALID_SECONDS: u64 = 3600;
+
+const LOOKUP: u32 = 1;
+const FORGET: u32 = 2;
+const GETATTR: u32 = 3;
+const SETATTR: u32 = 4;
+const OPEN: u32 = 14;
+const READ: u32 = 15;
+const WRITE: u32 = 16;
+const STATFS: u32 = 17;
+const RELEASE: u32 = 18;
+const FSYNC: u32 = 20;
+const INIT: u32 = 26;
+const INTERRUPT: u32 = 36;
+const BATCH_FORGET: u32 = 42;
+const FALLOCATE: u32 = 43;
+
+/// ASYNC_READ, BIG_WRITES, ASYNC_DIO and MAX_PAGES.
+const INIT_FLAGS: u32 = 1 | 1 << 5 | 1 << 15 | 1 << 22;
+/// DIRECT_IO and PARALLEL_DIRECT_WRITES. The kernel still serializes the writes that extend a file.
+const OPEN_FLAGS: u64 = 1 | 1 << 6;
+const MAX_BACKGROUND_REQUESTS: u32 = 1024;
+const SETATTR_SIZE: u32 = 1 << 3;
+
+pub struct Response {
+    pub bytes: Vec<u8>,
+    /// Whether the request would reach the storage device.
+    pub is_io: bool,
+}
+
+pub struct FileSystem {
+    /// By node ID minus 1, starting with the directory.
+    nodes: Vec<PathBuf>,
+    /// By file handle, which is the ID of the request that opened the file.
+    open: HashMap<u64, File>,
+}
+
+impl FileSystem {
+    pub fn new(directory: &Path) -> Self {
+        Self { nodes: vec![directory.to_owned()], open: HashMap::new() }
+    }
+
+    /// Executes a request from the kernel. Some requests have no response.
+    pub fn handle(&mut self, request: &[u8]) -> Option<Response> {
+        let (opcode, id, node) = (u32_at(request, 4), u64_at(request, 8), u64_at(request, 16));
+        if matches!(opcode, FORGET | BATCH_FORGET | INTERRUPT) {
+            return None;
+        }
+        let (error, body) = match self.execute(opcode, id, node, &request[REQUEST_HEADER_BYTES..]) {
+            Ok(body) => (0, body),
+            Err(error) => (-error.raw_os_error().unwrap_or(libc::EIO), Vec::new()),
+        };
+        let header = [words32(&[(RESPONSE_HEADER_BYTES + body.len()) as u32, error as u32]), words64(&[id])].concat();
+        Some(Response { bytes: [header, body].concat(), is_io: matches!(opcode, READ | WRITE | FSYNC | FALLOCATE) })
+    }
+
+    fn execute(&mut self, opcode: u32, id: u64, node: u64, body: &[u8]) -> io::Result<Vec<u8>> {
+        let file = || self.open.get(&u64_at(body, 0)).ok_or(io::Error::from_raw_os_error(libc::EBADF));
+        match opcode {
+            INIT => {
+                // The background limit and the congestion threshold share a word.
+                let (background, max_pages) = (MAX_BACKGROUND_REQUESTS * 0x1_0001, MAX_WRITE_BYTES / 4096);
+                Ok([words32(&[7, 38, 0, INIT_FLAGS, background, MAX_WRITE_BYTES, 1, max_pages]), vec![0; 32]].concat())
+            }
+            LOOKUP => {
+                let path = self.path(node).join(OsStr::from_bytes(body.strip_suffix(b"\0").unwrap_or(body)));
+                let known = self.nodes.iter().position(|known| *known == path);
+                let node = 1 + known.unwrap_or(self.nodes.len()) as u64;
+                self.nodes.extend(known.is_none().then_some(path));
+                Ok([words64(&[node, 0, VALID_SECONDS, VALID_SECONDS, 0]), self.attributes(node)?].concat())
+            }
+            GETATTR | SETATTR => {
+                if opcode == SETATTR && u32_at(body, 0) & SETATTR_SIZE != 0 {
+                    File::options().write(true).open(self.path(node))?.set_len(u64_at(body, 16))?;
+                }
+                Ok([words64(&[VALID_SECONDS, 0]), self.attributes(node)?].concat())
+            }
+            OPEN => {
+                self.open.insert(id, File::options().read(true).write(true).open(self.path(node))?);
+                Ok(words64(&[id, OPEN_FLAGS]))
+            }
+            READ => {
+                let mut data = vec![0; u32_at(body, 16) as usize];
+                let bytes = file()?.read_at(&mut data, u64_at(body, 8))?;
+                data.truncate(bytes);
+                Ok(data)
+            }
+            WRITE => {
+                file()?.write_all_at(&body[40..], u64_at(body, 8))?;
+                Ok(words32(&[u32_at(body, 16), 0]))
+            }
+            FALLOCATE => {
+                let mode = FallocateFlags::from_bits_retain(u32_at(body, 24));
+                fallocate(file()?, mode, u64_at(body, 8), u64_at(body, 16))?;
+                Ok(Vec::new())
+            }
+            RELEASE => {
+                self.open.remove(&u64_at(body, 0));
+                Ok(Vec::new())
+            }
+            // The images are temporary, so a flush costs only the latency.
+            FSYNC => Ok(Vec::new()),
+            STATFS => Ok([vec![0; 40], words32(&[4096, 255, 4096]), vec![0; 28]].concat()),
+            _ => Err(io::Error::from_raw_os_error(libc::ENOSYS)),
+        }
+    }
+
+    fn path(&self, node: u64) -> &Path {
+        &self.nodes[node as usize - 1]
+    }
+
+    /// `struct fuse_attr`, with zero timestamps.
+    fn attributes(&self, node: u64) -> io::Result<Vec<u8>> {
+        let metadata = self.path(node).metadata()?;
+        let sizes = words64(&[node, metadata.len(), metadata.blocks(), 0, 0, 0]);
+        Ok([sizes, words32(&[0, 0, 0, metadata.mode(), 1, 0, 0, 0, 4096, 0])].concat())
+    }
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    u32::from_ne_bytes(std::array::from_fn(|i| bytes[at + i]))
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from_ne_bytes(std::array::from_fn(|i| bytes[at + i]))
+}
+
+fn words32(words: &[u32]) -> Vec<u8> {
+    words.iter().flat_map(|word| word.to_ne_bytes()).collect()
+}
+
+fn words64(words: &[u64]) -> Vec<u8> {
+    words.iter().flat_map(|word| word.to_ne_bytes()).collect()
+}

@@ -1,0 +1,118 @@
+//! The disk cases. Each runs a [`load`] on one of the [`images`], through the VMM's virtio-blk device and through
+//! [`qemu`]'s. [`fio`] shows what the storage can do without a virtqueue.
+
+mod content;
+mod driver;
+mod fio;
+mod fuse;
+mod images;
+mod load;
+mod qemu;
+pub mod slow_storage;
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use virtio_bindings::virtio_blk::VIRTIO_BLK_F_FLUSH;
+use vmm::devices::block::{Block, BlockConfig, DiskFaults, DiskFiles};
+use vmm::lease::quiesce::{DiskGate, Quiesce};
+use vmm_control::{DiskConfig, DiskFault, OnError};
+
+use self::images::{Image, ImageKind, Images};
+use self::load::{Load, Order};
+use self::qemu::StorageDaemon;
+use crate::case::{Case, Side};
+use crate::ram::Ram;
+use crate::ring::Ring;
+use crate::sample::{DeviceThreads, Sample};
+use crate::{in_process, vhost_user};
+
+/// With FLUSH, both devices use a write-back cache mode, as they do for Linux and Windows guests.
+const FEATURES: u64 = 1 << VIRTIO_BLK_F_FLUSH;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+const READ: Load = Load { bytes: 4 << 10, order: Order::Random, readers: 32, writers: 0, flushes: false };
+const WRITE: Load = Load { readers: 0, writers: 32, ..READ };
+const ALLOCATE: Load = Load { order: Order::EachClusterOnce, ..WRITE };
+const READ_1M: Load = Load { bytes: 1 << 20, order: Order::Sequential, readers: 8, ..READ };
+const ALLOCATE_1M: Load = Load { bytes: 1 << 20, order: Order::SequentialOnce, writers: 8, ..WRITE };
+const DATABASE: Load = Load { bytes: 8 << 10, readers: 16, writers: 4, flushes: true, ..READ };
+
+const CASES: [(&str, ImageKind, Load); 15] = [
+    ("raw-read-4k", ImageKind::Raw, READ),
+    ("raw-write-4k", ImageKind::Raw, WRITE),
+    ("raw-read-depth-1", ImageKind::Raw, Load { readers: 1, ..READ }),
+    ("raw-read-1m", ImageKind::Raw, READ_1M),
+    ("raw-database", ImageKind::Raw, DATABASE),
+    ("qcow2-read-4k", ImageKind::Allocated, READ),
+    ("qcow2-write-4k", ImageKind::Allocated, WRITE),
+    ("qcow2-database", ImageKind::Allocated, DATABASE),
+    ("qcow2-allocate-4k", ImageKind::Empty, ALLOCATE),
+    ("qcow2-allocate-1m", ImageKind::Empty, ALLOCATE_1M),
+    ("qcow2-chain-read", ImageKind::Chain, READ),
+    ("qcow2-chain-allocate", ImageKind::Overlay, ALLOCATE),
+    ("qcow2-256g-read", ImageKind::Large, READ),
+    ("qcow2-slow-read", ImageKind::SlowAllocated, READ),
+    ("qcow2-slow-allocate", ImageKind::SlowEmpty, ALLOCATE),
+];
+
+pub fn cases(directory: &Path, disk_bytes: u64) -> Vec<Case> {
+    let images = Rc::new(Images::new(directory, disk_bytes));
+    let case = |(name, kind, load): (&str, ImageKind, Load)| {
+        let side = |name, measure: fn(&Image, Load, Duration) -> Result<Sample>| {
+            let images = Rc::clone(&images);
+            Side::new(name, move |duration| {
+                let image = images.get(kind)?;
+                let sample = measure(&image, load, duration)?;
+                image.check_metadata()?;
+                Ok(sample)
+            })
+        };
+        let mut peers = vec![side("qemu", measure_qemu)];
+        if kind == ImageKind::Raw && !load.flushes {
+            peers.push(side("fio", fio::measure));
+        }
+        Case { name: name.to_owned(), vmm: side("vmm", measure_vmm), peers }
+    };
+    CASES.into_iter().map(case).collect()
+}
+
+/// With `OnError::Report` the guest is never paused: the driver sees each error as a status.
+struct NoPause;
+
+impl DiskFaults for NoPause {
+    fn stopped(&self, _: DiskFault) {}
+}
+
+fn measure_vmm(image: &Image, load: Load, duration: Duration) -> Result<Sample> {
+    let config = DiskConfig {
+        id: "bench".to_owned(),
+        path: image.layers[0].path.clone(),
+        format: image.layers[0].format,
+        backing: image.layers[1..].to_vec(),
+        on_error: OnError::Report,
+        ..DiskConfig::default()
+    };
+    let ram = Ram::new()?;
+    let ring = Ring::new(&ram)?;
+    let gate = DiskGate::new();
+    let (device, handle) =
+        Block::open(BlockConfig::from(&config), DiskFiles::by_path(), Arc::clone(&gate), Arc::new(NoPause))?;
+    in_process::activate(&*device, &ram, &[&ring], FEATURES)?;
+    let sample = driver::run(&ram, ring, image, load, duration, DeviceThreads::OtherThreads)?;
+    gate.close();
+    handle.cancel_and_drain(Instant::now() + DRAIN_TIMEOUT)?;
+    handle.close();
+    Ok(sample)
+}
+
+fn measure_qemu(image: &Image, load: Load, duration: Duration) -> Result<Sample> {
+    let ram = Ram::new()?;
+    let ring = Ring::new(&ram)?;
+    let daemon = StorageDaemon::start(image)?;
+    vhost_user::activate(daemon.socket(), &ram, &ring, FEATURES)?;
+    driver::run(&ram, ring, image, load, duration, DeviceThreads::Process(daemon.pid()))
+}

@@ -1,0 +1,162 @@
+//! A virtio-net driver with mergeable receive buffers. It uses buffers of the sizes that Linux uses.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use vmm::devices::net::header::{FrameHeader, HEADER_BYTES};
+
+use super::tap::Network;
+use super::{Load, frame};
+use crate::ram::Ram;
+use crate::ring::{Buffer, RING_SIZE, Ring};
+use crate::sample::{DeviceThreads, Recorder, Sample};
+
+const PAGE_BYTES: usize = 4096;
+/// Linux adapts its receive buffers to the frames, between this size and a page.
+const SMALL_BUFFER_BYTES: usize = 1536;
+/// Limits the transmit depth of large frames, as a socket's send buffer does.
+const TRANSMIT_BYTES_IN_FLIGHT: usize = 2 << 20;
+
+pub struct Driver<'a> {
+    ram: &'a Ram,
+    network: &'a Network,
+    receive: Ring<'a>,
+    transmit: Ring<'a>,
+    /// One page for each head of the receive ring.
+    receive_pages: u64,
+}
+
+impl<'a> Driver<'a> {
+    pub fn new(ram: &'a Ram, network: &'a Network) -> Result<Self> {
+        let receive_pages = ram.allocate(u64::from(RING_SIZE) * PAGE_BYTES as u64);
+        Ok(Self { ram, network, receive: Ring::new(ram)?, transmit: Ring::new(ram)?, receive_pages })
+    }
+
+    /// In queue order.
+    pub fn rings(&self) -> [&Ring<'a>; 2] {
+        [&self.receive, &self.transmit]
+    }
+
+    pub fn run(mut self, load: Load, duration: Duration, device: DeviceThreads) -> Result<Sample> {
+        match load {
+            Load::Transmit(bytes) => self.transmit(&frame::tcp(bytes), duration, device),
+            Load::Receive(bytes) => self.receive(&frame::tcp(bytes), duration, device),
+            Load::RoundTrip => self.round_trip(duration, device),
+        }
+    }
+
+    /// Keeps the ring full. The latency is from adding a frame to its completion.
+    fn transmit(&mut self, message: &[u8], duration: Duration, device: DeviceThreads) -> Result<Sample> {
+        let depth = usize::from(RING_SIZE).min(TRANSMIT_BYTES_IN_FLIGHT / message.len());
+        let chains: Vec<_> = (0..depth).map(|_| self.store(message)).collect();
+        let mut recorder = Recorder::start(device)?;
+        let started = Instant::now();
+        let mut submitted = vec![started; depth];
+        (0..depth).try_for_each(|head| self.send(head as u16, &chains[head]))?;
+        let mut in_flight = depth;
+        while in_flight > 0 {
+            let (head, _) = self.transmit.next_used()?;
+            let now = Instant::now();
+            recorder.record(Some(now - std::mem::replace(&mut submitted[usize::from(head)], now)));
+            if now - started < duration {
+                self.send(head, &chains[usize::from(head)])?;
+            } else {
+                in_flight -= 1;
+            }
+        }
+        let frames = recorder.requests();
+        let sample = recorder.finish()?;
+        self.network.verify_transmitted(frames, message, || self.send(0, &chains[0]))?;
+        Ok(sample)
+    }
+
+    /// The latency is from adding a buffer to the completion of the frame that starts in it.
+    fn receive(&mut self, message: &[u8], duration: Duration, device: DeviceThreads) -> Result<Sample> {
+        let buffer_bytes = if message.len() > SMALL_BUFFER_BYTES { PAGE_BYTES } else { SMALL_BUFFER_BYTES };
+        let mut used = Vec::new();
+        let mut recorder = Recorder::start(device)?;
+        let started = Instant::now();
+        while recorder.requests() == 0 || started.elapsed() < duration {
+            let frames = recorder.untimed(|| self.network.queue_burst(message))?;
+            // The device gets exactly the buffers that the burst needs, so it cannot start early on the next one.
+            let mut buffers = 0..frames * message.len().div_ceil(buffer_bytes);
+            let mut added = [Instant::now(); RING_SIZE as usize];
+            (0..RING_SIZE).zip(&mut buffers).for_each(|(head, _)| self.add_buffer(head, buffer_bytes));
+            self.receive.publish()?;
+            for _ in 0..frames {
+                let bytes = self.next_frame(&mut used)?;
+                ensure!(bytes == message.len(), "received {bytes} bytes instead of {}", message.len());
+                let now = Instant::now();
+                recorder.record(Some(now - added[usize::from(used[0].0)]));
+                for (&(head, _), _) in used.iter().zip(&mut buffers) {
+                    self.add_buffer(head, buffer_bytes);
+                    added[usize::from(head)] = now;
+                }
+                // Like NAPI, refill in batches.
+                if self.receive.completed() == 0 || self.receive.unpublished() >= RING_SIZE / 4 {
+                    self.receive.publish()?;
+                }
+            }
+            let is_intact = recorder.untimed(|| self.gather(&used)[HEADER_BYTES..] == message[HEADER_BYTES..]);
+            ensure!(is_intact, "a received frame has the wrong data");
+        }
+        recorder.finish()
+    }
+
+    fn round_trip(&mut self, duration: Duration, device: DeviceThreads) -> Result<Sample> {
+        let (request, mut used) = (self.store(&frame::arp_request()), Vec::new());
+        (0..RING_SIZE).for_each(|head| self.add_buffer(head, SMALL_BUFFER_BYTES));
+        let mut recorder = Recorder::start(device)?;
+        let started = Instant::now();
+        while recorder.requests() == 0 || started.elapsed() < duration {
+            self.receive.publish()?;
+            let sent = Instant::now();
+            self.send(0, &request)?;
+            self.next_frame(&mut used)?;
+            recorder.record(Some(sent.elapsed()));
+            ensure!(frame::is_arp_response(&self.gather(&used)), "the host sent another frame than the response");
+            self.transmit.next_used()?;
+            self.add_buffer(used[0].0, SMALL_BUFFER_BYTES);
+        }
+        recorder.finish()
+    }
+
+    /// Copies a frame to guest memory, and returns a buffer for each of its pages.
+    fn store(&self, message: &[u8]) -> Vec<Buffer> {
+        let page = |bytes: &[u8]| {
+            let address = self.ram.allocate(PAGE_BYTES as u64);
+            self.ram.write_bytes(address, bytes);
+            Buffer { address, len: bytes.len() as u32, writable: false }
+        };
+        message.chunks(PAGE_BYTES).map(page).collect()
+    }
+
+    fn send(&mut self, head: u16, chain: &[Buffer]) -> Result<()> {
+        self.transmit.add(head, chain);
+        self.transmit.publish()
+    }
+
+    fn buffer_address(&self, head: u16) -> u64 {
+        self.receive_pages + u64::from(head) * PAGE_BYTES as u64
+    }
+
+    fn add_buffer(&mut self, head: u16, bytes: usize) {
+        self.receive.add(head, &[Buffer { address: self.buffer_address(head), len: bytes as u32, writable: true }]);
+    }
+
+    /// Waits for a frame, and returns its length. `used` gets the head and length of each of its buffers.
+    fn next_frame(&mut self, used: &mut Vec<(u16, u32)>) -> Result<usize> {
+        used.clear();
+        used.push(self.receive.next_used()?);
+        let buffers = FrameHeader::decode(&self.ram.read(self.buffer_address(used[0].0))).buffers;
+        ensure!((1..=self.receive.completed() + 1).contains(&buffers), "a frame claims {buffers} buffers");
+        for _ in 1..buffers {
+            used.push(self.receive.next_used()?);
+        }
+        Ok(used.iter().map(|(_, len)| *len as usize).sum())
+    }
+
+    fn gather(&self, used: &[(u16, u32)]) -> Vec<u8> {
+        used.iter().flat_map(|(head, len)| self.ram.read_bytes(self.buffer_address(*head), *len as usize)).collect()
+    }
+}
