@@ -275,12 +275,10 @@ impl DiskThread {
                 std::thread::sleep(GATE_POLL_INTERVAL);
             }
         }
-        self.wake.clear();
-        if let Some(active) = &self.active {
-            // Each read is a system call, so skip the doorbells that were not rung.
-            for (kick, _) in active.kicks.iter().zip(&fds[1..]).filter(|(_, fd)| fd.any() != Some(false)) {
-                kick.clear();
-            }
+        // Each read is a system call, so skip the eventfds that were not signaled.
+        let kicks = self.active.iter().flat_map(|active| &active.kicks);
+        for (event, _) in [&self.wake].into_iter().chain(kicks).zip(&fds).filter(|(_, fd)| fd.any() != Some(false)) {
+            event.clear();
         }
     }
 

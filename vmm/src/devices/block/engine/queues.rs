@@ -16,6 +16,10 @@ use crate::devices::block::virtio_scsi;
 use crate::memory::GuestMemory;
 use crate::virtio::{Chain, DeviceQueue, QueueError};
 
+/// Requests per submission. If a whole ring is submitted at once, it also completes at once, and the storage is idle
+/// while the driver refills it. In `make bench`, 4 and 8 are equally fast, and smaller batches cost more CPU time.
+const SUBMIT_BATCH: usize = 8;
+
 pub(super) struct RequestQueue {
     pub(super) ring: DeviceQueue,
     /// There are completions of which the driver has not been notified.
@@ -98,7 +102,10 @@ impl Engine {
     /// request blocks later ones of every queue.
     pub(super) fn take_from_rings(&mut self, now: Duration) -> Result<Option<Served>, QueueError> {
         self.queues.begin_batch();
-        for _ in 0..=usize::from(self.queues.count()) * usize::from(QUEUE_SIZE) {
+        for taken in 0..=usize::from(self.queues.count()) * usize::from(QUEUE_SIZE) {
+            if taken > 0 && taken % SUBMIT_BATCH == 0 {
+                self.submit_queued();
+            }
             let is_full = self.free.is_empty() || self.pending_buffers >= self.profile.max_pending_buffers;
             // A policy may have stopped the disk within this loop.
             if is_full || !self.held.is_empty() {
