@@ -73,7 +73,8 @@ impl Ring {
     }
 
     pub(super) fn submit(&mut self) -> io::Result<()> {
-        if self.ring.submission().is_empty() {
+        // After an overflow, the kernel delivers no completion until the ring is entered.
+        if self.ring.submission().is_empty() && !self.ring.submission().cq_overflow() {
             return Ok(());
         }
         loop {
@@ -170,6 +171,23 @@ impl Backend for Uring {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Two cancellations of a full queue overflow the completion queue.
+    #[test]
+    fn a_completion_after_an_overflow_is_reaped_with_io_uring() {
+        let mut uring = Uring::new(tempfile::tempfile().unwrap()).unwrap();
+        uring.cancel(&[1; 2 * QUEUE_SIZE as usize + 1]).unwrap();
+        // SAFETY: a flush has no buffers.
+        unsafe { uring.start(7, Io::Flush) }.unwrap();
+        uring.submit().unwrap();
+        let mut ended = Vec::new();
+        while ended.is_empty() {
+            let signaled = nix::poll::poll(&mut [crate::event_notifier::readable(uring.completions())], 20_000u16);
+            assert_ne!(signaled, Ok(0), "the completion is lost");
+            uring.reap(&mut ended);
+        }
+        assert_eq!(ended, [Completion { token: 7, result: 0 }]);
+    }
 
     #[test]
     fn the_ring_rejects_other_operations_with_io_uring() {
