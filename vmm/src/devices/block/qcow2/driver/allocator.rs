@@ -12,15 +12,20 @@ use std::ops::Range;
 
 use rustix::io::{Errno, Result};
 
+use super::Limits;
+use super::commit::CommitKind;
 use super::format::Layout;
 use super::kernel::Operation;
 use super::locks::{Mutex, MutexGuard};
 use super::refcounts::Refcounts;
 use super::runtime::Task;
 use crate::devices::block::pending::ERESTARTSYS;
+use crate::devices::block::qcow2::chain::CheckedLayer;
 
 /// The file is extended by as much as it has grown since it was opened, up to this size.
 const MAX_PREALLOCATION_BYTES: u64 = 32 << 20;
+/// File systems punch one hole at a time, and other requests must not queue behind thousands of them.
+const MAX_PUNCHES: usize = 16;
 
 pub(super) struct Allocation {
     pub clusters: Range<u64>,
@@ -30,6 +35,7 @@ pub(super) struct Allocation {
 
 pub(super) struct Allocator {
     layout: Layout,
+    clusters_per_scan: u64,
     refcounts: Mutex<Refcounts>,
     /// The ends of the runs of free clusters, by their starts.
     free: RefCell<BTreeMap<u64, u64>>,
@@ -45,17 +51,24 @@ pub(super) struct Allocator {
 }
 
 impl Allocator {
-    pub fn new(layout: Layout, refcounts: Refcounts, metadata: HashSet<u64>, file_bytes: u64, is_file: bool) -> Self {
-        let end = file_bytes.div_ceil(layout.cluster_bytes());
+    pub fn new(
+        layout: Layout,
+        refcounts: Refcounts,
+        metadata: HashSet<u64>,
+        top: &CheckedLayer,
+        limits: Limits,
+    ) -> Self {
+        let end = top.file_bytes.div_ceil(layout.cluster_bytes());
         Self {
             layout,
+            clusters_per_scan: limits.clusters_per_scan,
             refcounts: Mutex::new(refcounts),
             free: RefCell::default(),
             metadata: RefCell::new(metadata),
             initial_end: end,
             end: Cell::new(end),
             extension: Mutex::new(()),
-            can_preallocate: Cell::new(is_file),
+            can_preallocate: Cell::new(top.file.is_regular()),
             first_unwritten: Cell::new(end),
         }
     }
@@ -82,7 +95,7 @@ impl Allocator {
         let clusters = loop {
             match self.take_free(count) {
                 Some(clusters) => break clusters,
-                None => self.scan_next_block(task).await?,
+                None => self.scan_further(task).await?,
             }
         };
         let is_unwritten = clusters.start >= self.first_unwritten.get();
@@ -129,22 +142,23 @@ impl Allocator {
         free.insert(start, end);
     }
 
-    async fn scan_next_block(&self, task: &Task) -> Result<()> {
+    async fn scan_further(&self, task: &Task) -> Result<()> {
         let mut refcounts = self.refcounts(task).await?;
         if !self.free.borrow().is_empty() {
             return Ok(());
         }
-        let index = refcounts.scanned_blocks;
+        let index = (refcounts.scanned_end / refcounts.clusters_per_block()) as usize;
         let clusters = refcounts.clusters_of(index).ok_or(Errno::NOSPC)?;
         if !refcounts.has_block(index) {
             self.add_metadata(clusters.start);
             self.mark_written(clusters.start + 1);
             refcounts.create_block(task, index, clusters.start).await?;
         }
-        for run in refcounts.free_runs(task, index, clusters).await? {
+        let next = refcounts.scanned_end..clusters.end.min(refcounts.scanned_end + self.clusters_per_scan);
+        for run in refcounts.free_runs(task, index, next.clone()).await? {
             self.add_free(run);
         }
-        refcounts.scanned_blocks += 1;
+        refcounts.scanned_end = next.end;
         Ok(())
     }
 
@@ -174,7 +188,13 @@ impl Allocator {
 
     /// Lowers the refcounts of clusters whose entries are gone from the disk, and frees those that reach zero. After an
     /// error the next call continues, but the clusters that were freed so far may stay unused until the image is reopened.
-    pub async fn release(&self, task: &Task, refcounts: &mut Refcounts, runs: Vec<Range<u64>>) -> Result<()> {
+    pub async fn release(
+        &self,
+        task: &Task,
+        refcounts: &mut Refcounts,
+        runs: Vec<Range<u64>>,
+        kind: CommitKind,
+    ) -> Result<()> {
         refcounts.unreferenced.extend(runs);
         // In file order, so that each block is read once.
         refcounts.unreferenced.sort_unstable_by_key(|run| std::cmp::Reverse(run.start));
@@ -193,17 +213,27 @@ impl Allocator {
             refcounts.unreferenced.extend(Some(cluster + 1..end).filter(|rest| !rest.is_empty()));
         }
         refcounts.write_changed(task).await?;
+        if kind == CommitKind::Flush {
+            self.punch(task, &freed).await?;
+        }
+        let scanned_end = refcounts.scanned_end;
+        for run in freed.into_iter().filter(|run| run.start < scanned_end) {
+            self.add_free(run.start..run.end.min(scanned_end));
+        }
+        Ok(())
+    }
+
+    /// Returns space to the storage, if it can. Fails only if an aborted punch may still destroy later data.
+    async fn punch(&self, task: &Task, runs: &[Range<u64>]) -> Result<()> {
         let bits = self.layout.cluster_bits;
         let punch =
             |run: &Range<u64>| Operation::Punch { offset: run.start << bits, len: (run.end - run.start) << bits };
-        match task.run(freed.iter().map(punch)).await {
-            // Not all storage can return space.
-            Ok(()) | Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS | Errno::REMOTEIO) => {}
-            Err(errno) => return Err(errno),
-        }
-        let scanned_end = refcounts.scanned_blocks as u64 * refcounts.clusters_per_block();
-        for run in freed.into_iter().filter(|run| run.start < scanned_end) {
-            self.add_free(run.start..run.end.min(scanned_end));
+        for batch in runs.chunks(MAX_PUNCHES) {
+            match task.run(batch.iter().map(punch)).await {
+                Ok(()) => {}
+                Err(errno) if errno.raw_os_error() == ERESTARTSYS => return Err(errno),
+                Err(_) => break,
+            }
         }
         Ok(())
     }

@@ -21,6 +21,13 @@ use super::kernel::Operation;
 use super::runtime::Task;
 use crate::devices::block::disk::AlignedBuffer;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CommitKind {
+    Flush,
+    /// A drain has a deadline, so it punches no holes.
+    Drain,
+}
+
 /// What differs between the tables in memory and those in the top file.
 #[derive(Default)]
 pub(super) struct Changes {
@@ -75,11 +82,22 @@ impl Changes {
 impl Disk {
     /// Makes all completed requests durable. Flushes that arrive during a commit share the next one.
     pub async fn flush(&self, task: &Task) -> Result<()> {
+        self.commit_in_turn(task, CommitKind::Flush).await
+    }
+
+    /// A flush after which nothing of this image stays in the page cache.
+    pub async fn settle(&self, task: &Task) -> Result<()> {
+        self.commit_in_turn(task, CommitKind::Drain).await?;
+        // Syncs the refcounts that the first commit has lowered.
+        self.commit_in_turn(task, CommitKind::Drain).await
+    }
+
+    async fn commit_in_turn(&self, task: &Task, kind: CommitKind) -> Result<()> {
         let needed = self.commits_started.get() + 1;
         let mut last_commit = self.last_commit.lock(task).await?;
         if *last_commit < needed {
             self.commits_started.update(|started| started + 1);
-            self.commit(task).await?;
+            self.commit(task, kind).await?;
             *last_commit = self.commits_started.get();
         }
         Ok(())
@@ -94,7 +112,7 @@ impl Disk {
         if is_large { self.flush(task).await } else { Ok(()) }
     }
 
-    async fn commit(&self, task: &Task) -> Result<()> {
+    async fn commit(&self, task: &Task, kind: CommitKind) -> Result<()> {
         let mut changes = self.changes.take();
         let written = async {
             self.write_tables(task, &changes).await?;
@@ -112,7 +130,7 @@ impl Disk {
             self.allocator.remove_metadata(cluster);
             changes.released.push(cluster..cluster + 1);
         }
-        self.allocator.release(task, &mut refcounts, changes.released).await
+        self.allocator.release(task, &mut refcounts, changes.released, kind).await
     }
 
     async fn write_tables(&self, task: &Task, changes: &Changes) -> Result<()> {

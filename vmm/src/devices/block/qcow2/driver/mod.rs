@@ -48,6 +48,8 @@ struct Limits {
     changed_runs: usize,
     /// For copy-on-write, and again for compressed data.
     buffer_bytes: u64,
+    /// Bounds the time and memory of a search for free clusters. A refcount block has up to 16 million entries.
+    clusters_per_scan: u64,
 }
 
 const LIMITS: Limits = Limits {
@@ -56,6 +58,7 @@ const LIMITS: Limits = Limits {
     changed_slices: 4096,
     changed_runs: 65_536,
     buffer_bytes: 8 << 20,
+    clusters_per_scan: 32_768,
 };
 
 struct Qcow2<K> {
@@ -75,6 +78,8 @@ enum Request {
     Write { buffers: Buffers<'static>, durable: bool },
     Discard,
     Zero { unmap: bool },
+    Flush,
+    Settle,
 }
 
 impl<K: Kernel + Send> Backend for Qcow2<K> {
@@ -106,13 +111,10 @@ impl<K: Kernel + Send> Backend for Qcow2<K> {
             }
             Io::Discard { offset, len } => (offset, len, Request::Discard),
             Io::Zero { offset, len, unmap } => (offset, len, Request::Zero { unmap }),
-            Io::Flush | Io::Settle => {
-                let is_final = matches!(io, Io::Settle);
-                self.runtime.spawn(token, |task| async move { flush(&disk, &task, is_final).await });
-                return Ok(());
-            }
+            Io::Flush => (0, 0, Request::Flush),
+            Io::Settle => (0, 0, Request::Settle),
         };
-        if self.is_read_only && !matches!(request, Request::Read { .. }) {
+        if self.is_read_only && !matches!(request, Request::Read { .. } | Request::Flush | Request::Settle) {
             return Err(Errno::ROFS.into());
         }
         if offset.checked_add(len).is_none_or(|end| end > disk.layers[0].bytes) {
@@ -146,16 +148,9 @@ async fn execute(disk: &Disk, task: &Task, offset: u64, len: u64, request: Reque
             }
             Ok(len)
         }
+        Request::Flush => disk.flush(task).await.map(|()| 0),
+        Request::Settle => disk.settle(task).await.map(|()| 0),
         Request::Discard => disk.discard(task, offset..offset + len).await.map(|()| 0),
         Request::Zero { unmap } => disk.write_zeros(task, offset..offset + len, unmap).await.map(|()| 0),
     }
-}
-
-async fn flush(disk: &Disk, task: &Task, is_final: bool) -> Result<u64> {
-    disk.flush(task).await?;
-    // A commit does not sync the refcounts that it lowers, and they must not stay in the page cache after a drain.
-    if is_final {
-        disk.flush(task).await?;
-    }
-    Ok(0)
 }

@@ -66,7 +66,7 @@ pub(super) fn open_on<K: Kernel>(chain: Checked, kernel: K, limits: Limits) -> R
     let blocks = tables.refblocks.iter().map(|cluster| cluster << bits).collect();
     let (top_layout, l1_offset) = (layout(header), header.l1_offset);
     let refcounts = Refcounts::new(top_layout, header.refcount_order, header.reftable_offset, blocks);
-    let allocator = Allocator::new(top_layout, refcounts, metadata, top.file_bytes, top.file.is_regular());
+    let allocator = Allocator::new(top_layout, refcounts, metadata, top, limits);
     let (is_read_only, is_direct) = (chain.is_read_only, top.file.is_direct());
     let runtime = Runtime::new(kernel, chain.alignment().unwrap_or(1) as u64);
     let layers = chain.layers.into_iter().map(|layer| match layer.metadata {

@@ -1,6 +1,6 @@
 //! Reads through a chain, directly into the caller's buffers unless the data is compressed.
 
-use flate2::{Decompress, FlushDecompress};
+use flate2::{Decompress, FlushDecompress, Status};
 use rustix::io::Result;
 
 use super::buffers::Buffers;
@@ -11,6 +11,8 @@ use super::runtime::Task;
 
 /// Bounds the memory for a large request on a fragmented image.
 const MAX_OPERATIONS: usize = 256;
+/// Compressed bytes between two suspensions. A stream of empty blocks is slow, and must not delay a drain.
+const INFLATE_STEP_BYTES: usize = 16 << 10;
 
 impl Disk {
     pub async fn read(&self, task: &Task, offset: u64, buffers: Buffers<'_>) -> Result<()> {
@@ -57,15 +59,21 @@ impl Disk {
     ) -> Result<()> {
         let cluster_bytes = self.layers[layer].layout.unwrap_or(self.layout).cluster_bytes();
         let pages = format::widen(&(offset..offset + len), PAGE_BYTES);
-        let _memory = self.inflate_buffers.reserve(task, pages.end - pages.start).await?;
+        let _memory = self.inflate_buffers.reserve(task, pages.end - pages.start + cluster_bytes).await?;
         let mut stored = new_buffer(pages.end - pages.start)?;
         task.run([Operation::Read { layer, offset: pages.start, buffers: Buffers::of(stored.bytes_mut()) }]).await?;
         let input = &stored.bytes()[(offset - pages.start) as usize..][..len as usize];
         let mut cluster = vec![0; cluster_bytes as usize];
-        // The length is only known in sectors, so other data may follow the stream.
         let mut stream = Decompress::new(false);
-        let is_valid = stream.decompress(input, &mut cluster, FlushDecompress::Finish).is_ok();
-        if !is_valid || stream.total_out() != cluster_bytes {
+        for step in input.chunks(INFLATE_STEP_BYTES) {
+            task.yield_now().await?;
+            let status = stream.decompress(step, &mut cluster[stream.total_out() as usize..], FlushDecompress::None);
+            // The length is only known in sectors, so other data may follow the stream.
+            if !matches!(status, Ok(Status::Ok)) || stream.total_out() == cluster_bytes {
+                break;
+            }
+        }
+        if stream.total_out() != cluster_bytes {
             return Err(self.damaged(layer, start, "its compressed data is invalid"));
         }
         buffers.fill_from(&cluster[(start % cluster_bytes) as usize..]);

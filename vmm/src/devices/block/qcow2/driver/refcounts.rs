@@ -30,8 +30,8 @@ pub(super) struct Refcounts {
     table: Vec<u64>,
     /// By table index.
     blocks: BTreeMap<usize, Block>,
-    /// The allocator knows the free clusters of the blocks before this one.
-    pub scanned_blocks: usize,
+    /// The allocator knows the free clusters before this one.
+    pub scanned_end: u64,
     /// Clusters that no entry on disk references any more, and whose refcounts are still to be lowered.
     pub unreferenced: Vec<Range<u64>>,
 }
@@ -39,7 +39,7 @@ pub(super) struct Refcounts {
 impl Refcounts {
     pub fn new(layout: Layout, order: u32, table_offset: u64, table: Vec<u64>) -> Self {
         let (blocks, unreferenced) = (BTreeMap::new(), Vec::new());
-        Self { layout, order, table_offset, table, blocks, scanned_blocks: 0, unreferenced }
+        Self { layout, order, table_offset, table, blocks, scanned_end: 0, unreferenced }
     }
 
     pub fn clusters_per_block(&self) -> u64 {
@@ -106,13 +106,12 @@ impl Refcounts {
         Ok(())
     }
 
-    /// The runs of free clusters among `clusters`, which are those of an existing block.
+    /// The runs of free clusters among `clusters`, which an existing block counts.
     pub async fn free_runs(&mut self, task: &Task, index: usize, clusters: Range<u64>) -> Result<Vec<Range<u64>>> {
-        let order = self.order;
+        let (order, first) = (self.order, index as u64 * self.clusters_per_block());
         let block = self.block(task, index).await?.bytes.bytes();
         let mut runs: Vec<Range<u64>> = Vec::new();
-        for cluster in clusters.clone().filter(|cluster| format::refcount(block, cluster - clusters.start, order) == 0)
-        {
+        for cluster in clusters.filter(|cluster| format::refcount(block, cluster - first, order) == 0) {
             match runs.last_mut() {
                 Some(run) if run.end == cluster => run.end += 1,
                 _ => runs.push(cluster..cluster + 1),

@@ -1,6 +1,6 @@
 //! A single-threaded executor that runs each guest request as a task.
 //!
-//! A task suspends only in [`Task::run`] and [`Task::wait_until`], so the code between two `await`s is atomic. A task
+//! A task suspends only in the methods of [`Task`], so the code between two `await`s is atomic. A task
 //! is never dropped before it ends. Cancellation makes its I/O and its waits fail with `ECANCELED` instead, so it takes
 //! the same path as after a storage error.
 
@@ -19,6 +19,7 @@ use vmm_sys_util::eventfd::EventFd;
 use super::kernel::{Kernel, Operation};
 use crate::devices::block::backend::{Completion, Token};
 use crate::devices::block::config::QUEUE_SIZE;
+use crate::devices::block::pending::ERESTARTSYS;
 
 /// The size of the ring. Further operations wait in a queue.
 const MAX_IN_KERNEL: usize = QUEUE_SIZE as usize;
@@ -29,6 +30,8 @@ struct Scheduler {
     ready: VecDeque<usize>,
     /// The tasks in [`Task::wait_until`].
     waiting: VecDeque<usize>,
+    /// The tasks in [`Task::yield_now`].
+    yielded: VecDeque<usize>,
     operations: Slab<Started>,
     queued: VecDeque<usize>,
     /// The top file has changed since the last successful sync began.
@@ -55,7 +58,9 @@ impl Scheduler {
     fn end_operation(&mut self, id: usize, result: Result<()>) {
         let task = self.operations.remove(id).task;
         let state = &mut self.tasks[task];
-        state.error = state.error.or(result.err());
+        // An aborted write may still arrive, so no other error may hide it.
+        let aborted = result.err().filter(|errno| errno.raw_os_error() == ERESTARTSYS);
+        state.error = aborted.or(state.error).or(result.err());
         state.outstanding -= 1;
         if state.outstanding == 0 {
             self.ready.push_back(task);
@@ -136,6 +141,23 @@ impl Task {
         .await
     }
 
+    /// Lets the disk thread handle its commands before a long computation. One such task continues for each `reap`.
+    pub async fn yield_now(&self) -> Result<()> {
+        let mut has_yielded = false;
+        poll_fn(|_| {
+            let mut scheduler = self.scheduler.borrow_mut();
+            if scheduler.tasks[self.id].is_canceled {
+                return Poll::Ready(Err(Errno::CANCELED));
+            }
+            if std::mem::replace(&mut has_yielded, true) {
+                return Poll::Ready(Ok(()));
+            }
+            scheduler.yielded.push_back(self.id);
+            Poll::Pending
+        })
+        .await
+    }
+
     pub fn wake_waiting(&self) {
         self.scheduler.borrow_mut().wake_waiting();
     }
@@ -172,10 +194,14 @@ impl<K: Kernel> Runtime<K> {
 
     pub fn submit(&mut self) -> io::Result<()> {
         let submitted = self.advance();
-        if !self.finished.is_empty() {
+        self.signal_remaining_work();
+        submitted
+    }
+
+    fn signal_remaining_work(&self) {
+        if !self.finished.is_empty() || !self.scheduler.borrow().yielded.is_empty() {
             let _ = self.completions().write(1);
         }
-        submitted
     }
 
     pub fn cancel(&mut self, tokens: &[Token]) -> io::Result<()> {
@@ -209,11 +235,16 @@ impl<K: Kernel> Runtime<K> {
             self.complete(completion);
         }
         self.reaped = reaped;
+        {
+            let scheduler = &mut *self.scheduler.borrow_mut();
+            scheduler.ready.extend(scheduler.yielded.pop_front());
+        }
         if let Err(error) = self.advance() {
             // The operations stay in the ring and are retried with the next submit.
             tracing::warn!(%error, "cannot submit qcow2 operations to the kernel");
         }
         ended.append(&mut self.finished);
+        self.signal_remaining_work();
     }
 
     /// Ends an operation, or queues the rest of a short transfer.

@@ -201,7 +201,7 @@ impl Disk {
         let shared = format::table_offset(entry.get());
         let allocation = self.allocator.allocate(task, 1).await?;
         let (cluster, bits) = (allocation.clusters.start, self.layout.cluster_bits);
-        let written = self.write_table(task, cluster << bits, shared, allocation.is_zeroed).await;
+        let written = self.write_table(task, cluster << bits, shared).await;
         self.settle_allocation(allocation, written);
         written?;
         self.allocator.add_metadata(cluster);
@@ -210,10 +210,9 @@ impl Disk {
         Ok(())
     }
 
-    async fn write_table(&self, task: &Task, offset: u64, source: Option<u64>, is_zeroed: bool) -> Result<()> {
+    async fn write_table(&self, task: &Task, offset: u64, source: Option<u64>) -> Result<()> {
         let len = self.layout.cluster_bytes();
         match source {
-            None if is_zeroed => Ok(()),
             None => task.run([Operation::Write { offset, buffers: self.zeros(len)? }]).await,
             Some(source) => {
                 let _memory = self.copy_buffers.reserve(task, len).await?;

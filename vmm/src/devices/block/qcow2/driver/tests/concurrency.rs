@@ -101,6 +101,31 @@ fn discarding_and_rewriting_without_a_flush_does_not_grow_the_file() {
     guest.close();
 }
 
+/// Each punch can be a round trip to a server, and a drain has a deadline.
+#[test]
+fn a_drain_punches_no_holes_for_a_canceled_discard() {
+    let mut guest = guest();
+    guest.execute(Request::DurableWrite, 0..8 * CLUSTER);
+    let discard = guest.start(Request::Discard, 0..8 * CLUSTER);
+    guest.backend.cancel(&[discard]).unwrap();
+    guest.close();
+    assert_eq!((guest.results[&discard], count(&guest, Kind::Punch)), (-i64::from(libc::ECANCELED), 0));
+}
+
+#[test]
+fn a_failed_punch_fails_no_request_and_loses_no_cluster() {
+    let mut guest = guest();
+    guest.execute(Request::Write, 0..8 * CLUSTER);
+    let size = guest.disk.storage().files[0].len();
+    let discard = guest.start(Request::Discard, 0..8 * CLUSTER);
+    guest.run_except(|operation| operation.kind == Kind::Punch);
+    guest.disk.storage().complete(0, 0, Some(libc::ENOSPC));
+    guest.reap();
+    guest.execute(Request::Write, 0..8 * CLUSTER);
+    assert_eq!((guest.results[&discard], guest.disk.storage().files[0].len()), (0, size));
+    guest.close();
+}
+
 #[test]
 fn zeroing_an_empty_disk_does_no_io() {
     let mut guest = guest();

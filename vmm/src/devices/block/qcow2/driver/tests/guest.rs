@@ -126,6 +126,9 @@ impl Guest {
     pub fn reap(&mut self) {
         let mut ended = Vec::new();
         self.backend.reap(&mut ended);
+        while self.backend.completions().read().is_ok() {
+            self.backend.reap(&mut ended);
+        }
         for completion in ended {
             self.now += 1;
             let Pending { request, first_sector, buffer, began, update } =

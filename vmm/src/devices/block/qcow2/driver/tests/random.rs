@@ -8,15 +8,21 @@ use super::guest::{Guest, Request, TOP, qemu_img, read_with_qemu};
 use super::history::content;
 use super::simulated_disk::{Kind, SECTOR};
 use crate::devices::block::backend::Backend;
-use crate::devices::block::qcow2::interop_tests::Images;
+use crate::devices::block::qcow2::interop_tests::{Images, noise};
 
 const STEPS: usize = 900;
 const POWER_LOSSES: usize = 5;
 const MAX_PENDING: usize = 12;
 /// With 64 KiB clusters, the last one is short.
 const DISK_BYTES: usize = (640 + 12) << 10;
-const SMALL_LIMITS: Limits =
-    Limits { own_cache_bytes: 1024, total_cache_bytes: 0, changed_slices: 3, changed_runs: 12, buffer_bytes: 4096 };
+const SMALL_LIMITS: Limits = Limits {
+    own_cache_bytes: 1024,
+    total_cache_bytes: 0,
+    changed_slices: 3,
+    changed_runs: 12,
+    buffer_bytes: 4096,
+    clusters_per_scan: 7,
+};
 
 /// Creates the top from `source.raw` with these options, and returns its backing images.
 type Create = fn(&Images, &str) -> Vec<&'static str>;
@@ -178,6 +184,16 @@ fn a_preallocated_image_matches_the_model() {
 #[test]
 fn a_compressed_image_matches_the_model() {
     run_all(compressed, &USUAL);
+}
+
+#[test]
+fn data_that_compresses_poorly_is_inflated_in_several_steps() {
+    let images = Images::new();
+    let source: Vec<u8> = noise(DISK_BYTES as u64, 1).iter().map(|byte| byte % 64).collect();
+    images.raw("source.raw", &source);
+    compressed(&images, "cluster_size=64k");
+    assert!(qemu_img(&images, &format!("check {TOP}")).contains("100.00% compressed"));
+    Guest::open(images, &[], None, LIMITS).close();
 }
 
 #[test]
