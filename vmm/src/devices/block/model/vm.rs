@@ -85,6 +85,8 @@ pub(super) struct Vm {
     pub(super) has_version_2: bool,
     /// The disk has grown since the last unit attention.
     has_grown: bool,
+    /// The requests with lower numbers were submitted before the chain last changed.
+    last_switch: usize,
     driver: Driver,
     handle: Arc<BlockHandle>,
     gate: Arc<DiskGate>,
@@ -99,7 +101,18 @@ impl Vm {
         let mut transport = attach(Block::with_profile(&handle, hardware.profile));
         transport.start_with(!(u64::from(hardware.write_through) << VIRTIO_BLK_F_FLUSH));
         let driver = Driver::new(transport, hardware.bus, hardware.block_bytes, hardware.profile.request_queues, seed);
-        let vm = Self { hardware, chain, content, log, has_version_2: false, has_grown: false, driver, handle, gate };
+        let vm = Self {
+            hardware,
+            chain,
+            content,
+            log,
+            has_version_2: false,
+            has_grown: false,
+            last_switch: 0,
+            driver,
+            handle,
+            gate,
+        };
         vm.imitate_host();
         vm
     }
@@ -157,7 +170,12 @@ impl Vm {
                 (Kind::Zero { .. }, Response::Ok(_)) => self.content.write(offset, &vec![0; len]),
                 (Kind::Discard, Response::Ok(_)) => self.content.discard(request.range),
                 (Kind::Flush, Response::Ok(_)) => {}
-                (Kind::Zero { .. } | Kind::Discard, Response::Unsupported) if self.has_version_2 => {}
+                (Kind::Zero { .. } | Kind::Discard, Response::Unsupported) if self.has_version_2 => {
+                    // A drain may have interrupted the request on a version 3 top, which was then merged.
+                    if request.number < self.last_switch {
+                        self.content.discard(request.range);
+                    }
+                }
                 // Drivers repeat the one command that reports a disk's growth.
                 (_, Response::Failed(status)) if is_capacity_change(&status) && std::mem::take(&mut self.has_grown) => {
                     repeated = Some(request)
@@ -201,6 +219,7 @@ impl Vm {
     /// Closes the disk, changes its chain and opens it again, with the calls of `DeviceManager::close_disks` and
     /// `open_staged`.
     pub(super) fn switch(&mut self, change: impl FnOnce(&mut Chain)) {
+        self.last_switch = self.log.0.len();
         self.gate.begin_switch();
         self.drain_and_close();
         self.handle.files().take_back();
