@@ -28,7 +28,14 @@ fn slow_storage_is_measured_with_fuse_with_io_uring() {
 
 #[test]
 fn nics_are_measured_beside_a_bare_loop_with_tun() {
-    let cases = ["net-transmit-64b", "net-transmit-64k", "net-receive-64b", "net-receive-64k", "net-round-trip"];
+    let cases = [
+        "net-transmit-64b",
+        "net-transmit-64k",
+        "net-receive-64b",
+        "net-receive-64k",
+        "net-round-trip",
+        "net-mq-transmit-64b",
+    ];
     let mut rows = rows(&cases);
     // Not every kernel has vhost-net.
     rows.retain(|row| !row.ends_with(" vhost-net"));

@@ -1,8 +1,11 @@
 //! A virtio-net driver with mergeable receive buffers. It uses buffers of the sizes that Linux uses.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use virtio_bindings::virtio_net::{VIRTIO_NET_CTRL_MQ, VIRTIO_NET_CTRL_MQ_VQ_PAIRS_SET, VIRTIO_NET_OK};
+use vmm::cpu::gate::{RunGate, Stop};
 use vmm::devices::net::header::{FrameHeader, HEADER_BYTES};
 
 use super::tap::Network;
@@ -20,6 +23,8 @@ const TRANSMIT_BYTES_IN_FLIGHT: usize = 2 << 20;
 pub struct Driver<'a> {
     ram: &'a Ram,
     network: &'a Network,
+    /// Pauses the VMM's NIC.
+    pub gate: Arc<RunGate>,
     receive: Ring<'a>,
     transmit: Ring<'a>,
     /// One page for each head of the receive ring.
@@ -29,12 +34,31 @@ pub struct Driver<'a> {
 impl<'a> Driver<'a> {
     pub fn new(ram: &'a Ram, network: &'a Network) -> Result<Self> {
         let receive_pages = ram.allocate(u64::from(RING_SIZE) * PAGE_BYTES as u64);
-        Ok(Self { ram, network, receive: Ring::new(ram)?, transmit: Ring::new(ram)?, receive_pages })
+        Ok(Self {
+            ram,
+            network,
+            gate: RunGate::new(),
+            receive: Ring::new(ram)?,
+            transmit: Ring::new(ram)?,
+            receive_pages,
+        })
     }
 
     /// In queue order.
     pub fn rings(&self) -> [&Ring<'a>; 2] {
         [&self.receive, &self.transmit]
+    }
+
+    pub fn set_active_pairs(&self, control: &mut Ring, pairs: u8) -> Result<()> {
+        let mut chain = self.store(&[VIRTIO_NET_CTRL_MQ as u8, VIRTIO_NET_CTRL_MQ_VQ_PAIRS_SET as u8, pairs, 0]);
+        let response = Buffer { writable: true, ..self.store(&[0xff])[0] };
+        chain.push(response);
+        control.add(0, &chain);
+        control.publish()?;
+        control.next_used()?;
+        let status: u8 = self.ram.read(response.address);
+        ensure!(u32::from(status) == VIRTIO_NET_OK, "the device rejected {pairs} queue pairs");
+        Ok(())
     }
 
     pub fn run(mut self, load: Load, duration: Duration, device: DeviceThreads) -> Result<Sample> {
@@ -74,15 +98,21 @@ impl<'a> Driver<'a> {
     fn receive(&mut self, message: &[u8], duration: Duration, device: DeviceThreads) -> Result<Sample> {
         let buffer_bytes = if message.len() > SMALL_BUFFER_BYTES { PAGE_BYTES } else { SMALL_BUFFER_BYTES };
         let mut used = Vec::new();
+        // With several queue pairs, a flow is received on the pair on which it last transmitted.
+        self.send(0, &self.store(message))?;
+        self.transmit.next_used()?;
         let mut recorder = Recorder::start(device)?;
         let started = Instant::now();
         while recorder.requests() == 0 || started.elapsed() < duration {
+            // A NIC with several queue pairs drops the frames for a queue that has had no buffers for 20 ms.
+            self.gate.shut(Stop::Requested);
             let frames = recorder.untimed(|| self.network.queue_burst(message))?;
             // The device gets exactly the buffers that the burst needs, so it cannot start early on the next one.
             let mut buffers = 0..frames * message.len().div_ceil(buffer_bytes);
             let mut added = [Instant::now(); RING_SIZE as usize];
             (0..RING_SIZE).zip(&mut buffers).for_each(|(head, _)| self.add_buffer(head, buffer_bytes));
             self.receive.publish()?;
+            self.gate.open(Stop::Requested);
             for _ in 0..frames {
                 let bytes = self.next_frame(&mut used)?;
                 ensure!(bytes == message.len(), "received {bytes} bytes instead of {}", message.len());

@@ -7,13 +7,13 @@ mod frame;
 mod tap;
 mod vhost_net;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
-use virtio_bindings::virtio_net::VIRTIO_NET_F_MRG_RXBUF;
-use vmm::cpu::gate::RunGate;
+use anyhow::{Context, Result, anyhow};
+use virtio_bindings::virtio_net::{VIRTIO_NET_F_CTRL_VQ, VIRTIO_NET_F_MQ, VIRTIO_NET_F_MRG_RXBUF};
 use vmm::devices::net::config::FEATURES;
-use vmm::devices::net::{Net, NetConfig};
+use vmm::devices::net::{Net, NetConfig, NetHandle};
 use vmm::virtio::VirtioDevice;
 
 use self::driver::Driver;
@@ -22,6 +22,7 @@ use self::tap::Network;
 use crate::case::{Case, Side};
 use crate::in_process;
 use crate::ram::Ram;
+use crate::ring::Ring;
 use crate::sample::{DeviceThreads, Sample};
 
 #[derive(Clone, Copy)]
@@ -35,19 +36,26 @@ enum Load {
     RoundTrip,
 }
 
-const CASES: [(&str, Load); 7] = [
-    ("net-transmit-64b", Load::Transmit(64)),
-    ("net-transmit-1500b", Load::Transmit(1500)),
-    ("net-transmit-64k", Load::Transmit(TSO_FRAME_BYTES)),
-    ("net-receive-64b", Load::Receive(64)),
-    ("net-receive-1500b", Load::Receive(1500)),
-    ("net-receive-64k", Load::Receive(TSO_FRAME_BYTES)),
-    ("net-round-trip", Load::RoundTrip),
+type Measure = fn(&Network, Load, Duration) -> Result<Sample>;
+
+/// In the `mq` cases the VMM's NIC has two active queue pairs, as for a guest with two vCPUs, so it steers each frame.
+/// The load uses the first pair, and the peers are the same as in the other cases.
+const CASES: [(&str, Load, Measure); 10] = [
+    ("net-transmit-64b", Load::Transmit(64), measure_vmm),
+    ("net-transmit-1500b", Load::Transmit(1500), measure_vmm),
+    ("net-transmit-64k", Load::Transmit(TSO_FRAME_BYTES), measure_vmm),
+    ("net-receive-64b", Load::Receive(64), measure_vmm),
+    ("net-receive-1500b", Load::Receive(1500), measure_vmm),
+    ("net-receive-64k", Load::Receive(TSO_FRAME_BYTES), measure_vmm),
+    ("net-round-trip", Load::RoundTrip, measure_vmm),
+    ("net-mq-transmit-64b", Load::Transmit(64), measure_multiqueue_vmm),
+    ("net-mq-receive-64b", Load::Receive(64), measure_multiqueue_vmm),
+    ("net-mq-receive-64k", Load::Receive(TSO_FRAME_BYTES), measure_multiqueue_vmm),
 ];
 
 pub fn cases() -> Vec<Case> {
-    let case = |(name, load): (&str, Load)| {
-        let side = |name, measure: fn(&Network, Load, Duration) -> Result<Sample>| {
+    let case = |(name, load, vmm): (&str, Load, Measure)| {
+        let side = |name, measure: Measure| {
             Side::new(name, move |duration| {
                 // The network namespace ends with this thread.
                 let run = std::thread::spawn(move || measure(&Network::enter()?, load, duration));
@@ -55,22 +63,39 @@ pub fn cases() -> Vec<Case> {
             })
         };
         let peers = vec![side("loop", bare_loop::measure), side("vhost-net", measure_vhost_net)];
-        Case { name: name.to_owned(), vmm: side("vmm", measure_vmm), peers }
+        Case { name: name.to_owned(), vmm: side("vmm", vmm), peers }
     };
     CASES.into_iter().map(case).collect()
+}
+
+fn open_nic(network: &Network, driver: &Driver, pairs: Option<u16>) -> Result<(Arc<Net>, Arc<NetHandle>)> {
+    let config = NetConfig { name: "bench".to_owned(), mac: GUEST_MAC.into(), mtu: 1500 };
+    Ok(Net::open_with_pairs(config, pairs, Box::new(network.tap.try_clone()?), Arc::clone(&driver.gate))?)
 }
 
 fn measure_vmm(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
     let ram = Ram::new()?;
     let driver = Driver::new(&ram, network)?;
-    let config = NetConfig { name: "bench".to_owned(), mac: GUEST_MAC.into(), mtu: 1500 };
-    let (device, handle) = Net::open(config, Box::new(network.tap.try_clone()?), RunGate::new())?;
+    let (device, handle) = open_nic(network, &driver, None)?;
     in_process::activate(&*device, &ram, &driver.rings(), FEATURES)?;
     // This waits for the activation, which discards the frames that are queued in the tap.
     device.positions()?;
     let sample = driver.run(load, duration, DeviceThreads::OtherThreads);
     handle.stop()?;
     sample
+}
+
+fn measure_multiqueue_vmm(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
+    let ram = Ram::new()?;
+    let driver = Driver::new(&ram, network)?;
+    let (second_pair, mut control) = (Driver::new(&ram, network)?, Ring::new(&ram)?);
+    let (device, handle) = open_nic(network, &driver, Some(2))?;
+    let rings = [&driver.rings()[..], &second_pair.rings(), &[&control]].concat();
+    in_process::activate(&*device, &ram, &rings, FEATURES | 1 << VIRTIO_NET_F_CTRL_VQ | 1 << VIRTIO_NET_F_MQ)?;
+    driver.set_active_pairs(&mut control, 2)?;
+    let sample = driver.run(load, duration, DeviceThreads::OtherThreads);
+    handle.stop()?;
+    sample.with_context(|| format!("failed after {} dropped frames", handle.metrics().rx_dropped.get()))
 }
 
 fn measure_vhost_net(network: &Network, load: Load, duration: Duration) -> Result<Sample> {

@@ -41,7 +41,7 @@ impl Net {
     }
 
     /// Like [`open`](Self::open). With `pairs`, the NIC has a control queue and that many queue pairs, at most 8.
-    pub(crate) fn open_with_pairs(
+    pub fn open_with_pairs(
         config: NetConfig,
         pairs: Option<u16>,
         tap: Box<dyn Tap>,
