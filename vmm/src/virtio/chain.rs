@@ -1,12 +1,15 @@
 //! Descriptor chains, read once and fully validated: every length, address and direction.
 //!
-//! `virtio-queue` ends a broken chain as if it were complete. A truncated request must not be executed, so here a chain
-//! whose last descriptor has the NEXT flag is an error.
+//! A walk over the descriptors ends a broken chain as if it were complete. A truncated request must not be executed, so
+//! a chain whose last descriptor has the NEXT flag is an error.
 
+use smallvec::SmallVec;
 use virtio_queue::DescriptorChain;
+use virtio_queue::desc::split::Descriptor;
 use vm_memory::bitmap::Bitmap;
-use vm_memory::{Bytes, GuestAddress, GuestMemory as _, Permissions};
+use vm_memory::{GuestAddress, Permissions};
 
+use super::access;
 use crate::memory::GuestMemory;
 
 /// An invalid chain. This is a driver error, after which the device needs a reset.
@@ -35,9 +38,9 @@ pub struct Segment {
     pub len: u32,
 }
 
-/// Buffers of one direction, in order.
+/// Buffers of one direction, in order. A small frame or disk request has at most two, which need no allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Segments(Vec<Segment>);
+pub struct Segments(SmallVec<[Segment; 2]>);
 
 /// One request of the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,26 +56,36 @@ pub struct Chain {
 impl Chain {
     /// Reads and checks a chain of at most `limit` buffers.
     pub fn read(chain: DescriptorChain<&GuestMemory>, memory: &GuestMemory, limit: usize) -> Result<Self, ChainError> {
-        let head = chain.head_index();
-        let (mut readable, mut writable) = (Vec::new(), Vec::new());
-        let (mut seen, mut has_next) = (0, false);
-        for descriptor in chain {
+        Self::from_descriptors(chain.head_index(), chain, memory, limit)
+    }
+
+    #[inline]
+    pub(super) fn from_descriptors(
+        head: u16,
+        descriptors: impl Iterator<Item = Descriptor>,
+        memory: &GuestMemory,
+        limit: usize,
+    ) -> Result<Self, ChainError> {
+        let mut chain = Self { head, readable: Segments::default(), writable: Segments::default() };
+        let (mut seen, mut has_next, mut has_writable) = (0, false, false);
+        for descriptor in descriptors {
             seen += 1;
             if seen > limit {
                 return Err(ChainError::TooLong { head, limit });
             }
             has_next = descriptor.has_next();
             let segment = Segment { address: descriptor.addr(), len: descriptor.len() };
-            let access = if descriptor.is_write_only() { Permissions::Write } else { Permissions::Read };
-            if !memory.check_range(segment.address, segment.len as usize, access) {
+            if !access::is_mapped(memory, segment.address, segment.len as usize) {
                 return Err(ChainError::OutOfMemory { head, address: segment.address.0, len: segment.len });
             }
-            if descriptor.is_write_only() {
-                writable.push(segment);
-            } else if writable.is_empty() {
-                readable.push(segment);
-            } else {
+            if has_writable && !descriptor.is_write_only() {
                 return Err(ChainError::WrongOrder { head });
+            }
+            has_writable = descriptor.is_write_only();
+            // Drop empty buffers, so that later code need not handle them.
+            if segment.len > 0 {
+                let segments = if has_writable { &mut chain.writable } else { &mut chain.readable };
+                segments.0.push(segment);
             }
         }
         if seen == 0 {
@@ -81,10 +94,7 @@ impl Chain {
         if has_next {
             return Err(ChainError::Broken { head });
         }
-        // Drop empty buffers, so that later code need not handle them.
-        readable.retain(|s| s.len > 0);
-        writable.retain(|s| s.len > 0);
-        Ok(Self { head, readable: Segments(readable), writable: Segments(writable) })
+        Ok(chain)
     }
 }
 
@@ -125,7 +135,8 @@ impl Segments {
             let segment = self.0[i];
             let len = u64::from(segment.len);
             if left < len {
-                let mut rest = self.0.split_off(i);
+                let mut rest = SmallVec::from_slice(&self.0[i..]);
+                self.0.truncate(i);
                 if left > 0 {
                     self.0.push(Segment { len: left as u32, ..segment });
                     rest[0] = Segment { address: GuestAddress(segment.address.0 + left), len: (len - left) as u32 };
@@ -146,7 +157,7 @@ impl Segments {
                 break;
             }
             let (now, later) = rest.split_at_mut(rest.len().min(segment.len as usize));
-            if memory.read_slice(now, segment.address).is_err() {
+            if !access::read(memory, segment.address, now) {
                 return false;
             }
             rest = later;
@@ -163,7 +174,7 @@ impl Segments {
                 break;
             }
             let (now, later) = rest.split_at(rest.len().min(segment.len as usize));
-            if memory.write_slice(now, segment.address).is_err() {
+            if !access::write(memory, segment.address, now) {
                 return false;
             }
             rest = later;
@@ -171,38 +182,30 @@ impl Segments {
         rest.is_empty()
     }
 
-    /// Appends iovecs for all but the first `skip` bytes, for the kernel to read (`Permissions::Read`) or write. They
-    /// are valid while `memory` is mapped. Returns false if a segment is not accessible.
+    /// Appends iovecs for all but the first `skip` bytes, for the kernel to read or write: guest RAM allows both.
+    /// They are valid while `memory` is mapped. Returns false if a segment is not accessible.
     #[must_use]
     pub fn host_buffers(
         &self,
         memory: &GuestMemory,
-        access: Permissions,
+        _access: Permissions,
         skip: u64,
         list: &mut Vec<libc::iovec>,
     ) -> bool {
         let mut skip = usize::try_from(skip).unwrap_or(usize::MAX);
-        for segment in &self.0 {
-            let Ok(slices) = memory.get_slices(segment.address, segment.len as usize, access) else {
-                return false;
-            };
-            for slice in slices {
-                let Ok(slice) = slice else {
-                    return false;
-                };
+        self.0.iter().all(|segment| {
+            access::for_each_slice(memory, segment.address, segment.len as usize, |_, slice| {
                 let skipped = skip.min(slice.len());
                 skip -= skipped;
-                if skipped == slice.len() {
-                    continue;
+                if skipped < slice.len() {
+                    list.push(libc::iovec {
+                        // SAFETY: `skipped` is less than the slice's length, so the pointer stays inside the slice.
+                        iov_base: unsafe { slice.ptr_guard_mut().as_ptr().add(skipped) }.cast(),
+                        iov_len: slice.len() - skipped,
+                    });
                 }
-                list.push(libc::iovec {
-                    // SAFETY: `skipped` is less than the slice's length, so the pointer stays inside the slice.
-                    iov_base: unsafe { slice.ptr_guard_mut().as_ptr().add(skipped) }.cast(),
-                    iov_len: slice.len() - skipped,
-                });
-            }
-        }
-        true
+            })
+        })
     }
 
     /// Marks the first `len` bytes dirty for migration, because writes by the host kernel are not tracked. Returns
@@ -216,14 +219,9 @@ impl Segments {
             }
             let now = left.min(u64::from(segment.len));
             left -= now;
-            let Ok(slices) = memory.get_slices(segment.address, now as usize, Permissions::Write) else {
+            let mark = |_, slice: access::Slice<'_>| slice.bitmap().mark_dirty(0, slice.len());
+            if !access::for_each_slice(memory, segment.address, now as usize, mark) {
                 return false;
-            };
-            for slice in slices {
-                let Ok(slice) = slice else {
-                    return false;
-                };
-                slice.bitmap().mark_dirty(0, slice.len());
             }
         }
         left == 0

@@ -14,7 +14,9 @@
 //! A driver error (a chain that loops, leaves memory or changes direction) never panics: it sets DEVICE_NEEDS_RESET and
 //! stops the device until the driver resets it. Start reading at [`device::VirtioDevice`].
 
+mod access;
 pub mod chain;
+mod descriptors;
 pub mod device;
 mod doorbells;
 mod irq;

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
 use virtio_bindings::virtio_ring::VRING_AVAIL_F_NO_INTERRUPT;
-use virtio_queue::{Queue, QueueOwnedT, QueueT};
-use vm_memory::{Bytes, GuestAddress};
+use virtio_queue::{Queue, QueueT};
+use vm_memory::{GuestAddress, GuestMemoryError};
 
+use super::access;
 use super::chain::{Chain, ChainError};
+use super::descriptors::Descriptors;
 use super::device::{Activation, QueuePosition, VirtioInterrupt};
 use crate::event_notifier::EventNotifier;
 use crate::memory::GuestMemory;
@@ -38,12 +40,18 @@ pub struct DeviceQueue {
     outstanding: u16,
     /// The used index at the last notification check.
     notified: Wrapping<u16>,
+    /// The driver's available index when it was last read. The driver keeps writing to that cache line, so the index is
+    /// read again only when these chains are popped.
+    avail_index: u16,
+    /// Reused to encode used elements.
+    elements: Vec<[u8; USED_ELEMENT_BYTES]>,
 }
 
 /// Offsets in the rings (virtio 1.2, 2.7.6 and 2.7.8).
+const RING_INDEX: u64 = 2;
 const AVAIL_RING: u64 = 4;
 const USED_RING: u64 = 4;
-const USED_ELEMENT_BYTES: u64 = 8;
+const USED_ELEMENT_BYTES: usize = 8;
 
 impl Activation {
     /// Takes a queue and its doorbell. Returns `None` if the driver did not enable it. See [`DeviceQueue::new`] for
@@ -65,8 +73,18 @@ impl DeviceQueue {
         interrupt: Arc<dyn VirtioInterrupt>,
         max_buffers: usize,
     ) -> Self {
-        let notified = Wrapping(queue.next_used());
-        Self { index, queue, memory, interrupt, max_buffers, outstanding: 0, notified }
+        let (notified, avail_index) = (Wrapping(queue.next_used()), queue.next_avail());
+        Self {
+            index,
+            queue,
+            memory,
+            interrupt,
+            max_buffers,
+            outstanding: 0,
+            notified,
+            avail_index,
+            elements: Vec::new(),
+        }
     }
 
     pub fn memory(&self) -> &GuestMemory {
@@ -90,18 +108,43 @@ impl DeviceQueue {
     /// The next request, or `None` when the ring is empty.
     pub fn pop(&mut self) -> Result<Option<Chain>, QueueError> {
         let index = self.index;
-        let mut available = self.queue.iter(&self.memory).map_err(|source| QueueError::Ring { index, source })?;
-        let Some(chain) = available.next() else {
+        let Some(head) = self.next_head().map_err(|source| self.ring_error(source))? else {
             return Ok(None);
         };
         // This bounds a driver that keeps offering a head that is already in flight.
         if self.outstanding >= self.queue.size() {
             return Err(QueueError::Overrun { index });
         }
-        let chain =
-            Chain::read(chain, &self.memory, self.max_buffers).map_err(|source| QueueError::Chain { index, source })?;
+        let descriptors = Descriptors::new(&self.memory, self.queue.desc_table(), self.queue.size(), head);
+        let chain = Chain::from_descriptors(head, descriptors, &self.memory, self.max_buffers)
+            .map_err(|source| QueueError::Chain { index, source })?;
         self.outstanding += 1;
         Ok(Some(chain))
+    }
+
+    /// Consumes the next entry of the available ring.
+    fn next_head(&mut self) -> Result<Option<u16>, virtio_queue::Error> {
+        let (next, size) = (self.queue.next_avail(), self.queue.size());
+        if next == self.avail_index {
+            if !self.queue.ready() || self.queue.avail_ring() == 0 {
+                return Err(virtio_queue::Error::QueueNotReady);
+            }
+            // The entries and descriptors below the index must not be read before it.
+            let avail_index = self.load_avail(RING_INDEX, Ordering::Acquire)?;
+            match avail_index.wrapping_sub(next) {
+                0 => return Ok(None),
+                added if added > size => return Err(virtio_queue::Error::InvalidAvailRingIndex),
+                _ => self.avail_index = avail_index,
+            }
+        }
+        let head = self.load_avail(AVAIL_RING + 2 * u64::from(next % size), Ordering::Relaxed)?;
+        self.queue.set_next_avail(next.wrapping_add(1));
+        Ok(Some(head))
+    }
+
+    fn load_avail(&self, offset: u64, order: Ordering) -> Result<u16, virtio_queue::Error> {
+        let address = ring_address(self.queue.avail_ring(), offset)?;
+        access::load(&self.memory, address, order).ok_or_else(|| not_mapped(address))
     }
 
     /// The next request. If the ring is empty, enables doorbell notifications.
@@ -116,30 +159,40 @@ impl DeviceQueue {
 
     /// Completes a chain with the number of bytes written to it.
     pub fn complete(&mut self, head: u16, written: u32) -> Result<(), QueueError> {
-        self.outstanding = self.outstanding.saturating_sub(1);
-        self.queue.add_used(&self.memory, head, written).map_err(|source| self.ring_error(source))
+        self.complete_together(&[(head, written)])
     }
 
     /// Completes several chains atomically. A frame that spans several buffers needs this (virtio 1.2, 5.1.6.4),
     /// because a driver that sees the first buffer expects the others.
     pub fn complete_together(&mut self, used: &[(u16, u32)]) -> Result<(), QueueError> {
-        let Some(((last, written), others)) = used.split_last() else {
+        self.outstanding = self.outstanding.saturating_sub(used.len() as u16);
+        self.publish_used(used).map_err(|source| self.ring_error(source))
+    }
+
+    fn publish_used(&mut self, used: &[(u16, u32)]) -> Result<(), virtio_queue::Error> {
+        let (ring, size, mut next) = (self.queue.used_ring(), self.queue.size(), self.queue.next_used());
+        if used.is_empty() {
             return Ok(());
-        };
-        let size = self.queue.size();
-        let first = self.queue.next_used();
-        for (at, (head, written)) in (0u16..).zip(others) {
-            let place = u64::from(first.wrapping_add(at) % size) * USED_ELEMENT_BYTES;
-            let address = GuestAddress(self.queue.used_ring() + USED_RING + place);
-            let element = u64::from(*head) | u64::from(*written) << 32;
-            self.memory
-                .write_obj(element.to_le(), address)
-                .map_err(|source| self.ring_error(virtio_queue::Error::GuestMemory(source)))?;
         }
-        // Completing the last chain publishes the used index for all of them.
-        self.queue.set_next_used(first.wrapping_add(others.len() as u16));
-        self.outstanding = self.outstanding.saturating_sub(others.len() as u16);
-        self.complete(*last, *written)
+        if used.iter().any(|(head, _)| *head >= size) {
+            return Err(virtio_queue::Error::InvalidDescriptorIndex);
+        }
+        self.elements.clear();
+        self.elements.extend(used.iter().map(|(head, len)| (u64::from(*head) | u64::from(*len) << 32).to_le_bytes()));
+        // One write up to the end of the ring and one from its start, because each write also marks its pages dirty.
+        let mut rest = &self.elements[..];
+        while !rest.is_empty() {
+            let slot = next % size;
+            let (now, later) = rest.split_at(rest.len().min(usize::from(size - slot)));
+            let address = ring_address(ring, USED_RING + u64::from(slot) * USED_ELEMENT_BYTES as u64)?;
+            if !access::write(&self.memory, address, now.as_flattened()) {
+                return Err(not_mapped(address));
+            }
+            (next, rest) = (next.wrapping_add(now.len() as u16), later);
+        }
+        self.queue.set_next_used(next);
+        let address = ring_address(ring, RING_INDEX)?;
+        if access::store(&self.memory, address, next, Ordering::Release) { Ok(()) } else { Err(not_mapped(address)) }
     }
 
     /// Interrupts the driver, unless it has suppressed notifications.
@@ -157,17 +210,13 @@ impl DeviceQueue {
         let before = std::mem::replace(&mut self.notified, used);
         // Completions must be visible before the driver's suppression state is read.
         fence(Ordering::SeqCst);
-        let avail = self.queue.avail_ring();
-        let load = |address: u64| -> Result<u16, virtio_queue::Error> {
-            let value = self.memory.load(GuestAddress(address), Ordering::Relaxed);
-            value.map(u16::from_le).map_err(virtio_queue::Error::GuestMemory)
-        };
+        let load = |offset| self.load_avail(offset, Ordering::Relaxed);
         if self.queue.event_idx_enabled() {
-            let event = Wrapping(load(avail + AVAIL_RING + 2 * u64::from(self.queue.size()))?);
+            let event = Wrapping(load(AVAIL_RING + 2 * u64::from(self.queue.size()))?);
             // Whether the driver's event index was passed since the last time (virtio 1.2, 2.7.10.1).
             return Ok(used - event - Wrapping(1) < used - before);
         }
-        Ok(load(avail)? & VRING_AVAIL_F_NO_INTERRUPT as u16 == 0)
+        Ok(load(0)? & VRING_AVAIL_F_NO_INTERRUPT as u16 == 0)
     }
 
     /// Re-enables doorbell notifications. Returns true if requests arrived meanwhile, so the caller must pop again.
@@ -191,4 +240,15 @@ impl DeviceQueue {
     fn ring_error(&self, source: virtio_queue::Error) -> QueueError {
         QueueError::Ring { index: self.index, source }
     }
+}
+
+fn ring_address(ring: u64, offset: u64) -> Result<GuestAddress, virtio_queue::Error> {
+    match ring.checked_add(offset) {
+        Some(address) => Ok(GuestAddress(address)),
+        None => Err(virtio_queue::Error::AddressOverflow),
+    }
+}
+
+fn not_mapped(address: GuestAddress) -> virtio_queue::Error {
+    virtio_queue::Error::GuestMemory(GuestMemoryError::InvalidGuestAddress(address))
 }

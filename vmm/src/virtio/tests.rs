@@ -1,5 +1,6 @@
 //! The transport under a well-behaved driver and under hostile ones, with a device that echoes.
 
+mod differential;
 mod legacy;
 mod version_2;
 
