@@ -104,6 +104,12 @@ pub(super) fn install_or_die(program: &BpfProgram) {
     }
 }
 
+/// Installs a role's filter on the calling thread only.
+#[cfg(test)]
+pub(crate) fn filter_this_thread(role: Role) {
+    install_or_die(compiled(role).unwrap());
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -37,6 +37,8 @@ use crate::sys;
 pub(crate) use confine::restrict_helper;
 pub use confine::{ConfineError, Reach};
 pub use filter::FilterError;
+#[cfg(test)]
+pub(crate) use filter::filter_this_thread;
 pub use role::Role;
 pub use rule::Rule;
 pub use rustix::process::RawUid as UserId;

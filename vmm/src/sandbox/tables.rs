@@ -258,8 +258,12 @@ const CONSOLE_LOG: &[Rule] = &[
     call!(SYS_statx).unseen("no test guest prints that much"),
 ];
 
-const NIC: &[Rule] =
-    &[call!(SYS_readv).unseen(NO_FRAMES), call!(SYS_writev).unseen(NO_FRAMES), ioctl!(libc TUNSETOFFLOAD)];
+const NIC: &[Rule] = &[
+    call!(SYS_readv).unseen(NO_FRAMES),
+    call!(SYS_writev).unseen(NO_FRAMES),
+    call!(SYS_io_uring_enter).unseen(NO_FRAMES),
+    ioctl!(libc TUNSETOFFLOAD),
+];
 
 const NO_FRAMES: &str = "the test guests have no NIC driver; Linux guests send and receive";
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use virtio_bindings::virtio_net::VIRTIO_NET_S_ANNOUNCE;
 
 use super::NetError;
+use super::batch::BatchedTap;
 use super::config::{Agreed, FEATURES, MAX_BUFFERS, NetConfig, QUEUE_SIZES, RECEIVE, TRANSMIT};
 use super::control::{self, ControlState, MAX_PAIRS};
 use super::multiqueue::{ANNOUNCE_ROUNDS, Multiqueue};
@@ -48,7 +49,7 @@ impl Net {
         gate: Arc<RunGate>,
     ) -> Result<(Arc<Self>, Arc<NetHandle>), NetError> {
         let max_pairs = pairs.map(|pairs| pairs.clamp(1, MAX_PAIRS));
-        let link = thread::start(&config.name, tap, gate)?;
+        let link = thread::start(&config.name, BatchedTap::wrap(&config.name, tap), gate)?;
         let handle = Arc::new(NetHandle { config: config.clone(), link: Arc::clone(&link) });
         Ok((Arc::new(Self { config, link, max_pairs }), handle))
     }

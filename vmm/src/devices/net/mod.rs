@@ -1,10 +1,12 @@
 //! virtio-net: a guest NIC backed by a host tap, with checksum and TCP segmentation offload.
 //!
-//! Transmit: [`thread`] wakes on the doorbell and runs the [`engine`]. [`transmit`] pops a chain, validates its header
-//! ([`header`], pure) and writes header and frame to the [`tap`] in one `writev`, directly from guest memory. Receive:
-//! when the tap is readable, [`receive`] reads the frame with one `readv` into as many driver buffers as it needs
-//! (MRG_RXBUF) and completes them together. Without buffers the frame stays in the tap's queue, and the host kernel
-//! drops frames when that overflows, like a physical NIC.
+//! Transmit: [`thread`] wakes on the doorbell and runs the [`engine`]. [`transmit`] pops a batch of chains, validates
+//! their headers ([`header`], pure) and writes them to the [`tap`], directly from guest memory. Receive: when the tap is
+//! readable, [`receive`] reads each frame into as many driver buffers as it needs (MRG_RXBUF) and completes them
+//! together. Without buffers the frame stays in the tap's queue, and the host kernel drops frames when that overflows,
+//! like a physical NIC.
+//!
+//! `batch` wraps the tap, so that a batch of frames takes one system call (`uring`, `read_ahead`; ADR 45).
 //!
 //! Version 1 machine types have one queue pair and no control queue. Version 2 adds a control queue (`control`) and one
 //! pair per vCPU (`multiqueue`, `steering`), still on one tap descriptor and one thread.
@@ -29,6 +31,7 @@
 //! ```
 
 pub mod announce;
+mod batch;
 pub mod config;
 mod control;
 pub mod device;
@@ -38,13 +41,17 @@ mod flows;
 pub mod header;
 pub mod metrics;
 mod multiqueue;
+mod read_ahead;
 mod receive;
 pub mod state;
 mod steering;
 pub mod tap;
 pub mod thread;
 mod transmit;
+mod uring;
 
+#[cfg(test)]
+mod batch_tests;
 #[cfg(test)]
 mod driver_tests;
 #[cfg(test)]

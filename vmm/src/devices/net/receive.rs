@@ -1,8 +1,9 @@
 //! The receive path: each frame is read from the tap directly into the driver's buffers.
 //!
 //! A frame's length is unknown until it is read. Each read therefore gets as many available buffers as a frame could
-//! need, followed by an overflow buffer. A frame that spills into the overflow waits for more buffers. Chains that were
-//! popped but not needed stay in a pool for the next frame.
+//! need, or only one while frames are small, followed by an overflow buffer. A frame that spills into the overflow is
+//! copied to further buffers, and waits for them if necessary. Chains that were popped but not needed stay in a pool for
+//! the next frame.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,6 +20,10 @@ use crate::virtio::{Chain, DeviceQueue, QueueError};
 
 /// Maximum frames per pass.
 const FRAMES_PER_PASS: usize = 64;
+/// Ends a pass early, so that the driver is notified before large frames have used up its ring.
+const CHAINS_PER_PASS: usize = 64;
+/// After this many frames in a row that fit into one chain, a read gets only one.
+const SMALL_FRAME_RUN: u8 = 8;
 /// The header and overflow buffers, in addition to the guest's.
 const OWN_BUFFERS: usize = 2;
 const MAX_LIST: usize = libc::UIO_MAXIOV as usize;
@@ -43,7 +48,6 @@ pub enum Received {
 struct Ready {
     chain: Chain,
     bytes: u64,
-    host: HostBuffers,
 }
 
 /// The chains passed to one read, from the front of the pool.
@@ -71,7 +75,10 @@ pub struct Receiver {
     overflow: Box<[u8]>,
     /// Reused for each read, to avoid an allocation per frame.
     list: HostBuffers,
+    /// The chains that [`fill`](Self::fill) completes when it returns.
     used: Vec<(u16, u32)>,
+    /// Frames since the last one that needed several chains.
+    small_frames: u8,
     /// Chains were completed since the last notification.
     needs_notification: bool,
 }
@@ -88,6 +95,7 @@ impl Receiver {
             overflow: vec![0; MAX_FRAME_BYTES].into_boxed_slice(),
             list: HostBuffers::default(),
             used: Vec::new(),
+            small_frames: 0,
             needs_notification: false,
         }
     }
@@ -127,38 +135,38 @@ impl Receiver {
     /// Receives a bounded number of frames from `read`, without notifying the driver.
     pub(super) fn fill(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<Received, QueueError> {
         self.queue.disable_doorbell()?;
-        let used_before = self.queue.position().next_used;
-        let mut result = Received::More;
+        let mut wait = None;
         for _ in 0..FRAMES_PER_PASS {
-            if let Some(wait) = self.step(read, metrics)? {
-                result = wait;
+            wait = self.step(read, metrics)?;
+            if wait.is_some() || self.used.len() >= CHAINS_PER_PASS {
                 break;
             }
         }
-        self.needs_notification |= self.queue.position().next_used != used_before;
-        Ok(result)
+        self.queue.complete_together(&self.used)?;
+        self.needs_notification |= !self.used.is_empty();
+        self.used.clear();
+        Ok(wait.unwrap_or(Received::More))
+    }
+
+    /// Whether the next read gets several chains. Without mergeable buffers a frame has one chain, however short.
+    fn expects_large_frame(&self) -> bool {
+        self.agreed.mergeable && self.small_frames < SMALL_FRAME_RUN
     }
 
     /// Receives one frame, or returns the reason to wait.
     fn step(&mut self, read: &mut ReadFrame<'_>, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
-        let longest = (self.agreed.header_bytes + self.agreed.longest_frame()) as u64;
-        // Without mergeable buffers a frame has one chain, however short.
-        let wanted = match &self.split {
-            Some(split) => split.bytes,
-            None if self.agreed.mergeable => longest,
-            None => 1,
-        };
-        self.fetch(wanted)?;
-        if let Some(split) = self.split.take() {
-            return self.finish(split, metrics);
+        if self.split.is_some() {
+            return self.finish(metrics);
         }
-        self.return_short_chains(metrics)?;
+        let longest = (self.agreed.header_bytes + self.agreed.longest_frame()) as u64;
+        self.fetch(if self.expects_large_frame() { longest } else { 1 })?;
+        self.return_short_chains(metrics);
         if self.pool.is_empty() {
             // `enable_doorbell` returns true if a chain arrived meanwhile; the next step pops it.
             return Ok((!self.queue.enable_doorbell()?).then_some(Received::AwaitsBuffers));
         }
         let mut header = [0; HEADER_BYTES];
-        let listed = self.lay_out(&mut header);
+        let listed = self.lay_out(&mut header)?;
         // The list was just built: header and overflow are live local buffers, and the queue keeps guest memory
         // mapped.
         match read(&self.list.0) {
@@ -170,7 +178,7 @@ impl Receiver {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Some(Received::AwaitsFrame)),
             Err(error) => return Ok(Some(Received::TapGone(error))),
         }
-        Ok(None)
+        self.finish(metrics)
     }
 
     /// Pops chains until the pool holds `bytes` bytes or the ring is empty.
@@ -184,15 +192,10 @@ impl Receiver {
             let Some(chain) = self.queue.pop()? else {
                 break;
             };
-            let mut host = HostBuffers::default();
-            let memory = self.queue.memory();
-            if !chain.writable.host_buffers(memory, Permissions::Write, 0, &mut host.0) {
-                return Err(copy_failed(&self.queue, chain.head));
-            }
             let bytes = chain.writable.len();
             self.pool_bytes += bytes;
-            self.pool_buffers += host.0.len();
-            self.pool.push_back(Ready { chain, bytes, host });
+            self.pool_buffers += chain.writable.count();
+            self.pool.push_back(Ready { chain, bytes });
         }
         Ok(())
     }
@@ -200,49 +203,44 @@ impl Receiver {
     fn take_first(&mut self) -> Option<Ready> {
         let ready = self.pool.pop_front()?;
         self.pool_bytes -= ready.bytes;
-        self.pool_buffers -= ready.host.0.len();
+        self.pool_buffers -= ready.chain.writable.count();
         Some(ready)
     }
 
     /// Returns leading chains that are too small for the header, because they cannot start a frame.
-    fn return_short_chains(&mut self, metrics: &NetMetrics) -> Result<(), QueueError> {
+    fn return_short_chains(&mut self, metrics: &NetMetrics) {
         while self.pool.front().is_some_and(|ready| ready.bytes < self.agreed.header_bytes as u64) {
             if let Some(ready) = self.take_first() {
                 metrics.rx_bad_buffers.add(1);
-                self.queue.complete(ready.chain.head, 0)?;
+                self.used.push((ready.chain.head, 0));
             }
         }
-        Ok(())
     }
 
     /// Builds the iovec list for one read: a local header, which is validated before the guest sees it; the chains,
     /// after the header's space in the first; and the overflow buffer.
-    fn lay_out(&mut self, header: &mut [u8; HEADER_BYTES]) -> Listed {
+    fn lay_out(&mut self, header: &mut [u8; HEADER_BYTES]) -> Result<Listed, QueueError> {
+        let max_chains = if self.expects_large_frame() { self.pool.len() } else { 1 };
         let list = &mut self.list.0;
         let mut listed = Listed { chains: 0, bytes: 0 };
         list.clear();
         list.push(libc::iovec { iov_base: header.as_mut_ptr().cast(), iov_len: HEADER_BYTES });
-        let mut skip = self.agreed.header_bytes;
-        let max_chains = if self.agreed.mergeable { self.pool.len() } else { 1 };
         for ready in self.pool.iter().take(max_chains) {
+            let skip = if listed.chains == 0 { self.agreed.header_bytes as u64 } else { 0 };
+            let len_before = list.len();
+            if !ready.chain.writable.host_buffers(self.queue.memory(), Permissions::Write, skip, list) {
+                return Err(copy_failed(&self.queue, ready.chain.head));
+            }
             // A waiting frame may have left more buffers in the pool than the kernel accepts.
-            if list.len() + ready.host.0.len() >= MAX_LIST {
+            if list.len() >= MAX_LIST {
+                list.truncate(len_before);
                 break;
             }
             listed.chains += 1;
             listed.bytes += ready.bytes;
-            for buffer in &ready.host.0 {
-                let skipped = skip.min(buffer.iov_len);
-                skip -= skipped;
-                if skipped < buffer.iov_len {
-                    // SAFETY: within the buffer.
-                    let iov_base = unsafe { buffer.iov_base.add(skipped) };
-                    list.push(libc::iovec { iov_base, iov_len: buffer.iov_len - skipped });
-                }
-            }
         }
         list.push(libc::iovec { iov_base: self.overflow.as_mut_ptr().cast(), iov_len: self.overflow.len() });
-        listed
+        Ok(listed)
     }
 
     /// Validates a frame that was read, and delivers, holds or drops it.
@@ -274,6 +272,9 @@ impl Receiver {
     fn mark_written(&self, bytes: u64, listed: Listed) -> Result<(), QueueError> {
         let mut left = bytes;
         for ready in self.pool.iter().take(listed.chains) {
+            if left == 0 {
+                break;
+            }
             let now = left.min(ready.bytes);
             if !ready.chain.writable.mark_written(self.queue.memory(), now) {
                 return Err(copy_failed(&self.queue, ready.chain.head));
@@ -283,11 +284,13 @@ impl Receiver {
         Ok(())
     }
 
-    /// Continues a frame that is waiting for buffers.
-    fn finish(&mut self, split: Split, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
+    /// Continues the frame that has spilled into the overflow buffer, if there is one.
+    fn finish(&mut self, metrics: &NetMetrics) -> Result<Option<Received>, QueueError> {
+        self.fetch(self.split.as_ref().map_or(0, |split| split.bytes))?;
+        let Some(split) = self.split.take() else { return Ok(None) };
         if self.pool_bytes < split.bytes {
             // The whole ring is in the pool and is still too small, so no more buffers can arrive.
-            if self.queue.outstanding() >= self.queue.size() {
+            if self.pool.len() >= usize::from(self.queue.size()) {
                 metrics.rx_dropped.add(1);
                 return Ok(None);
             }
@@ -309,10 +312,10 @@ impl Receiver {
         Ok(None)
     }
 
-    /// Completes all chains of a frame together.
+    /// Writes a frame's header, and moves its chains from the pool to `used`.
     fn deliver(&mut self, header: FrameHeader, bytes: u64, metrics: &NetMetrics) -> Result<(), QueueError> {
         let mut left = bytes;
-        self.used.clear();
+        let used_before = self.used.len();
         for ready in &self.pool {
             let now = left.min(ready.bytes);
             left -= now;
@@ -321,16 +324,17 @@ impl Receiver {
                 break;
             }
         }
-        let header = FrameHeader { buffers: self.used.len() as u16, ..header };
+        let chains = self.used.len() - used_before;
+        self.small_frames = if chains == 1 { self.small_frames.saturating_add(1) } else { 0 };
+        let header = FrameHeader { buffers: chains as u16, ..header };
         if let Some(first) = self.pool.front()
             && !first.chain.writable.write(self.queue.memory(), &header.encode()[..self.agreed.header_bytes])
         {
             return Err(copy_failed(&self.queue, first.chain.head));
         }
-        for _ in 0..self.used.len() {
+        for _ in 0..chains {
             self.take_first();
         }
-        self.queue.complete_together(&self.used)?;
         metrics.rx_frames.add(1);
         metrics.rx_bytes.add(bytes - self.agreed.header_bytes as u64);
         Ok(())

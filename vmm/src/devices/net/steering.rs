@@ -7,19 +7,18 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::config::MAX_FRAME_BYTES;
 use super::control::MAX_PAIRS;
 use super::flows::FlowTable;
 use super::header::HEADER_BYTES;
 use super::metrics::NetMetrics;
 use super::receive::{Received, Receiver};
-use super::tap::Tap;
+use super::tap::{READ_BUFFER_BYTES, Tap, scatter};
 use crate::virtio::QueueError;
 
 const FRAMES_PER_PASS: usize = 64;
+/// Ends a pass early, so that the driver is notified before large frames have used up its ring.
+const BYTES_PER_PASS: usize = 256 << 10;
 const FULL_QUEUE_TIMEOUT: Duration = Duration::from_millis(20);
-/// One byte more than the longest frame, so that a truncated frame is recognized as too long.
-const STAGING_BYTES: usize = HEADER_BYTES + MAX_FRAME_BYTES + 1;
 
 #[derive(Default)]
 pub(super) struct Steering {
@@ -65,14 +64,19 @@ impl Steering {
         metrics: &NetMetrics,
         now: Instant,
     ) -> Result<Received, QueueError> {
-        self.staging.resize(STAGING_BYTES, 0);
+        self.staging.resize(READ_BUFFER_BYTES, 0);
+        let mut total_bytes = 0;
         for _ in 0..FRAMES_PER_PASS {
+            if total_bytes >= BYTES_PER_PASS {
+                break;
+            }
             let len = match self.staged.take().map_or_else(|| self.read(tap), Ok) {
                 Ok(len) => len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Received::AwaitsFrame),
                 Err(error) => return Ok(Received::TapGone(error)),
             };
+            total_bytes += len;
             let bytes = &self.staging[..len];
             let frame = bytes.get(HEADER_BYTES..).unwrap_or_default();
             let selected = usize::from(self.flows.select(frame, receivers.len() as u16));
@@ -103,18 +107,6 @@ impl Steering {
     fn read(&mut self, tap: &dyn Tap) -> io::Result<usize> {
         let list = [libc::iovec { iov_base: self.staging.as_mut_ptr().cast(), iov_len: self.staging.len() }];
         // SAFETY: the staging buffer outlives the call.
-        unsafe { tap.read_frame(&list) }.map(|len| len.min(STAGING_BYTES))
+        unsafe { tap.read_frame(&list) }.map(|len| len.min(READ_BUFFER_BYTES))
     }
-}
-
-/// Copies `bytes` like `readv`. The buffers must be mapped and writable, and must not overlap `bytes`.
-unsafe fn scatter(bytes: &[u8], list: &[libc::iovec]) -> usize {
-    let mut rest = bytes;
-    for buffer in list {
-        let (now, later) = rest.split_at(rest.len().min(buffer.iov_len));
-        // SAFETY: guaranteed by the caller, and `now` fits the buffer.
-        unsafe { std::ptr::copy_nonoverlapping(now.as_ptr(), buffer.iov_base.cast(), now.len()) };
-        rest = later;
-    }
-    bytes.len() - rest.len()
 }

@@ -12,12 +12,14 @@ use std::str::FromStr;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use vmm_control::NicConfig;
 
-use super::config::Offloads;
+use super::config::{MAX_FRAME_BYTES, Offloads};
 use super::header::HEADER_BYTES;
 use crate::sys;
 
 /// stdin, stdout and stderr, which cannot be taps.
 const STANDARD_DESCRIPTORS: RawFd = 3;
+/// One byte more than the longest frame with its header, so that a truncated frame is recognized as too long.
+pub(super) const READ_BUFFER_BYTES: usize = HEADER_BYTES + MAX_FRAME_BYTES + 1;
 
 /// Why the passed taps cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -80,11 +82,42 @@ pub trait Tap: Send {
     /// The buffers must be mapped.
     unsafe fn write_frame(&self, buffers: &[libc::iovec]) -> io::Result<()>;
 
+    /// Writes frames in order, and appends the result of each. May stop after a frame that finds no space, or finds the
+    /// tap deleted.
+    ///
+    /// # Safety
+    ///
+    /// The buffers must be mapped.
+    unsafe fn write_frames(&self, frames: &[&[libc::iovec]], results: &mut Vec<io::Result<()>>) {
+        for frame in frames {
+            // SAFETY: guaranteed by the caller.
+            results.push(unsafe { self.write_frame(frame) });
+            if results.last().is_some_and(is_unsent) {
+                break;
+            }
+        }
+    }
+
+    /// Whether frames may be read from and written to the [`descriptor`](Self::descriptor) directly.
+    fn allows_batching(&self) -> bool {
+        false
+    }
+
     /// Sets the offloads for frames to the guest. May block on other changes to the host's network.
     fn set_offloads(&self, to_guest: Offloads) -> io::Result<()>;
 
     /// The descriptor to poll.
     fn descriptor(&self) -> BorrowedFd<'_>;
+}
+
+/// Whether the interface was deleted, which makes its descriptor permanently unusable.
+pub(super) fn is_gone(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EBADFD | libc::EBADF))
+}
+
+/// Whether a write failed because of the tap's state, and not because of the frame.
+pub(super) fn is_unsent(result: &io::Result<()>) -> bool {
+    result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock || is_gone(error))
 }
 
 /// The iovec list for one call. It points into guest memory, which the queue keeps mapped, or into the device's
@@ -223,6 +256,10 @@ impl Tap for KernelTap {
         unsafe { write_message(self.fd.as_fd(), buffers) }
     }
 
+    fn allows_batching(&self) -> bool {
+        true
+    }
+
     fn set_offloads(&self, to_guest: Offloads) -> io::Result<()> {
         let flags: c_uint = [
             (to_guest.checksum, libc::TUN_F_CSUM),
@@ -259,6 +296,18 @@ pub(super) unsafe fn write_message(fd: BorrowedFd<'_>, buffers: &[libc::iovec]) 
     // SAFETY: guaranteed by the caller.
     let put = unsafe { libc::writev(fd.as_raw_fd(), buffers.as_ptr(), buffers.len() as c_int) };
     if put < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Copies `bytes` like `readv`. The buffers must be mapped and writable, and must not overlap `bytes`.
+pub(super) unsafe fn scatter(bytes: &[u8], list: &[libc::iovec]) -> usize {
+    let mut rest = bytes;
+    for buffer in list {
+        let (now, later) = rest.split_at(rest.len().min(buffer.iov_len));
+        // SAFETY: guaranteed by the caller, and `now` fits the buffer.
+        unsafe { std::ptr::copy_nonoverlapping(now.as_ptr(), buffer.iov_base.cast(), now.len()) };
+        rest = later;
+    }
+    bytes.len() - rest.len()
 }
 
 #[cfg(test)]

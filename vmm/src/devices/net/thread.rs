@@ -167,7 +167,10 @@ impl NicThread {
         // `None` while the guest is paused.
         let mut waits = Some(Waits::default());
         loop {
-            self.wait(waits.as_ref());
+            // A pass serves all queues whatever their doorbells say, so a busy thread need not poll.
+            if !waits.as_ref().is_some_and(|waits| waits.more) {
+                self.wait(waits.as_ref());
+            }
             if let Some(waiter) = self.handle_commands() {
                 self.shut_down(waiter);
                 return;
@@ -201,7 +204,6 @@ impl NicThread {
     /// Sleeps until there is something to do.
     fn wait(&self, waits: Option<&Waits>) {
         let timeout = match (waits, self.engine.deadline()) {
-            (Some(waits), _) if waits.more => PollTimeout::ZERO,
             (Some(_), Some(deadline)) => {
                 // Round up, so that the thread does not wake before the deadline.
                 let millis = deadline.saturating_duration_since(Instant::now()).as_millis() + 1;
@@ -209,11 +211,9 @@ impl NicThread {
             }
             _ => PollTimeout::NONE,
         };
-        let mut fds = vec![readable(&self.wake)];
-        let driver = self.driver.as_ref().filter(|_| waits.is_some());
-        if let Some(driver) = driver {
-            fds.extend(driver.kicks.iter().map(readable));
-        }
+        let kicks = self.driver.iter().filter(|_| waits.is_some()).flat_map(|driver| &driver.kicks);
+        let events = std::iter::once(&self.wake).chain(kicks);
+        let mut fds: Vec<_> = events.clone().map(readable).collect();
         if let Some(waits) = waits {
             let mut flags = PollFlags::empty();
             flags.set(PollFlags::POLLIN, waits.tap_readable);
@@ -230,10 +230,9 @@ impl NicThread {
             }
         }
         // Clear before checking for work, so that later events notify again.
-        self.wake.clear();
-        if let Some(driver) = driver {
-            for kick in &driver.kicks {
-                kick.clear();
+        for (event, fd) in events.zip(&fds) {
+            if fd.any() != Some(false) {
+                event.clear();
             }
         }
     }

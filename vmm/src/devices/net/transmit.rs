@@ -1,6 +1,7 @@
-//! The transmit path: writes header and frame to the tap in one call, the frame directly from guest memory.
+//! The transmit path: each pass writes a batch of frames to the tap, directly from guest memory.
 
 use std::io;
+use std::ops::Range;
 
 use vm_memory::Permissions;
 
@@ -8,13 +9,14 @@ use super::config::{Agreed, MAX_FRAME_BYTES, MIN_FRAME_BYTES};
 use super::flows::FLOW_BYTES;
 use super::header::{FrameHeader, HEADER_BYTES};
 use super::metrics::NetMetrics;
-use super::tap::{HostBuffers, Tap};
+use super::tap::{HostBuffers, Tap, is_gone, is_unsent};
+use super::uring::MAX_BATCH;
 use crate::virtio::chain::ChainError;
 use crate::virtio::device::QueuePosition;
 use crate::virtio::{Chain, DeviceQueue, QueueError};
 
-/// Maximum frames per pass.
-const FRAMES_PER_PASS: usize = 64;
+/// Ends a batch early, so that the driver can add frames while large ones are written.
+const BYTES_PER_BATCH: u64 = 512 << 10;
 
 /// Is shown the first bytes of each frame.
 type Observer<'a> = &'a mut dyn FnMut(&[u8]);
@@ -35,29 +37,37 @@ pub enum Sent {
 pub struct Transmitter {
     queue: DeviceQueue,
     agreed: Agreed,
-    /// A frame that could not be written to the tap yet.
-    held: Option<Chain>,
-    /// Reused for each write, to avoid an allocation per frame.
+    /// Popped chains in ring order. Between passes, these are the frames that could not be written to the tap yet.
+    held: Vec<Chain>,
+    /// The remaining fields are reused for each batch, to avoid allocations.
+    frames: Vec<Frame>,
     list: HostBuffers,
+    results: Vec<io::Result<()>>,
+    used: Vec<(u16, u32)>,
 }
 
-/// The result of sending one frame.
-enum SendResult {
-    Done,
-    Full,
-    TapGone(io::Error),
+/// A held chain that has passed validation.
+struct Frame {
+    /// The index in `held`.
+    chain: usize,
+    /// Without the header.
+    bytes: usize,
+    /// A copy, because the guest can modify its header at any time and the kernel must get what was validated.
+    header: [u8; HEADER_BYTES],
+    /// The frame's part of `list`, which starts with the header.
+    buffers: Range<usize>,
 }
 
 impl Transmitter {
     pub fn new(queue: DeviceQueue, agreed: Agreed) -> Self {
-        Self { queue, agreed, held: None, list: HostBuffers::default() }
+        let (held, frames, list, results, used) = Default::default();
+        Self { queue, agreed, held, frames, list, results, used }
     }
 
-    /// The position to resume from: a held frame counts as not yet popped.
+    /// The position to resume from: held frames count as not yet popped.
     pub fn position(&self) -> QueuePosition {
         let position = self.queue.position();
-        let held = u16::from(self.held.is_some());
-        QueuePosition { next_avail: position.next_avail.wrapping_sub(held), ..position }
+        QueuePosition { next_avail: position.next_avail.wrapping_sub(self.held.len() as u16), ..position }
     }
 
     /// Sends a bounded number of frames. Without a tap they are dropped.
@@ -70,22 +80,30 @@ impl Transmitter {
         &mut self,
         tap: Option<&dyn Tap>,
         metrics: &NetMetrics,
-        mut observer: Option<Observer<'_>>,
+        observer: Option<Observer<'_>>,
     ) -> Result<Sent, QueueError> {
         self.queue.disable_doorbell()?;
-        let used_before = self.queue.position().next_used;
-        let mut result = Sent::More;
-        for _ in 0..FRAMES_PER_PASS {
-            let next = match self.held.take() {
-                Some(chain) => Some(chain),
-                None => self.queue.pop()?,
-            };
-            let Some(chain) = next else {
-                if self.queue.enable_doorbell()? {
-                    continue;
-                }
-                result = Sent::AwaitsFrames;
-                break;
+        let is_ring_empty = self.fetch(observer)?;
+        self.frames.clear();
+        self.results.clear();
+        if let Some(tap) = tap.filter(|_| !self.held.is_empty()) {
+            self.validate()?;
+            self.write(tap);
+        }
+        Ok(match self.complete(metrics)? {
+            Some(error) if is_gone(&error) => Sent::TapGone(error),
+            Some(_) => Sent::AwaitsRoom,
+            None if is_ring_empty && self.held.is_empty() && !self.queue.enable_doorbell()? => Sent::AwaitsFrames,
+            None => Sent::More,
+        })
+    }
+
+    /// Pops chains until the batch is full. Returns true if the ring became empty first.
+    fn fetch(&mut self, mut observer: Option<Observer<'_>>) -> Result<bool, QueueError> {
+        let mut bytes: u64 = self.held.iter().map(|chain| chain.readable.len()).sum();
+        while self.held.len() < MAX_BATCH && bytes < BYTES_PER_BATCH {
+            let Some(chain) = self.queue.pop()? else {
+                return Ok(true);
             };
             if let Some(observer) = &mut observer {
                 let mut start = [0; HEADER_BYTES + FLOW_BYTES];
@@ -94,24 +112,10 @@ impl Transmitter {
                     observer(start.get(self.agreed.header_bytes..len).unwrap_or_default());
                 }
             }
-            match self.send(&chain, tap, metrics)? {
-                SendResult::Done => self.queue.complete(chain.head, 0)?,
-                SendResult::Full => {
-                    self.held = Some(chain);
-                    result = Sent::AwaitsRoom;
-                    break;
-                }
-                SendResult::TapGone(error) => {
-                    self.held = Some(chain);
-                    result = Sent::TapGone(error);
-                    break;
-                }
-            }
+            bytes += chain.readable.len();
+            self.held.push(chain);
         }
-        if self.queue.position().next_used != used_before {
-            self.queue.notify()?;
-        }
-        Ok(result)
+        Ok(false)
     }
 
     /// Returns the frame length without the header, if it is valid.
@@ -121,48 +125,65 @@ impl Transmitter {
         (MIN_FRAME_BYTES..=MAX_FRAME_BYTES).contains(&bytes).then_some(bytes)
     }
 
-    fn send(&mut self, chain: &Chain, tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<SendResult, QueueError> {
-        let dropped = || {
-            metrics.tx_dropped.add(1);
-            Ok(SendResult::Done)
-        };
-        let (Some(tap), Some(frame_bytes)) = (tap, self.frame_bytes(chain)) else {
-            return dropped();
-        };
-        let index = self.queue.index();
-        let copy_failed = || QueueError::Chain { index, source: ChainError::Copy { head: chain.head } };
-        // Copy the header, because the guest can modify it at any time and the kernel must get what was validated.
-        let mut header = [0; HEADER_BYTES];
-        let header_bytes = self.agreed.header_bytes;
-        if !chain.readable.read(self.queue.memory(), &mut header[..header_bytes]) {
-            return Err(copy_failed());
-        }
-        let Ok(header) = FrameHeader::decode(&header).toward_host(self.agreed.from_guest, frame_bytes) else {
-            return dropped();
-        };
-        let mut header = header.encode();
-        let list = &mut self.list.0;
-        list.clear();
-        list.push(libc::iovec { iov_base: header.as_mut_ptr().cast(), iov_len: HEADER_BYTES });
-        if !chain.readable.host_buffers(self.queue.memory(), Permissions::Read, header_bytes as u64, list) {
-            return Err(copy_failed());
-        }
-        // SAFETY: the header is a live local buffer, and the queue keeps guest memory mapped.
-        match unsafe { tap.write_frame(list) } {
-            Ok(()) => {
-                metrics.tx_frames.add(1);
-                metrics.tx_bytes.add(frame_bytes as u64);
+    /// Fills `frames` and `list` from the held chains that have a valid length and header.
+    fn validate(&mut self) -> Result<(), QueueError> {
+        let (index, memory, header_bytes) = (self.queue.index(), self.queue.memory(), self.agreed.header_bytes);
+        self.list.0.clear();
+        for (at, chain) in self.held.iter().enumerate() {
+            let Some(bytes) = self.frame_bytes(chain) else { continue };
+            let copy_failed = || QueueError::Chain { index, source: ChainError::Copy { head: chain.head } };
+            let mut header = [0; HEADER_BYTES];
+            if !chain.readable.read(memory, &mut header[..header_bytes]) {
+                return Err(copy_failed());
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(SendResult::Full),
-            Err(error) if is_gone(&error) => return Ok(SendResult::TapGone(error)),
-            // The interface is down, the frame is malformed, or memory is short. Networks may lose frames, so drop it.
-            Err(_) => metrics.tx_refused.add(1),
+            let Ok(header) = FrameHeader::decode(&header).toward_host(self.agreed.from_guest, bytes) else { continue };
+            let list = &mut self.list.0;
+            let start = list.len();
+            // `write` sets the address, when `frames` no longer moves.
+            list.push(libc::iovec { iov_base: std::ptr::null_mut(), iov_len: HEADER_BYTES });
+            if !chain.readable.host_buffers(memory, Permissions::Read, header_bytes as u64, list) {
+                return Err(copy_failed());
+            }
+            self.frames.push(Frame { chain: at, bytes, header: header.encode(), buffers: start..list.len() });
         }
-        Ok(SendResult::Done)
+        Ok(())
     }
-}
 
-/// Whether the interface was deleted, which makes its descriptor permanently unusable.
-pub(super) fn is_gone(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EBADFD | libc::EBADF))
+    /// Writes `frames`, and fills `results`.
+    fn write(&mut self, tap: &dyn Tap) {
+        for frame in &self.frames {
+            self.list.0[frame.buffers.start].iov_base = frame.header.as_ptr().cast_mut().cast();
+        }
+        let mut lists: [&[libc::iovec]; MAX_BATCH] = [&[]; MAX_BATCH];
+        for (list, frame) in lists.iter_mut().zip(&self.frames) {
+            *list = &self.list.0[frame.buffers.clone()];
+        }
+        // SAFETY: `frames` holds the headers, and the queue keeps guest memory mapped.
+        unsafe { tap.write_frames(&lists[..self.frames.len()], &mut self.results) };
+    }
+
+    /// Completes the held chains before the unsent frames at the end of the batch, and returns the error of the first
+    /// of those.
+    ///
+    /// Chains are completed in ring order, which the saved position relies on. An unsent frame is therefore dropped if a
+    /// later one was sent.
+    fn complete(&mut self, metrics: &NetMetrics) -> Result<Option<io::Error>, QueueError> {
+        let finished = self.results.iter().rposition(|result| !is_unsent(result)).map_or(0, |last| last + 1);
+        let chains = self.frames.get(finished).map_or(self.held.len(), |frame| frame.chain);
+        if chains > 0 {
+            let outcomes = self.frames.iter().zip(&self.results[..finished]);
+            let sent = outcomes.filter(|(_, result)| result.is_ok()).map(|(frame, _)| frame.bytes as u64);
+            let (frames, bytes) = sent.fold((0, 0), |(frames, total), bytes| (frames + 1, total + bytes));
+            metrics.tx_frames.add(frames);
+            metrics.tx_bytes.add(bytes);
+            // The interface is down, the frame is malformed, or memory is short. Networks may lose frames.
+            metrics.tx_refused.add(finished as u64 - frames);
+            metrics.tx_dropped.add((chains - finished) as u64);
+            self.used.clear();
+            self.used.extend(self.held.drain(..chains).map(|chain| (chain.head, 0)));
+            self.queue.complete_together(&self.used)?;
+            self.queue.notify()?;
+        }
+        Ok(self.results.drain(finished..).next().and_then(Result::err))
+    }
 }

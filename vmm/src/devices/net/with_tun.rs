@@ -19,7 +19,7 @@ use super::header::{FrameHeader, HEADER_BYTES};
 use super::tap::{KernelTap, read_message, write_message};
 use super::tests::{PLAIN, RX, SEGMENTS, TX};
 use super::*;
-use crate::cpu::gate::RunGate;
+use crate::cpu::gate::{RunGate, Stop};
 use crate::virtio::testing::{Buffer, FakeDriver, TEST_TIMEOUT, attach};
 
 const GUEST_MAC: MacAddr = MacAddr(0x52, 0x54, 0, 0, 0, 2);
@@ -188,6 +188,7 @@ fn payload(len: usize) -> Vec<u8> {
 struct Guest {
     driver: FakeDriver,
     handle: Arc<NetHandle>,
+    gate: Arc<RunGate>,
     host: Host,
     buffers: Vec<u64>,
     next: usize,
@@ -198,7 +199,8 @@ fn guest(features: u64) -> Guest {
     let tap = KernelTap::adopt("lan", tap).unwrap();
     assert_eq!(tap.interface(), "lan0");
     let config = NetConfig { name: "lan".into(), mac: GUEST_MAC, mtu: 1500 };
-    let (net, handle) = Net::open(config, Box::new(tap), RunGate::new()).unwrap();
+    let gate = RunGate::new();
+    let (net, handle) = Net::open(config, Box::new(tap), Arc::clone(&gate)).unwrap();
     let mut driver = attach(net);
     driver.start_with(features);
     let buffers: Vec<u64> = (0..BUFFERS).map(|_| driver.buffer(&[0; 2048])).collect();
@@ -209,7 +211,7 @@ fn guest(features: u64) -> Guest {
     driver.wait("the NIC to be activated", |driver| {
         driver.function.save().is_ok_and(|saved| saved["positions"].as_array().is_some_and(|p| p.len() == 2))
     });
-    Guest { driver, handle, host: Host::up(), buffers, next: 0 }
+    Guest { driver, handle, gate, host: Host::up(), buffers, next: 0 }
 }
 
 impl Guest {
@@ -344,6 +346,32 @@ fn segments_of_the_guest_reach_the_host_as_one() {
     let header_bytes = HEADER_BYTES - 2;
     assert_eq!((bytes[1], u16::from_le_bytes([bytes[4], bytes[5]])), (1, 1448));
     assert!(bytes[header_bytes..len] == sent, "{} bytes, not {}", len - header_bytes, sent.len());
+}
+
+/// The pause builds up a backlog, which is then transferred in batches if the kernel's taps support that.
+#[test]
+fn frames_from_a_pause_pass_in_order_after_it() {
+    let mut guest = guest(u64::MAX);
+    let socket = host_socket();
+    let port = socket.local_addr().unwrap().port();
+    let (to, from) = ((guest.host.mac, HOST_IP), (GUEST_MAC, GUEST_IP));
+    guest.gate.shut(Stop::Requested);
+    assert!(guest.gate.wait_parked(Instant::now() + TEST_TIMEOUT));
+    let lengths = 100..140;
+    for len in lengths.clone() {
+        socket.send_to(&payload(len), (GUEST_IP, 9)).unwrap();
+        let bytes = [PLAIN.encode().to_vec(), packet(to, from, UDP, &udp((9, port), 0, &payload(len)))].concat();
+        let at = guest.driver.buffer(&bytes);
+        guest.driver.submit(TX, &[Buffer::Out(at, bytes.len() as u32)]);
+    }
+    assert_eq!(guest.handle.metrics().tx_frames.get(), 0);
+    guest.gate.open(Stop::Requested);
+    for len in lengths {
+        assert_eq!(guest.receive(UDP).1[42..], payload(len));
+        let mut got = [0; 256];
+        let got_len = socket.recv(&mut got).unwrap();
+        assert_eq!(got[..got_len], payload(len));
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::transmit::{self, Taken};
 use crate::devices::net::config::{MIN_FRAME_BYTES, Offloads};
 use crate::devices::net::engine::{EmulatedNic, Waits};
 use crate::devices::net::header::{FrameHeader, HEADER_BYTES};
-use crate::devices::net::transmit::is_gone;
+use crate::devices::net::tap::is_gone;
 use crate::devices::net::{NetMetrics, Tap};
 use crate::memory::GuestMemory;
 use crate::sync::locked;
