@@ -1,5 +1,5 @@
-//! `fio` with io_uring and O_DIRECT on the same file: the rate of the storage without a virtqueue. Its CPU time includes
-//! generating the load, which the other sides leave to the driver thread.
+//! `fio` with io_uring and O_DIRECT on the same file: the rate of the storage without a virtqueue. Its CPU time
+//! includes generating the load, which the other sides leave to the driver thread.
 
 use std::process::Command;
 use std::time::Duration;

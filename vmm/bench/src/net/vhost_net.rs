@@ -50,7 +50,7 @@ pub fn activate(tap: BorrowedFd<'_>, ram: &Ram, rings: &[&Ring], features: u64) 
     Ok(device)
 }
 
-/// Finds the worker of the calling thread's device: a kernel thread before Linux 6.4, and a thread of this process since.
+/// Finds the worker of the calling thread's device: a kernel thread before Linux 6.4, later a thread of this process.
 pub fn worker() -> Result<DeviceThreads> {
     let name = format!("vhost-{}\n", gettid());
     let kernel_thread = std::fs::read_dir("/proc")?.flatten().find_map(|entry| {

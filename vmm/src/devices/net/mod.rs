@@ -1,8 +1,8 @@
 //! virtio-net: a guest NIC backed by a host tap, with checksum and TCP segmentation offload.
 //!
 //! Transmit: [`thread`] wakes on the doorbell and runs the [`engine`]. [`transmit`] pops a batch of chains, validates
-//! their headers ([`header`], pure) and writes them to the [`tap`], directly from guest memory. Receive: when the tap is
-//! readable, [`receive`] reads each frame into as many driver buffers as it needs (MRG_RXBUF) and completes them
+//! their headers ([`header`], pure) and writes them to the [`tap`], directly from guest memory. Receive: when the tap
+//! is readable, [`receive`] reads each frame into as many driver buffers as it needs (MRG_RXBUF) and completes them
 //! together. Without buffers the frame stays in the tap's queue, and the host kernel drops frames when that overflows,
 //! like a physical NIC.
 //!

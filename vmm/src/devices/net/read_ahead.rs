@@ -1,4 +1,4 @@
-//! Reads small frames from the tap in batches, and holds them until the receive path asks for them.
+//! Reads small frames from the tap in batches, and holds them until the receive path takes them.
 //!
 //! A frame's length is unknown until it is read, so a batch cannot target the guest's buffers, and each frame is copied
 //! once more. That pays only for small frames, and only while the tap has a backlog, because a read that finds no frame

@@ -2,8 +2,8 @@
 //!
 //! A frame's length is unknown until it is read. Each read therefore gets as many available buffers as a frame could
 //! need, or only one while frames are small, followed by an overflow buffer. A frame that spills into the overflow is
-//! copied to further buffers, and waits for them if necessary. Chains that were popped but not needed stay in a pool for
-//! the next frame.
+//! copied to further buffers, and waits for them if necessary. Chains that were popped but not needed stay in a pool
+//! for the next frame.
 
 use std::collections::VecDeque;
 use std::io;

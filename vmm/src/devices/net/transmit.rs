@@ -165,8 +165,8 @@ impl Transmitter {
     /// Completes the held chains before the unsent frames at the end of the batch, and returns the error of the first
     /// of those.
     ///
-    /// Chains are completed in ring order, which the saved position relies on. An unsent frame is therefore dropped if a
-    /// later one was sent.
+    /// Chains are completed in ring order, which the saved position relies on. An unsent frame is therefore dropped if
+    /// a later one was sent.
     fn complete(&mut self, metrics: &NetMetrics) -> Result<Option<io::Error>, QueueError> {
         let finished = self.results.iter().rposition(|result| !is_unsent(result)).map_or(0, |last| last + 1);
         let chains = self.frames.get(finished).map_or(self.held.len(), |frame| frame.chain);
