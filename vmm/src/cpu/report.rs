@@ -17,7 +17,7 @@ pub fn run() -> Result<HostProcessor, KvmError> {
     // The AMX permission would change the fingerprint, and guests could then not migrate between this host and an equal
     // one with an earlier release. The fingerprint covers the AMX feature bits either way.
     let supported = super::cpuid::permitted(&kvm)?;
-    let vm = kvm.create_vm().map_err(ioctl_failed("create a VM"))?;
+    let vm = kvm::create_vm(&kvm).map_err(ioctl_failed("create a VM"))?;
     let vcpu = vm.create_vcpu(0).map_err(ioctl_failed("create a vCPU"))?;
     let tsc_khz = vcpu.get_tsc_khz().map_err(ioctl_failed("read the TSC frequency"))?;
     let huge_pages = HugePages::ALL.into_iter().filter_map(|pages| Some((pages, huge_pages::free(pages)?))).collect();

@@ -109,6 +109,16 @@ const SMM_SPACE: u32 = 1 << 16;
 const PAGES_PER_WORD: u64 = u64::BITS as u64;
 const _: () = assert!((VGA_HOLE.base + VGA_HOLE.size).is_multiple_of(PAGES_PER_WORD * PAGE_BYTES));
 
+/// The kernel does not restart this ioctl. Freeing an io_uring of the previous boot interrupts the thread that created it.
+pub(crate) fn create_vm(kvm: &Kvm) -> Result<VmFd, kvm_ioctls::Error> {
+    loop {
+        match kvm.create_vm() {
+            Err(error) if error.errno() == libc::EINTR => {}
+            result => return result,
+        }
+    }
+}
+
 impl KvmVm {
     /// Creates a VM with RAM, interrupt controllers and a PIT, but no vCPUs.
     pub fn new(kvm: &Kvm, memory: &GuestMemory) -> Result<Arc<Self>, KvmError> {
@@ -117,7 +127,7 @@ impl KvmVm {
 
     /// Like [`new`](Self::new), with `holes` left unmapped in the first RAM region and optional SMM.
     pub fn with(kvm: &Kvm, memory: &GuestMemory, holes: Vec<Window>, has_smm: bool) -> Result<Arc<Self>, KvmError> {
-        let fd = kvm.create_vm().map_err(ioctl_failed("create a VM"))?;
+        let fd = create_vm(kvm).map_err(ioctl_failed("create a VM"))?;
         fd.set_identity_map_address(KVM_IDENTITY_MAP).map_err(ioctl_failed("place the identity map"))?;
         fd.set_tss_address(KVM_TSS as usize).map_err(ioctl_failed("place the TSS"))?;
         fd.create_irq_chip().map_err(ioctl_failed("create the interrupt controllers"))?;
