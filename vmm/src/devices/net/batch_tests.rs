@@ -321,6 +321,9 @@ fn a_large_frame_releases_the_read_ahead_memory_and_pauses_batching_with_io_urin
 
 #[test]
 fn the_nic_threads_seccomp_filter_allows_batches_with_io_uring() {
+    // Trimming a thread's own arena opens a file in /proc. The VMM has only the main arena.
+    // SAFETY: this only sets a parameter of the allocator.
+    unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, libc::c_int::MAX) };
     let mut nic = Nic::new(Mode::Batched);
     let mut sent = small_messages(20);
     sent.insert(10, message(SEGMENTS, 9000, 1));

@@ -166,7 +166,7 @@ impl Transmitter {
     /// of those.
     ///
     /// Chains are completed in ring order, which the saved position relies on. An unsent frame is therefore dropped if
-    /// a later one was sent.
+    /// a later one was sent or rejected.
     fn complete(&mut self, metrics: &NetMetrics) -> Result<Option<io::Error>, QueueError> {
         let finished = self.results.iter().rposition(|result| !is_unsent(result)).map_or(0, |last| last + 1);
         let chains = self.frames.get(finished).map_or(self.held.len(), |frame| frame.chain);
