@@ -1,6 +1,6 @@
 //! The driver side of a split virtqueue with indirect descriptors and event index (virtio 1.2, 2.7).
 //!
-//! Like a guest, the driver kicks only when the device asks for it, and sleeps until the device interrupts.
+//! Like a guest, the driver honors notification suppression, and sleeps until the device raises an interrupt.
 
 use std::io;
 use std::os::fd::AsRawFd;

@@ -167,7 +167,7 @@ impl NicThread {
         // `None` while the guest is paused.
         let mut waits = Some(Waits::default());
         loop {
-            // A pass serves all queues whatever their doorbells say, so a busy thread need not poll.
+            // Each pass checks all queues regardless of notifications, so a busy thread need not poll.
             if !waits.as_ref().is_some_and(|waits| waits.more) {
                 self.wait(waits.as_ref());
             }
