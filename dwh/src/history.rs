@@ -396,7 +396,7 @@ impl Changes<'_> {
             run_strategy: run_strategy.to_owned(),
             highly_available: i64::from(vm.spec.highly_available),
             removed: 0,
-            sockets: vm.spec.cpu.topology.map_or(1, |topology| i64::from(topology.sockets)),
+            sockets: i64::from(vm.spec.topology().sockets),
             os: os.unwrap_or_default(),
             addresses: space_separated(addresses.map(|address| address.addr())),
         }

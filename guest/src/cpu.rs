@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 pub struct Cpu {
     #[schema(value_type = String, example = "cluster")]
     pub model: CpuModel,
-    /// `None`: one socket with one core per vCPU.
+    /// `None`: one core per vCPU, in one socket or in one socket per NUMA node.
     pub topology: Option<Topology>,
     /// The guest's CPU share relative to other guests on a busy host: cgroup v2's `cpu.weight`. `None`: 100.
     pub weight: Option<u32>,

@@ -136,6 +136,14 @@ pub enum MemoryPages {
 }
 
 impl MemoryPages {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            MemoryPages::Any => "any",
+            MemoryPages::Mib2 => "2MiB",
+            MemoryPages::Gib1 => "1GiB",
+        }
+    }
+
     /// The granularity of guest memory, in MiB.
     pub fn mib(self) -> u64 {
         match self {

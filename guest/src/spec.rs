@@ -6,8 +6,8 @@ use utoipa::ToSchema;
 use crate::layout::Layout;
 use crate::tagged::tagged_fields;
 use crate::{
-    Cpu, Disk, FirstBoot, MachineType, MemoryPages, MigrationPolicy, Nic, OnPanic, OnWatchdog, OsKind, ReleaseClass,
-    Smbios, Volume, is_default,
+    Cpu, CpuPolicy, Disk, FirstBoot, MachineType, MemoryPages, MigrationPolicy, Nic, OnPanic, OnWatchdog, OsKind,
+    ReleaseClass, Smbios, Volume, is_default,
 };
 
 /// The definition of a VM. It is copied into the permit when the VM starts. The default is empty and not valid for a
@@ -86,6 +86,13 @@ pub struct VmSpec {
     /// memory overcommit ratio of the cluster.
     #[serde(default, skip_serializing_if = "is_default")]
     pub guaranteed_memory_mib: u64,
+    /// Omitted from JSON if `shared`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cpu_policy: CpuPolicy,
+    /// The number of NUMA nodes, each with an equal share of the vCPUs and the memory, and placed on one host node. 0,
+    /// and omitted from JSON: the guest has no NUMA topology.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub numa_nodes: u32,
     #[cfg(test)]
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) test_flag: bool,
@@ -104,6 +111,8 @@ tagged_fields! {
     1 => boot_order: Vec<String>, level 12;
     2 => unattend: String, level 12;
     3 => guaranteed_memory_mib: u64, level 12;
+    4 => cpu_policy: CpuPolicy, level 12;
+    5 => numa_nodes: u32, level 12;
     #[cfg(test)] 200 => test_flag: bool, level 104;
     #[cfg(test)] 201 => test_text: String, level 103;
 }

@@ -619,6 +619,12 @@ pub enum Command {
     Inbound(Box<InboundCommand>),
     Inventory(Box<InventoryCommand>),
     Auth(Box<AuthCommand>),
+    /// A host reports its NUMA nodes and CPU cores.
+    ReportTopology {
+        host: HostId,
+        boot: BootId,
+        topology: crate::state::HostTopology,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -718,6 +724,7 @@ impl Command {
             Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
             Command::UserAdd { .. } => 12,
             Command::Auth(_) => crate::state::AUTH_LEVEL,
+            Command::ReportTopology { .. } => crate::state::HostTopology::FEATURE_LEVEL,
             Command::Inventory(command) => command.feature_level(),
             Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
             Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,

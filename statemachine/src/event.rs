@@ -491,6 +491,12 @@ events! {
     /// `index` is the position among the unused codes.
     256 RecoveryCodeUsed level 12 { user: Account, index: u32 }
     257 RecoveryCodesReplaced level 12 { user: Account, recovery_codes: Vec<Sealed> }
+
+    /// The host reported its NUMA nodes and CPU cores.
+    270 HostTopologyReported level 12 { host: HostId, topology: crate::state::HostTopology }
+    /// These CPUs and NUMA nodes are booked for the guest until it leaves the host. Follows its permit, or the start of
+    /// its migration to that host.
+    271 VmPinned level 12 { vm: VmId, host: HostId, pinning: crate::state::Pinning }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -639,6 +645,8 @@ impl Event {
             Event::HostUpgradeBegan(e) => vec![host(&e.host)],
             Event::HostUpgradeEnded(e) => vec![host(&e.host)],
             Event::HostMachineReported(e) => vec![host(&e.host)],
+            Event::HostTopologyReported(e) => vec![host(&e.host)],
+            Event::VmPinned(e) => vec![vm(&e.vm), host(&e.host)],
             Event::LeaderChanged(e) => vec![host(&e.host)],
             Event::WebhookDefined(e) => vec![format!("webhook/{}", e.name)],
             Event::WebhookRemoved(e) => vec![format!("webhook/{}", e.name)],

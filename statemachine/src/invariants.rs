@@ -58,6 +58,7 @@ fn check_storage(state: &State, found: &mut Vec<Violation>) {
 pub fn check(state: &State) -> Vec<Violation> {
     let mut found = Vec::new();
     check_capacity(state, &mut found);
+    check_pinnings(state, &mut found);
     check_volumes(state, &mut found);
     check_storage(state, &mut found);
     let index = |(key, remembered): (_, &Remembered)| state.remembered_order.get(&remembered.seq) == Some(key);
@@ -238,6 +239,24 @@ fn check_capacity(state: &State, found: &mut Vec<Violation>) {
             let what = format!("host {} records usage {:?}, but its permits use {usage:?}", host.name, host.usage);
             found.push(violation("R3", what));
         }
+    }
+}
+
+/// R3: no host CPU is booked twice, and a guest that needs a booking has one exactly where it runs or migrates to.
+fn check_pinnings(state: &State, found: &mut Vec<Violation>) {
+    let mut booked = BTreeSet::new();
+    for ((host, vm), pinning) in state.pinnings.iter() {
+        if let Some(cpu) = pinning.dedicated_cpus().find(|cpu| !booked.insert((*host, *cpu))) {
+            found.push(violation("R3", format!("CPU {cpu} of host {host} is booked twice, also for vm {vm}")));
+        }
+    }
+    let pinned = state.vms.iter().filter(|(_, vm)| vm.granted_spec.as_ref().is_some_and(|spec| spec.needs_pinning()));
+    let hosts = |id: VmId, vm: &Vm| [vm.permit.map(|permit| permit.host), state.moving(id).map(|moving| moving.to)];
+    let needed: BTreeSet<(HostId, VmId)> =
+        pinned.flat_map(|(id, vm)| hosts(*id, vm).into_iter().flatten().map(move |host| (host, *id))).collect();
+    let held: BTreeSet<(HostId, VmId)> = state.pinnings.iter().map(|(key, _)| *key).collect();
+    for (host, vm) in needed.symmetric_difference(&held) {
+        found.push(violation("R3", format!("the booking of vm {vm} on host {host} is missing or left behind")));
     }
 }
 

@@ -8,6 +8,8 @@
 
 mod aligned;
 pub mod huge_pages;
+pub(crate) mod numa;
+mod parallel;
 
 use rustix::mm::{Advice, madvise};
 use vm_memory::bitmap::AtomicBitmap;
@@ -32,6 +34,16 @@ pub enum MemoryError {
     },
     #[error(transparent)]
     HugePages(#[from] HugePagesError),
+    #[error(
+        "cannot place the memory of guest NUMA node {node} on host node {host_node}; check that the node is online and \
+         in the guest's cpuset"
+    )]
+    Node {
+        node: u16,
+        host_node: u16,
+        #[source]
+        source: std::io::Error,
+    },
 }
 
 /// Maps zeroed guest RAM, backed by `reserved` huge pages if given.
@@ -56,7 +68,7 @@ pub fn allocate(layout: &Layout, reserved: Option<&Reserved>) -> Result<GuestMem
     for region in memory.iter() {
         advise(region);
         if pages.as_ref().is_some_and(|pages| pages.were_used) {
-            huge_pages::clear(region)?;
+            huge_pages::clear(&memory, region)?;
         }
     }
     Ok(memory)

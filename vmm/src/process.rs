@@ -218,7 +218,7 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Opened, 
         smm::fits(config)?;
         smm::check(&kvm)?;
     }
-    let reserve = |pages| Reserved::take_from_host(pages, config.memory_bytes);
+    let reserve = |pages| Reserved::take_from_nodes(pages, config.memory_bytes, &config.host_nodes);
     let reserved = config.huge_pages.map(reserve).transpose()?;
     let boot = Boot::open(config)?;
     let media = open_media(&config.cdroms)?;

@@ -9,7 +9,7 @@
 //! - [`agent`]: reconciles running guests with this host's permits.
 //! - [`storage`]: storage domains and jobs. [`samples`]: usage samples. [`drain`]: guests at host shutdown.
 //!   [`bootable`]: why a guest may not boot. [`host_network`]: changes of the host's own network.
-//!   [`memory`]: ballooning and KSM.
+//!   [`memory`]: ballooning and KSM. [`pinning`]: dedicated CPUs and NUMA nodes.
 //!
 //! Start reading at [`agent::plan::plan`].
 
@@ -26,6 +26,7 @@ pub mod kernel;
 pub mod memory;
 pub mod migration;
 pub mod network;
+pub mod pinning;
 pub mod samples;
 pub mod storage;
 pub mod vmm_client;

@@ -14,6 +14,7 @@ use statemachine::view::{HostStatus, host_status};
 use statemachine::{BootId, ClusterId, DataCenterId, HostId, Seq, State, VmId};
 use utoipa::ToSchema;
 
+use crate::numa::NumaNodeView;
 use crate::secret::SecretText;
 use crate::time;
 
@@ -81,6 +82,9 @@ pub struct HostView {
     #[serde(default)]
     #[schema(required = true)]
     pub machine: Option<HostMachine>,
+    /// Absent until the host has reported its topology, which needs feature level 12.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub numa_nodes: Vec<NumaNodeView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -306,6 +310,7 @@ impl HostView {
             power_order: state.power_orders.get(&id).map(|order| PowerOrderView::of(state, order)),
             upgrade: state.upgrades.get(&id).map(|upgrade| upgrade.step.clone()),
             machine: state.machines.get(&id).cloned(),
+            numa_nodes: NumaNodeView::of_host(state, id),
             certificate: host.certificate.as_ref().map(|certificate| CertificateView {
                 serial: certificate.serial.clone(),
                 fingerprint: certificate.fingerprint.to_string(),

@@ -40,6 +40,7 @@ pub mod host;
 pub mod instance_type;
 pub mod inventory;
 pub mod network;
+pub mod numa;
 pub mod people;
 pub mod problem;
 pub mod read;

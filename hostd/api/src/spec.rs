@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use statemachine::command::{LaterChange, MachineChange, VmSpecChange};
 use statemachine::state::{
-    BackingImage, BlockSize, Cpu, Discard, Disk, DiskBus, DiskFormat, FirstBoot, MachineType, MemoryPages,
+    BackingImage, BlockSize, Cpu, CpuPolicy, Discard, Disk, DiskBus, DiskFormat, FirstBoot, MachineType, MemoryPages,
     MigrationPolicy, Nic, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, ReleaseClass, Smbios, VmFields, VmSpec,
 };
 use utoipa::ToSchema;
@@ -86,6 +86,14 @@ pub struct VmSpecBody {
     pub release: Option<ReleaseClass>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
+    /// `shared` (default); `dedicated` pins each vCPU to a host CPU thread, on cores that no other VM uses;
+    /// `isolate_threads` also gives each virtual core a whole host core. The scheduler chooses the cores.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu_policy: Option<CpuPolicy>,
+    /// The number of NUMA nodes, at most 16, among which the sockets and the memory divide evenly. The scheduler places
+    /// each on one host node. 0 (default): the guest has no NUMA topology.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub numa_nodes: Option<u32>,
     /// Backing of guest memory: `any` (default), or huge pages reserved on the host, `2MiB` or `1GiB`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, example = "any")]
@@ -301,6 +309,8 @@ impl From<VmSpecBody> for VmSpecChange {
                 boot_order: body.boot_order,
                 unattend: body.unattend,
                 guaranteed_memory_mib: body.guaranteed_memory_mib,
+                cpu_policy: body.cpu_policy,
+                numa_nodes: body.numa_nodes,
             },
             ..VmSpecChange::default()
         }

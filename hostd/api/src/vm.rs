@@ -11,8 +11,8 @@ use statemachine::network::NicAddress;
 use statemachine::scheduler::Explanation;
 use statemachine::state::{
     Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, GuestFacts, GuestStatus, Migration,
-    MigrationProgress, Nic, Plugs, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode, Suspension, SuspensionPhase,
-    Vm, VmMetadata, VmScheduling, VmSpec,
+    MigrationProgress, Nic, Pinning, Plugs, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode, Suspension,
+    SuspensionPhase, Vm, VmMetadata, VmScheduling, VmSpec,
 };
 use statemachine::view::{VmStatus, vm_status};
 use statemachine::{ClusterId, Epoch, HostId, Seq, State, VmId};
@@ -286,6 +286,10 @@ pub struct VmView {
     /// The guest is shutting down, and starts again afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rebooting: bool,
+    /// The dedicated CPUs and the NUMA nodes of the guest on its host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub pinning: Option<Pinning>,
 }
 
 /// Restart backoff after unexpected exits in quick succession.
@@ -426,6 +430,7 @@ impl VmView {
             created: times.created_ms.map(time::of_ms),
             started: times.started_ms.map(time::of_ms),
             rebooting: state.reboots.contains(&id),
+            pinning: host.and_then(|host| state.pinnings.get(&(host, id))).cloned(),
         }
     }
 }

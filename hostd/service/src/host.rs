@@ -14,6 +14,7 @@ use consensus::transport::PeerKind;
 use hostd_agent::host_network::{HostNetwork, HostNetworkHandler};
 use hostd_agent::memory::{self, MemoryStatus};
 use hostd_agent::network::{CheckHandler, ConnectionHandler, FlowHandler, Networks};
+use hostd_agent::pinning::{self, MisplacedVcpus};
 use hostd_api::chart::HistoryQuestion;
 use hostd_node::address_report::{self, AddressHandler};
 use storage::volumes::Volumes;
@@ -75,6 +76,7 @@ pub struct Host {
     pub storage: Arc<Storage>,
     pub(crate) networks: Networks,
     pub(crate) memory: watch::Receiver<MemoryStatus>,
+    pub(crate) misplaced_vcpus: watch::Receiver<MisplacedVcpus>,
     pub drain: Arc<Drain>,
     /// Preflight checks of whether this host can run a guest.
     pub able: Arc<Preflight>,
@@ -146,6 +148,7 @@ impl Host {
             grants.shutdown();
             lease.shutdown();
         })?);
+        let misplaced_vcpus = pinning::spawn(cluster.clone(), agent.clone(), boot, &config.run_dir, shutdown);
         let (runtime, ending) = (tokio::runtime::Handle::current(), member.cancel().clone());
         let log = Log { cluster: cluster.clone(), grant: lease.grant(), runtime, ending };
         let storage = Storage::new(config, log, volumes, stored, agent.clone());
@@ -180,6 +183,7 @@ impl Host {
             storage,
             networks,
             memory,
+            misplaced_vcpus,
             able,
             checks,
             drain: Drain::new(cluster.clone(), agent.clone(), config.shutdown),

@@ -32,6 +32,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
+    set_pinning(metrics, host, &fold.state);
     set_site_certificate(metrics, &fold.state);
     metrics.alarms.set(alarms::of(host).len() as i64);
     if let Some(sample) = host.samples.borrow().as_deref() {
@@ -177,6 +178,22 @@ fn set_site_certificate(metrics: &Metrics, state: &State) {
     if let Some(certificate) = state.site_certificate() {
         let name = certificate.names.first().map_or("", String::as_str);
         metrics.site_certificate_expiry.with_label_values(&[name]).set((certificate.not_after_ms / 1000) as i64);
+    }
+}
+
+fn set_pinning(metrics: &Metrics, host: &Host, state: &State) {
+    let own = host.member.own();
+    metrics.host_dedicated_cpus.set(state.dedicated_cpus_on(own).len() as i64);
+    metrics.host_misplaced_vcpus.set(host.misplaced_vcpus.borrow().len() as i64);
+    metrics.host_numa_memory_bytes.reset();
+    for node in hostd_api::numa::NumaNodeView::of_host(state, own) {
+        let id = node.id.to_string();
+        for memory in node.memory {
+            for (kind, mib) in [("total", memory.total_mib), ("booked", memory.booked_mib)] {
+                let labels = [id.as_str(), memory.pages.as_str(), kind];
+                metrics.host_numa_memory_bytes.with_label_values(&labels).set((mib << 20) as i64);
+            }
+        }
     }
 }
 

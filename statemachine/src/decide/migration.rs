@@ -14,7 +14,7 @@
 
 use super::context::wrong_state;
 use super::storage::mirror;
-use super::{Context, Decided, form, suspension};
+use super::{Context, Decided, form, pinning, suspension};
 use crate::command::{Actor, ReportId};
 use crate::event::{
     ClusterMigrationPolicyChanged, Event, MigrationAborted, MigrationCommitted, MigrationProgressed, MigrationStarted,
@@ -87,6 +87,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         check_reason(context.state, vm, known, permit.host, to)?;
     }
     events.push(MigrationStarted { vm, epoch: permit.epoch, from: permit.host, to, to_boot, explanation }.into());
+    events.extend(pinning::book(context, vm, known, to)?);
     Ok(Decided::many(events))
 }
 

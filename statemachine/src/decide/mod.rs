@@ -23,6 +23,7 @@ mod migration;
 mod network;
 mod people;
 mod permission;
+mod pinning;
 mod power;
 mod quota;
 mod reboot;
@@ -221,6 +222,7 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         }
         Command::ReportProcessor { report, processor } => host::report_cpu(context, report, processor),
         Command::ReportMachine { report, machine } => host::report_machine(context, report, machine),
+        Command::ReportTopology { host, boot, topology } => pinning::report_topology(context, *host, *boot, topology),
         Command::ClusterMigrationPolicy { cluster, policy } => migration::policy(context, *cluster, *policy),
         Command::ReportMigrationProgress { report, vm, migration, progress } => {
             migration::progressed(context, report, *vm, *migration, *progress)

@@ -105,6 +105,7 @@ impl Role {
             | Command::ReportAudit { host, .. }
             | Command::ReportWatchdog { host, .. }
             | Command::ReportOverlay { host, .. }
+            | Command::ReportTopology { host, .. }
             | Command::ReportFirewallRestored { host }
             | Command::ReportService { host, .. } => self == Role::Host(*host),
             Command::HostNetwork(command) => self == command.reporter().map_or(Role::Administrator, Role::Host),

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::chosen_id::ChosenId;
 use super::context::{migration_in_progress, running, wrong_state};
 use super::storage::attach;
-use super::{Context, Decided, affinity, devices, form, migration, network, run_once, suspension};
+use super::{Context, Decided, affinity, devices, form, migration, network, pinning, run_once, suspension};
 use crate::command::{ReportId, VmChange, VmSchedulingChange, VmSubject};
 use crate::event::{
     Event, ReleaseEvidence, VmDefined, VmDeleted, VmDesiredChanged, VmDesiredPause, VmDesiredReset,
@@ -297,7 +297,9 @@ pub(super) fn permit(
     check_volumes(context, vm, &known.name, spec.volumes())?;
     let (host, boot, explanation) = context.choose_host(&known, pinned)?;
     let release = known.spec.release_class();
-    Ok(vec![VmPlaced { vm, explanation }.into(), VmPermitGranted { vm, host, boot, release }.into()])
+    let mut events = vec![VmPlaced { vm, explanation }.into(), VmPermitGranted { vm, host, boot, release }.into()];
+    events.extend(pinning::book(context, vm, &known, host)?);
+    Ok(events)
 }
 
 /// Rejects volumes that would get a second writer (S2).

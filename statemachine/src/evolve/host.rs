@@ -69,6 +69,8 @@ pub(super) fn load_reported(state: &mut State, e: &event::HostLoadReported, at: 
 }
 
 pub(super) fn rebooted(state: &mut State, e: &event::HostRebooted) {
+    // The hardware may have changed, so nothing is booked until the host reports it again.
+    state.topologies.remove(&e.host);
     state.shutdowns.remove(&e.host);
     state.stopped_services.remove(&e.host);
     state.busy_hosts.remove(&e.host);
@@ -194,6 +196,7 @@ pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     state.hosts.remove(&e.host);
     state.processors.remove(&e.host);
     state.machines.remove(&e.host);
+    state.topologies.remove(&e.host);
     state.shutdowns.remove(&e.host);
     forget_loss(state, e.host);
     state.fence_devices.remove(&e.host);

@@ -38,6 +38,7 @@ pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: At
     state.migrations.update(&e.vm, |migration| migration.phase = MigrationPhase::Committed { epoch });
     note_evacuee(state, e);
     network::note_former_gateway(state, e);
+    state.pinnings.remove(&(e.from, e.vm));
     if let Some(spec) = running_spec(state, e.vm) {
         usage::release(state, e.from, &spec);
     }
@@ -66,6 +67,7 @@ pub(super) fn failback_requested(state: &mut State, e: &event::HostGuestsCalledB
 pub(super) fn aborted(state: &mut State, e: &event::MigrationAborted) {
     if let Some(spec) = running_spec(state, e.vm).filter(|_| state.moving(e.vm).is_some()) {
         usage::release(state, e.to, &spec);
+        state.pinnings.remove(&(e.to, e.vm));
     }
     state.migrations.remove(&e.vm);
 }

@@ -88,6 +88,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::HostReported(e) => host::reported(state, e),
         Event::HostProcessorReported(e) => host::cpu_reported(state, e),
         Event::HostMachineReported(e) => host::machine_reported(state, e),
+        Event::HostTopologyReported(e) => state.topologies.insert(e.host, e.topology.clone()),
         Event::LeaderChanged(e) => site::leader_changed(state, e),
         Event::WebhookDefined(e) => {
             if !state.webhook_cursors.contains(&e.name) {
@@ -154,6 +155,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmDesiredDevices(e) => devices::desired(state, e),
         Event::VmPlaced(e) => state.vms.update(&e.vm, |vm| vm.placement = Some(e.explanation.clone())),
         Event::VmPermitGranted(e) => vm::permit_granted(state, e, at),
+        Event::VmPinned(e) => state.pinnings.insert((e.host, e.vm), e.pinning.clone()),
         Event::VmPermitReleased(e) => vm::permit_released(state, e),
         Event::VmObservedStatus(e) => vm::observed_status(state, e, at),
         Event::VmObservedExit(e) => vm::observed_exit(state, e, at),

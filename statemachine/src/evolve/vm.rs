@@ -183,6 +183,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
         vm.granted_spec = None;
         vm.observed = None;
     });
+    state.pinnings.remove(&(permit.host, e.vm));
     state.guests.remove(&e.vm);
     state.migrations.remove(&e.vm);
     state.pauses.remove(&e.vm);

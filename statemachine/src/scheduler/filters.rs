@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::affinity::RuleKind;
+use super::pinning::{FreeTopology, extra_vcpus_on};
 use super::reservation::Resources;
 use super::{Candidate, PlacementQuery};
 use crate::ids::HostId;
@@ -46,6 +47,8 @@ pub enum FilterName {
     Storage,
     /// Level 12: the host lacks a network of the VM or a required one, or is cut off on it.
     Network,
+    /// Level 12: the host lacks free cores for dedicated vCPUs, or capacity on its NUMA nodes.
+    CpuPinning,
 }
 
 impl fmt::Display for FilterName {
@@ -68,6 +71,7 @@ impl fmt::Display for FilterName {
             FilterName::HaReservation => "HaReservation",
             FilterName::Storage => "Storage",
             FilterName::Network => "Network",
+            FilterName::CpuPinning => "CpuPinning",
         })
     }
 }
@@ -90,6 +94,7 @@ const FILTERS: &[(FilterName, Filter)] = &[
     (FilterName::CpuOverload, cpu_overload),
     (FilterName::Memory, memory),
     (FilterName::Memory, guaranteed_memory),
+    (FilterName::CpuPinning, cpu_pinning),
     (FilterName::HostRefuses, preflight),
 ];
 
@@ -224,15 +229,22 @@ fn cpu_model(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFai
     there.takes(model, from).err().map(str::to_owned)
 }
 
-/// A guest never has more vCPUs than its host has threads.
+/// A guest never has more vCPUs than its host has threads for them.
 fn cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     let (wanted, threads) = (query.spec().vcpus, candidate.host.facts.capacity.cpu_threads);
-    (wanted > threads).then(|| format!("{wanted} vCPUs requested, but it has {threads} CPU threads"))
+    if wanted > threads {
+        return Some(format!("{wanted} vCPUs requested, but it has {threads} CPU threads"));
+    }
+    let dedicated = query.state.pinnings_on(candidate.id).flat_map(|(_, pinning)| pinning.dedicated_cpus()).count();
+    let shared = threads.saturating_sub(dedicated as u32);
+    (wanted > shared)
+        .then(|| format!("{wanted} vCPUs requested, but only {shared} of its CPU threads are not dedicated"))
 }
 
 fn cpu_overload(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
-    let limit = vcpu_limit(candidate.host, &query.cluster.scheduling);
-    let used = u64::from(candidate.host.usage.vcpus);
+    let policy = &query.cluster.scheduling;
+    let limit = vcpu_limit(candidate.host, policy);
+    let used = u64::from(candidate.host.usage.vcpus) + extra_vcpus_on(query.state, candidate.id, policy);
     let wanted = u64::from(query.spec().vcpus);
     (used + wanted > limit).then(|| format!("{wanted} vCPUs requested, {} of {limit} free", limit.saturating_sub(used)))
 }
@@ -255,6 +267,20 @@ fn guaranteed_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> F
         let capacity = candidate.host.facts.capacity.memory_mib;
         format!("guaranteed memory: {wanted} MiB needed, {free} of {capacity} MiB free")
     })
+}
+
+/// Dedicated cores leave the shared pool, which must still hold the host's shared guests at the overcommit ratio.
+fn cpu_pinning(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
+    let (state, spec, policy) = (query.state, query.spec(), &query.cluster.scheduling);
+    if !spec.needs_pinning() {
+        return None;
+    }
+    let wanted = match FreeTopology::of(state, candidate.id).fit(spec) {
+        Ok(pinning) => Resources::of(state, policy, spec).with_pinning(&pinning, policy),
+        Err(why) => return Some(why.to_string()),
+    };
+    (!Resources::left(state, candidate.id, candidate.host, policy).has(wanted))
+        .then(|| "too few CPUs would remain for its shared guests".to_owned())
 }
 
 /// The vCPUs that may be allocated on a host (invariant R3).

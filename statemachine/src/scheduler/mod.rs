@@ -9,6 +9,7 @@ mod affinity;
 mod balance;
 mod explanation;
 mod filters;
+mod pinning;
 mod reservation;
 mod weights;
 
@@ -21,6 +22,7 @@ pub use weights::WeightName;
 
 pub(crate) use balance::{is_better, is_misplaced};
 pub(crate) use filters::within_limits;
+pub(crate) use pinning::FreeTopology;
 
 use crate::command::Objection;
 use crate::ids::{HostId, Seq, VmId};

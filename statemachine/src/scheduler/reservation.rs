@@ -1,12 +1,14 @@
 //! HA reservation: capacity for the highly available guests of any one failed host (N+1).
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::iter::Sum;
 
 use super::filters::{memory_limit_mib, vcpu_limit};
+use super::pinning::{FreeTopology, extra_vcpus_on};
 use super::{PlacementQuery, RankedHost};
 use crate::ids::{ClusterId, HostId, VmId};
-use crate::state::{ExplicitGuarantees, Host, SchedulingPolicy, State, VmSpec};
+use crate::state::{ExplicitGuarantees, Host, Pinning, SchedulingPolicy, State, VmSpec};
 
 const HOSTS_TRIED: usize = 16;
 
@@ -31,30 +33,35 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
     let up = state.hosts.iter().filter(|(id, host)| host.cluster == cluster && state.takes_guests(**id));
     let mut free: Vec<(HostId, Resources)> =
         up.map(|(id, host)| (*id, Resources::left(state, *id, host, policy))).collect();
-    let mut guests: Vec<(HostId, Resources, VmId)> = state
+    let mut guests: Vec<(HostId, Resources, VmId, &VmSpec)> = state
         .vms
         .iter()
-        .filter_map(|(id, vm)| Some((vm.permit?.host, vm.granted_spec.as_ref()?, *id)))
+        .filter_map(|(id, vm)| Some((vm.permit?.host, vm.granted_spec.as_deref()?, *id)))
         .filter(|(_, spec, _)| spec.highly_available)
-        .map(|(host, spec, vm)| (host, Resources::of(state, policy, spec), vm))
+        .map(|(host, spec, vm)| (host, Resources::of(state, policy, spec), vm, spec))
         .collect();
+    let mut topologies = Topologies::new();
     if let Some((host, spec)) = more {
         let resources = Resources::of(state, policy, spec);
-        free.iter_mut().filter(|(id, _)| *id == host).for_each(|(_, free)| *free = free.without(resources));
+        let mut taken = resources;
+        let mut topology = FreeTopology::of(state, host);
+        if let Some(Ok(pinning)) = spec.needs_pinning().then(|| topology.fit(spec)) {
+            topology.take(&pinning);
+            topologies.insert(host, topology);
+            taken = resources.with_pinning(&pinning, policy);
+        }
+        free.iter_mut().filter(|(id, _)| *id == host).for_each(|(_, free)| *free = free.without(taken));
         if spec.highly_available {
-            guests.push((host, resources, VmId::default()));
+            guests.push((host, resources, VmId::default(), spec));
         }
     }
-    guests.sort_by_key(|(host, resources, vm)| (*host, Reverse(resources.memory), Reverse(resources.vcpus), *vm));
+    guests.sort_by_key(|(host, resources, vm, _)| (*host, Reverse(resources.memory), Reverse(resources.vcpus), *vm));
     // The guests of a host that has already failed need their capacity now.
     let shortages = guests.chunk_by(|a, b| a.0 == b.0).filter_map(|lost| {
         let host = lost[0].0;
-        let mut left: Vec<Resources> =
-            free.iter().filter(|(id, _)| *id != host).map(|(_, resources)| *resources).collect();
-        let waiting = lost.iter().filter(|(_, wanted, _)| {
-            let fits = left.iter_mut().find(|resources| resources.has(*wanted));
-            fits.map(|resources| *resources = resources.without(*wanted)).is_none()
-        });
+        let left = free.iter().filter(|(id, _)| *id != host).copied().collect();
+        let mut failover = Failover { state, policy, left, topologies: &mut topologies, changed: BTreeMap::new() };
+        let waiting = lost.iter().filter(|(_, wanted, _, spec)| !failover.restart(*wanted, spec));
         let vms = waiting.count() as u32;
         (vms > 0).then_some(Shortage { host, vms, all: vms })
     });
@@ -62,6 +69,43 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
         let all = worst.all + other.all;
         Shortage { all, ..if other.vms > worst.vms { other } else { worst } }
     })
+}
+
+type Topologies<'a> = BTreeMap<HostId, FreeTopology<'a>>;
+
+/// The capacity of the surviving hosts during the simulated failure of one host.
+struct Failover<'a, 'b> {
+    state: &'a State,
+    policy: &'a SchedulingPolicy,
+    left: Vec<(HostId, Resources)>,
+    /// Filled on demand, and shared by the simulations of all hosts.
+    topologies: &'b mut Topologies<'a>,
+    /// Replaces the entries of `topologies` for the hosts that got a pinned guest.
+    changed: Topologies<'a>,
+}
+
+impl Failover<'_, '_> {
+    /// Places a guest on the first host that fits. Returns whether there is one.
+    fn restart(&mut self, wanted: Resources, spec: &VmSpec) -> bool {
+        for (host, left) in self.left.iter_mut().filter(|(_, left)| left.has(wanted)) {
+            if !spec.needs_pinning() {
+                *left = left.without(wanted);
+                return true;
+            }
+            let before = &*self.topologies.entry(*host).or_insert_with(|| FreeTopology::of(self.state, *host));
+            let topology = self.changed.get(host).unwrap_or(before);
+            let Ok(pinning) = topology.fit(spec) else { continue };
+            let wanted = wanted.with_pinning(&pinning, self.policy);
+            if left.has(wanted) {
+                let mut topology = topology.clone();
+                topology.take(&pinning);
+                self.changed.insert(*host, topology);
+                *left = left.without(wanted);
+                return true;
+            }
+        }
+        false
+    }
 }
 
 /// Excludes the best-ranked hosts on which the VM would use reserved capacity. Each check scans all guests, so after
@@ -111,11 +155,17 @@ impl Resources {
 
     /// The capacity that can still be allocated on a host.
     pub(crate) fn left(state: &State, id: HostId, host: &Host, policy: &SchedulingPolicy) -> Resources {
-        let vcpus = vcpu_limit(host, policy).saturating_sub(u64::from(host.usage.vcpus));
+        let used_vcpus = u64::from(host.usage.vcpus) + extra_vcpus_on(state, id, policy);
+        let vcpus = vcpu_limit(host, policy).saturating_sub(used_vcpus);
         let memory = memory_limit_mib(host, policy).saturating_sub(host.usage.memory_mib);
         let capacity = host.facts.capacity.memory_mib.saturating_mul(policy.memory_overcommit_percent.into());
         let guaranteed = state.explicit_guarantees_on(id).scaled_total(host.usage.memory_mib, policy);
         Resources { vcpus, memory, scaled_guarantee: capacity.saturating_sub(guaranteed) }
+    }
+
+    /// Adds the vCPU capacity that a guest's dedicated cores take from the shared pool.
+    pub(super) fn with_pinning(self, pinning: &Pinning, policy: &SchedulingPolicy) -> Resources {
+        Resources { vcpus: self.vcpus + pinning.extra_vcpus(policy), ..self }
     }
 
     pub(crate) fn has(self, wanted: Resources) -> bool {

@@ -266,4 +266,8 @@ maps! {
     SiteCertificate: site_certificates as "site_certificate", SiteId => super::SiteCertificate;
     /// The second factor of local users who have enabled it.
     Totp: totp as "totp", Account => super::Totp;
+    /// The NUMA topology that each host has reported since its boot.
+    HostTopology: topologies as "host_topology", HostId => super::HostTopology;
+    /// The bookings of guests with dedicated CPUs or NUMA nodes. A migrating guest has one on each host.
+    Pinning: pinnings as "pinning", (HostId, VmId) => super::Pinning;
 }

@@ -377,6 +377,31 @@ fn samples() -> Vec<Event> {
         }
         .into(),
         VmRebootRequested { vm }.into(),
+        HostTopologyReported {
+            host,
+            topology: HostTopology {
+                nodes: vec![HostNode {
+                    id: 2,
+                    cores: vec![vec![0, 4], vec![1]],
+                    memory_mib: 1024,
+                    huge_2m_mib: 512,
+                    huge_1g_mib: 2048,
+                }],
+            },
+        }
+        .into(),
+        VmPinned {
+            vm,
+            host,
+            pinning: Pinning {
+                cpus: vec![1, 3],
+                idle_cpus: vec![5],
+                host_nodes: vec![2],
+                node_memory_mib: 256,
+                pages: MemoryPages::Mib2,
+            },
+        }
+        .into(),
         ClusterMemoryPolicyChanged { cluster: ClusterId(2), policy: MemoryPolicy { ballooning: true, ksm: false } }
             .into(),
         DiskClusterAssigned { disk: DiskId(Uuid::from_u128(2)), cluster: ClusterId(2) }.into(),

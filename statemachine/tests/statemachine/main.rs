@@ -28,6 +28,7 @@ mod network_simulation;
 mod people_rules;
 mod permit_change_rules;
 mod physical_network_rules;
+mod pinning_rules;
 mod placement_rules;
 mod quota_rules;
 mod random_commands;

@@ -162,6 +162,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         Command::NetworkRemove { name: text() },
         Command::ReportOverlay { host, boot, status: Box::default() },
         Command::ReportFirewallRestored { host },
+        Command::ReportTopology { host, boot, topology: Default::default() },
         Command::PhysicalNetworkCreate { name: text(), settings: Default::default() },
         Command::PhysicalNetworkChange { name: text(), settings: Default::default() },
         Command::NicProfileSet { network: text(), name: text(), settings: None },

@@ -280,6 +280,12 @@ pub struct VmmConfig {
     /// setting too.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mergeable_memory: bool,
+    /// The number of NUMA nodes, each with an equal share of the sockets and the memory. 0: no SRAT and no SLIT.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub numa_nodes: u16,
+    /// The host node from which each NUMA node takes its memory, or empty for any. A per-host setting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_nodes: Vec<u16>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -407,6 +413,7 @@ impl VmmConfig {
         }
         self.cpu().check(self.vcpus)?;
         self.check_memory()?;
+        self.check_numa()?;
         if self.cmdline.len() > MAX_CMDLINE_BYTES {
             let why = format!("longer than the Linux limit of {MAX_CMDLINE_BYTES} bytes");
             return Err(invalid("cmdline", why));
@@ -494,6 +501,21 @@ impl VmmConfig {
         {
             let why = format!("must be a multiple of the huge page size, {}", pages.bytes());
             return Err(invalid("memory_bytes", why));
+        }
+        Ok(())
+    }
+
+    fn check_numa(&self) -> Result<(), ConfigError> {
+        if !self.host_nodes.is_empty() && self.host_nodes.len() != usize::from(self.numa_nodes) {
+            return Err(invalid("host_nodes", "must be empty, or have one entry for each NUMA node"));
+        }
+        let nodes = self.numa_nodes.max(1);
+        let granule = self.huge_pages.map_or(MEMORY_GRANULE_BYTES, HugePages::bytes) * u64::from(nodes);
+        if !self.cpu().sockets.is_multiple_of(nodes) || !self.memory_bytes.is_multiple_of(granule) {
+            return Err(invalid("numa_nodes", "each node must have the same whole number of sockets and of pages"));
+        }
+        if u32::from(nodes) > VmSpec::MAX_NUMA_NODES {
+            return Err(invalid("numa_nodes", format!("more than {}", VmSpec::MAX_NUMA_NODES)));
         }
         Ok(())
     }

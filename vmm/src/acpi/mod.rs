@@ -5,6 +5,7 @@
 //! RSDP address; firmware places it itself (`crate::firmware`). [`dsdt`] holds the AML.
 
 mod dsdt;
+mod numa;
 mod tables;
 mod version_2;
 
@@ -65,6 +66,8 @@ pub struct Machine {
     pub has_tpm: bool,
     /// PCI functions use INTx lines.
     pub has_lines: bool,
+    /// The RAM of each NUMA node, in ascending order. Empty if the guest has no NUMA topology.
+    pub numa_ranges: Vec<(u16, Window)>,
 }
 
 impl Machine {
@@ -72,7 +75,18 @@ impl Machine {
     pub fn direct(layout: &Layout, vcpus: u16, cpu: CpuConfig, last_bus: u8) -> Self {
         let windows = vec![layout.mmio32(), layout.mmio64()];
         let (ecam, generation) = (ECAM_BASE, layout.generation());
-        Self { vcpus, cpu, last_bus, ecam, windows, generation, has_screen: false, has_tpm: false, has_lines: false }
+        Self {
+            vcpus,
+            cpu,
+            last_bus,
+            ecam,
+            windows,
+            generation,
+            has_screen: false,
+            has_tpm: false,
+            has_lines: false,
+            numa_ranges: layout.numa_ranges(),
+        }
     }
 }
 
@@ -121,7 +135,8 @@ impl Tables {
         ];
         let tpm = machine.has_tpm.then(|| (tables::tpm2(version), [].as_slice()));
         let waet = (version == Version::Two).then(|| (version_2::waet(), [].as_slice()));
-        for (table, pointers) in always.into_iter().chain(tpm).chain(waet) {
+        let numa = numa::tables(machine).into_iter().map(|table| (table, [].as_slice()));
+        for (table, pointers) in always.into_iter().chain(tpm).chain(waet).chain(numa) {
             let at = tables.add(&table, pointers);
             xsdt.add_entry(at);
             tables.xsdt_entries.push(at);

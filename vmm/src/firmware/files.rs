@@ -90,8 +90,18 @@ pub fn fw_cfg(
             let last_bus = last_bus.max(bus.last_bus());
             let ecam = bus.ecam().unwrap_or(ECAM_BASE);
             let (windows, generation) = (windows(&bus, &layout, ecam), layout.generation());
-            let machine =
-                Machine { vcpus, cpu, last_bus, ecam, windows, generation, has_screen: true, has_tpm, has_lines };
+            let machine = Machine {
+                vcpus,
+                cpu,
+                last_bus,
+                ecam,
+                windows,
+                generation,
+                has_screen: true,
+                has_tpm,
+                has_lines,
+                numa_ranges: layout.numa_ranges(),
+            };
             let mut tables = Tables::of_version(&machine, version);
             let rsdt = tables.add_rsdt();
             (tables, rsdt)

@@ -184,8 +184,9 @@ pub enum Beginning {
 pub fn build(context: &Context, beginning: Beginning) -> Result<Machine, MachineError> {
     let config = &context.config;
     let layout = Layout::of(config.machine, config.memory_bytes, config.max_memory_bytes());
-    let layout = layout.with_smm(config.secure_boot());
+    let layout = layout.with_smm(config.secure_boot()).with_numa_nodes(config.numa_nodes);
     let memory = memory::allocate(&layout, context.reserved.as_ref())?;
+    memory::numa::place(&memory, &layout, &config.host_nodes)?;
     if config.mergeable_memory {
         memory::mark_mergeable(&memory);
     }
@@ -315,6 +316,7 @@ fn shape(config: &VmmConfig) -> Shape {
         tablet: false,
         secure_boot: config.secure_boot(),
         virtio_transitional: config.virtio_transitional,
+        numa_nodes: config.numa_nodes,
         slots: BTreeMap::new(),
     }
 }

@@ -112,6 +112,7 @@ pub struct Layout {
     memory_bytes: u64,
     max_memory_bytes: u64,
     has_smm: bool,
+    numa_nodes: u16,
 }
 
 impl Layout {
@@ -121,12 +122,41 @@ impl Layout {
     }
 
     pub fn of(machine: MachineType, memory_bytes: u64, max_memory_bytes: u64) -> Self {
-        Self { machine, memory_bytes, max_memory_bytes: max_memory_bytes.max(memory_bytes), has_smm: false }
+        Self {
+            machine,
+            memory_bytes,
+            max_memory_bytes: max_memory_bytes.max(memory_bytes),
+            has_smm: false,
+            numa_nodes: 0,
+        }
     }
 
     /// Enables or disables SMRAM. `VmmConfig::check` ensures that there is enough memory.
     pub fn with_smm(self, has_smm: bool) -> Self {
         Self { has_smm, ..self }
+    }
+
+    /// Divides RAM evenly among NUMA nodes. `VmmConfig::check` ensures that each gets whole pages.
+    pub(crate) fn with_numa_nodes(self, numa_nodes: u16) -> Self {
+        Self { numa_nodes, ..self }
+    }
+
+    /// The RAM of each NUMA node, in ascending order. A node that spans the gap below 4 GiB has two ranges.
+    pub(crate) fn numa_ranges(&self) -> Vec<(u16, Window)> {
+        let node_bytes = self.memory_bytes / u64::from(self.numa_nodes.max(1));
+        let mut ranges = Vec::new();
+        let mut offset = 0;
+        for window in self.ram() {
+            for node in 0..self.numa_nodes {
+                let start = (u64::from(node) * node_bytes).max(offset);
+                let end = (u64::from(node + 1) * node_bytes).min(offset + window.size);
+                if start < end {
+                    ranges.push((node, Window { base: window.base + start - offset, size: end - start }));
+                }
+            }
+            offset += window.size;
+        }
+        ranges
     }
 
     /// The SMRAM range. Firmware expects it at the end of the reported RAM below 4 GiB, on a MiB boundary.

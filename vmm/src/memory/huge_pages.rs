@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, ftruncate, memfd_create};
-use vm_memory::{Bytes, GuestMemoryRegion, MemoryRegionAddress};
+use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
+use vm_memory::{Address, Bytes, GuestMemoryError, GuestMemoryRegion};
 use vmm_control::HugePages;
 
-use super::GuestRegion;
+use super::{GuestMemory, GuestRegion, numa, parallel};
 
 const POOLS: &str = "/sys/kernel/mm/hugepages";
 /// Polling for the old machine's threads to exit, which normally takes milliseconds. The total timeout is ten seconds.
@@ -93,7 +94,12 @@ pub(super) struct Pages {
 impl Reserved {
     /// Allocates `bytes` of zeroed huge pages.
     pub fn take_from_host(pages: HugePages, bytes: u64) -> Result<Self, HugePagesError> {
-        Ok(Self { file: Arc::new(reserve(pages, bytes)?), used: AtomicBool::new(false) })
+        Self::take_from_nodes(pages, bytes, &[])
+    }
+
+    /// Like [`Self::take_from_host`], with an equal share from each of `host_nodes` in turn.
+    pub(crate) fn take_from_nodes(pages: HugePages, bytes: u64, host_nodes: &[u16]) -> Result<Self, HugePagesError> {
+        Ok(Self { file: Arc::new(reserve(pages, bytes, host_nodes)?), used: AtomicBool::new(false) })
     }
 
     /// Returns the pages for the next machine. Waits until the old machine's device threads have released them, because
@@ -111,15 +117,55 @@ impl Reserved {
 }
 
 /// Zeroes a region by writing to it. Punching a hole would release the pages.
-pub(super) fn clear(region: &GuestRegion) -> Result<(), HugePagesError> {
-    let zeros = vec![0; HugePages::Mib2.bytes() as usize];
-    for at in (0..region.len()).step_by(zeros.len()) {
-        region.write_slice(&zeros, MemoryRegionAddress(at)).map_err(HugePagesError::Clear)?;
-    }
-    Ok(())
+pub(super) fn clear(memory: &GuestMemory, region: &GuestRegion) -> Result<(), HugePagesError> {
+    const BLOCK_BYTES: usize = 64 << 10;
+    let (memory, base) = (memory.clone(), region.start_addr());
+    let (_, result) = parallel::for_each_range(region.len(), HugePages::Mib2.bytes(), move |range| {
+        let zeros = vec![0; BLOCK_BYTES];
+        let mut blocks = range.step_by(BLOCK_BYTES);
+        blocks.try_for_each(|at| memory.write_slice(&zeros, base.unchecked_add(at))).map_err(io::Error::other)
+    });
+    result.map_err(|error| HugePagesError::Clear(GuestMemoryError::IOError(error)))
 }
 
-fn reserve(pages: HugePages, bytes: u64) -> Result<File, HugePagesError> {
+/// Faults the pages of `file` in, in parallel and on their host nodes. `fallocate` can do neither: it holds the inode's
+/// lock, and ignores the policies of mappings.
+fn prefault(file: &File, pages: HugePages, bytes: u64, host_nodes: &[u16]) -> io::Result<()> {
+    let protection = ProtFlags::READ | ProtFlags::WRITE;
+    // SAFETY: the kernel chooses the address, so no existing mapping is replaced.
+    let mapping = unsafe { mmap(std::ptr::null_mut(), bytes as usize, protection, MapFlags::SHARED, file, 0) }?;
+    let (start, node_bytes) = (mapping as usize, bytes / host_nodes.len().max(1) as u64);
+    let placed = (0..)
+        .zip(host_nodes)
+        .try_for_each(|(index, node)| numa::prefer_node(start + index * node_bytes as usize, node_bytes, *node));
+    let (threads, populated) = parallel::for_each_range(bytes, pages.bytes(), move |range| {
+        let (at, len) = ((start + range.start as usize) as *mut _, (range.end - range.start) as usize);
+        // SAFETY: the range is part of the mapping, which outlives the threads, and its contents do not change.
+        Ok(rustix::io::retry_on_intr(|| unsafe { madvise(at, len, Advice::LinuxPopulateWrite) })?)
+    });
+    // The sandbox requires a single thread, and the kernel lists a thread for a moment after it was joined.
+    let is_listed = |id: &rustix::thread::Pid| Path::new(&format!("/proc/self/task/{}", id.as_raw_nonzero())).exists();
+    for _ in (0..RELEASE_POLL_ATTEMPTS).take_while(|_| threads.iter().any(is_listed)) {
+        std::thread::sleep(RELEASE_POLL_INTERVAL);
+    }
+    // SAFETY: the mapping was created above, and nothing refers to it any more.
+    unsafe { munmap(mapping, bytes as usize) }?;
+    placed.and(populated)
+}
+
+/// Guests without NUMA nodes take huge pages from any node, so a node may lack those that the scheduler has booked.
+fn warn_of_short_nodes(pages: HugePages, needed: u64, host_nodes: &[u16]) {
+    for node in host_nodes.iter().collect::<std::collections::BTreeSet<_>>() {
+        let wanted = needed / host_nodes.len() as u64 * host_nodes.iter().filter(|other| *other == node).count() as u64;
+        let pool = format!("/sys/devices/system/node/node{node}/hugepages/hugepages-{}kB", pages.bytes() / 1024);
+        let free = std::fs::read_to_string(format!("{pool}/free_hugepages")).ok();
+        if let Some(free) = free.and_then(|text| text.trim().parse::<u64>().ok()).filter(|free| *free < wanted) {
+            tracing::warn!(node, wanted, free, "the host node has too few free huge pages; the rest come from others");
+        }
+    }
+}
+
+fn reserve(pages: HugePages, bytes: u64, host_nodes: &[u16]) -> Result<File, HugePagesError> {
     let no_such_size =
         |error: rustix::io::Errno| HugePagesError::NoSuchSize { size: size(pages), source: error.into() };
     let which = match pages {
@@ -140,8 +186,14 @@ fn reserve(pages: HugePages, bytes: u64) -> Result<File, HugePagesError> {
     if available(pages).is_some_and(|obtainable| obtainable < needed) {
         return Err(too_few(rustix::io::Errno::NOSPC));
     }
-    rustix::io::retry_on_intr(|| fallocate(&fd, FallocateFlags::empty(), 0, bytes)).map_err(too_few)?;
-    Ok(File::from(fd))
+    let file = File::from(fd);
+    warn_of_short_nodes(pages, needed, host_nodes);
+    if let Err(error) = prefault(&file, pages, bytes, host_nodes) {
+        tracing::warn!(%error, "cannot prefault the huge pages; allocating them on one thread, from any NUMA node");
+    }
+    // This call skips the pages that exist, and fails if the others cannot be allocated.
+    rustix::io::retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, bytes)).map_err(too_few)?;
+    Ok(file)
 }
 
 #[cfg(test)]

@@ -41,6 +41,8 @@ pub enum Role {
     Plug,
     PlugOpen,
     Unplug,
+    /// Allocates or zeroes a part of the guest's huge pages.
+    Prefault,
 }
 
 /// Stack sizes for shallow call chains, deep ones, and library code. The default 2 MiB stack can become a transparent
@@ -57,7 +59,7 @@ thread_local! {
 }
 
 impl Role {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Main,
         Self::Log,
         Self::ConsoleLog,
@@ -79,6 +81,7 @@ impl Role {
         Self::Plug,
         Self::PlugOpen,
         Self::Unplug,
+        Self::Prefault,
     ];
 
     /// The thread's name, or the name prefix if the role has several threads.
@@ -106,6 +109,7 @@ impl Role {
             Self::Plug => "plug",
             Self::PlugOpen => "plug-open",
             Self::Unplug => "unplug",
+            Self::Prefault => "prefault",
         }
     }
 

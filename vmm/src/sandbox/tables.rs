@@ -153,6 +153,7 @@ const MAIN: &[Rule] = &[
     advice(libc::MADV_DONTDUMP),
     advice(libc::MADV_HUGEPAGE),
     advice(libc::MADV_MERGEABLE).unseen("guests of a cluster that uses KSM"),
+    call!(SYS_mbind).is(2, libc::MPOL_PREFERRED as u32).unseen("guests with NUMA nodes"),
     ioctl!(KVM_CREATE_VM),
     ioctl!(KVM_CHECK_EXTENSION),
     ioctl!(KVM_GET_VCPU_MMAP_SIZE),
@@ -316,6 +317,7 @@ impl Table {
             Self::Own(Role::Virtio) => VIRTIO,
             Self::Own(Role::ConsoleLog) => CONSOLE_LOG,
             Self::Own(Role::PlugOpen) => PLUG_OPEN,
+            Self::Own(Role::Prefault) => &[],
             Self::Own(
                 Role::Log | Role::Throttle | Role::Tpm | Role::Clock | Role::Watchdog | Role::Plug | Role::Unplug,
             ) => &[],

@@ -40,8 +40,15 @@ pub struct Shape {
     /// Omitted if false, so that older VMMs can read the header.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub virtio_transitional: bool,
+    /// Omitted if 0, so that older VMMs can read the header. The host nodes may differ between hosts.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub numa_nodes: u16,
     /// Devices by slot. Each guest-visible address must have the same device on every host.
     pub slots: BTreeMap<u8, DeviceShape>,
+}
+
+fn is_zero(count: &u16) -> bool {
+    *count == 0
 }
 
 /// The device in a slot. The console, which is always in slot 0, is not listed.
@@ -210,6 +217,7 @@ impl Shape {
         same("tablet", &self.tablet, &(self.tablet && here.tablet))?;
         same("Secure Boot", &self.secure_boot, &here.secure_boot)?;
         same("transitional virtio", &self.virtio_transitional, &here.virtio_transitional)?;
+        same("number of NUMA nodes", &self.numa_nodes, &here.numa_nodes)?;
         let slots: BTreeSet<u8> = self.slots.keys().chain(here.slots.keys()).copied().collect();
         for slot in slots {
             let (saved, here) = (self.slots.get(&slot), here.slots.get(&slot));
@@ -259,6 +267,7 @@ pub(super) mod tests {
                 tablet: false,
                 secure_boot: false,
                 virtio_transitional: false,
+                numa_nodes: 0,
                 slots: BTreeMap::from([(1, disk(1 << 20, "d1", false)), (23, nic(1, 1500))]),
             },
             host: HostFacts { kernel: "6.18.0".into(), processor: Model::of(&cpuid) },
@@ -292,6 +301,7 @@ pub(super) mod tests {
         let mut header = header();
         assert_eq!((header.shape.cpu(), chosen_cpu(cpu(1, 2, 1), 2)), (cpu(1, 2, 1), None));
         assert!(!String::from_utf8(header.encode()).unwrap().contains("\"cpu\""));
+        assert!(!String::from_utf8(header.encode()).unwrap().contains("numa"), "older VMMs reject unknown fields");
         header.shape.cpu = chosen_cpu(cpu(2, 1, 1), 2);
         assert_eq!(Header::decode(&header.encode()).unwrap(), header);
         // An explicit default equals an omitted one.
@@ -322,7 +332,7 @@ pub(super) mod tests {
     #[test]
     fn each_guest_visible_difference_is_rejected_by_name() {
         type Change = fn(&mut Header);
-        let changes: [(Change, &str); 23] = [
+        let changes: [(Change, &str); 24] = [
             (|h| h.shape.vcpus = 3, "number of vCPUs is 3, here it is 2"),
             (|h| h.shape.cpu = Some(CpuConfig::of(CpuModel::X86_64V3, 2)), "\"x86-64-v3\", here it is \"host\""),
             (|h| h.shape.cpu = Some(cpu(2, 1, 1)), "number of sockets is 2, here it is 1"),
@@ -333,6 +343,7 @@ pub(super) mod tests {
             (|h| h.shape.virtio_keyboard = true, "keyboard"),
             (|h| h.shape.watchdog = true, "watchdog is true, here it is false"),
             (|h| h.shape.virtio_transitional = true, "transitional virtio is true, here it is false"),
+            (|h| h.shape.numa_nodes = 2, "number of NUMA nodes is 2, here it is 0"),
             (|h| h.shape.tablet = true, "tablet is true, here it is false"),
             (|h| drop(h.shape.slots.remove(&1)), "slot 1 is none, here it is a disk of 1048576 bytes"),
             (|h| drop(h.shape.slots.insert(1, disk((1 << 20) + 512, "d1", false))), "a disk of 1049088 bytes"),

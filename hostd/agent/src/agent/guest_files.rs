@@ -160,6 +160,8 @@ pub fn vmm_config(
         generation: None,
         cpu: Some(cpu_config(spec)),
         mergeable_memory: false,
+        numa_nodes: u16::try_from(spec.numa_nodes).unwrap_or(u16::MAX),
+        host_nodes: Vec::new(),
         huge_pages: match spec.pages {
             MemoryPages::Any => None,
             MemoryPages::Mib2 => Some(HugePages::Mib2),
@@ -271,12 +273,8 @@ pub fn check(config: &VmmConfig, incoming: Option<MigrationId>) -> Result<(), Gu
 fn cpu_config(spec: &VmSpec) -> CpuConfig {
     let model = for_vmm(spec.cpu.model);
     let number = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
-    match spec.cpu.topology {
-        Some(Topology { sockets, cores, threads }) => {
-            CpuConfig { model, sockets: number(sockets), cores: number(cores), threads: number(threads) }
-        }
-        None => CpuConfig::of(model, number(spec.vcpus)),
-    }
+    let Topology { sockets, cores, threads } = spec.topology();
+    CpuConfig { model, sockets: number(sockets), cores: number(cores), threads: number(threads) }
 }
 
 /// The MTU is a default until the tap is created, which reads the bridge's MTU.

@@ -24,10 +24,12 @@ use super::resolve::Resolver;
 use super::run_dir::{Lock, RunDir, RunDirError};
 use super::suspended::SuspendedGuests;
 use super::user::GuestUser;
+use crate::cluster::Cluster;
 use crate::guest_agent::agents::Agents;
 use crate::lease::clock::Boottime;
 use crate::migration::Dialer;
 use crate::network::{NetworkError, Networks};
+use crate::pinning;
 
 #[derive(Debug, Error)]
 pub enum LaunchError {
@@ -125,6 +127,8 @@ pub struct Launcher {
     pub agents: Agents,
     /// Connects to other hosts for outgoing migrations.
     pub dialer: Arc<dyn Dialer>,
+    /// For the CPUs and NUMA nodes that are booked on this host.
+    pub(super) cluster: Arc<dyn Cluster>,
 }
 
 impl Launcher {
@@ -149,7 +153,11 @@ impl Launcher {
         let mut config = guest_files::vmm_config(identity, &here.spec, &here.allowed, places)
             .map_err(|error| error.with_configured_paths(&self.allowed_paths))?;
         config.generation = self.stored.generation(identity.vm);
-        config.mergeable_memory = self.stored.allows_ksm(identity.vm);
+        // KSM would merge pages across host nodes.
+        config.mergeable_memory = self.stored.allows_ksm(identity.vm) && spec.numa_nodes == 0;
+        if let Some(pinning) = self.cluster.fold().state.pinnings.get(&(self.cluster.host(), identity.vm)) {
+            config.host_nodes.clone_from(&pinning.host_nodes);
+        }
         // A medium is identified by its name in the definition, not by the resolved path.
         for (drive, image) in config.cdroms.iter_mut().zip(&spec.cdroms) {
             drive.medium.iter_mut().for_each(|medium| medium.name.clone_from(image));
@@ -238,8 +246,15 @@ impl Launcher {
         let group_file = group_file.map_err(LaunchError::Group)?;
         let taps = taps.iter().map(|nic_tap| nic_tap.descriptor.as_raw_fd());
         let inherited: Vec<i32> = std::iter::once(lock.file.as_raw_fd()).chain(taps).collect();
-        let detach = move || detach(&inherited, group_file.as_ref());
-        // SAFETY: between fork and exec only system calls run: setsid, fork, _exit, fcntl, open, close, and writes of constants.
+        let cpus = pinning::launch_cpus(&self.cluster.fold().state, self.cluster.host());
+        let detach = move || {
+            detach(&inherited, group_file.as_ref())?;
+            // A failure must not prevent the start: the pinning task repeats the call, and reports its errors.
+            let _ = cpus.map(|cpus| rustix::thread::sched_setaffinity(None, &cpus));
+            Ok(())
+        };
+        // SAFETY: between fork and exec only system calls run: setsid, fork, _exit, fcntl, open, close,
+        // sched_setaffinity, and writes of constants.
         unsafe { command.pre_exec(detach) };
         let mut intermediate = command.spawn().map_err(failed)?;
         // The intermediate process exits immediately, so the VMM becomes a child of init and never a zombie of hostd.

@@ -136,6 +136,7 @@ pub async fn spawn(
         groups: Groups::detect(),
         agents: Agents::default(),
         dialer,
+        cluster: cluster.clone(),
     };
     let (agents, stored) = (launcher.agents.clone(), launcher.stored.clone());
     let probes = probes::run(cluster.clone(), agents.clone(), config.networks);

@@ -115,6 +115,9 @@ metrics! {
     host_memory_short: IntGauge = "quorate_host_memory_short", "Whether this host is overcommitted and its guests need more memory than it has (1) or not (0).";
     host_balloon_bytes: IntGaugeVec["vm", "name", "kind"] = "quorate_host_balloon_bytes", "Memory that the balloon of a guest on this host should take (target), and has taken (actual).";
     host_ksm_saved_bytes: IntGauge = "quorate_host_ksm_saved_bytes", "Memory that KSM saves on this host.";
+    host_dedicated_cpus: IntGauge = "quorate_host_dedicated_cpus", "CPU threads of this host whose cores are dedicated to VMs.";
+    host_misplaced_vcpus: IntGauge = "quorate_host_misplaced_vcpus", "vCPUs on this host whose CPU affinity could not be set.";
+    host_numa_memory_bytes: IntGaugeVec["node", "pages", "kind"] = "quorate_host_numa_memory_bytes", "Memory of a NUMA node of this host by page size: total, and booked for guest NUMA nodes.";
     host_vcpus: IntGaugeVec["kind"] = "quorate_host_vcpus", "CPU threads of this host, and vCPUs of its permits.";
     host_guests: IntGaugeVec["phase"] = "quorate_host_guests", "VMM processes on this host, by phase.";
     alarms: IntGauge = "quorate_alarms", "Alarms that `quorate status` shows on this host.";

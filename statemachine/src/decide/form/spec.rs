@@ -138,6 +138,7 @@ fn check(spec: &VmSpec) -> Result<(), Rejection> {
     boot_order(spec)?;
     identity::smbios(&spec.smbios)?;
     limits::cpu(spec)?;
+    spec.check_numa().map_err(|why| invalid("NUMA nodes", why))?;
     migration_policy(&spec.migration)?;
     if spec.highly_available && spec.release == Some(ReleaseClass::Operator) {
         return Err(invalid(

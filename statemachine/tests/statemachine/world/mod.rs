@@ -17,9 +17,9 @@ use statemachine::fold::Fold;
 use statemachine::ids::{BootId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId};
 use statemachine::planner;
 use statemachine::state::{
-    BackingImage, Capacity, Disk, DiskFault, DiskFormat, ExitReason, FenceDevice, Fingerprint, GuestFacts,
-    GuestInterface, GuestStatus, Migration, MigrationProgress, Nic, PowerAction, PowerOutcome, RunStrategy, Sealed,
-    State, StopMode, Suspension, SuspensionPhase, TokenPurpose, UpgradeStep, VmSpec, Webhook,
+    BackingImage, Capacity, CpuPolicy, Disk, DiskFault, DiskFormat, ExitReason, FenceDevice, Fingerprint, GuestFacts,
+    GuestInterface, GuestStatus, HostNode, HostTopology, Migration, MigrationProgress, Nic, PowerAction, PowerOutcome,
+    RunStrategy, Sealed, State, StopMode, Suspension, SuspensionPhase, TokenPurpose, UpgradeStep, VmSpec, Webhook,
 };
 use uuid::Uuid;
 
@@ -107,6 +107,8 @@ pub fn spec(a: u16) -> VmSpec {
         vcpus: u32::from(a % 5),
         memory_mib: 64 << (a % 6),
         guaranteed_memory_mib: if a % 6 == 5 { 1024 } else { 0 },
+        cpu_policy: if a % 11 >= 9 { CpuPolicy::Dedicated } else { CpuPolicy::Shared },
+        numa_nodes: u32::from(a % 11 == 10),
         kernel: "/srv/vmlinuz".to_owned(),
         cmdline: "console=ttyS0".to_owned(),
         disks,
@@ -222,6 +224,13 @@ impl World {
                 let failure_domain = domains[usize::from(b) % 4].clone();
                 let change = HostChange { spm_priority: Some((b % 12) as i8 - 1), failure_domain };
                 (root, leader, Command::HostChange { host: any_host, change })
+            }
+            13..=15 if b % 5 < 2 => {
+                // The cores differ between reports, as if CPUs went offline while they are booked.
+                let cores = (b % 2..4).map(|cpu| vec![cpu]).collect();
+                let nodes = vec![HostNode { cores, memory_mib: 1024, ..HostNode::default() }];
+                let topology = HostTopology { nodes };
+                (Actor::Host(any_host), any_host, Command::ReportTopology { host: any_host, boot, topology })
             }
             13..=15 => (Actor::Host(any_host), any_host, {
                 let facts = state.hosts.get(&any_host).map(|host| host.facts.clone());

@@ -18,8 +18,8 @@ pub struct CpuArgs {
     /// x86-64-v3.5 to .7 and x86-64-v4 only on request.
     #[arg(long, value_name = "MODEL", value_parser = parse_model)]
     pub cpu: Option<CpuModel>,
-    /// SOCKETSxCORESxTHREADS, such as 1x2x2; the product is the vCPU count [default: none, one socket with one core per
-    /// vCPU]
+    /// SOCKETSxCORESxTHREADS, such as 1x2x2; the product is the vCPU count [default: none, one core per vCPU in one
+    /// socket per NUMA node]
     #[arg(long, value_name = "SxCxT", value_parser = parse_topology)]
     pub topology: Option<Setting<Topology>>,
     /// CPU share relative to other guests on a busy host, 1 to 10000 [default: 100]

@@ -6,7 +6,9 @@ use clap::ValueEnum;
 use hostd_api::event::StartFrom;
 use hostd_api::read::At;
 use statemachine::Seq;
-use statemachine::state::{MemoryPages, OnPanic, OnWatchdog, OsKind, ReleaseClass, RunStrategy, TokenPurpose};
+use statemachine::state::{
+    CpuPolicy, MemoryPages, OnPanic, OnWatchdog, OsKind, ReleaseClass, RunStrategy, TokenPurpose,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -34,6 +36,26 @@ impl From<Purpose> for TokenPurpose {
             Purpose::Admin => TokenPurpose::Admin,
             Purpose::Operator => TokenPurpose::Operator,
             Purpose::Viewer => TokenPurpose::Viewer,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum PinningPolicy {
+    /// The vCPUs run on any host CPU that is not dedicated to a VM
+    Shared,
+    /// Each vCPU is pinned to a host CPU thread, on cores that no other VM uses
+    Dedicated,
+    /// Like dedicated, with a whole host core for each virtual core
+    IsolateThreads,
+}
+
+impl From<PinningPolicy> for CpuPolicy {
+    fn from(policy: PinningPolicy) -> CpuPolicy {
+        match policy {
+            PinningPolicy::Shared => CpuPolicy::Shared,
+            PinningPolicy::Dedicated => CpuPolicy::Dedicated,
+            PinningPolicy::IsolateThreads => CpuPolicy::IsolateThreads,
         }
     }
 }

@@ -9,7 +9,7 @@ use statemachine::state::{MachineType, Nic};
 use super::smbios::{SmbiosOptions, parse_smbios};
 use super::{
     CpuArgs, DuplicateArgs, FirstBootArgs, FirstBootFiles, MetadataArgs, MigrationArgs, OriginArgs, Os, Pages, Panic,
-    Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
+    PinningPolicy, Release, SchedulingArgs, Strategy, Wait, Watchdog, parse_clock_offset, parse_disk, parse_duration,
     parse_memory_mib, parse_nic,
 };
 
@@ -473,6 +473,13 @@ pub struct MachineArgs {
     /// Page size of guest memory
     #[arg(long, value_enum)]
     pub pages: Option<Pages>,
+    /// CPU pinning policy; the scheduler chooses the host cores [default: shared]
+    #[arg(long, value_enum, value_name = "POLICY")]
+    pub cpu_policy: Option<PinningPolicy>,
+    /// Number of NUMA nodes, among which the vCPUs and the memory divide evenly; each is placed on one host node
+    /// [default: 0, none]
+    #[arg(long, value_name = "N")]
+    pub numa_nodes: Option<u32>,
     /// Action when the guest's watchdog expires [default: reset]
     #[arg(long, value_enum)]
     pub on_watchdog: Option<Watchdog>,
@@ -528,6 +535,8 @@ impl MachineArgs {
         over(&mut spec.highly_available, self.ha);
         over(&mut spec.release, self.release.map(Into::into));
         over(&mut spec.pages, self.pages.map(Into::into));
+        over(&mut spec.cpu_policy, self.cpu_policy.map(Into::into));
+        over(&mut spec.numa_nodes, self.numa_nodes);
         over(&mut spec.on_watchdog, self.on_watchdog.map(Into::into));
         over(&mut spec.on_panic, self.on_panic.map(Into::into));
         self.cpu.apply(&mut spec.cpu);

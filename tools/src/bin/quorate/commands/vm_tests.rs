@@ -42,6 +42,7 @@ fn vm(status: VmStatus, desired: DesiredView) -> VmView {
         created: None,
         started: None,
         rebooting: false,
+        pinning: None,
     }
 }
 
@@ -157,6 +158,8 @@ fn show_has_every_setting_that_is_not_the_default() {
         vcpus: 4,
         memory_mib: 2048,
         guaranteed_memory_mib: 1024,
+        cpu_policy: from_value(json!("isolate_threads")).unwrap(),
+        numa_nodes: 2,
         kernel: "/k".into(),
         initrd: Some("/i".into()),
         cmdline: "quiet".into(),
@@ -215,7 +218,7 @@ fn show_has_every_setting_that_is_not_the_default() {
         | cloud-init dns: 192.0.2.53 | cloud-init nic lan: 192.0.2.2/24, gateway 192.0.2.1 | cloud-init user data: yes
         | on watchdog: pause | on panic: power-off | migrate automatically: no | migrate downtime: 1 ms
         | migrate bandwidth: 2 MiB/s | migrate timeout: 3 s per GiB | smbios serial: S-42 | boot order: CD1, root
-        | guaranteed memory: 1 GiB",
+        | guaranteed memory: 1 GiB | cpu policy: isolate-threads | numa nodes: 2",
     );
 }
 

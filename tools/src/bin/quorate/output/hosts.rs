@@ -1,9 +1,10 @@
 //! Tables of hosts and fence devices.
 
 use hostd_api::host::{DeviceAnswer, HostView};
+use hostd_api::numa::NumaNodeView;
 use hostd_api::read::{Item, List};
 use jiff::Timestamp;
-use statemachine::state::{Capacity, HostMachine, PowerOutcome, UpgradeStep};
+use statemachine::state::{Capacity, HostMachine, MemoryPages, PowerOutcome, UpgradeStep};
 
 use super::fields::relative_time;
 use super::table::{memory, or_dash, yes_no};
@@ -57,6 +58,20 @@ impl Show for Item<HostView> {
     }
 }
 
+fn numa_node_line(node: &NumaNodeView) -> String {
+    let cpus = match (node.cpus.as_str(), node.dedicated_cpus.as_str()) {
+        ("", _) => "no CPUs".to_owned(),
+        (cpus, "") => format!("CPUs {cpus}"),
+        (cpus, dedicated) => format!("CPUs {cpus} (dedicated: {dedicated})"),
+    };
+    let pools = node.memory.iter().map(|pool| {
+        let pages =
+            if pool.pages == MemoryPages::Any { String::new() } else { format!(" in {} pages", name(&pool.pages)) };
+        format!("{} of {}{pages} booked", memory(pool.booked_mib), memory(pool.total_mib))
+    });
+    std::iter::once(cpus).chain(pools).collect::<Vec<_>>().join("; ")
+}
+
 fn host(host: &HostView, now: Timestamp) -> String {
     let mut table = Table::bare();
     table.field("name", &host.name);
@@ -90,6 +105,9 @@ fn host(host: &HostView, now: Timestamp) -> String {
                 format!("{mac}{speed}{part} {}", addresses.join(" ")).trim(),
             );
         }
+    }
+    for node in &host.numa_nodes {
+        table.field(&format!("numa node {}", node.id), numa_node_line(node));
     }
     table.field("boot id", host.boot);
     table.field(

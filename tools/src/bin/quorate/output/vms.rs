@@ -9,7 +9,9 @@ use jiff::Timestamp;
 use statemachine::state::{
     BlockSize, Discard, Disk, DiskBus, Eviction, GuestFacts, MachineType, Nic, NicModel, OsKind, VmFields, VmMetadata,
 };
-use statemachine::state::{Cpu, FirstBoot, MemoryPages, MigrationPolicy, OnPanic, OnWatchdog, Permit, ReleaseClass};
+use statemachine::state::{
+    Cpu, CpuPolicy, FirstBoot, MemoryPages, MigrationPolicy, OnPanic, OnWatchdog, Permit, ReleaseClass,
+};
 use statemachine::storage::DISK_PREFIX;
 
 use super::fields::{clock_offset, moment, relative_time};
@@ -161,6 +163,7 @@ impl Show for VmDetails {
         }
         table.field("vcpus", spec.vcpus);
         show_cpu(&mut table, &spec.cpu);
+        show_pinning(&mut table, vm);
         table.field("memory", memory(spec.memory_mib));
         if spec.guaranteed_memory_mib != 0 {
             table.field("guaranteed memory", memory(spec.guaranteed_memory_mib));
@@ -214,6 +217,7 @@ impl Show for VmDetails {
         // Other tagged fields are listed under their API names when they are set.
         let mut tagged = VmFields::of(spec);
         (tagged.smbios, tagged.boot_order, tagged.guaranteed_memory_mib) = (None, None, None);
+        (tagged.cpu_policy, tagged.numa_nodes) = (None, None);
         // The file usually contains passwords, so only its presence is shown.
         if tagged.unattend.take().is_some() {
             table.field("unattend file", "yes");
@@ -292,6 +296,18 @@ fn show_cpu(table: &mut Table, cpu: &Cpu) {
         ("cpu topology", topology),
         ("cpu weight", weight.map(|weight| weight.to_string())),
         ("cpu cap", cap_percent.map(|percent| format!("{percent} % of one thread"))),
+    ];
+    optional_fields(table, fields);
+}
+
+fn show_pinning(table: &mut Table, vm: &VmView) {
+    let (policy, nodes, pinning) = (vm.spec.cpu_policy, vm.spec.numa_nodes, vm.pinning.clone().unwrap_or_default());
+    let list = |ids: &[u16]| (!ids.is_empty()).then(|| ids.iter().map(u16::to_string).collect::<Vec<_>>().join(", "));
+    let fields = [
+        ("cpu policy", (policy != CpuPolicy::Shared).then(|| name(&policy).replace('_', "-"))),
+        ("host cpus", list(&pinning.cpus)),
+        ("numa nodes", (nodes != 0).then(|| nodes.to_string())),
+        ("host numa nodes", list(&pinning.host_nodes)),
     ];
     optional_fields(table, fields);
 }

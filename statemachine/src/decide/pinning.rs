@@ -1,0 +1,48 @@
+//! The topology reports of hosts, and the booking of host CPUs and NUMA nodes for a placed guest (ADR 46).
+
+use std::collections::BTreeSet;
+
+use super::context::wrong_state;
+use super::{Context, Decided, form};
+use crate::event::{Event, HostTopologyReported, VmPinned};
+use crate::ids::{BootId, HostId, VmId};
+use crate::rejection::Rejection;
+use crate::scheduler::FreeTopology;
+use crate::state::{HostTopology, Vm};
+
+pub(super) fn report_topology(
+    context: &Context<'_>,
+    host: HostId,
+    boot: BootId,
+    topology: &HostTopology,
+) -> Result<Decided, Rejection> {
+    if context.host(host)?.facts.boot != boot {
+        return Err(Rejection::StaleReport);
+    }
+    let cores = || topology.nodes.iter().flat_map(|node| &node.cores);
+    let is_valid = are_distinct_below(topology.nodes.iter().map(|node| node.id), HostTopology::MAX_NODES)
+        && are_distinct_below(cores().flatten().copied(), HostTopology::MAX_CPUS)
+        && !cores().any(Vec::is_empty);
+    if !is_valid {
+        return Err(form::invalid("topology", "a node or CPU is repeated or out of range, or a core has no CPU"));
+    }
+    if context.state.topologies.get(&host) == Some(topology) {
+        return Ok(Decided::nothing());
+    }
+    Ok(Decided::one(HostTopologyReported { host, topology: topology.clone() }))
+}
+
+fn are_distinct_below(mut ids: impl Iterator<Item = u16>, limit: u16) -> bool {
+    let mut seen = BTreeSet::new();
+    ids.all(|id| id < limit && seen.insert(id))
+}
+
+/// The booking on the host that the scheduler has chosen. `None` for a guest that needs none.
+pub(super) fn book(context: &Context<'_>, vm: VmId, known: &Vm, host: HostId) -> Result<Option<Event>, Rejection> {
+    let spec = known.granted_spec.as_ref().unwrap_or(&known.spec);
+    if !spec.needs_pinning() {
+        return Ok(None);
+    }
+    let pinning = FreeTopology::of(context.state, host).fit(spec).map_err(|why| wrong_state(known, why.to_string()))?;
+    Ok(Some(VmPinned { vm, host, pinning }.into()))
+}

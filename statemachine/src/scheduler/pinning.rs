@@ -1,0 +1,165 @@
+//! Chooses the host cores and NUMA nodes of a guest (ADR 46).
+//!
+//! Cores are booked whole, so two guests never share one. One core of each node is never booked, so the host, the VMMs'
+//! other threads and shared guests always have CPUs on every node.
+
+use std::cmp::Reverse;
+
+use thiserror::Error;
+
+use crate::ids::HostId;
+use crate::state::{CpuPolicy, HostNode, MemoryPages, Pinning, SchedulingPolicy, State, VmSpec};
+
+const PAGE_SIZES: [MemoryPages; 3] = [MemoryPages::Any, MemoryPages::Mib2, MemoryPages::Gib1];
+
+/// Why a guest cannot be pinned on a host. The messages are stored in placement explanations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub(crate) enum PinningError {
+    #[error("it has not reported its NUMA topology")]
+    NoTopology,
+    #[error("{wanted} dedicated vCPUs requested, but its free cores hold {free}")]
+    Cores { wanted: usize, free: usize },
+    #[error("no NUMA node has {vcpus} {kind} vCPUs and {mib} MiB of {memory} free for guest node {node}")]
+    Node { node: u32, vcpus: usize, kind: &'static str, mib: u64, memory: &'static str },
+}
+
+/// The cores and the memory of a host that are not booked.
+#[derive(Clone)]
+pub(crate) struct FreeTopology<'a> {
+    nodes: Vec<FreeNode<'a>>,
+}
+
+#[derive(Clone)]
+struct FreeNode<'a> {
+    id: u16,
+    /// The first core stays shared.
+    cores: Vec<&'a [u16]>,
+    /// In the order of [`PAGE_SIZES`].
+    memory_mib: [u64; 3],
+}
+
+impl<'a> FreeTopology<'a> {
+    pub(crate) fn of(state: &'a State, host: HostId) -> FreeTopology<'a> {
+        let dedicated = state.dedicated_cpus_on(host);
+        let free_node = |node: &'a HostNode| FreeNode {
+            id: node.id,
+            cores: node.shared_cores(&dedicated).collect(),
+            memory_mib: PAGE_SIZES.map(|pages| node.memory_mib_of(pages)),
+        };
+        let nodes = state.topologies.get(&host).into_iter().flat_map(|topology| &topology.nodes);
+        let mut free = FreeTopology { nodes: nodes.map(free_node).collect() };
+        state.pinnings_on(host).for_each(|(_, pinning)| free.take_memory(pinning));
+        free
+    }
+
+    /// Removes a further booking from the free resources.
+    pub(super) fn take(&mut self, pinning: &Pinning) {
+        for node in &mut self.nodes {
+            node.cores.retain(|core| !core.iter().any(|cpu| pinning.cpus.contains(cpu)));
+        }
+        self.take_memory(pinning);
+    }
+
+    fn take_memory(&mut self, pinning: &Pinning) {
+        for node in &mut self.nodes {
+            for (free_mib, pages) in node.memory_mib.iter_mut().zip(PAGE_SIZES) {
+                *free_mib = free_mib.saturating_sub(pinning.memory_mib_on(node.id, pages));
+            }
+        }
+    }
+
+    /// The booking that a guest would get.
+    pub(crate) fn fit(&self, spec: &VmSpec) -> Result<Pinning, PinningError> {
+        if self.nodes.is_empty() {
+            return Err(PinningError::NoTopology);
+        }
+        let vcpus_per_core = match spec.cpu_policy {
+            CpuPolicy::IsolateThreads => spec.topology().threads as usize,
+            CpuPolicy::Shared | CpuPolicy::Dedicated => usize::MAX,
+        };
+        match spec.numa_nodes {
+            0 => self.fit_cores(spec, vcpus_per_core),
+            _ => self.clone().fit_nodes(spec, vcpus_per_core),
+        }
+    }
+
+    /// Starts with the node that has the most free cores, so that the vCPUs span as few nodes as possible.
+    fn fit_cores(&self, spec: &VmSpec, vcpus_per_core: usize) -> Result<Pinning, PinningError> {
+        let wanted = spec.vcpus as usize;
+        let free = self.nodes.iter().map(|node| node.dedicated_capacity(vcpus_per_core)).sum();
+        if free < wanted {
+            return Err(PinningError::Cores { wanted, free });
+        }
+        let mut nodes: Vec<&FreeNode<'_>> = self.nodes.iter().collect();
+        nodes.sort_by_key(|node| Reverse(node.dedicated_capacity(vcpus_per_core)));
+        let mut pinning = Pinning { pages: spec.pages, ..Pinning::default() };
+        pin(&mut pinning, nodes.into_iter().flat_map(FreeNode::bookable_cores), wanted, vcpus_per_core);
+        Ok(pinning)
+    }
+
+    /// Spreads the guest's nodes over the host's. Two share a host node only if no other one fits.
+    fn fit_nodes(mut self, spec: &VmSpec, vcpus_per_core: usize) -> Result<Pinning, PinningError> {
+        let (vcpus, mib) = ((spec.vcpus / spec.numa_nodes) as usize, spec.memory_mib / u64::from(spec.numa_nodes));
+        let is_shared = spec.cpu_policy == CpuPolicy::Shared;
+        let size = PAGE_SIZES.iter().position(|pages| *pages == spec.pages).unwrap_or_default();
+        let mut pinning = Pinning { node_memory_mib: mib, pages: spec.pages, ..Pinning::default() };
+        for guest_node in 0..spec.numa_nodes {
+            let uses = |node: &FreeNode<'_>| pinning.host_nodes.iter().filter(|id| **id == node.id).count();
+            let has_cpus = |node: &FreeNode<'_>| match is_shared {
+                // As on a whole host, a guest never has more vCPUs on a node than it has threads for them.
+                true => node.cores.iter().map(|core| core.len()).sum::<usize>() >= vcpus * (uses(node) + 1),
+                false => node.dedicated_capacity(vcpus_per_core) >= vcpus,
+            };
+            let fitting = self.nodes.iter_mut().filter(|node| node.memory_mib[size] >= mib && has_cpus(node));
+            let Some(node) = fitting.min_by_key(|node| (uses(node), Reverse(node.memory_mib[size]))) else {
+                let kind = if is_shared { "shared" } else { "dedicated" };
+                let memory = ["memory", "2 MiB huge pages", "1 GiB huge pages"][size];
+                return Err(PinningError::Node { node: guest_node, vcpus, kind, mib, memory });
+            };
+            node.memory_mib[size] -= mib;
+            pinning.host_nodes.push(node.id);
+            if !is_shared {
+                let taken = pin(&mut pinning, node.bookable_cores(), vcpus, vcpus_per_core);
+                node.cores.drain(1..=taken);
+            }
+        }
+        Ok(pinning)
+    }
+}
+
+impl<'a> FreeNode<'a> {
+    fn bookable_cores(&self) -> impl Iterator<Item = &'a [u16]> {
+        self.cores.iter().skip(1).copied()
+    }
+
+    /// The number of dedicated vCPUs that the node can still hold.
+    fn dedicated_capacity(&self, vcpus_per_core: usize) -> usize {
+        self.bookable_cores().map(|core| core.len().min(vcpus_per_core)).sum()
+    }
+}
+
+/// Pins the next `vcpus` vCPUs to the first of `cores`, which must hold them. Returns the number of cores that it took.
+fn pin<'a>(
+    pinning: &mut Pinning,
+    cores: impl Iterator<Item = &'a [u16]>,
+    mut vcpus: usize,
+    vcpus_per_core: usize,
+) -> usize {
+    let mut taken = 0;
+    for core in cores {
+        if vcpus == 0 {
+            break;
+        }
+        let (used, idle) = core.split_at(core.len().min(vcpus_per_core).min(vcpus));
+        pinning.cpus.extend(used);
+        pinning.idle_cpus.extend(idle);
+        vcpus -= used.len();
+        taken += 1;
+    }
+    taken
+}
+
+/// The total of [`Pinning::extra_vcpus`] on a host.
+pub(super) fn extra_vcpus_on(state: &State, host: HostId, policy: &SchedulingPolicy) -> u64 {
+    state.pinnings_on(host).map(|(_, pinning)| pinning.extra_vcpus(policy)).sum()
+}

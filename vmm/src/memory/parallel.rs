@@ -1,0 +1,60 @@
+//! Divides work on guest RAM among threads. Zeroing it on one thread would delay the start, the reset and the
+//! migration of a large guest.
+
+use std::io;
+use std::ops::Range;
+
+use rustix::thread::{Pid, gettid, sched_getaffinity};
+
+use crate::sandbox::Role;
+
+/// More threads would only compete for memory bandwidth.
+const MAX_THREADS: u32 = 16;
+
+/// Calls `job` on ranges that cover `0..bytes` and are aligned to `granule`, and waits for all calls. Returns the ids
+/// of the threads, and the first error.
+pub(super) fn for_each_range(
+    bytes: u64,
+    granule: u64,
+    job: impl Fn(Range<u64>) -> io::Result<()> + Clone + Send + 'static,
+) -> (Vec<Pid>, io::Result<()>) {
+    let threads = sched_getaffinity(None).map_or(1, |cpus| cpus.count()).clamp(1, MAX_THREADS);
+    let share = bytes.div_ceil(threads.into()).next_multiple_of(granule).max(granule);
+    let spawn = |start: u64| {
+        let job = job.clone();
+        Role::Prefault.spawn("", move || (gettid(), job(start..bytes.min(start + share))))
+    };
+    let spawned: Vec<_> = (0..bytes).step_by(share as usize).map(spawn).collect();
+    let (mut ids, mut result) = (Vec::new(), Ok(()));
+    for thread in spawned {
+        match thread.and_then(|thread| thread.join().map_err(|_| io::Error::other("a thread panicked"))) {
+            Ok((id, outcome)) => {
+                ids.push(id);
+                result = result.and(outcome);
+            }
+            Err(error) => result = result.and(Err(error)),
+        }
+    }
+    (ids, result)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use super::*;
+
+    #[test]
+    fn aligned_ranges_cover_everything_once_despite_an_error() {
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let record = Arc::clone(&seen);
+        let (_, result) = for_each_range(7 * 8, 8, move |range| {
+            assert_eq!((range.start % 8, range.end % 8), (0, 0));
+            record.lock().unwrap().extend(range.clone());
+            if range.start == 0 { Err(io::ErrorKind::OutOfMemory.into()) } else { Ok(()) }
+        });
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::OutOfMemory);
+        seen.lock().unwrap().sort_unstable();
+        assert_eq!(*seen.lock().unwrap(), (0..56).collect::<Vec<u64>>());
+    }
+}
