@@ -1,7 +1,7 @@
 //! Reads a `VirtualMachine` or `VirtualMachineInstance` of KubeVirt and OpenShift Virtualization
 //! (<https://kubevirt.io/api-reference>), as YAML or JSON.
 
-use guest::{BlockSize, CpuModel, MemoryPages, OsKind, Topology};
+use guest::{BlockSize, CpuModel, CpuPolicy, MemoryPages, OsKind, Topology};
 
 use crate::error::{Error, Result};
 use crate::model::{Image, Location, Restriction, SourceBus, SourceCdrom, SourceDisk, SourceNic, SourceVm};
@@ -134,6 +134,9 @@ fn cpu_and_memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
     }
     let topology = Topology { sockets, cores, threads };
     (vm.vcpus, vm.cpu.topology) = (topology.vcpus().unwrap_or(u32::MAX), Some(topology));
+    if domain.take("cpu/dedicatedCpuPlacement", values::boolean) == Some(true) {
+        vm.cpu_policy = CpuPolicy::Dedicated;
+    }
     match domain.text("cpu/model") {
         None | Some("host-model") => {}
         Some("host-passthrough") => vm.cpu.model = CpuModel::Host,

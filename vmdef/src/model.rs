@@ -1,6 +1,6 @@
 //! A VM as another product defines it. Readers record facts here, and `convert` applies Quorate's limits to them.
 
-use guest::{BlockSize, Cpu, Discard, MemoryPages, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, Smbios};
+use guest::{BlockSize, Cpu, CpuPolicy, Discard, MemoryPages, OnError, OnPanic, OnWatchdog, OsKind, RateLimit, Smbios};
 use pnet_base::MacAddr;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -9,6 +9,9 @@ pub struct SourceVm {
     /// The vCPUs that the guest ran with. The topology may have sockets for more.
     pub vcpus: u32,
     pub cpu: Cpu,
+    pub cpu_policy: CpuPolicy,
+    /// 0 if the guest has at most one NUMA node.
+    pub numa_nodes: u32,
     pub memory_mib: u64,
     /// The lowest size to which the source balloons the guest. 0 if it has none.
     pub guaranteed_memory_mib: u64,

@@ -135,6 +135,10 @@ fn cpu_and_memory(config: &Node, vm: &mut SourceVm) -> Result<()> {
         vm.notice(format!("vCPU hot plug up to {maximum}: it gets the {} that it ran with", vm.vcpus));
     }
     vm.cpu.topology = (sockets > 1).then_some(Topology { sockets, cores, threads: 1 });
+    // With NUMA enabled, Proxmox VE makes each socket a node, unless `numa0` and the following keys define the nodes.
+    if config.peek_node("numa0").is_none() && config.take_if("numa", "1") && sockets > 1 {
+        vm.numa_nodes = sockets;
+    }
     match config.text("cpu/cputype") {
         None => {}
         Some("host" | "max") => vm.cpu.model = CpuModel::Host,

@@ -141,6 +141,7 @@ fn remove_identity(spec: &mut VmSpec) -> Option<String> {
         (std::mem::take(&mut spec.smbios) != Smbios::default(), "its SMBIOS settings"),
         (!std::mem::take(&mut spec.boot_order).is_empty(), "its boot order"),
         (std::mem::take(&mut spec.guaranteed_memory_mib) != 0, "its guaranteed memory"),
+        (std::mem::take(&mut spec.cpu_policy) != Default::default(), "its CPU pinning policy"),
         (serials > 0, "the serial numbers of its disks beyond 20 characters"),
     ];
     let removed: Vec<_> = removed.into_iter().filter_map(|(applies, what)| applies.then_some(what)).collect();

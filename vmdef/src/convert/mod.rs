@@ -80,6 +80,8 @@ impl SourceVm {
             name: _,
             vcpus,
             mut cpu,
+            cpu_policy,
+            numa_nodes,
             memory_mib,
             guaranteed_memory_mib,
             ballooning_disabled,
@@ -142,6 +144,8 @@ impl SourceVm {
             machine,
             vcpus,
             cpu,
+            cpu_policy,
+            numa_nodes,
             memory_mib: fit_memory(memory_mib, pages, &mut notices),
             pages,
             tpm: tpm && uefi,
@@ -163,6 +167,9 @@ impl SourceVm {
             true => spec.memory_mib,
             false => fit_guaranteed_memory(guaranteed_memory_mib, spec.memory_mib, &mut notices),
         };
+        if let Err(why) = spec.check_numa() {
+            notices.push(format!("its {} NUMA nodes: {why}", std::mem::take(&mut spec.numa_nodes)));
+        }
         fit_identity(&mut spec, &mut notices);
         report_ovirt_storage(ovirt, &mut notices);
         notices.extend(unread.iter().map(|notice| notice.replace("vm set NAME", &format!("vm set {}", options.name))));

@@ -3,7 +3,7 @@
 mod devices;
 mod irrelevant;
 
-use guest::{CpuModel, MemoryPages, OnPanic, OsKind, Topology};
+use guest::{CpuModel, CpuPolicy, MemoryPages, OnPanic, OsKind, Topology};
 
 use crate::error::{Error, Result};
 use crate::model::{BootClass, Image, Location, SourceVm};
@@ -163,18 +163,7 @@ fn memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         None => Ok(None),
     };
     let (total, current) = (mib("memory")?, mib("currentMemory")?);
-    let mut in_cells = None;
-    let cells = domain.peek_node("cpu/numa").map_or(0, |numa| numa.peek_all("cell").count());
-    // A single NUMA node is what every guest has. oVirt defines one for memory hot plug.
-    for cell in domain.peek_node("cpu/numa").into_iter().flat_map(|numa| numa.peek_all("cell")) {
-        let bytes = size(cell, "@memory")?.unwrap_or(0);
-        in_cells = Some(bytes.div_ceil(1 << 20).saturating_add(in_cells.unwrap_or(0)));
-    }
-    if cells > 1
-        && let Some(numa) = domain.peek_node("cpu/numa")
-    {
-        vm.notice(format!("its {cells} NUMA nodes: {}", numa.report()));
-    }
+    let in_cells = numa(domain, vm)?;
     vm.memory_mib = total.or(in_cells).or(current).ok_or_else(|| Error::missing("its <memory>"))?;
     if let Some(current) = current.filter(|current| *current < vm.memory_mib) {
         vm.notice(format!("its balloon target (currentMemory) of {current} MiB: it gets all {} MiB", vm.memory_mib));
@@ -190,6 +179,36 @@ fn memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Reads the NUMA nodes and the CPU policy. Returns the total memory of the nodes in MiB, if there are any.
+fn numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
+    let mut sizes_mib = Vec::new();
+    for cell in domain.peek_node("cpu/numa").into_iter().flat_map(|numa| numa.peek_all("cell")) {
+        sizes_mib.push(size(cell, "@memory")?.unwrap_or(0).div_ceil(1 << 20));
+    }
+    // A single NUMA node is what every guest has. oVirt defines one for memory hot plug.
+    if sizes_mib.len() > 1 {
+        vm.numa_nodes = sizes_mib.len().try_into().unwrap_or(u32::MAX);
+    }
+    if sizes_mib.windows(2).any(|pair| pair[0] != pair[1]) {
+        vm.notice("the different sizes of its NUMA nodes: vCPUs and memory are divided evenly");
+    }
+    // Only the domains of oVirt have a policy.
+    let policy = |name: &str| match name {
+        "none" => Some(CpuPolicy::Shared),
+        "dedicated" | "siblings" => Some(CpuPolicy::Dedicated),
+        "isolate-threads" => Some(CpuPolicy::IsolateThreads),
+        _ => None,
+    };
+    vm.cpu_policy = domain.take("metadata/vm/cpuPolicy", policy).unwrap_or_default();
+    if vm.cpu_policy == CpuPolicy::Shared && domain.peek_node("cputune/vcpupin").is_some() {
+        vm.notice(
+            "the host CPUs of its vCPUs; for cores that the scheduler chooses, run `quorate vm set NAME --cpu-policy \
+             dedicated`",
+        );
+    }
+    Ok(sizes_mib.into_iter().reduce(u64::saturating_add))
 }
 
 fn identity(domain: &Node, vm: &mut SourceVm) {

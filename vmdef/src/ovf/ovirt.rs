@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use guest::CpuModel;
+use guest::{CpuModel, CpuPolicy};
 
 use super::disks::Catalog;
 use crate::error::Result;
@@ -30,6 +30,13 @@ pub(super) fn read_settings(system: &Node, vm: &mut SourceVm) {
     vm.highly_available = is_set("AutoStartup");
     vm.guaranteed_memory_mib = system.take("MinAllocatedMem", values::number).unwrap_or(0);
     vm.ballooning_disabled = system.take("BalloonEnabled", values::boolean) == Some(false);
+    // The policies 1 and 2 name host CPUs, and are reported.
+    let policy = |number: &str| match number {
+        "3" => Some(CpuPolicy::Dedicated),
+        "4" => Some(CpuPolicy::IsolateThreads),
+        _ => None,
+    };
+    vm.cpu_policy = system.take("CpuPinningPolicy", policy).unwrap_or_default();
     if is_set("UseHostCpu") {
         vm.cpu.model = CpuModel::Host;
     }

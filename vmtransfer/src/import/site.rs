@@ -45,6 +45,8 @@ pub fn remove_identity(imported: &mut Imported) {
     }
     removed.extend(spec.boot_order.take().map(|order| format!("its boot order {}", order.join(","))));
     removed.extend(spec.guaranteed_memory_mib.take().map(|mib| format!("its guaranteed memory of {mib} MiB")));
+    removed.extend(spec.cpu_policy.take().map(|_| "its CPU pinning policy".to_owned()));
+    removed.extend(spec.numa_nodes.take().map(|nodes| format!("its {nodes} NUMA nodes")));
     for disk in spec.disks.iter_mut().flatten() {
         removed.extend(disk.serial.take().map(|serial| format!("the serial number {serial:?} of disk {}", disk.id)));
         if disk.bus == DiskBus::Sata {

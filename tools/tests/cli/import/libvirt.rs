@@ -211,6 +211,25 @@ fn variables_that_may_be_those_of_2_mib_firmware_are_reported() {
 }
 
 #[test]
+fn numa_nodes_and_the_cpu_policy_of_a_vdsm_domain_are_imported() {
+    let cells = |second_mib: u32| {
+        format!(
+            "<vcpu>4</vcpu><cpu><numa><cell id='0' cpus='0-1' memory='256' unit='MiB'/>
+             <cell id='1' cpus='2-3' memory='{second_mib}' unit='MiB'/></numa></cpu>"
+        )
+    };
+    let policy = "<metadata><o:vm xmlns:o='http://ovirt.org/vm/1.0'>
+        <o:cpuPolicy>isolate-threads</o:cpuPolicy></o:vm></metadata>";
+    import(&(cells(256) + policy), DISK, &[])
+        .has(json!({ "numa_nodes": 2, "cpu_policy": "isolate_threads" }))
+        .omits("NUMA");
+    import(&cells(128), DISK, &[]).has(json!({ "numa_nodes": 2 })).reports(&["different sizes of its NUMA nodes"]);
+    import(&cells(256).replace(">4<", ">3<"), DISK, &[])
+        .has(json!({ "numa_nodes": null }))
+        .reports(&["3 vCPUs cannot be divided among 2 nodes"]);
+}
+
+#[test]
 fn the_guaranteed_memory_of_a_vdsm_domain_is_imported() {
     let metadata = "<metadata><o:vm xmlns:o='http://ovirt.org/vm/1.0'>
         <o:minGuaranteedMemoryMb type='int'>1365</o:minGuaranteedMemoryMb></o:vm></metadata>";
