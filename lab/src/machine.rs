@@ -59,7 +59,8 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
     add("machine", "q35".to_owned());
     match config.accelerator {
         Accelerator::Tcg => {
-            add("accel", "tcg,thread=multi".to_owned());
+            // A host with NUMA nodes needs several CPUs, and nested guests hang a host whose CPUs run in parallel.
+            add("accel", format!("tcg,thread={}", if config.numa_nodes == 0 { "multi" } else { "single" }));
             // Five-level paging lengthens every emulated page walk, twice over in a nested guest.
             add("cpu", "max,la57=off".to_owned());
         }
@@ -68,7 +69,15 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
             add("cpu", "host".to_owned());
         }
     }
-    add("smp", config.cpus.to_string());
+    match config.numa_nodes {
+        0 => add("smp", config.cpus.to_string()),
+        nodes => add("smp", format!("{},sockets={nodes}", config.cpus)),
+    }
+    for node in 0..config.numa_nodes {
+        let (cpus, mib) = (config.cpus / config.numa_nodes, config.memory_mib / config.numa_nodes);
+        add("object", format!("memory-backend-ram,id=node{node},size={mib}M"));
+        add("numa", format!("node,nodeid={node},memdev=node{node},cpus={}-{}", node * cpus, (node + 1) * cpus - 1));
+    }
     add("m", config.memory_mib.to_string());
     add("display", "none".to_owned());
     add("vga", "none".to_owned());
@@ -177,6 +186,7 @@ mod tests {
             accelerator: Accelerator::Tcg,
             memory_mib: 2048,
             cpus: 2,
+            numa_nodes: 0,
             ignore_flush: false,
             netns: "ns".to_owned(),
         };

@@ -296,6 +296,7 @@ async fn run_command(dir: LabDir, verb: LabCommand) -> Result<ExitCode> {
                 accelerator: accel.resolve()?,
                 memory_mib: memory,
                 cpus,
+                numa_nodes: 0,
                 ignore_flush,
                 netns: format!("quorate-lab-{}", dir.tag()),
             };

@@ -107,6 +107,9 @@ pub struct LabConfig {
     pub accelerator: Accelerator,
     pub memory_mib: u32,
     pub cpus: u32,
+    /// Divides the CPUs and the memory of each host evenly among NUMA nodes. 0: no NUMA topology.
+    #[serde(default)]
+    pub numa_nodes: u32,
     /// The block server acknowledges FLUSH without effect, to prove that tests detect it.
     pub ignore_flush: bool,
     pub netns: String,

@@ -30,6 +30,7 @@ mod migrate_failures;
 mod minority;
 mod netboot;
 mod network;
+mod numa;
 mod overcommit;
 mod plug;
 mod portal;
@@ -117,6 +118,8 @@ pub enum Scenario {
     Plug,
     /// Guests with 150 % of a host's memory grow: with ballooning, without it, and with KSM.
     Overcommit,
+    /// A guest with dedicated CPUs and two NUMA nodes starts, migrates and resets beside a shared guest.
+    Numa,
     /// HA guests restart elsewhere after a host loss, and no disk has two writers.
     HostLoss,
     /// Three of five hosts become unreachable at once; then fencing is disarmed.
@@ -152,7 +155,7 @@ impl Scenario {
             Scenario::Join => 4,
             Scenario::Storm => 5,
             // A third host would take CPU time from a guest that needs all of it.
-            Scenario::EmulatedDevices | Scenario::Q35 => 2,
+            Scenario::EmulatedDevices | Scenario::Numa | Scenario::Q35 => 2,
             Scenario::Beside
             | Scenario::Firmware
             | Scenario::Import
@@ -208,6 +211,7 @@ impl Scenario {
             | Scenario::Suspend
             | Scenario::HostLoss
             | Scenario::Storm => 1,
+            Scenario::Numa => numa::HOST_CPUS,
             // Keeps the timings comparable with earlier measurements.
             _ => 2,
         }
@@ -293,7 +297,8 @@ pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions
         _ if system.is_debian() => 3072,
         _ => 2048,
     };
-    let mut stage = stage::Stage::start(dir, hosts, cpus, memory_mib, system, options).await?;
+    let numa_nodes = if scenarios.contains(&Scenario::Numa) { numa::NODES } else { 0 };
+    let mut stage = stage::Stage::start(dir, hosts, cpus, memory_mib, numa_nodes, system, options).await?;
     let mut result = Ok(());
     for scenario in scenarios {
         if scenario != first && result.is_ok() {
@@ -336,6 +341,7 @@ async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &Scenari
         Scenario::HostLoss => host_loss::run(stage, runs(20), options.fence_devices, options.blow).await,
         Scenario::Storm => storm::run(stage).await,
         Scenario::Plug => plug::run(stage).await,
+        Scenario::Numa => numa::run(stage).await,
         Scenario::Overcommit => overcommit::run(stage).await,
         Scenario::Suspend => suspend::run(stage).await,
         Scenario::Storage => storage::run(stage).await,

@@ -121,6 +121,7 @@ impl Stage {
         hosts: u8,
         cpus: u32,
         memory_mib: u32,
+        numa_nodes: u32,
         system: System,
         options: &ScenarioOptions,
     ) -> Result<Stage> {
@@ -130,6 +131,7 @@ impl Stage {
             accelerator: options.accel.resolve()?,
             memory_mib,
             cpus,
+            numa_nodes,
             ignore_flush: options.ignore_flush,
             netns: format!("quorate-lab-{}", dir.tag()),
         };
