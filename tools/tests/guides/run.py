@@ -561,6 +561,15 @@ def memory(g: Guide) -> None:
     g.check("quorate cluster list", r"150%\+ballooning\+ksm")
 
 
+def cpu_pinning(g: Guide) -> None:
+    g.site(domain="")
+    g.diskless_vm("db1")
+    until("the host reports its topology", lambda: "numa node" in g.attempt(f"quorate host show {HOST}").stdout)
+    g.run("host show")
+    g.run("vm set")
+    g.check("quorate vm show db1", r"cpu policy: +dedicated\s+numa nodes: +2")
+
+
 def clusters(g: Guide) -> None:
     g.site()
     g.diskless_vm("build1")
@@ -900,6 +909,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
+        cpu_pinning,
     )
 }
 
