@@ -77,6 +77,8 @@ fn receive(stream: &[u8]) -> Option<Received> {
     let (header, mut reader) = GuestReader::start(stream).ok()?;
     header.check(&here()).ok()?;
     reader.accept(&layout(&header));
+    // The `channel` target covers the memory of such a stream.
+    reader.channels().ok()?;
     let memory = GuestMemory::from_ranges(&[(GuestAddress(0), MEMORY_BYTES as usize)]).expect("a small memory");
     let mut expected = vec![0; MEMORY_BYTES as usize];
     let (mut payloads, mut kept) = (Payloads::default(), BTreeMap::new());

@@ -227,6 +227,7 @@ fn open_and_confine(options: &RunOptions, config: &VmmConfig) -> Result<Opened, 
     let mut disks = OpenFiles::new();
     if options.sandbox {
         metrics::open()?;
+        crate::saved::pagemap::open();
         let access = if options.incoming { Access::Look } else { Access::Use };
         for disk in config.storage() {
             let opened = open_files(disk, access);

@@ -10,6 +10,7 @@
 //! I/O. The socket server is in the VMM.
 
 pub mod balloon;
+pub mod channel;
 pub mod config;
 pub mod cpu;
 pub mod descriptor;

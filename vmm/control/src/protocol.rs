@@ -73,6 +73,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::channel::{ChannelKey, Compression, MAX_CHANNELS};
 use crate::config::check_path;
 use crate::{DeviceStatus, DiskConfig, NicConfig};
 
@@ -89,7 +90,8 @@ use crate::{DeviceStatus, DiskConfig, NicConfig};
 /// - 7: `close_disks`, `stage_disk`, `open_disks`, `switch`, `written`.
 /// - 8: `start_dirty_log`, `take_dirty_ranges`, `stop_dirty_log`.
 /// - 9: `arm_lease`.
-pub const PROTOCOL_VERSION: u32 = 9;
+/// - 10: `channel_key`, `add_channel`, `save_over_channels`.
+pub const PROTOCOL_VERSION: u32 = 10;
 /// The first protocol version with [`Call::ArmLease`].
 pub const ARM_LEASE_VERSION: u32 = 9;
 /// The most ranges in a response to [`Call::TakeDirtyRanges`], so that it fits in a line.
@@ -252,13 +254,34 @@ pub enum Call {
         epoch: u64,
         deadline_ns: u64,
     },
+    /// Returns this VMM's [`ChannelKey`] for the direct channels of a migration. Idempotent.
+    ChannelKey {
+        migration: u64,
+    },
+    /// Passes the TCP socket of one direct channel to the destination, before or after `restore_attach`.
+    AddChannel {
+        migration: u64,
+        number: u16,
+        /// The key of the source VMM.
+        peer_key: ChannelKey,
+    },
+    /// Like a live `save_attach`, but the memory is sent over the TCP sockets that are passed with the request, in the
+    /// order of their channel numbers. Closing this connection cancels the transfer on all of them.
+    SaveOverChannels {
+        migration: u64,
+        live: LiveLimits,
+        /// The key of the destination VMM.
+        peer_key: ChannelKey,
+        compression: Compression,
+    },
 }
 
 impl Call {
     /// Validates the parameters, independent of the VMM's state.
     fn check(&self) -> Result<(), String> {
         match self {
-            Self::SaveAttach { live: Some(limits), .. } => limits.check(),
+            Self::SaveAttach { live: Some(limits), .. } | Self::SaveOverChannels { live: limits, .. } => limits.check(),
+            Self::AddChannel { number: MAX_CHANNELS.., .. } => Err(format!("number must be below {MAX_CHANNELS}")),
             Self::Run { epoch: 0, .. } => Err("epoch must not be 0".to_owned()),
             Self::Run { started_marker, .. } => {
                 check_path("started_marker", started_marker).map_err(|error| error.to_string())

@@ -3,6 +3,7 @@
 //! The control thread does no disk I/O and never blocks on other threads, so it responds even while storage hangs.
 //! Safety does not depend on it: leases expire and vCPUs stop without it.
 
+mod channels;
 pub mod client;
 mod devices;
 pub mod server;
@@ -25,6 +26,7 @@ use vmm_control::{
     VmmConfig,
 };
 
+use self::channels::ChannelKeys;
 use crate::agent_channel::AgentChannel;
 use crate::console_hub::ConsoleHub;
 use crate::cpu::gate::{RunGate, Stop};
@@ -39,6 +41,7 @@ use crate::machine::cdroms::Cdroms;
 use crate::machine::device_manager::DeviceManager;
 use crate::machine::{Ending, Endings, FixedHandles, Machine};
 use crate::metrics::{self, ExitCounters};
+use crate::saved::channel::Outgoing;
 use crate::saved::incoming::{Incoming, IncomingRefusal, RunOrder};
 use crate::saved::parts::Parts;
 use crate::saved::session::{Saves, Session};
@@ -79,6 +82,7 @@ pub struct Control {
     /// The requested guest memory size, in bytes.
     balloon_target: Mutex<Option<u64>>,
     overhead: Mutex<Option<(Instant, u64)>>,
+    channel_keys: ChannelKeys,
 }
 
 /// Components that live as long as the process.
@@ -116,14 +120,27 @@ pub(crate) enum Response {
 }
 
 /// The kinds of stream that a connection can be upgraded to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Stream {
     Console,
     Agent,
-    Save { migration: Option<u64>, live: Option<LiveLimits> },
+    Save { migration: Option<u64>, live: Option<LiveLimits>, channels: Option<Outgoing> },
     Restore,
     Screen(Since),
     Picture,
+}
+
+impl Stream {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Console => "console",
+            Self::Agent => "agent",
+            Self::Save { .. } => "save",
+            Self::Restore => "restore",
+            Self::Screen(_) => "screen",
+            Self::Picture => "screenshot",
+        }
+    }
 }
 
 impl Control {
@@ -159,6 +176,7 @@ impl Control {
             huge_pages: config.huge_pages,
             balloon_target: Mutex::new(None),
             overhead: Mutex::new(None),
+            channel_keys: ChannelKeys::default(),
         }))
     }
 
@@ -318,7 +336,28 @@ impl Control {
             Call::ScreenGoesOn => return Response::Stream(Stream::Screen(Since::Before), Reply::ok(id, json!({}))),
             Call::PictureAttach => return Response::Stream(Stream::Picture, Reply::ok(id, json!({}))),
             Call::SaveAttach { migration, live } => {
-                return Response::Stream(Stream::Save { migration, live }, Reply::ok(id, json!({})));
+                return Response::Stream(Stream::Save { migration, live, channels: None }, Reply::ok(id, json!({})));
+            }
+            Call::ChannelKey { migration } => match self.channel_keys.public_key(migration) {
+                Ok(key) => Reply::ok(id, key),
+                Err((code, message)) => Reply::error(id, code, message),
+            },
+            Call::AddChannel { migration, number, peer_key } => {
+                let passed = self.channel_keys.channels(migration, peer_key, descriptors);
+                match passed.and_then(|passed| channels::add(running.incoming.as_deref(), number, passed)) {
+                    Ok(()) => Reply::ok(id, json!({})),
+                    Err((code, message)) => Reply::error(id, code, message),
+                }
+            }
+            Call::SaveOverChannels { migration, live, peer_key, compression } => {
+                match self.channel_keys.channels(migration, peer_key, descriptors) {
+                    Ok(channels) => {
+                        let channels = Some(Outgoing { channels, compression });
+                        let stream = Stream::Save { migration: Some(migration), live: Some(live), channels };
+                        return Response::Stream(stream, Reply::ok(id, json!({})));
+                    }
+                    Err((code, message)) => Reply::error(id, code, message),
+                }
             }
             Call::RestoreAttach => return Response::Stream(Stream::Restore, Reply::ok(id, json!({}))),
             Call::Run { epoch, deadline_ns, started_marker } => {

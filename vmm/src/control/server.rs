@@ -320,6 +320,7 @@ impl Loop {
     }
 
     fn upgrade_to_stream(&mut self, mut client: Client, stream: Stream, reply: Reply) {
+        let name = stream.name();
         let guest_end = match self.attach(stream) {
             Ok(guest_end) => guest_end,
             Err((code, message)) => {
@@ -338,16 +339,16 @@ impl Loop {
             let (socket, received, mut unsent) = client.into_stream();
             unsent.extend(Message::Reply(reply).encode());
             if let Err(error) = finish_line_protocol(&socket, &unsent) {
-                tracing::debug!(?stream, %error, "cannot send the reply to a stream client");
+                tracing::debug!(stream = name, %error, "cannot send the reply to a stream client");
                 return;
             }
             match guest_end.serve(socket, received) {
-                Ok(end) => tracing::debug!(?stream, end, "stream closed"),
-                Err(error) => tracing::debug!(?stream, %error, "stream failed"),
+                Ok(end) => tracing::debug!(stream = name, end, "stream closed"),
+                Err(error) => tracing::debug!(stream = name, %error, "stream failed"),
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(?stream, %error, "cannot start a stream thread");
+            tracing::warn!(stream = name, %error, "cannot start a stream thread");
         }
     }
 
@@ -376,9 +377,10 @@ impl Loop {
                 viewer.map(Box::new).map(GuestEnd::Screen).map_err(|error| (ErrorCode::Taken, error.to_string()))
             }
             Stream::Picture => self.control.screen().map(Arc::clone).map(GuestEnd::Picture),
-            Stream::Save { migration, live } => {
-                let started = self.control.begin_save(migration, live);
-                started.map(|(session, parts)| GuestEnd::Save(session, parts, Arc::clone(&self.control)))
+            Stream::Save { migration, live, channels } => {
+                let (mut session, parts) = self.control.begin_save(migration, live)?;
+                session.set_channels(channels);
+                Ok(GuestEnd::Save(session, parts, Arc::clone(&self.control)))
             }
             Stream::Restore => {
                 self.control.reserve_incoming().map(|incoming| GuestEnd::Restore(IncomingSlot(Some(incoming))))

@@ -1,5 +1,7 @@
 //! Wrapper for one KVM VM: its memory slots, interrupt lines and doorbells (ioeventfds).
 
+mod dirty_log;
+
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::{io, iter};
@@ -88,6 +90,8 @@ pub struct KvmVm {
     holes: Vec<Window>,
     /// KVM address spaces. The second one, if present, is for system management mode (SMM).
     spaces: &'static [u32],
+    /// Whether reading and clearing the [`dirty_log`] are separate steps.
+    has_manual_protection: bool,
     /// Mappings other than RAM: firmware, UEFI variables, framebuffer and SMRAM.
     rom: OnceLock<Arc<MmapRegion>>,
     flash: OnceLock<Arc<MmapRegion>>,
@@ -138,6 +142,7 @@ impl KvmVm {
         };
         fd.create_pit2(pit).map_err(ioctl_failed("create the timer"))?;
         let vm = Self {
+            has_manual_protection: dirty_log::enable_manual_protection(&fd)?,
             fd,
             holes,
             spaces: if has_smm { &[0, SMM_SPACE] } else { &[0] },
@@ -180,11 +185,6 @@ impl KvmVm {
             // Removing a slot that does not exist fails; ignore that.
             None => set(slot(0, 0)).or(Ok(())),
         }
-    }
-
-    /// Returns the bitmap of framebuffer pages written since the last call.
-    pub fn take_screen_writes(&self, bytes: usize) -> Result<Vec<u64>, KvmError> {
-        self.fd.get_dirty_log(FRAMEBUFFER_SLOT, bytes).map_err(ioctl_failed("read the framebuffer's dirty log"))
     }
 
     fn map_read_only(&self, slot: u32, base: u64, region: &MmapRegion, from: usize) -> Result<(), KvmError> {
@@ -241,22 +241,6 @@ impl KvmVm {
             true => self.map(memory, KVM_MEM_LOG_DIRTY_PAGES, "enable dirty page logging"),
             false => self.map(memory, 0, "disable dirty page logging"),
         }
-    }
-
-    /// Returns and clears the bitmap of a region's pages written since the last call. Regions are numbered from 0 in
-    /// address order.
-    pub fn take_dirty_pages(&self, region: usize, bytes: u64) -> Result<Vec<u64>, KvmError> {
-        let mut log = Vec::new();
-        for (slot, part) in self.slots(region, bytes) {
-            let start = (part.start / PAGE_BYTES / PAGES_PER_WORD) as usize;
-            for space in self.spaces {
-                let written = self.fd.get_dirty_log(slot | space, (part.end - part.start) as usize);
-                let written = written.map_err(ioctl_failed("read the dirty page log"))?;
-                log.resize(start + written.len(), 0);
-                log[start..].iter_mut().zip(written).for_each(|(pages, more)| *pages |= more);
-            }
-        }
-        Ok(log)
     }
 
     /// The KVM slots of a RAM region, each with the byte range that it covers.

@@ -48,6 +48,7 @@ pub const KVM_GET_CLOCK: u32 = read::<kvm_clock_data>(0x7c);
 pub const KVM_GET_PIT2: u32 = read::<kvm_pit_state2>(0x9f);
 pub const KVM_SET_PIT2: u32 = write::<kvm_pit_state2>(0xa0);
 pub const KVM_SIGNAL_MSI: u32 = write::<kvm_msi>(0xa5);
+pub(crate) const KVM_CLEAR_DIRTY_LOG: u32 = both::<kvm_clear_dirty_log>(0xc0);
 
 // vCPU ioctls.
 pub const KVM_RUN: u32 = none(0x80);

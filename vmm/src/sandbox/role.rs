@@ -43,6 +43,10 @@ pub enum Role {
     Unplug,
     /// Allocates or zeroes a part of the guest's huge pages.
     Prefault,
+    /// Sends guest memory on one direct migration channel.
+    Sender,
+    /// Receives guest memory on one direct migration channel.
+    Receiver,
 }
 
 /// Stack sizes for shallow call chains, deep ones, and library code. The default 2 MiB stack can become a transparent
@@ -59,7 +63,7 @@ thread_local! {
 }
 
 impl Role {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 24] = [
         Self::Main,
         Self::Log,
         Self::ConsoleLog,
@@ -82,6 +86,8 @@ impl Role {
         Self::PlugOpen,
         Self::Unplug,
         Self::Prefault,
+        Self::Sender,
+        Self::Receiver,
     ];
 
     /// The thread's name, or the name prefix if the role has several threads.
@@ -110,6 +116,8 @@ impl Role {
             Self::PlugOpen => "plug-open",
             Self::Unplug => "unplug",
             Self::Prefault => "prefault",
+            Self::Sender => "sender-",
+            Self::Receiver => "receiver-",
         }
     }
 
@@ -118,7 +126,7 @@ impl Role {
         match self {
             Self::Main => &Self::ALL,
             Self::Control => &[Self::Stream, Self::PlugOpen],
-            Self::Stream => &[Self::Throttle],
+            Self::Stream => &[Self::Throttle, Self::Sender],
             // Workers of reopened disks.
             Self::Lease => &[Self::DiskWorker],
             Self::Plug => &[Self::Unplug],

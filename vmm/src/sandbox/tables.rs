@@ -123,7 +123,8 @@ const HOLDS_DEVICES: &[Rule] = &[
 
 /// Calls for a stream socket to hostd.
 const SOCKET_IO: &[Rule] = &[
-    call!(SYS_sendto),
+    // TCP Fast Open could connect a closed migration channel to another address.
+    call!(SYS_sendto).without(3, libc::MSG_FASTOPEN as u32),
     call!(SYS_recvfrom),
     ioctl!(libc FIONBIO),
     call!(SYS_setsockopt).is(1, libc::SOL_SOCKET as u32),
@@ -167,7 +168,7 @@ const MAIN: &[Rule] = &[
     ioctl!(KVM_SET_USER_MEMORY_REGION),
     ioctl!(KVM_CREATE_VCPU),
     ioctl!(KVM_SET_CPUID2),
-    ioctl!(KVM_ENABLE_CAP).unseen("Windows guests"),
+    ioctl!(KVM_ENABLE_CAP),
     ioctl!(KVM_GET_TSC_KHZ),
     ioctl!(KVM_SET_MSRS),
     ioctl!(KVM_GET_MSRS),
@@ -205,10 +206,18 @@ const STREAM: &[Rule] = &[
     call!(SYS_uname),
     ioctl!(KVM_SET_USER_MEMORY_REGION),
     ioctl!(KVM_GET_DIRTY_LOG),
+    ioctl!(KVM_CLEAR_DIRTY_LOG),
+    // Reading the already open pagemap.
+    call!(SYS_pread64),
     ioctl!(KVM_GET_CLOCK),
     ioctl!(KVM_GET_IRQCHIP),
     ioctl!(KVM_GET_PIT2),
 ];
+
+/// A channel's socket, the dirty log and the pagemap.
+const SENDER: &[Rule] = &[call!(SYS_writev), call!(SYS_recvfrom), ioctl!(KVM_CLEAR_DIRTY_LOG), call!(SYS_pread64)];
+
+const RECEIVER: &[Rule] = &[call!(SYS_recvfrom), call!(SYS_writev)];
 
 const VCPU: &[Rule] = &[
     // Listed first, because the filter checks the rules in this order.
@@ -306,6 +315,8 @@ impl Table {
             Self::Own(Role::Main) => MAIN,
             Self::Own(Role::Control) => CONTROL,
             Self::Own(Role::Stream) => STREAM,
+            Self::Own(Role::Sender) => SENDER,
+            Self::Own(Role::Receiver) => RECEIVER,
             Self::Own(Role::Lease) => LEASE,
             Self::Own(Role::Vcpu) => VCPU,
             Self::Own(Role::Disk) => DISK,

@@ -90,11 +90,15 @@ fn migrate(scenario: Scenario) -> Outcome {
     let page_time = Duration::from_secs_f64(page_bytes as f64 / scenario.link_bytes_per_second as f64);
     let limits = Limits::new(DOWNTIME, Some(Duration::from_secs(86_400)), scenario.memory_bytes);
     let mut precopy = Precopy::new(limits, scenario.memory_bytes);
-    let mut guest = Guest { scenario, dirty: vec![false; PAGES as usize], dirty_pages: 0, due: 0.0, cursor: 0 };
+    let mut guest = Guest { scenario, dirty: vec![true; PAGES as usize], dirty_pages: PAGES, due: 0.0, cursor: 0 };
     let (mut pages, mut elapsed, mut throttle_percent, mut throttled_in_round) = (PAGES, Duration::ZERO, 0, None);
     for round in 1.. {
         let (mut took, mut sampled_at) = (Duration::ZERO, Duration::ZERO);
-        for done in 1..=pages {
+        let to_send: Vec<usize> = (0..PAGES as usize).filter(|page| guest.dirty[*page]).collect();
+        for (page, done) in to_send.into_iter().zip(1..) {
+            // A page is cleared in the dirty log just before it is sent.
+            guest.dirty[page] = false;
+            guest.dirty_pages -= 1;
             guest.run(throttle_percent);
             took += page_time;
             if throttle_percent > 0 {
@@ -102,13 +106,12 @@ fn migrate(scenario: Scenario) -> Outcome {
             }
             if took - sampled_at >= SAMPLE_INTERVAL {
                 sampled_at = took;
-                throttle_percent = precopy.during(done * page_bytes, guest.dirty_pages * page_bytes);
+                throttle_percent = precopy.during(done * page_bytes, (guest.dirty_pages - (pages - done)) * page_bytes);
             }
         }
         elapsed += took;
         let measured = Round { sent_bytes: pages * page_bytes, took, dirty_bytes: guest.dirty_pages * page_bytes };
-        pages = std::mem::take(&mut guest.dirty_pages);
-        guest.dirty.fill(false);
+        pages = guest.dirty_pages;
         let pause = match precopy.after(measured) {
             Next::Round { throttle_percent: next } => {
                 throttle_percent = next;
@@ -133,7 +136,10 @@ fn large_guest_that_sweeps_its_memory_converges() {
     let outcome = assert_converges(LARGE_GUEST);
     // The link carries 58 % of the writes, so no throttle below 42 % can succeed. One pass takes 55 s.
     assert!((42..=80).contains(&outcome.throttle_percent), "{outcome:?}");
-    assert!(outcome.throttled_in_round == Some(1) && outcome.elapsed < Duration::from_secs(4 * 55), "{outcome:?}");
+    // The first round still shrinks, because the guest's first sweep stays ahead of the sender.
+    assert!(outcome.throttled_in_round == Some(2) && outcome.elapsed < Duration::from_secs(4 * 55), "{outcome:?}");
+    let faster = assert_converges(Scenario { cpu_bytes_per_second: 16 * GIB, ..LARGE_GUEST });
+    assert_eq!(faster.throttled_in_round, Some(1), "{faster:?}");
 }
 
 #[test]

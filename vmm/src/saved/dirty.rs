@@ -1,18 +1,20 @@
 //! Dirty page tracking for pre-copy. Combines KVM's log of guest writes with the bitmap of device writes, which KVM
 //! does not see.
 //!
-//! Both are read and cleared atomically before a page is copied, so a later write is recorded for the next round.
-//! Collected pages stay pending until they are sent. A failed copy discards them; the next one starts with all of
-//! memory.
+//! Collecting the log does not clear it. A [`Round`] clears its pages in batches, just before it reads them. If KVM
+//! can only read and clear in one step, its bits are moved to the device bitmap and wait there. A failed copy discards
+//! the log; the next one starts with all of memory.
 
 use vm_memory::bitmap::AtomicBitmap;
 use vm_memory::{Address, GuestMemoryBackend, GuestMemoryRegion, MmapRegion};
 
 use super::frame::PAGE_BYTES;
+use super::memory::ZeroPages;
+use super::round::Round;
 use crate::machine::kvm::{KvmError, KvmVm};
 use crate::memory::{GuestMemory, GuestRegion};
 
-const PAGES_PER_WORD: u64 = u64::BITS as u64;
+pub(super) const PAGES_PER_WORD: u64 = u64::BITS as u64;
 
 /// A run of consecutive pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,16 +25,26 @@ pub struct PageRun {
 
 /// A set of pages in one memory region.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct PageSet {
-    base: u64,
-    pages: u64,
+pub(super) struct PageSet {
+    pub base: u64,
+    pub pages: u64,
     /// One bit per page, least significant first.
-    bits: Vec<u64>,
+    pub bits: Vec<u64>,
 }
 
 impl PageSet {
-    fn new(base: u64, pages: u64) -> Self {
+    pub fn new(base: u64, pages: u64) -> Self {
         Self { base, pages, bits: vec![0; pages.div_ceil(PAGES_PER_WORD) as usize] }
+    }
+
+    fn empty(region: &GuestRegion) -> Self {
+        Self::new(region.start_addr().raw_value(), region.len() / PAGE_BYTES)
+    }
+
+    pub fn full(region: &GuestRegion) -> Self {
+        let mut set = Self::empty(region);
+        set.add(&vec![u64::MAX; set.bits.len()]);
+        set
     }
 
     /// Merges a bitmap into the set, ignoring bits beyond the last page.
@@ -46,8 +58,8 @@ impl PageSet {
         }
     }
 
-    fn count(&self) -> u64 {
-        self.bits.iter().map(|word| u64::from(word.count_ones())).sum()
+    pub fn count(&self) -> u64 {
+        count(&self.bits)
     }
 
     fn has(&self, page: u64) -> bool {
@@ -78,40 +90,68 @@ impl PageSet {
         Some((first, end - first))
     }
 
-    /// Removes the next run at or after the page `cursor`, and advances the cursor past it.
-    fn take_from(&mut self, cursor: &mut u64, most: u64) -> Option<PageRun> {
-        let (first, pages) = self.take_run(*cursor, most)?;
-        *cursor = first + pages;
-        Some(PageRun { address: self.base + first * PAGE_BYTES, pages })
+    /// Returns the pages in ascending runs of at most `most` pages.
+    pub fn into_runs(mut self, most: u64) -> impl Iterator<Item = PageRun> {
+        let mut cursor = 0;
+        std::iter::from_fn(move || {
+            let (first, pages) = self.take_run(cursor, most)?;
+            cursor = first + pages;
+            Some(PageRun { address: self.base + first * PAGE_BYTES, pages })
+        })
     }
+}
+
+pub(super) fn count(bits: &[u64]) -> u64 {
+    bits.iter().map(|word| u64::from(word.count_ones())).sum()
+}
+
+/// The indices of the set bits.
+fn ones(bits: &[u64]) -> impl Iterator<Item = usize> {
+    bits.iter().enumerate().flat_map(|(index, word)| {
+        let remainders = std::iter::successors(Some(*word), |rest| Some(rest & rest.wrapping_sub(1)));
+        let first = index * PAGES_PER_WORD as usize;
+        remainders.take_while(|rest| *rest != 0).map(move |rest| first + rest.trailing_zeros() as usize)
+    })
 }
 
 /// The dirty log of one live save. Dropping it disables KVM's dirty logging.
 pub struct DirtyLog<'a> {
     vm: &'a KvmVm,
     memory: &'a GuestMemory,
-    /// Pages collected but not sent yet.
+    /// The pages that were dirty at the last collection, by region.
     pending: Vec<PageSet>,
 }
 
 impl<'a> DirtyLog<'a> {
-    /// Starts tracking writes. Earlier writes are covered by the first pass over all memory.
+    /// Starts tracking writes, with no page dirty.
     pub fn start(vm: &'a KvmVm, memory: &'a GuestMemory) -> Result<Self, KvmError> {
-        let sets = memory.iter().map(|region| PageSet::new(region.start_addr().raw_value(), region.len() / PAGE_BYTES));
+        let log = Self::start_all_dirty(vm, memory)?;
+        memory.iter().enumerate().try_for_each(|region| clear(vm, region, 0, &PageSet::full(region.1).bits))?;
+        Ok(log)
+    }
+
+    /// Starts with every page dirty. The guest writes to a page at full speed until the first round clears it.
+    pub(super) fn start_all_dirty(vm: &'a KvmVm, memory: &'a GuestMemory) -> Result<Self, KvmError> {
         // Construct first, so that drop also disables logging that was only partly enabled.
-        let log = Self { vm, memory, pending: sets.collect() };
+        let log = Self { vm, memory, pending: memory.iter().map(PageSet::empty).collect() };
         vm.log_dirty_pages(memory, true)?;
-        for region in memory.iter() {
-            drop(device_writes(region));
+        if !vm.has_manual_protection() {
+            memory.iter().for_each(|region| device_bitmap(region).set_addr_range(0, region.len() as usize));
         }
         Ok(log)
     }
 
-    /// Collects the pages written since the last call. An error loses no pages, so the caller may retry or abort.
+    /// Makes the pages that are dirty now the pending ones. After an error, the copy must be aborted.
     pub fn collect(&mut self) -> Result<(), KvmError> {
-        for (nth, (region, set)) in self.memory.iter().zip(&mut self.pending).enumerate() {
-            set.add(&device_writes(region));
-            set.add(&self.vm.take_dirty_pages(nth, region.len())?);
+        for (index, (region, set)) in self.memory.iter().zip(&mut self.pending).enumerate() {
+            let (by_vcpus, by_devices) = (self.vm.read_dirty_pages(index, region.len())?, device_bitmap(region));
+            if !self.vm.has_manual_protection() {
+                ones(&by_vcpus).for_each(|page| by_devices.set_bit(page));
+            }
+            set.bits.fill(0);
+            set.add(&by_vcpus);
+            // The bitmap can only be read as a whole by resetting it, so a copy is read.
+            set.add(&by_devices.clone().get_and_reset());
         }
         Ok(())
     }
@@ -121,29 +161,44 @@ impl<'a> DirtyLog<'a> {
         self.pending.iter().map(PageSet::count).sum()
     }
 
-    /// Removes and yields the pending pages, each once, in runs of at most `most` pages.
+    /// Clears all pending pages at once, and yields them in runs of at most `most` pages.
     pub fn take(&mut self, most: u64) -> impl Iterator<Item = PageRun> {
-        self.pending.iter_mut().flat_map(move |set| {
-            let mut from = 0;
-            std::iter::from_fn(move || set.take_from(&mut from, most))
-        })
+        let sets = self.take_pending();
+        for (region, set) in self.memory.iter().enumerate().zip(&sets) {
+            if let Err(error) = clear(self.vm, region, 0, &set.bits) {
+                tracing::warn!(error = crate::error::chain(&error), "dirty pages stay in the log and are sent twice");
+            }
+        }
+        sets.into_iter().flat_map(move |set| set.into_runs(most))
     }
 
-    /// Removes all pending pages and returns them in runs of at most `most` pages. The log can be collected while they
-    /// are sent; those pages are pending for the next round.
-    pub(super) fn take_round(&mut self, most: u64) -> impl Iterator<Item = PageRun> + use<> {
-        let empty = self.pending.iter().map(|set| PageSet::new(set.base, set.pages)).collect();
-        std::mem::replace(&mut self.pending, empty).into_iter().flat_map(move |mut set| {
-            let mut from = 0;
-            std::iter::from_fn(move || set.take_from(&mut from, most))
-        })
+    /// Turns the pending pages into a round. The log can be collected while that is sent.
+    pub(super) fn take_round(&mut self) -> Round {
+        Round::new(self.memory, self.take_pending(), ZeroPages::Send)
+    }
+
+    fn take_pending(&mut self) -> Vec<PageSet> {
+        std::mem::replace(&mut self.pending, self.memory.iter().map(PageSet::empty).collect())
     }
 }
 
-/// Reads and clears the bitmap of device writes, atomically per word.
-fn device_writes(region: &GuestRegion) -> Vec<u64> {
+/// Marks the pages in `bits` as clean, which must precede reading them. The bitmap starts at the region's `first_page`.
+pub(super) fn clear(
+    vm: &KvmVm,
+    (index, region): (usize, &GuestRegion),
+    first_page: u64,
+    bits: &[u64],
+) -> Result<(), KvmError> {
+    let by_devices = device_bitmap(region);
+    for page in ones(bits).map(|page| first_page as usize + page).filter(|page| by_devices.is_bit_set(*page)) {
+        by_devices.reset_bit(page);
+    }
+    vm.clear_dirty_pages(index, region.len(), first_page, bits)
+}
+
+fn device_bitmap(region: &GuestRegion) -> &AtomicBitmap {
     let mapping: &MmapRegion<AtomicBitmap> = region;
-    mapping.bitmap().get_and_reset()
+    mapping.bitmap()
 }
 
 impl Drop for DirtyLog<'_> {
@@ -192,23 +247,12 @@ mod tests {
         memory.write_slice(&[1; 8192], GuestAddress(0x2800)).unwrap();
         memory.write_slice(b"there", GuestAddress(high + 0x5000)).unwrap();
         log.collect().unwrap();
-        memory.write_slice(b"again", GuestAddress(0x3000)).unwrap();
         assert_eq!(log.pages(), 4);
         assert_eq!(runs(&mut log), [(0x2000, 3), (high + 0x5000, 1)]);
+        memory.write_slice(b"again", GuestAddress(0x3000)).unwrap();
         assert_eq!(log.pages(), 0);
         log.collect().unwrap();
-        assert_eq!(runs(&mut log), [(0x3000, 1)], "a write after a collection appears in the next one");
-        // A collection within a round changes neither that round nor loses a page, behind its cursor or ahead of it.
-        memory.write_slice(&[2; 3 * 4096], GuestAddress(0x2000)).unwrap();
-        log.collect().unwrap();
-        let mut round = log.take_round(1).map(|run| run.address);
-        assert_eq!(round.next(), Some(0x2000));
-        for address in [0x2000, 0x4000, 0x9000] {
-            memory.write_slice(b"during", GuestAddress(address)).unwrap();
-        }
-        log.collect().unwrap();
-        assert_eq!(round.collect::<Vec<_>>(), [0x3000, 0x4000]);
-        assert_eq!(runs(&mut log), [(0x2000, 1), (0x4000, 1), (0x9000, 1)]);
+        assert_eq!(runs(&mut log), [(0x3000, 1)], "a write after a clear appears in the next one");
         // An aborted copy.
         memory.write_slice(b"lost", GuestAddress(0x3000)).unwrap();
         log.collect().unwrap();

@@ -65,10 +65,12 @@ pub enum FrameKind {
     Loaded,
     /// Response: the destination rejects the guest. The body is the error message.
     Refused,
+    /// The number of direct channels that carry the memory, as a u16. Sent only to a VMM that has accepted channels.
+    Channels,
 }
 
 impl FrameKind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Header,
         Self::OldPages,
         Self::Zeros,
@@ -78,6 +80,7 @@ impl FrameKind {
         Self::Accepted,
         Self::Loaded,
         Self::Refused,
+        Self::Channels,
     ];
 
     fn code(self) -> u32 {
@@ -88,6 +91,7 @@ impl FrameKind {
             Self::State => 4,
             Self::End => 5,
             Self::Pages => 6,
+            Self::Channels => 7,
             Self::Accepted => 16,
             Self::Loaded => 17,
             Self::Refused => 18,
@@ -106,6 +110,7 @@ impl FrameKind {
             Self::Pages => PAGES_HEAD_BYTES as u64 + MAX_RUN_PAGES * PAGE_BYTES,
             Self::Zeros | Self::End => RUN_HEAD_BYTES as u64,
             Self::State => MAX_STATE_BYTES,
+            Self::Channels => 2,
             Self::Accepted | Self::Loaded => 0,
             Self::Refused => MAX_WORDS_BYTES,
         }
@@ -233,13 +238,15 @@ pub struct FrameReader<R> {
     sequence: u32,
     /// Buffer holding the last body; may be longer than it.
     body: Vec<u8>,
+    /// The kind and length of a frame in `body` that was only peeked at.
+    peeked: Option<(FrameKind, usize)>,
     bytes: u64,
 }
 
 impl<R: Read> FrameReader<R> {
     /// Creates a reader without a preamble, for the responses from [`FrameWriter::answers`].
     pub fn answers(input: R) -> Self {
-        Self { input, sequence: 0, body: Vec::new(), bytes: 0 }
+        Self { input, sequence: 0, body: Vec::new(), peeked: None, bytes: 0 }
     }
 
     /// Reads the preamble.
@@ -267,8 +274,18 @@ impl<R: Read> FrameReader<R> {
         Ok(())
     }
 
+    /// Returns the kind of the frame that the next `read` returns.
+    pub(super) fn peek(&mut self) -> Result<FrameKind, FrameError> {
+        let (kind, length) = self.read().map(|(kind, body)| (kind, body.len()))?;
+        self.peeked = Some((kind, length));
+        Ok(kind)
+    }
+
     /// Reads the next frame. The body is valid until the next call.
     pub fn read(&mut self) -> Result<(FrameKind, &[u8]), FrameError> {
+        if let Some((kind, length)) = self.peeked.take() {
+            return Ok((kind, &self.body[..length]));
+        }
         let mut head = [0; HEAD_BYTES];
         self.take(&mut head)?;
         let expected = self.sequence;

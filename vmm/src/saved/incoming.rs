@@ -21,14 +21,17 @@ use std::time::Duration;
 use kvm_bindings::CpuId;
 use vmm_control::{IncomingState, IncomingStatus};
 
+use super::channel::{self, Channel, ChannelError, PendingChannels};
 use super::frame::{FrameKind, FrameWriter, MAX_WORDS_BYTES};
 use super::header::HeaderError;
+use super::live::hangs_up_within;
 use super::memory::{self, MemoryCopyError};
 use super::parts::PartsError;
 use super::payload::{PayloadError, Payloads};
 use super::stream::{GuestReader, Item, StreamError};
 use crate::machine::Machine;
 use crate::machine::layout::Layout;
+use crate::memory::GuestMemory;
 use crate::sync::locked;
 
 /// Read timeout, after which the source counts as gone.
@@ -50,6 +53,10 @@ pub enum LoadError {
     Payload(#[from] PayloadError),
     #[error("cannot configure the restore connection")]
     Connection(#[source] io::Error),
+    #[error(transparent)]
+    Channel(#[from] ChannelError),
+    #[error("the migration stream was closed while guest memory was being received")]
+    Disconnected,
 }
 
 /// The parameters of the `run` request.
@@ -93,11 +100,13 @@ pub struct Incoming {
     state: Mutex<State>,
     changed: Condvar,
     bytes: AtomicU64,
+    channels: PendingChannels,
 }
 
 impl Default for Incoming {
     fn default() -> Self {
-        Self { state: Mutex::new(State::Waiting), changed: Condvar::new(), bytes: AtomicU64::new(0) }
+        let (state, changed) = (Mutex::new(State::Waiting), Condvar::new());
+        Self { state, changed, bytes: AtomicU64::new(0), channels: PendingChannels::default() }
     }
 }
 
@@ -133,6 +142,15 @@ impl Incoming {
     /// try.
     pub fn deliver(&self, source: Option<Source>) {
         self.change(source.map_or(State::Waiting, State::Arrived));
+    }
+
+    /// Keeps a direct channel until the stream refers to it.
+    pub(crate) fn add_channel(&self, number: u16, channel: Channel) -> Result<(), IncomingRefusal> {
+        if self.status().is_none_or(|status| status.state == IncomingState::Loaded) {
+            return Err(IncomingRefusal::NotIncoming);
+        }
+        self.channels.add(number, channel);
+        Ok(())
     }
 
     /// Allows the loaded guest to run.
@@ -225,6 +243,7 @@ impl Incoming {
         let mut responses = FrameWriter::answers(&socket);
         let input = Cursor::new(source.received).chain(BufReader::new(source.socket));
         let result = self.read_guest(input, &socket, &mut responses, machine);
+        self.channels.clear();
         let sent = match &result {
             Ok(_) => responses.write(FrameKind::Loaded, &[]),
             Err(error) => {
@@ -255,6 +274,11 @@ impl Incoming {
         if let Err(error) = responses.write(FrameKind::Accepted, &[]) {
             tracing::debug!(%error, "cannot send the header acceptance to the source");
         }
+        // The states and the end are read only after every channel is complete.
+        let channel_bytes = match reader.channels()? {
+            Some(count) => self.receive_channels(count, socket, &parts.memory)?,
+            None => 0,
+        };
         let mut payloads = Payloads::default();
         loop {
             match reader.item()? {
@@ -263,13 +287,27 @@ impl Incoming {
                 Item::State(payload) => payloads.add(payload)?,
                 Item::End => break,
             }
-            self.bytes.store(reader.bytes(), Ordering::Relaxed);
+            self.bytes.store(channel_bytes + reader.bytes(), Ordering::Relaxed);
         }
-        self.bytes.store(reader.bytes(), Ordering::Relaxed);
+        self.bytes.store(channel_bytes + reader.bytes(), Ordering::Relaxed);
         socket.set_nonblocking(true).map_err(LoadError::Connection)?;
         reader.nothing_follows()?;
         socket.set_nonblocking(false).map_err(LoadError::Connection)?;
         Ok(machine.restore(payloads)?)
+    }
+
+    /// Receives the memory, unless the main stream on `socket` closes first. Returns the number of bytes received.
+    fn receive_channels(&self, count: u16, socket: &UnixStream, memory: &GuestMemory) -> Result<u64, LoadError> {
+        let check = || match hangs_up_within(socket, Duration::ZERO).map_err(LoadError::Connection)? {
+            true => Err(LoadError::Disconnected),
+            false => Ok(()),
+        };
+        tracing::info!(channels = count, "receiving guest memory over direct channels");
+        channel::receive(self.channels.take(count, check)?, memory, |bytes| {
+            self.bytes.store(bytes, Ordering::Relaxed);
+            check()
+        })?;
+        Ok(self.bytes.load(Ordering::Relaxed))
     }
 }
 

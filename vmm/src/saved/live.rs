@@ -1,7 +1,7 @@
 //! The pre-copy phase of a live save: send all memory once, then the dirty pages in rounds until few enough remain. Any
 //! failure in this phase leaves the guest running unaffected.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use vmm_control::{LiveLimits, RateLimit};
 
 use super::dirty::DirtyLog;
-use super::frame::{MAX_RUN_PAGES, PAGE_BYTES};
-use super::memory;
+use super::frame::PAGE_BYTES;
+use super::output::Output;
 use super::parts::Parts;
-use super::precopy::{Limits, Next, Precopy, Round, SAMPLE_INTERVAL};
+use super::precopy::{self, Limits, Next, Precopy, SAMPLE_INTERVAL};
+use super::round::Round;
 use super::session::{SaveError, Saves};
-use super::stream::GuestWriter;
 use super::throttle::Throttle;
 use crate::devices::block::limit::Limiter;
 
@@ -32,15 +32,16 @@ pub(super) fn copy<W: Write>(
     parts: &Parts,
     socket: &UnixStream,
     limits: LiveLimits,
-    (log, writer): (&mut DirtyLog<'_>, &mut GuestWriter<W>),
+    (log, output): (&mut DirtyLog<'_>, &mut Output<W>),
 ) -> Result<Throttle, SaveError> {
     let memory_bytes = parts.pages() * PAGE_BYTES;
     let total = limits.timeout_ms.map(Duration::from_millis);
     let mut precopy =
         Precopy::new(Limits::new(Duration::from_millis(limits.downtime_ms), total, memory_bytes), memory_bytes);
     let rate = RateLimit { bytes_per_second: limits.bytes_per_second, ..RateLimit::default() };
-    let (started, limiter) = (Instant::now(), Limiter::new(&rate));
-    let mut pace = Pace { saves, socket, started, limiter, paid_bytes: writer.bytes() };
+    // The threads of direct channels apply the limit themselves.
+    let (started, limiter) = (Instant::now(), Limiter::new(&rate).filter(|_| output.senders.is_none()));
+    let mut pace = Pace { saves, socket, started, limiter, paid_bytes: output.sent().bytes };
     let mut throttle = Throttle::new(Arc::clone(&parts.shared.gate));
     let progress = saves.progress();
     let mut set_throttle = |percent| {
@@ -49,46 +50,36 @@ pub(super) fn copy<W: Write>(
     };
     loop {
         let nth = progress.round.fetch_add(1, Ordering::Relaxed) + 1;
-        let (started, before) = (Instant::now(), writer.bytes());
-        let pages = if nth == 1 { parts.pages() } else { log.pages() };
-        let resend = (nth > 1).then(|| log.take_round(MAX_RUN_PAGES));
+        let started = Instant::now();
+        let round = if nth == 1 { Round::all(&parts.memory) } else { log.take_round() };
+        let round = Arc::new(round.clearing(&parts.vm));
+        let pages = round.pages();
         let mut sampled_at = started;
-        let mut step = |done: u64, writer: &GuestWriter<W>| -> Result<(), SaveError> {
+        output.send(&round, |done, sent| {
             if nth == 1 {
                 progress.pages_done.store(done, Ordering::Relaxed);
             }
             progress.remaining_bytes.store((pages - done) * PAGE_BYTES, Ordering::Relaxed);
-            progress.has_sent(writer);
-            pace.wait_for_budget(&precopy, started, writer.bytes())?;
+            progress.has_sent(sent);
+            pace.wait_for_budget(&precopy, started, sent.bytes)?;
             if sampled_at.elapsed() >= SAMPLE_INTERVAL {
+                let unsent = round.uncleared_pages();
                 log.collect()?;
-                set_throttle(precopy.during(done * PAGE_BYTES, log.pages() * PAGE_BYTES))?;
+                let next_round = log.pages().saturating_sub(unsent);
+                set_throttle(precopy.during(done * PAGE_BYTES, next_round * PAGE_BYTES))?;
                 sampled_at = Instant::now();
             }
             Ok(())
-        };
-        let mut ended = Ok(());
-        let should_continue = |done: u64, writer: &GuestWriter<W>| {
-            ended = step(done, writer);
-            ended.is_ok()
-        };
-        let copied = match resend {
-            None => memory::send_all(&parts.memory, writer, should_continue),
-            Some(runs) => memory::send_again(&parts.memory, writer, runs, should_continue),
-        };
-        // Report the cause of an abort before the generic abort error.
-        ended?;
-        copied?;
-        writer.flush()?;
+        })?;
         let took = started.elapsed();
         log.collect()?;
         // In the first round, untouched memory is not sent and must not count towards the bandwidth. Later, a zeroed
         // page counts like any other, because it may be non-zero in the final pass.
-        let sent_bytes = if nth == 1 { writer.bytes() - before } else { pages * PAGE_BYTES };
+        let sent_bytes = PAGE_BYTES * if nth == 1 { output.sent().pages } else { pages };
         let dirty_bytes = log.pages() * PAGE_BYTES;
         progress.remaining_bytes.store(dirty_bytes, Ordering::Relaxed);
         progress.dirty_bytes_per_second.store(per_second(dirty_bytes, took), Ordering::Relaxed);
-        let next = precopy.after(Round { sent_bytes, took, dirty_bytes });
+        let next = precopy.after(precopy::Round { sent_bytes, took, dirty_bytes });
         tracing::debug!(round = nth, sent_bytes, ?took, dirty_bytes, ?next, "pre-copy round finished");
         match next {
             Next::Round { throttle_percent } => set_throttle(throttle_percent)?,
@@ -129,10 +120,7 @@ impl Pace<'_> {
                 None => Ok(()),
             };
             let wait = paid.err().map_or(Duration::ZERO, |wait| wait.min(CANCEL_POLL_INTERVAL));
-            if hangs_up_within(self.socket, wait)? {
-                // Aborting a save also shuts its connection down.
-                return Err(if self.saves.is_aborted() { SaveError::GivenUp } else { SaveError::ClientGone });
-            }
+            check_cancellation(self.saves, self.socket, wait)?;
             if paid.is_ok() {
                 return Ok(());
             }
@@ -140,14 +128,24 @@ impl Pace<'_> {
     }
 }
 
+/// Fails if the save is aborted, or if its client disconnects within `wait`.
+pub(super) fn check_cancellation(saves: &Saves, socket: &UnixStream, wait: Duration) -> Result<(), SaveError> {
+    let hung_up = hangs_up_within(socket, wait).map_err(SaveError::Connection)?;
+    // Aborting a save also shuts its connection down.
+    if saves.is_aborted() {
+        return Err(SaveError::GivenUp);
+    }
+    if hung_up { Err(SaveError::ClientGone) } else { Ok(()) }
+}
+
 /// Waits up to `wait` and returns whether the connection was closed, by the peer or locally by an abort.
-fn hangs_up_within(socket: &UnixStream, wait: Duration) -> Result<bool, SaveError> {
+pub(super) fn hangs_up_within(socket: &UnixStream, wait: Duration) -> io::Result<bool> {
     let millis = if wait.is_zero() { 0 } else { u16::try_from(wait.as_millis() + 1).unwrap_or(u16::MAX) };
     let mut fds = [PollFd::new(socket.as_fd(), PollFlags::empty())];
     match poll(&mut fds, PollTimeout::from(millis)) {
         Ok(_) => Ok(fds[0].revents().is_none_or(|found| !found.is_empty())),
         Err(Errno::EINTR) => Ok(false),
-        Err(error) => Err(SaveError::Connection(error.into())),
+        Err(error) => Err(error.into()),
     }
 }
 

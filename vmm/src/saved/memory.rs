@@ -7,13 +7,14 @@ use std::io::Write;
 
 use vm_memory::bitmap::{AtomicBitmap, BS};
 use vm_memory::{
-    Address, GuestAddress, GuestMemoryBackend, GuestMemoryError, GuestMemoryRegion, VolatileMemory,
-    VolatileMemoryError, VolatileSlice,
+    GuestAddress, GuestMemoryBackend, GuestMemoryError, VolatileMemory, VolatileMemoryError, VolatileSlice,
 };
 
 use super::dirty::PageRun;
 use super::frame::{MAX_RUN_PAGES, PAGE_BYTES};
+use super::round::{Round, Share};
 use super::stream::{GuestWriter, StreamError};
+use crate::machine::kvm::KvmError;
 use crate::memory::GuestMemory;
 
 const PAGE: usize = PAGE_BYTES as usize;
@@ -34,6 +35,38 @@ pub enum MemoryCopyError {
     Stream(#[from] StreamError),
     #[error("the save was aborted")]
     GivenUp,
+    #[error(transparent)]
+    DirtyLog(#[from] KvmError),
+}
+
+/// The destination of pages: the main stream or a direct channel.
+pub(super) trait PageSink {
+    type Error: From<MemoryCopyError>;
+    const MAX_RUN_PAGES: u64;
+
+    fn write_pages(&mut self, address: u64, data: &[u8]) -> Result<(), Self::Error>;
+    fn write_zeros(&mut self, address: u64, pages: u64) -> Result<(), Self::Error>;
+}
+
+impl<W: Write> PageSink for GuestWriter<W> {
+    type Error = MemoryCopyError;
+    const MAX_RUN_PAGES: u64 = MAX_RUN_PAGES;
+
+    fn write_pages(&mut self, address: u64, data: &[u8]) -> Result<(), MemoryCopyError> {
+        Ok(self.pages(address, data)?)
+    }
+
+    fn write_zeros(&mut self, address: u64, pages: u64) -> Result<(), MemoryCopyError> {
+        Ok(self.zeros(address, pages)?)
+    }
+}
+
+/// What to do with a page that is zero.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ZeroPages {
+    /// The page was never sent, so it is zero on the destination.
+    Skip,
+    Send,
 }
 
 /// Consecutive pages of guest memory, accessed in place.
@@ -102,36 +135,34 @@ impl<'a> Pages<'a> {
     }
 }
 
-fn buffer() -> Vec<u8> {
-    vec![0; (MAX_RUN_PAGES * PAGE_BYTES) as usize]
+/// Sends one run of at most `S::MAX_RUN_PAGES` pages, for which `buffer` must be large enough.
+pub(super) fn send_run<S: PageSink>(
+    memory: &GuestMemory,
+    PageRun { address, pages }: PageRun,
+    zero_pages: ZeroPages,
+    sink: &mut S,
+    buffer: &mut [u8],
+) -> Result<(), S::Error> {
+    let found = Pages::at(memory, address, pages as usize * PAGE)?;
+    for run in found.runs()? {
+        let at = address + (run.first * PAGE) as u64;
+        match (run.is_zero, zero_pages) {
+            (true, ZeroPages::Skip) => {}
+            (true, ZeroPages::Send) => sink.write_zeros(at, run.pages as u64)?,
+            (false, _) => sink.write_pages(at, found.copy(run, buffer)?)?,
+        }
+    }
+    Ok(())
 }
 
-/// Sends all non-zero pages; the destination's memory starts zeroed. The callback receives the number of pages scanned,
-/// and returns false to abort.
+/// Sends all non-zero pages of a paused guest; the destination's memory starts zeroed. The callback receives the number
+/// of pages scanned, and returns false to abort.
 pub fn send_all<W: Write>(
     memory: &GuestMemory,
     writer: &mut GuestWriter<W>,
-    mut should_continue: impl FnMut(u64, &GuestWriter<W>) -> bool,
+    should_continue: impl FnMut(u64, &GuestWriter<W>) -> bool,
 ) -> Result<(), MemoryCopyError> {
-    let mut scanned = 0;
-    let mut buffer = buffer();
-    for region in memory.iter() {
-        let base = region.start_addr().raw_value();
-        let pages = region.len() / PAGE_BYTES;
-        for first in (0..pages).step_by(MAX_RUN_PAGES as usize) {
-            if !should_continue(scanned, writer) {
-                return Err(MemoryCopyError::GivenUp);
-            }
-            let now = (pages - first).min(MAX_RUN_PAGES);
-            let found = Pages::at(memory, base + first * PAGE_BYTES, now as usize * PAGE)?;
-            for run in found.runs()?.into_iter().filter(|run| !run.is_zero) {
-                writer.pages(found.address + (run.first * PAGE) as u64, found.copy(run, &mut buffer)?)?;
-            }
-            scanned += now;
-        }
-    }
-    should_continue(scanned, writer);
-    Ok(())
+    Round::all(memory).send(Share::ALL, writer, should_continue)
 }
 
 /// Resends dirty pages, marking those that are now zero explicitly. Runs must have at most [`MAX_RUN_PAGES`] pages. The
@@ -143,20 +174,13 @@ pub fn send_again<W: Write>(
     mut should_continue: impl FnMut(u64, &GuestWriter<W>) -> bool,
 ) -> Result<(), MemoryCopyError> {
     let mut scanned = 0;
-    let mut buffer = buffer();
-    for PageRun { address, pages } in pages {
+    let mut buffer = vec![0; MAX_RUN_PAGES as usize * PAGE];
+    for run in pages {
         if !should_continue(scanned, writer) {
             return Err(MemoryCopyError::GivenUp);
         }
-        let found = Pages::at(memory, address, pages as usize * PAGE)?;
-        for run in found.runs()? {
-            let at = address + (run.first * PAGE) as u64;
-            match run.is_zero {
-                true => writer.zeros(at, run.pages as u64)?,
-                false => writer.pages(at, found.copy(run, &mut buffer)?)?,
-            }
-        }
-        scanned += pages;
+        send_run(memory, run, ZeroPages::Send, writer, &mut buffer)?;
+        scanned += run.pages;
     }
     should_continue(scanned, writer);
     Ok(())
@@ -181,7 +205,7 @@ pub fn put_zeros(memory: &GuestMemory, address: u64, pages: u64) -> Result<(), M
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use vm_memory::Bytes;
+    use vm_memory::{Bytes, GuestMemoryRegion};
 
     use super::super::header::tests::header;
     use super::super::payload::{Payload, PayloadKind};

@@ -5,7 +5,8 @@
 //! 1. hostd calls `save_attach`. [`session`] pauses the guest and sends the state that [`parts`] reads from the
 //!    machine. For a live save, [`live`] first copies memory in rounds while the guest runs: [`precopy`] decides when
 //!    to stop, [`dirty`] tracks the guest's writes, and [`throttle`] slows a guest that writes too fast.
-//! 2. [`stream`] orders the header, memory and states, and [`frame`] splits them into checksummed frames.
+//! 2. [`stream`] orders the header, memory and states, and [`frame`] splits them into checksummed frames. In a migration
+//!    between current VMMs, each [`round`] of memory bypasses that stream and uses direct [`channel`]s.
 //! 3. hostd calls `restore_attach` on a process started with `--incoming`. [`incoming`] checks the [`header`] against
 //!    the host and the configuration before it accepts any [`memory`].
 //! 4. [`parts`] restores the states in order. `run` supplies the permit, and the guest resumes at the instruction where
@@ -21,16 +22,20 @@
 //!
 //! The design is in docs/design/machine.md, *A guest as bytes*.
 
+pub mod channel;
 pub mod dirty;
 pub mod frame;
 pub mod header;
 pub mod incoming;
 pub mod live;
 pub mod memory;
+mod output;
+pub(crate) mod pagemap;
 pub mod parts;
 pub mod payload;
 pub mod precopy;
 pub mod processor;
+pub mod round;
 pub mod session;
 pub mod stream;
 pub mod throttle;
@@ -39,6 +44,8 @@ pub mod vm;
 
 #[cfg(test)]
 mod convergence_tests;
+#[cfg(test)]
+mod dirty_tests;
 
 #[doc(hidden)]
 #[deprecated(note = "use `state::Blob`")]

@@ -22,7 +22,7 @@ const SHRINK_THRESHOLD_EIGHTHS: u64 = 7;
 const MEASUREMENTS_BEFORE_THROTTLE: u32 = 1;
 /// One measurement divides the vCPUs' running time by at most this, so that a burst does not stop the guest.
 const MAX_SLOWDOWN_STEP: u8 = 4;
-/// How often the dirty log is read within a round, as in QEMU. Each reading write-protects the dirty pages again.
+/// How often the dirty log is read within a round, as in QEMU.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Below 100, because a vCPU that never runs could not finish work that others wait for.
 pub const MAX_THROTTLE_PERCENT: u8 = 99;
@@ -50,7 +50,7 @@ impl Limits {
 pub struct Round {
     pub sent_bytes: u64,
     pub took: Duration,
-    /// Memory that the guest dirtied during the round.
+    /// Memory that is due for the next round.
     pub dirty_bytes: u64,
 }
 
@@ -130,7 +130,7 @@ impl Precopy {
     }
 
     /// Returns the throttle for a sample within a round. Since the round started, `done_bytes` of its memory were sent
-    /// or skipped, and `dirty_bytes` became dirty.
+    /// or skipped, and `dirty_bytes` became due for the next round.
     pub(super) fn during(&mut self, done_bytes: u64, dirty_bytes: u64) -> u8 {
         let sent = done_bytes.saturating_sub(self.current.done_bytes);
         let dirtied = dirty_bytes.saturating_sub(self.current.dirty_bytes);

@@ -22,11 +22,13 @@ use std::time::{Duration, Instant};
 
 use vmm_control::{LiveLimits, SaveState, SaveStatus};
 
+use super::channel::{ChannelError, Outgoing, Senders, Sent};
 use super::dirty::DirtyLog;
-use super::frame::{MAX_RUN_PAGES, PAGE_BYTES};
+use super::frame::PAGE_BYTES;
 use super::header::Header;
 use super::live;
 use super::memory::{self, MemoryCopyError};
+use super::output::{Output, sent_by};
 use super::parts::{Parts, PartsError};
 use super::payload::Payload;
 use super::precopy::GiveUp;
@@ -62,6 +64,8 @@ pub enum SaveError {
     Kvm(#[from] KvmError),
     #[error("cannot start the vCPU throttle thread")]
     Throttle(#[source] std::io::Error),
+    #[error(transparent)]
+    Channel(#[from] ChannelError),
 }
 
 /// The reason why a save cannot be started or a guest resumed.
@@ -119,9 +123,9 @@ impl Progress {
         throttle_percent.store(0, Ordering::Relaxed);
     }
 
-    pub fn has_sent<W: Write>(&self, writer: &GuestWriter<W>) {
-        self.pages_sent.store(writer.totals().pages, Ordering::Relaxed);
-        self.bytes_sent.store(writer.bytes(), Ordering::Relaxed);
+    pub fn has_sent(&self, sent: Sent) {
+        self.pages_sent.store(sent.pages, Ordering::Relaxed);
+        self.bytes_sent.store(sent.bytes, Ordering::Relaxed);
     }
 }
 
@@ -138,6 +142,7 @@ pub struct Saves {
 pub struct Session {
     saves: Arc<Saves>,
     live: Option<LiveLimits>,
+    channels: Option<Outgoing>,
 }
 
 impl Saves {
@@ -163,7 +168,7 @@ impl Saves {
         if live.is_none() {
             self.stop_guest(&mut state);
         }
-        Ok(Session { saves: Arc::clone(self), live })
+        Ok(Session { saves: Arc::clone(self), live, channels: None })
     }
 
     fn stop_guest(&self, state: &mut State) {
@@ -262,9 +267,15 @@ impl Saves {
 }
 
 impl Session {
+    /// Makes a live save send its memory over direct channels.
+    pub(crate) fn set_channels(&mut self, channels: Option<Outgoing>) {
+        self.channels = channels;
+    }
+
     /// Sends the guest and records the result. For a live save, `stopped` is called when the guest is paused.
-    pub fn run(self, parts: &Parts, socket: &UnixStream, stopped: impl FnOnce()) -> Result<(), SaveError> {
-        let result = self.send(parts, socket, stopped);
+    pub fn run(mut self, parts: &Parts, socket: &UnixStream, stopped: impl FnOnce()) -> Result<(), SaveError> {
+        let channels = self.channels.take();
+        let result = self.send(parts, socket, channels, stopped);
         match &result {
             Ok(()) => {
                 tracing::info!("guest saved");
@@ -279,7 +290,13 @@ impl Session {
         result
     }
 
-    fn send(&self, parts: &Parts, socket: &UnixStream, stopped: impl FnOnce()) -> Result<(), SaveError> {
+    fn send(
+        &self,
+        parts: &Parts,
+        socket: &UnixStream,
+        channels: Option<Outgoing>,
+        stopped: impl FnOnce(),
+    ) -> Result<(), SaveError> {
         let (saves, progress) = (&self.saves, &self.saves.progress);
         progress.pages_total.store(parts.pages(), Ordering::Relaxed);
         progress.remaining_bytes.store(parts.pages() * PAGE_BYTES, Ordering::Relaxed);
@@ -290,15 +307,22 @@ impl Session {
             let (saved_header, payloads) = settle(parts)?;
             let mut writer = GuestWriter::start(out(), &saved_header)?;
             memory::send_all(&parts.memory, &mut writer, |done, writer| {
-                self.report_progress(done, parts.pages(), writer)
+                self.report_progress(done, parts.pages(), sent_by(writer));
+                !saves.is_aborted()
             })?;
-            return self.end(&payloads, writer, socket);
+            return self.end(&payloads, Output { writer, senders: None }, socket);
         };
         // Dropped last: disabling dirty logging takes a while, and the destination has the guest by then.
-        let mut log = DirtyLog::start(&parts.vm, &parts.memory)?;
+        let mut log = DirtyLog::start_all_dirty(&parts.vm, &parts.memory)?;
         let mut writer = GuestWriter::start(out(), &header(parts))?;
+        if let Some(Outgoing { channels, compression }) = &channels {
+            tracing::info!(channels = channels.len(), ?compression, "sending guest memory over direct channels");
+            writer.channels(channels.len() as u16)?;
+        }
+        let senders = channels.map(|channels| Senders::start(channels, limits.bytes_per_second)).transpose()?;
+        let mut output = Output { writer, senders };
         parts.look_ahead();
-        let throttle = live::copy(saves, parts, socket, limits, (&mut log, &mut writer))?;
+        let throttle = live::copy(saves, parts, socket, limits, (&mut log, &mut output))?;
         parts.look_ahead();
         self.stop()?;
         drop(throttle);
@@ -307,10 +331,17 @@ impl Session {
         progress.settled_us.store(self.paused_us(), Ordering::Relaxed);
         log.collect()?;
         let pages = log.pages();
-        memory::send_again(&parts.memory, &mut writer, log.take(MAX_RUN_PAGES), |done, writer| {
-            self.report_progress(parts.pages() - pages + done, parts.pages(), writer)
+        let check = || live::check_cancellation(saves, socket, Duration::ZERO);
+        output.senders.iter().for_each(Senders::remove_bandwidth_limit);
+        output.send(&Arc::new(log.take_round()), |done, sent| {
+            self.report_progress(parts.pages() - pages + done, parts.pages(), sent);
+            check()
         })?;
-        self.end(&payloads, writer, socket)
+        self.report_progress(parts.pages(), parts.pages(), output.sent());
+        if let Some(senders) = &mut output.senders {
+            senders.end(check)?;
+        }
+        self.end(&payloads, output, socket)
     }
 
     /// Pauses the guest after pre-copy. It stays paused even if the save then fails.
@@ -329,29 +360,23 @@ impl Session {
         since.map_or(0, |since| u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    fn report_progress<W: Write>(&self, done: u64, pages: u64, writer: &GuestWriter<W>) -> bool {
+    fn report_progress(&self, done: u64, pages: u64, sent: Sent) {
         let progress = &self.saves.progress;
         progress.pages_done.store(done, Ordering::Relaxed);
         progress.remaining_bytes.store((pages - done) * PAGE_BYTES, Ordering::Relaxed);
-        progress.has_sent(writer);
-        !self.saves.is_aborted()
+        progress.has_sent(sent);
     }
 
-    fn end<W: Write>(
-        &self,
-        payloads: &[Payload],
-        mut writer: GuestWriter<W>,
-        socket: &UnixStream,
-    ) -> Result<(), SaveError> {
+    fn end<W: Write>(&self, payloads: &[Payload], mut output: Output<W>, socket: &UnixStream) -> Result<(), SaveError> {
         for payload in payloads {
-            writer.state(payload)?;
+            output.writer.state(payload)?;
         }
         if self.saves.is_aborted() {
             return Err(SaveError::GivenUp);
         }
-        writer.end()?;
+        output.writer.end()?;
         let progress = &self.saves.progress;
-        progress.has_sent(&writer);
+        progress.has_sent(output.sent());
         progress.downtime_us.store(self.paused_us(), Ordering::Relaxed);
         socket.shutdown(Shutdown::Write).map_err(SaveError::Connection)
     }

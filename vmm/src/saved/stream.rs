@@ -3,8 +3,12 @@
 //! Files and migration connections use the same stream. A page may be sent repeatedly, and the last copy wins. The
 //! destination starts with zeroed memory, so a zero page is sent only if it may have been non-zero before. States
 //! follow all memory because they point into it; the writer must *capture* them before it sends the last pages.
+//!
+//! If the memory uses direct channels, one frame with their number replaces the memory section.
 
 use std::io::{self, Read, Write};
+
+use vmm_control::channel::MAX_CHANNELS;
 
 use super::frame::{
     FrameError, FrameKind, FrameReader, FrameWriter, MAX_RUN_PAGES, MAX_STATE_BYTES, PAGE_BYTES, PAGES_HEAD_BYTES,
@@ -34,6 +38,8 @@ pub enum StreamError {
     Totals { what: &'static str, said: u64, found: u64 },
     #[error("unexpected data after the end of the saved guest")]
     Trailing,
+    #[error("the stream announces {0} migration channels, but 1 to {MAX_CHANNELS} are allowed")]
+    Channels(u16),
 }
 
 /// Page counts written or read so far.
@@ -70,6 +76,12 @@ impl<W: Write> GuestWriter<W> {
         frames.write(FrameKind::Header, &[&header.encode()])?;
         frames.flush()?;
         Ok(Self { frames, totals: Totals::default(), state_bytes: 0 })
+    }
+
+    /// Announces that the memory follows on direct channels.
+    pub(super) fn channels(&mut self, count: u16) -> Result<(), StreamError> {
+        self.frames.write(FrameKind::Channels, &[&count.to_le_bytes()])?;
+        self.flush()
     }
 
     /// Writes at most [`MAX_RUN_PAGES`] whole pages.
@@ -131,6 +143,7 @@ pub enum Item<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Section {
     Memory,
+    Channels,
     States,
     Ended,
 }
@@ -139,6 +152,7 @@ impl Section {
     fn description(self) -> &'static str {
         match self {
             Self::Memory => "in the memory section",
+            Self::Channels => "in a stream whose memory uses channels",
             Self::States => "after the first state",
             Self::Ended => "after the end frame",
         }
@@ -172,6 +186,18 @@ impl<R: Read> GuestReader<R> {
         self.ram = layout.ram();
     }
 
+    /// Returns the number of direct channels, if the memory uses them. Call it before the first item. A reader that
+    /// does not call it rejects such a stream, and so cannot load a guest without its memory.
+    pub fn channels(&mut self) -> Result<Option<u16>, StreamError> {
+        if self.frames.peek()? != FrameKind::Channels {
+            return Ok(None);
+        }
+        let (kind, body) = self.frames.read()?;
+        let count = u16::from_le_bytes(body.try_into().or(Err(StreamError::Length { kind, length: body.len() }))?);
+        self.place = Section::Channels;
+        if (1..=MAX_CHANNELS).contains(&count) { Ok(Some(count)) } else { Err(StreamError::Channels(count)) }
+    }
+
     pub fn item(&mut self) -> Result<Item<'_>, StreamError> {
         let place = self.place;
         let (kind, body) = self.frames.read()?;
@@ -193,7 +219,7 @@ impl<R: Read> GuestReader<R> {
                 self.totals.zeros = self.totals.zeros.saturating_add(pages);
                 Ok(Item::Zeros { address, pages })
             }
-            (FrameKind::State, Section::Memory | Section::States) => {
+            (FrameKind::State, Section::Memory | Section::Channels | Section::States) => {
                 self.place = Section::States;
                 self.state_bytes += body.len() as u64;
                 if self.state_bytes > MAX_STATE_BYTES {
@@ -323,6 +349,29 @@ mod tests {
         headless.write(FrameKind::End, &[]).unwrap();
         let headless = headless.into_inner();
         assert!(matches!(read(&headless), Err(StreamError::OutOfPlace { kind: FrameKind::End, .. })));
+    }
+
+    #[test]
+    fn channels_replace_the_memory_section() {
+        let start = |bytes: &[u8]| {
+            let (_, mut reader) = GuestReader::start(io::Cursor::new(bytes.to_vec())).unwrap();
+            reader.accept(&layout());
+            (reader.channels(), reader)
+        };
+        let (count, mut reader) = start(&whole());
+        assert_eq!(count.unwrap(), None);
+        assert_eq!(reader.item().unwrap(), Item::Pages { address: 0x1000, data: &[7; 8192] });
+        let mixed = write(|w| {
+            w.channels(3).unwrap();
+            w.pages(0, &[1; 4096]).unwrap();
+        });
+        let (count, mut reader) = start(&mixed);
+        assert_eq!(count.unwrap(), Some(3));
+        assert!(matches!(reader.item(), Err(StreamError::OutOfPlace { kind: FrameKind::Pages, .. })));
+        assert!(matches!(read(&mixed), Err(StreamError::OutOfPlace { kind: FrameKind::Channels, .. })));
+        for count in [0, MAX_CHANNELS + 1] {
+            assert!(matches!(start(&write(|w| w.channels(count).unwrap())).0, Err(StreamError::Channels(_))));
+        }
     }
 
     #[test]

@@ -9,12 +9,13 @@ use std::process::Command;
 use serde_json::json;
 use vmm::sandbox::{self, Role};
 use vmm::sys::boottime_ns;
+use vmm_control::channel::Compression;
 use vmm_control::{Call, DiskConfig, DiskFormat, ErrorCode, LiveLimits, Notice};
 
 use crate::support::migration::{load, run_call, save, source, target};
 use crate::support::recorder::Recorder;
 use crate::support::tap::tap;
-use crate::support::{TestVm, plug_guest, wait_for};
+use crate::support::{TestVm, channels, plug_guest, wait_for};
 
 /// Environment variable that selects the thread role and the forbidden call of a test's child process.
 const VIOLATION_ENV: &str = "QUORATE_TEST_CRIME";
@@ -421,6 +422,19 @@ fn migration_scenario() {
     assert_eq!(second.wait_exit().code(), Some(0));
 }
 
+/// Live-migrates a guest over direct channels.
+fn channel_scenario() {
+    let (mut first, mut second) = (sandboxed(source("m")), sandboxed(target("m")));
+    first.start().wait_console("xyz");
+    second.start();
+    let _link = channels::migrate(&first, &second, 2, Compression::Zstd, LiveLimits::default());
+    channels::wait_loaded(&second);
+    for vm in [&mut first, &mut second] {
+        vm.client().request(Call::PowerOff);
+        assert_eq!(vm.wait_exit().code(), Some(0));
+    }
+}
+
 /// Routine operations of users and hostd on a running guest.
 fn management_scenario() {
     let mut vm = sandboxed(TestVm::new("watchdog"));
@@ -451,7 +465,14 @@ fn triple_fault_scenario() {
 #[test]
 fn guests_use_every_rule_with_tun_with_kvm() {
     let recorder = Recorder::install();
-    let scenarios = [hotplug_scenario, lease_scenario, migration_scenario, management_scenario, triple_fault_scenario];
+    let scenarios = [
+        hotplug_scenario,
+        lease_scenario,
+        migration_scenario,
+        channel_scenario,
+        management_scenario,
+        triple_fault_scenario,
+    ];
     let results = scenarios.map(std::thread::spawn);
     let results = results.map(std::thread::JoinHandle::join);
     let borrowed = recorder.borrowed();

@@ -1,5 +1,6 @@
 //! Fixtures for end-to-end tests: a tiny guest, the VMM process that runs it, and a control client.
 
+pub mod channels;
 pub mod esp;
 pub mod guest;
 pub mod migration;

@@ -1,10 +1,14 @@
 //! End-to-end live migration (pre-copy) tests on any KVM.
 
 use std::io::Read;
+use std::net::Shutdown;
 use std::thread::JoinHandle;
 
-use vmm_control::{Call, LiveLimits, Notice, PauseReason, RunState, SaveState, SaveStatus};
+use serde_json::json;
+use vmm_control::channel::{ChannelKey, Compression};
+use vmm_control::{Call, ErrorCode, ExitReason, LiveLimits, Notice, PauseReason, RunState, SaveState, SaveStatus};
 
+use crate::support::channels::{self, Link, MIGRATION};
 use crate::support::migration::{load, run, source, target};
 use crate::support::{TestVm, wait_for};
 
@@ -50,12 +54,16 @@ fn restore_and_verify(saved: &[u8], first: &TestVm, behavior: &str) -> TestVm {
     let mut second = target(behavior);
     second.start();
     load(&second, saved);
-    run(&second, 42);
-    assert_keeps_running(&second);
-    let all = letters(first) + &letters(&second);
+    run_and_verify(first, &second);
+    second
+}
+
+fn run_and_verify(first: &TestVm, second: &TestVm) {
+    run(second, 42);
+    assert_keeps_running(second);
+    let all = letters(first) + &letters(second);
     let next = |c: u8| if c == b'z' { b'a' } else { c + 1 };
     assert!(all.as_bytes().windows(2).all(|pair| pair[1] == next(pair[0])), "{all}");
-    second
 }
 
 #[test]
@@ -181,4 +189,51 @@ fn a_guest_resets_and_ends_in_the_middle_of_a_copy() {
     vm.client().request(Call::PowerOff);
     assert_eq!(vm.wait_exit().code(), Some(0));
     stream.join().unwrap();
+}
+
+#[test]
+fn busy_guest_migrates_intact_over_direct_channels() {
+    let (mut first, mut second) = (source("q"), target("q"));
+    first.start().wait_console("bcd");
+    second.start();
+    let _link = channels::migrate(&first, &second, 3, Compression::None, limits(4 * MIB));
+    let saving = wait_save_end(&first);
+    assert_eq!((saving.state, saving.migration), (SaveState::Saved, Some(MIGRATION)), "{saving:?}");
+    assert_eq!((saving.pages_done, saving.remaining_bytes), (saving.pages_total, 0));
+    assert_eq!(channels::wait_loaded(&second), saving.bytes_sent);
+    run_and_verify(&first, &second);
+}
+
+#[test]
+fn a_broken_channel_or_stream_ends_both_sides_and_the_guest_runs_on() {
+    type Break = fn(&Link) -> std::io::Result<()>;
+    let breaks: [(Break, &str); 3] = [
+        (|link| link.channels[0].shutdown(Shutdown::Both), "migration channel"),
+        (|link| link.source_stream.shutdown(Shutdown::Both), "the client disconnected"),
+        (|link| link.target_stream.shutdown(Shutdown::Both), "migration channel"),
+    ];
+    let (mut first, memory_bytes) = (source("m"), json!(64 * MIB));
+    // The initrd makes the first round take a minute.
+    let initrd = first.path("initrd");
+    std::fs::write(&initrd, vec![1; 32 << 20]).unwrap();
+    first.set("initrd", json!(initrd)).set("memory_bytes", memory_bytes.clone()).start().wait_console("bcd");
+    let mut client = first.client();
+    for (break_link, expected) in breaks {
+        let mut second = target("m");
+        second.set("memory_bytes", memory_bytes.clone()).start();
+        let link = channels::migrate(&first, &second, 2, Compression::None, limits(MIB / 2));
+        let mut watcher = second.client();
+        wait_for("the first pages", || (watcher.status().incoming?.bytes_received > 0).then_some(()));
+        break_link(&link).unwrap();
+        assert_eq!(second.wait_exit().code(), Some(ExitReason::RestoreFailed.exit_code().into()));
+        assert!(!second.report().unwrap().ran);
+        let saving = wait_save_end(&first);
+        assert!(saving.error.as_ref().is_some_and(|error| error.contains(expected)), "{expected}: {saving:?}");
+        assert_eq!(client.status().run, RunState::Running);
+        assert_eq!(client.request(Call::GoOn { migration: MIGRATION }).error, None);
+    }
+    assert_keeps_running(&first);
+    let (live, peer_key) = (LiveLimits::default(), ChannelKey::default());
+    let no_sockets = Call::SaveOverChannels { migration: MIGRATION, live, peer_key, compression: Compression::None };
+    assert_eq!(client.request(no_sockets).error.unwrap().code, ErrorCode::BadRequest);
 }

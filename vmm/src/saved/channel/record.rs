@@ -1,0 +1,168 @@
+//! The format of a channel: records of guest pages, then an end record. Integers are little-endian.
+//!
+//! ```text
+//! head    kind u32 | pages u32 | guest address u64
+//! pages   head | contents
+//! zeros   head
+//! zstd    head | length u32 | xxh64 u64 of the contents | zstd frame, shorter than the contents
+//! end     head with no pages and address 0
+//! ```
+//!
+//! TLS detects corruption, loss and reordering, so a record has no checksum or sequence number. The checksum of
+//! compressed pages protects the guest from a bug in the codec.
+
+use std::io::{BufRead, Write};
+
+use ruzstd::decoding::FrameDecoder;
+use ruzstd::encoding::{CompressionLevel, compress};
+use vm_memory::{GuestAddress, GuestMemoryBackend};
+use vmm_control::channel::Compression;
+use xxhash_rust::xxh64::xxh64;
+
+use super::Failure;
+use crate::memory::GuestMemory;
+use crate::saved::frame::PAGE_BYTES;
+use crate::saved::memory::{put_pages, put_zeros};
+
+/// Maximum of pages per record: 256 KiB, so that the sender's copy stays in the CPU's cache.
+pub(super) const MAX_RECORD_PAGES: u64 = 64;
+/// Bounds the memory that a zstd frame can make the decoder allocate.
+const MAX_WINDOW_BYTES: u64 = 1 << 20;
+const HEAD_BYTES: usize = 16;
+const ZSTD_HEAD_BYTES: usize = 12;
+
+const PAGES: u32 = 1;
+const ZEROS: u32 = 2;
+const ZSTD: u32 = 3;
+const END: u32 = 4;
+
+/// Writes records. Each method returns the number of bytes that it wrote.
+pub(super) struct RecordWriter<W> {
+    out: W,
+    compression: Compression,
+    compressed: Vec<u8>,
+}
+
+impl<W: Write> RecordWriter<W> {
+    pub fn new(out: W, compression: Compression) -> Self {
+        Self { out, compression, compressed: Vec::new() }
+    }
+
+    /// Writes at most [`MAX_RECORD_PAGES`] whole pages.
+    pub fn pages(&mut self, address: u64, data: &[u8]) -> Result<u64, Failure> {
+        let pages = data.len() as u64 / PAGE_BYTES;
+        if self.compression == Compression::Zstd {
+            self.compressed.clear();
+            compress(data, &mut self.compressed, CompressionLevel::Fastest);
+            if self.compressed.len() + ZSTD_HEAD_BYTES < data.len() {
+                let (length, checksum) = ((self.compressed.len() as u32).to_le_bytes(), xxh64(data, 0).to_le_bytes());
+                return write(&mut self.out, &[&head(ZSTD, pages, address), &length, &checksum, &self.compressed]);
+            }
+        }
+        write(&mut self.out, &[&head(PAGES, pages, address), data])
+    }
+
+    pub fn zeros(&mut self, address: u64, pages: u64) -> Result<u64, Failure> {
+        write(&mut self.out, &[&head(ZEROS, pages, address)])
+    }
+
+    pub fn end(&mut self) -> Result<u64, Failure> {
+        write(&mut self.out, &[&head(END, 0, 0)])
+    }
+
+    pub fn flush(&mut self) -> Result<(), Failure> {
+        Ok(self.out.flush()?)
+    }
+}
+
+fn head(kind: u32, pages: u64, address: u64) -> [u8; HEAD_BYTES] {
+    (u128::from(kind) | u128::from(pages as u32) << 32 | u128::from(address) << 64).to_le_bytes()
+}
+
+fn write(out: &mut impl Write, parts: &[&[u8]]) -> Result<u64, Failure> {
+    parts.iter().try_for_each(|part| out.write_all(part))?;
+    Ok(parts.iter().map(|part| part.len() as u64).sum())
+}
+
+fn read<const N: usize>(input: &mut impl BufRead) -> Result<[u8; N], Failure> {
+    let mut bytes = [0; N];
+    input.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Writes the records of an untrusted peer to guest memory, up to the end record. `count` receives the size of each.
+pub fn read_all(input: &mut impl BufRead, memory: &GuestMemory, mut count: impl FnMut(u64)) -> Result<(), Failure> {
+    let mut decompressor = None;
+    loop {
+        let head = u128::from_le_bytes(read(input)?);
+        let (kind, pages, address) = (head as u32, (head >> 32) as u32, (head >> 64) as u64);
+        let bytes = pages as usize * PAGE_BYTES as usize;
+        let is_ram = (1..=MAX_RECORD_PAGES).contains(&pages.into())
+            && address.is_multiple_of(PAGE_BYTES)
+            && memory.get_slice(GuestAddress(address), bytes).is_ok();
+        let body_bytes = match kind {
+            PAGES if is_ram => read_pages(input, memory, address, bytes).map(|()| bytes)?,
+            ZEROS if is_ram => put_zeros(memory, address, pages.into()).map(|()| 0)?,
+            ZSTD if is_ram => decompressor.get_or_insert_with(Decompressor::new).read(input, memory, address, bytes)?,
+            END if (pages, address) == (0, 0) => 0,
+            _ => return Err(Failure::Record { kind, pages, address }),
+        };
+        count((HEAD_BYTES + body_bytes) as u64);
+        if kind == END {
+            return Ok(());
+        }
+    }
+}
+
+/// Copies from the reader's own buffer, which saves one copy of all memory.
+fn read_pages(input: &mut impl BufRead, memory: &GuestMemory, address: u64, bytes: usize) -> Result<(), Failure> {
+    let mut done = 0;
+    while done < bytes {
+        let available = input.fill_buf()?;
+        let now = available.len().min(bytes - done);
+        if now == 0 {
+            return Err(Failure::Closed);
+        }
+        put_pages(memory, address + done as u64, &available[..now])?;
+        input.consume(now);
+        done += now;
+    }
+    Ok(())
+}
+
+struct Decompressor {
+    decoder: FrameDecoder,
+    frame: Vec<u8>,
+    pages: Vec<u8>,
+}
+
+impl Decompressor {
+    fn new() -> Self {
+        let mut decoder = FrameDecoder::new();
+        decoder.set_max_window_size(MAX_WINDOW_BYTES);
+        Self { decoder, frame: Vec::new(), pages: Vec::new() }
+    }
+
+    /// Reads the body of a zstd record for `bytes` of memory, and returns the size of that body.
+    fn read(
+        &mut self,
+        input: &mut impl BufRead,
+        memory: &GuestMemory,
+        address: u64,
+        bytes: usize,
+    ) -> Result<usize, Failure> {
+        let (length, checksum) = (u32::from_le_bytes(read(input)?) as usize, u64::from_le_bytes(read(input)?));
+        if length >= bytes {
+            return Err(Failure::Compressed { address });
+        }
+        self.frame.resize(length, 0);
+        input.read_exact(&mut self.frame)?;
+        self.pages.resize(bytes, 0);
+        let decoded = self.decoder.decode_all(&self.frame, &mut self.pages);
+        if decoded.ok() != Some(bytes) || xxh64(&self.pages, 0) != checksum {
+            return Err(Failure::Compressed { address });
+        }
+        put_pages(memory, address, &self.pages)?;
+        Ok(ZSTD_HEAD_BYTES + length)
+    }
+}

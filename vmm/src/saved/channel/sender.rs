@@ -1,0 +1,173 @@
+//! The source's end of the channels: one thread each, which sends its share of every round.
+
+use std::ops::Add;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use vmm_control::RateLimit;
+
+use super::record::{MAX_RECORD_PAGES, RecordWriter};
+use super::tls::TlsStream;
+use super::workers::Workers;
+use super::{ChannelError, Failure, Outgoing};
+use crate::devices::block::limit::Limiter;
+use crate::sandbox::Role;
+use crate::saved::frame::PAGE_BYTES;
+use crate::saved::memory::{MemoryCopyError, PageSink};
+use crate::saved::round::{Round, Share};
+use crate::sync::locked;
+
+/// Totals since the start of a save.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sent {
+    /// Pages with their contents.
+    pub pages: u64,
+    /// After compression and before encryption.
+    pub bytes: u64,
+}
+
+impl Add for Sent {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { pages: self.pages + other.pages, bytes: self.bytes + other.bytes }
+    }
+}
+
+enum Job {
+    Send(Arc<Round>),
+    End,
+}
+
+struct Shared {
+    started: Instant,
+    /// The bandwidth limit of all channels together.
+    limiter: Mutex<Option<Limiter>>,
+    /// Pages of the current round that were sent or skipped.
+    done: AtomicU64,
+    pages: AtomicU64,
+    bytes: AtomicU64,
+}
+
+/// The sender threads. Dropping them cancels the transfer. They are unusable after an error.
+pub struct Senders {
+    /// Dropped before the workers, which wakes a thread that waits for a job or for the bandwidth limit.
+    jobs: Vec<Sender<Job>>,
+    workers: Workers,
+    shared: Arc<Shared>,
+}
+
+impl Senders {
+    pub fn start(outgoing: Outgoing, bytes_per_second: Option<u64>) -> Result<Self, ChannelError> {
+        let limiter = Mutex::new(Limiter::new(&RateLimit { bytes_per_second, ..RateLimit::default() }));
+        let [done, pages, bytes] = [0; 3].map(AtomicU64::new);
+        let shared = Arc::new(Shared { started: Instant::now(), limiter, done, pages, bytes });
+        let mut senders = Self { jobs: Vec::new(), workers: Workers::new(), shared };
+        let (channels, compression) = (outgoing.channels.len(), outgoing.compression);
+        for (number, channel) in outgoing.channels.into_iter().enumerate() {
+            let (queue, jobs) = mpsc::channel();
+            senders.jobs.push(queue);
+            let shared = Arc::clone(&senders.shared);
+            senders.workers.spawn(Role::Sender, channel, move |channel, job_done| {
+                let records = RecordWriter::new(TlsStream::accept(channel).map_err(Failure::Handshake)?, compression);
+                ChannelSender { records, jobs, shared }.run(Share { channel: number, channels }, job_done)
+            })?;
+        }
+        Ok(senders)
+    }
+
+    pub fn sent(&self) -> Sent {
+        Sent { pages: self.shared.pages.load(Ordering::Relaxed), bytes: self.shared.bytes.load(Ordering::Relaxed) }
+    }
+
+    pub(in crate::saved) fn remove_bandwidth_limit(&self) {
+        *locked(&self.shared.limiter) = None;
+    }
+
+    /// Returns when every channel has written its share to its socket. `step` is called periodically and at the end,
+    /// with the pages of the round that are done. Its error ends the wait.
+    pub fn send<E: From<ChannelError>>(
+        &mut self,
+        round: &Arc<Round>,
+        step: impl FnMut(u64, Sent) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.shared.done.store(0, Ordering::Relaxed);
+        self.execute(|| Job::Send(Arc::clone(round)), step)
+    }
+
+    /// Writes the end record of every channel. `check` can end the wait.
+    pub fn end<E: From<ChannelError>>(&mut self, mut check: impl FnMut() -> Result<(), E>) -> Result<(), E> {
+        self.execute(|| Job::End, |_, _| check())
+    }
+
+    fn execute<E: From<ChannelError>>(
+        &self,
+        job: impl Fn() -> Job,
+        mut step: impl FnMut(u64, Sent) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for queue in &self.jobs {
+            // A thread that has ended has reported its error.
+            let _ = queue.send(job());
+        }
+        self.workers.wait(|| {
+            let (done, sent) = (self.shared.done.load(Ordering::Relaxed), self.sent());
+            step(done, sent).map(|()| done + sent.bytes)
+        })
+    }
+}
+
+/// The state of one thread.
+struct ChannelSender {
+    records: RecordWriter<TlsStream>,
+    /// Empty during a round, so any event then is the cancellation.
+    jobs: Receiver<Job>,
+    shared: Arc<Shared>,
+}
+
+impl ChannelSender {
+    fn run(mut self, share: Share, job_done: &dyn Fn()) -> Result<(), Failure> {
+        while let Job::Send(round) = self.jobs.recv().or(Err(MemoryCopyError::GivenUp))? {
+            let mut reported = 0;
+            round.send(share, &mut self, |done, sender| {
+                sender.shared.done.fetch_add(done - std::mem::replace(&mut reported, done), Ordering::Relaxed);
+                matches!(sender.jobs.try_recv(), Err(TryRecvError::Empty))
+            })?;
+            self.records.flush()?;
+            job_done();
+        }
+        let bytes = self.records.end()?;
+        self.shared.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.records.flush()
+    }
+
+    /// Counts a written record, and waits until the bandwidth limit covers it.
+    fn account(&self, bytes: u64) -> Result<(), Failure> {
+        let shared = &self.shared;
+        shared.bytes.fetch_add(bytes, Ordering::Relaxed);
+        loop {
+            let paid = locked(&shared.limiter).as_mut().map(|limiter| limiter.pay(shared.started.elapsed(), bytes));
+            let Some(Err(wait)) = paid else { return Ok(()) };
+            if !matches!(self.jobs.recv_timeout(wait), Err(RecvTimeoutError::Timeout)) {
+                return Err(MemoryCopyError::GivenUp.into());
+            }
+        }
+    }
+}
+
+impl PageSink for ChannelSender {
+    type Error = Failure;
+    const MAX_RUN_PAGES: u64 = MAX_RECORD_PAGES;
+
+    fn write_pages(&mut self, address: u64, data: &[u8]) -> Result<(), Failure> {
+        let bytes = self.records.pages(address, data)?;
+        self.shared.pages.fetch_add(data.len() as u64 / PAGE_BYTES, Ordering::Relaxed);
+        self.account(bytes)
+    }
+
+    fn write_zeros(&mut self, address: u64, pages: u64) -> Result<(), Failure> {
+        let bytes = self.records.zeros(address, pages)?;
+        self.account(bytes)
+    }
+}
