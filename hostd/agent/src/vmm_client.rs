@@ -1,6 +1,7 @@
 //! A connection to the control socket of one VMM ([`vmm_control::protocol`]).
 
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
+use vmm_control::descriptor::send_line;
 use vmm_control::protocol::MAX_LINE_BYTES;
 use vmm_control::{Call, Fault, Hello, Message, Notice, Request, Status};
 
@@ -60,11 +62,22 @@ impl ClientError {
 
 /// Turns a new connection into the byte stream that `call` requests, such as the guest's console or its agent's port.
 pub async fn raw_stream(socket: &Path, call: Call) -> Result<BufReader<UnixStream>, ClientError> {
+    raw_stream_with(socket, call, &[]).await
+}
+
+/// Like [`raw_stream`], and passes file descriptors with the request.
+pub(crate) async fn raw_stream_with(
+    socket: &Path,
+    call: Call,
+    descriptors: &[BorrowedFd<'_>],
+) -> Result<BufReader<UnixStream>, ClientError> {
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, async {
         let connected = UnixStream::connect(socket).await;
         let stream = connected.map_err(|source| ClientError::Connect { path: socket.to_owned(), source })?;
-        let mut stream = BufReader::new(stream);
-        stream.write_all(&Request { id: 1, call }.encode()).await.map_err(ClientError::Write)?;
+        let stream = stream.into_std().map_err(ClientError::Write)?;
+        // One line always fits into the buffer of a new socket.
+        send_line(&stream, &Request { id: 1, call }.encode(), descriptors).map_err(ClientError::Write)?;
+        let mut stream = BufReader::new(UnixStream::from_std(stream).map_err(ClientError::Write)?);
         loop {
             let mut line = Vec::new();
             // Bytes after the reply line already belong to the stream and stay in the reader's buffer.

@@ -12,13 +12,14 @@ use serde::{Deserialize, Deserializer};
 use statemachine::{VmId, names};
 use textfile::{Cause, TextError};
 use thiserror::Error;
+use vmm_control::channel::Compression;
 
 /// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/quorate/hostd.toml";
 /// One port number serves both Raft (QUIC over UDP) and HTTPS (TCP).
 pub const DEFAULT_PORT: u16 = 7443;
 /// Maximum number of connections of one live migration. More would only compete for the same CPUs.
-pub const MAX_CHANNELS: u16 = 16;
+pub const MAX_CHANNELS: u16 = vmm_control::channel::MAX_CHANNELS;
 
 #[derive(Debug, Error)]
 pub enum ConfigError {
@@ -289,12 +290,14 @@ pub struct Migration {
     /// Parallel connections per migration. Each keeps one CPU busy at both ends, so the default is half of this host's
     /// CPUs, at most 4.
     pub connections: u16,
+    /// Applies only if both VMMs support direct channels.
+    pub compression: Compression,
 }
 
 impl Default for Migration {
     fn default() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-        Migration { connections: (cpus / 2).clamp(1, 4) as u16 }
+        Migration { connections: (cpus / 2).clamp(1, 4) as u16, compression: Compression::None }
     }
 }
 
@@ -647,6 +650,7 @@ mod tests {
             (format!("{MINIMAL}[timers]\nlost_ms = 4000\n"), "timers.lost_ms"),
             (format!("{MINIMAL}[raft]\nsnapshot_every_entries = 1\n"), "raft.snapshot_every_entries"),
             (format!("{MINIMAL}[migration]\nconnections = 0\n"), "migration.connections"),
+            (format!("{MINIMAL}[migration]\ncompression = \"gzip\"\n"), "zstd"),
             (format!("{MINIMAL}data_dir = \"state\"\n"), "data_dir"),
             (format!("{MINIMAL}run_dir = \"/{}\"\n", "r".repeat(80)), "run_dir"),
             ("name = \"h1\"\naddress = \"0.0.0.0:7443\"\n".to_owned(), "address"),

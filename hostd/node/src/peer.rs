@@ -1,6 +1,8 @@
 //! Requests between the hostd processes of different hosts. Small ones use the Raft transport ([`Router`]). Bulk data
 //! uses HTTPS over TCP ([`PeerClients`]), so that console traffic never shares a socket with heartbeats.
 
+pub mod detach;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -24,6 +26,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use statemachine::network::NetworkRole;
 use statemachine::{Fold, HostId};
+use tokio_rustls::rustls::ClientConfig;
 
 /// The request kinds between hosts. Append-only. Heartbeats use 0x0101, defined in `grants::wire`.
 pub mod kind {
@@ -90,6 +93,7 @@ impl PeerHandler for Router {
 
 /// Maximum size of a peer's JSON response.
 const RESPONSE_MAX_BYTES: usize = 4 << 20;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// HTTPS clients for other hosts. Each host is authenticated by the name in its certificate.
 #[derive(Clone)]
@@ -187,6 +191,16 @@ impl PeerClients {
         path: &str,
         protocol: &str,
     ) -> Result<(reqwest::Upgraded, Option<String>), Problem> {
+        self.over(role, fold, host, |peers| async move { peers.upgraded(fold, host, path, protocol).await }).await
+    }
+
+    async fn over<T, F: Future<Output = Result<T, Problem>>>(
+        &self,
+        role: NetworkRole,
+        fold: &Fold,
+        host: HostId,
+        open: impl Fn(PeerClients) -> F,
+    ) -> Result<(T, Option<String>), Problem> {
         let state = &fold.state;
         let lacking = [host, self.identity.host()]
             .into_iter()
@@ -194,41 +208,57 @@ impl PeerClients {
         let bypass = match (lacking, state.role_address(host, role)) {
             (Some((lacking, subnet)), _) => Some(format!("host {} has no address in {subnet}", lacking.name)),
             (None, None) => None,
-            (None, ip) => match (PeerClients { ip, ..self.clone() }).upgraded(fold, host, path, protocol).await {
+            (None, ip) => match open(PeerClients { ip, ..self.clone() }).await {
                 Err(problem) if problem.code() == Code::HostUnreachable.as_str() => Some(problem.detail),
                 result => return Ok((result?, None)),
             },
         };
-        let stream = self.upgraded(fold, host, path, protocol).await?;
+        let stream = open(self.clone()).await?;
         bypass
             .iter()
             .for_each(|why| tracing::warn!("using the management network in place of the {role} network: {why}"));
         Ok((stream, bypass))
     }
 
-    fn client(&self, fold: &Fold, host: HostId) -> Result<(reqwest::Client, String), Problem> {
+    fn endpoint(&self, fold: &Fold, host: HostId) -> Result<(SocketAddr, ClientConfig), Problem> {
         let unknown = || Problem::new(Code::HostUnreachable, format!("the address of host {host} is not known here"));
         let known = fold.state.hosts.get(&host).ok_or_else(unknown)?;
         let address: SocketAddr = known.address.parse().map_err(|_| unknown())?;
         let address = SocketAddr::new(self.ip.unwrap_or(address.ip()), address.port());
-        let broken = |error: String| Problem::new(Code::Internal, format!("cannot create a TLS client: {error}"));
-        let tls = self.identity.client_config(&[b"http/1.1"]).map_err(|error| broken(error.to_string()))?;
+        Ok((address, self.identity.client_config(&[b"http/1.1"]).map_err(no_tls_client)?))
+    }
+
+    fn client(&self, fold: &Fold, host: HostId) -> Result<(reqwest::Client, String), Problem> {
+        let (address, tls) = self.endpoint(fold, host)?;
         let name = server_name(self.identity.site(), host);
         let client = reqwest::Client::builder()
             .use_preconfigured_tls(tls)
             .http1_only()
             .no_proxy()
             .resolve(&name, address)
-            .connect_timeout(std::time::Duration::from_secs(2))
+            .connect_timeout(CONNECT_TIMEOUT)
             .build()
-            .map_err(|error| broken(error.to_string()))?;
+            .map_err(no_tls_client)?;
         Ok((client, format!("https://{name}:{}", address.port())))
     }
 }
 
+fn no_tls_client(error: impl std::error::Error) -> Problem {
+    Problem::new(Code::Internal, format!("cannot create a TLS client: {error}"))
+}
+
 fn unreachable_host(fold: &Fold, host: HostId, error: &reqwest::Error) -> Problem {
+    // reqwest and its connector each time a connection attempt, and describe the timeout differently.
+    let timed_out = error.is_connect() && error.is_timeout();
+    unreachable_because(
+        fold,
+        host,
+        if timed_out { "the connection attempt timed out".to_owned() } else { in_full(error) },
+    )
+}
+
+fn unreachable_because(fold: &Fold, host: HostId, why: String) -> Problem {
     let name = fold.state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone());
-    let why = in_full(error);
     if why.contains("received fatal alert: CertificateExpired") {
         let message = format!(
             "host {name}, which runs an older release, rejects this host's certificate as expired or not yet valid"
@@ -241,9 +271,6 @@ fn unreachable_host(fold: &Fold, host: HostId, error: &reqwest::Error) -> Proble
         return Problem::new(Code::HostUnreachable, message)
             .action("compare the sites in `quorate status` on both hosts, and rejoin the wrong one with a new token");
     }
-    // reqwest and its connector each time a connection attempt, and describe the timeout differently.
-    let why =
-        if error.is_connect() && error.is_timeout() { "the connection attempt timed out".to_owned() } else { why };
     let message = format!("host {name} does not respond: {why}");
     Problem::new(Code::HostUnreachable, message).action("try again when `quorate host list` shows it as up")
 }
@@ -262,13 +289,12 @@ async fn json_of<T: DeserializeOwned>(fold: &Fold, host: HostId, response: reqwe
 /// The problem in a peer's error response, or a generic one if the body contains none.
 async fn problem_of(fold: &Fold, host: HostId, response: reqwest::Response) -> Problem {
     let status = response.status();
-    match response.json::<Problem>().await {
-        Ok(problem) => problem,
-        Err(_) => {
-            let name = fold.state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone());
-            Problem::new(Code::HostUnreachable, format!("host {name} responded with {status} and no details"))
-        }
-    }
+    response.json().await.unwrap_or_else(|_| no_details(fold, host, status))
+}
+
+fn no_details(fold: &Fold, host: HostId, status: reqwest::StatusCode) -> Problem {
+    let name = fold.state.hosts.get(&host).map_or_else(|| host.to_string(), |host| host.name.clone());
+    Problem::new(Code::HostUnreachable, format!("host {name} responded with {status} and no details"))
 }
 
 #[doc(hidden)]

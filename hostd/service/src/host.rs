@@ -141,7 +141,8 @@ impl Host {
         tasks::spawn("watchdog-suspension", shutdown, suspending);
         tasks::spawn("networks", shutdown, networks.start(cluster.clone(), lease.grant(), boot));
         tasks::spawn("host-network", shutdown, HostNetwork::new(config, member.clone(), networks.clone()).run());
-        let dialer = Arc::new(HttpsDialer { member: member.clone(), channels: config.migration.connections });
+        let (channels, compression) = (config.migration.connections, config.migration.compression);
+        let dialer = Arc::new(HttpsDialer { member: member.clone(), channels, compression });
         let agent = agent::spawn(agent_config, dialer, cluster.clone(), facts, lease.grant(), publish).await;
         let agent = Arc::new(agent.inspect_err(|_| {
             // The caller stops the node next, which these tasks must not outlive.

@@ -9,7 +9,10 @@ use hostd_api::problem::Code;
 use statemachine::command::{Actor, HostNetworkCommand};
 use statemachine::ids::{HostId, MigrationId, VmId};
 use statemachine::network::NetworkRole;
+use vmm_control::channel::{ChannelKey, Compression};
 
+use super::direct::{self, CHANNEL_PROTOCOL, DirectChannel};
+use super::source::Transfer;
 use super::{Channel, DialError, Dialer, Stream};
 use crate::member::Member;
 use crate::text;
@@ -20,6 +23,7 @@ pub const MIGRATION_PROTOCOL: &str = "quorate-migration";
 pub struct HttpsDialer {
     pub member: Arc<Member>,
     pub channels: u16,
+    pub compression: Compression,
 }
 
 impl Dialer for HttpsDialer {
@@ -48,6 +52,29 @@ impl Dialer for HttpsDialer {
                 tokio::spawn(async move { drop(member.propose(Actor::Host(member.own()), None, report.into()).await) });
             }
             Ok(Box::new(stream) as Box<dyn Stream>)
+        }
+        .boxed()
+    }
+
+    fn compression(&self) -> Compression {
+        self.compression
+    }
+
+    fn dial_direct(
+        &self,
+        Transfer { vm, migration, to, .. }: Transfer,
+        number: u16,
+        own_key: ChannelKey,
+    ) -> BoxFuture<'static, Result<DirectChannel, DialError>> {
+        let member = self.member.clone();
+        async move {
+            let path = format!("/v1/vms/{vm}/migrations/{migration}/channels/{number}");
+            let (peers, fold) = (member.peers(), member.fold());
+            let connected = peers.detachable_over(NetworkRole::Migration, &fold, to, &path, CHANNEL_PROTOCOL).await;
+            // The main stream takes the same route, and reports a bypass of the migration network.
+            let (upgraded, _) = connected.map_err(|problem| dial_error(&problem))?;
+            let channel = direct::connect(upgraded, own_key).await;
+            channel.map_err(|error| DialError::NotYet(format!("cannot set up migration channel {number}: {error}")))
         }
         .boxed()
     }

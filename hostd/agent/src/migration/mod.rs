@@ -1,11 +1,12 @@
 //! The transfer of a live migration (`docs/protocol/migration.md`). The source's hostd connects to the target's port
-//! 7443 and joins the byte stream of its VMM to that of the VMM waiting there. Only hostd has TLS keys; a VMM sees a
-//! Unix socket.
+//! 7443 and relays the stream of its VMM to the VMM waiting there. If both VMMs support it, the guest's memory bypasses
+//! that stream on [`direct`] channels. Only hostd has the host's TLS key.
 //!
-//! [`source`] and [`target`] are the two ends. [`channels`] carries one stream over several connections, which
-//! [`https`] opens. When either side ends, the log decides the outcome.
+//! [`source`] and [`target`] are the two ends. [`channels`] relays one stream over several connections, which [`https`]
+//! opens. When either side ends, the log decides the outcome.
 
 pub mod channels;
+pub mod direct;
 pub mod https;
 pub mod source;
 pub mod target;
@@ -14,6 +15,10 @@ use futures::future::BoxFuture;
 use serde::Deserialize;
 use statemachine::ids::{HostId, MigrationId, VmId};
 use tokio::io::{AsyncRead, AsyncWrite};
+use vmm_control::channel::{ChannelKey, Compression};
+
+use self::direct::DirectChannel;
+use self::source::Transfer;
 
 /// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -51,6 +56,21 @@ pub trait Dialer: Send + Sync + 'static {
         migration: MigrationId,
         channel: Channel,
     ) -> BoxFuture<'static, Result<Box<dyn Stream>, DialError>>;
+
+    /// The compression of direct channels.
+    fn compression(&self) -> Compression {
+        Compression::None
+    }
+
+    /// Opens one direct channel for the VMM whose key is `own_key`.
+    fn dial_direct(
+        &self,
+        _transfer: Transfer,
+        _number: u16,
+        _own_key: ChannelKey,
+    ) -> BoxFuture<'static, Result<DirectChannel, DialError>> {
+        Box::pin(async { Err(DialError::Never("this transport has no direct channels".to_owned())) })
+    }
 }
 
 #[doc(hidden)]

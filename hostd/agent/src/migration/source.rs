@@ -1,19 +1,21 @@
 //! The source side of a migration: sends one guest's state.
 
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{ConstantBuilder, Retryable};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join, try_join_all};
 use statemachine::ids::{HostId, MigrationId, VmId};
 use statemachine::state::{State, Vm};
 use thiserror::Error;
 use vmm_control::{Call, LiveLimits, SaveState, SaveStatus};
 
 use super::channels::scatter;
+use super::direct::{DirectChannel, vmm_key};
 use super::{Channel, DialError, Dialer, Stream};
-use crate::vmm_client::{ClientError, VmmClient, raw_stream};
+use crate::vmm_client::{ClientError, VmmClient, raw_stream_with};
 
 /// The target must first apply the migration from the log and start a VMM.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -34,6 +36,12 @@ pub enum TransferError {
     StillSending,
     #[error("{0}")]
     NotSent(String),
+}
+
+impl From<DialError> for TransferError {
+    fn from((DialError::NotYet(message) | DialError::Never(message)): DialError) -> Self {
+        Self::NotReady(message)
+    }
 }
 
 /// An outgoing migration.
@@ -61,20 +69,13 @@ pub fn limits(state: &State, vm: &Vm) -> LiveLimits {
 /// Returns when the stream has ended, successfully if the whole guest state was sent. The guest is then paused, and
 /// only the log decides whether it resumes here.
 pub async fn send(dialer: Arc<dyn Dialer>, socket: &Path, transfer: Transfer) -> Result<(), TransferError> {
-    let Transfer { vm, migration, to, limits } = transfer;
-    let of = dialer.channels();
-    let open = async |number| {
-        let backoff = ConstantBuilder::default().with_delay(CONNECT_RETRY_DELAY).with_max_times(CONNECT_ATTEMPTS);
-        let opening = (|| dialer.dial(to, vm, migration, Channel { number, of })).retry(backoff);
-        let opened = opening.when(|error| matches!(error, DialError::NotYet(_))).await;
-        opened.map_err(|(DialError::NotYet(message) | DialError::Never(message))| TransferError::NotReady(message))
-    };
-    // Channel 0 attaches to the waiting VMM, and the others attach to channel 0.
-    let mut channels: Vec<Box<dyn Stream>> = vec![open(0).await?];
-    channels.extend(try_join_all((1..of).map(open)).await?);
-    let call = Call::SaveAttach { migration: Some(migration.0), live: Some(limits) };
-    let mut vmm_stream = raw_stream(socket, call).await?;
-    let sent = scatter(&mut vmm_stream, channels).await;
+    let Transfer { vm, migration, .. } = transfer;
+    let Connections { call, relayed, direct } = connect(&*dialer, socket, transfer).await?;
+    let descriptors: Vec<_> = direct.iter().map(|channel| channel.socket.as_fd()).collect();
+    let mut vmm_stream = raw_stream_with(socket, call, &descriptors).await?;
+    // Only the VMM may hold the sockets, so that they close if it exits.
+    drop(direct);
+    let sent = scatter(&mut vmm_stream, relayed).await;
     // Close the stream, or the VMM would keep waiting for a reader.
     drop(vmm_stream);
     // The VMM knows whether everything was sent. The target decides whether it arrived, and requests the commit or
@@ -90,6 +91,50 @@ pub async fn send(dialer: Arc<dyn Dialer>, socket: &Path, transfer: Transfer) ->
         tracing::info!(%vm, %migration, "the stream failed after the whole guest state was sent: {error}");
     }
     Ok(())
+}
+
+/// Retries while the target is not ready.
+async fn retry<T>(dial: impl Fn() -> BoxFuture<'static, Result<T, DialError>>) -> Result<T, DialError> {
+    let backoff = ConstantBuilder::default().with_delay(CONNECT_RETRY_DELAY).with_max_times(CONNECT_ATTEMPTS);
+    dial.retry(backoff).when(|error| matches!(error, DialError::NotYet(_))).await
+}
+
+/// The connections of a transfer, and the request that starts it.
+struct Connections {
+    call: Call,
+    relayed: Vec<Box<dyn Stream>>,
+    direct: Vec<DirectChannel>,
+}
+
+/// Opens direct channels and one connection for the main stream. Falls back to relaying everything if this VMM or the
+/// target rejects the channels, as older releases do.
+async fn connect(dialer: &dyn Dialer, socket: &Path, transfer: Transfer) -> Result<Connections, TransferError> {
+    let Transfer { vm, migration, to, limits } = transfer;
+    let of = dialer.channels();
+    let open_relayed = |number, of| retry(move || dialer.dial(to, vm, migration, Channel { number, of }));
+    let open_direct = |number, key| retry(move || dialer.dial_direct(transfer, number, key));
+    let cause = match vmm_key(socket, migration).await {
+        Err(error) => error.to_string(),
+        Ok(key) => match open_direct(0, key).await {
+            Err(DialError::Never(message)) => format!("the target rejected the request: {message}"),
+            first => {
+                let mut direct = vec![first?];
+                let others = try_join_all((1..of).map(|number| open_direct(number, key)));
+                let (others, main) = try_join(others, open_relayed(0, 1)).await?;
+                direct.extend(others);
+                let (peer_key, compression) = (direct[0].peer_key, dialer.compression());
+                tracing::info!(%vm, %migration, channels = of, ?compression, "migrating over direct channels");
+                let call = Call::SaveOverChannels { migration: migration.0, live: limits, peer_key, compression };
+                return Ok(Connections { call, relayed: vec![main], direct });
+            }
+        },
+    };
+    tracing::info!(%vm, %migration, "relaying guest memory without compression; no direct channels: {cause}");
+    // Connection 0 attaches to the waiting VMM, and the others attach to connection 0.
+    let mut relayed = vec![open_relayed(0, of).await?];
+    relayed.extend(try_join_all((1..of).map(|number| open_relayed(number, of))).await?);
+    let call = Call::SaveAttach { migration: Some(migration.0), live: Some(limits) };
+    Ok(Connections { call, relayed, direct: Vec::new() })
 }
 
 /// Polls the VMM for the result of a save. It updates its status shortly after closing the stream.
@@ -110,3 +155,7 @@ pub async fn sent_whole(socket: &Path) -> Result<SaveStatus, TransferError> {
     let backoff = ConstantBuilder::default().with_delay(STATUS_POLL_INTERVAL).with_max_times(STATUS_POLL_ATTEMPTS);
     poll.retry(backoff).when(|error| matches!(error, TransferError::StillSending)).await
 }
+
+#[cfg(test)]
+#[path = "source_tests.rs"]
+mod tests;

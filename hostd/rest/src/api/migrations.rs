@@ -10,6 +10,7 @@ use statemachine::ids::{MigrationId, VmId};
 use super::extract::Params;
 use super::failure::Failure;
 use crate::migration::Channel;
+use crate::migration::direct::CHANNEL_PROTOCOL;
 use crate::migration::https::MIGRATION_PROTOCOL;
 use crate::operations::{Requester, migrations};
 
@@ -21,6 +22,18 @@ pub async fn take_in(
 ) -> Result<Response, Failure> {
     migrations::accept_channel(requester, vm, migration, channel, hyper::upgrade::on(&mut request)).await?;
     let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, MIGRATION_PROTOCOL)];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}
+
+/// `GET /v1/vms/{vm}/migrations/{migration}/channels/{number}`, upgraded: a connection that both hosts pass to their
+/// VMMs.
+pub(crate) async fn accept_direct_channel(
+    requester: Requester,
+    Path((vm, migration, number)): Path<(VmId, MigrationId, u16)>,
+    mut request: Request,
+) -> Result<Response, Failure> {
+    migrations::accept_direct_channel(requester, vm, migration, number, hyper::upgrade::on(&mut request)).await?;
+    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, CHANNEL_PROTOCOL)];
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }
 

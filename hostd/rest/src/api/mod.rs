@@ -187,6 +187,7 @@ pub fn router(api: Api) -> Router {
         .clone()
         // Internal routes between hosts.
         .route("/v1/vms/{vm}/migrations/{migration}", get(migrations::take_in))
+        .route("/v1/vms/{vm}/migrations/{migration}/channels/{number}", get(migrations::accept_direct_channel))
         .route("/v1/vms/{vm}/migrations/{migration}/disks", get(migrations::send_disks))
         .route_layer(axum::middleware::from_fn_with_state(api.clone(), audit::record_failure))
         // The CSRF check applies to the routes above, and not to the fallbacks below.
