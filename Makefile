@@ -83,7 +83,7 @@ semver: ## Compare the public Rust API with each release
 shows: build ## The long runs behind docs/reference/measurements.md (over three hours)
 	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian cloud-image vlan security-groups inbound host-loss plug overcommit numa suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
 
-bench: setup ## Disks and NICs beside QEMU, fio and vhost-net, without KVM; ARGS=--help lists the options
+bench: setup ## Disks, NICs and migration beside their peers, without KVM; ARGS=--help lists the options
 	command -v fio >/dev/null || $(SUDO) apt-get install -y -qq --no-install-recommends fio >&2
 	cargo build --release -p vmm-bench
 	$(SUDO) target/release/vmm-bench $(ARGS)

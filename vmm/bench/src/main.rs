@@ -2,11 +2,13 @@
 //!
 //! A virtio device needs only memory and two eventfds per queue, so a host thread plays the guest's driver
 //! ([`ring`], [`ram`]). The same driver runs against the VMM's device in this process ([`in_process`]) and against a
-//! peer. [`disk`] and [`net`] define the cases, [`case`] alternates their sides, and [`table`] prints the result.
+//! peer. [`disk`], [`net`] and [`migration`] define the cases, [`case`] alternates their sides, and [`table`] prints
+//! the result.
 
 mod case;
 mod disk;
 mod in_process;
+mod migration;
 mod net;
 mod ram;
 mod ring;
@@ -41,6 +43,9 @@ struct Arguments {
     /// Size of a disk in MiB, a power of two
     #[arg(long, default_value_t = 1024)]
     disk_mib: u32,
+    /// Size of the migrated memory in MiB, a multiple of 16; the benchmark needs twice as much
+    #[arg(long, default_value_t = 4096)]
+    memory_mib: u32,
     /// Skip the peers, for profiling
     #[arg(long)]
     only_vmm: bool,
@@ -64,6 +69,11 @@ fn main() -> Result<()> {
     ensure!(disk_mib.is_power_of_two() && disk_mib >= 8, "--disk-mib must be a power of two, and at least 8");
     let mut cases = disk::cases(&arguments.directory, u64::from(disk_mib) << 20);
     cases.extend(net::cases());
+    ensure!(
+        arguments.memory_mib > 0 && arguments.memory_mib % 16 == 0,
+        "--memory-mib must be a positive multiple of 16"
+    );
+    cases.extend(migration::cases(u64::from(arguments.memory_mib) << 20));
     let filters = &arguments.filters;
     cases.retain(|case| filters.is_empty() || filters.iter().any(|filter| case.name.contains(filter)));
     ensure!(!cases.is_empty(), "no case matches {filters:?}; --list prints the names");

@@ -38,7 +38,7 @@ fn row(case: &str, vmm: &[Sample], peer: Option<(&str, &[Sample])>) -> Vec<Strin
     let mut cells = vec![case.to_owned(), peer.map_or("", |(name, _)| name).to_owned()];
     for column in COLUMNS {
         let median_of = |samples: &[Sample]| number(median(&sorted(samples.iter().map(column))));
-        cells.push(median_of(vmm));
+        cells.push(if column(&vmm[0]).is_nan() { String::new() } else { median_of(vmm) });
         let measured = peer.filter(|(_, peer)| !column(&peer[0]).is_nan());
         cells.extend(measured.map_or_else(Default::default, |(_, peer)| {
             let ratios = sorted(vmm.iter().zip(peer).map(|(vmm, peer)| column(vmm) / column(peer)));

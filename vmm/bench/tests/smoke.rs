@@ -6,7 +6,10 @@ use std::process::Command;
 fn rows(filters: &[&str]) -> Vec<String> {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_vmm-bench"));
-    command.args(["--rounds=1", "--seconds=0.02", "--disk-mib=8", "--directory"]).arg(directory.path()).args(filters);
+    command
+        .args(["--rounds=1", "--seconds=0.02", "--disk-mib=8", "--memory-mib=16", "--directory"])
+        .arg(directory.path())
+        .args(filters);
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(directory.path().read_dir().unwrap().count(), 0, "images were left behind");
@@ -24,6 +27,12 @@ fn disks_are_measured_beside_qemu_with_io_uring() {
 #[test]
 fn slow_storage_is_measured_with_fuse_with_io_uring() {
     assert_eq!(rows(&["slow"]), ["qcow2-slow-read qemu", "qcow2-slow-allocate qemu"]);
+}
+
+#[test]
+fn migration_is_measured_beside_one_tls_stream() {
+    let expected = ["1-channel tls", "1-channel relay", "2-channels tls", "sparse tls", "zstd tls"];
+    assert_eq!(rows(&["migration"]), expected.map(|row| format!("migration-{row}")));
 }
 
 #[test]

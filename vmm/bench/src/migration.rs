@@ -1,0 +1,228 @@
+//! The migration cases. Each copies guest memory over loopback TCP into fresh memory, and counts one request per MiB.
+//! The CPU time is that of both ends.
+
+use std::cell::RefCell;
+use std::io::{BufRead, BufReader, BufWriter, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use vm_memory::{GuestMemoryBackend, GuestMemoryRegion};
+use vmm::machine::layout::Layout;
+use vmm::memory::{GuestMemory, GuestRegion, allocate};
+use vmm::saved::channel::tls::{Identity, TlsStream};
+use vmm::saved::channel::{Channel, ChannelError, Outgoing, Senders, receive};
+use vmm::saved::memory::{put_pages, send_all};
+use vmm::saved::payload::{Payload, PayloadKind};
+use vmm::saved::round::Round;
+use vmm::saved::stream::{GuestReader, GuestWriter, Item};
+use vmm_control::channel::Compression;
+
+use crate::case::{Case, Side};
+use crate::sample::{DeviceThreads, Recorder, Sample};
+
+/// A saved guest, for its header.
+const FIXTURE: &[u8] = include_bytes!("../../tests/fixtures/saved/format-2.saved");
+/// The size of hostd's relay records.
+const RELAY_BYTES: usize = 256 << 10;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Content {
+    Random,
+    /// Random, in one of every 16 huge pages. The others are never touched.
+    Sparse,
+    /// Repeated copies of this binary. An eighth of the size, because compression is slow.
+    Code,
+}
+
+#[derive(Clone, Copy)]
+enum Transport {
+    /// The VMM's sender and receiver threads.
+    Direct(usize, Compression),
+    /// The VMM's main stream, with a thread in place of each hostd that copies between a Unix socket and TLS.
+    Relay,
+    /// All bytes of memory through one TLS stream, with the VMM's TLS settings and buffering.
+    Tls,
+}
+
+/// The source memory of the running case. It is kept between runs, because filling it takes longer than a run.
+type Source = Rc<RefCell<Option<(Content, GuestMemory)>>>;
+
+pub fn cases(bytes: u64) -> Vec<Case> {
+    use Transport::{Direct, Relay, Tls};
+    let (one, two) = (Direct(1, Compression::None), Direct(2, Compression::None));
+    let cases = [
+        ("migration-1-channel", Content::Random, one, &[("tls", Tls), ("relay", Relay)][..]),
+        ("migration-2-channels", Content::Random, two, &[("tls", Tls)]),
+        ("migration-sparse", Content::Sparse, one, &[("tls", Tls)]),
+        ("migration-zstd", Content::Code, Direct(1, Compression::Zstd), &[("tls", Tls)]),
+    ];
+    let source = Source::default();
+    let case = |(name, content, vmm, peers): (&str, Content, Transport, &[(&'static str, Transport)])| {
+        let bytes = if content == Content::Code { bytes / 8 } else { bytes };
+        let side = |(name, transport)| {
+            let source = Rc::clone(&source);
+            Side::new(name, move |_| measure(&source_memory(&source, content, bytes)?, bytes, transport))
+        };
+        Case { name: name.to_owned(), vmm: side(("vmm", vmm)), peers: peers.iter().copied().map(side).collect() }
+    };
+    cases.into_iter().map(case).collect()
+}
+
+fn source_memory(source: &Source, content: Content, bytes: u64) -> Result<GuestMemory> {
+    let mut source = source.borrow_mut();
+    let memory = match source.take().filter(|(kept, _)| *kept == content) {
+        Some((_, memory)) => memory,
+        None => fill(content, bytes)?,
+    };
+    if content == Content::Sparse {
+        unmap_zero_pages(&memory)?;
+    }
+    Ok(source.insert((content, memory)).1.clone())
+}
+
+fn fill(content: Content, bytes: u64) -> Result<GuestMemory> {
+    let memory = allocate(&Layout::new(bytes, bytes), None)?;
+    let binary = std::fs::read("/proc/self/exe").context("cannot read this binary")?;
+    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+    for region in memory.iter() {
+        // SAFETY: the slice covers the region's mapping, which nothing else uses yet.
+        let all = unsafe { std::slice::from_raw_parts_mut(region.as_ptr(), region.len() as usize) };
+        if content == Content::Code {
+            all.chunks_mut(binary.len()).for_each(|copy| copy.copy_from_slice(&binary[..copy.len()]));
+            continue;
+        }
+        let huge_pages = all.chunks_mut(2 << 20).step_by(if content == Content::Sparse { 16 } else { 1 });
+        for word in huge_pages.flat_map(|huge_page| huge_page.chunks_exact_mut(8)) {
+            // Marsaglia's xorshift64.
+            state ^= state << 13;
+            state ^= state >> 7;
+            state ^= state << 17;
+            word.copy_from_slice(&state.to_le_bytes());
+        }
+    }
+    Ok(memory)
+}
+
+fn contents(region: &GuestRegion) -> &[u8] {
+    // SAFETY: the slice covers the region's mapping. Callers use it only while no thread writes to the region.
+    unsafe { std::slice::from_raw_parts(region.as_ptr(), region.len() as usize) }
+}
+
+/// Returns a sparse source to its untouched state, because a run and its verification map the zero page.
+fn unmap_zero_pages(memory: &GuestMemory) -> Result<()> {
+    for huge_page in memory.iter().flat_map(|region| contents(region).chunks(2 << 20)) {
+        if huge_page[..8] == [0; 8] {
+            let (start, advice) = (huge_page.as_ptr().cast_mut().cast(), rustix::mm::Advice::LinuxDontNeed);
+            // SAFETY: xorshift never returns 0, so the huge page is all zero, and reads as zero afterwards.
+            unsafe { rustix::mm::madvise(start, huge_page.len(), advice) }?;
+        }
+    }
+    Ok(())
+}
+
+fn measure(source: &GuestMemory, bytes: u64, transport: Transport) -> Result<Sample> {
+    let target = allocate(&Layout::new(bytes, bytes), None)?;
+    let (near, far) = connect(if let Transport::Direct(count, _) = transport { count } else { 1 })?;
+    let mut recorder = Recorder::start(DeviceThreads::Process(nix::unistd::getpid()))?;
+    match transport {
+        Transport::Direct(_, compression) => direct(source, &target, Outgoing { channels: near, compression }, far),
+        Transport::Relay => relay(source, &target, bytes, handshake(near, far)?),
+        Transport::Tls => tls(source, &target, handshake(near, far)?),
+    }?;
+    (0..bytes >> 20).for_each(|_| recorder.record(None));
+    let sample = recorder.finish()?;
+    ensure!(source.iter().map(contents).eq(target.iter().map(contents)), "the received memory differs");
+    Ok(sample)
+}
+
+fn connect(count: usize) -> Result<(Vec<Channel>, Vec<Channel>)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (source, target) = (Identity::generate()?, Identity::generate()?);
+    let pair = |_| {
+        let socket = TcpStream::connect(listener.local_addr()?)?;
+        socket.set_nodelay(true)?;
+        let near = Channel { socket, identity: source.clone(), peer_key: target.public_key() };
+        Ok((near, Channel { socket: listener.accept()?.0, identity: target.clone(), peer_key: source.public_key() }))
+    };
+    (0..count).map(pair).collect()
+}
+
+/// Runs two ends at the same time. Each must own its sockets, so that its failure ends the other.
+fn both<A: Send, B>(sender: impl FnOnce() -> Result<A> + Send, receiver: impl FnOnce() -> Result<B>) -> Result<(A, B)> {
+    std::thread::scope(|scope| {
+        let (sent, received) = (scope.spawn(sender), receiver());
+        Ok((sent.join().map_err(|_| anyhow!("the sender panicked"))??, received?))
+    })
+}
+
+fn handshake(mut near: Vec<Channel>, mut far: Vec<Channel>) -> Result<(TlsStream, TlsStream)> {
+    both(|| Ok(TlsStream::accept(near.remove(0))?), || Ok(TlsStream::connect(far.remove(0))?))
+}
+
+fn direct(source: &GuestMemory, target: &GuestMemory, outgoing: Outgoing, far: Vec<Channel>) -> Result<()> {
+    let is_compressed = outgoing.compression != Compression::None;
+    let send = || {
+        let mut senders = Senders::start(outgoing, None)?;
+        senders.send(&Arc::new(Round::all(source)), |_, _| Ok::<_, ChannelError>(()))?;
+        senders.end(|| Ok::<_, ChannelError>(()))?;
+        Ok(senders.sent())
+    };
+    let (sent, ()) = both(send, || receive(far, target, |_| Ok::<_, anyhow::Error>(())))?;
+    if is_compressed {
+        eprintln!("compressed {} MiB of non-zero pages to {} MiB", sent.pages >> 8, sent.bytes >> 20);
+    }
+    Ok(())
+}
+
+fn tls(source: &GuestMemory, target: &GuestMemory, (mut near, mut far): (TlsStream, TlsStream)) -> Result<()> {
+    let send = move || {
+        source.iter().try_for_each(|region| near.write_all(contents(region)))?;
+        Ok(near.flush()?)
+    };
+    let receive = move || {
+        for region in target.iter() {
+            // SAFETY: the slice covers the region's mapping, which only this thread uses.
+            far.read_exact(unsafe { std::slice::from_raw_parts_mut(region.as_ptr(), region.len() as usize) })?;
+        }
+        Ok(())
+    };
+    both(send, receive).map(drop)
+}
+
+fn relay(source: &GuestMemory, target: &GuestMemory, bytes: u64, (near, far): (TlsStream, TlsStream)) -> Result<()> {
+    let ((source_vmm, source_hostd), (target_hostd, target_vmm)) = (UnixStream::pair()?, UnixStream::pair()?);
+    let save = move || {
+        let out = BufWriter::with_capacity(64 << 10, source_vmm);
+        let mut writer = GuestWriter::start(out, &GuestReader::start(FIXTURE)?.0)?;
+        send_all(source, &mut writer, |_, _| true)?;
+        writer.state(&Payload::new(PayloadKind::Pit, 0, &0)?)?;
+        Ok(writer.end()?)
+    };
+    let load = move || {
+        let (_, mut reader) = GuestReader::start(BufReader::new(target_vmm))?;
+        reader.accept(&Layout::new(bytes, bytes));
+        loop {
+            match reader.item()? {
+                Item::Pages { address, data } => put_pages(target, address, data)?,
+                Item::End => return Ok(()),
+                Item::Zeros { .. } | Item::State(_) => {}
+            }
+        }
+    };
+    let sending = move || both(save, move || forward(BufReader::with_capacity(RELAY_BYTES, source_hostd), near));
+    let receiving = move || both(move || forward(far, BufWriter::with_capacity(RELAY_BYTES, target_hostd)), load);
+    both(sending, receiving).map(drop)
+}
+
+/// Copies until the input ends. `load` detects a stream that ends early.
+fn forward(mut input: impl BufRead, mut output: impl Write) -> Result<()> {
+    while let Ok(data @ [_, ..]) = input.fill_buf() {
+        let bytes = data.len();
+        output.write_all(data)?;
+        input.consume(bytes);
+    }
+    Ok(output.flush()?)
+}
