@@ -11,17 +11,15 @@ use tokio::sync::mpsc;
 use tonic::client::Grpc;
 use tonic::codec::ProstCodec;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tonic::transport::{Channel, Endpoint};
 
+use super::http2::{self, Connections};
 use super::process::Process;
 use super::site::{MEMBERS, SUBJECTS, WATCH_AHEAD};
 
 const BINARY: &str = "/usr/bin/etcd";
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Connections per member, so that a single HTTP/2 connection is not the bottleneck.
-const CONNECTIONS: usize = 4;
 
 /// `etcdserverpb.PutRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -103,8 +101,7 @@ struct Header {
 pub struct Etcd {
     pub members: Vec<Process>,
     dir: PathBuf,
-    /// [member][connection]
-    channels: Vec<Vec<Channel>>,
+    connections: Connections,
     /// By member.
     endpoints: Vec<Endpoint>,
 }
@@ -174,15 +171,10 @@ impl Etcd {
         }
         let ca = make_certificates(dir)?;
         let members = (0..MEMBERS).map(|member| start_member(dir, member)).collect::<anyhow::Result<Vec<_>>>()?;
-        let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca));
-        let (mut channels, mut endpoints) = (Vec::new(), Vec::new());
-        for member in 0..MEMBERS {
-            let endpoint = Endpoint::from_shared(client_url(member))?.tls_config(tls.clone())?.timeout(REQUEST_TIMEOUT);
-            channels.push((0..CONNECTIONS).map(|_| endpoint.connect_lazy()).collect());
-            // Watches are long-lived, so their endpoint has no timeout.
-            endpoints.push(Endpoint::from_shared(client_url(member))?.tls_config(tls.clone())?);
-        }
-        let site = Etcd { members, dir: dir.to_owned(), channels, endpoints };
+        let connections = Connections::new(client_url, ca.as_bytes())?;
+        // Watches are long-lived, so their endpoints have no timeout.
+        let endpoints = (0..MEMBERS).map(|member| http2::endpoint(client_url(member), ca.as_bytes()));
+        let site = Etcd { members, dir: dir.to_owned(), connections, endpoints: endpoints.collect::<Result<_, _>>()? };
         let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
         while site.commit(0, "first").await.is_err() {
             if tokio::time::Instant::now() > deadline {
@@ -196,20 +188,15 @@ impl Etcd {
         Ok(site)
     }
 
-    fn channel(&self, client: usize) -> anyhow::Result<&Channel> {
-        let member = &self.channels[client % MEMBERS];
-        member.get((client / MEMBERS) % CONNECTIONS).context("no such connection")
-    }
-
     pub async fn commit(&self, client: usize, payload: &str) -> anyhow::Result<()> {
         let put = PutRequest { key: key(client), value: payload.as_bytes().to_vec() };
-        call::<_, IgnoredResponse>(self.channel(client)?, "/etcdserverpb.KV/Put", put).await?;
+        call::<_, IgnoredResponse>(self.connections.of(client), "/etcdserverpb.KV/Put", put).await?;
         Ok(())
     }
 
     pub async fn read(&self, client: usize) -> anyhow::Result<()> {
         let range = RangeRequest { key: key(client) };
-        call::<_, IgnoredResponse>(self.channel(client)?, "/etcdserverpb.KV/Range", range).await?;
+        call::<_, IgnoredResponse>(self.connections.of(client), "/etcdserverpb.KV/Range", range).await?;
         Ok(())
     }
 
@@ -244,7 +231,7 @@ impl Etcd {
         let mut leader = None;
         for (member, id) in ids.iter_mut().enumerate() {
             let request = call::<_, StatusResponse>(
-                &self.channels[member][0],
+                self.connections.of(member),
                 "/etcdserverpb.Maintenance/Status",
                 StatusRequest {},
             );

@@ -18,6 +18,7 @@ pub mod failover;
 pub mod followers;
 pub mod growth;
 pub mod history;
+mod http2;
 pub mod load;
 pub mod network;
 pub mod newcomer;

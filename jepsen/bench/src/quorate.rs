@@ -17,8 +17,11 @@ use reqwest::Certificate;
 use serde_json::json;
 use statemachine::state::{RunStrategy, TokenPurpose};
 use tokio::sync::mpsc;
+use tonic::codegen::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use tonic::codegen::http::{HeaderValue, Request};
 use uuid::Uuid;
 
+use super::http2::Connections;
 use super::process::Process;
 use super::site::{MEMBERS, SUBJECTS, WATCH_AHEAD};
 
@@ -32,6 +35,8 @@ pub struct Quorate {
     pub members: Vec<Process>,
     dir: PathBuf,
     http: reqwest::Client,
+    connections: Connections,
+    authorization: HeaderValue,
     token: String,
     settings: String,
 }
@@ -147,23 +152,17 @@ impl Quorate {
         let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
         let http =
             builder.timeout(Duration::from_secs(10)).add_root_certificate(Certificate::from_pem(&ca)?).build()?;
-        Ok(Quorate { members, dir: dir.to_owned(), http, token, settings: settings.to_owned() })
+        let (connections, authorization) = (Connections::new(url, &ca)?, format!("Bearer {token}").parse()?);
+        let (dir, settings) = (dir.to_owned(), settings.to_owned());
+        Ok(Quorate { members, dir, http, connections, authorization, token, settings })
     }
 
     pub async fn commit(&self, client: usize, payload: &str) -> anyhow::Result<()> {
-        let (member, subject) = (client % MEMBERS, client % SUBJECTS);
-        let request = self
-            .http
-            .patch(format!("{}/v1/vms/vm{subject}", url(member)))
-            .bearer_auth(&self.token)
-            .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string())
-            .json(&json!({"spec": {"cmdline": payload}}));
-        let reply = request.send().await?;
-        if !reply.status().is_success() {
-            bail!("{}: {}", reply.status(), reply.text().await?);
-        }
-        reply.bytes().await?;
-        Ok(())
+        let request = Request::patch(format!("/v1/vms/vm{}", client % SUBJECTS))
+            .header(AUTHORIZATION, &self.authorization)
+            .header(CONTENT_TYPE, "application/json")
+            .header(IDEMPOTENCY_KEY_HEADER, Uuid::new_v4().to_string());
+        self.connections.send(client, request.body(json!({"spec": {"cmdline": payload}}).to_string())?).await
     }
 
     /// Defines a stopped VM with this many bytes of user data.
@@ -193,14 +192,8 @@ impl Quorate {
     }
 
     pub async fn read(&self, client: usize) -> anyhow::Result<()> {
-        let (member, subject) = (client % MEMBERS, client % SUBJECTS);
-        let request = self.http.get(format!("{}/v1/vms/vm{subject}?consistency=linearizable", url(member)));
-        let reply = request.bearer_auth(&self.token).send().await?;
-        if !reply.status().is_success() {
-            bail!("{}: {}", reply.status(), reply.text().await?);
-        }
-        reply.bytes().await?;
-        Ok(())
+        let request = Request::get(format!("/v1/vms/vm{}?consistency=linearizable", client % SUBJECTS));
+        self.connections.send(client, request.header(AUTHORIZATION, &self.authorization).body(String::new())?).await
     }
 
     /// An HTTP client, a token and the members' URLs, for an independent client.
