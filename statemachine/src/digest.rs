@@ -100,8 +100,8 @@ impl Encoding {
 
 /// Ordered persistent map (O(1) clone) whose [`Digest`] is always current.
 ///
-/// Changing a shared map copies the affected node of up to 64 entries. So entities are behind `Arc`, and keys should be
-/// cheap to clone: copying the strings of 63 neighbors for each commit took a fifth of a host's CPU time.
+/// Changing a shared map copies each node on the path to the entry, with all its neighbors. So entities are behind `Arc`,
+/// and keys should be cheap to clone.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DigestMap<K: Ord + Clone, V: Clone> {
     domain: &'static str,

@@ -21,6 +21,7 @@ mod identity_rules;
 mod inbound_rules;
 mod inventory_rules;
 mod machine_rules;
+mod map_changes;
 mod memory_rules;
 mod migration_rules;
 mod network_rules;
