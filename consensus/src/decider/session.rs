@@ -13,6 +13,11 @@ use statemachine::{Fold, Rejection, Seq};
 /// A group commit holds at most this many commands and about this many bytes.
 pub const ENTRY_COMMANDS: usize = 512;
 pub const ENTRY_BYTES: usize = 512 << 10;
+/// With this many entries in flight, the open entry collects commands until one is applied. Each entry costs every host a
+/// sync and several packets, whatever its size.
+const PIPELINE_DEPTH: usize = 2;
+/// The limit of entries in flight. Only full entries go beyond [`PIPELINE_DEPTH`], to fill a link with a long round trip.
+const ENTRIES_IN_FLIGHT: usize = 16;
 
 /// The caller's result. It is released once an entry proposed after the decision is applied.
 pub type Outcome = Result<Answer, Rejection>;
@@ -110,6 +115,12 @@ impl<W> Session<W> {
     /// Whether the open entry has reached its limit.
     pub fn is_full(&self) -> bool {
         self.open_commands >= ENTRY_COMMANDS || self.open_bytes >= ENTRY_BYTES
+    }
+
+    /// Whether the open entry should be proposed now.
+    pub(crate) fn is_due(&self) -> bool {
+        let limit = if self.is_full() { ENTRIES_IN_FLIGHT } else { PIPELINE_DEPTH };
+        self.open_commands > 0 && self.in_flight.len() < limit
     }
 
     /// Closes the open entry for proposing. `None` if nothing was decided, and empty if the decisions changed nothing.

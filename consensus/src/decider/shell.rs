@@ -29,8 +29,6 @@ use crate::types::{CommittedLeaderId, Proposal, TypeConfig};
 
 /// The capacity of the command queue. Further commands are rejected as busy.
 pub const QUEUE: usize = 4096;
-/// The limit of proposed but unapplied entries. At the limit, commands accumulate for the next entry.
-const ENTRIES_IN_FLIGHT: usize = 16;
 /// The delay before the next session while this host is still the leader, so that a leader without a quorum does not
 /// spin on rejected barriers.
 const NEXT_SESSION_DELAY: Duration = Duration::from_millis(50);
@@ -283,7 +281,11 @@ where
             while let Some((reply, outcome)) = session.release() {
                 let _ = reply.send(outcome.map_err(ProposeError::from));
             }
-            let has_capacity = session.entries_in_flight() < ENTRIES_IN_FLIGHT;
+            if session.is_due()
+                && let Some(batches) = session.take_entry()
+            {
+                flights.push_back(self.propose(Proposal::new(batches), leader).await?);
+            }
             tokio::select! {
                 biased;
                 completed = oldest(&mut flights) => {
@@ -292,12 +294,9 @@ where
                     session.entry_applied(&result).map_err(|broken| broken.to_string())?;
                 }
                 _ = metrics.changed() => self.check_still_leader(leader)?,
-                command = self.commands.recv(), if has_capacity => {
+                command = self.commands.recv(), if !session.is_full() => {
                     let command = command.ok_or("this host is stopping")?;
                     self.decide_group(session, command);
-                    if let Some(batches) = session.take_entry() {
-                        flights.push_back(self.propose(Proposal::new(batches), leader).await?);
-                    }
                 }
             }
         }

@@ -145,3 +145,36 @@ fn an_entry_is_full_at_its_count_and_holds_its_batches_in_order() {
     assert_eq!(replay.head.seq, Seq(1 + ENTRY_COMMANDS as u64));
     assert!(!session.is_full());
 }
+
+#[test]
+fn commands_share_an_entry_while_two_are_in_flight() {
+    let mut session = Session::begin(&site());
+    assert!(!session.is_due(), "nothing was decided");
+    for name in ["web1", "web2"] {
+        session.decide(&define(name), NOW_MS, name);
+        assert!(session.is_due(), "{name} does not wait");
+        session.take_entry().unwrap();
+    }
+    for name in ["web3", "web4"] {
+        session.decide(&define(name), NOW_MS, name);
+        assert!(!session.is_due(), "{name} waits");
+    }
+    session.entry_applied(&seqs(2..=2)).unwrap();
+    session.entry_applied(&seqs(3..=3)).unwrap();
+    assert_eq!(released(&mut session), ["web1", "web2"], "the open entry is not acknowledged");
+    assert!(session.is_due());
+    assert_eq!(session.take_entry().unwrap().len(), 2);
+    session.entry_applied(&seqs(4..=5)).unwrap();
+    assert_eq!(released(&mut session), ["web3", "web4"]);
+}
+
+#[test]
+fn full_entries_are_proposed_up_to_the_limit() {
+    let mut session = Session::begin(&site());
+    let invalid = define("");
+    for in_flight in 0..=ENTRIES_IN_FLIGHT {
+        (0..ENTRY_COMMANDS).for_each(|_| session.decide(&invalid, NOW_MS, "rejected"));
+        assert_eq!(session.is_due(), in_flight < ENTRIES_IN_FLIGHT, "with {in_flight} in flight");
+        session.take_entry().unwrap();
+    }
+}
