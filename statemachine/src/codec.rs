@@ -73,7 +73,11 @@ const CONFIG: bincode::config::Configuration<
 /// Encodes a value. Quorate's types contain no map with non-string keys, no untagged enum and no unsized sequence, so
 /// encoding into memory cannot fail.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    bincode::serde::encode_to_vec(value, bincode::config::standard()).expect("plain values always encode into memory")
+    // Most commands, batches and entities fit, and growing a buffer from zero costs more than encoding them.
+    let mut encoded = Vec::with_capacity(1024);
+    bincode::serde::encode_into_std_write(value, &mut encoded, bincode::config::standard())
+        .expect("plain values always encode into memory");
+    encoded
 }
 
 /// Decodes a value, rejecting trailing bytes.

@@ -173,7 +173,7 @@ impl Member {
         command: Command,
     ) -> Result<Answer, Problem> {
         self.reject_if_removed()?;
-        let command = placing::considered(&self.node, command, &mut Silent::new()).await;
+        let command = self.considered(command).await;
         let idempotency = idempotency.or_else(|| Some(random_idempotency_key()));
         let request = Request { actor, origin: self.own(), idempotency, command };
         let deadline = Instant::now() + WRITE_TIMEOUT;
@@ -196,8 +196,14 @@ impl Member {
 
     /// Dry run: decides a command on this host without proposing it, and returns the resulting events or the rejection.
     pub async fn rehearse(&self, actor: Actor, command: Command) -> Result<WriteAnswer, Problem> {
-        let command = placing::considered(&self.node, command, &mut Silent::new()).await;
+        let command = self.considered(command).await;
         self.rehearse_all(actor, vec![command]).await
+    }
+
+    /// Adds the results of the hosts' preflight checks to a command that places a VM. The future is boxed, because it
+    /// would otherwise be copied as part of every request handler.
+    async fn considered(&self, command: Command) -> Command {
+        Box::pin(placing::considered(&self.node, command, &mut Silent::new())).await
     }
 
     /// Dry run of several commands, each on the state that the previous ones would produce.
@@ -254,7 +260,8 @@ impl Member {
     /// Returns the state at the consistency level or past point that the query specifies.
     pub async fn read(&self, query: &ReadQuery) -> Result<Arc<Fold>, Problem> {
         if let Some(at) = query.at {
-            return past::at(&self.node, at).await;
+            // Boxed, so that the common reads do not copy this large future.
+            return Box::pin(past::at(&self.node, at)).await;
         }
         if query.consistency == Some(Consistency::Linearizable) {
             self.read_linearizable().await?;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
+use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
@@ -12,9 +12,10 @@ use super::Api;
 use super::extract::{Address, DryRun, site_requester};
 use crate::operations::audit::{FailedRequest, request_failed};
 
-pub(super) async fn record_failure(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).to_owned();
-    if !is_audited(request.method(), &route) {
+pub(super) async fn record_failure(api: Api, request: Request, next: Next) -> Response {
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let route = route.as_ref().map_or("", MatchedPath::as_str);
+    if !is_audited(request.method(), route) {
         return next.run(request).await;
     }
     let (mut parts, body) = request.into_parts();
@@ -27,7 +28,7 @@ pub(super) async fn record_failure(State(api): State<Api>, request: Request, nex
     let address = Address::from_request_parts(&mut parts, &api).await.ok().and_then(|address| address.0);
     let parameters = RawPathParams::from_request_parts(&mut parts, &api).await.ok();
     // A token's text may have been sent in the place of its id.
-    let path = if route.starts_with("/v1/tokens") { route.as_str() } else { parts.uri.path() };
+    let path = if route.starts_with("/v1/tokens") { route } else { parts.uri.path() };
     let failed = FailedRequest {
         requester: site_requester(&parts, &api).ok(),
         address,

@@ -9,13 +9,10 @@
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::session::SESSION_COOKIE;
 
-use super::failure::Failure;
 use crate::auth::{Peer, Refusal};
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
@@ -30,14 +27,10 @@ pub enum Speaker {
     Elsewhere,
 }
 
-pub async fn guard(mut request: Request, next: Next) -> Response {
-    match classify(&request) {
-        Ok(source) => {
-            request.extensions_mut().insert(source);
-            next.run(request).await
-        }
-        Err(problem) => Failure::from(problem).into_response(),
-    }
+pub(super) fn guard(request: &mut Request) -> Result<(), Problem> {
+    let source = classify(request)?;
+    request.extensions_mut().insert(source);
+    Ok(())
 }
 
 fn classify(request: &Request) -> Result<Speaker, Problem> {

@@ -276,6 +276,10 @@ pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Failure> {
 /// Removes a boolean field from a JSON object and returns whether it was `true`. A field of another type stays, and is
 /// rejected later.
 fn take_flag(field: &str, json: Bytes) -> (bool, Bytes) {
+    // Most bodies are parsed only once. A backslash could spell the name with an escape.
+    if std::str::from_utf8(&json).is_ok_and(|text| !text.contains(field) && !text.contains('\\')) {
+        return (false, json);
+    }
     let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_slice(&json) else { return (false, json) };
     match fields.get(field).and_then(serde_json::Value::as_bool) {
         Some(is_set) => {

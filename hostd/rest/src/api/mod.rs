@@ -1,6 +1,6 @@
 //! REST and events under `/v1`, `/metrics`, `/healthz`: one router for the Unix socket and for TLS.
 //!
-//! Each resource has a file. [`door`] is the CSRF check, [`extract`] authenticates and parses requests, [`failure`]
+//! Each resource has a file. [`csrf`] is the CSRF check, [`extract`] authenticates and parses requests, [`failure`]
 //! renders errors, and [`openapi`] describes the API. A handler parses the request, calls [`crate::operations`] and
 //! renders the result; `layering_tests.rs` enforces that. The daemon is visible here only as a [`Process`]. Start at
 //! [`router`].
@@ -189,14 +189,12 @@ pub fn router(api: Api) -> Router {
         .route("/v1/vms/{vm}/migrations/{migration}", get(migrations::take_in))
         .route("/v1/vms/{vm}/migrations/{migration}/channels/{number}", get(migrations::accept_direct_channel))
         .route("/v1/vms/{vm}/migrations/{migration}/disks", get(migrations::send_disks))
-        .route_layer(axum::middleware::from_fn_with_state(api.clone(), audit::record_failure))
-        // The CSRF check applies to the routes above, and not to the fallbacks below.
-        .route_layer(axum::middleware::from_fn(csrf::guard))
+        // The CSRF check applies to the routes above, and not to the fallbacks below. There are only two layers, because
+        // each one clones all inner layers for every request.
+        .route_layer(axum::middleware::from_fn_with_state(api.clone(), guard_route))
         .fallback(unknown_path)
         .method_not_allowed_fallback(unknown_method)
         .layer(axum::middleware::from_fn_with_state(api.clone(), account))
-        .layer(axum::middleware::map_request(small_body::awaited))
-        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .with_state(api)
 }
 
@@ -213,18 +211,27 @@ async fn unknown_method() -> Failure {
     problem.action("`GET /v1/openapi.json` lists them all").into()
 }
 
-/// Middleware that adds the applied seq to each response and updates the HTTP metrics.
-async fn account(State(api): State<Api>, request: Request, next: Next) -> Response {
+/// Middleware of all operations: the CSRF check, then the audit of failed writes.
+async fn guard_route(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+    match csrf::guard(&mut request) {
+        Ok(()) => audit::record_failure(api, request, next).await,
+        Err(problem) => Failure::from(problem).into_response(),
+    }
+}
+
+/// Middleware of all requests: limits the body, adds the applied seq to the response, and updates the HTTP metrics.
+async fn account(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+    DefaultBodyLimit::max(MAX_BODY_BYTES).apply(&mut request);
+    let request = small_body::awaited(request).await;
     let started = Instant::now();
-    let method = request.method().as_str().to_owned();
-    let route = request.extensions().get::<MatchedPath>().map_or("other", MatchedPath::as_str).to_owned();
+    let (method, route) = (request.method().clone(), request.extensions().get::<MatchedPath>().cloned());
     let mut response = next.run(request).await;
     let Some(host) = api.process.host() else { return response };
     let member = &host.member;
     response.headers_mut().insert(APPLIED_SEQ_HEADER, HeaderValue::from(member.fold().head.seq.0));
-    let status = response.status().as_u16().to_string();
-    member.metrics.http_requests.with_label_values(&[&method, &route, &status]).inc();
-    member.metrics.http_seconds.with_label_values(&[&method, &route]).inc_by(started.elapsed().as_secs_f64());
+    let (method, route) = (method.as_str(), route.as_ref().map_or("other", MatchedPath::as_str));
+    member.metrics.http_requests.with_label_values(&[method, route, response.status().as_str()]).inc();
+    member.metrics.http_seconds.with_label_values(&[method, route]).inc_by(started.elapsed().as_secs_f64());
     response
 }
 

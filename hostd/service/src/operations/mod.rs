@@ -135,7 +135,8 @@ impl Writer {
     /// Proposes a command on behalf of this caller.
     pub async fn write(&self, command: Command) -> Result<WriteAnswer, Problem> {
         if self.dry_run {
-            return self.host.member.rehearse(self.actor(), command).await;
+            // Boxed, so that other writes do not copy this large future.
+            return Box::pin(self.host.member.rehearse(self.actor(), command)).await;
         }
         self.propose(self.key.clone(), command).await.map(WriteAnswer::from)
     }
