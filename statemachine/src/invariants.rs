@@ -68,6 +68,9 @@ pub fn check(state: &State) -> Vec<Violation> {
     if OpenVolumes::of(state.vms.iter()) != state.open_volumes {
         found.push(violation("S2", "the index of open volumes differs from what guests were granted".to_owned()));
     }
+    if crate::state::PermitIndex::of(state.vms.iter()) != state.permit_index {
+        found.push(violation("E2", "the index of permits by host differs from the permits of the VMs".to_owned()));
+    }
     if state.digest() != state.recompute_digest() {
         found.push(violation("E2", "the incremental digest differs from the recomputed one".to_owned()));
     }

@@ -31,6 +31,7 @@ pub(super) fn progressed(state: &mut State, e: &event::MigrationProgressed) {
 pub(super) fn committed(state: &mut State, e: &event::MigrationCommitted, at: At) {
     let epoch = Epoch::from(at.seq);
     host::record_report(state, e.to, e.counter);
+    state.index_permit(e.vm, Some(e.to));
     state.vms.update(&e.vm, |vm| {
         vm.permit = Some(Permit { epoch, host: e.to, boot: e.boot, release: e.release });
         vm.observed = None;

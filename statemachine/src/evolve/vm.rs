@@ -96,6 +96,7 @@ pub(super) fn end_run_once(state: &mut State, vm: VmId) {
 
 pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
     state.reopen(e.vm, None);
+    state.index_permit(e.vm, None);
     if let Some(vm) = state.vms.remove(&e.vm) {
         state.vm_names.remove(&vm.name);
         state.suspensions.remove(&e.vm);
@@ -134,6 +135,7 @@ pub(super) fn permit_granted(state: &mut State, e: &event::VmPermitGranted, at: 
         inventory::record_start(state, e.vm, at);
     }
     state.reopen(e.vm, Some(&spec));
+    state.index_permit(e.vm, Some(e.host));
     state.vms.update(&e.vm, |vm| {
         vm.permit = Some(Permit { epoch, host: e.host, boot: e.boot, release: e.release });
         vm.granted_spec = Some(spec.clone());
@@ -178,6 +180,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
         usage::release(state, permit.host, &spec);
     }
     state.reopen(e.vm, None);
+    state.index_permit(e.vm, None);
     state.vms.update(&e.vm, |vm| {
         vm.permit = None;
         vm.granted_spec = None;

@@ -106,6 +106,7 @@ impl From<StateImage> for State {
         State {
             site,
             open_volumes: OpenVolumes::of(vms.iter()),
+            permit_index: super::PermitIndex::of(vms.iter()),
             data_centers: DigestMap::from_entries("data_center", entries.data_centers),
             clusters: DigestMap::from_entries("cluster", entries.clusters),
             hosts: DigestMap::from_entries("host", entries.hosts),

@@ -37,6 +37,8 @@ macro_rules! maps {
             pub remembered_order: OrdMap<Seq, RememberedKey>,
             /// The volumes that running guests may have open. Also an index.
             pub open_volumes: OpenVolumes,
+            /// The index behind [`State::permits_on`].
+            pub permit_index: super::PermitIndex,
         }
 
         impl Default for State {
@@ -46,6 +48,7 @@ macro_rules! maps {
                     $($field: DigestMap::new($domain),)*
                     remembered_order: OrdMap::new(),
                     open_volumes: OpenVolumes::default(),
+                    permit_index: super::PermitIndex::default(),
                 }
             }
         }
@@ -61,7 +64,7 @@ macro_rules! maps {
             /// All entries of the state, in the same order on every host. The site comes first, because its feature
             /// level determines whether a build can decode the others.
             pub fn entries(&self) -> impl Iterator<Item = StateEntry> + '_ {
-                let State { site, $($field,)* remembered_order: _, open_volumes: _ } = self;
+                let State { site, $($field,)* remembered_order: _, open_volumes: _, permit_index: _ } = self;
                 let entries = site.iter().map(|site| StateEntry::Site(Box::new(site.clone())));
                 // Boxed, because a chain of so many iterators exceeds the compiler's recursion limit.
                 let maps: Vec<Box<dyn Iterator<Item = StateEntry> + Send + '_>> = vec![$({
@@ -78,6 +81,9 @@ macro_rules! maps {
                 }
                 if let StateEntry::Vm(vm, Vm { granted_spec: Some(spec), .. }) = &entry {
                     self.open_volumes.open(*vm, spec);
+                }
+                if let StateEntry::Vm(vm, Vm { permit: Some(permit), .. }) = &entry {
+                    self.permit_index.insert(permit.host, *vm);
                 }
                 match entry {
                     StateEntry::Site(site) => self.site = Some(*site),

@@ -19,6 +19,7 @@ mod memory;
 mod migration;
 mod people;
 mod permit_change;
+mod permit_index;
 mod pinning;
 mod plugs;
 mod power;
@@ -52,6 +53,7 @@ pub use loss::*;
 pub use memory::*;
 pub use migration::*;
 pub use people::*;
+pub use permit_index::PermitIndex;
 pub use pinning::*;
 pub use plugs::*;
 pub use power::*;
@@ -147,14 +149,6 @@ impl State {
 
     pub fn priority(&self, vm: VmId) -> u8 {
         self.vm_scheduling.get(&vm).map_or(VmScheduling::MEDIUM, |scheduling| scheduling.priority)
-    }
-
-    /// VMs that hold a run permit on this host.
-    pub fn permits_on(&self, host: HostId) -> impl Iterator<Item = (VmId, &Vm, Permit)> {
-        self.vms.iter().filter_map(move |(id, vm)| match vm.permit {
-            Some(permit) if permit.host == host => Some((*id, vm, permit)),
-            _ => None,
-        })
     }
 
     /// The VM's migration, if it is not committed yet.

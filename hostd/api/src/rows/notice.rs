@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use statemachine::digest::DigestMap;
 use statemachine::state::{Administrative, GuestStatus, Host, Vm};
 use statemachine::view::VmStatus;
 use statemachine::{HostId, State, VmId, fencing};
@@ -89,31 +88,14 @@ pub fn of_hosts(state: &State) -> BTreeMap<HostId, Message> {
     });
     let (lost, in_maintenance): (Vec<_>, Vec<_>) =
         concerned.take(HOSTS_MAX).partition(|(id, _)| state.losses.contains(id));
-    let lost = outlooks(state, lost.iter().map(|(id, _)| **id)).filter_map(|(id, outlook)| {
-        let params = [("host", state.hosts.get(&id)?.name.clone()), ("outlook", outlook.clone())];
-        Some((id, Message::new("host-lost", params, outlook)))
+    let lost = lost.into_iter().map(|(id, host)| {
+        let outlook = fencing::outlook(state, *id);
+        let params = [("host", host.name.clone()), ("outlook", outlook.clone())];
+        (*id, Message::new("host-lost", params, outlook))
     });
     let in_maintenance =
         in_maintenance.into_iter().filter_map(|(id, host)| Some((*id, kept_guests(state, *id, host)?)));
     lost.chain(in_maintenance).collect()
-}
-
-/// [`fencing::outlook`] depends only on the host's own guests, but scans all VMs six times to find them. Here it gets a
-/// state with just those guests, so that the whole site is scanned once for all hosts.
-fn outlooks(state: &State, hosts: impl Iterator<Item = HostId>) -> impl Iterator<Item = (HostId, String)> {
-    let mut guests: BTreeMap<_, _> = hosts.map(|host| (host, DigestMap::new("vm"))).collect();
-    if !guests.is_empty() {
-        for (id, vm) in state.vms.iter() {
-            if let Some(of_host) = vm.permit.and_then(|permit| guests.get_mut(&permit.host)) {
-                of_host.insert(*id, vm.clone());
-            }
-        }
-    }
-    let mut narrowed = state.clone();
-    guests.into_iter().map(move |(host, vms)| {
-        narrowed.vms = vms;
-        (host, fencing::outlook(&narrowed, host))
-    })
 }
 
 fn kept_guests(state: &State, id: HostId, host: &Host) -> Option<Message> {
