@@ -263,7 +263,7 @@ test("the editor changes the same settings as the CLI, and keeps the others", as
       "--cpu-cap 150 --clock-offset -03:30 --cdrom none --boot-order CD1,root --hostname new --address lan=192.0.2.5/24 " +
       "--gateway lan=192.0.2.1 --dns 192.0.2.53 --priority 80 --label ssd --eviction restart --probe http://192.0.2.5/healthz " +
       "--release power --on-panic reset --on-watchdog pause --migrate-bandwidth 50 --migrate-automatically false --smbios serial=S1 " +
-      "--guaranteed-memory 256MiB",
+      "--guaranteed-memory 256MiB --cpu-policy isolate-threads --numa-nodes 1",
   );
   await open("/vms/byhand");
   await button(page, "Edit").click();
@@ -273,6 +273,7 @@ test("the editor changes the same settings as the CLI, and keeps the others", as
     Firmware: "UEFI",
     "CPU model": "x86-64-v2",
     "CD-ROM drives": "1",
+    "CPU pinning policy": "isolate_threads",
     "Boot device 1": "CD1",
     "Boot device 2": "root",
     "When the host enters maintenance": "restart",
@@ -291,6 +292,7 @@ test("the editor changes the same settings as the CLI, and keeps the others", as
     "CPU weight": "200",
     "CPU limit": "150",
     "Guaranteed memory": "0.25",
+    "NUMA nodes": "1",
     "Clock offset": "-210",
     Hostname: "new",
     "Addresses of lan": "192.0.2.5/24",

@@ -37,6 +37,7 @@ const FIELDS = {
   "cpu weight": "cpuWeight",
   "cpu cap": "cpuCap",
   "guaranteed memory": "guaranteedGib",
+  "numa nodes": "numaNodes",
   priority: "priority",
   label: "labels",
   labels: "labels",
@@ -225,6 +226,8 @@ function CpuGroup({ form }: Props) {
         <Text form={form} name="cpuWeight" label={texts.cpuWeight} means={texts.cpuWeightHelp} />
         <Text form={form} name="cpuCap" label={texts.cpuCap} means={texts.cpuCapHelp} />
       </div>
+      <Select form={form} name="cpuPolicy" label={texts.cpuPolicy} of={Object.entries(texts.cpuPolicies)} />
+      <Text form={form} name="numaNodes" label={texts.numaNodes} means={texts.numaNodesHelp} />
       <Text form={form} name="guaranteedGib" label={texts.guaranteedMemory} unit="GiB" means={texts.guaranteedMemoryHelp} />
       <Select form={form} name="pages" label={texts.pages} of={Object.entries(texts.pageSizes)} />
     </Group>

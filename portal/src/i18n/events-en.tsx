@@ -154,6 +154,7 @@ export const eventsInEnglish = sentences({
     </>
   ),
   HostMachineReported: ({ host }) => <>Host {host} reported its hardware</>,
+  HostTopologyReported: ({ host }) => <>Host {host} reported its NUMA topology</>,
   LeaderChanged: ({ host }) => <>Host {host} elected leader</>,
   VmDefined: ({ vm }) => <>VM {vm} created</>,
   VmRenamed: ({ vm, text }) => (
@@ -175,6 +176,11 @@ export const eventsInEnglish = sentences({
   ),
   VmDesiredReset: ({ vm }) => <>Reset of VM {vm} requested</>,
   VmPlaced: ({ vm }) => <>Host selected for VM {vm}</>,
+  VmPinned: ({ vm, host }) => (
+    <>
+      CPUs or NUMA nodes of host {host} booked for VM {vm}
+    </>
+  ),
   VmRunOnceChanged: ({ vm }) => <>Run-once settings of VM {vm} updated</>,
   VmPermitChanged: ({ vm }) => <>Release class of running VM {vm} updated</>,
   VmPermitGranted: ({ vm, host }) => (

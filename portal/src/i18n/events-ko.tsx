@@ -170,6 +170,7 @@ export const eventsInKorean = sentences({
     </>
   ),
   HostMachineReported: ({ host }) => <>{host} 호스트의 하드웨어 정보 갱신</>,
+  HostTopologyReported: ({ host }) => <>{host} 호스트의 NUMA 토폴로지 갱신</>,
   LeaderChanged: ({ host }) => <>{host} 호스트가 리더로 선출됨</>,
   VmDefined: ({ vm }) => <>{vm} 가상 머신 생성</>,
   VmRenamed: ({ vm, text }) => (
@@ -191,6 +192,11 @@ export const eventsInKorean = sentences({
   ),
   VmDesiredReset: ({ vm }) => <>{vm} 가상 머신 재설정 요청</>,
   VmPlaced: ({ vm }) => <>{vm} 가상 머신의 호스트 선정</>,
+  VmPinned: ({ vm, host }) => (
+    <>
+      {vm} 가상 머신에 {host} 호스트의 CPU 또는 NUMA 노드 예약
+    </>
+  ),
   VmRunOnceChanged: ({ vm }) => <>{vm} 가상 머신의 한 번 실행 설정 변경</>,
   VmPermitChanged: ({ vm }) => <>실행 중인 {vm} 가상 머신의 해제 방식 변경</>,
   VmPermitGranted: ({ vm, host }) => (

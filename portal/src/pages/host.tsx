@@ -23,6 +23,7 @@ import { HostMenu } from "../hosts/menu.tsx";
 import { PowerStatus } from "../hosts/power.tsx";
 import { HostNetwork } from "../networks/host-network.tsx";
 import type { HostRow } from "../rows.ts";
+import type { Schema } from "../schemas.ts";
 import { firstOf, orderOf, searchPage, type Sorting } from "../search.ts";
 import { useSignal } from "../signal.ts";
 import { site } from "../stream.ts";
@@ -201,6 +202,7 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
             machine ? [catalog.model, [machine.manufacturer, machine.product].filter(Boolean).join(" ") || catalog.unknown] : null,
             machine ? [catalog.system, machine.os] : null,
             machine ? [catalog.kernel, machine.kernel] : null,
+            ...(view.numa_nodes ?? []).map((node) => [catalog.vmForm.numaNode(node.id), <NumaNode key={node.id} node={node} />] as const),
             [catalog.version, row.version],
             [catalog.cluster, view.cluster_name],
             [catalog.hostAdmin.spmPriority, view.spm_priority < 0 ? catalog.hostAdmin.never : view.spm_priority],
@@ -209,6 +211,26 @@ function Details({ row, view }: { row: HostRow; view: HostView }) {
           ]}
         />
       </Section>
+    </>
+  );
+}
+
+function NumaNode({ node }: { node: Schema<"NumaNodeView"> }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.vmForm;
+  return (
+    <>
+      <div>{texts.nodeCpus(node.cpus, node.dedicated_cpus)}</div>
+      {node.memory.map(({ pages, booked_mib, total_mib }) => (
+        <div key={pages}>
+          {texts.nodeMemory(
+            pages === "any" ? catalog.columns.memory : texts.pageSizes[pages],
+            format.mib(booked_mib),
+            format.mib(total_mib),
+          )}
+        </div>
+      ))}
     </>
   );
 }

@@ -35,6 +35,8 @@ export function editDraft({ name, run_strategy, spec, scheduling }: VmDetails) {
     topology: cpu.topology ? `${cpu.topology.sockets}x${cpu.topology.cores}x${cpu.topology.threads}` : "",
     cpuWeight: textOf(cpu.weight),
     cpuCap: textOf(cpu.cap_percent),
+    cpuPolicy: textOf(spec.cpu_policy ?? "shared"),
+    numaNodes: textOf(spec.numa_nodes),
     pages: textOf(spec.pages),
     guaranteedGib: spec.guaranteed_memory_mib === undefined ? "" : gibOfMib(spec.guaranteed_memory_mib),
 
@@ -113,6 +115,8 @@ function specOf(draft: EditDraft, { cdroms = [], first_boot }: Spec) {
       weight: optionalInteger("cpuWeight", draft.cpuWeight),
       cap_percent: optionalInteger("cpuCap", draft.cpuCap),
     },
+    cpu_policy: draft.cpuPolicy,
+    numa_nodes: optionalInteger("numaNodes", draft.numaNodes) ?? 0,
     pages: draft.pages,
     guaranteed_memory_mib: draft.guaranteedGib.trim() === "" ? 0 : memoryMib("guaranteedGib", draft.guaranteedGib),
     release: draft.release,
