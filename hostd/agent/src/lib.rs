@@ -17,6 +17,7 @@
 #![allow(clippy::result_large_err)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
+mod affinity;
 pub mod agent;
 pub mod bootable;
 pub mod drain;

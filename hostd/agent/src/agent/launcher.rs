@@ -24,12 +24,12 @@ use super::resolve::Resolver;
 use super::run_dir::{Lock, RunDir, RunDirError};
 use super::suspended::SuspendedGuests;
 use super::user::GuestUser;
+use crate::affinity;
 use crate::cluster::Cluster;
 use crate::guest_agent::agents::Agents;
 use crate::lease::clock::Boottime;
 use crate::migration::Dialer;
 use crate::network::{NetworkError, Networks};
-use crate::pinning;
 
 #[derive(Debug, Error)]
 pub enum LaunchError {
@@ -246,7 +246,7 @@ impl Launcher {
         let group_file = group_file.map_err(LaunchError::Group)?;
         let taps = taps.iter().map(|nic_tap| nic_tap.descriptor.as_raw_fd());
         let inherited: Vec<i32> = std::iter::once(lock.file.as_raw_fd()).chain(taps).collect();
-        let cpus = pinning::launch_cpus(&self.cluster.fold().state, self.cluster.host());
+        let cpus = affinity::launch_cpus(&self.cluster.fold().state, self.cluster.host());
         let detach = move || {
             detach(&inherited, group_file.as_ref())?;
             // A failure must not prevent the start: the pinning task repeats the call, and reports its errors.

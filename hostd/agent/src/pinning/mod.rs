@@ -7,7 +7,6 @@
 //! hostd sets affinities from outside, so the seccomp filter of a VMM need not allow it, and guests of an earlier
 //! release leave dedicated cores too.
 
-mod affinity;
 mod topology;
 
 use std::collections::BTreeSet;
@@ -25,6 +24,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::affinity;
 use crate::agent::{AgentHandle, GuestView};
 use crate::cluster::Cluster;
 
@@ -49,12 +49,6 @@ pub fn spawn(
     tasks::spawn("topology-report", shutdown, report_topology(cluster.clone(), boot));
     tasks::spawn("cpu-pinning", shutdown, pin_threads(cluster, agent, run_dir.join("cpus-managed"), misplaced));
     receiver
-}
-
-/// The CPUs on which a new VMM starts, so that it never runs on dedicated cores. `None` if the host has none.
-pub(crate) fn launch_cpus(state: &State, host: HostId) -> Option<CpuSet> {
-    let dedicated = Some(state.dedicated_cpus_on(host)).filter(|cpus| !cpus.is_empty())?;
-    Some(affinity::cpu_set(&affinity::shared_cpus(state.topologies.get(&host)?, &dedicated)))
 }
 
 async fn report_topology(cluster: Arc<dyn Cluster>, boot: BootId) {

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use statemachine::state::{HostNode, HostTopology};
 
+use crate::affinity::parse_list;
+
 /// The topology of this host, limited to the CPUs and the memory that hostd, and so its VMMs, may use. Blocking.
 pub(super) fn of_this_host() -> HostTopology {
     let status = read(Path::new("/proc/self/status"));
@@ -64,15 +66,6 @@ fn read(path: &Path) -> String {
 /// The word after `key`.
 fn field<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     text.split_whitespace().skip_while(|word| *word != key).nth(1)
-}
-
-/// Parses a list such as `0-3,8`.
-pub(super) fn parse_list(text: &str) -> BTreeSet<u16> {
-    let range = |part: &str| {
-        let (first, last) = part.split_once('-').unwrap_or((part, part));
-        Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
-    };
-    text.trim().split(',').filter_map(range).flatten().collect()
 }
 
 #[cfg(test)]

@@ -6,18 +6,25 @@ use std::{fs, io};
 use rustix::io::Errno;
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 use statemachine::state::{HostTopology, Pinning};
+use statemachine::{HostId, State};
 
 type Cpus = BTreeSet<u16>;
 
 /// The CPUs that are not dedicated. Never empty on a host with CPUs: if only dedicated ones are online, all are shared.
-pub(super) fn shared_cpus(topology: &HostTopology, dedicated: &Cpus) -> Cpus {
+pub(crate) fn shared_cpus(topology: &HostTopology, dedicated: &Cpus) -> Cpus {
     let without =
         |dedicated: &Cpus| -> Cpus { topology.nodes.iter().flat_map(|it| it.shared_cpus(dedicated)).collect() };
     Some(without(dedicated)).filter(|cpus| !cpus.is_empty()).unwrap_or_else(|| without(&Cpus::new()))
 }
 
+/// The CPUs on which a new VMM starts, so that it never runs on dedicated cores. `None` if the host has none.
+pub(crate) fn launch_cpus(state: &State, host: HostId) -> Option<CpuSet> {
+    let dedicated = Some(state.dedicated_cpus_on(host)).filter(|cpus| !cpus.is_empty())?;
+    Some(cpu_set(&shared_cpus(state.topologies.get(&host)?, &dedicated)))
+}
+
 /// The CPUs of each vCPU of a pinned guest. A set is empty if its CPUs have gone offline.
-pub(super) fn vcpu_cpus(topology: &HostTopology, dedicated: &Cpus, pinning: &Pinning, vcpus: usize) -> Vec<Cpus> {
+pub(crate) fn vcpu_cpus(topology: &HostTopology, dedicated: &Cpus, pinning: &Pinning, vcpus: usize) -> Vec<Cpus> {
     if !pinning.cpus.is_empty() {
         let online: Cpus = topology.nodes.iter().flat_map(|node| &node.cores).flatten().copied().collect();
         return pinning.cpus.iter().map(|cpu| online.get(cpu).into_iter().copied().collect()).collect();
@@ -29,7 +36,16 @@ pub(super) fn vcpu_cpus(topology: &HostTopology, dedicated: &Cpus, pinning: &Pin
     pinning.host_nodes.iter().flat_map(shared_on).collect()
 }
 
-pub(super) fn cpu_set(cpus: &Cpus) -> CpuSet {
+/// Parses a list such as `0-3,8`.
+pub(crate) fn parse_list(text: &str) -> Cpus {
+    let range = |part: &str| {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
+    };
+    text.trim().split(',').filter_map(range).flatten().collect()
+}
+
+pub(crate) fn cpu_set(cpus: &Cpus) -> CpuSet {
     let mut set = CpuSet::new();
     cpus.iter().map(|cpu| usize::from(*cpu)).filter(|cpu| *cpu < CpuSet::MAX_CPU).for_each(|cpu| set.set(cpu));
     set
@@ -37,7 +53,7 @@ pub(super) fn cpu_set(cpus: &Cpus) -> CpuSet {
 
 /// Moves the vCPU threads of a VMM to `vcpus`, and all other threads to `shared`. Without an entry in `vcpus`, or if
 /// that fails, a vCPU is shared too. Returns the errors of the vCPUs, by index.
-pub(super) fn apply(pid: i32, vcpus: &[CpuSet], shared: &CpuSet) -> Vec<(usize, io::Error)> {
+pub(crate) fn apply(pid: i32, vcpus: &[CpuSet], shared: &CpuSet) -> Vec<(usize, io::Error)> {
     let mut errors = Vec::new();
     // A process that has exited has no threads to move.
     for task in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
@@ -73,7 +89,6 @@ mod tests {
 
     use statemachine::state::HostNode;
 
-    use super::super::topology::parse_list;
     use super::*;
 
     fn topology() -> HostTopology {
