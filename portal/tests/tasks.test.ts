@@ -245,14 +245,14 @@ test("a stopped VM's page shows the result of `quorate simulate start`", { skip:
 });
 
 test("the severity filter and the search find events beyond the latest page", async () => {
-  cli(`vm create huge --kernel ${site.image("kernel")} --memory 4TiB`);
-  assert.throws(() => cli("vm start huge"), /no host can run/);
+  cli(`vm create giant --kernel ${site.image("kernel")} --memory 4TiB`);
+  assert.throws(() => cli("vm start giant"), /no host can run/);
   cli(`vm create busy --kernel ${site.image("kernel")}`);
   for (let change = 0; change < 260; change += 1) await api("PATCH", "/v1/vms/busy", { spec: { vcpus: 2 - (change % 2) } });
   const lines = page.locator(".log > li");
   await page.goto(`${site.first.url}/events`);
   await lines.first().waitFor();
-  await page.getByLabel("Search events").fill("huge");
+  await page.getByLabel("Search events").fill("giant");
   await page.getByText("No results").waitFor();
   await sheet.take(page, "search");
   await button(page, "Search older events").dblclick();

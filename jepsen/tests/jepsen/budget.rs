@@ -26,7 +26,6 @@ fn corpus_and_a_hundred_seeds_hold_and_meet_what_they_must() {
     assert_ends_with(&["sim", "--corpus", "--seeds", "100", "--no-shrink"], "sim: ok");
 }
 
-/// The table in README.md has the first seed that catches each.
 #[test]
 fn mutants_that_are_caught_soon_are_caught() {
     for mutant in [
@@ -34,7 +33,6 @@ fn mutants_that_are_caught_soon_are_caught() {
         Mutant::AppendNotSynced,
         Mutant::AcknowledgeBeforeQuorum,
         Mutant::AnswerBeforeGround,
-        Mutant::DeciderWithoutBarrier,
         Mutant::LeaderRestore,
         Mutant::SegmentDroppedAtInstall,
         Mutant::StartWithoutGrant,
@@ -52,10 +50,12 @@ fn failover_happens_as_predicted_for_each_vm() {
     assert_ends_with(&["failover", "--seeds", &(11 + random_sites).to_string()], "failover: ok");
 }
 
-/// Each seed passes without its mutant in the test above.
+/// Each seed passes without its mutant in a test above. A change of the simulation's timing can move a seed;
+/// `jepsen mutants --only NAME --seeds 200` finds the new one.
 #[test]
-fn witness_and_fence_device_mutants_are_caught() {
+fn mutants_that_need_a_rare_situation_are_caught_by_their_seeds() {
     for (mutant, seed) in [
+        (Mutant::DeciderWithoutBarrier, "38"),
         (Mutant::WitnessSchedulable, "1"),
         (Mutant::WitnessManagesStorage, "1"),
         (Mutant::VoteKeptInMaintenance, "5"),
