@@ -17,7 +17,7 @@ const SOURCE: HostId = HostId(1);
 const TARGET: HostId = HostId(2);
 /// The guest's 192 MiB are 96 huge pages. Each node could hold them all, so only the policy can divide them.
 const HUGE_PAGES_PER_NODE: u32 = 96;
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();

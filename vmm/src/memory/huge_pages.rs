@@ -131,10 +131,13 @@ pub(super) fn clear(memory: &GuestMemory, region: &GuestRegion) -> Result<(), Hu
 /// Faults the pages of `file` in, in parallel and on their host nodes. `fallocate` can do neither: it holds the inode's
 /// lock, and ignores the policies of mappings.
 fn prefault(file: &File, pages: HugePages, bytes: u64, host_nodes: &[u16]) -> io::Result<()> {
+    // Without a policy, each thread would take pages from its own node, and the kernel never moves huge pages.
+    let current = [numa::current_node()];
+    let host_nodes = if host_nodes.is_empty() { &current } else { host_nodes };
     let protection = ProtFlags::READ | ProtFlags::WRITE;
     // SAFETY: the kernel chooses the address, so no existing mapping is replaced.
     let mapping = unsafe { mmap(std::ptr::null_mut(), bytes as usize, protection, MapFlags::SHARED, file, 0) }?;
-    let (start, node_bytes) = (mapping as usize, bytes / host_nodes.len().max(1) as u64);
+    let (start, node_bytes) = (mapping as usize, bytes / host_nodes.len() as u64);
     let placed = (0..)
         .zip(host_nodes)
         .try_for_each(|(index, node)| numa::prefer_node(start + index * node_bytes as usize, node_bytes, *node));

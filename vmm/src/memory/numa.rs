@@ -23,6 +23,14 @@ pub(crate) fn place(memory: &GuestMemory, layout: &Layout, host_nodes: &[u16]) -
     Ok(())
 }
 
+/// The host node of the CPU that runs this thread.
+pub(super) fn current_node() -> u16 {
+    let mut node: libc::c_uint = 0;
+    // SAFETY: the kernel writes one integer through the second pointer, and ignores the null pointers.
+    unsafe { libc::syscall(libc::SYS_getcpu, 0usize, &raw mut node, 0usize) };
+    node as u16
+}
+
 /// Makes the mapping at `start` take its pages from `host_node` while that has any.
 pub(super) fn prefer_node(start: usize, bytes: u64, host_node: u16) -> io::Result<()> {
     let node = usize::from(host_node);
