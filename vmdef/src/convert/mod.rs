@@ -9,7 +9,9 @@ pub use networks::{NETWORK_PREFIX, SiteNetwork};
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guest::{BlockSize, Disk, DiskBus, MachineType, MemoryPages, OsKind, RateLimit, Smbios, Topology, VmSpec};
+use guest::{
+    BlockSize, CpuPolicy, Disk, DiskBus, MachineType, MemoryPages, OsKind, RateLimit, Smbios, Topology, VmSpec,
+};
 
 use crate::error::Result;
 use crate::model::{BootIndex, Image, OvirtStorage, SourceBus, SourceCdrom, SourceDisk, SourceVm};
@@ -169,6 +171,13 @@ impl SourceVm {
         };
         if let Err(why) = spec.check_numa() {
             notices.push(format!("its {} NUMA nodes: {why}", std::mem::take(&mut spec.numa_nodes)));
+        }
+        if spec.numa_nodes != 0 && spec.cpu_policy == CpuPolicy::Shared && spec.pages == MemoryPages::Any {
+            notices.push(format!(
+                "memory overcommit and KSM, because its NUMA nodes are booked on host nodes; to get them, run `quorate vm \
+                 set {} --numa-nodes 0`",
+                options.name
+            ));
         }
         fit_identity(&mut spec, &mut notices);
         report_ovirt_storage(ovirt, &mut notices);

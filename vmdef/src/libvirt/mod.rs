@@ -183,9 +183,10 @@ fn memory(domain: &Node, vm: &mut SourceVm) -> Result<()> {
 
 /// Reads the NUMA nodes and the CPU policy. Returns the total memory of the nodes in MiB, if there are any.
 fn numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
-    let mut sizes_mib = Vec::new();
+    let (mut sizes_mib, mut cpu_lists) = (Vec::new(), Vec::new());
     for cell in domain.peek_node("cpu/numa").into_iter().flat_map(|numa| numa.peek_all("cell")) {
         sizes_mib.push(size(cell, "@memory")?.unwrap_or(0).div_ceil(1 << 20));
+        cpu_lists.push(cell.peek("@cpus").unwrap_or_default());
     }
     // A single NUMA node is what every guest has. oVirt defines one for memory hot plug.
     if sizes_mib.len() > 1 {
@@ -193,6 +194,8 @@ fn numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
     }
     if sizes_mib.windows(2).any(|pair| pair[0] != pair[1]) {
         vm.notice("the different sizes of its NUMA nodes: vCPUs and memory are divided evenly");
+    } else if cpu_lists.len() > 1 && !are_divided_in_order(&cpu_lists, vm.vcpus) {
+        vm.notice(format!("the vCPUs of its NUMA nodes ({}): they are divided evenly, in order", cpu_lists.join("; ")));
     }
     // Only the domains of oVirt have a policy.
     let policy = |name: &str| match name {
@@ -209,6 +212,27 @@ fn numa(domain: &Node, vm: &mut SourceVm) -> Result<Option<u64>> {
         );
     }
     Ok(sizes_mib.into_iter().reduce(u64::saturating_add))
+}
+
+/// Whether each list, such as `0-1,4`, has the next equal share of the vCPUs. Those for hot plug are ignored.
+fn are_divided_in_order(cpu_lists: &[&str], vcpus: u32) -> bool {
+    let share = u64::from(vcpus) / cpu_lists.len() as u64;
+    (0..).zip(cpu_lists).all(|(node, list)| {
+        let mut next = node * share;
+        for part in list.split(',') {
+            let (first, last) = part.split_once('-').unwrap_or((part, part));
+            let Some((first, last)) = values::number::<u32>(first.trim()).zip(values::number::<u32>(last.trim()))
+            else {
+                return false;
+            };
+            match u64::from(first) {
+                _ if first >= vcpus => {}
+                first if first == next => next = u64::from(last.min(vcpus - 1)) + 1,
+                _ => return false,
+            }
+        }
+        next == (node + 1) * share
+    })
 }
 
 fn identity(domain: &Node, vm: &mut SourceVm) {

@@ -224,6 +224,10 @@ fn numa_nodes_and_the_cpu_policy_of_a_vdsm_domain_are_imported() {
         .has(json!({ "numa_nodes": 2, "cpu_policy": "isolate_threads" }))
         .omits("NUMA");
     import(&cells(128), DISK, &[]).has(json!({ "numa_nodes": 2 })).reports(&["different sizes of its NUMA nodes"]);
+    let with_cpus = |first, second| cells(256).replace("'0-1'", first).replace("'2-3'", second) + policy;
+    import(&with_cpus("'0,2'", "'1,3'"), DISK, &[]).reports(&["the vCPUs of its NUMA nodes (0,2; 1,3)"]);
+    import(&with_cpus("'0-2'", "'3'"), DISK, &[]).reports(&["the vCPUs of its NUMA nodes (0-2; 3)"]);
+    import(&with_cpus("'0,1,4-9'", "'2-3,10-15'"), DISK, &[]).omits("NUMA");
     import(&cells(256).replace(">4<", ">3<"), DISK, &[])
         .has(json!({ "numa_nodes": null }))
         .reports(&["3 vCPUs cannot be divided among 2 nodes"]);

@@ -50,6 +50,11 @@ fn a_nic_that_would_reach_more_is_left_out() {
 }
 
 #[test]
+fn each_socket_becomes_a_numa_node_with_a_notice_about_overcommit() {
+    import("numa: 1\nsockets: 2\n").has(json!({ "numa_nodes": 2 })).reports(&["memory overcommit", "--numa-nodes 0"]);
+}
+
+#[test]
 fn a_path_keeps_its_format() {
     let config = "virtio0: /vm/a,format=qcow2\nvirtio1: /vm/b.qcow2\nvirtio2: /dev/sdb\n";
     show("101.conf", config, &[])
