@@ -43,6 +43,8 @@ pub(super) fn book(context: &Context<'_>, vm: VmId, known: &Vm, host: HostId) ->
     if !spec.needs_pinning() {
         return Ok(None);
     }
-    let pinning = FreeTopology::of(context.state, host).fit(spec).map_err(|why| wrong_state(known, why.to_string()))?;
+    let policy = &context.cluster(context.host(host)?.cluster)?.scheduling;
+    let pinning =
+        FreeTopology::of(context.state, host, policy).fit(spec).map_err(|why| wrong_state(known, why.to_string()))?;
     Ok(Some(VmPinned { vm, host, pinning }.into()))
 }

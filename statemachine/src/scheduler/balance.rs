@@ -7,6 +7,7 @@
 use crate::ids::{ClusterId, HostId, Seq, VmId};
 use crate::scheduler::affinity::{self, RuleKind, Rules};
 use crate::scheduler::filters::{memory_limit_mib, vcpu_limit};
+use crate::scheduler::pinning::FreeTopology;
 use crate::scheduler::{place, place_in_full};
 use crate::state::{
     Cluster, CpuModel, Desired, GuestStatus, Host, HostUsage, Liveness, PolicyName, SchedulingPolicy, State, Vm, VmSpec,
@@ -125,12 +126,12 @@ fn is_better_by(state: &State, vm: &Vm, preferences: &Rules<'_>, from: HostId, t
     match policy.policy {
         PolicyName::None | PolicyName::ClusterMaintenance => false,
         PolicyName::EvenlyDistributed => {
-            let comes = share_of(state, spec, target, policy);
+            let comes = share_of(state, spec, to, target, policy);
             here > there + EVEN_SHARE && there + comes < here
         }
         PolicyName::VmEvenlyDistributed => here >= MANY_GUESTS && here > there + EVEN_GUESTS,
         PolicyName::PowerSaving => {
-            let comes = share_of(state, spec, target, policy);
+            let comes = share_of(state, spec, to, target, policy);
             here < LOW_SHARE && (there, to) > (here, from) && there + comes <= HIGH_SHARE
         }
     }
@@ -139,6 +140,8 @@ fn is_better_by(state: &State, vm: &Vm, preferences: &Rules<'_>, from: HostId, t
 /// The host's load as the policy measures it, excluding guests that are migrating away.
 fn load(state: &State, cluster: &Cluster, id: HostId, host: &Host) -> u64 {
     let mut usage = host.usage;
+    let staying = state.pinnings_on(id).filter(|(vm, _)| state.moving(*vm).is_none_or(|moving| moving.from != id));
+    let extra_vcpus = staying.map(|(_, pinning)| pinning.extra_vcpus(&cluster.scheduling)).sum();
     for (vm, _) in state.all_moving().filter(|(_, moving)| moving.from == id) {
         let Some(spec) = state.vms.get(&vm).and_then(|vm| vm.granted_spec.as_ref()) else { continue };
         usage.vcpus = usage.vcpus.saturating_sub(spec.vcpus);
@@ -150,17 +153,19 @@ fn load(state: &State, cluster: &Cluster, id: HostId, host: &Host) -> u64 {
             let is_spm = state.data_centers.values().any(|it| it.spm.is_some_and(|spm| spm.host == id));
             u64::from(usage.vms) + if is_spm { u64::from(cluster.scheduling.spm_vm_grace) } else { 0 }
         }
-        _ => share(usage, host, &cluster.scheduling),
+        _ => share(usage, extra_vcpus, host, &cluster.scheduling),
     }
 }
 
 /// The larger of the host's allocated shares of vCPUs and of memory, in thousandths.
-fn share(usage: HostUsage, host: &Host, policy: &SchedulingPolicy) -> u64 {
-    let vcpus = u64::from(usage.vcpus) * 1000 / vcpu_limit(host, policy).max(1);
+fn share(usage: HostUsage, extra_vcpus: u64, host: &Host, policy: &SchedulingPolicy) -> u64 {
+    let vcpus = (u64::from(usage.vcpus) + extra_vcpus) * 1000 / vcpu_limit(host, policy).max(1);
     let memory = usage.memory_mib.saturating_mul(1000) / memory_limit_mib(host, policy).max(1);
     vcpus.max(memory)
 }
 
-fn share_of(state: &State, spec: &VmSpec, host: &Host, policy: &SchedulingPolicy) -> u64 {
-    share(HostUsage { vcpus: spec.vcpus, memory_mib: state.booked_mib(spec), vms: 1 }, host, policy)
+fn share_of(state: &State, spec: &VmSpec, id: HostId, host: &Host, policy: &SchedulingPolicy) -> u64 {
+    let pinning = spec.needs_pinning().then(|| FreeTopology::of(state, id, policy).fit(spec).ok()).flatten();
+    let extra_vcpus = pinning.map_or(0, |pinning| pinning.extra_vcpus(policy));
+    share(HostUsage { vcpus: spec.vcpus, memory_mib: state.booked_mib(spec), vms: 1 }, extra_vcpus, host, policy)
 }

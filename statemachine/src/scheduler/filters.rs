@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::affinity::RuleKind;
-use super::pinning::{FreeTopology, extra_vcpus_on};
+use super::pinning::{FreeTopology, extra_vcpus_on, shared_threads_on};
 use super::reservation::Resources;
 use super::{Candidate, PlacementQuery};
 use crate::ids::HostId;
@@ -235,8 +235,7 @@ fn cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterFailure {
     if wanted > threads {
         return Some(format!("{wanted} vCPUs requested, but it has {threads} CPU threads"));
     }
-    let dedicated = query.state.pinnings_on(candidate.id).flat_map(|(_, pinning)| pinning.dedicated_cpus()).count();
-    let shared = threads.saturating_sub(dedicated as u32);
+    let shared = shared_threads_on(query.state, candidate.id, candidate.host);
     (wanted > shared)
         .then(|| format!("{wanted} vCPUs requested, but only {shared} of its CPU threads are not dedicated"))
 }
@@ -275,7 +274,7 @@ fn cpu_pinning(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> FilterF
     if !spec.needs_pinning() {
         return None;
     }
-    let wanted = match FreeTopology::of(state, candidate.id).fit(spec) {
+    let wanted = match FreeTopology::of(state, candidate.id, policy).fit(spec) {
         Ok(pinning) => Resources::of(state, policy, spec).with_pinning(&pinning, policy),
         Err(why) => return Some(why.to_string()),
     };

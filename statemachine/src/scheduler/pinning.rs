@@ -1,14 +1,14 @@
 //! Chooses the host cores and NUMA nodes of a guest (ADR 46).
 //!
 //! Cores are booked whole, so two guests never share one. One core of each node is never booked, so the host, the VMMs'
-//! other threads and shared guests always have CPUs on every node.
+//! other threads and shared guests always have CPUs on every node. More stay shared if the shared guests need them.
 
 use std::cmp::Reverse;
 
 use thiserror::Error;
 
 use crate::ids::HostId;
-use crate::state::{CpuPolicy, HostNode, MemoryPages, Pinning, SchedulingPolicy, State, VmSpec};
+use crate::state::{CpuPolicy, Host, HostNode, MemoryPages, Pinning, SchedulingPolicy, State, VmSpec};
 
 const PAGE_SIZES: [MemoryPages; 3] = [MemoryPages::Any, MemoryPages::Mib2, MemoryPages::Gib1];
 
@@ -21,43 +21,87 @@ pub(crate) enum PinningError {
     Cores { wanted: usize, free: usize },
     #[error("no NUMA node has {vcpus} {kind} vCPUs and {mib} MiB of {memory} free for guest node {node}")]
     Node { node: u32, vcpus: usize, kind: &'static str, mib: u64, memory: &'static str },
+    #[error("too few CPUs would remain for its shared guests, one of which has {vcpus} vCPUs")]
+    SharedGuest { vcpus: usize },
 }
 
 /// The cores and the memory of a host that are not booked.
 #[derive(Clone)]
 pub(crate) struct FreeTopology<'a> {
     nodes: Vec<FreeNode<'a>>,
+    /// The vCPUs of the host's largest shared guest.
+    widest_shared: usize,
 }
 
 #[derive(Clone)]
 struct FreeNode<'a> {
     id: u16,
-    /// The first core stays shared.
+    /// The first cores stay shared.
     cores: Vec<&'a [u16]>,
     /// In the order of [`PAGE_SIZES`].
     memory_mib: [u64; 3],
+    bound: BoundVcpus,
+}
+
+/// The shared vCPUs that run only on one host node, because their guest node is placed there.
+#[derive(Clone, Copy)]
+struct BoundVcpus {
+    total: usize,
+    /// The most that belong to one guest.
+    widest: usize,
+    overcommit_percent: usize,
+}
+
+impl BoundVcpus {
+    fn with_guest(self, vcpus: usize) -> BoundVcpus {
+        BoundVcpus { total: self.total + vcpus, widest: self.widest.max(vcpus), ..self }
+    }
+
+    /// The limits of a whole host apply to each node: one thread for each vCPU of a guest, and the overcommit ratio.
+    fn threads_needed(self) -> usize {
+        self.widest.max((self.total * 100).div_ceil(self.overcommit_percent.max(1)))
+    }
 }
 
 impl<'a> FreeTopology<'a> {
-    pub(crate) fn of(state: &'a State, host: HostId) -> FreeTopology<'a> {
+    pub(crate) fn of(state: &'a State, host: HostId, policy: &SchedulingPolicy) -> FreeTopology<'a> {
         let dedicated = state.dedicated_cpus_on(host);
         let free_node = |node: &'a HostNode| FreeNode {
             id: node.id,
             cores: node.shared_cores(&dedicated).collect(),
             memory_mib: PAGE_SIZES.map(|pages| node.memory_mib_of(pages)),
+            bound: BoundVcpus { total: 0, widest: 0, overcommit_percent: policy.cpu_overcommit_percent as usize },
         };
         let nodes = state.topologies.get(&host).into_iter().flat_map(|topology| &topology.nodes);
-        let mut free = FreeTopology { nodes: nodes.map(free_node).collect() };
+        let mut free = FreeTopology { nodes: nodes.map(free_node).collect(), widest_shared: 0 };
         state.pinnings_on(host).for_each(|(_, pinning)| free.take_memory(pinning));
+        let incoming = state.all_moving().filter(|(_, moving)| moving.to == host);
+        let incoming = incoming.filter_map(|(id, _)| Some((id, state.vms.get(&id)?)));
+        for (id, vm) in state.permits_on(host).map(|(id, vm, _)| (id, vm)).chain(incoming) {
+            let Some(spec) = &vm.granted_spec else { continue };
+            free.add_shared(spec, state.pinnings.get(&(host, id)).map_or(&[], |pinning| &pinning.host_nodes));
+        }
         free
     }
 
-    /// Removes a further booking from the free resources.
-    pub(super) fn take(&mut self, pinning: &Pinning) {
+    /// Removes a further guest's booking from the free resources.
+    pub(super) fn take(&mut self, spec: &VmSpec, pinning: &Pinning) {
         for node in &mut self.nodes {
             node.cores.retain(|core| !core.iter().any(|cpu| pinning.cpus.contains(cpu)));
         }
         self.take_memory(pinning);
+        self.add_shared(spec, &pinning.host_nodes);
+    }
+
+    fn add_shared(&mut self, spec: &VmSpec, host_nodes: &[u16]) {
+        if spec.cpu_policy != CpuPolicy::Shared {
+            return;
+        }
+        self.widest_shared = self.widest_shared.max(spec.vcpus as usize);
+        for node in &mut self.nodes {
+            let uses = host_nodes.iter().filter(|id| **id == node.id).count();
+            node.bound = node.bound.with_guest(spec.vcpus as usize / host_nodes.len().max(1) * uses);
+        }
     }
 
     fn take_memory(&mut self, pinning: &Pinning) {
@@ -77,10 +121,15 @@ impl<'a> FreeTopology<'a> {
             CpuPolicy::IsolateThreads => spec.topology().threads as usize,
             CpuPolicy::Shared | CpuPolicy::Dedicated => usize::MAX,
         };
-        match spec.numa_nodes {
-            0 => self.fit_cores(spec, vcpus_per_core),
-            _ => self.clone().fit_nodes(spec, vcpus_per_core),
+        let pinning = match spec.numa_nodes {
+            0 => self.fit_cores(spec, vcpus_per_core)?,
+            _ => self.clone().fit_nodes(spec, vcpus_per_core)?,
+        };
+        let (threads, booked) = (self.nodes.iter().map(FreeNode::threads).sum(), pinning.dedicated_cpus().count());
+        if booked > 0 && booked + self.widest_shared > threads {
+            return Err(PinningError::SharedGuest { vcpus: self.widest_shared });
         }
+        Ok(pinning)
     }
 
     /// Starts with the node that has the most free cores, so that the vCPUs span as few nodes as possible.
@@ -106,8 +155,7 @@ impl<'a> FreeTopology<'a> {
         for guest_node in 0..spec.numa_nodes {
             let uses = |node: &FreeNode<'_>| pinning.host_nodes.iter().filter(|id| **id == node.id).count();
             let has_cpus = |node: &FreeNode<'_>| match is_shared {
-                // As on a whole host, a guest never has more vCPUs on a node than it has threads for them.
-                true => node.cores.iter().map(|core| core.len()).sum::<usize>() >= vcpus * (uses(node) + 1),
+                true => node.bound.with_guest(vcpus * (uses(node) + 1)).threads_needed() <= node.threads(),
                 false => node.dedicated_capacity(vcpus_per_core) >= vcpus,
             };
             let fitting = self.nodes.iter_mut().filter(|node| node.memory_mib[size] >= mib && has_cpus(node));
@@ -120,7 +168,8 @@ impl<'a> FreeTopology<'a> {
             pinning.host_nodes.push(node.id);
             if !is_shared {
                 let taken = pin(&mut pinning, node.bookable_cores(), vcpus, vcpus_per_core);
-                node.cores.drain(1..=taken);
+                let first = node.cores_kept_shared();
+                node.cores.drain(first..first + taken);
             }
         }
         Ok(pinning)
@@ -128,8 +177,22 @@ impl<'a> FreeTopology<'a> {
 }
 
 impl<'a> FreeNode<'a> {
+    fn threads(&self) -> usize {
+        self.cores.iter().map(|core| core.len()).sum()
+    }
+
+    fn cores_kept_shared(&self) -> usize {
+        let mut missing = self.bound.threads_needed().max(1);
+        let is_needed = |core: &&&[u16]| {
+            let is_needed = missing > 0;
+            missing = missing.saturating_sub(core.len());
+            is_needed
+        };
+        self.cores.iter().take_while(is_needed).count()
+    }
+
     fn bookable_cores(&self) -> impl Iterator<Item = &'a [u16]> {
-        self.cores.iter().skip(1).copied()
+        self.cores.iter().skip(self.cores_kept_shared()).copied()
     }
 
     /// The number of dedicated vCPUs that the node can still hold.
@@ -162,4 +225,10 @@ fn pin<'a>(
 /// The total of [`Pinning::extra_vcpus`] on a host.
 pub(super) fn extra_vcpus_on(state: &State, host: HostId, policy: &SchedulingPolicy) -> u64 {
     state.pinnings_on(host).map(|(_, pinning)| pinning.extra_vcpus(policy)).sum()
+}
+
+/// The CPU threads of a host that are not dedicated. No new guest may have more vCPUs.
+pub(super) fn shared_threads_on(state: &State, id: HostId, host: &Host) -> u32 {
+    let dedicated = state.pinnings_on(id).flat_map(|(_, pinning)| pinning.dedicated_cpus()).count();
+    host.facts.capacity.cpu_threads.saturating_sub(dedicated as u32)
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::iter::Sum;
 
 use super::filters::{memory_limit_mib, vcpu_limit};
-use super::pinning::{FreeTopology, extra_vcpus_on};
+use super::pinning::{FreeTopology, extra_vcpus_on, shared_threads_on};
 use super::{PlacementQuery, RankedHost};
 use crate::ids::{ClusterId, HostId, VmId};
-use crate::state::{ExplicitGuarantees, Host, Pinning, SchedulingPolicy, State, VmSpec};
+use crate::state::{CpuPolicy, ExplicitGuarantees, Host, Pinning, SchedulingPolicy, State, VmSpec};
 
 const HOSTS_TRIED: usize = 16;
 
@@ -31,8 +31,7 @@ pub fn shortage(state: &State, cluster: ClusterId) -> Option<Shortage> {
 fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpec)>) -> Option<Shortage> {
     let policy = &state.clusters.get(&cluster)?.scheduling;
     let up = state.hosts.iter().filter(|(id, host)| host.cluster == cluster && state.takes_guests(**id));
-    let mut free: Vec<(HostId, Resources)> =
-        up.map(|(id, host)| (*id, Resources::left(state, *id, host, policy))).collect();
+    let mut free: Vec<Capacity> = up.map(|(id, host)| Capacity::of(state, *id, host, policy)).collect();
     let mut guests: Vec<(HostId, Resources, VmId, &VmSpec)> = state
         .vms
         .iter()
@@ -43,14 +42,14 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
     let mut topologies = Topologies::new();
     if let Some((host, spec)) = more {
         let resources = Resources::of(state, policy, spec);
-        let mut taken = resources;
-        let mut topology = FreeTopology::of(state, host);
-        if let Some(Ok(pinning)) = spec.needs_pinning().then(|| topology.fit(spec)) {
-            topology.take(&pinning);
-            topologies.insert(host, topology);
-            taken = resources.with_pinning(&pinning, policy);
+        let mut pinning = Pinning::default();
+        if spec.needs_pinning() {
+            let topology = topologies.entry(host).or_insert(FreeTopology::of(state, host, policy));
+            pinning = topology.fit(spec).unwrap_or_default();
+            topology.take(spec, &pinning);
         }
-        free.iter_mut().filter(|(id, _)| *id == host).for_each(|(_, free)| *free = free.without(taken));
+        let taken = resources.with_pinning(&pinning, policy);
+        free.iter_mut().filter(|free| free.host == host).for_each(|free| free.take(taken, spec, &pinning));
         if spec.highly_available {
             guests.push((host, resources, VmId::default(), spec));
         }
@@ -59,7 +58,7 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
     // The guests of a host that has already failed need their capacity now.
     let shortages = guests.chunk_by(|a, b| a.0 == b.0).filter_map(|lost| {
         let host = lost[0].0;
-        let left = free.iter().filter(|(id, _)| *id != host).copied().collect();
+        let left = free.iter().filter(|free| free.host != host).copied().collect();
         let mut failover = Failover { state, policy, left, topologies: &mut topologies, changed: BTreeMap::new() };
         let waiting = lost.iter().filter(|(_, wanted, _, spec)| !failover.restart(*wanted, spec));
         let vms = waiting.count() as u32;
@@ -73,11 +72,42 @@ fn shortage_with(state: &State, cluster: ClusterId, more: Option<(HostId, &VmSpe
 
 type Topologies<'a> = BTreeMap<HostId, FreeTopology<'a>>;
 
+/// What one host can still take during a simulation.
+#[derive(Clone, Copy)]
+struct Capacity {
+    host: HostId,
+    resources: Resources,
+    shared_threads: u32,
+    /// The vCPUs of the largest shared guest that the simulation has added.
+    widest_added: u32,
+}
+
+impl Capacity {
+    fn of(state: &State, id: HostId, host: &Host, policy: &SchedulingPolicy) -> Capacity {
+        let (resources, shared_threads) =
+            (Resources::left(state, id, host, policy), shared_threads_on(state, id, host));
+        Capacity { host: id, resources, shared_threads, widest_added: 0 }
+    }
+
+    fn has(&self, wanted: Resources, spec: &VmSpec, pinning: &Pinning) -> bool {
+        let booked = pinning.dedicated_cpus().count() as u32;
+        self.resources.has(wanted) && spec.vcpus.max(booked + self.widest_added) <= self.shared_threads
+    }
+
+    fn take(&mut self, taken: Resources, spec: &VmSpec, pinning: &Pinning) {
+        self.resources = self.resources.without(taken);
+        self.shared_threads = self.shared_threads.saturating_sub(pinning.dedicated_cpus().count() as u32);
+        if spec.cpu_policy == CpuPolicy::Shared {
+            self.widest_added = self.widest_added.max(spec.vcpus);
+        }
+    }
+}
+
 /// The capacity of the surviving hosts during the simulated failure of one host.
 struct Failover<'a, 'b> {
     state: &'a State,
     policy: &'a SchedulingPolicy,
-    left: Vec<(HostId, Resources)>,
+    left: Vec<Capacity>,
     /// Filled on demand, and shared by the simulations of all hosts.
     topologies: &'b mut Topologies<'a>,
     /// Replaces the entries of `topologies` for the hosts that got a pinned guest.
@@ -87,20 +117,23 @@ struct Failover<'a, 'b> {
 impl Failover<'_, '_> {
     /// Places a guest on the first host that fits. Returns whether there is one.
     fn restart(&mut self, wanted: Resources, spec: &VmSpec) -> bool {
-        for (host, left) in self.left.iter_mut().filter(|(_, left)| left.has(wanted)) {
+        let unpinned = Pinning::default();
+        for left in self.left.iter_mut().filter(|left| left.has(wanted, spec, &unpinned)) {
             if !spec.needs_pinning() {
-                *left = left.without(wanted);
+                left.take(wanted, spec, &unpinned);
                 return true;
             }
-            let before = &*self.topologies.entry(*host).or_insert_with(|| FreeTopology::of(self.state, *host));
-            let topology = self.changed.get(host).unwrap_or(before);
+            let host = left.host;
+            let before =
+                &*self.topologies.entry(host).or_insert_with(|| FreeTopology::of(self.state, host, self.policy));
+            let topology = self.changed.get(&host).unwrap_or(before);
             let Ok(pinning) = topology.fit(spec) else { continue };
             let wanted = wanted.with_pinning(&pinning, self.policy);
-            if left.has(wanted) {
+            if left.has(wanted, spec, &pinning) {
                 let mut topology = topology.clone();
-                topology.take(&pinning);
-                self.changed.insert(*host, topology);
-                *left = left.without(wanted);
+                topology.take(spec, &pinning);
+                self.changed.insert(host, topology);
+                left.take(wanted, spec, &pinning);
                 return true;
             }
         }

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::pinning::extra_vcpus_on;
 use super::reservation::Resources;
 use super::{Candidate, PlacementQuery, RankedHost, UnitRank, filters};
 use crate::state::PolicyName;
@@ -92,7 +93,8 @@ pub(super) fn rank(query: &PlacementQuery<'_>, candidates: &[Candidate<'_>]) -> 
 /// Allocated vCPUs, including this VM's, in thousandths of the host's limit.
 fn allocated_cpu(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {
     let limit = filters::vcpu_limit(candidate.host, &query.cluster.scheduling).max(1);
-    (u64::from(candidate.host.usage.vcpus) + u64::from(query.vm.spec.vcpus)) * 1000 / limit
+    let extra = extra_vcpus_on(query.state, candidate.id, &query.cluster.scheduling);
+    (u64::from(candidate.host.usage.vcpus) + extra + u64::from(query.vm.spec.vcpus)) * 1000 / limit
 }
 
 fn allocated_memory(query: &PlacementQuery<'_>, candidate: &Candidate<'_>) -> u64 {

@@ -146,9 +146,53 @@ fn dedicated_cores_leave_the_capacity_of_shared_guests() {
     assert_rejected(start_on(&mut site, 0, "c", Cluster::spec(1, 64)), "1 vCPUs requested, 0 of 32 free");
 
     // 29 shared vCPUs need 15 threads, so the second host cannot spare a core.
-    start_on(&mut site, 1, "d", Cluster::spec(16, 64)).unwrap();
-    start_on(&mut site, 1, "e", Cluster::spec(13, 64)).unwrap();
+    for (name, vcpus) in [("d1", 10), ("d2", 10), ("d3", 9)] {
+        start_on(&mut site, 1, name, Cluster::spec(vcpus, 64)).unwrap();
+    }
     assert_rejected(start_on(&mut site, 1, "f", dedicated(1)), "too few CPUs would remain for its shared guests");
+}
+
+#[test]
+fn a_booking_leaves_a_thread_for_each_vcpu_of_a_running_or_incoming_shared_guest() {
+    for is_incoming in [false, true] {
+        let mut site = site(2);
+        start_on(&mut site, usize::from(is_incoming), "wide", Cluster::spec(12, 64)).unwrap();
+        if is_incoming {
+            site.root(Command::VmMigrate { vm: site.vm("wide"), host: None }).unwrap();
+        }
+        assert_rejected(start_on(&mut site, 0, "large", dedicated(5)), "one of which has 12 vCPUs");
+        assert_eq!(start_on(&mut site, 0, "small", dedicated(4)).unwrap().cpus, [1, 9, 2, 10]);
+    }
+}
+
+#[test]
+fn shared_vcpus_that_are_bound_to_a_node_keep_their_threads_there() {
+    let mut site = site(1);
+    assert_eq!(start_on(&mut site, 0, "bound", spec(CpuPolicy::Shared, 5, 1, 64)).unwrap().host_nodes, [0]);
+    // The five vCPUs need three cores of node 0.
+    assert_rejected(start_on(&mut site, 0, "large", dedicated(9)), "its free cores hold 8");
+    assert_eq!(start_on(&mut site, 0, "db", dedicated(8)).unwrap().cpus, [5, 13, 6, 14, 7, 15, 3, 11]);
+}
+
+#[test]
+fn the_overcommit_ratio_holds_on_each_node() {
+    let mut site = site(1);
+    // Only node 2 has huge pages, and its 8 threads hold 16 vCPUs.
+    let huge = |vcpus| VmSpec { pages: MemoryPages::Mib2, ..spec(CpuPolicy::Shared, vcpus, 1, 64) };
+    start_on(&mut site, 0, "a", huge(8)).unwrap();
+    start_on(&mut site, 0, "b", huge(8)).unwrap();
+    assert_rejected(start_on(&mut site, 0, "c", huge(1)), "no NUMA node has 1 shared vCPUs");
+}
+
+#[test]
+fn a_shared_guest_avoids_the_host_whose_cores_are_dedicated() {
+    let mut site = site(2);
+    // The dedicated vCPUs use 24 of the 32 that a host can allocate.
+    start_on(&mut site, 0, "pinned", spec(CpuPolicy::IsolateThreads, 6, 0, 64)).unwrap();
+    start_on(&mut site, 1, "shared", Cluster::spec(8, 64)).unwrap();
+    site.root(Cluster::definition("new", Cluster::spec(2, 64), RunStrategy::Manual)).unwrap();
+    site.start("new").unwrap();
+    assert_eq!(site.permit("new").host, site.host(1));
 }
 
 #[test]
@@ -215,6 +259,16 @@ fn the_ha_reservation_counts_free_cores() {
         for name in ["ha1", "ha2"] {
             start_on(&mut site, 0, name, VmSpec { highly_available: true, ..dedicated(4) }).unwrap();
         }
+        start_on(&mut site, 1, "other", dedicated(other_vcpus)).unwrap();
+        assert_eq!(scheduler::shortage(&site.fold.state, DEFAULT).map(|it| it.vms), waiting, "{other_vcpus}");
+    }
+}
+
+#[test]
+fn the_ha_reservation_needs_a_shared_thread_for_each_vcpu_of_a_guest() {
+    for (other_vcpus, waiting) in [(4, None), (6, Some(1))] {
+        let mut site = site(2);
+        start_on(&mut site, 0, "ha", VmSpec { highly_available: true, ..Cluster::spec(12, 64) }).unwrap();
         start_on(&mut site, 1, "other", dedicated(other_vcpus)).unwrap();
         assert_eq!(scheduler::shortage(&site.fold.state, DEFAULT).map(|it| it.vms), waiting, "{other_vcpus}");
     }
