@@ -200,8 +200,9 @@ impl Loop {
     fn wait(&self, served_client: bool) -> io::Result<Ready> {
         let machine = self.control.machine();
         let input = machine.as_ref().map(|m| locked(&m.serial).input_ready());
+        let accepting = if self.clients.len() < MAX_CLIENTS { PollFlags::POLLIN } else { PollFlags::empty() };
         let mut fds = vec![
-            PollFd::new(self.listener.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.listener.as_fd(), accepting),
             PollFd::new(self.signals.as_fd(), PollFlags::POLLIN),
             readable(&self.control.wake),
         ];
@@ -265,12 +266,12 @@ impl Loop {
         }
     }
 
+    /// Connections beyond the limit wait in the listen backlog, because hostd opens one for each migration channel at
+    /// the same time.
     fn accept(&mut self) {
-        while let Ok((stream, _)) = self.listener.accept() {
-            if self.clients.len() >= MAX_CLIENTS {
-                tracing::warn!(limit = MAX_CLIENTS, "control client rejected: too many connections");
-                continue;
-            }
+        while self.clients.len() < MAX_CLIENTS
+            && let Ok((stream, _)) = self.listener.accept()
+        {
             match Client::new(stream) {
                 Ok(client) => self.clients.push(client),
                 Err(error) => tracing::warn!(%error, "cannot set up control client connection"),

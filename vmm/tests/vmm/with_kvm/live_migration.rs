@@ -5,7 +5,8 @@ use std::net::Shutdown;
 use std::thread::JoinHandle;
 
 use serde_json::json;
-use vmm_control::channel::{ChannelKey, Compression};
+use vmm_control::channel::{ChannelKey, Compression, MAX_CHANNELS};
+use vmm_control::protocol::MAX_CLIENTS;
 use vmm_control::{Call, ErrorCode, ExitReason, LiveLimits, Notice, PauseReason, RunState, SaveState, SaveStatus};
 
 use crate::support::channels::{self, Link, MIGRATION};
@@ -236,4 +237,14 @@ fn a_broken_channel_or_stream_ends_both_sides_and_the_guest_runs_on() {
     let (live, peer_key) = (LiveLimits::default(), ChannelKey::default());
     let no_sockets = Call::SaveOverChannels { migration: MIGRATION, live, peer_key, compression: Compression::None };
     assert_eq!(client.request(no_sockets).error.unwrap().code, ErrorCode::BadRequest);
+}
+
+#[test]
+fn a_target_serves_one_simultaneous_control_client_per_channel() {
+    let mut vm = target("m");
+    vm.start();
+    let clients: Vec<_> = (0..MAX_CLIENTS + usize::from(MAX_CHANNELS)).map(|_| vm.client()).collect();
+    for mut client in clients {
+        assert_eq!(client.request(Call::ChannelKey { migration: MIGRATION }).error, None);
+    }
 }
