@@ -18,6 +18,7 @@
 //! - `i` keeps interrupts disabled until it gets input, then prints `P` if the power button was pressed meanwhile.
 //! - `q` writes to each page of 2 MiB in turn, checks the value from the previous pass (zero in one pass of 16), and
 //!   prints a letter per pass.
+//! - `s` does the same with every fourth page of 8 MiB, so that its pages belong to several migration channels.
 //! - `g` prints the first byte of its generation ID, then dots, and the byte again when notified of a new ID.
 
 use std::arch::global_asm;
@@ -75,7 +76,11 @@ global_asm!(
     "je 70f",
     "cmp al, 0x78", // x
     "je 80f",
+    "mov ebp, 4096",
     "cmp al, 0x71", // q
+    "je .Lquorate_writer",
+    "mov ebp, 16384",
+    "cmp al, 0x73", // s
     "je .Lquorate_writer",
     "ud2",
     // S5.
@@ -363,7 +368,7 @@ global_asm!(
     "nop",
     "nop",
     "jmp .Lquorate_wrong",
-    // EDI counts passes; ESI is the page address.
+    // EDI counts passes; ESI is the page address; EBP is the distance between the 512 pages.
     ".Lquorate_writer:",
     "xor edi, edi",
     ".Lquorate_writer_turn:",
@@ -386,8 +391,11 @@ global_asm!(
     "inc eax",
     "and eax, 15",
     "mov dword ptr [esi], eax",
-    "add esi, 4096",
-    "cmp esi, 0x600000",
+    "add esi, ebp",
+    "mov eax, ebp",
+    "shl eax, 9",
+    "add eax, 0x400000",
+    "cmp esi, eax",
     "jb .Lquorate_writer_page",
     "inc edi",
     "mov ecx, 26",

@@ -192,17 +192,33 @@ fn a_guest_resets_and_ends_in_the_middle_of_a_copy() {
     stream.join().unwrap();
 }
 
-#[test]
-fn busy_guest_migrates_intact_over_direct_channels() {
-    let (mut first, mut second) = (source("q"), target("q"));
+/// Migrates a guest that keeps writing to four stripes, and lets it verify each of its pages on the target.
+fn migrate_busy_guest(count: u16, compression: Compression, bytes_per_second: u64) -> SaveStatus {
+    let (mut first, mut second) = (source("s"), target("s"));
     first.start().wait_console("bcd");
     second.start();
-    let _link = channels::migrate(&first, &second, 3, Compression::None, limits(4 * MIB));
+    let _link = channels::migrate(&first, &second, count, compression, limits(bytes_per_second));
     let saving = wait_save_end(&first);
     assert_eq!((saving.state, saving.migration), (SaveState::Saved, Some(MIGRATION)), "{saving:?}");
     assert_eq!((saving.pages_done, saving.remaining_bytes), (saving.pages_total, 0));
+    assert!(saving.round >= 2, "the guest must write during pre-copy: {saving:?}");
     assert_eq!(channels::wait_loaded(&second), saving.bytes_sent);
     run_and_verify(&first, &second);
+    saving
+}
+
+#[test]
+fn busy_guest_migrates_intact_over_direct_channels() {
+    for count in [1, 3, MAX_CHANNELS] {
+        migrate_busy_guest(count, Compression::None, 4 * MIB);
+    }
+}
+
+#[test]
+fn busy_guest_migrates_intact_over_compressed_channels() {
+    // The guest's pages are almost zero, so only a low limit makes pre-copy take several rounds.
+    let saving = migrate_busy_guest(3, Compression::Zstd, 64 << 10);
+    assert!(saving.bytes_sent < saving.pages_sent * 1024, "{saving:?}");
 }
 
 #[test]
