@@ -67,10 +67,12 @@ pub enum FrameKind {
     Refused,
     /// The number of direct channels that carry the memory, as a u16. Sent only to a VMM that has accepted channels.
     Channels,
+    /// The source has failed. The body is the error message. Sent only after [`Self::Channels`].
+    Abort,
 }
 
 impl FrameKind {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Header,
         Self::OldPages,
         Self::Zeros,
@@ -81,6 +83,7 @@ impl FrameKind {
         Self::Loaded,
         Self::Refused,
         Self::Channels,
+        Self::Abort,
     ];
 
     fn code(self) -> u32 {
@@ -92,6 +95,7 @@ impl FrameKind {
             Self::End => 5,
             Self::Pages => 6,
             Self::Channels => 7,
+            Self::Abort => 8,
             Self::Accepted => 16,
             Self::Loaded => 17,
             Self::Refused => 18,
@@ -112,9 +116,14 @@ impl FrameKind {
             Self::State => MAX_STATE_BYTES,
             Self::Channels => 2,
             Self::Accepted | Self::Loaded => 0,
-            Self::Refused => MAX_WORDS_BYTES,
+            Self::Refused | Self::Abort => MAX_WORDS_BYTES,
         }
     }
+}
+
+/// An error message, truncated to fit into a frame.
+pub(super) fn message_body(message: &str) -> &[u8] {
+    &message.as_bytes()[..message.floor_char_boundary(MAX_WORDS_BYTES as usize)]
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -22,7 +22,7 @@ use kvm_bindings::CpuId;
 use vmm_control::{IncomingState, IncomingStatus};
 
 use super::channel::{self, Channel, ChannelError, PendingChannels};
-use super::frame::{FrameKind, FrameWriter, MAX_WORDS_BYTES};
+use super::frame::{FrameKind, FrameWriter, message_body};
 use super::header::HeaderError;
 use super::live::hangs_up_within;
 use super::memory::{self, MemoryCopyError};
@@ -38,6 +38,8 @@ use crate::sync::locked;
 const READ_TIMEOUT: Duration = Duration::from_secs(150);
 /// Write timeout for responses, including the rejection message.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Read timeout for the source's error. It passes through both hostd processes, so a channel's close overtakes it.
+const ABORT_FRAME_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
@@ -246,11 +248,7 @@ impl Incoming {
         self.channels.clear();
         let sent = match &result {
             Ok(_) => responses.write(FrameKind::Loaded, &[]),
-            Err(error) => {
-                let message = crate::error::chain(error);
-                let end = message.floor_char_boundary(message.len().min(MAX_WORDS_BYTES as usize));
-                responses.write(FrameKind::Refused, &[&message.as_bytes()[..end]])
-            }
+            Err(error) => responses.write(FrameKind::Refused, &[message_body(&crate::error::chain(error))]),
         };
         if let Err(error) = sent {
             // The result is also available over the control socket.
@@ -276,7 +274,9 @@ impl Incoming {
         }
         // The states and the end are read only after every channel is complete.
         let channel_bytes = match reader.channels()? {
-            Some(count) => self.receive_channels(count, socket, &parts.memory)?,
+            Some(count) => self
+                .receive_channels(count, socket, &parts.memory)
+                .map_err(|error| prefer_source_error(error, &mut reader, socket))?,
             None => 0,
         };
         let mut payloads = Payloads::default();
@@ -309,6 +309,22 @@ impl Incoming {
         })?;
         Ok(self.bytes.load(Ordering::Relaxed))
     }
+}
+
+/// Replaces the error of a connection that the source closed with the source's own, if the main stream delivers one.
+/// Both hosts report the failure, and the user sees only the first report.
+fn prefer_source_error(error: LoadError, reader: &mut GuestReader<impl io::Read>, socket: &UnixStream) -> LoadError {
+    let is_closed = match &error {
+        LoadError::Channel(error) => error.is_closed_by_peer(),
+        error => matches!(error, LoadError::Disconnected),
+    };
+    if is_closed
+        && socket.set_read_timeout(Some(ABORT_FRAME_TIMEOUT)).is_ok()
+        && let Err(aborted @ StreamError::Aborted(_)) = reader.item()
+    {
+        return aborted.into();
+    }
+    error
 }
 
 #[cfg(test)]

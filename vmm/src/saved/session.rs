@@ -301,7 +301,10 @@ impl Session {
         progress.pages_total.store(parts.pages(), Ordering::Relaxed);
         progress.remaining_bytes.store(parts.pages() * PAGE_BYTES, Ordering::Relaxed);
         socket.set_write_timeout(Some(WRITE_TIMEOUT)).map_err(SaveError::Connection)?;
-        saves.state().stream = Some(socket.try_clone().map_err(SaveError::Connection)?);
+        let has_channels = channels.is_some();
+        if !has_channels {
+            self.shut_down_on_abort(socket)?;
+        }
         let out = || BufWriter::with_capacity(BUFFER_BYTES, socket);
         let Some(limits) = self.live else {
             let (saved_header, payloads) = settle(parts)?;
@@ -314,15 +317,41 @@ impl Session {
         };
         // Dropped last: disabling dirty logging takes a while, and the destination has the guest by then.
         let mut log = DirtyLog::start_all_dirty(&parts.vm, &parts.memory)?;
-        let mut writer = GuestWriter::start(out(), &header(parts))?;
+        let mut output = Output { writer: GuestWriter::start(out(), &header(parts))?, senders: None };
+        let sent = self.send_live_memory(parts, socket, (limits, channels), (&mut log, &mut output), stopped);
+        if has_channels
+            && let Err(error) = &sent
+            && let Err(error) = output.writer.abort(&crate::error::chain(error))
+        {
+            tracing::debug!(%error, "cannot send the cause of the failure to the destination");
+        }
+        self.end(&sent?, output, socket)
+    }
+
+    /// Lets machine teardown interrupt a blocked write. While channels carry the memory, nothing blocks on `socket`,
+    /// and it must stay open for the abort frame.
+    fn shut_down_on_abort(&self, socket: &UnixStream) -> Result<(), SaveError> {
+        self.saves.state().stream = Some(socket.try_clone().map_err(SaveError::Connection)?);
+        Ok(())
+    }
+
+    /// Runs pre-copy, pauses the guest and sends its remaining memory. Returns the states that follow.
+    fn send_live_memory<W: Write>(
+        &self,
+        parts: &Parts,
+        socket: &UnixStream,
+        (limits, channels): (LiveLimits, Option<Outgoing>),
+        (log, output): (&mut DirtyLog<'_>, &mut Output<W>),
+        stopped: impl FnOnce(),
+    ) -> Result<Vec<Payload>, SaveError> {
+        let (saves, progress) = (&self.saves, &self.saves.progress);
         if let Some(Outgoing { channels, compression }) = &channels {
             tracing::info!(channels = channels.len(), ?compression, "sending guest memory over direct channels");
-            writer.channels(channels.len() as u16)?;
+            output.writer.channels(channels.len() as u16)?;
         }
-        let senders = channels.map(|channels| Senders::start(channels, limits.bytes_per_second)).transpose()?;
-        let mut output = Output { writer, senders };
+        output.senders = channels.map(|channels| Senders::start(channels, limits.bytes_per_second)).transpose()?;
         parts.look_ahead();
-        let throttle = live::copy(saves, parts, socket, limits, (&mut log, &mut output))?;
+        let throttle = live::copy(saves, parts, socket, limits, (&mut *log, &mut *output))?;
         parts.look_ahead();
         self.stop()?;
         drop(throttle);
@@ -339,9 +368,10 @@ impl Session {
         })?;
         self.report_progress(parts.pages(), parts.pages(), output.sent());
         if let Some(senders) = &mut output.senders {
+            self.shut_down_on_abort(socket)?;
             senders.end(check)?;
         }
-        self.end(&payloads, output, socket)
+        Ok(payloads)
     }
 
     /// Pauses the guest after pre-copy. It stays paused even if the save then fails.

@@ -4,7 +4,8 @@
 //! destination starts with zeroed memory, so a zero page is sent only if it may have been non-zero before. States
 //! follow all memory because they point into it; the writer must *capture* them before it sends the last pages.
 //!
-//! If the memory uses direct channels, one frame with their number replaces the memory section.
+//! If the memory uses direct channels, one frame with their number replaces the memory section. If the source then
+//! fails, an abort frame with its error replaces the states.
 
 use std::io::{self, Read, Write};
 
@@ -12,7 +13,7 @@ use vmm_control::channel::MAX_CHANNELS;
 
 use super::frame::{
     FrameError, FrameKind, FrameReader, FrameWriter, MAX_RUN_PAGES, MAX_STATE_BYTES, PAGE_BYTES, PAGES_HEAD_BYTES,
-    RUN_HEAD_BYTES,
+    RUN_HEAD_BYTES, message_body,
 };
 use super::header::{Header, HeaderError};
 use super::payload::Payload;
@@ -40,6 +41,8 @@ pub enum StreamError {
     Trailing,
     #[error("the stream announces {0} migration channels, but 1 to {MAX_CHANNELS} are allowed")]
     Channels(u16),
+    #[error("the source aborted the migration: {0}")]
+    Aborted(String),
 }
 
 /// Page counts written or read so far.
@@ -81,6 +84,12 @@ impl<W: Write> GuestWriter<W> {
     /// Announces that the memory follows on direct channels.
     pub(super) fn channels(&mut self, count: u16) -> Result<(), StreamError> {
         self.frames.write(FrameKind::Channels, &[&count.to_le_bytes()])?;
+        self.flush()
+    }
+
+    /// Ends a stream whose memory uses channels with the source's error.
+    pub(super) fn abort(&mut self, message: &str) -> Result<(), StreamError> {
+        self.frames.write(FrameKind::Abort, &[message_body(message)])?;
         self.flush()
     }
 
@@ -239,6 +248,7 @@ impl<R: Read> GuestReader<R> {
                 }
                 Ok(Item::End)
             }
+            (FrameKind::Abort, Section::Channels) => Err(StreamError::Aborted(String::from_utf8_lossy(body).into())),
             (kind, place) => Err(StreamError::OutOfPlace { kind, place: place.description() }),
         }
     }

@@ -55,6 +55,20 @@ pub enum ChannelError {
     Missing { number: u16, of: u16 },
 }
 
+impl ChannelError {
+    /// Whether the peer closed the connection, and so may know the actual cause.
+    pub(super) fn is_closed_by_peer(&self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+        match self {
+            Self::Failed { source: Failure::Closed, .. } => true,
+            Self::Failed { source: Failure::Handshake(error) | Failure::Connection(error), .. } => {
+                matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
+            }
+            _ => false,
+        }
+    }
+}
+
 /// The reason why one channel failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {

@@ -264,3 +264,29 @@ fn a_target_serves_one_simultaneous_control_client_per_channel() {
         assert_eq!(client.request(Call::ChannelKey { migration: MIGRATION }).error, None);
     }
 }
+
+#[test]
+fn the_target_reports_why_the_source_failed() {
+    let cases = [
+        (Some(1000), None, "pre-copy did not converge within 1 second"),
+        (None, Some(Call::Reset { id: 1 }), "the machine was reset or powered off"),
+    ];
+    for (timeout_ms, call, cause) in cases {
+        let (mut first, mut second) = (source("m"), target("m"));
+        // The initrd makes the first round take a minute.
+        let initrd = first.path("initrd");
+        std::fs::write(&initrd, vec![1; 4 << 20]).unwrap();
+        first.set("initrd", json!(initrd)).start().wait_console("bcd");
+        second.start();
+        let live = LiveLimits { timeout_ms, ..limits(64 << 10) };
+        let _link = channels::migrate(&first, &second, 2, Compression::None, live);
+        if let Some(call) = call {
+            let mut client = first.client();
+            wait_for("the first pages", || (client.status().saving?.pages_sent > 0).then_some(()));
+            assert_eq!(client.request(call).error, None);
+        }
+        assert_eq!(second.wait_exit().code(), Some(ExitReason::RestoreFailed.exit_code().into()));
+        let detail = second.report().unwrap().detail;
+        assert!(detail.starts_with(&format!("the source aborted the migration: {cause}")), "{detail}");
+    }
+}
