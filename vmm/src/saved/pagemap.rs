@@ -9,6 +9,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::OnceLock;
 
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use vm_memory::GuestMemoryRegion;
 
 use super::frame::PAGE_BYTES;
@@ -26,7 +27,17 @@ static PAGEMAP: OnceLock<Option<File>> = OnceLock::new();
 
 /// Opens the pagemap, which the sandbox blocks later. Without it, a save reads all memory.
 pub(crate) fn open() -> Option<&'static File> {
-    PAGEMAP.get_or_init(|| File::open("/proc/self/pagemap").ok().filter(shows_own_stack)).as_ref()
+    PAGEMAP.get_or_init(|| open_unprivileged().ok().filter(shows_own_stack)).as_ref()
+}
+
+/// The kernel shows physical addresses if the file was opened with CAP_SYS_ADMIN, even inside the sandbox. They would
+/// help a compromised VMM to attack the host.
+fn open_unprivileged() -> std::io::Result<File> {
+    let held = capabilities(None)?;
+    set_capabilities(None, CapabilitySets { effective: held.effective - CapabilitySet::SYS_ADMIN, ..held })?;
+    let pagemap = File::open("/proc/self/pagemap");
+    set_capabilities(None, held)?;
+    pagemap
 }
 
 /// Guards against an emulated `/proc` that reports every page as absent.
@@ -106,6 +117,18 @@ mod tests {
         let mut bits = [u64::MAX; 8];
         remove_untouched(&region, first_page, &mut bits);
         assert_eq!(bits, [u64::MAX; 8]);
+    }
+
+    #[test]
+    fn the_pagemap_hides_physical_addresses_even_from_root() {
+        const FRAME_NUMBER: u64 = (1 << 55) - 1;
+        let held = capabilities(None).unwrap();
+        let mut entry = [0; ENTRY_BYTES];
+        let offset = offset_of(entry.as_ptr() as u64);
+        open().unwrap().read_exact_at(&mut entry, offset).unwrap();
+        assert!(has_contents(entry));
+        assert_eq!(u64::from_ne_bytes(entry) & FRAME_NUMBER, 0);
+        assert_eq!(capabilities(None).unwrap().effective, held.effective);
     }
 
     #[test]
