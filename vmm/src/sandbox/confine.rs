@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use landlock::{
-    ABI, Access, AccessFs, BitFlags, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr,
+    ABI, Access, AccessFs, AccessNet, BitFlags, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr,
     RulesetCreatedAttr, RulesetError, RulesetStatus, Scope,
 };
 use rustix::fs::{Gid, Uid};
@@ -134,11 +134,13 @@ pub(crate) fn restrict_helper(directory: &Path) -> io::Result<()> {
     restrict(paths.into_iter().chain([own])).map(drop).map_err(io::Error::other)
 }
 
-/// Denies all file access except to the given paths.
+/// Denies all file access except to the given paths, and TCP bind and connect (Linux 6.7 and later). Unlike seccomp,
+/// Landlock also applies to io_uring operations.
 fn restrict<'a>(paths: impl Iterator<Item = (&'a Path, BitFlags<AccessFs>)>) -> Result<RulesetStatus, RulesetError> {
     let mut ruleset = Ruleset::default()
         .set_compatibility(CompatLevel::BestEffort)
         .handle_access(AccessFs::from_all(LANDLOCK_ABI))
+        .and_then(|ruleset| ruleset.handle_access(AccessNet::from_all(LANDLOCK_ABI)))
         .and_then(|ruleset| ruleset.scope(Scope::from_all(LANDLOCK_ABI)))
         .and_then(Ruleset::create)?;
     for (path, rights) in paths {
@@ -191,5 +193,19 @@ mod tests {
             assert_eq!(fs::remove_file(&not_mine).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
         });
         thread.join().unwrap();
+    }
+
+    #[test]
+    fn tcp_connect_is_denied_with_landlock() {
+        // SAFETY: queries the ABI version; no pointer is passed.
+        let has_network_rules = unsafe { libc::syscall(libc::SYS_landlock_create_ruleset, 0, 0, 1) } >= 4;
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let thread = std::thread::spawn(move || {
+            rustix::thread::set_no_new_privs(true).unwrap();
+            restrict_files(&Reach::default()).unwrap();
+            std::net::TcpStream::connect(address).err().map(|error| error.kind())
+        });
+        assert_eq!(thread.join().unwrap(), has_network_rules.then_some(io::ErrorKind::PermissionDenied));
     }
 }

@@ -8,7 +8,7 @@
 //!                            opens taps, /dev/kvm, huge pages, kernel, initrd and disks, and parses none of them
 //!   sandbox::enter           no_new_privs
 //!                            an empty network namespace  [taps stay open]
-//!                            Landlock: run directory, marker
+//!                            Landlock: run directory, marker, no TCP bind or connect
 //!                            a per-VM user and group
 //!                            no capabilities
 //!                            the main thread's seccomp filter, which all other threads inherit
