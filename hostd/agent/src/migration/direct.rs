@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use vmm_control::Call;
 use vmm_control::channel::ChannelKey;
 
+use super::channel_socket::configure;
 use crate::peer::detach::into_socket;
 use crate::vmm_client::{ClientError, VmmClient, raw_stream_with};
 
@@ -51,7 +52,7 @@ pub(super) async fn connect(upgraded: Upgraded, own_key: ChannelKey) -> io::Resu
         stream.read_exact(&mut peer_key.0).await?;
         stream.write_all(&own_key.0).await?;
         stream.flush().await?;
-        Ok(DirectChannel { socket: into_socket(stream.into_inner())?, peer_key })
+        Ok(DirectChannel { socket: configure(into_socket(stream.into_inner())?)?, peer_key })
     };
     timeout(EXCHANGE_TIMEOUT, exchange).await?
 }
@@ -70,7 +71,7 @@ pub fn accept(
         stream.write_all(&own_key.0).await?;
         stream.flush().await?;
         stream.read_exact(&mut peer_key.0).await?;
-        let channel = into_socket(stream.into_inner())?;
+        let channel = configure(into_socket(stream.into_inner())?)?;
         let call = Call::AddChannel { migration: migration.0, number, peer_key };
         raw_stream_with(&socket, call, &[channel.as_fd()]).await.map(drop).map_err(io::Error::other)
     };

@@ -5,6 +5,7 @@
 //! [`source`] and [`target`] are the two ends. [`channels`] relays one stream over several connections, which [`https`]
 //! opens. When either side ends, the log decides the outcome.
 
+mod channel_socket;
 pub mod channels;
 pub mod direct;
 pub mod https;
