@@ -1,5 +1,6 @@
 //! `lab show migrate`: migrates a guest back and forth while it writes to a shared disk, responds to pings and dirties
-//! memory faster than it can be copied. Verifies a single writer and no lost stamps, and measures the downtime.
+//! memory faster than it can be copied. Verifies a single writer, no lost stamps and the use of direct channels,
+//! and measures the downtime.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -174,6 +175,10 @@ impl Leg {
     }
 
     async fn of(stage: &Stage, guest: &Guest, from: HostId, to: HostId, migration: u64) -> Result<Leg> {
+        // A fallback to the relay would pass every other check.
+        let direct = log_line(stage, from, "migrating over direct channels", migration).await?;
+        let channels = value_of(&direct, "channels").and_then(|count| count.parse::<u16>().ok());
+        ensure!(channels.is_some_and(|count| count > 1), "the migration did not use several channels: {direct}");
         let sent = log_line(stage, from, "sent the whole guest state", migration).await?;
         let runs = log_line(stage, to, "the incoming guest now runs on this host", migration).await?;
         let events =
