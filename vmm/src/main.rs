@@ -34,7 +34,8 @@ enum Command {
         /// Inherited file descriptor that holds the VM's lock; by default the run directory is locked
         #[arg(long)]
         lock_fd: Option<RawFd>,
-        /// Inherited file descriptor of a NIC's tap; required for each configured NIC
+        /// Inherited file descriptor of a NIC's tap; required for each configured NIC. Repeat it for each queue of a
+        /// multiqueue tap
         #[arg(long = "tap-fd", value_name = "ID=FD")]
         tap_fds: Vec<TapFd>,
         /// Restrict the process: drop all capabilities, the network, and most system calls and file access. Hot-plugged

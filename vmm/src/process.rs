@@ -58,7 +58,7 @@ pub struct RunOptions {
     pub control: PathBuf,
     /// The VM's lock, inherited from hostd. Without it the process locks its run directory.
     pub lock_fd: Option<RawFd>,
-    /// The tap of each NIC.
+    /// The tap of each NIC, with one entry per queue.
     pub tap_fds: Vec<TapFd>,
     /// Receive the guest over the control socket instead of booting it.
     pub incoming: bool,

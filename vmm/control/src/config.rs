@@ -31,6 +31,8 @@ pub const MAX_CMDLINE_BYTES: usize = 2047;
 /// Each disk needs one root port. This is the limit of version 1 machine types for a guest without NICs.
 pub const MAX_DISKS: usize = MAX_DISKS_AND_NICS;
 pub const MAX_NICS: usize = 8;
+/// The most queue pairs of a virtio NIC. Part of the machine type.
+pub const MAX_NIC_QUEUE_PAIRS: u16 = 8;
 /// Number of ports on the CD-ROM controller.
 pub const MAX_CDROMS: usize = 6;
 /// Root ports that disks and NICs share on version 1 machine types; the console has an additional one.
@@ -309,6 +311,17 @@ pub(crate) fn invalid(field: impl Into<String>, why: impl Into<String>) -> Confi
 }
 
 impl VmmConfig {
+    /// The queue pairs of each virtio NIC, or `None` if the machine type's NICs have one pair and no control queue.
+    pub fn nic_queue_pairs(&self) -> Option<u16> {
+        self.machine.is_version_2().then(|| self.vcpus.clamp(1, MAX_NIC_QUEUE_PAIRS))
+    }
+
+    /// The number of tap queues for a NIC of this guest, in a VMM with this protocol version.
+    pub fn tap_queues(&self, model: NicModel, protocol: u32) -> u16 {
+        let is_supported = model != NicModel::E1000e && protocol >= crate::protocol::MULTIQUEUE_TAP_VERSION;
+        self.nic_queue_pairs().filter(|_| is_supported).unwrap_or(1)
+    }
+
     /// Reads and checks a configuration file.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         Self::parse(&Self::read(path)?)

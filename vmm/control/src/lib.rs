@@ -1,7 +1,7 @@
 //! The interface between hostd and a VMM process. This is the only crate that they share.
 //!
 //! 1. hostd writes a [`VmmConfig`] to a file and runs `vmm run --sandbox --config FILE --control SOCKET --lock-fd N
-//!    --tap-fd ID=N`, with one file descriptor for the VM's lock and one per NIC.
+//!    --tap-fd ID=N`, with one file descriptor for the VM's lock and one per tap queue of each NIC.
 //! 2. They exchange JSON lines on the control socket: [`Request`], [`Reply`], [`Notice`] ([`protocol`]). With
 //!    `--incoming`, the VMM receives a guest from another process, and the permit arrives with [`Call::Run`].
 //! 3. When the guest has stopped, the VMM writes an [`ExitReport`] and exits with the matching code ([`exit`]).

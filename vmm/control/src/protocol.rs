@@ -50,7 +50,7 @@
 //! < {"notice":"unplugged","id":"data"}
 //! ```
 //!
-//! `plug_nic` carries the file descriptor of the NIC's tap, and `plug_disk` may carry those of the disk's files
+//! `plug_nic` carries the file descriptors of the NIC's tap, and `plug_disk` may carry those of the disk's files
 //! ([`descriptor`](crate::descriptor)), because a sandboxed process cannot open files. The VMM closes a disk's files
 //! when the lease expires, and a migration destination has none until it owns the guest. When the VMM may have the
 //! files, it requests them in `files_wanted` and with a notice, and `disk_files` delivers them. It accepts them in no
@@ -91,7 +91,10 @@ use crate::{DeviceStatus, DiskConfig, NicConfig};
 /// - 8: `start_dirty_log`, `take_dirty_ranges`, `stop_dirty_log`.
 /// - 9: `arm_lease`.
 /// - 10: `channel_key`, `add_channel`, `save_over_channels`.
-pub const PROTOCOL_VERSION: u32 = 10;
+/// - 11: `plug_nic` with the descriptors of a multiqueue tap.
+pub const PROTOCOL_VERSION: u32 = 11;
+/// The first protocol version that accepts several descriptors with [`Call::PlugNic`].
+pub const MULTIQUEUE_TAP_VERSION: u32 = 11;
 /// The first protocol version with [`Call::ArmLease`].
 pub const ARM_LEASE_VERSION: u32 = 9;
 /// The most ranges in a response to [`Call::TakeDirtyRanges`], so that it fits in a line.
@@ -213,8 +216,8 @@ pub enum Call {
         #[serde(default)]
         bytes: u64,
     },
-    /// Hot-plugs a NIC, whose tap is passed with the request. Returns [`DeviceStatus`], followed by `plugged` or
-    /// `plug_failed`.
+    /// Hot-plugs a NIC, whose tap is passed with the request: one descriptor, or one per queue pair. Returns
+    /// [`DeviceStatus`], followed by `plugged` or `plug_failed`.
     PlugNic {
         config: Box<NicConfig>,
     },

@@ -106,7 +106,7 @@ impl DeviceManager {
         let (events, received) = channel();
         let manager = Arc::new(Self {
             host,
-            nic_queue_pairs: config.machine.is_version_2().then_some(config.vcpus),
+            nic_queue_pairs: config.nic_queue_pairs(),
             inventory: Mutex::new(inventory),
             state: Mutex::new(state),
             machine_attached: Condvar::new(),
@@ -131,7 +131,16 @@ impl DeviceManager {
 
     /// Reserves a slot for a NIC and opens it in the background. If the NIC is already known, `tap` is closed.
     pub fn plug_nic(self: &Arc<Self>, nic: NicConfig, tap: Option<OwnedFd>) -> Result<DeviceStatus, Refusal> {
-        self.plug(DeviceConfig::Nic(nic), tap.map(Backend::NewTap))
+        self.plug_nic_with_queues(nic, tap.into_iter().collect())
+    }
+
+    /// Like [`plug_nic`](Self::plug_nic), with a descriptor for each queue of the tap.
+    pub(crate) fn plug_nic_with_queues(
+        self: &Arc<Self>,
+        nic: NicConfig,
+        queues: Vec<OwnedFd>,
+    ) -> Result<DeviceStatus, Refusal> {
+        self.plug(DeviceConfig::Nic(nic), (!queues.is_empty()).then_some(Backend::NewTap(queues)))
     }
 
     fn plug(self: &Arc<Self>, device: DeviceConfig, backend: Option<Backend>) -> Result<DeviceStatus, Refusal> {

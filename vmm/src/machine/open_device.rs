@@ -64,8 +64,8 @@ pub type OpenFiles = BTreeMap<String, Vec<OwnedFd>>;
 pub(super) enum Backend {
     Files(Arc<DiskFiles>),
     Tap(Arc<KernelTap>),
-    /// A newly received tap descriptor.
-    NewTap(OwnedFd),
+    /// The newly received descriptors of a tap's queues.
+    NewTap(Vec<OwnedFd>),
 }
 
 /// Anything whose files hostd passes to the VMM: disks and the UEFI variable store.
@@ -168,7 +168,7 @@ impl Host {
             (DeviceConfig::Disk(disk), _) => self.open_disk(disk, DiskFiles::by_path(), beginning),
             (DeviceConfig::Nic(nic), Some(Backend::Tap(tap))) => self.open_nic(nic, tap, nic_queue_pairs),
             (DeviceConfig::Nic(nic), Some(Backend::NewTap(tap))) => {
-                self.open_nic(nic, Arc::new(KernelTap::adopt(&nic.id, tap)?), nic_queue_pairs)
+                self.open_nic(nic, Arc::new(KernelTap::adopt_queues(&nic.id, tap)?), nic_queue_pairs)
             }
             (DeviceConfig::Nic(nic), _) => Err(TapError::NotHandedOver { nic: nic.id.clone() }.into()),
         }
@@ -194,10 +194,10 @@ impl Host {
         let config = NetConfig { name: nic.id.clone(), mac: nic.mac, mtu: nic.mtu };
         tracing::info!(nic = %nic.id, mac = %nic.mac, mtu = nic.mtu, tap = tap.interface(), "NIC connected");
         let (device, handle) = if nic.model == NicModel::E1000e {
+            tap.check_queue_count(1)?;
             e1000e::open(self, config, &tap)?
         } else {
-            let (device, handle) =
-                Net::open_with_pairs(config, pairs, Box::new(tap.try_clone()?), Arc::clone(&self.gate))?;
+            let (device, handle) = Net::open_on_tap(config, pairs, &tap, Arc::clone(&self.gate))?;
             (Frontend::Virtio(device), handle)
         };
         Ok(OpenDevice { device, handle: Handle::Nic { nic: handle, mac: nic.mac, tap } })

@@ -273,6 +273,7 @@ const NIC: &[Rule] = &[
     call!(SYS_writev).unseen(NO_FRAMES),
     call!(SYS_io_uring_enter).unseen(NO_FRAMES),
     ioctl!(libc TUNSETOFFLOAD),
+    ioctl!(libc TUNSETQUEUE).unseen("the test guests' machine type has no multiqueue NICs"),
 ];
 
 const NO_FRAMES: &str = "the test guests have no NIC driver; Linux guests send and receive";

@@ -10,8 +10,9 @@ use virtio_bindings::virtio_net::{
     VIRTIO_NET_F_GUEST_TSO4, VIRTIO_NET_F_GUEST_TSO6, VIRTIO_NET_F_MQ,
 };
 
-/// Part of the machine type.
-pub(super) const MAX_PAIRS: u16 = 8;
+use super::config::Offloads;
+
+pub(super) const MAX_PAIRS: u16 = vmm_control::config::MAX_NIC_QUEUE_PAIRS;
 const CONTROL_FEATURES: u64 = 1 << VIRTIO_NET_F_CTRL_VQ
     | 1 << VIRTIO_NET_F_CTRL_RX
     | 1 << VIRTIO_NET_F_CTRL_VLAN
@@ -68,6 +69,11 @@ impl Default for ControlState {
 }
 
 impl ControlState {
+    /// The offloads that a driver with these negotiated features currently accepts.
+    pub fn receive_offloads(&self, features: u64) -> Offloads {
+        Offloads::to_guest(self.offloads.unwrap_or(u64::MAX) & features)
+    }
+
     /// Executes a request of class, command and data. Returns false and changes nothing if it is invalid.
     pub fn execute(&mut self, request: &[u8], features: u64, max_pairs: u16) -> bool {
         let has = |bit: u32| features & 1 << bit != 0;

@@ -9,8 +9,9 @@ use super::batch::BatchedTap;
 use super::config::{Agreed, FEATURES, MAX_BUFFERS, NetConfig, QUEUE_SIZES, RECEIVE, TRANSMIT};
 use super::control::{self, ControlState, MAX_PAIRS};
 use super::multiqueue::{ANNOUNCE_ROUNDS, Multiqueue};
+use super::pair_threads::PairTaps;
 use super::state::{SavedMultiqueueNet, SavedNet};
-use super::tap::Tap;
+use super::tap::{KernelTap, Tap};
 use super::thread::{self, Command, Driver, Link, NetHandle, Start};
 use crate::bus::read_registers;
 use crate::cpu::gate::RunGate;
@@ -23,12 +24,14 @@ const NAME: &str = "net";
 /// The queue sizes with the most pairs and the control queue. Part of the machine type.
 const MULTIQUEUE_SIZES: &[u16] = &[256; 2 * MAX_PAIRS as usize + 1];
 
-/// A virtio network device. The NIC thread does the I/O.
+/// A virtio network device. The NIC's threads do the I/O.
 pub struct Net {
     config: NetConfig,
     link: Arc<Link>,
     /// The number of queue pairs, if the NIC has a control queue.
     max_pairs: Option<u16>,
+    /// Each pair has a thread and a tap queue.
+    has_pair_threads: bool,
 }
 
 impl Net {
@@ -48,10 +51,36 @@ impl Net {
         tap: Box<dyn Tap>,
         gate: Arc<RunGate>,
     ) -> Result<(Arc<Self>, Arc<NetHandle>), NetError> {
+        Self::start(config, pairs, tap, None, gate)
+    }
+
+    /// Like [`open_with_pairs`](Self::open_with_pairs). If `tap` has several queues, it must have one per pair, and
+    /// each pair gets a thread.
+    pub fn open_on_tap(
+        config: NetConfig,
+        pairs: Option<u16>,
+        tap: &KernelTap,
+        gate: Arc<RunGate>,
+    ) -> Result<(Arc<Self>, Arc<NetHandle>), NetError> {
+        tap.check_queue_count(pairs.unwrap_or(1).clamp(1, MAX_PAIRS))?;
+        let batched = |tap: KernelTap| BatchedTap::wrap(&config.name, Box::new(tap));
+        let taps = tap.clone_other_queues()?.into_iter().map(batched).collect();
+        let pair_taps = tap.queues().map(|queues| PairTaps { taps, queues });
+        Self::start(config, pairs, Box::new(tap.try_clone()?), pair_taps, gate)
+    }
+
+    fn start(
+        config: NetConfig,
+        pairs: Option<u16>,
+        tap: Box<dyn Tap>,
+        pair_taps: Option<PairTaps>,
+        gate: Arc<RunGate>,
+    ) -> Result<(Arc<Self>, Arc<NetHandle>), NetError> {
         let max_pairs = pairs.map(|pairs| pairs.clamp(1, MAX_PAIRS));
-        let link = thread::start(&config.name, BatchedTap::wrap(&config.name, tap), gate)?;
+        let has_pair_threads = pair_taps.is_some();
+        let link = thread::start(&config.name, BatchedTap::wrap(&config.name, tap), pair_taps, gate)?;
         let handle = Arc::new(NetHandle { config: config.clone(), link: Arc::clone(&link) });
-        Ok((Arc::new(Self { config, link, max_pairs }), handle))
+        Ok((Arc::new(Self { config, link, max_pairs, has_pair_threads }), handle))
     }
 }
 
@@ -91,7 +120,8 @@ impl VirtioDevice for Net {
 
     fn activate(&self, mut activation: Activation) -> Result<(), DeviceError> {
         if let Some(pairs) = self.max_pairs {
-            let start = Multiqueue::new(activation, pairs, self.config.mtu, Arc::clone(&self.link.control));
+            let control = Arc::clone(&self.link.control);
+            let start = Multiqueue::new(activation, pairs, self.has_pair_threads, self.config.mtu, control);
             return start.map_or(Ok(()), |start| self.link.send(Command::ActivateMultiqueue(Box::new(start))));
         }
         let queues = [RECEIVE, TRANSMIT].map(|index| activation.take(index, MAX_BUFFERS));

@@ -2,13 +2,17 @@
 //! a bounded amount of work and returns what to wait for.
 
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Instant;
+
+use nix::poll::{PollFd, PollFlags};
 
 use super::config::{Agreed, Offloads};
 use super::header::HEADER_BYTES;
 use super::metrics::NetMetrics;
 use super::multiqueue::Multiqueue;
+use super::pair_threads::PairThreads;
 use super::receive::{Received, Receiver};
 use super::tap::Tap;
 use super::transmit::{Sent, Transmitter};
@@ -31,6 +35,34 @@ pub struct Waits {
     pub tap_error: Option<io::Error>,
 }
 
+impl Waits {
+    pub(super) fn record_sent(&mut self, sent: Sent) {
+        match sent {
+            Sent::More => self.more = true,
+            Sent::AwaitsFrames => {}
+            Sent::AwaitsRoom => self.tap_writable = true,
+            Sent::TapGone(error) => self.tap_error = Some(error),
+        }
+    }
+
+    pub(super) fn record_received(&mut self, received: Received) {
+        match received {
+            Received::More => self.more = true,
+            Received::AwaitsFrame => self.tap_readable = true,
+            Received::AwaitsBuffers => {}
+            Received::TapGone(error) => self.tap_error = Some(error),
+        }
+    }
+
+    /// What to poll the tap for, if anything.
+    pub(super) fn tap_events<'a>(&self, tap: BorrowedFd<'a>) -> Option<PollFd<'a>> {
+        let mut flags = PollFlags::empty();
+        flags.set(PollFlags::POLLIN, self.tap_readable);
+        flags.set(PollFlags::POLLOUT, self.tap_writable);
+        (!flags.is_empty()).then(|| PollFd::new(tap, flags))
+    }
+}
+
 /// A NIC model that has its own rings instead of virtqueues.
 pub(super) trait EmulatedNic: Send {
     /// Transfers a bounded number of frames in both directions. `tap` is `None` while the link is down.
@@ -44,6 +76,8 @@ pub struct Engine {
     queues: Option<Queues>,
     /// The queues of a NIC with a control queue, and the offloads last set on the tap for them.
     multiqueue: Option<(Multiqueue, Offloads)>,
+    /// `None` unless the tap has several queues.
+    pub(super) pair_threads: Option<PairThreads>,
     emulated: Option<Box<dyn EmulatedNic>>,
     link_up: bool,
     /// The host deleted the interface.
@@ -60,19 +94,9 @@ struct Queues {
 impl Queues {
     fn serve(&mut self, live_tap: Option<&dyn Tap>, metrics: &NetMetrics) -> Result<Waits, QueueError> {
         let mut waits = Waits::default();
-        match self.transmit.serve(live_tap, metrics)? {
-            Sent::More => waits.more = true,
-            Sent::AwaitsFrames => {}
-            Sent::AwaitsRoom => waits.tap_writable = true,
-            Sent::TapGone(error) => waits.tap_error = Some(error),
-        }
+        waits.record_sent(self.transmit.serve(live_tap, metrics)?);
         if let Some(tap) = live_tap.filter(|_| waits.tap_error.is_none()) {
-            match self.receive.serve(tap, metrics)? {
-                Received::More => waits.more = true,
-                Received::AwaitsFrame => waits.tap_readable = true,
-                Received::AwaitsBuffers => {}
-                Received::TapGone(error) => waits.tap_error = Some(error),
-            }
+            waits.record_received(self.receive.serve(tap, metrics)?);
         }
         Ok(waits)
     }
@@ -85,6 +109,7 @@ impl Engine {
             metrics,
             queues: None,
             multiqueue: None,
+            pair_threads: None,
             emulated: None,
             link_up: true,
             tap_gone: false,
@@ -99,14 +124,33 @@ impl Engine {
     pub fn set_link(&mut self, up: bool) {
         if up && !self.link_up {
             // Drop the frames that arrived while the link was down.
-            self.discard_waiting();
+            discard_waiting(&*self.tap);
         }
         self.link_up = up;
+        self.update_pair_links();
+    }
+
+    fn has_link(&self) -> bool {
+        self.link_up && !self.tap_gone
+    }
+
+    fn update_pair_links(&self) {
+        if let Some(threads) = &self.pair_threads {
+            threads.set_link(self.has_link());
+        }
+    }
+
+    /// Stops using the tap permanently. Returns false if its failure was already known.
+    pub(super) fn mark_tap_gone(&mut self) -> bool {
+        let was_gone = std::mem::replace(&mut self.tap_gone, true);
+        self.update_pair_links();
+        !was_gone
     }
 
     pub fn restore(&mut self, link_up: bool) {
         self.link_up = link_up;
         self.restored = true;
+        self.update_pair_links();
     }
 
     /// Starts serving the queues with the negotiated features.
@@ -117,9 +161,13 @@ impl Engine {
     }
 
     /// Starts serving a NIC with a control queue.
-    pub(super) fn activate_multiqueue(&mut self, queues: Multiqueue) {
+    pub(super) fn activate_multiqueue(&mut self, mut queues: Multiqueue) {
         let offloads = queues.offloads();
         self.prepare_tap(offloads);
+        let has_link = self.has_link();
+        if let Some(threads) = &mut self.pair_threads {
+            queues.start_pair_threads(threads, has_link);
+        }
         self.multiqueue = Some((queues, offloads));
     }
 
@@ -139,14 +187,17 @@ impl Engine {
 
     /// The positions by queue index, or `None` without a driver.
     pub(super) fn all_positions(&self) -> Option<Vec<QueuePosition>> {
-        self.multiqueue.as_ref().map(|(queues, _)| queues.positions()).or_else(|| self.positions().map(Vec::from))
+        match &self.multiqueue {
+            Some((queues, _)) => Some(queues.positions(self.pair_threads.as_ref())),
+            None => self.positions().map(Vec::from),
+        }
     }
 
     fn prepare_tap(&mut self, to_guest: Offloads) {
         self.set_offloads(to_guest);
         if !std::mem::take(&mut self.restored) {
             // These frames predate the driver and may use offloads that it does not support.
-            self.discard_waiting();
+            discard_waiting(&*self.tap);
         }
     }
 
@@ -159,6 +210,9 @@ impl Engine {
     pub fn stop_serving(&mut self) {
         self.queues = None;
         self.multiqueue = None;
+        if let Some(threads) = &mut self.pair_threads {
+            threads.stop_serving();
+        }
     }
 
     /// Disables the offloads while there is no driver.
@@ -173,18 +227,6 @@ impl Engine {
         }
     }
 
-    fn discard_waiting(&self) {
-        let mut header = [0u8; HEADER_BYTES];
-        let list = [libc::iovec { iov_base: header.as_mut_ptr().cast(), iov_len: HEADER_BYTES }];
-        for _ in 0..STALE_FRAMES {
-            // SAFETY: the buffer is local. The remainder of the frame is dropped, as intended.
-            match unsafe { self.tap.read_frame(&list) } {
-                Err(error) if error.kind() != io::ErrorKind::Interrupted => break,
-                _ => {}
-            }
-        }
-    }
-
     /// The positions of both queues, or `None` without a driver.
     pub fn positions(&self) -> Option<[QueuePosition; 2]> {
         let queues = self.queues.as_ref()?;
@@ -193,17 +235,19 @@ impl Engine {
 
     /// Transfers frames in both directions. An error is a protocol violation by the driver.
     pub fn serve(&mut self) -> Result<Waits, QueueError> {
-        let live_tap = (self.link_up && !self.tap_gone).then_some(&*self.tap);
+        let live_tap = self.has_link().then_some(&*self.tap);
         let mut waits = match (&mut self.emulated, &mut self.queues) {
             (Some(nic), _) => nic.serve(live_tap, &self.metrics),
             (None, Some(queues)) => queues.serve(live_tap, &self.metrics)?,
             (None, None) => match &mut self.multiqueue {
-                Some((queues, _)) => queues.serve(live_tap, &self.metrics, Instant::now())?,
+                Some((queues, _)) => {
+                    queues.serve(live_tap, self.pair_threads.as_mut(), &self.metrics, Instant::now())?
+                }
                 None => Waits::default(),
             },
         };
         if waits.tap_error.is_some() {
-            self.tap_gone = true;
+            self.mark_tap_gone();
             // Frames in the transmit ring are dropped from now on.
             waits.more = true;
         }
@@ -212,5 +256,18 @@ impl Engine {
 
     pub fn count_driver_error(&self) {
         self.metrics.driver_errors.add(1);
+    }
+}
+
+/// Drops the frames that are queued in a tap.
+pub(super) fn discard_waiting(tap: &dyn Tap) {
+    let mut header = [0u8; HEADER_BYTES];
+    let list = [libc::iovec { iov_base: header.as_mut_ptr().cast(), iov_len: HEADER_BYTES }];
+    for _ in 0..STALE_FRAMES {
+        // SAFETY: the buffer is local. The remainder of the frame is dropped, as intended.
+        match unsafe { tap.read_frame(&list) } {
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => break,
+            _ => {}
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A NIC's counters. Only the NIC thread writes them; any thread may read them. Byte counts exclude the virtio header.
+//! A NIC's counters. Its threads write them, and any thread may read them. Byte counts exclude the virtio header.
 
 use serde::Serialize;
 

@@ -9,7 +9,9 @@
 //! `batch` wraps the tap, so that a batch of frames takes one system call (`uring`, `read_ahead`; ADR 45).
 //!
 //! Version 1 machine types have one queue pair and no control queue. Version 2 adds a control queue (`control`) and one
-//! pair per vCPU (`multiqueue`, `steering`), still on one tap descriptor and one thread.
+//! pair per vCPU (`multiqueue`). On a multiqueue tap, each further pair has a thread and a tap queue (`pair_thread`,
+//! `pair_threads`, `tap_queues`), and the kernel steers the frames. On a single descriptor, which an older hostd
+//! passes, one thread serves all pairs (`steering`).
 //!
 //! USO is not offered, because a machine type must offer the same features on every host and older
 //! kernels lack it.
@@ -41,11 +43,14 @@ mod flows;
 pub mod header;
 pub mod metrics;
 mod multiqueue;
+mod pair_thread;
+mod pair_threads;
 mod read_ahead;
 mod receive;
 pub mod state;
 mod steering;
 pub mod tap;
+mod tap_queues;
 pub mod thread;
 mod transmit;
 mod uring;

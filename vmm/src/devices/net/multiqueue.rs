@@ -1,4 +1,6 @@
 //! Serves the queues of a NIC with a control queue and one or more queue pairs (machine types of version 2).
+//!
+//! With [`PairThreads`], only pair 0 and the control queue are served here.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -9,11 +11,13 @@ use super::config::{Agreed, MAX_BUFFERS, Offloads};
 use super::control::{self, ControlState};
 use super::engine::Waits;
 use super::metrics::NetMetrics;
+use super::pair_thread::PairQueues;
+use super::pair_threads::PairThreads;
 use super::receive::{Received, Receiver};
 use super::steering::Steering;
 use super::tap::Tap;
 use super::thread::Driver;
-use super::transmit::{Sent, Transmitter};
+use super::transmit::Transmitter;
 use crate::sync::locked;
 use crate::virtio::chain::ChainError;
 use crate::virtio::device::QueuePosition;
@@ -31,6 +35,10 @@ pub(super) struct Multiqueue {
     /// By pair; `None` for a queue that the driver did not enable.
     receivers: Vec<Option<Receiver>>,
     transmitters: Vec<Option<Transmitter>>,
+    /// The other pairs, until their threads take them.
+    threaded_pairs: Vec<PairQueues>,
+    /// The number of pairs that the negotiated features define.
+    pairs: u16,
     control: Option<DeviceQueue>,
     state: Arc<Mutex<ControlState>>,
     features: u64,
@@ -45,27 +53,41 @@ impl Multiqueue {
     pub fn new(
         mut activation: Activation,
         max_pairs: u16,
+        has_pair_threads: bool,
         mtu: u16,
         state: Arc<Mutex<ControlState>>,
     ) -> Option<(Self, Driver)> {
         let features = activation.features;
         let agreed = Agreed::new(features, mtu);
         let pairs = control::pairs(features, max_pairs);
-        let mut kicks = Vec::new();
-        let mut take = |index| {
+        let mut take = |index, kicks: &mut Vec<_>| {
             let (queue, kick) = activation.take(index, MAX_BUFFERS)?;
             kicks.push(kick);
             Some(queue)
         };
-        let receivers = (0..pairs).map(|pair| Some(Receiver::new(take(2 * pair)?, agreed))).collect();
-        let transmitters = (0..pairs).map(|pair| Some(Transmitter::new(take(2 * pair + 1)?, agreed))).collect();
-        let control = control::queue_index(features, max_pairs).and_then(take);
-        if kicks.is_empty() {
+        let (mut receivers, mut transmitters, mut threaded_pairs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut kicks = Vec::new();
+        for pair in 0..pairs {
+            let mut pair_kicks = Vec::new();
+            let receiver = take(2 * pair, &mut pair_kicks).map(|queue| Receiver::new(queue, agreed));
+            let transmitter = take(2 * pair + 1, &mut pair_kicks).map(|queue| Transmitter::new(queue, agreed));
+            if has_pair_threads && pair > 0 {
+                threaded_pairs.push(PairQueues { receiver, transmitter, kicks: pair_kicks.into() });
+            } else {
+                receivers.push(receiver);
+                transmitters.push(transmitter);
+                kicks.extend(pair_kicks);
+            }
+        }
+        let control = control::queue_index(features, max_pairs).and_then(|index| take(index, &mut kicks));
+        if kicks.is_empty() && threaded_pairs.iter().all(|pair| pair.kicks.is_empty()) {
             return None;
         }
         let queues = Self {
             receivers,
             transmitters,
+            threaded_pairs,
+            pairs,
             control,
             state,
             features,
@@ -77,16 +99,23 @@ impl Multiqueue {
         Some((queues, Driver { kicks, interrupt: activation.interrupt }))
     }
 
+    /// Passes the pairs from 1 on to their threads.
+    pub fn start_pair_threads(&mut self, threads: &mut PairThreads, link_up: bool) {
+        threads.activate(std::mem::take(&mut self.threaded_pairs), link_up);
+        configure_pair_threads(Some(threads), &self.state, self.features);
+    }
+
     /// The offloads that the driver currently accepts.
     pub fn offloads(&self) -> Offloads {
-        Offloads::to_guest(locked(&self.state).offloads.unwrap_or(u64::MAX) & self.features)
+        locked(&self.state).receive_offloads(self.features)
     }
 
     /// The positions by queue index. A control request is completed in the pass that pops it, so none is in flight.
-    pub fn positions(&self) -> Vec<QueuePosition> {
+    pub fn positions(&self, threads: Option<&PairThreads>) -> Vec<QueuePosition> {
         let pairs = self.receivers.iter().zip(&self.transmitters).flat_map(|(receiver, transmitter)| {
             [receiver.as_ref().map(Receiver::position), transmitter.as_ref().map(Transmitter::position)]
         });
+        let pairs = pairs.chain(threads.into_iter().flat_map(PairThreads::positions));
         pairs.chain([self.control.as_ref().map(DeviceQueue::position)]).map(Option::unwrap_or_default).collect()
     }
 
@@ -96,8 +125,14 @@ impl Multiqueue {
     }
 
     /// Runs one pass. The control queue is served even without a link, because drivers busy-wait for the response.
-    pub fn serve(&mut self, tap: Option<&dyn Tap>, metrics: &NetMetrics, now: Instant) -> Result<Waits, QueueError> {
-        let mut waits = Waits { more: self.serve_control()?, ..Waits::default() };
+    pub fn serve(
+        &mut self,
+        tap: Option<&dyn Tap>,
+        threads: Option<&mut PairThreads>,
+        metrics: &NetMetrics,
+        now: Instant,
+    ) -> Result<Waits, QueueError> {
+        let mut waits = Waits { more: self.serve_control(threads)?, ..Waits::default() };
         self.request_announcement(now);
         let active = usize::from(locked(&self.state).active_pairs).clamp(1, self.receivers.len());
         let offloads = self.offloads();
@@ -116,12 +151,7 @@ impl Multiqueue {
             } else {
                 transmitter.serve(tap, metrics)?
             };
-            match sent {
-                Sent::More => waits.more = true,
-                Sent::AwaitsFrames => {}
-                Sent::AwaitsRoom => waits.tap_writable = true,
-                Sent::TapGone(error) => waits.tap_error = Some(error),
-            }
+            waits.record_sent(sent);
         }
         self.steering.deadline = None;
         if let Some(tap) = tap.filter(|_| waits.tap_error.is_none()) {
@@ -130,18 +160,13 @@ impl Multiqueue {
                 [Some(only)] if !self.steering.has_staged_frame() => only.serve(tap, metrics)?,
                 receivers => self.steering.serve(receivers, tap, metrics, now)?,
             };
-            match received {
-                Received::More => waits.more = true,
-                Received::AwaitsFrame => waits.tap_readable = true,
-                Received::AwaitsBuffers => {}
-                Received::TapGone(error) => waits.tap_error = Some(error),
-            }
+            waits.record_received(received);
         }
         Ok(waits)
     }
 
     /// Executes a bounded number of control requests. Returns whether more may be pending.
-    fn serve_control(&mut self) -> Result<bool, QueueError> {
+    fn serve_control(&mut self, mut threads: Option<&mut PairThreads>) -> Result<bool, QueueError> {
         let Some(queue) = &mut self.control else { return Ok(false) };
         for _ in 0..REQUESTS_PER_PASS {
             let Some(chain) = queue.pop_or_wait()? else { return Ok(false) };
@@ -152,7 +177,9 @@ impl Multiqueue {
                 let len = chain.readable.len();
                 let mut request = vec![0; if len <= MAX_REQUEST_BYTES { len as usize } else { 0 }];
                 let is_ok = chain.readable.read(queue.memory(), &mut request)
-                    && locked(&self.state).execute(&request, self.features, self.receivers.len() as u16);
+                    && locked(&self.state).execute(&request, self.features, self.pairs);
+                // A disabled pair must receive nothing once the request is completed (virtio 1.2, 5.1.6.5.6).
+                configure_pair_threads(threads.as_deref_mut(), &self.state, self.features);
                 if !chain.writable.write(queue.memory(), &[if is_ok { RESPONSE_OK } else { RESPONSE_ERROR }]) {
                     let source = ChainError::Copy { head: chain.head };
                     return Err(QueueError::Chain { index: queue.index(), source });
@@ -178,5 +205,14 @@ impl Multiqueue {
         let round = u64::from(ANNOUNCE_ROUNDS.saturating_sub(left + 1));
         self.next_announcement = (left > 0).then(|| now + Duration::from_millis(50 + 100 * round));
         self.interrupt.config_changed();
+    }
+}
+
+/// Applies the driver's current settings to the pair threads, if there are any.
+fn configure_pair_threads(threads: Option<&mut PairThreads>, state: &Mutex<ControlState>, features: u64) {
+    if let Some(threads) = threads {
+        // A copy, so that a vCPU that reads the configuration does not wait for the passes.
+        let state = locked(state).clone();
+        threads.configure(state.active_pairs, state.receive_offloads(features));
     }
 }

@@ -1,5 +1,5 @@
-//! The receive path with several active queue pairs. The queue depends on the frame's content, so each frame is read
-//! into a staging buffer and then copied to the guest.
+//! The receive path with several active queue pairs on one tap descriptor. The queue depends on the frame's content, so
+//! each frame is read into a staging buffer and then copied to the guest.
 //!
 //! A frame whose queue is full waits briefly, so that a burst stays in the tap's queue. After that, frames for this
 //! queue are dropped until it has buffers again, so that it does not block the other queues.

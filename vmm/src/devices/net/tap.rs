@@ -1,4 +1,4 @@
-//! The host side of a NIC: a tap that hostd has opened, attached to a bridge and passed as a descriptor.
+//! The host side of a NIC: a tap that hostd has opened, attached to a bridge and passed as one descriptor per queue.
 //!
 //! The VMM needs no network privileges, because only attaching a descriptor to a tap requires them. The descriptors are
 //! validated before use, so that a mistake produces a clear error.
@@ -8,12 +8,15 @@ use std::ffi::{CStr, c_char, c_int, c_uint};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use vmm_control::NicConfig;
 
 use super::config::{MAX_FRAME_BYTES, Offloads};
+use super::control::MAX_PAIRS;
 use super::header::HEADER_BYTES;
+use super::tap_queues::{QueueSet, TapQueues};
 use crate::sys;
 
 /// stdin, stdout and stderr, which cannot be taps.
@@ -30,7 +33,7 @@ pub enum TapError {
     NotHandedOver { nic: String },
     #[error("--tap-fd {nic}={fd}: this VM has no NIC {nic}")]
     NoSuchNic { nic: String, fd: RawFd },
-    #[error("--tap-fd {nic}={fd}: the NIC already has a tap")]
+    #[error("--tap-fd {nic}={fd}: the NIC already has the maximum of {MAX_PAIRS} tap descriptors")]
     SecondTap { nic: String, fd: RawFd },
     #[error("--tap-fd {nic}={fd}: the descriptor was also passed for another purpose")]
     SharedDescriptor { nic: String, fd: RawFd },
@@ -62,6 +65,10 @@ pub enum TapError {
         #[source]
         source: io::Error,
     },
+    #[error("NIC {nic}: the descriptors are not queues of one tap; open each on {interface} with IFF_MULTI_QUEUE")]
+    NotOneTap { nic: String, interface: String },
+    #[error("NIC {nic}: {queues} tap descriptors were passed for {pairs} queue pairs; pass one, or one per pair")]
+    QueueCount { nic: String, queues: usize, pairs: u16 },
 }
 
 /// The source and sink of frames. In both directions, each frame starts with a virtio header. Owned by the NIC thread;
@@ -128,7 +135,7 @@ pub(super) struct HostBuffers(pub(super) Vec<libc::iovec>);
 // SAFETY: plain addresses of memory that is not bound to a thread.
 unsafe impl Send for HostBuffers {}
 
-/// `--tap-fd ID=FD`: the descriptor of one NIC's tap.
+/// `--tap-fd ID=FD`: a descriptor of one NIC's tap. Repeated for each queue of a multiqueue tap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TapFd {
     pub nic: String,
@@ -149,14 +156,13 @@ impl FromStr for TapFd {
 /// Takes ownership of the taps of all NICs, in NIC order. `taken` is the other descriptor that hostd passes.
 pub fn adopt_all(nics: &[NicConfig], handed: &[TapFd], taken: Option<RawFd>) -> Result<Vec<KernelTap>, TapError> {
     let mut descriptors: BTreeSet<RawFd> = taken.into_iter().collect();
-    let mut served = BTreeSet::new();
     // Validate all descriptors before owning any: owning one twice would close it under its other owner.
-    for TapFd { nic, fd } in handed {
+    for (index, TapFd { nic, fd }) in handed.iter().enumerate() {
         let (name, fd) = (|| nic.clone(), *fd);
         if !nics.iter().any(|known| known.id == *nic) {
             return Err(TapError::NoSuchNic { nic: name(), fd });
         }
-        if !served.insert(nic) {
+        if handed[..index].iter().filter(|earlier| earlier.nic == *nic).count() >= usize::from(MAX_PAIRS) {
             return Err(TapError::SecondTap { nic: name(), fd });
         }
         if !descriptors.insert(fd) {
@@ -165,24 +171,52 @@ pub fn adopt_all(nics: &[NicConfig], handed: &[TapFd], taken: Option<RawFd>) -> 
     }
     nics.iter()
         .map(|nic| {
-            let given = handed.iter().find(|given| given.nic == nic.id);
-            let TapFd { nic, fd } = given.ok_or_else(|| TapError::NotHandedOver { nic: nic.id.clone() })?;
-            let owned =
-                sys::inherit_fd(*fd).map_err(|source| TapError::NotOpen { nic: nic.clone(), fd: *fd, source })?;
-            KernelTap::adopt(nic, owned)
+            let inherit = |TapFd { nic, fd }: &TapFd| {
+                sys::inherit_fd(*fd).map_err(|source| TapError::NotOpen { nic: nic.clone(), fd: *fd, source })
+            };
+            let owned = handed.iter().filter(|given| given.nic == nic.id).map(inherit).collect::<Result<_, _>>()?;
+            KernelTap::adopt_queues(&nic.id, owned)
         })
         .collect()
 }
 
-/// A tap of the host's kernel.
+/// A tap of the host's kernel. As a [`Tap`], it transfers frames on its first queue.
 #[derive(Debug)]
 pub struct KernelTap {
     fd: OwnedFd,
     nic: String,
     interface: String,
+    /// `None` for a single descriptor.
+    queues: Option<Arc<TapQueues>>,
 }
 
 impl KernelTap {
+    /// Like [`adopt`](Self::adopt), for one descriptor or for the queues of one multiqueue tap.
+    pub fn adopt_queues(nic: &str, mut descriptors: Vec<OwnedFd>) -> Result<Self, TapError> {
+        let nic_id = || nic.to_owned();
+        let first = match descriptors.len() {
+            0 => return Err(TapError::NotHandedOver { nic: nic_id() }),
+            1 => return Self::adopt(nic, descriptors.remove(0)),
+            queues if queues > usize::from(MAX_PAIRS) => {
+                return Err(TapError::QueueCount { nic: nic_id(), queues, pairs: MAX_PAIRS });
+            }
+            _ => descriptors[0].try_clone().map_err(|source| TapError::Duplicate { nic: nic_id(), source })?,
+        };
+        // The mode, the header size and the offloads belong to the interface, so one queue sets them for all.
+        let tap = Self::adopt(nic, first)?;
+        let mut attached: QueueSet = 0;
+        for (queue, fd) in descriptors.iter().enumerate() {
+            let (interface, flags) =
+                attached_interface(fd).map_err(|source| TapError::NotATap { nic: nic_id(), source })?;
+            if interface != tap.interface || flags & libc::IFF_MULTI_QUEUE == 0 {
+                return Err(TapError::NotOneTap { nic: nic_id(), interface: tap.interface });
+            }
+            set_nonblocking(fd).map_err(|source| TapError::Settings { nic: nic_id(), interface, source })?;
+            attached |= QueueSet::from(flags & libc::IFF_DETACH_QUEUE == 0) << queue;
+        }
+        Ok(Self { queues: Some(Arc::new(TapQueues::new(descriptors, attached))), ..tap })
+    }
+
     /// Checks that `fd` is a tap in the mode that virtio-net needs. IFF_NO_PI cannot be checked, because the kernel
     /// always reports it as set.
     pub fn adopt(nic: &str, fd: OwnedFd) -> Result<Self, TapError> {
@@ -198,7 +232,7 @@ impl KernelTap {
         if let Some(why) = why {
             return Err(TapError::WrongMode { nic: nic.to_owned(), interface, why });
         }
-        let tap = Self { fd, nic: nic.to_owned(), interface };
+        let tap = Self { fd, nic: nic.to_owned(), interface, queues: None };
         tap.set_up().map_err(|source| TapError::Settings {
             nic: tap.nic.clone(),
             interface: tap.interface.clone(),
@@ -208,7 +242,7 @@ impl KernelTap {
     }
 
     fn set_up(&self) -> io::Result<()> {
-        fcntl_setfl(&self.fd, fcntl_getfl(&self.fd)? | OFlags::NONBLOCK)?;
+        set_nonblocking(&self.fd)?;
         let header_bytes = HEADER_BYTES as c_int;
         // SAFETY: the kernel reads one int.
         check(unsafe { libc::ioctl(self.fd.as_raw_fd(), libc::TUNSETVNETHDRSZ, &header_bytes) })?;
@@ -217,8 +251,31 @@ impl KernelTap {
 
     /// Duplicates the tap for the next machine of this process.
     pub fn try_clone(&self) -> Result<Self, TapError> {
-        let fd = self.fd.try_clone().map_err(|source| TapError::Duplicate { nic: self.nic.clone(), source })?;
-        Ok(Self { fd, nic: self.nic.clone(), interface: self.interface.clone() })
+        Ok(Self { queues: self.queues(), ..self.clone_queue(&self.fd)? })
+    }
+
+    fn clone_queue(&self, fd: &OwnedFd) -> Result<Self, TapError> {
+        let fd = fd.try_clone().map_err(|source| TapError::Duplicate { nic: self.nic.clone(), source })?;
+        Ok(Self { fd, nic: self.nic.clone(), interface: self.interface.clone(), queues: None })
+    }
+
+    /// Duplicates each queue except the first.
+    pub(super) fn clone_other_queues(&self) -> Result<Vec<Self>, TapError> {
+        self.queues.iter().flat_map(|queues| &queues.descriptors[1..]).map(|fd| self.clone_queue(fd)).collect()
+    }
+
+    pub(super) fn queues(&self) -> Option<Arc<TapQueues>> {
+        self.queues.clone()
+    }
+
+    /// Checks that the tap has a single descriptor or one per pair. The frames of any other queue would be lost.
+    pub(crate) fn check_queue_count(&self, pairs: u16) -> Result<(), TapError> {
+        match self.queues.as_ref().map(|queues| queues.descriptors.len()) {
+            Some(queues) if queues != usize::from(pairs) => {
+                Err(TapError::QueueCount { nic: self.nic.clone(), queues, pairs })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The name that the host interface had when the tap was passed.
@@ -227,12 +284,16 @@ impl KernelTap {
     }
 }
 
-fn check(result: c_int) -> io::Result<()> {
+fn set_nonblocking(fd: &OwnedFd) -> io::Result<()> {
+    Ok(fcntl_setfl(fd, fcntl_getfl(fd)? | OFlags::NONBLOCK)?)
+}
+
+pub(super) fn check(result: c_int) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// The interface that a descriptor of /dev/net/tun is attached to, and its mode.
-fn attached_interface(fd: &OwnedFd) -> io::Result<(String, c_int)> {
+pub(super) fn attached_interface(fd: &OwnedFd) -> io::Result<(String, c_int)> {
     // SAFETY: all zeros are a valid ifreq.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     // SAFETY: the kernel writes one ifreq.
@@ -349,8 +410,8 @@ mod tests {
         let error_for = |ids: &[&str], handed: &[TapFd]| adopt_all(&nics(ids), handed, Some(5)).unwrap_err();
         assert!(matches!(error_for(&["lan"], &[]), TapError::NotHandedOver { .. }));
         assert!(matches!(error_for(&["lan"], &[tap_fd("dmz", 900)]), TapError::NoSuchNic { fd: 900, .. }));
-        let twice = [tap_fd("lan", 900), tap_fd("lan", 901)];
-        assert!(matches!(error_for(&["lan"], &twice), TapError::SecondTap { fd: 901, .. }));
+        let nine: Vec<_> = (900..909).map(|fd| tap_fd("lan", fd)).collect();
+        assert!(matches!(error_for(&["lan"], &nine), TapError::SecondTap { fd: 908, .. }));
         let same = [tap_fd("lan", 900), tap_fd("dmz", 900)];
         assert!(matches!(error_for(&["lan", "dmz"], &same), TapError::SharedDescriptor { fd: 900, .. }));
         assert!(matches!(error_for(&["lan"], &[tap_fd("lan", 5)]), TapError::SharedDescriptor { fd: 5, .. }));

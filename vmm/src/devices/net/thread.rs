@@ -1,14 +1,14 @@
-//! A NIC's I/O thread, and the handle through which other threads control it.
+//! A NIC's main I/O thread, and the handle through which other threads control it.
 //!
 //! The thread waits for commands, doorbells and the tap. Each pass runs inside the guest's gate. While the gate is
-//! closed, the thread waits only for commands.
+//! closed, the thread waits only for commands. On a multiqueue tap it also controls the threads of the other pairs.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollTimeout, poll};
 
 use super::NetError;
 use super::config::{Agreed, NetConfig};
@@ -16,6 +16,8 @@ use super::control::ControlState;
 use super::engine::{EmulatedNic, Engine, Waits};
 use super::metrics::NetMetrics;
 use super::multiqueue::Multiqueue;
+use super::pair_thread::Fault;
+use super::pair_threads::{PairTaps, PairThreads};
 use super::tap::Tap;
 use crate::cpu::gate::RunGate;
 use crate::event_notifier::{EventNotifier, readable};
@@ -123,8 +125,13 @@ impl Drop for Link {
     }
 }
 
-/// Starts a NIC's thread.
-pub(super) fn start(name: &str, tap: Box<dyn Tap>, gate: Arc<RunGate>) -> Result<Arc<Link>, NetError> {
+/// Starts a NIC's main thread, and a thread for each of `pair_taps`.
+pub(super) fn start(
+    name: &str,
+    tap: Box<dyn Tap>,
+    pair_taps: Option<PairTaps>,
+    gate: Arc<RunGate>,
+) -> Result<Arc<Link>, NetError> {
     let failed = |source| NetError::Thread { nic: name.to_owned(), source };
     let metrics = Arc::new(NetMetrics::default());
     let (commands, received) = channel();
@@ -139,17 +146,24 @@ pub(super) fn start(name: &str, tap: Box<dyn Tap>, gate: Arc<RunGate>) -> Result
         resets_requested: AtomicU64::new(0),
         resets_done: AtomicU64::new(0),
     });
-    let thread = NicThread {
-        name: name.to_owned(),
-        engine: Engine::new(tap, metrics),
-        gate,
-        received,
-        wake,
-        link: Arc::downgrade(&link),
-        driver: None,
-    };
+    let pair_threads = pair_taps.map(|taps| PairThreads::start(name, taps, &gate, &metrics, &wake));
+    let mut engine = Engine::new(tap, metrics);
+    engine.pair_threads = pair_threads.transpose().map_err(failed)?;
+    let thread =
+        NicThread { name: name.to_owned(), engine, gate, received, wake, link: Arc::downgrade(&link), driver: None };
     Role::Nic.spawn(name, move || thread.run()).map_err(failed)?;
     Ok(link)
+}
+
+/// Waits for one of `fds`, a signal or the timeout.
+pub(super) fn poll_all(nic: &str, fds: &mut [PollFd<'_>], timeout: PollTimeout) {
+    match poll(fds, timeout) {
+        Ok(_) | Err(nix::errno::Errno::EINTR) => {}
+        Err(error) => {
+            tracing::error!(nic, %error, "poll failed in the NIC thread");
+            std::thread::sleep(POLL_ERROR_DELAY);
+        }
+    }
 }
 
 struct NicThread {
@@ -176,6 +190,9 @@ impl NicThread {
                 return;
             }
             waits = self.pass();
+            if let Some(threads) = &mut self.engine.pair_threads {
+                threads.update_tap_queues();
+            }
         }
     }
 
@@ -189,8 +206,7 @@ impl NicThread {
         match served {
             Ok(mut waits) => {
                 if let Some(error) = waits.tap_error.take() {
-                    tracing::error!(nic = %self.name, %error, "the tap is no longer usable on the host; the NIC's link is down");
-                    self.notify_link_change(false);
+                    self.report_tap_gone(&error);
                 }
                 Some(waits)
             }
@@ -201,34 +217,41 @@ impl NicThread {
         }
     }
 
+    fn report_tap_gone(&self, error: &std::io::Error) {
+        tracing::error!(nic = %self.name, %error, "the tap is no longer usable on the host; the NIC's link is down");
+        self.notify_link_change(false);
+    }
+
+    fn handle_pair_faults(&mut self) {
+        while let Some(fault) = self.engine.pair_threads.as_ref().and_then(PairThreads::take_fault) {
+            match fault {
+                Fault::Driver(error) => self.stop_driver(&error),
+                Fault::TapGone(error) => {
+                    if self.engine.mark_tap_gone() {
+                        self.report_tap_gone(&error);
+                    }
+                }
+            }
+        }
+    }
+
     /// Sleeps until there is something to do.
     fn wait(&self, waits: Option<&Waits>) {
-        let timeout = match (waits, self.engine.deadline()) {
-            (Some(_), Some(deadline)) => {
+        // The tap's queues are also updated while the guest is paused.
+        let queue_update = self.engine.pair_threads.as_ref().and_then(|threads| threads.deadline);
+        let timeout = match waits.and(self.engine.deadline()).into_iter().chain(queue_update).min() {
+            Some(deadline) => {
                 // Round up, so that the thread does not wake before the deadline.
                 let millis = deadline.saturating_duration_since(Instant::now()).as_millis() + 1;
                 PollTimeout::from(u16::try_from(millis).unwrap_or(u16::MAX))
             }
-            _ => PollTimeout::NONE,
+            None => PollTimeout::NONE,
         };
         let kicks = self.driver.iter().filter(|_| waits.is_some()).flat_map(|driver| &driver.kicks);
         let events = std::iter::once(&self.wake).chain(kicks);
         let mut fds: Vec<_> = events.clone().map(readable).collect();
-        if let Some(waits) = waits {
-            let mut flags = PollFlags::empty();
-            flags.set(PollFlags::POLLIN, waits.tap_readable);
-            flags.set(PollFlags::POLLOUT, waits.tap_writable);
-            if !flags.is_empty() {
-                fds.push(PollFd::new(self.engine.tap().descriptor(), flags));
-            }
-        }
-        match poll(&mut fds, timeout) {
-            Ok(_) | Err(nix::errno::Errno::EINTR) => {}
-            Err(error) => {
-                tracing::error!(nic = %self.name, %error, "poll failed in the NIC thread");
-                std::thread::sleep(POLL_ERROR_DELAY);
-            }
-        }
+        fds.extend(waits.and_then(|waits| waits.tap_events(self.engine.tap().descriptor())));
+        poll_all(&self.name, &mut fds, timeout);
         // Clear before checking for work, so that later events notify again.
         for (event, fd) in events.zip(&fds) {
             if fd.any() != Some(false) {
@@ -240,7 +263,10 @@ impl NicThread {
     /// Handles the queued commands. Returns `Some` if the thread must exit, with the sender to notify, if any.
     fn handle_commands(&mut self) -> Option<Option<Sender<()>>> {
         loop {
-            match self.received.try_recv() {
+            let command = self.received.try_recv();
+            // A save must include the faults that occurred before it was requested.
+            self.handle_pair_faults();
+            match command {
                 Ok(Command::Stop(reply)) => return Some(Some(reply)),
                 Err(TryRecvError::Disconnected) => return Some(None),
                 Err(TryRecvError::Empty) => return None,

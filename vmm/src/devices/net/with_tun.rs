@@ -2,6 +2,7 @@
 //! exercise. They need root and /dev/net/tun; without either, `make test` skips them and reports that.
 
 mod e1000e;
+mod multiqueue;
 
 use std::ffi::{c_int, c_ulong};
 use std::io;

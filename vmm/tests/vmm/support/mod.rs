@@ -214,7 +214,7 @@ impl TestClient {
         self.request_with_fds(Call::DiskFiles { epoch, disk: disk.id.clone() }, &files)
     }
 
-    fn request_with_fds(&mut self, call: Call, descriptors: &[BorrowedFd<'_>]) -> Reply {
+    pub fn request_with_fds(&mut self, call: Call, descriptors: &[BorrowedFd<'_>]) -> Reply {
         let id = self.next_id;
         self.next_id += 1;
         send_line(self.reader.get_ref(), &Request { id, call }.encode(), descriptors).unwrap();

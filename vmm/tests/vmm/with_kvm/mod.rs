@@ -10,4 +10,5 @@ mod guest_migration;
 mod hot_plug;
 mod incidents;
 mod live_migration;
+mod multiqueue_taps;
 mod secure_boot;

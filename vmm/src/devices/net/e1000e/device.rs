@@ -47,7 +47,7 @@ struct SavedE1000e {
 impl Unconnected {
     /// Starts the NIC's thread. The tap's offloads must be off. Frames pass only while `gate` is open.
     pub fn open(config: NetConfig, tap: Box<dyn Tap>, gate: Arc<RunGate>) -> Result<(Self, Arc<NetHandle>), NetError> {
-        let link = thread::start(&config.name, tap, gate)?;
+        let link = thread::start(&config.name, tap, None, gate)?;
         let handle = Arc::new(NetHandle { config: config.clone(), link: Arc::clone(&link) });
         Ok((Self { config, link }, handle))
     }
