@@ -66,4 +66,4 @@ pub use physical::{SegmentProbe, SegmentReport, bridge_mtu, diagnose};
 pub use policy::{DropCount, TrackedConnection};
 pub use probe::{ProbeResult, ProbeRound, Reachability};
 pub use reconcile::{Config, Overlay, Warning};
-pub use tap::open as open_tap;
+pub use tap::{open as open_tap, open_queues as open_tap_queues};

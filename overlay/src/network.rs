@@ -216,10 +216,11 @@ impl LocalNetwork {
     }
 
     /// Creates the tap of a NIC whose filter is loaded.
-    pub(crate) fn attach(&mut self, plan: &HostPlan, mac: MacAddr) -> Result<OwnedFd> {
+    pub(crate) fn attach(&mut self, plan: &HostPlan, mac: MacAddr, queues: u16) -> Result<Vec<OwnedFd>> {
         let name = tap::name(mac);
-        let (descriptor, _) =
-            self.namespace.run(|| tap::open(&name).during(format!("create tap {name} with /dev/net/tun")))?;
+        let (descriptors, _) = self
+            .namespace
+            .run(|| tap::open_queues(&name, queues).during(format!("create tap {name} with /dev/net/tun")))?;
         let device = self.links.index(&name)?;
         self.links
             .change(LinkUnspec::new_with_index(device).mtu(self.definition.mtu.into()).controller(self.bridge))?;
@@ -230,7 +231,7 @@ impl LocalNetwork {
         if plan.contains(self.definition.vni, Entry::Local { mac }) {
             forwarding::apply(&mut self.links, &[Forward::Port { device, mac }].into(), &BTreeSet::new())?;
         }
-        Ok(descriptor)
+        Ok(descriptors)
     }
 
     pub(crate) fn remove(mut self, config: &Config) -> Result {

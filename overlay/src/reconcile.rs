@@ -179,10 +179,11 @@ impl Overlay {
         self.needs_full_repair = true;
     }
 
-    /// Creates the tap for a NIC of a VM that runs on this host or migrates to it. Returns it with its MTU.
-    pub fn attach(&mut self, vm: VmId, nic: &Nic) -> Result<(OwnedFd, u16)> {
+    /// Creates the tap for a NIC of a VM that runs on this host or migrates to it. Returns a descriptor for each
+    /// of its queues, and its MTU.
+    pub fn attach(&mut self, vm: VmId, nic: &Nic, queues: u16) -> Result<(Vec<OwnedFd>, u16)> {
         if let Some(network) = self.plan.state().physical_networks.get(&nic.network) {
-            return Ok((self.physical.attach(&self.config, &self.plan, network, vm, nic)?, network.mtu));
+            return Ok((self.physical.attach(&self.config, &self.plan, network, vm, nic, queues)?, network.mtu));
         }
         let network = self.networks.values_mut().find(|network| network.name == nic.network);
         if !network.is_some_and(LocalNetwork::is_intact) || self.errors.contains_key(&nic.network) {
@@ -199,7 +200,7 @@ impl Overlay {
             vni.zip(ip).filter(has_filter).ok_or_else(|| unavailable("the NIC has no address or no permit here"))?;
         let network = self.networks.get_mut(&vni).filter(|network| network.is_synchronized);
         let network = network.ok_or_else(|| unavailable("the host has not reported its overlay endpoint yet"))?;
-        Ok((network.attach(&self.plan, mac)?, network.definition.mtu))
+        Ok((network.attach(&self.plan, mac, queues)?, network.definition.mtu))
     }
 
     /// The namespace from which the guests of a network can be reached, if it is set up on this host.

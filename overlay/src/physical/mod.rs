@@ -96,13 +96,14 @@ impl PhysicalNetworks {
         network: &PhysicalNetwork,
         vm: VmId,
         nic: &Nic,
-    ) -> Result<OwnedFd> {
+        queues: u16,
+    ) -> Result<Vec<OwnedFd>> {
         let (name, mac) = (&nic.network, nic.mac_of(vm));
         if !plan.contains(network.number, Entry::Port { mac, profile: nic.profile_name().to_owned() }) {
             return Err(Error::unavailable(name, "the NIC has no permit here"));
         }
         self.reconcile_one(config, plan, &mut BridgePorts::default(), name, network);
-        self.ready(name, network)?.attach(plan, network, mac)
+        self.ready(name, network)?.attach(plan, network, mac, queues)
     }
 
     /// The probe of a network for `network check`.
@@ -238,15 +239,22 @@ impl Segment {
         Ok(())
     }
 
-    fn attach(&mut self, plan: &HostPlan, network: &PhysicalNetwork, mac: MacAddr) -> Result<OwnedFd> {
+    fn attach(
+        &mut self,
+        plan: &HostPlan,
+        network: &PhysicalNetwork,
+        mac: MacAddr,
+        queues: u16,
+    ) -> Result<Vec<OwnedFd>> {
         let (name, bridge) = (tap::name(mac), self.links.index(BRIDGE)?);
-        let (descriptor, _) =
-            self.namespace.run(|| tap::open(&name).during(format!("create tap {name} with /dev/net/tun")))?;
+        let (descriptors, _) = self
+            .namespace
+            .run(|| tap::open_queues(&name, queues).during(format!("create tap {name} with /dev/net/tun")))?;
         let device = self.links.index(&name)?;
         self.links.change(LinkUnspec::new_with_index(device).mtu(network.mtu.into()).controller(bridge))?;
         self.apply_policies(plan, network)?;
         self.links.change(LinkUnspec::new_with_index(device).up())?;
-        Ok(descriptor)
+        Ok(descriptors)
     }
 }
 

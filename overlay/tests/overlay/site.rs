@@ -182,9 +182,13 @@ impl Site {
     }
 
     pub fn attach(&mut self, name: &str, host: usize) -> Result<OwnedFd, overlay::Error> {
+        self.attach_queues(name, host, 1).map(|mut queues| queues.remove(0))
+    }
+
+    pub fn attach_queues(&mut self, name: &str, host: usize, queues: u16) -> Result<Vec<OwnedFd>, overlay::Error> {
         let (state, vm) = (self.state(), self.cluster.vm(name));
         let nic = &state.vms.get(&vm).unwrap().spec.nics[0];
-        self.hosts[host].with(|overlay| overlay.attach(vm, nic)).map(|(tap, _)| tap)
+        self.hosts[host].with(|overlay| overlay.attach(vm, nic, queues)).map(|(descriptors, _)| descriptors)
     }
 
     pub fn host_of(&self, name: &str) -> usize {

@@ -55,6 +55,27 @@ fn limits_apply_to_their_direction_and_follow_the_guest() {
 }
 
 #[test]
+fn a_multiqueue_tap_has_one_limit_for_all_queues_and_is_never_shared() {
+    let mut site = Site::new();
+    site.place("web", 0, crate::site::nic());
+    site.update();
+    let queues = site.attach_queues("web", 0, 4).unwrap();
+    let details = site.hosts[0].in_network("ip -d link show type tun");
+    assert!(queues.len() == 4 && details.contains("multi_queue numqueues 4"), "{details}");
+    assert!(details.contains("qdisc noqueue"), "{details}");
+    site.change_nic("web", limits(8000, 4000));
+    assert_eq!(buckets(&site, 0), ["q 8Mbit", "r 4Mbit"]);
+    site.change_nic("web", limits(0, 0));
+    assert_eq!(buckets(&site, 0), [""; 0]);
+    for count in [1, 4] {
+        site.attach_queues("web", 0, count).expect_err("a stale guest has the tap open");
+    }
+    drop(queues);
+    // A child process of another test thread may hold the descriptors until it calls exec.
+    until("the name is free again", || site.attach_queues("web", 0, 4).is_ok());
+}
+
+#[test]
 fn a_limit_that_cannot_be_set_is_a_warning_and_guests_still_start() {
     let mut site = Site::new();
     let _guest = site.boot("web", 0);

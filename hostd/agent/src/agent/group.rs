@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use statemachine::ids::VmId;
 use thiserror::Error;
+use vmm_control::config::{MAX_NIC_QUEUE_PAIRS, MAX_NICS};
 
 /// Limit on the VMM's non-vCPU threads and its kernel I/O threads: far more than it needs, and far fewer than a host
 /// can handle.
@@ -79,7 +80,9 @@ pub struct Bounds {
 
 impl Bounds {
     fn tasks_max(self) -> u32 {
-        self.vcpus.saturating_add(OTHER_TASKS_MAX)
+        // Each NIC, including those that are hot-plugged later, has a further thread per queue pair after the first.
+        let pair_threads = MAX_NICS as u32 * (self.vcpus.clamp(1, MAX_NIC_QUEUE_PAIRS.into()) - 1);
+        self.vcpus.saturating_add(pair_threads + OTHER_TASKS_MAX)
     }
 
     /// Always includes guest RAM. Most kernels do not charge huge pages to the cgroup, but some do.
@@ -256,7 +259,7 @@ mod tests {
         assert_eq!(group.prepare(bounds(100, None)).unwrap(), Some(dir.join("cgroup.procs")));
         assert_eq!(
             (read("pids.max"), read("cpu.weight"), read("cpu.max")),
-            ("1028".into(), "100".into(), "max 100000".into())
+            ("1052".into(), "100".into(), "max 100000".into())
         );
         assert_eq!(read("memory.max"), ((4096u64 + 128 + 512) << 20).to_string());
         for above in [root.path(), dir.parent().unwrap()] {
@@ -284,7 +287,7 @@ mod tests {
         let group = Group { dir: None, manager: Manager::Systemd, unit: "quorate-vm.scope".to_owned() };
         let prefix = group.launch_prefix("web1", bounds(7, Some(50)));
         let memory = format!("--property=MemoryMax={}", (4096u64 + 128 + 512) << 20);
-        let expected = ["--property=TasksMax=1028", "--property=CPUWeight=7", "--property=CPUQuota=50%", &memory];
+        let expected = ["--property=TasksMax=1052", "--property=CPUWeight=7", "--property=CPUQuota=50%", &memory];
         for arg in expected.into_iter().chain(["--description=Quorate guest web1"]) {
             assert!(prefix.iter().any(|actual| actual == arg), "{prefix:?}");
         }

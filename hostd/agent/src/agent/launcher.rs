@@ -14,6 +14,7 @@ use std::sync::Arc;
 use statemachine::ids::{Epoch, VmId};
 use statemachine::state::{ReleaseClass, VmSpec};
 use thiserror::Error;
+use vmm_control::protocol::PROTOCOL_VERSION;
 use vmm_control::{LeaseConfig, VmmConfig};
 
 use super::first_boot::{self, FirstBootError};
@@ -70,7 +71,7 @@ pub enum LaunchError {
     },
 }
 
-/// A tap device and the id of its NIC.
+/// One queue of a tap, and the id of its NIC.
 struct NicTap {
     nic: String,
     descriptor: OwnedFd,
@@ -90,11 +91,12 @@ fn create_taps(
     identity: &GuestIdentity,
 ) -> Result<Vec<NicTap>, LaunchError> {
     let mut taps = Vec::with_capacity(config.nics.len());
-    for (nic_config, nic) in config.nics.iter_mut().zip(&spec.nics) {
+    for (index, nic) in spec.nics.iter().enumerate() {
         let failed = |source| LaunchError::Nic { id: nic.id.clone(), source };
-        let (descriptor, mtu) = networks.create_tap(identity.vm, nic).map_err(failed)?;
-        nic_config.mtu = mtu;
-        taps.push(NicTap { nic: nic.id.clone(), descriptor });
+        let queues = config.tap_queues(nic.model, PROTOCOL_VERSION);
+        let (descriptors, mtu) = networks.create_tap(identity.vm, nic, queues).map_err(failed)?;
+        config.nics[index].mtu = mtu;
+        taps.extend(descriptors.into_iter().map(|descriptor| NicTap { nic: nic.id.clone(), descriptor }));
     }
     guest_files::check(config, identity.incoming)?;
     Ok(taps)

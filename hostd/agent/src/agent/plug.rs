@@ -14,7 +14,7 @@ use vmm_control::descriptor::send_line;
 use vmm_control::lock::{self, Claim};
 use vmm_control::open::{Access, fill_last_block, open_files};
 use vmm_control::protocol::MAX_LINE_BYTES;
-use vmm_control::{Call, DiskConfig, ErrorCode, Fault, Hello, Message, Request};
+use vmm_control::{Call, DiskConfig, ErrorCode, Fault, Hello, Message, Request, VmmConfig};
 
 use super::first_boot;
 use super::guest_files::{self, GuestFilesError};
@@ -72,16 +72,29 @@ pub fn plug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &Device) -> Res
             config.shareable = false;
             Line::to(launcher, vm, epoch)?.execute(Call::PlugDisk { config: Box::new(config) }, &files)
         }
-        Device::Nic(nic) => plug_nic(&launcher.networks, Line::to(launcher, vm, epoch)?, vm, nic),
+        Device::Nic(nic) => {
+            let connection = Line::to(launcher, vm, epoch)?;
+            let running = RunDir::of(&launcher.vms_dir, vm).config();
+            plug_nic(&launcher.networks, connection, running.as_ref(), vm, nic)
+        }
     }
 }
 
-fn plug_nic(networks: &Networks, mut connection: Line, vm: VmId, nic: &Nic) -> Result<(), PlugError> {
+/// `running` is the VMM's configuration, whose vCPU count may differ from the VM's current definition.
+fn plug_nic(
+    networks: &Networks,
+    mut connection: Line,
+    running: Option<&VmmConfig>,
+    vm: VmId,
+    nic: &Nic,
+) -> Result<(), PlugError> {
     let mut config = guest_files::nic_config(nic, vm);
     let failed = |source| PlugError::Nic { id: nic.id.clone(), source };
-    let (tap, mtu) = networks.create_tap(vm, nic).map_err(failed)?;
+    // Every VMM accepts a single descriptor.
+    let queues = running.map_or(1, |running| running.tap_queues(nic.model, connection.protocol));
+    let (descriptors, mtu) = networks.create_tap(vm, nic, queues).map_err(failed)?;
     config.mtu = mtu;
-    connection.execute(Call::PlugNic { config: Box::new(config) }, &[tap])
+    connection.execute(Call::PlugNic { config: Box::new(config) }, &descriptors)
 }
 
 fn open(disk: &DiskConfig) -> Result<Vec<OwnedFd>, PlugError> {
@@ -143,6 +156,8 @@ pub fn unplug(launcher: &Launcher, vm: VmId, epoch: Epoch, device: &str) -> Resu
 pub struct Line {
     path: PathBuf,
     reader: BufReader<UnixStream>,
+    /// The VMM's protocol version.
+    protocol: u32,
 }
 
 impl Line {
@@ -152,8 +167,9 @@ impl Line {
 
     pub fn at(path: PathBuf, vm: VmId, epoch: Epoch) -> Result<Line, PlugError> {
         let stream = UnixStream::connect(&path).map_err(|source| PlugError::Socket { path: path.clone(), source })?;
-        let mut connection = Line { path, reader: BufReader::new(stream) };
+        let mut connection = Line { path, reader: BufReader::new(stream), protocol: 0 };
         let hello: Hello = connection.answer(Call::Hello)?;
+        connection.protocol = hello.protocol;
         match hello.vm == vm.0 && hello.epoch == epoch.0 {
             true => Ok(connection),
             false => Err(PlugError::Superseded),
@@ -246,5 +262,67 @@ mod tests {
         };
         assert!(matches!(unplug_as(42, "same"), (Ok(()), 2)));
         assert!(matches!(unplug_as(41, "later"), (Err(PlugError::Superseded), 1)), "only `hello` was sent");
+    }
+}
+
+/// Needs root and /dev/net/tun, for a private network namespace.
+#[cfg(test)]
+mod with_tun {
+    use std::io::{IoSliceMut, Write};
+    use std::mem::MaybeUninit;
+    use std::os::unix::net::UnixListener;
+
+    use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+    use serde_json::json;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::network::tap::with_tun::in_a_network;
+
+    const VM: VmId = VmId(Uuid::from_u128(7));
+
+    /// A fake VMM that responds to `hello` and one more request. Returns the number of descriptors that it received.
+    fn count_descriptors(listener: &UnixListener, protocol: u32) -> usize {
+        let (mut stream, _) = listener.accept().unwrap();
+        let hello = json!({"protocol": protocol, "vm": VM.0, "name": "web", "epoch": 1, "pid": 1});
+        let mut descriptors = 0;
+        for _ in 0..2 {
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(16))];
+            let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+            recvmsg(&stream, &mut [IoSliceMut::new(&mut [0; 4096])], &mut ancillary, RecvFlags::CMSG_CLOEXEC).unwrap();
+            for message in ancillary.drain() {
+                if let RecvAncillaryMessage::ScmRights(received) = message {
+                    descriptors += received.count();
+                }
+            }
+            writeln!(stream, "{}", json!({"id": 1, "result": hello})).unwrap();
+        }
+        descriptors
+    }
+
+    #[test]
+    fn an_older_vmm_gets_a_single_descriptor_and_a_current_one_gets_one_per_pair() {
+        in_a_network(|| {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("control");
+            let listener = UnixListener::bind(&path).unwrap();
+            let running = json!({
+                "vm": VM.0, "name": "web", "epoch": 1, "machine": "q-bios-2", "vcpus": 4, "memory_bytes": 1 << 30,
+                "identity": {"uuid": VM.0}, "release": "operator", "started_marker": "/started", "run_dir": "/run",
+            });
+            let running: VmmConfig = serde_json::from_value(running).unwrap();
+            let nic = Nic { id: "lan".into(), bridge: "br0".into(), ..Nic::default() };
+            let current = vmm_control::protocol::PROTOCOL_VERSION;
+            for (protocol, running, expected) in
+                [(10, Some(&running), 1), (current, Some(&running), 4), (current, None, 1)]
+            {
+                std::thread::scope(|scope| {
+                    let vmm = scope.spawn(|| count_descriptors(&listener, protocol));
+                    let connection = Line::at(path.clone(), VM, Epoch(1)).unwrap();
+                    plug_nic(&Networks::default(), connection, running, VM, &nic).unwrap();
+                    assert_eq!(vmm.join().unwrap(), expected, "protocol {protocol}");
+                });
+            }
+        });
     }
 }

@@ -100,13 +100,15 @@ impl Networks {
         }
     }
 
-    /// Creates the tap of a NIC on its bridge or network, and returns it with its MTU. Blocking.
-    pub(crate) fn create_tap(&self, vm: VmId, nic: &Nic) -> Result<(OwnedFd, u16), NetworkError> {
+    /// Creates the tap of a NIC on its bridge or network, and returns a descriptor per queue and the MTU. Blocking.
+    pub(crate) fn create_tap(&self, vm: VmId, nic: &Nic, queues: u16) -> Result<(Vec<OwnedFd>, u16), NetworkError> {
         if !nic.is_on_network() {
-            let tap = Tap::plug(&nic.bridge, nic.mac_of(vm))?;
-            return Ok((tap.descriptor, u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU)));
+            let (tap, mut descriptors) = Tap::plug_with_queues(&nic.bridge, nic.mac_of(vm), queues)?;
+            descriptors.insert(0, tap.descriptor);
+            return Ok((descriptors, u16::try_from(tap.mtu).unwrap_or(MAX_MTU).min(MAX_MTU)));
         }
-        let attached = self.0.as_ref().and_then(|shared| shared.with_overlay(|overlay| overlay.attach(vm, nic)));
+        let attached =
+            self.0.as_ref().and_then(|shared| shared.with_overlay(|overlay| overlay.attach(vm, nic, queues)));
         Ok(attached.ok_or_else(|| self.not_ready())??)
     }
 

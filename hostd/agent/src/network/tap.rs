@@ -26,7 +26,16 @@ impl Tap {
     /// Creates a tap for the NIC with this MAC address, attaches it to `bridge` and brings it up. Blocks for a few
     /// netlink requests.
     pub fn plug(bridge: &str, mac: MacAddr) -> Result<Tap, NetworkError> {
-        with_netlink(async |handle| plug_into(&handle, bridge, mac).await)
+        Self::plug_with_queues(bridge, mac, 1).map(|(tap, _)| tap)
+    }
+
+    /// Like [`plug`](Self::plug), with this many queues. Also returns the descriptors of all queues except the first.
+    pub(crate) fn plug_with_queues(
+        bridge: &str,
+        mac: MacAddr,
+        queues: u16,
+    ) -> Result<(Tap, Vec<OwnedFd>), NetworkError> {
+        with_netlink(async |handle| plug_into(&handle, bridge, mac, queues).await)
     }
 }
 
@@ -47,9 +56,14 @@ fn with_netlink<T>(request: impl AsyncFnOnce(Handle) -> Result<T, NetworkError>)
     })
 }
 
-async fn plug_into(handle: &Handle, bridge: &str, mac: MacAddr) -> Result<Tap, NetworkError> {
+async fn plug_into(
+    handle: &Handle,
+    bridge: &str,
+    mac: MacAddr,
+    queues: u16,
+) -> Result<(Tap, Vec<OwnedFd>), NetworkError> {
     let (controller, mtu) = find_bridge(handle, bridge).await?;
-    let (descriptor, name) = overlay::open_tap(NAME_PATTERN).map_err(NetworkError::Tap)?;
+    let (mut descriptors, name) = overlay::open_tap_queues(NAME_PATTERN, queues).map_err(NetworkError::Tap)?;
     let link = find_link(handle, &name).await.map_err(|source| failed("find", &name, source))?;
     let plugged = LinkUnspec::new_with_index(link.header.index)
         .mtu(mtu)
@@ -58,7 +72,7 @@ async fn plug_into(handle: &Handle, bridge: &str, mac: MacAddr) -> Result<Tap, N
         .up()
         .build();
     handle.link().change(plugged).execute().await.map_err(|source| failed("attach the tap", &name, source))?;
-    Ok(Tap { descriptor, name, mtu })
+    Ok((Tap { descriptor: descriptors.remove(0), name, mtu }, descriptors))
 }
 
 /// The tap's MAC address is the NIC's with a high first byte, as in libvirt. A bridge takes the lowest address of its
@@ -104,7 +118,7 @@ fn failed(what: &'static str, name: &str, source: rtnetlink::Error) -> NetworkEr
 /// These tests run in private network namespaces. They need root and /dev/net/tun, and `make test` skips them
 /// otherwise.
 #[cfg(test)]
-mod with_tun {
+pub(crate) mod with_tun {
     use nix::sched::CloneFlags;
     use nix::sched::unshare;
     use rtnetlink::LinkBridge;
@@ -114,7 +128,7 @@ mod with_tun {
     const MAC: MacAddr = MacAddr(0x52, 0x54, 0, 1, 2, 3);
 
     /// Runs `scenario` on a thread whose network namespace has only `lo` and `br0` (MTU 1400).
-    fn in_a_network(scenario: impl FnOnce() + Send + 'static) {
+    pub(crate) fn in_a_network(scenario: impl FnOnce() + Send + 'static) {
         let alone = move || {
             unshare(CloneFlags::CLONE_NEWNET).expect("a namespace; these tests need root");
             on_netlink(|handle| async move {
