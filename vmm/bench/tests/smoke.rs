@@ -50,3 +50,8 @@ fn nics_are_measured_beside_a_bare_loop_with_tun() {
     rows.retain(|row| !row.ends_with(" vhost-net"));
     assert_eq!(rows, cases.map(|case| format!("{case} loop")));
 }
+
+#[test]
+fn a_thread_per_pair_is_measured_beside_one_thread_with_tun() {
+    assert_eq!(rows(&["net-two-pairs"]), ["net-two-pairs-transmit-1500b one-thread"]);
+}

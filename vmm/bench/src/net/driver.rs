@@ -63,34 +63,41 @@ impl<'a> Driver<'a> {
 
     pub fn run(mut self, load: Load, duration: Duration, device: DeviceThreads) -> Result<Sample> {
         match load {
-            Load::Transmit(bytes) => self.transmit(&frame::tcp(bytes), duration, device),
+            Load::Transmit(bytes) => Self::transmit(&mut [self], &frame::tcp(bytes), duration, device),
             Load::Receive(bytes) => self.receive(&frame::tcp(bytes), duration, device),
             Load::RoundTrip => self.round_trip(duration, device),
         }
     }
 
-    /// Keeps the ring full. The latency is from adding a frame to its completion.
-    fn transmit(&mut self, message: &[u8], duration: Duration, device: DeviceThreads) -> Result<Sample> {
+    /// Keeps the transmit ring of each pair full. The latency is from adding a frame to its completion.
+    pub fn transmit(pairs: &mut [Self], message: &[u8], duration: Duration, device: DeviceThreads) -> Result<Sample> {
         let depth = usize::from(RING_SIZE).min(TRANSMIT_BYTES_IN_FLIGHT / message.len());
-        let chains: Vec<_> = (0..depth).map(|_| self.store(message)).collect();
+        let chains: Vec<_> = (0..depth).map(|_| pairs[0].store(message)).collect();
         let mut recorder = Recorder::start(device)?;
         let started = Instant::now();
-        let mut submitted = vec![started; depth];
-        (0..depth).try_for_each(|head| self.send(head as u16, &chains[head]))?;
-        let mut in_flight = depth;
+        let mut submitted = vec![vec![started; depth]; pairs.len()];
+        for pair in pairs.iter_mut() {
+            (0..depth).try_for_each(|head| pair.send(head as u16, &chains[head]))?;
+        }
+        // The pairs take turns, so all have the same number of frames in flight.
+        let (mut in_flight, mut is_running) = (depth, true);
         while in_flight > 0 {
-            let (head, _) = self.transmit.next_used()?;
-            let now = Instant::now();
-            recorder.record(Some(now - std::mem::replace(&mut submitted[usize::from(head)], now)));
-            if now - started < duration {
-                self.send(head, &chains[usize::from(head)])?;
-            } else {
-                in_flight -= 1;
+            let mut now = started;
+            for (pair, submitted) in pairs.iter_mut().zip(&mut submitted) {
+                let (head, _) = pair.transmit.next_used()?;
+                now = Instant::now();
+                recorder.record(Some(now - std::mem::replace(&mut submitted[usize::from(head)], now)));
+                if is_running {
+                    pair.send(head, &chains[usize::from(head)])?;
+                }
             }
+            in_flight -= usize::from(!is_running);
+            is_running = now - started < duration;
         }
         let frames = recorder.requests();
         let sample = recorder.finish()?;
-        self.network.verify_transmitted(frames, message, || self.send(0, &chains[0]))?;
+        let first = &mut pairs[0];
+        first.network.verify_transmitted(frames, message, || first.send(0, &chains[0]))?;
         Ok(sample)
     }
 

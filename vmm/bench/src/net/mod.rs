@@ -38,7 +38,7 @@ enum Load {
 
 type Measure = fn(&Network, Load, Duration) -> Result<Sample>;
 
-/// In the `mq` cases the VMM's NIC has two active queue pairs, as for a guest with two vCPUs, so it steers each frame.
+/// In the `mq` cases the VMM's NIC has two active queue pairs on one tap descriptor, so it steers each frame.
 /// The load uses the first pair, and the peers are the same as in the other cases.
 const CASES: [(&str, Load, Measure); 10] = [
     ("net-transmit-64b", Load::Transmit(64), measure_vmm),
@@ -65,12 +65,23 @@ pub fn cases() -> Vec<Case> {
         let peers = vec![side("loop", bare_loop::measure), side("vhost-net", measure_vhost_net)];
         Case { name: name.to_owned(), vmm: side("vmm", vmm), peers }
     };
-    CASES.into_iter().map(case).collect()
+    CASES.into_iter().map(case).chain([two_pairs_case()]).collect()
+}
+
+/// Both pairs transmit, with a thread each on a multiqueue tap. The peer is the same NIC on one tap descriptor.
+fn two_pairs_case() -> Case {
+    let side = |name, queues| {
+        Side::new(name, move |duration| {
+            let run = std::thread::spawn(move || measure_two_pairs(&Network::enter_with_queues(queues)?, duration));
+            run.join().map_err(|_| anyhow!("the driver thread panicked"))?
+        })
+    };
+    Case { name: "net-two-pairs-transmit-1500b".to_owned(), vmm: side("vmm", 2), peers: vec![side("one-thread", 1)] }
 }
 
 fn open_nic(network: &Network, driver: &Driver, pairs: Option<u16>) -> Result<(Arc<Net>, Arc<NetHandle>)> {
     let config = NetConfig { name: "bench".to_owned(), mac: GUEST_MAC.into(), mtu: 1500 };
-    Ok(Net::open_with_pairs(config, pairs, Box::new(network.tap.try_clone()?), Arc::clone(&driver.gate))?)
+    Ok(Net::open_on_tap(config, pairs, &network.tap, Arc::clone(&driver.gate))?)
 }
 
 fn measure_vmm(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
@@ -85,7 +96,8 @@ fn measure_vmm(network: &Network, load: Load, duration: Duration) -> Result<Samp
     sample
 }
 
-fn measure_multiqueue_vmm(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
+/// Runs `measure` with the drivers of a NIC that has two active queue pairs.
+fn with_two_pairs(network: &Network, measure: impl FnOnce([Driver; 2]) -> Result<Sample>) -> Result<Sample> {
     let ram = Ram::new()?;
     let driver = Driver::new(&ram, network)?;
     let (second_pair, mut control) = (Driver::new(&ram, network)?, Ring::new(&ram)?);
@@ -93,9 +105,18 @@ fn measure_multiqueue_vmm(network: &Network, load: Load, duration: Duration) -> 
     let rings = [&driver.rings()[..], &second_pair.rings(), &[&control]].concat();
     in_process::activate(&*device, &ram, &rings, FEATURES | 1 << VIRTIO_NET_F_CTRL_VQ | 1 << VIRTIO_NET_F_MQ)?;
     driver.set_active_pairs(&mut control, 2)?;
-    let sample = driver.run(load, duration, DeviceThreads::OtherThreads);
+    let sample = measure([driver, second_pair]);
     handle.stop()?;
     sample.with_context(|| format!("failed after {} dropped frames", handle.metrics().rx_dropped.get()))
+}
+
+fn measure_multiqueue_vmm(network: &Network, load: Load, duration: Duration) -> Result<Sample> {
+    with_two_pairs(network, |[first, _second]| first.run(load, duration, DeviceThreads::OtherThreads))
+}
+
+fn measure_two_pairs(network: &Network, duration: Duration) -> Result<Sample> {
+    let message = frame::tcp(1500);
+    with_two_pairs(network, |mut pairs| Driver::transmit(&mut pairs, &message, duration, DeviceThreads::OtherThreads))
 }
 
 fn measure_vhost_net(network: &Network, load: Load, duration: Duration) -> Result<Sample> {

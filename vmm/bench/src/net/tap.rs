@@ -33,6 +33,11 @@ pub struct Network {
 impl Network {
     /// Moves the calling thread into a new network namespace with one tap, which has all offloads.
     pub fn enter() -> Result<Self> {
+        Self::enter_with_queues(1)
+    }
+
+    /// Like [`enter`](Self::enter). More than one queue makes a multiqueue tap.
+    pub fn enter_with_queues(queues: usize) -> Result<Self> {
         let open = || File::options().read(true).write(true).open("/dev/net/tun");
         let tun = unshare(CloneFlags::CLONE_NEWNET).map_err(io::Error::from).and_then(|()| open());
         let tun = tun.map_err(|error| Skipped(format!("a tap needs root and /dev/net/tun: {error}")))?;
@@ -41,10 +46,17 @@ impl Network {
         // SAFETY: all zeros are a valid ifreq.
         let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
         request.ifr_name.iter_mut().zip(INTERFACE.bytes()).for_each(|(to, from)| *to = from as libc::c_char);
-        request.ifr_ifru.ifru_flags = (libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR) as libc::c_short;
-        // SAFETY: the kernel reads and writes one ifreq.
-        check(unsafe { libc::ioctl(tun.as_raw_fd(), libc::TUNSETIFF, &mut request) }).context("cannot create a tap")?;
-        let tap = KernelTap::adopt("bench", tun.into())?;
+        let mode = libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR;
+        request.ifr_ifru.ifru_flags = (if queues > 1 { mode | libc::IFF_MULTI_QUEUE } else { mode }) as libc::c_short;
+        let attach = |tun: io::Result<File>| -> io::Result<OwnedFd> {
+            let tun = tun?;
+            // SAFETY: the kernel reads and writes one ifreq.
+            check(unsafe { libc::ioctl(tun.as_raw_fd(), libc::TUNSETIFF, &mut request) })?;
+            Ok(tun.into())
+        };
+        let files = std::iter::once(Ok(tun)).chain((1..queues).map(|_| open()));
+        let descriptors = files.map(attach).collect::<io::Result<_>>().context("cannot create a tap")?;
+        let tap = KernelTap::adopt_queues("bench", descriptors)?;
         tap.set_offloads(Offloads::to_guest(FEATURES))?;
         let ip = |arguments: String| tool::run(Command::new("ip").args(arguments.split(' ')));
         ip(format!("address add {}/24 dev {INTERFACE}", Ipv4Addr::from(HOST_IP)))?;
