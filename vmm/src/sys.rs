@@ -203,10 +203,16 @@ pub fn inherit_fd(number: RawFd) -> io::Result<OwnedFd> {
 pub fn prepare() {
     let _ = boottime_ns();
     install_kick_handler();
+    limit_allocator_arenas();
+}
+
+/// Must precede the first thread, also one that ends before the sandbox is entered: later threads reuse its arena.
+pub(crate) fn limit_allocator_arenas() {
     #[cfg(target_env = "gnu")]
-    // SAFETY: sets an allocator parameter while the process is single-threaded.
-    unsafe {
-        libc::mallopt(libc::M_ARENA_MAX, ALLOCATOR_ARENAS);
+    {
+        static ONCE: std::sync::Once = std::sync::Once::new();
+        // SAFETY: mallopt takes no pointer, and locks the main arena.
+        ONCE.call_once(|| _ = unsafe { libc::mallopt(libc::M_ARENA_MAX, ALLOCATOR_ARENAS) });
     }
 }
 

@@ -44,6 +44,32 @@ mod tests {
 
     use super::*;
 
+    #[cfg(target_env = "gnu")]
+    fn malloc_arenas() -> usize {
+        let (mut text, mut len) = (std::ptr::null_mut(), 0);
+        // SAFETY: closing the stream sets `text` to a string of its own, which is freed after its last use.
+        unsafe {
+            let stream = libc::open_memstream(&raw mut text, &raw mut len);
+            assert_eq!((libc::malloc_info(0, stream), libc::fclose(stream)), (0, 0));
+            let arenas = std::ffi::CStr::from_ptr(text).to_string_lossy().matches("<heap nr").count();
+            libc::free(text.cast());
+            arenas
+        }
+    }
+
+    /// These threads run before the sandbox. A later thread would reuse their arena, and be killed when it trims it.
+    #[cfg(target_env = "gnu")]
+    #[test]
+    fn the_threads_create_no_malloc_arena() {
+        let before = malloc_arenas();
+        let allocate = |_| {
+            std::hint::black_box(vec![1u8; 64]);
+            Ok(())
+        };
+        for_each_range(16, 1, allocate).1.unwrap();
+        assert_eq!(malloc_arenas(), before);
+    }
+
     #[test]
     fn aligned_ranges_cover_everything_once_despite_an_error() {
         let seen = Arc::new(Mutex::new(Vec::new()));

@@ -149,6 +149,7 @@ impl Role {
         which: &str,
         body: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<JoinHandle<T>> {
+        crate::sys::limit_allocator_arenas();
         let program = filter::program(self).map_err(io::Error::other)?;
         let mut name = format!("{}{which}", self.thread_name());
         name.truncate(name.floor_char_boundary(MAX_NAME_BYTES));
