@@ -63,8 +63,8 @@ fn limit(namespace: &Namespace, links: &mut Links, device: &Link, kbps: u32) -> 
     let bytes_for = |ms: u64| (u64::from(kbps) * ms / 8).max(MIN_FRAMES * u64::from(device.mtu));
     let (burst, queue) = (bytes_for(BURST_MS), bytes_for(QUEUE_MS).min(MAX_QUEUE_BYTES));
     let commands = match kbps {
-        // Deleting fails unless the device has a queue of its own.
-        0 => format!("qdisc replace dev {name} root pfifo\nqdisc del dev {name} root\n"),
+        // A tap has a buffer of its own, and the default for a multiqueue tap takes over 6 MiB.
+        0 => format!("qdisc replace dev {name} root noqueue\n"),
         _ => format!("qdisc replace dev {name} root tbf rate {kbps}kbit burst {burst} limit {queue}\n"),
     };
     links.finish(device.index, CHANGING)?;

@@ -67,6 +67,7 @@ fn a_multiqueue_tap_has_one_limit_for_all_queues_and_is_never_shared() {
     assert_eq!(buckets(&site, 0), ["q 8Mbit", "r 4Mbit"]);
     site.change_nic("web", limits(0, 0));
     assert_eq!(buckets(&site, 0), [""; 0]);
+    assert!(site.hosts[0].in_network("ip link show type tun").contains("qdisc noqueue"));
     for count in [1, 4] {
         site.attach_queues("web", 0, count).expect_err("a stale guest has the tap open");
     }

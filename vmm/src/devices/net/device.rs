@@ -64,7 +64,8 @@ impl Net {
     ) -> Result<(Arc<Self>, Arc<NetHandle>), NetError> {
         tap.check_queue_count(pairs.unwrap_or(1).clamp(1, MAX_PAIRS))?;
         let batched = |tap: KernelTap| BatchedTap::wrap(&config.name, Box::new(tap));
-        let taps = tap.clone_other_queues()?.into_iter().map(batched).collect();
+        let with_first = |own| Ok([batched(own), Box::new(tap.try_clone()?)]);
+        let taps = tap.clone_other_queues()?.into_iter().map(with_first).collect::<Result<_, NetError>>()?;
         let pair_taps = tap.queues().map(|queues| PairTaps { taps, queues });
         Self::start(config, pairs, Box::new(tap.try_clone()?), pair_taps, gate)
     }

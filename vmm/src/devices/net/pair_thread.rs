@@ -39,6 +39,10 @@ pub(super) enum Fault {
 
 pub(super) struct PairState {
     pub tap: Box<dyn Tap>,
+    /// Transmits while `tap` is detached. The kernel would record that queue's former index in the frames, and RPS
+    /// warns of an index that is out of range.
+    first_queue: Box<dyn Tap>,
+    pub is_attached: bool,
     /// `None` without a driver.
     pub queues: Option<PairQueues>,
     /// The driver has enabled this pair with `VIRTIO_NET_CTRL_MQ_VQ_PAIRS_SET`.
@@ -54,7 +58,8 @@ impl PairState {
         let tap = self.link_up.then_some(&*self.tap);
         // An inactive pair transmits too, so that frames queued before the driver reduced the pairs are completed.
         if let Some(transmitter) = &mut queues.transmitter {
-            waits.record_sent(transmitter.serve(tap, metrics)?);
+            let attached = tap.map(|tap| if self.is_attached { tap } else { &*self.first_queue });
+            waits.record_sent(transmitter.serve(attached, metrics)?);
         }
         if let (Some(receiver), Some(tap)) = (&mut queues.receiver, tap)
             && self.is_active
@@ -76,8 +81,16 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub fn new(tap: Box<dyn Tap>) -> io::Result<Self> {
-        let state = PairState { tap, queues: None, is_active: false, link_up: true, must_exit: false };
+    pub fn new(tap: Box<dyn Tap>, first_queue: Box<dyn Tap>) -> io::Result<Self> {
+        let state = PairState {
+            tap,
+            first_queue,
+            is_attached: false,
+            queues: None,
+            is_active: false,
+            link_up: true,
+            must_exit: false,
+        };
         Ok(Self { state: Mutex::new(state), turnstile: Mutex::new(()), wake: Arc::new(EventNotifier::new()?) })
     }
 

@@ -24,8 +24,8 @@ const FIRST_QUEUE: QueueSet = 1;
 
 /// The parts of a multiqueue tap that the pair threads need.
 pub(super) struct PairTaps {
-    /// For the pairs from 1 on.
-    pub taps: Vec<Box<dyn Tap>>,
+    /// For the pairs from 1 on: the pair's own queue, and a duplicate of the first queue.
+    pub taps: Vec<[Box<dyn Tap>; 2]>,
     pub queues: Arc<TapQueues>,
 }
 
@@ -62,9 +62,9 @@ impl PairThreads {
             // All queues of a new tap are attached, and an earlier machine leaves its own attached.
             deadline: Some(Instant::now()),
         };
-        for (index, tap) in (1..).zip(taps) {
+        for (index, [tap, first_queue]) in (1..).zip(taps) {
             let descriptor = tap.descriptor().try_clone_to_owned()?;
-            let pair = Arc::new(Pair::new(tap)?);
+            let pair = Arc::new(Pair::new(tap, first_queue)?);
             gate.notify_when_open(&pair.wake);
             let thread = PairThread {
                 nic: nic.to_owned(),
@@ -157,7 +157,11 @@ impl PairThreads {
     /// Attaches or detaches one tap queue, if that is due. May block, so it is not part of a pass.
     pub fn update_tap_queues(&mut self) {
         if self.deadline.is_some_and(|due| due <= Instant::now()) {
+            // No pair may transmit between the change and the update of its state.
+            let states: Vec<_> = self.pairs.iter().map(|(pair, _)| pair.lock()).collect();
             self.deadline = self.tap_queues.update(self.wanted_queues);
+            let attached = self.tap_queues.attached();
+            (1..).zip(states).for_each(|(index, mut state)| state.is_attached = attached & (1 << index) != 0);
         }
     }
 }

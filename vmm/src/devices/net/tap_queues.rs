@@ -31,6 +31,10 @@ impl TapQueues {
         Self { descriptors, created: Instant::now(), limiter: Mutex::new(ChangeLimiter::new(attached)) }
     }
 
+    pub fn attached(&self) -> QueueSet {
+        locked(&self.limiter).attached
+    }
+
     /// Delays all further changes by days.
     #[cfg(test)]
     pub fn exhaust_rate_limit(&self) {

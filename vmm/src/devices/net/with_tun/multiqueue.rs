@@ -168,6 +168,30 @@ fn a_disabled_pair_transmits_but_its_flows_are_received_on_another() {
     assert_eq!(nic.received(3, stale), b"back");
 }
 
+/// The kernel records the former index of a detached queue in its frames, and RPS warns of an index that is out of range.
+#[test]
+fn a_detached_pair_transmits_on_the_first_queue() {
+    let mut nic = Nic::with_all_pairs();
+    nic.set_pairs(1);
+    nic.wait_attached(&[0]);
+    let instruction = |code: u32, jt, k: u32| libc::sock_filter { code: code as u16, jt, jf: 0, k };
+    // A frame's queue mapping is its receive queue plus one.
+    let mut only_first_queue = [
+        instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, (libc::SKF_AD_OFF + libc::SKF_AD_QUEUE) as u32),
+        instruction(libc::BPF_JMP | libc::BPF_JGT | libc::BPF_K, 1, 1),
+        instruction(libc::BPF_RET | libc::BPF_K, 0, u32::MAX),
+        instruction(libc::BPF_RET | libc::BPF_K, 0, 0),
+    ];
+    let program = libc::sock_fprog { len: 4, filter: only_first_queue.as_mut_ptr() };
+    let (socket, bytes) = (std::os::fd::AsRawFd::as_raw_fd(&nic.socket), size_of_val(&program) as u32);
+    // SAFETY: the kernel copies the program and its instructions.
+    let result = unsafe {
+        libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_ATTACH_FILTER, (&raw const program).cast(), bytes)
+    };
+    assert_eq!(result, 0);
+    nic.transmit(3);
+}
+
 #[test]
 fn a_disabled_pair_receives_nothing_while_its_detach_is_pending() {
     let mut nic = Nic::with_all_pairs();
