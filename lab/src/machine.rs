@@ -59,8 +59,7 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
     add("machine", "q35".to_owned());
     match config.accelerator {
         Accelerator::Tcg => {
-            // A host with NUMA nodes needs several CPUs, and nested guests hang a host whose CPUs run in parallel.
-            add("accel", format!("tcg,thread={}", if config.numa_nodes == 0 { "multi" } else { "single" }));
+            add("accel", "tcg,thread=multi".to_owned());
             // Five-level paging lengthens every emulated page walk, twice over in a nested guest.
             add("cpu", "max,la57=off".to_owned());
         }

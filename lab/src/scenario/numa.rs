@@ -17,7 +17,7 @@ const SOURCE: HostId = HostId(1);
 const TARGET: HostId = HostId(2);
 /// The guest's 192 MiB are 96 huge pages. Each node could hold them all, so only the policy can divide them.
 const HUGE_PAGES_PER_NODE: u32 = 96;
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 pub async fn run(stage: &mut Stage) -> Result<()> {
     let mut table = Table::default();
@@ -44,7 +44,9 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("the pinned guest starts on the first host");
     let shape = GuestSpec { vcpus: 2, disks: &[], address: None, agent: false, lease: false };
     let db = Guest::define(stage, SOURCE, "db", &shape).await?;
-    let pinned = ["--cpu-policy", "dedicated", "--numa-nodes", "2", "--pages", "2MiB"];
+    // The second vCPU stays offline, because starting it stalls under emulated SVM (docs/development/lab.md).
+    let cmdline = "console=ttyS0 quiet maxcpus=1";
+    let pinned = ["--cpu-policy", "dedicated", "--numa-nodes", "2", "--pages", "2MiB", "--cmdline", cmdline];
     stage.quorate(SOURCE, &[&["vm", "set", "db"][..], &pinned].concat()).await?;
     let since_ns = stage.now_ns();
     stage.quorate(SOURCE, &["vm", "start", "db", "--host", &SOURCE.to_string()]).await?;
@@ -82,11 +84,10 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 async fn check(stage: &Stage, table: &mut Table, host: HostId, guest: &Guest) -> Result<()> {
     table.row(&format!("{host}: host CPUs of the vCPUs"), await_affinities(stage, host, guest, "1 3").await?, "1 3");
 
-    let script = "sh cd /sys/devices/system; echo view: $(cat node/node?/cpulist node/node?/distance \
-                  cpu/cpu?/topology/physical_package_id node/has_memory)";
-    let (view, expected) = (guest.console(stage, host, &[script]).await?, "0 1 10 20 20 10 0 1 0-1");
+    let script = "sh cd /sys/devices/system/node; echo view: node?/cpu[0-9] $(cat node?/distance has_memory)";
+    let (view, expected) = (guest.console(stage, host, &[script]).await?, "node0/cpu0 node1/cpu1 10 20 20 10 0-1");
     ensure!(view.contains(&format!("view: {expected}")), "the guest sees another topology: {view}");
-    table.row(&format!("{host}: guest's CPUs, distances, sockets, nodes"), expected, expected);
+    table.row(&format!("{host}: guest's CPUs, distances, nodes with memory"), expected, expected);
 
     // Touched or not, each half of the RAM must have its node's policy, and pages on no other node.
     let maps = on_vmm(stage, host, guest, "grep guest-ram /proc/$p/numa_maps").await?;
