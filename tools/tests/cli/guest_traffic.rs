@@ -136,9 +136,13 @@ fn a_cancelled_migration_loses_no_packet_with_tun_with_kvm_with_seabios() {
         !dir.sh(&format!("{list} 2>/dev/null || true")).is_empty()
     };
     client.loses_nothing_during(|| {
-        hosts[0].ok("vm migrate echo --to n2");
-        until("the target has prepared the NIC", || has_tap(&hosts[1]));
-        hosts[0].ok("vm cancel-migration echo");
+        std::thread::scope(|scope| {
+            let migration = scope.spawn(|| hosts[0].try_to("vm migrate echo --to n2 --wait"));
+            until("the target has prepared the NIC", || has_tap(&hosts[1]));
+            hosts[0].ok("vm cancel-migration echo");
+            let error = migration.join().unwrap().unwrap_err();
+            assert!(error.contains("the migration was canceled") && error.contains("was not migrated"), "{error}");
+        });
         until("the target has removed the NIC", || !has_tap(&hosts[1]));
     });
     assert!(client.responds_within(Duration::from_secs(30)));

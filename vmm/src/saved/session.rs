@@ -56,7 +56,7 @@ pub enum SaveError {
     Connection(#[source] std::io::Error),
     #[error("the machine was reset or powered off")]
     GivenUp,
-    #[error("the client disconnected")]
+    #[error("the receiver of the guest state disconnected")]
     ClientGone,
     #[error(transparent)]
     TooBusy(#[from] GiveUp),

@@ -160,7 +160,10 @@ fn a_client_that_leaves_cancels_the_copy_and_the_guest_runs_on() {
     assert!(client.request(Call::Resume).error.is_none(), "a pause can be resumed during pre-copy");
     drop(lost);
     let saving = wait_save_end(&vm);
-    assert_eq!((saving.state, saving.error.as_deref()), (SaveState::Failed, Some("the client disconnected")));
+    assert_eq!(
+        (saving.state, saving.error.as_deref()),
+        (SaveState::Failed, Some("the receiver of the guest state disconnected"))
+    );
     assert_eq!(client.status().run, RunState::Running);
     assert_keeps_running(&vm);
 }
@@ -226,7 +229,7 @@ fn a_broken_channel_or_stream_ends_both_sides_and_the_guest_runs_on() {
     type Break = fn(&Link) -> std::io::Result<()>;
     let breaks: [(Break, &str); 3] = [
         (|link| link.channels[0].shutdown(Shutdown::Both), "migration channel"),
-        (|link| link.source_stream.shutdown(Shutdown::Both), "the client disconnected"),
+        (|link| link.source_stream.shutdown(Shutdown::Both), "the receiver of the guest state disconnected"),
         (|link| link.target_stream.shutdown(Shutdown::Both), "migration channel"),
     ];
     let (mut first, memory_bytes) = (source("m"), json!(64 * MIB));

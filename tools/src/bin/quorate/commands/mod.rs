@@ -33,6 +33,7 @@ mod login;
 mod lookup;
 mod loopback;
 mod machine_type;
+mod migration_abort;
 mod network;
 mod ovf_package;
 mod people;

@@ -19,8 +19,8 @@ use super::definition::{self, first_boot_files};
 use super::job::confirm;
 use super::steps::{Steps, for_each_vm};
 use super::{
-    Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type, network,
-    provision, screen, ssh, start_blockers, template,
+    Context, cluster, console, device_changes, device_notes, devices, disk, export, lookup, machine_type,
+    migration_abort, network, provision, screen, ssh, start_blockers, template,
 };
 use crate::args::{ChangeArgs, CreateArgs, Format, MachineArgs, VmCommand, Wait};
 use crate::exit::Failure;
@@ -417,7 +417,13 @@ async fn migrate(context: &Context, vm: &str, host: Option<String>, wait: Wait) 
     if !wait.wait {
         return output::done(context.format, &response, &format!("VM {vm} is being migrated (seq {})", response.seq));
     }
-    let migrated = wait_for(context, vm, &response, wait, has_migrated).await?;
+    let migrated = match wait_for(context, vm, &response, wait, has_migrated).await {
+        Err(Failure::OperationFailed(why)) => {
+            let reason = migration_abort::reason(context, vm, response.seq).await;
+            return Err(Failure::OperationFailed(reason.map_or(why.clone(), |reason| format!("{reason}; {why}"))));
+        }
+        result => result?,
+    };
     let host = migrated.host_name.as_deref().unwrap_or("-");
     output::done(
         context.format,
