@@ -245,14 +245,14 @@ test("a stopped VM's page shows the result of `quorate simulate start`", { skip:
 });
 
 test("the severity filter and the search find events beyond the latest page", async () => {
-  cli(`vm create giant --kernel ${site.image("kernel")} --memory 4TiB`);
-  assert.throws(() => cli("vm start giant"), /no host can run/);
+  cli(`vm create oversized --kernel ${site.image("kernel")} --memory 4TiB`);
+  assert.throws(() => cli("vm start oversized"), /no host can run/);
   cli(`vm create busy --kernel ${site.image("kernel")}`);
   for (let change = 0; change < 260; change += 1) await api("PATCH", "/v1/vms/busy", { spec: { vcpus: 2 - (change % 2) } });
   const lines = page.locator(".log > li");
   await page.goto(`${site.first.url}/events`);
   await lines.first().waitFor();
-  await page.getByLabel("Search events").fill("giant");
+  await page.getByLabel("Search events").fill("oversized");
   await page.getByText("No results").waitFor();
   await sheet.take(page, "search");
   await button(page, "Search older events").dblclick();
@@ -260,7 +260,7 @@ test("the severity filter and the search find events beyond the latest page", as
 
   await page.reload();
   await button(page, "Warnings and errors").click();
-  await lines.filter({ hasText: "Warning: Request POST /v1/vms/huge/start" }).waitFor();
+  await lines.filter({ hasText: "Warning: Request POST /v1/vms/oversized/start" }).waitFor();
   await button(page, "Errors").click();
   await lines.filter({ hasText: "Warning:" }).first().waitFor({ state: "detached" });
 });
