@@ -16,7 +16,7 @@ SEEDS := 0..100
 SITES := 200
 MINUTES :=
 ARGS :=
-PACKAGED := -p hostd -p vmm -p watchdog -p netd -p tools -p dwh --features hostd/jemalloc
+PACKAGED := -p hostd -p vmm -p watchdog -p netd -p tools -p dwh -p backup-worker --features hostd/jemalloc
 SCENARIOS := package(lab) and test(/^scenarios::/)
 # The tests link to optimised libraries (ADR 32). The extra thread is for the simulation: see .config/nextest.toml.
 NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run --workspace --cargo-profile dev \
@@ -25,7 +25,7 @@ NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run
 # hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo test test-lab test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo s3-server test test-lab test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -52,7 +52,11 @@ demo: setup ## Run a failover demo on three emulated hosts
 	cargo build --workspace --exclude jepsen --exclude jepsen-bench --features statemachine/mutants --bins
 	$(SUDO) $(LAB) demo
 
-test: setup ## Clippy and the tests of each commit; two run in emulated hosts
+# Without conda-forge the installation fails, and .config/test-filter reports the S3 tests as skipped.
+s3-server:
+	-. .ci/tools.sh; need_seaweedfs
+
+test: setup s3-server ## Clippy and the tests of each commit; two run in emulated hosts
 	$(PORTAL)
 	$(NEXTEST) -E "$$(.config/test-filter)"
 
@@ -60,7 +64,7 @@ test-lab: setup ## The other lab tests: the package, import, migration, hot plug
 	$(PORTAL)
 	$(NEXTEST) --run-ignored only -E '$(SCENARIOS)'
 
-test-fast: setup ## Tests that need no emulator
+test-fast: setup s3-server ## Tests that need no emulator
 	$(PORTAL)
 	$(NEXTEST) -E "not ($(SCENARIOS)) and $$(.config/test-filter)"
 

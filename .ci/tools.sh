@@ -5,9 +5,9 @@
 tools=$PWD/target/tools
 PATH=$tools/bin:$PATH
 
-# install_once NAME VERSION INSTALLER: runs `INSTALLER NAME VERSION PREFIX` unless that version is installed.
+# install_once NAME VERSION INSTALLER [BINARY]: runs `INSTALLER NAME VERSION PREFIX` unless that version is installed.
 install_once() {
-    local name=$1 version=$2 installer=$3
+    local name=$1 version=$2 installer=$3 binary=${4:-$1}
     local prefix=$tools/$name-$version
     if [ ! -e "$prefix/.installed" ]; then
         echo "installing $name $version into target/tools" >&2
@@ -16,7 +16,7 @@ install_once() {
         "$installer" "$name" "$version" "$prefix" >&2
         touch "$prefix/.installed"
     fi
-    ln -sf "$prefix/bin/$name" "$tools/bin/$name"
+    ln -sf "$prefix/bin/$binary" "$tools/bin/$binary"
 }
 
 from_conda() { command -v micromamba >/dev/null && micromamba create -q -y -p "$3" --override-channels -c conda-forge "$1=$2"; }
@@ -46,4 +46,5 @@ need_cargo_semver_checks() { install_once cargo-semver-checks 0.51.0 from_cargo;
 need_mypy() { install_once mypy 2.5.0 from_pypi; }
 need_openapi_spec_validator() { install_once openapi-spec-validator 0.9.0 from_pypi; }
 need_ruff() { install_once ruff 0.17.8 from_pypi; }
+need_seaweedfs() { install_once seaweedfs 4.18 from_conda weed; }
 need_shellcheck() { install_once shellcheck 0.11.0 from_conda_or_debian; }

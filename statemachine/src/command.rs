@@ -2,6 +2,7 @@
 
 mod audit;
 mod auth;
+mod backup;
 mod host_network;
 mod inbound;
 mod inventory;
@@ -32,6 +33,7 @@ use crate::state::{
 
 pub use audit::AuditRecord;
 pub use auth::{AccountAction, AuthCommand, CodeCheck};
+pub use backup::{BackupCommand, BackupReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
@@ -625,6 +627,7 @@ pub enum Command {
         boot: BootId,
         topology: crate::state::HostTopology,
     },
+    Backup(Box<BackupCommand>),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -723,6 +726,7 @@ impl Command {
             Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
             Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
             Command::UserAdd { .. } => 12,
+            Command::Backup(_) => crate::backup::FEATURE_LEVEL,
             Command::Auth(_) => crate::state::AUTH_LEVEL,
             Command::ReportTopology { .. } => crate::state::HostTopology::FEATURE_LEVEL,
             Command::Inventory(command) => command.feature_level(),

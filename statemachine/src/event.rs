@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
+use crate::backup::{BackupPhase, BackupSchedule, BackupTask, MaintenanceResult, Repository, StoredBackup};
 use crate::codec::{self, CodecError};
 use crate::command::{HostCandidate, HostFacts};
 use crate::ids::{
@@ -497,6 +498,21 @@ events! {
     /// These CPUs and NUMA nodes are booked for the guest until it leaves the host. Follows its permit, or the start of
     /// its migration to that host.
     271 VmPinned level 12 { vm: VmId, host: HostId, pinning: crate::state::Pinning }
+
+    272 RepositoryDefined level 12 { name: String, definition: Repository }
+    273 RepositoryRemoved level 12 { name: String }
+    274 BackupScheduleDefined level 12 { name: String, definition: BackupSchedule }
+    275 BackupScheduleRemoved level 12 { name: String }
+    /// A backup, or the maintenance of a repository.
+    276 BackupTaskOrdered level 12 { task: Seq, definition: BackupTask }
+    277 BackupTaskAdvanced level 12 { task: Seq, phase: BackupPhase }
+    /// The repository has a complete backup of the VM.
+    278 BackupCompleted level 12 { task: Seq, repository: String, vm: VmId, backup: StoredBackup }
+    /// `vm` is absent if the task was the maintenance of the repository.
+    279 BackupFailed level 12 { task: Seq, repository: String, vm: Option<VmId>, why: String }
+    280 RepositoryMaintained level 12 { task: Seq, repository: String, result: MaintenanceResult }
+    /// A user has ordered the deletion. Backups that expire are only counted, in `RepositoryMaintained`.
+    281 BackupDeleted level 12 { repository: String, backup: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -540,6 +556,7 @@ impl Event {
         let vm = |id: &VmId| format!("vm/{id}");
         let cluster = |id: &ClusterId| format!("cluster/{id}");
         let domain = |id: &DomainId| format!("domain/{id}");
+        let repository = |name: &str| format!("repository/{name}");
         let job = |id: &JobId| format!("job/{id}");
         let network = |name: &str| format!("network/{name}");
         let user = |name: &Account| format!("user/{name}");
@@ -736,6 +753,18 @@ impl Event {
             | Event::InstanceTypeRemoved(_)
             | Event::CustomRoleDefined(_)
             | Event::CustomRoleRemoved(_) => Vec::new(),
+            Event::RepositoryDefined(e) => vec![repository(&e.name)],
+            Event::RepositoryRemoved(e) => vec![repository(&e.name)],
+            Event::BackupScheduleDefined(e) => vec![format!("backup_schedule/{}", e.name)],
+            Event::BackupScheduleRemoved(e) => vec![format!("backup_schedule/{}", e.name)],
+            Event::BackupTaskOrdered(e) => {
+                e.definition.work.vm().iter().map(vm).chain([repository(&e.definition.repository)]).collect()
+            }
+            Event::BackupTaskAdvanced(e) => vec![format!("backup_task/{}", e.task)],
+            Event::BackupCompleted(e) => vec![vm(&e.vm), repository(&e.repository)],
+            Event::BackupFailed(e) => e.vm.iter().map(vm).chain([repository(&e.repository)]).collect(),
+            Event::RepositoryMaintained(e) => vec![repository(&e.repository)],
+            Event::BackupDeleted(e) => vec![repository(&e.repository)],
             Event::JobOwnerRecorded(e) => vec![job(&e.job), user(&e.user)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],

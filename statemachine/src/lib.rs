@@ -18,6 +18,7 @@
 //! - [`fencing`]: the evidence that an unreachable host runs no guests, and the obstacles to getting it.
 //! - [`evacuation`]: how guests leave a host in maintenance, and what blocks them.
 //! - [`storage`]: domains, disks, snapshots, templates, and storage jobs.
+//! - [`backup`]: repositories, backup schedules, and backup tasks.
 //! - [`network`]: guest networks, addresses, and the entries that each host programs for them.
 //! - [`quota`]: the limits of clusters, and their usage.
 //! - [`planner`]: the commands that leader tasks must submit, as a function of the state.
@@ -28,6 +29,7 @@
 //!
 //! Start reading at [`decide::decide`].
 
+pub mod backup;
 pub mod batch;
 pub mod codec;
 pub mod command;

@@ -80,6 +80,8 @@ fn snapshot_bytes(state: &State, pending: &Pending<'_>, id: VmId, vm: &Vm) -> u6
         match snapshot.kind {
             SnapshotKind::Scheduled => scheduled.push(size(snapshot)),
             SnapshotKind::Manual | SnapshotKind::BeforePreview => manual += size(snapshot),
+            // Only site admins order backups.
+            SnapshotKind::Checkpoint => {}
         }
     }
     let existing: u64 = scheduled.iter().sum();

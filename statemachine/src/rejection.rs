@@ -31,6 +31,9 @@ pub enum Noun {
     FloatingIp,
     InstanceType,
     CustomRole,
+    Repository,
+    BackupSchedule,
+    BackupTask,
 }
 
 impl Noun {
@@ -67,6 +70,9 @@ impl fmt::Display for Noun {
             Noun::FloatingIp => "floating address",
             Noun::InstanceType => "instance type",
             Noun::CustomRole => "custom role",
+            Noun::Repository => "repository",
+            Noun::BackupSchedule => "backup schedule",
+            Noun::BackupTask => "backup task",
         })
     }
 }
@@ -196,6 +202,7 @@ fn list_command(noun: &Noun) -> String {
         Noun::SecurityGroup => "security-group list".to_owned(),
         Noun::PortForward => "network forward list".to_owned(),
         Noun::FloatingIp => "network floating list".to_owned(),
+        Noun::BackupTask => "backup tasks".to_owned(),
         Noun::Snapshot => "snapshot list VM".to_owned(),
         _ => format!("{noun} list"),
     }

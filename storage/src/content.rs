@@ -11,7 +11,7 @@ use crate::volumes::Layer;
 use crate::{At, Result};
 
 /// Size of one `qemu-img map` call. Bounds the memory used by the map of a fragmented disk.
-const WINDOW_BYTES: u64 = 16 << 30;
+pub(crate) const WINDOW_BYTES: u64 = 16 << 30;
 const CHUNK_BYTES: u64 = 2 << 20;
 /// Size of the decompressed window in memory. One process per extent would cost more than the decompression.
 const DECOMPRESSED_BYTES: u64 = 32 << 20;
@@ -74,7 +74,7 @@ pub fn read_sparse(
     take: &mut dyn FnMut(Range<u64>, Option<Fill<'_>>) -> Result,
 ) -> Result {
     let files = chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<Vec<_>>>()?;
-    let mut compressed = Compressed { node: Node::chain(chain), end: range.end, window: None };
+    let mut compressed = Compressed::new(chain, range.end);
     mapped(chain, range, |it| {
         if it.zero {
             return take(it.start..it.start + it.length, None);
@@ -90,7 +90,7 @@ pub fn read_sparse(
 }
 
 /// Reads compressed clusters, which have no file offset. Adopted images and those imported from oVirt may contain them.
-struct Compressed {
+pub(crate) struct Compressed {
     node: Node,
     /// The end of the whole range being read.
     end: u64,
@@ -98,7 +98,11 @@ struct Compressed {
 }
 
 impl Compressed {
-    fn read(&mut self, at: u64, buffer: &mut [u8]) -> Result {
+    pub(crate) fn new(chain: &[Layer], end: u64) -> Compressed {
+        Compressed { node: Node::chain(chain), end, window: None }
+    }
+
+    pub(crate) fn read(&mut self, at: u64, buffer: &mut [u8]) -> Result {
         let len = buffer.len();
         let (window, file) = match self.window.take().filter(|(it, _)| it.start <= at && at + len as u64 <= it.end) {
             Some(held) => self.window.insert(held),

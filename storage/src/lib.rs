@@ -7,6 +7,7 @@
 //!   ([`mapper`]).
 //! - [`work`]: the tasks of a job attempt, mostly run by [`qemu_img`]. [`content`]: the guest-visible data of a disk,
 //!   for downloads and backups.
+//! - [`backup_worker`]: runs `quorate-backup`. [`disk_io`]: how that program reads and writes volumes.
 //! - [`merge`]: merges an overlay into its parent, which a guest may be reading.
 //! - [`records`]: the domain metadata and its fencing token. [`leases`]: the guests that may run. [`recorded`]: which
 //!   writes the metadata allows.
@@ -17,8 +18,10 @@
 //! - [`import`]: imports existing Quorate and [`ovirt`] domains. [`lvm`] reads volume groups, [`volume_group`] creates
 //!   them.
 
+pub mod backup_worker;
 pub mod content;
 mod direct;
+pub mod disk_io;
 mod error;
 mod footprint;
 pub mod import;

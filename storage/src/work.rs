@@ -131,6 +131,17 @@ impl Work<'_> {
         direct::sync(&self.create(id, self.volume(id)?.bytes, 0)?.path)
     }
 
+    /// Creates a raw volume that reads as zeros, and lets `write` fill it. `write` must call its second argument often,
+    /// and stop when that fails.
+    pub fn fill_with(&self, id: VolumeId, write: impl FnOnce(&Path, &dyn Fn(Progress) -> Result) -> Result) -> Result {
+        let bytes = self.volume(id)?.bytes;
+        let layer = self.create(id, bytes, 0)?;
+        // How much of the disk is data becomes known only while it is written.
+        let check_space = self.watch_space(id, 0, bytes, || Ok(1))?;
+        write(&layer.path, &|progress| check_space(0.0).and_then(|()| self.permit.go_on(progress)))?;
+        direct::sync(&layer.path)
+    }
+
     /// An empty layer that is at least as large as the image of its parent, whatever the log has as its size. Returns
     /// the size.
     pub fn overlay(&self, id: VolumeId, parent: VolumeId) -> Result<u64> {

@@ -22,6 +22,7 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         StateEntry::User(_, user) => clear(&mut user.password),
         StateEntry::Directory(_, directory) => clear(&mut Arc::make_mut(directory).secret),
         StateEntry::Domain(_, domain) => clear(&mut domain.secret),
+        StateEntry::Repository(_, it) => clear(it.secret_access_key.iter_mut().chain([&mut it.key])),
         StateEntry::SiteCertificate(_, certificate) => clear([&mut certificate.key]),
         StateEntry::Totp(_, totp) => clear(totp.recovery_codes.iter_mut().chain([&mut totp.secret])),
         // No secrets.
@@ -115,6 +116,11 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::PoolMember(..)
         | StateEntry::Job(..)
         | StateEntry::Attempt(..)
+        | StateEntry::RepositoryHealth(..)
+        | StateEntry::BackupSchedule(..)
+        | StateEntry::BackupTask(..)
+        | StateEntry::EndedBackupTask(..)
+        | StateEntry::Protection(..)
         | StateEntry::EndedJob(..) => {}
     }
     Some(entry)
@@ -129,6 +135,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         Event::UserDefined(e) => clear(&mut e.definition.password),
         Event::DirectoryDefined(e) => clear(&mut Arc::make_mut(&mut e.directory).secret),
         Event::DomainDefined(e) => clear(&mut e.definition.secret),
+        Event::RepositoryDefined(e) => clear(e.definition.secret_access_key.iter_mut().chain([&mut e.definition.key])),
         Event::SiteCertificateChanged(e) => clear([&mut e.certificate.key]),
         Event::TotpEnabled(e) => clear(e.recovery_codes.iter_mut().chain([&mut e.secret])),
         Event::RecoveryCodesReplaced(e) => clear(&mut e.recovery_codes),
@@ -307,6 +314,15 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::JobEnded(_)
         | Event::AttemptBegan(_)
         | Event::AttemptFenced(_)
+        | Event::RepositoryRemoved(_)
+        | Event::BackupScheduleDefined(_)
+        | Event::BackupScheduleRemoved(_)
+        | Event::BackupTaskOrdered(_)
+        | Event::BackupTaskAdvanced(_)
+        | Event::BackupCompleted(_)
+        | Event::BackupFailed(_)
+        | Event::RepositoryMaintained(_)
+        | Event::BackupDeleted(_)
         | Event::AttemptEnded(_) => {}
     }
     event

@@ -9,7 +9,7 @@ use statemachine::{Fold, fencing, scheduler};
 
 use crate::host::Host;
 use crate::member::Member;
-use crate::{memory_report, network_alarms, protection};
+use crate::{backup_report, memory_report, network_alarms, protection};
 
 /// Consecutive guest exits, or failed webhook deliveries, that raise an alarm.
 const FAILURES_BEFORE_ALARM: u32 = 3;
@@ -53,6 +53,7 @@ pub fn messages(host: &Host) -> Vec<Message> {
     alarms.extend(protection::alarms(&fold.state, &voters));
     alarms.extend(host.checks.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
     alarms.extend(host.storage.alarms(&fold.state).into_iter().take(GUESTS_SHOWN));
+    alarms.extend(backup_report::alarms(&fold.state, member.now_ms()).into_iter().take(GUESTS_SHOWN));
     alarms.extend(network_alarms::of(&fold.state, host.networks.warnings()));
     alarms.extend(network_alarms::of_hosts(&fold.state, host.networks.lost_seq()));
     alarms.extend(network_alarms::of_inbound(&fold.state));

@@ -13,7 +13,7 @@ use statemachine::{HostId, State};
 use crate::agent::plan::Phase;
 use crate::host::Host;
 use crate::metrics::Metrics;
-use crate::{alarms, memory_report, watchdog};
+use crate::{alarms, backup_report, memory_report, watchdog};
 
 /// The text of `/metrics`.
 pub fn text(host: &Host) -> Result<String, prometheus::Error> {
@@ -31,6 +31,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_host_network(metrics, member.own(), &fold.state);
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
+    backup_report::set_metrics(metrics, &fold.state, member.now_ms());
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
     set_pinning(metrics, host, &fold.state);
     set_site_certificate(metrics, &fold.state);

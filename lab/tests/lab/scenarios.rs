@@ -22,7 +22,7 @@ fn echo(output: impl Read) -> Vec<String> {
 
 fn run_scenario(arguments: &[&str], last_line: &str) {
     let lab = Path::new(env!("CARGO_BIN_EXE_lab"));
-    for program in ["dwhd", "hostd", "quorate", "quorate-netd", "quorate-watchdog", "vmm"] {
+    for program in ["dwhd", "hostd", "quorate", "quorate-backup", "quorate-netd", "quorate-watchdog", "vmm"] {
         let binary_path = lab.with_file_name(program);
         assert!(binary_path.exists(), "{} is not built; run `make test`", binary_path.display());
     }

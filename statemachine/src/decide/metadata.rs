@@ -36,7 +36,7 @@ pub fn changed_metadata(before: &VmMetadata, change: &VmMetadataChange) -> Resul
 }
 
 /// Tags are in lower case, so that `Prod` and `prod` do not become two groups of VMs.
-fn normalized(tags: &BTreeSet<String>) -> Result<BTreeSet<String>, Rejection> {
+pub(super) fn normalized(tags: &BTreeSet<String>) -> Result<BTreeSet<String>, Rejection> {
     check_count(tags)?;
     tags.iter().map(|tag| names::vm(&tag.trim().to_lowercase()).map_err(|why| form::invalid("tag", why))).collect()
 }

@@ -271,6 +271,7 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::Inventory(command) => dispatch_inventory(context, command),
 
         Command::Storage(command) => storage::dispatch(context, command),
+        Command::Backup(command) => storage::backup::dispatch(context, command),
         Command::SpmGrant { data_center, host } => spm::grant(context, *data_center, *host),
         Command::SpmRelease { data_center } => spm::release(context, *data_center),
     }

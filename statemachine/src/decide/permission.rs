@@ -12,7 +12,9 @@ mod storage;
 
 pub(super) use self::named::of_command;
 use super::Context;
-use crate::command::{Actor, Command, InboundCommand, InventoryCommand, Placing, Request, StorageCommand};
+use crate::command::{
+    Actor, BackupCommand, Command, InboundCommand, InventoryCommand, Placing, Request, StorageCommand,
+};
 use crate::ids::{HostId, TokenId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
@@ -84,6 +86,15 @@ impl Role {
         }
     }
 
+    fn may_run_backup_command(self, command: &BackupCommand) -> bool {
+        match command {
+            BackupCommand::Report { host, .. } => self == Role::Host(*host),
+            BackupCommand::TaskAdvance { .. } | BackupCommand::Create { schedule: Some(_), .. } => self == Role::Duty,
+            BackupCommand::Maintain { .. } => matches!(self, Role::Duty | Role::Administrator),
+            _ => self == Role::Administrator,
+        }
+    }
+
     fn may(self, command: &Command, state: &State) -> bool {
         match command {
             Command::ReportHost { report, .. }
@@ -150,6 +161,7 @@ impl Role {
                 self == Role::Duty || self.has(Right::Operate)
             }
             Command::Storage(command) => self.may_run_storage_command(command),
+            Command::Backup(command) => self.may_run_backup_command(command),
             Command::HostPower { .. } => matches!(self, Role::Duty | Role::Administrator),
             Command::HostJoin { .. } => self == Role::Stranger,
             Command::SignIn { .. } | Command::SignOut => {

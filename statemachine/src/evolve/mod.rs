@@ -4,6 +4,7 @@
 //! [`evolve`] handles simple events inline, and delegates the others to the module of their family.
 
 mod affinity;
+mod backup;
 mod devices;
 mod host;
 mod host_network;
@@ -267,5 +268,16 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::AttemptBegan(e) => storage::attempt_began(state, e, at),
         Event::AttemptFenced(e) => storage::attempt_fenced(state, e),
         Event::AttemptEnded(e) => storage::attempt_ended(state, e),
+
+        Event::RepositoryDefined(e) => backup::repository_defined(state, e, at),
+        Event::RepositoryRemoved(e) => backup::repository_removed(state, e),
+        Event::BackupScheduleDefined(e) => state.backup_schedules.insert(e.name.clone(), e.definition.clone()),
+        Event::BackupScheduleRemoved(e) => backup::schedule_removed(state, e),
+        Event::BackupTaskOrdered(e) => backup::task_ordered(state, e),
+        Event::BackupTaskAdvanced(e) => state.backup_tasks.update(&e.task, |task| task.phase = e.phase.clone()),
+        Event::BackupCompleted(e) => backup::completed(state, e, at),
+        Event::BackupFailed(e) => backup::failed(state, e, at),
+        Event::RepositoryMaintained(e) => backup::maintained(state, e, at),
+        Event::BackupDeleted(e) => backup::deleted(state, e),
     }
 }

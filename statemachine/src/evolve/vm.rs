@@ -112,6 +112,7 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.vm_times.remove(&e.vm);
         state.retain_roles(|_, scope| scope != Scope::Vm(e.vm));
         affinity::forget_vm(state, e.vm);
+        super::backup::forget_vm(state, e.vm);
     }
 }
 

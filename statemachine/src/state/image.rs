@@ -14,6 +14,7 @@ use super::{
     MigrationPolicy, OpenVolumes, Pause, Plugs, PowerOrder, Principal, Remembered, RememberedKey, Scope, Session,
     Setback, Site, Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
 };
+use crate::backup::{BackupSchedule, BackupTask, EndedBackupTask, Protection, Repository, RepositoryHealth};
 use crate::digest::{Digest, DigestMap};
 use crate::ids::{AffinityGroupId, BootId, ClusterId, DataCenterId, HostId, Seq, SiteId, TokenId, VmId};
 use crate::network::{
@@ -276,4 +277,12 @@ maps! {
     HostTopology: topologies as "host_topology", HostId => super::HostTopology;
     /// The bookings of guests with dedicated CPUs or NUMA nodes. A migrating guest has one on each host.
     Pinning: pinnings as "pinning", (HostId, VmId) => super::Pinning;
+    /// Backup repositories, by name. Level 12, like all backup maps.
+    Repository: repositories as "repository", String => Repository;
+    RepositoryHealth: repository_health as "repository_health", String => RepositoryHealth;
+    BackupSchedule: backup_schedules as "backup_schedule", String => BackupSchedule;
+    BackupTask: backup_tasks as "backup_task", Seq => BackupTask;
+    EndedBackupTask: ended_backup_tasks as "ended_backup_task", Seq => EndedBackupTask;
+    /// By VM and repository.
+    Protection: protections as "protection", (VmId, String) => Protection;
 }

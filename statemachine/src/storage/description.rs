@@ -37,6 +37,9 @@ impl Described {
         match self {
             Described::Volume(..) | Described::Disk(..) => super::FEATURE_LEVEL,
             Described::VmMetadata(..) => INVENTORY_LEVEL,
+            Described::Snapshot(_, _, snapshot) if snapshot.is_checkpoint() => {
+                snapshot.spec.feature_level().max(crate::backup::FEATURE_LEVEL)
+            }
             Described::Template(_, Template { spec, .. })
             | Described::Vm { spec, .. }
             | Described::Snapshot(_, _, Snapshot { spec, .. }) => spec.feature_level().max(super::FEATURE_LEVEL),

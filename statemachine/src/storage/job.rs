@@ -15,7 +15,7 @@ use super::{
     VolumeCopy, VolumeId, disks_of,
 };
 use crate::ids::{Epoch, HostId, Seq, VmId};
-use crate::state::{Disk, State, Vm};
+use crate::state::{Disk, GuestStatus, State, SuspensionPhase, Vm};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Job {
@@ -146,6 +146,17 @@ pub enum Source {
     Path(Box<Disk>),
     /// The memory of the running guest.
     Memory,
+    /// Level 12.
+    Backup(Box<BackupSource>),
+}
+
+/// One disk of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupSource {
+    pub repository: String,
+    pub backup: String,
+    /// The id that the disk had when it was backed up.
+    pub disk: DiskId,
 }
 
 /// An uploaded file, as the client describes it.
@@ -194,6 +205,8 @@ pub enum Then {
     Seal,
     /// The pool VM is reset to its template.
     Refresh,
+    /// The VM gets a new generation ID, because its disks are now older than what the guest last wrote. Level 12.
+    RenewGeneration,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -358,6 +371,20 @@ impl State {
     pub fn job_of_vm(&self, id: VmId, vm: &Vm) -> Option<(JobId, &Job)> {
         let own = self.jobs.iter().find(|(_, job)| job.vm == Some(id)).map(|(id, job)| (*id, job));
         own.or_else(|| self.specs_of(&id, vm).flat_map(disks_of).find_map(|disk| self.job_of_disk(disk)))
+    }
+
+    /// Whether the VM is up or down, and no other operation is changing it or its disks.
+    pub(crate) fn is_ready_for_job(&self, id: VmId) -> bool {
+        let Some(vm) = self.vms.get(&id) else { return false };
+        let is_settled = self.suspensions.get(&id).is_none_or(|it| matches!(it.phase, SuspensionPhase::Suspended(_)));
+        self.job_of_vm(id, vm).is_none() && is_settled && !self.migrations.contains(&id) && self.is_up_or_down(id, vm)
+    }
+
+    /// False while the guest starts or stops, is paused on an error, or has a hot-plug in progress.
+    pub(crate) fn is_up_or_down(&self, id: VmId, vm: &Vm) -> bool {
+        let is_up = vm.observed.is_some_and(|seen| matches!(seen.status, GuestStatus::Up | GuestStatus::PausedUser));
+        let plugs = self.plugs.get(&id).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty());
+        vm.permit.is_none() || is_up && !plugs
     }
 
     /// Whether the VM must wait for storage work before it gets a permit.

@@ -30,6 +30,8 @@ pub enum SnapshotKind {
     Scheduled,
     /// The state before a preview. Restoring or deleting this snapshot ends the preview.
     BeforePreview,
+    /// The state that a backup has read. It is deleted after the next backup. Level 12.
+    Checkpoint,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -55,6 +57,10 @@ impl Snapshot {
     /// The most snapshots of one VM, across all branches.
     pub const MAX: usize = 100;
     pub const BEFORE_PREVIEW: &str = "before-preview";
+
+    pub fn is_checkpoint(&self) -> bool {
+        self.kind == SnapshotKind::Checkpoint
+    }
 
     pub fn all_volumes(&self) -> impl Iterator<Item = VolumeId> + '_ {
         self.volumes.values().copied().chain(self.memory)

@@ -547,6 +547,7 @@ fn samples() -> Vec<Event> {
     ]
     .into_iter()
     .chain(world::storage::events())
+    .chain(world::backup::events(vm))
     .collect()
 }
 

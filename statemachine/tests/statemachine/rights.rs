@@ -251,6 +251,7 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
     ]
     .into_iter()
     .chain(world::storage::commands(host, vm).into_iter().map(Command::from))
+    .chain(world::backup::commands(host, vm).into_iter().map(Command::from))
     .collect()
 }
 
@@ -332,6 +333,8 @@ fn permissions_match_the_golden_table() {
     );
     let of_storage = world::storage::commands(host, cluster.vm("web"));
     assert_eq!(of_storage.iter().map(variant).collect::<BTreeSet<_>>(), variants::<StorageCommand>());
+    let of_backup = world::backup::commands(host, cluster.vm("web"));
+    assert_eq!(of_backup.iter().map(variant).collect::<BTreeSet<_>>(), variants::<BackupCommand>());
 
     let line = |name: &str, cells: Vec<&str>| {
         let cells: String = cells.iter().map(|cell| format!("{cell:<9}")).collect();
@@ -346,6 +349,7 @@ fn permissions_match_the_golden_table() {
         let name = match command {
             Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
             Command::Storage(command) => format!("Storage {}", variant(command)),
+            Command::Backup(command) => format!("Backup {}", variant(command)),
             Command::Traffic(command) => format!("Traffic {}", variant(command)),
             Command::Inbound(command) => format!("Inbound {}", variant(command)),
             Command::Inventory(command) => format!("Inventory {}", variant(command)),

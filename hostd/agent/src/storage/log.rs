@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::decider::ProposeError;
-use statemachine::command::{Actor, Request, StorageCommand, StorageReport};
+use statemachine::command::{Actor, Command, Request, StorageCommand, StorageReport};
 use statemachine::storage::Outcome;
 use statemachine::{Fold, HostId, Rejection, Seq};
 use storage::{Error, Result};
@@ -72,8 +72,13 @@ impl Log {
     /// Proposes a report and waits until this host has applied it. [`Error::Interrupted`] means that there was no
     /// response, or that the report is stale.
     pub(super) async fn report(self, report: StorageReport) -> Result<Seq> {
+        let command = StorageCommand::Report { host: self.host(), report }.into();
+        self.propose(command).await
+    }
+
+    /// Like [`Log::report`], for any command that a host submits for itself.
+    pub(super) async fn propose(self, command: Command) -> Result<Seq> {
         let host = self.host();
-        let command = StorageCommand::Report { host, report }.into();
         let seq = match self
             .cluster
             .propose(Request { actor: Actor::Host(host), origin: host, idempotency: None, command })

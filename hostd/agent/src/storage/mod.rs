@@ -7,6 +7,7 @@
 //! - [`leases`], per shared domain with guests of this host: kills guests whose lease the domain has revoked.
 //! - [`worker`], per job whose next step belongs to this host. [`guest`] holds its calls to the VMM.
 //! - [`growth`], per guest with stored disks: extends thin volumes ahead of its writes.
+//! - [`backup`], per backup task that is assigned to this host.
 //! - [`upload`], per upload request.
 //! - [`mirror`], per guest that is migrated with its local disks.
 //!
@@ -14,6 +15,7 @@
 //! agent the files of stored disks. The leader also proposes background jobs.
 
 mod background_tasks;
+pub mod backup;
 mod growth;
 mod guest;
 mod leases;
@@ -32,7 +34,7 @@ use std::time::Duration;
 
 use hostd_api::rows::Message;
 use statemachine::storage::{DomainId, DomainPhase, JobId, SpaceLevel, disks_of, size_in_words};
-use statemachine::{HostId, State, VmId};
+use statemachine::{HostId, Seq, State, VmId};
 use storage::lun::PathCount;
 use storage::volumes::Volumes;
 
@@ -77,6 +79,7 @@ enum Subject {
     /// The right to close and reopen the VM's disks.
     DisksOf(VmId),
     GrowthOf(VmId),
+    BackupTask(Seq),
 }
 
 /// A thread's claim on its subjects, released on drop however the thread ends.
@@ -156,7 +159,8 @@ impl Storage {
             self.start_threads(),
             self.watch_leases(),
             monitor::report(&self),
-            background_tasks::run(self.log.cluster.clone())
+            background_tasks::run(self.log.cluster.clone()),
+            backup::planner::run(self.log.cluster.clone())
         );
     }
 
@@ -174,9 +178,10 @@ impl Storage {
         let mut fold = self.log.cluster.watch_fold();
         loop {
             let applied = fold.borrow_and_update().clone();
-            let has_storage = !applied.state.domains.is_empty() || !applied.state.attempts.is_empty();
+            let state = &applied.state;
+            let has_storage = !state.domains.is_empty() || !state.attempts.is_empty() || !state.backup_tasks.is_empty();
             if has_storage && self.log.may_act() {
-                self.start_due(&applied.state);
+                self.start_due(state);
             }
             tokio::select! {
                 Ok(()) = fold.changed(), if has_storage => {}
@@ -204,6 +209,9 @@ impl Storage {
                 let subjects = [Subject::Job(id)].into_iter().chain(job.vm.map(Subject::DisksOf)).collect();
                 self.start(subjects, move |storage| worker::work(storage, id));
             }
+        }
+        for (&id, _) in state.backup_tasks.iter().filter(|(_, task)| backup::task::is_due(self, state, task)) {
+            self.start(vec![Subject::BackupTask(id)], move |storage| backup::task::run(storage, id));
         }
         for guest in self.agent.running().iter().filter(|guest| guest.is_alive()) {
             let (vm, epoch) = (guest.vm, guest.epoch);

@@ -15,7 +15,7 @@ use storage::work::{Permit, Work};
 use storage::{At, Error, Result};
 
 use super::guest::Guest;
-use super::{Storage, locked, mirror, write_ahead};
+use super::{Storage, backup, locked, mirror, write_ahead};
 use crate::agent::guest_files;
 use crate::agent::suspended::SuspendedGuests;
 use crate::text;
@@ -192,6 +192,9 @@ impl Run<'_> {
             Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),
             Source::Path(disk) => self.adopt(work, disk, volume).map(Some),
             Source::Memory => self.guest()?.save(&work.unwritten(volume)?.path, self).map(Some),
+            Source::Backup(source) => {
+                work.fill_with(volume, |path, go_on| backup::restore(self.storage, source, path, go_on)).map(|()| None)
+            }
         }
     }
 

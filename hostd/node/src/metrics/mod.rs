@@ -67,6 +67,10 @@ metrics! {
     raft_proposals: IntCounterVec["outcome"] = "quorate_raft_proposals_total", "Commands sent to the leader through this host, by outcome.";
 
     // -- storage domains
+    backup_vms: IntGaugeVec["coverage"] = "quorate_backup_vms", "VMs of the site by backup coverage: protected, pending, unscheduled or overdue.";
+    backup_repository_bytes: IntGaugeVec["repository"] = "quorate_backup_repository_bytes", "Size of a backup repository after its last prune.";
+    backup_damaged: IntGaugeVec["repository"] = "quorate_backup_damaged", "Backups of a repository that cannot be restored completely.";
+    backup_tasks: IntGaugeVec["repository"] = "quorate_backup_tasks", "Backups and maintenance tasks of a repository that have not ended.";
     storage_probe_seconds: GaugeVec["domain"] = "quorate_storage_probe_seconds", "Duration of this host's last probe read of a storage domain.";
     storage_bytes: IntGaugeVec["domain", "kind"] = "quorate_storage_bytes", "Size and free space of a storage domain.";
     storage_paths: IntGaugeVec["domain", "kind"] = "quorate_storage_paths", "Active and expected paths from this host to the most degraded LUN of a block domain.";

@@ -1,4 +1,4 @@
-//! Secrets of fence devices, iSCSI domains, webhooks, directories, TOTP and the site certificate. The log stores them
+//! Secrets of fence devices, iSCSI domains, webhooks, directories, TOTP, backup repositories and the site certificate. The log stores them
 //! encrypted with the [`sealing`] keys, which only voters have.
 //!
 //! The host that receives a password from a user has the leader encrypt it. A host with a power order has a voter
@@ -107,6 +107,8 @@ enum SecretsRequest {
     Domain(DomainId),
     /// Decrypt the private key of the site certificate, which every host presents.
     SiteCertificate { fingerprint: String },
+    /// Decrypt the secrets of a backup repository, which every host lists for its API clients.
+    Repository(String),
 }
 
 fn load_keys(member: &Member) -> Result<Seal, String> {
@@ -132,6 +134,8 @@ pub const DOMAIN: &str = "domain";
 pub const DIRECTORY: &str = "directory";
 pub const TOTP: &str = "totp";
 pub const CERTIFICATE: &str = "certificate";
+pub const REPOSITORY_KEY: &str = "repository-key";
+pub const REPOSITORY_CREDENTIALS: &str = "repository-credentials";
 
 /// Has the leader encrypt the secret of a named object. `kind` is a constant such as [`WEBHOOK`].
 pub async fn seal_named(member: &Member, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
@@ -197,6 +201,14 @@ pub async fn of_domain(cluster: &dyn Cluster, domain: DomainId) -> Result<String
     serde_json::from_slice(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 
+/// The recovery key of a backup repository and its secret access key, from the leader.
+pub async fn of_repository(cluster: &dyn Cluster, name: &str) -> Result<(String, Option<String>), String> {
+    let leader = lease::leader(*cluster.leadership().borrow(), cluster.host()).ok_or("no leader is known")?;
+    let body = serde_json::to_vec(&SecretsRequest::Repository(name.to_owned())).map_err(|error| error.to_string())?;
+    let response = cluster.peer_call(leader, kind::SECRETS, Bytes::from(body), REQUEST_TIMEOUT).await;
+    serde_json::from_slice(&response.map_err(|error| error.to_string())?).map_err(|_| "malformed response".to_owned())
+}
+
 /// The private key of the site certificate. Any voter can decrypt it, so the portal's name works without a quorum.
 pub async fn of_site_certificate(member: &Member, fingerprint: &str) -> Result<String, String> {
     let mut why = match open_site_certificate(member, fingerprint) {
@@ -246,7 +258,7 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
             };
             serde_json::to_vec(&secrets.iter().map(encrypt).collect::<BTreeMap<_, _>>())
         }
-        SecretsRequest::Domain(_) if member.fold().state.is_witness(from) => {
+        SecretsRequest::Domain(_) | SecretsRequest::Repository(_) if member.fold().state.is_witness(from) => {
             return Err(format!("host {from} is a witness, which uses no storage"));
         }
         SecretsRequest::SiteCertificate { .. } if member.fold().state.is_witness(from) => {
@@ -254,6 +266,15 @@ async fn response(member: &Member, from: HostId, request: SecretsRequest) -> Res
         }
         SecretsRequest::SiteCertificate { fingerprint } => {
             serde_json::to_vec(&open_site_certificate(member, &fingerprint)?)
+        }
+        SecretsRequest::Repository(name) => {
+            let fold = member.fold();
+            let repository = fold.state.repositories.get(&name).ok_or("the repository was removed")?;
+            let credentials = repository.secret_access_key.as_ref();
+            serde_json::to_vec(&(
+                open_named(member, REPOSITORY_KEY, &name, &repository.key)?,
+                credentials.map(|sealed| open_named(member, REPOSITORY_CREDENTIALS, &name, sealed)).transpose()?,
+            ))
         }
         SecretsRequest::Domain(id) => {
             let sealed = member.fold().state.domains.get(&id).and_then(|domain| domain.secret.clone());

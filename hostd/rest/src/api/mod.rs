@@ -7,6 +7,7 @@
 
 mod affinity;
 mod audit;
+mod backups;
 mod boot;
 mod clusters;
 mod console;
@@ -37,6 +38,7 @@ mod portal;
 mod ports;
 mod power;
 mod rehearsals;
+mod repositories;
 mod roles;
 mod rows;
 mod samples;
@@ -152,6 +154,8 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(clusters::router())
         .merge(data_centers::router())
         .merge(instance_types::router())
+        .merge(backups::router())
+        .merge(repositories::router())
         .merge(affinity::router())
         .merge(vms::router())
         .merge(boot::router())

@@ -17,6 +17,7 @@ pub mod access;
 pub mod actions;
 pub mod affinity;
 pub mod audit;
+pub mod backups;
 pub mod boot;
 pub mod built_in_domain;
 pub mod captures;

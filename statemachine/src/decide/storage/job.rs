@@ -9,7 +9,7 @@ use crate::decide::{Context, form, suspension};
 use crate::event::{AttemptEnded, AttemptFenced, DiskRemoved, Event, JobEnded, JobOrdered, TemplateRemoved, VmDeleted};
 use crate::ids::{HostId, VmId};
 use crate::rejection::Noun;
-use crate::state::{GuestStatus, State};
+use crate::state::State;
 use crate::storage::{
     Allocation, DiskId, DomainId, DomainStatus, Job, JobId, JobKind, NewVolume, Product, Progress, Source, Step, Then,
     own_disks_of, size_in_words,
@@ -45,9 +45,7 @@ impl Order {
         if state.migrations.contains(&id) {
             return Err(migration_in_progress(&vm));
         }
-        let is_up = vm.observed.is_some_and(|seen| matches!(seen.status, GuestStatus::Up | GuestStatus::PausedUser));
-        let plugs = state.plugs.get(&id).is_some_and(|plugs| !plugs.coming.is_empty() || !plugs.leaving.is_empty());
-        if vm.permit.is_some() && (!is_up || plugs) {
+        if !state.is_up_or_down(id, &vm) {
             let why =
                 format!("it is neither up nor down, or a hot-plug is in progress; see `quorate vm show {}`", vm.name);
             return Err(wrong_state(&vm, why));

@@ -7,6 +7,7 @@
 
 pub(super) mod attach;
 mod attempt;
+pub(super) mod backup;
 mod disk;
 mod domain;
 mod draft;

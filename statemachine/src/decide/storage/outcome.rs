@@ -164,6 +164,7 @@ impl CompletedAttempt<'_> {
                     }
                 }
             }
+            Then::RenewGeneration => generation::renew(draft, vm),
             Then::Nothing | Then::Seal => {}
         }
         Ok(())

@@ -20,12 +20,26 @@ use crate::storage::{
 const KEPT_MAX: u8 = 24;
 
 pub(super) fn create(draft: &mut Draft<'_>, id: VmId, name: Option<&str>, note: &str, memory: bool) -> RuleResult {
+    let is_scheduled = matches!(draft.base.request.actor, Actor::Duty(_));
+    take(draft, id, if is_scheduled { SnapshotKind::Scheduled } else { SnapshotKind::Manual }, name, note, memory)
+}
+
+pub(super) fn checkpoint(draft: &mut Draft<'_>, id: VmId, name: String) -> RuleResult {
+    take(draft, id, SnapshotKind::Checkpoint, Some(&name), "Makes the next backup incremental", false)
+}
+
+fn take(
+    draft: &mut Draft<'_>,
+    id: VmId,
+    kind: SnapshotKind,
+    name: Option<&str>,
+    note: &str,
+    memory: bool,
+) -> RuleResult {
     let (vm, order) = (draft.vm(id)?, Order::on_vm(draft, JobKind::Snapshot, id)?);
     let (disks, others) = (stored_disks(&vm)?, draft.base.state.snapshots_of(id));
     let is_taken = |name: &str| name == Snapshot::BEFORE_PREVIEW || others.iter().any(|(_, other)| other.name == name);
-    let is_scheduled = matches!(draft.base.request.actor, Actor::Duty(_));
-    let (kind, stem) =
-        if is_scheduled { (SnapshotKind::Scheduled, "scheduled") } else { (SnapshotKind::Manual, "snapshot") };
+    let stem = if kind == SnapshotKind::Scheduled { "scheduled" } else { "snapshot" };
     let name = match name {
         Some(name) => new_name(Noun::Snapshot, name, is_taken)?,
         None => free_name(&format!("{stem}-{}", draft.base.seq), is_taken),

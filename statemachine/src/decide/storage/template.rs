@@ -195,7 +195,7 @@ impl Duplicate {
 }
 
 /// `spec` without the settings that two VMs must not share.
-fn without_identity(spec: &VmSpec) -> VmSpec {
+pub(super) fn without_identity(spec: &VmSpec) -> VmSpec {
     let mut spec = spec.clone();
     spec.disks.retain(|disk| !disk.shareable);
     spec.prune_boot_order();

@@ -1,5 +1,7 @@
 //! A generator that turns random steps into requests, mostly about entities that exist.
 
+#[allow(dead_code, reason = "samples for the golden files")]
+pub mod backup;
 mod devices;
 pub mod people;
 mod placement;

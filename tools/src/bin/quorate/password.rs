@@ -54,7 +54,7 @@ pub fn read_or_prompt(file: Option<&Path>) -> Result<SecretText, Failure> {
     file.map_or_else(|| prompt_secret("Password", "the password prompt needs a terminal; use --password-file"), read)
 }
 
-fn prompt_secret(prompt: &str, without_terminal: &str) -> Result<SecretText, Failure> {
+pub fn prompt_secret(prompt: &str, without_terminal: &str) -> Result<SecretText, Failure> {
     let terminal = RawMode::enter().ok().filter(RawMode::is_terminal);
     let _raw = terminal.ok_or_else(|| Failure::Usage(without_terminal.to_owned()))?;
     eprint!("{prompt}: ");

@@ -7,7 +7,7 @@ mod changed_domain;
 mod disks;
 mod firmware;
 mod generation_id;
-mod guests;
+pub mod guests;
 mod identity;
 mod images;
 mod imports;

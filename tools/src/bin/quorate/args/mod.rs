@@ -1,6 +1,7 @@
 //! The command line: noun, then verb. Every command's help ends with an example.
 
 mod auth;
+mod backup;
 mod contexts;
 mod devices;
 mod disks;
@@ -23,6 +24,7 @@ mod values;
 mod vm;
 
 pub use auth::*;
+pub use backup::*;
 pub use contexts::*;
 pub use devices::*;
 pub use disks::*;
@@ -188,6 +190,12 @@ pub enum Command {
     /// Manage VM snapshots
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Back up and restore VMs
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Manage backup repositories
+    #[command(subcommand)]
+    Repository(RepositoryCommand),
     /// Manage VM templates
     #[command(subcommand)]
     Template(TemplateCommand),

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use hostd_api::words::printable;
 
-use crate::args::{Command, DiskCommand, RestoreArgs, SnapshotCommand, TemplateCommand, VmCommand};
+use crate::args::{BackupCommand, Command, DiskCommand, RestoreArgs, SnapshotCommand, TemplateCommand, VmCommand};
 use crate::exit::Failure;
 
 /// `context` is the saved context that the command goes to, which is easy to forget.
@@ -37,6 +37,10 @@ fn effect(command: &Command) -> Option<String> {
         }
         Command::Snapshot(SnapshotCommand::Commit { vm }) => format!("Discard the state of VM {vm} before the preview"),
         Command::Snapshot(SnapshotCommand::Undo { vm }) => format!("Discard what VM {vm} has written in the preview"),
+        Command::Backup(BackupCommand::Delete { backup, .. }) => format!("Delete backup {backup}"),
+        Command::Backup(BackupCommand::Restore(args)) if args.overwrite => {
+            format!("Overwrite disks of VM {} with their content in the backup", args.vm)
+        }
         _ => return None,
     })
 }

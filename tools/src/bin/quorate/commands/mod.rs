@@ -2,6 +2,7 @@
 
 mod adopt;
 mod affinity;
+mod backup;
 mod backup_file;
 mod capture;
 mod checksum;
@@ -42,6 +43,7 @@ mod power;
 mod provision;
 mod recover;
 mod rehearse;
+mod repository;
 mod role;
 mod screen;
 mod security_group;
@@ -163,6 +165,8 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::InstanceType(_)
             | Command::CustomRole(_)
             | Command::SecurityGroup(_)
+            | Command::Backup(_)
+            | Command::Repository(_)
     ) || matches!(
         command,
         Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
@@ -224,6 +228,8 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Storage(command) => storage::run(context, command).await,
         Command::Disk(command) => disk::run(context, command).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,
+        Command::Backup(command) => backup::run(context, command).await,
+        Command::Repository(command) => repository::run(context, command).await,
         Command::Template(command) => template::run(context, command).await,
         Command::Pool(command) => template::pool(context, command).await,
         Command::Job(command) => job::run(context, command).await,

@@ -3,6 +3,7 @@
 //! JSON and YAML are the unchanged API bodies, so the API reference applies to them too.
 
 mod affinity;
+mod backup;
 mod difference;
 mod events;
 mod fields;
@@ -26,6 +27,7 @@ mod why;
 mod yaml;
 
 pub use affinity::AffinityStatus;
+pub use backup::{KEY_LABEL, backup_result, backup_timing, backup_work, short_backup_id};
 pub use events::{EventLines, Names};
 pub use fields::interval;
 pub use host_networks::describe_step;

@@ -9,6 +9,7 @@
 mod disks;
 mod guest;
 mod jobs;
+mod repository;
 mod sites;
 mod snapshots;
 mod templates;
@@ -157,7 +158,7 @@ const JOB_STEPS: &[Step] = steps![
     retire_domain,
 ];
 const OFFLINE_STEPS: &[Step] =
-    steps![back_up, back_up, upload, adopt, lend_disk, change_site, lend_domain, recover, lose_log];
+    steps![back_up, back_up, use_repository, upload, adopt, lend_disk, change_site, lend_domain, recover, lose_log];
 const GUEST_STEPS: &[Step] = steps![resume_snapshot, use_pool];
 
 fn run_seed(seed: u64, privileged: bool, steps: &[Step]) {

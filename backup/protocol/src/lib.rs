@@ -1,0 +1,239 @@
+//! The messages between hostd and `quorate-backup`, one JSON value per line (docs/design/backup.md).
+//!
+//! hostd starts one worker per [`Request`] and writes the request to its standard input, so that no secret is on a
+//! command line. The worker writes [`Message`]s, of which the last is [`Message::Done`] or [`Message::Failed`].
+
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// The line with which hostd responds to [`Message::ReadComplete`] if the backup may be committed.
+pub const COMMIT: &str = "commit";
+
+/// A text that `Debug` does not print.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("<secret>")
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Request {
+    pub access: Access,
+    pub operation: Operation,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Access {
+    pub location: Location,
+    /// The recovery key, which is the repository's password for restic.
+    pub key: Secret,
+    /// A local directory for encrypted copies of the repository's metadata. It may be deleted at any time.
+    pub cache: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Location {
+    Directory(PathBuf),
+    S3(S3Location),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct S3Location {
+    /// `http[s]://HOST[:PORT]/BUCKET[/PREFIX]`, as restic takes it after `s3:`.
+    pub url: String,
+    pub region: String,
+    pub access_key_id: String,
+    pub secret_access_key: Secret,
+    /// PEM certificates that are trusted in place of the host's CAs.
+    pub ca: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Operation {
+    /// Checks whether the location has a repository, without using the key. A location without one must be empty and
+    /// writable. Responds with [`Response::Probed`].
+    Probe,
+    /// Creates a repository. Fails if there is one.
+    Create,
+    /// Responds with [`Response::Backups`], oldest first.
+    List,
+    /// Responds with [`Response::Manifest`].
+    Show { backup: String },
+    /// Responds with [`Response::Stored`].
+    Backup(Box<BackupOrder>),
+    /// Writes one disk of a backup to an existing file or device, which must read as zeros.
+    Restore { backup: String, disk: String, target: PathBuf },
+    /// Removes backups. [`Operation::Prune`] frees their space.
+    Delete { backups: Vec<String> },
+    /// Removes the backups of a schedule that its retention does not keep, judging each VM separately. Responds with
+    /// [`Response::Expired`].
+    Expire { site: String, schedule: String, retention: Retention },
+    /// Responds with [`Response::Pruned`].
+    Prune,
+    /// Checks the structure of all backups, and reads the packs of one slice. Responds with [`Response::Verified`].
+    Verify { slice: Slice },
+}
+
+/// One of `count` disjoint parts of a repository's packs. `index` counts from 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Slice {
+    pub index: u32,
+    pub count: u32,
+}
+
+/// A backup is kept if it is one of the `last` newest, or the newest of one of the latest `daily` days that have a
+/// backup, and likewise for ISO weeks, months and years.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    pub last: u32,
+    pub daily: u32,
+    pub weekly: u32,
+    pub monthly: u32,
+    pub yearly: u32,
+    /// The IANA time zone in which days begin.
+    pub zone: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct BackupOrder {
+    pub manifest: Manifest,
+    /// One for each disk of the manifest, in the same order.
+    pub sources: Vec<DiskInput>,
+    /// The id of the backup to which [`DiskInput::changed_layers`] refers.
+    pub parent: Option<String>,
+}
+
+/// The backing chain of a disk at the checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskInput {
+    /// Top first.
+    pub chain: Vec<InputLayer>,
+    /// How many layers from the top hold all changes since the parent backup. `None` if that is unknown.
+    pub changed_layers: Option<usize>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InputLayer {
+    pub path: PathBuf,
+    pub qcow2: bool,
+}
+
+/// The description of a backup, stored in it as `/manifest.json`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub label: Label,
+    pub disks: Vec<ManifestDisk>,
+    /// The VM's definition. The worker does not interpret it.
+    pub definition: serde_json::Value,
+}
+
+/// What a listing shows of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Label {
+    /// The id of the site that made the backup.
+    pub site: String,
+    pub vm_id: String,
+    pub vm_name: String,
+    /// The time of the checkpoint, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// `stopped`, `frozen` or `crash`.
+    pub consistency: String,
+    /// Absent for a manual backup, which no retention removes.
+    pub schedule: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManifestDisk {
+    /// The directory below `/disks`. It must be the same in a parent backup, and consists of ASCII letters, digits and
+    /// hyphens.
+    pub id: String,
+    pub name: String,
+    pub size_bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Message {
+    Progress {
+        done_bytes: u64,
+        total_bytes: u64,
+    },
+    /// All source data of a backup has been read. The worker waits for [`COMMIT`], because only hostd can check that
+    /// the volumes did not change meanwhile.
+    ReadComplete,
+    Done(Response),
+    Failed(Failure),
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Response {
+    Empty,
+    Probed { exists: bool },
+    Backups(Vec<BackupInfo>),
+    Manifest { info: BackupInfo, manifest: Box<Manifest> },
+    Stored(Stored),
+    Expired { backups: Vec<String> },
+    Pruned { freed_bytes: u64, stored_bytes: u64 },
+    Verified(Verification),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupInfo {
+    /// The id of the restic snapshot, in hexadecimal.
+    pub id: String,
+    pub label: Label,
+    /// The sum of the disks' sizes.
+    pub size_bytes: u64,
+    /// What this backup added to the repository, after compression.
+    pub added_bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    pub info: BackupInfo,
+    pub read_bytes: u64,
+    /// Why a disk was read completely although the order named a parent.
+    pub full_read_reason: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verification {
+    pub read_bytes: u64,
+    /// One line for each damaged or missing file.
+    pub problems: Vec<String>,
+    /// The ids of the backups that cannot be restored completely.
+    pub damaged_backups: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    pub kind: FailureKind,
+    /// Names the operation, the object, the cause and the next step. Contains no secret.
+    pub message: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FailureKind {
+    /// The location cannot be reached, has no repository, or rejects the credentials.
+    Unreachable,
+    WrongKey,
+    Full,
+    Damaged,
+    /// The backup, or the disk in it, does not exist.
+    NotFound,
+    /// The source of a backup cannot be read, or the target of a restore cannot be written.
+    Disk,
+    /// hostd did not send [`COMMIT`].
+    Aborted,
+    Other,
+}

@@ -1,0 +1,106 @@
+//! Checking that backups are well formed and that all their blobs are in live packs. No disk data is read.
+
+use std::collections::{HashMap, HashSet};
+
+use rustic_core::Id;
+use rustic_core::repofile::BlobType;
+
+use crate::blobs::{BlobKey, BlobReader};
+use crate::error::{Error, Result};
+use crate::repair;
+use crate::repository::Repository;
+use crate::tree::{BackupTree, Group};
+
+pub(crate) struct Checker<'a> {
+    pub reader: BlobReader<'a>,
+    /// Blobs that count as missing although the index has them.
+    pub lost: HashSet<BlobKey>,
+    /// The blobs that the checked backups need, and that are in no live pack.
+    pub missing: HashSet<BlobKey>,
+    /// The live packs that the checked backups need.
+    pub packs: HashSet<Id>,
+    /// Successive backups share most groups.
+    groups: HashMap<Group, GroupSummary>,
+}
+
+#[derive(Clone, Copy)]
+struct GroupSummary {
+    parts: u64,
+    missing_blobs: u64,
+}
+
+impl<'a> Checker<'a> {
+    pub fn open(repository: &'a Repository) -> Result<Self> {
+        let (lost, missing, packs, groups) = Default::default();
+        Ok(Self { reader: BlobReader::open(repository)?, lost, missing, packs, groups })
+    }
+
+    /// Checks the backup with the given root tree.
+    pub fn check(&mut self, root: Id) -> Result<BackupTree> {
+        let backup = BackupTree::read(&self.reader, root)?;
+        let mut missing_blobs: u64 = backup.metadata_blobs.iter().map(|blob| self.count_missing(*blob)).sum();
+        for disk in &backup.disks {
+            missing_blobs += self.count_missing((BlobType::Tree, disk.tree));
+            let mut parts = 0;
+            for group in disk.groups(&self.reader)? {
+                let summary = self.check_group(group)?;
+                parts += summary.parts;
+                missing_blobs += summary.missing_blobs;
+            }
+            disk.check_part_count(parts)?;
+        }
+        if missing_blobs > 0 {
+            return Err(Error::damaged(format!("{missing_blobs} of the backup's blobs are missing")));
+        }
+        Ok(backup)
+    }
+
+    fn check_group(&mut self, group: Group) -> Result<GroupSummary> {
+        if let Some(summary) = self.groups.get(&group) {
+            return Ok(*summary);
+        }
+        let parts = group.parts(&self.reader)?;
+        let mut missing_blobs = self.count_missing((BlobType::Tree, group.tree));
+        for chunk in parts.iter().flat_map(|part| &part.chunks) {
+            match self.require((BlobType::Data, chunk.id)) {
+                Some(size_bytes) => chunk.check_size(size_bytes)?,
+                None => missing_blobs += 1,
+            }
+        }
+        let summary = GroupSummary { parts: parts.len() as u64, missing_blobs };
+        self.groups.insert(group, summary);
+        Ok(summary)
+    }
+
+    /// Records that a blob is needed, and returns its size if it is in a live pack.
+    fn require(&mut self, blob: BlobKey) -> Option<u64> {
+        let entry = self.reader.locate(blob).filter(|_| !self.lost.contains(&blob));
+        match &entry {
+            Some(entry) => self.packs.insert(entry.pack),
+            None => self.missing.insert(blob),
+        };
+        entry.map(|entry| entry.size_bytes)
+    }
+
+    fn count_missing(&mut self, blob: BlobKey) -> u64 {
+        self.require(blob).is_none().into()
+    }
+}
+
+/// Makes the packs live again that the given backups need and that a concurrent prune has marked. Until then Quorate
+/// can restore such a backup, but restic cannot.
+pub(crate) fn recover_backups(repository: &Repository, roots: &[Id]) -> Result<()> {
+    let mut checker = Checker::open(repository)?;
+    for root in roots {
+        match checker.check(*root) {
+            Err(error) if !error.is_damage() && !error.is_newer_format => return Err(error),
+            _ => {}
+        }
+    }
+    if checker.missing.is_empty() {
+        return Ok(());
+    }
+    let mut spare = repair::find_spare_packs(repository, drop)?;
+    spare.retain_with(&checker.missing);
+    spare.recover(repository, &checker.missing)
+}

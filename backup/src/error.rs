@@ -1,0 +1,121 @@
+//! The crate's error type, and its conversion to a one-line [`Failure`].
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use backup_protocol::{Failure, FailureKind};
+use rustic_core::RusticError;
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{cause}")]
+pub(crate) struct Error {
+    pub kind: FailureKind,
+    /// Names the object and what is wrong with it.
+    cause: String,
+    next_step: &'static str,
+    /// A file does not exist, although the repository is reachable.
+    pub is_missing_file: bool,
+    /// A later release wrote the backup.
+    pub is_newer_format: bool,
+}
+
+impl Error {
+    pub fn new(kind: FailureKind, cause: impl Into<String>) -> Self {
+        let next_step = match kind {
+            FailureKind::Unreachable => "check that the storage is mounted or reachable, and retry",
+            FailureKind::WrongKey => "use the recovery key that was printed when the repository was created",
+            FailureKind::Full => "add capacity, or delete backups and prune the repository",
+            FailureKind::Damaged => "verify the repository to find the damaged backups",
+            FailureKind::NotFound => "list the backups and check the id",
+            FailureKind::Disk => "check the disk's storage domain, and retry",
+            FailureKind::Aborted => "start the backup again",
+            FailureKind::Other => "retry, and report a bug if the error persists",
+        };
+        Self { kind, cause: cause.into(), next_step, is_missing_file: false, is_newer_format: false }
+    }
+
+    pub fn damaged(cause: impl Into<String>) -> Self {
+        Self::new(FailureKind::Damaged, cause)
+    }
+
+    pub fn unreachable(cause: impl Into<String>) -> Self {
+        Self::new(FailureKind::Unreachable, cause)
+    }
+
+    pub fn other(cause: impl Into<String>) -> Self {
+        Self::new(FailureKind::Other, cause)
+    }
+
+    pub fn invalid(cause: impl Into<String>) -> Self {
+        Self::other(cause).next_step("correct the request")
+    }
+
+    pub fn missing_file(name: &str) -> Self {
+        Self { is_missing_file: true, ..Self::damaged(format!("{name} is missing")) }
+    }
+
+    pub fn newer_format(cause: String) -> Self {
+        Self { is_newer_format: true, ..Self::other(cause).next_step("upgrade Quorate on this host") }
+    }
+
+    pub fn no_repository() -> Self {
+        Self::unreachable("the location has no repository (its config file does not exist)")
+            .next_step("check the location, and that the storage is mounted")
+    }
+
+    pub fn next_step(self, next_step: &'static str) -> Self {
+        Self { next_step, ..self }
+    }
+
+    pub fn context(self, context: impl std::fmt::Display) -> Self {
+        Self { cause: format!("{context}: {}", self.cause), ..self }
+    }
+
+    pub fn is_damage(&self) -> bool {
+        self.kind == FailureKind::Damaged
+    }
+
+    /// Finds an error of this crate that a library has wrapped.
+    pub fn find_in(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+        std::iter::successors(Some(error), |error| error.source()).find_map(|error| error.downcast_ref()).cloned()
+    }
+
+    /// Converts an error of `rustic_core`. An error that did not come from a store gets the given kind.
+    pub fn from_library(error: &RusticError, kind: FailureKind) -> Self {
+        Self::find_in(error).unwrap_or_else(|| {
+            let text = error.display_log();
+            let summary = text.trim_start_matches("Error: ").split(" (kind: ").next().unwrap_or_default();
+            Self::new(kind, summary.trim_end_matches('.'))
+        })
+    }
+
+    pub fn into_failure(self, operation: &str) -> Failure {
+        let message = format!("{operation}: {}; {}", self.cause, self.next_step);
+        // Names from a repository or a server may contain line breaks and terminal escapes.
+        Failure { kind: self.kind, message: message.replace(char::is_control, " ") }
+    }
+}
+
+/// When the store delivered a file and `rustic_core` rejects it, its content is damaged.
+impl From<Box<RusticError>> for Error {
+    fn from(error: Box<RusticError>) -> Self {
+        Self::from_library(&error, FailureKind::Damaged)
+    }
+}
+
+/// Separates damage, which the caller handles, from all other errors, which end the operation.
+pub(crate) fn split_damage<T>(result: Result<T>) -> Result<Result<T>> {
+    match result {
+        Err(error) if !error.is_damage() => Err(error),
+        result => Ok(result),
+    }
+}
+
+/// Converts a panic to an error. `rustic_core` joins its threads, so their panics arrive here too.
+pub(crate) fn catch_panic<T>(function: impl FnOnce() -> Result<T>) -> Result<T> {
+    catch_unwind(AssertUnwindSafe(function)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(Error::other(format!("internal error: {}", text.unwrap_or("a thread panicked"))))
+    })
+}

@@ -1,0 +1,167 @@
+//! The view of a repository that `rustic_core` gets: a store, the cache, and files that exist only in memory.
+
+use std::sync::{Arc, Mutex, OnceLock};
+
+use bytes::Bytes;
+use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use crate::error::{Error, Result, split_damage};
+use crate::parallel::lock;
+use crate::store::cache::Cache;
+use crate::store::{self, Store, checksum, file_name};
+
+pub(crate) struct Backend {
+    store: Arc<dyn Store>,
+    cache: Option<Cache>,
+    /// The types of file that are listed from memory and written to memory.
+    memory_kinds: Vec<FileType>,
+    memory: Mutex<Vec<(FileType, Id, Bytes)>>,
+    listings: Vec<(FileType, Vec<(Id, u32)>)>,
+    read_error: OnceLock<Error>,
+    write_error: OnceLock<Error>,
+}
+
+impl Backend {
+    pub fn new(store: Arc<dyn Store>, cache: Option<Cache>) -> Self {
+        let (memory, read_error, write_error) = Default::default();
+        Self { store, cache, memory_kinds: Vec::new(), memory, listings: Vec::new(), read_error, write_error }
+    }
+
+    /// Hides the store's files of one type, and keeps new ones in memory.
+    pub fn in_memory(mut self, kind: FileType) -> Self {
+        self.memory_kinds.push(kind);
+        self
+    }
+
+    /// Hides the store's files of one type, and adds a file in memory.
+    pub fn with_file(self, kind: FileType, id: Id, data: Bytes) -> Self {
+        lock(&self.memory).push((kind, id, data));
+        self.in_memory(kind)
+    }
+
+    /// Lists only the given files of one type.
+    pub fn with_listing(mut self, kind: FileType, listing: Vec<(Id, u32)>) -> Self {
+        self.listings.push((kind, listing));
+        self
+    }
+
+    pub fn memory_file(&self, kind: FileType, id: &Id) -> Option<Bytes> {
+        lock(&self.memory).iter().find(|file| file.0 == kind && file.1 == *id).map(|file| file.2.clone())
+    }
+
+    /// The first read of a range that failed for a reason other than damage.
+    pub fn read_error(&self) -> Option<Error> {
+        self.read_error.get().cloned()
+    }
+
+    /// The first failed write. The library's packer often replaces that error with one about a closed channel.
+    pub fn write_error(&self) -> Option<Error> {
+        self.write_error.get().cloned()
+    }
+
+    pub fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+        if let Some((_, listing)) = self.listings.iter().find(|listing| listing.0 == kind) {
+            return Ok(listing.clone());
+        }
+        if self.memory_kinds.contains(&kind) {
+            let memory = lock(&self.memory);
+            return Ok(memory.iter().filter(|file| file.0 == kind).map(|file| (file.1, file.2.len() as u32)).collect());
+        }
+        // The library lists the config only to see that none exists, which `Repository::create` has checked.
+        if kind == FileType::Config {
+            return Ok(Vec::new());
+        }
+        let listing = self.store.list(kind)?;
+        if let Some(cache) = &self.cache {
+            cache.retain(kind, &listing);
+        }
+        Ok(listing)
+    }
+
+    /// Reads a file and verifies it against its id, which the library does not do.
+    pub fn read_file(&self, kind: FileType, id: &Id) -> Result<Bytes> {
+        if let Some(data) = self.memory_file(kind, id).or_else(|| self.cache.as_ref()?.get(kind, id)) {
+            return Ok(data);
+        }
+        let data = self.store.read(kind, id)?;
+        if checksum(&data) != *id {
+            return Err(Error::damaged(format!("{} has a wrong checksum", file_name(kind, id))));
+        }
+        if let Some(cache) = &self.cache {
+            cache.insert(kind, id, &data);
+        }
+        Ok(data)
+    }
+
+    fn read_range(&self, kind: FileType, id: &Id, is_tree: bool, offset: u32, length: u32) -> Result<Bytes> {
+        let file = match self.memory_file(kind, id) {
+            // A damaged pack cannot be cached, but the requested blob may still be intact.
+            None if is_tree && self.cache.is_some() => split_damage(self.read_file(kind, id))?.ok(),
+            file => file,
+        };
+        match file {
+            Some(file) => store::slice(&file, kind, id, offset, length),
+            None => self.store.read_range(kind, id, offset, length),
+        }
+    }
+}
+
+/// [`Error::from_library`] unwraps the result again.
+fn wrap(error: Error) -> Box<RusticError> {
+    RusticError::with_source(ErrorKind::Backend, "storage error", error)
+}
+
+impl ReadBackend for Backend {
+    fn location(&self) -> String {
+        self.store.location()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        self.list_files(kind).map_err(wrap)
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        self.read_file(kind, id).map_err(wrap)
+    }
+
+    fn read_partial(&self, kind: FileType, id: &Id, cacheable: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+        // The library continues after some errors, and each further read would wait for the store's timeout again.
+        if let Some(error) = self.read_error() {
+            return Err(wrap(error));
+        }
+        self.read_range(kind, id, cacheable, offset, length).map_err(|error| {
+            if !error.is_damage() {
+                self.read_error.get_or_init(|| error.clone());
+            }
+            wrap(error)
+        })
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        file_name(kind, id)
+    }
+}
+
+impl WriteBackend for Backend {
+    fn write_bytes(&self, kind: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
+        if self.memory_kinds.contains(&kind) {
+            lock(&self.memory).push((kind, *id, content.slice().concat().into()));
+            return Ok(());
+        }
+        // Queued packs would each wait for the store's timeout again.
+        if let Some(error) = self.write_error() {
+            return Err(wrap(error));
+        }
+        self.store
+            .write(kind, id, content.into_vec())
+            .map_err(|error| wrap(self.write_error.get_or_init(|| error).clone()))
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _cacheable: bool) -> RusticResult<()> {
+        if self.memory_kinds.contains(&kind) {
+            lock(&self.memory).retain(|file| (file.0, file.1) != (kind, *id));
+            return Ok(());
+        }
+        self.store.remove(kind, id).map_err(wrap)
+    }
+}

@@ -1,0 +1,20 @@
+//! Adapters between this crate and `rustic_core`.
+
+mod backend;
+mod encrypt;
+
+use std::sync::Arc;
+
+use rustic_core::{RepositoryBackends, RepositoryOptions};
+
+pub(crate) use self::backend::Backend;
+pub(crate) use self::encrypt::encrypt;
+use crate::error::Result;
+
+pub(crate) type Opened = rustic_core::Repository<rustic_core::OpenStatus>;
+pub(crate) type Indexed = rustic_core::Repository<rustic_core::IndexedFullStatus>;
+
+pub(crate) fn attach(backend: Arc<Backend>) -> Result<rustic_core::Repository<()>> {
+    let options = RepositoryOptions::default().no_cache(true);
+    Ok(rustic_core::Repository::new(&options, &RepositoryBackends::new(backend, None))?)
+}

@@ -1,0 +1,154 @@
+//! Checking packs, taking damaged ones out of the index, and bringing needed ones back into it.
+//!
+//! A repair never removes a pack. If a diagnosis was wrong, the next verification finds the pack intact and indexes it
+//! again. Prune removes unindexed packs later, and does not run while a snapshot lacks a blob.
+
+use std::collections::{HashMap, HashSet};
+
+use bytes::Bytes;
+use jiff::Timestamp;
+use rustic_core::repofile::{BlobType, IndexBlob, IndexPack};
+use rustic_core::{FileType, Id};
+
+use crate::blobs::{BlobKey, read_verified};
+use crate::error::{Error, Result, split_damage};
+use crate::index;
+use crate::library::encrypt;
+use crate::repository::Repository;
+use crate::store::{self, checksum, file_name};
+
+/// The existing packs that are not live.
+pub(crate) struct SparePacks {
+    /// Marked by a prune. `time` is the time of the mark.
+    pub marked: Vec<IndexPack>,
+    /// The entries of these packs come from their headers. A verification may have found them damaged.
+    pub unindexed: Vec<IndexPack>,
+}
+
+pub(crate) fn find_spare_packs(repository: &Repository, mut visit_live: impl FnMut(IndexPack)) -> Result<SparePacks> {
+    let mut live = HashSet::new();
+    let mut marks = HashMap::new();
+    index::scan(repository, |_, file| {
+        file.packs.into_iter().filter(|pack| live.insert(*pack.id)).for_each(&mut visit_live);
+        // Prune marks a pack that it finds in no index without listing its blobs.
+        marks.extend(
+            file.packs_to_delete.into_iter().filter(|pack| !pack.blobs.is_empty()).map(|pack| (*pack.id, pack)),
+        );
+        Ok(())
+    })?;
+    let (mut marked, mut unindexed) = (Vec::new(), Vec::new());
+    for (id, size) in repository.store.list(FileType::Pack)?.into_iter().filter(|(id, _)| !live.contains(id)) {
+        match marks.remove(&id) {
+            Some(pack) => marked.push(pack),
+            None => unindexed.push((id, size)),
+        }
+    }
+    Ok(SparePacks { marked, unindexed: index::read_pack_headers(repository, unindexed)? })
+}
+
+impl SparePacks {
+    /// Keeps only the packs that have one of the blobs.
+    pub fn retain_with(&mut self, blobs: &HashSet<BlobKey>) {
+        for packs in [&mut self.marked, &mut self.unindexed] {
+            packs.retain(|pack| pack.blobs.iter().any(|blob| blobs.contains(&key(blob))));
+        }
+    }
+
+    /// Makes the packs live. Of a damaged pack, only the intact blobs that are in `needed` are copied to a new pack.
+    pub fn recover(self, repository: &Repository, needed: &HashSet<BlobKey>) -> Result<()> {
+        let mut packs = self.marked;
+        for pack in self.unindexed {
+            match inspect(repository, &pack)? {
+                None => packs.push(pack),
+                Some(damage) => packs.extend(damage.salvage(repository, |blob| needed.contains(&blob))?),
+            }
+        }
+        index::add_packs(repository, &packs)
+    }
+}
+
+pub(crate) fn key(blob: &IndexBlob) -> BlobKey {
+    (blob.tpe, *blob.id)
+}
+
+/// The size of a pack according to its index entry. The library's `pack_size` can overflow.
+pub(crate) fn expected_size(pack: &IndexPack) -> u64 {
+    let header_entry_bytes = |blob: &IndexBlob| if blob.location.uncompressed_length.is_some() { 41 } else { 37 };
+    let blobs = pack.blobs.iter().map(|blob| u64::from(blob.location.length) + header_entry_bytes(blob));
+    // The header's encryption adds 32 bytes, and its length field 4.
+    blobs.sum::<u64>() + 36
+}
+
+pub(crate) struct PackDamage {
+    pub problem: String,
+    pub lost: Vec<BlobKey>,
+    /// The blobs that are still readable, encrypted.
+    intact: Vec<(IndexBlob, Bytes)>,
+}
+
+/// Reads a pack, and checks its checksum and each blob. Returns `None` if the pack is intact.
+pub(crate) fn inspect(repository: &Repository, pack: &IndexPack) -> Result<Option<PackDamage>> {
+    let data = match split_damage(repository.store.read(FileType::Pack, &pack.id))? {
+        Ok(data) => data,
+        Err(error) => {
+            let lost = pack.blobs.iter().map(key).collect();
+            return Ok(Some(PackDamage { problem: error.to_string(), lost, intact: Vec::new() }));
+        }
+    };
+    // The repository's index could resolve a blob to a copy in another pack, so this view has only the one pack.
+    let backend = repository.without_cache().backend().with_file(FileType::Pack, *pack.id, data.clone());
+    let view = index::load_packs(repository, backend, std::slice::from_ref(pack))?;
+    let (mut intact, mut lost) = (Vec::new(), Vec::new());
+    for blob in &pack.blobs {
+        let stored = store::slice(&data, FileType::Pack, &pack.id, blob.location.offset, blob.location.length);
+        match read_verified(&view, key(blob)).and(stored) {
+            Ok(stored) => intact.push((*blob, stored)),
+            Err(_) => lost.push(key(blob)),
+        }
+    }
+    if lost.is_empty() && data.len() as u64 == expected_size(pack) && checksum(&data) == *pack.id {
+        return Ok(None);
+    }
+    let name = file_name(FileType::Pack, &pack.id);
+    let problem = format!("{name} is damaged: {} of its {} blobs are unreadable", lost.len(), pack.blobs.len());
+    Ok(Some(PackDamage { problem, lost, intact }))
+}
+
+impl PackDamage {
+    /// Copies intact blobs to a new pack, and returns its index entry. Without the copy, one flipped bit would take all
+    /// blobs of a pack out of the index.
+    pub fn salvage(&self, repository: &Repository, wanted: impl Fn(BlobKey) -> bool) -> Result<Option<IndexPack>> {
+        let (mut blobs, mut content, mut header) = (Vec::new(), Vec::new(), Vec::new());
+        for (mut blob, stored) in self.intact.iter().filter(|(blob, _)| wanted(key(blob))).cloned() {
+            blob.location.offset = u32::try_from(content.len()).map_err(|_| Error::damaged(&self.problem))?;
+            content.extend_from_slice(&stored);
+            header.extend(header_entry(&blob));
+            blobs.push(blob);
+        }
+        if blobs.is_empty() {
+            return Ok(None);
+        }
+        let header = encrypt(repository, header)?;
+        content.extend_from_slice(&header);
+        content.extend_from_slice(&(header.len() as u32).to_le_bytes());
+        let id = checksum(&content);
+        repository.store.write(FileType::Pack, &id, vec![content.into()])?;
+        Ok(Some(IndexPack { id: id.into(), blobs, time: Some(Timestamp::now()), size: None }))
+    }
+}
+
+/// A blob's entry in a pack header (restic's design document, "Pack Format").
+fn header_entry(blob: &IndexBlob) -> Vec<u8> {
+    let is_compressed = blob.location.uncompressed_length.is_some();
+    let mut entry = vec![u8::from(blob.tpe == BlobType::Tree) | u8::from(is_compressed) << 1];
+    entry.extend(blob.location.length.to_le_bytes());
+    entry.extend(blob.location.uncompressed_length.into_iter().flat_map(|length| length.get().to_le_bytes()));
+    entry.extend(id_bytes(&blob.id));
+    entry
+}
+
+/// `Id` exposes its bytes only as hexadecimal digits.
+fn id_bytes(id: &Id) -> [u8; 32] {
+    let hex = id.to_hex();
+    std::array::from_fn(|index| u8::from_str_radix(&hex[2 * index..2 * index + 2], 16).unwrap_or_default())
+}

@@ -1,0 +1,38 @@
+//! Which backups of one VM a retention policy removes. Pure: the caller passes the time.
+
+use std::collections::HashSet;
+
+use backup_protocol::Retention;
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+
+/// Identifies the day, week, month or year of a date.
+type Period = fn(Date) -> (i16, i16);
+
+/// Returns the positions in `times` of the backups to remove, in ascending order.
+///
+/// Only periods that have a backup count, so nothing expires merely because time passes or the clock jumps ahead. A
+/// backup dated after `now` is kept and counts for no rule, so it cannot displace a real one. The newest other backup
+/// is always kept.
+pub(crate) fn expired(times: &[Timestamp], policy: &Retention, zone: &TimeZone, now: Timestamp) -> Vec<usize> {
+    let mut newest_first: Vec<usize> = (0..times.len()).filter(|position| times[*position] <= now).collect();
+    newest_first.sort_by_key(|position| std::cmp::Reverse((times[*position], *position)));
+
+    let mut kept: HashSet<usize> = newest_first.iter().copied().take(policy.last.max(1) as usize).collect();
+    let rules: [(u32, Period); 4] = [
+        (policy.daily, |date| (date.year(), date.day_of_year())),
+        (policy.weekly, |date| (date.iso_week_date().year(), date.iso_week_date().week().into())),
+        (policy.monthly, |date| (date.year(), date.month().into())),
+        (policy.yearly, |date| (date.year(), 0)),
+    ];
+    for (count, period) in rules {
+        let mut periods = HashSet::new();
+        let is_newest_of_period =
+            |position: &&usize| periods.insert(period(zone.to_datetime(times[**position]).date()));
+        kept.extend(newest_first.iter().filter(is_newest_of_period).take(count as usize));
+    }
+    newest_first.retain(|position| !kept.contains(position));
+    newest_first.sort_unstable();
+    newest_first
+}

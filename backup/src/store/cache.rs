@@ -1,0 +1,56 @@
+//! Local copies of snapshots, index files and tree packs, encrypted as in the repository.
+//!
+//! `rustic_core` has a cache too, but never checks its files and panics on a truncated pack. This cache verifies each
+//! file against its id and ignores all errors, so its state cannot make an operation fail.
+
+use std::collections::HashSet;
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use rustic_core::{FileType, Id};
+use tempfile::NamedTempFile;
+
+use super::checksum;
+
+#[derive(Clone)]
+pub(crate) struct Cache {
+    root: PathBuf,
+}
+
+impl Cache {
+    /// Several repositories may share one cache directory.
+    pub fn new(directory: &Path, repository: &Id) -> Self {
+        Self { root: directory.join(repository.to_hex()) }
+    }
+
+    pub fn get(&self, kind: FileType, id: &Id) -> Option<Bytes> {
+        let data = fs::read(self.root.join(kind.dirname()).join(id.to_hex())).ok()?;
+        (checksum(&data) == *id).then(|| data.into())
+    }
+
+    pub fn insert(&self, kind: FileType, id: &Id, data: &[u8]) {
+        let directory = self.root.join(kind.dirname());
+        let write = || -> io::Result<()> {
+            DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+            let mut file = NamedTempFile::new_in(&directory)?;
+            file.write_all(data)?;
+            file.persist(directory.join(id.to_hex()))?;
+            Ok(())
+        };
+        let _ = write();
+    }
+
+    /// Evicts the files that are not in the repository's listing.
+    pub fn retain(&self, kind: FileType, listing: &[(Id, u32)]) {
+        let Ok(entries) = fs::read_dir(self.root.join(kind.dirname())) else { return };
+        let existing: HashSet<&Id> = listing.iter().map(|(id, _)| id).collect();
+        for entry in entries.flatten() {
+            if !entry.file_name().to_string_lossy().parse().is_ok_and(|id: Id| existing.contains(&id)) {
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The storage of a repository's files. A store does not interpret their content.
+
+pub(crate) mod cache;
+pub(crate) mod directory;
+mod http;
+pub(crate) mod s3;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup_protocol::Location;
+use bytes::Bytes;
+use ring::digest::{SHA256, digest};
+use rustic_core::{FileType, Id};
+
+use crate::error::{Error, Result};
+
+/// The largest file that is read into memory. restic's packs have at most 128 MiB, and Quorate's about 64 MiB.
+const MAX_FILE_BYTES: u64 = 512 << 20;
+
+/// A store reports a file as missing only while the repository's config file exists. Otherwise an unmounted share
+/// would look like a repository that lost all its files.
+pub(crate) trait Store: Send + Sync {
+    /// The path or URL, without credentials.
+    fn location(&self) -> String;
+
+    /// Returns whether there is a repository. Fails if there is none and the location is not empty and writable.
+    fn probe(&self) -> Result<bool>;
+
+    /// Creates the directories of a repository.
+    fn create(&self) -> Result<()>;
+
+    /// The ids and sizes of all files of a type other than `Config`.
+    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>>;
+
+    fn read(&self, kind: FileType, id: &Id) -> Result<Bytes>;
+
+    /// Returns exactly `length` bytes.
+    fn read_range(&self, kind: FileType, id: &Id, offset: u32, length: u32) -> Result<Bytes>;
+
+    /// Writes a file atomically and durably.
+    fn write(&self, kind: FileType, id: &Id, content: Vec<Bytes>) -> Result<()>;
+
+    /// Succeeds if the file does not exist.
+    fn remove(&self, kind: FileType, id: &Id) -> Result<()>;
+
+    /// Removes the temporary files that killed processes left behind.
+    fn remove_temporary_files(&self, _min_age: Duration) -> Result<()> {
+        Ok(())
+    }
+}
+
+pub(crate) fn connect(location: &Location) -> Result<Arc<dyn Store>> {
+    Ok(match location {
+        Location::Directory(root) => Arc::new(directory::DirectoryStore::new(root)),
+        Location::S3(location) => Arc::new(s3::S3Store::connect(location, s3::Limits::DEFAULT)?),
+    })
+}
+
+/// The path of a file below the repository's root, in restic's default layout.
+pub(crate) fn file_name(kind: FileType, id: &Id) -> String {
+    let hex = id.to_hex();
+    match kind {
+        FileType::Config => "config".into(),
+        FileType::Pack => format!("data/{}/{}", &hex[..2], hex.as_str()),
+        _ => format!("{}/{}", kind.dirname(), hex.as_str()),
+    }
+}
+
+/// The SHA-256 digest, which is the id of a blob and of every file except the config.
+pub(crate) fn checksum(data: &[u8]) -> Id {
+    let mut bytes = [0; 32];
+    bytes.copy_from_slice(digest(&SHA256, data).as_ref());
+    Id::new(bytes)
+}
+
+/// Cuts a range out of a file that is in memory.
+pub(crate) fn slice(file: &Bytes, kind: FileType, id: &Id, offset: u32, length: u32) -> Result<Bytes> {
+    let range = offset as usize..offset as usize + length as usize;
+    if range.end > file.len() { Err(truncated(kind, id)) } else { Ok(file.slice(range)) }
+}
+
+fn truncated(kind: FileType, id: &Id) -> Error {
+    Error::damaged(format!("{} is truncated", file_name(kind, id)))
+}
+
+fn not_empty(entry: &str) -> Error {
+    let error = Error::other(format!("the location has no config file, but contains {entry:?}"));
+    if ["data", "index", "keys", "locks", "snapshots"].contains(&entry) {
+        return error.next_step("restore the config file if the location holds backups, otherwise empty the location");
+    }
+    error.next_step("choose an empty location")
+}

@@ -1,0 +1,196 @@
+//! A repository in an S3 bucket, addressed in path style.
+
+use std::time::Duration;
+
+use backup_protocol::S3Location;
+use bytes::Bytes;
+use futures::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::path::Path;
+use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
+use reqwest::Url;
+use rustic_core::{FileType, Id};
+use tokio::runtime::Runtime;
+
+use super::http::Transport;
+use super::{Store, file_name, not_empty, truncated};
+use crate::error::{Error, Result};
+
+/// The object with which a probe tests write access.
+const PROBE_OBJECT: &str = ".quorate-probe";
+
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    /// How long a request may transfer no data.
+    pub inactivity_timeout: Duration,
+    pub retries: usize,
+    /// No retry starts later than this after the first attempt.
+    pub retry_timeout: Duration,
+}
+
+impl Limits {
+    pub const DEFAULT: Self =
+        Self { inactivity_timeout: Duration::from_secs(60), retries: 8, retry_timeout: Duration::from_secs(150) };
+}
+
+pub(crate) struct S3Store {
+    url: String,
+    prefix: Path,
+    bucket: AmazonS3,
+    runtime: Runtime,
+}
+
+impl S3Store {
+    pub fn connect(location: &S3Location, limits: Limits) -> Result<Self> {
+        // The URL is not quoted, because a malformed one may contain a password.
+        let malformed = || Error::invalid("the S3 URL must have the form http[s]://HOST[:PORT]/BUCKET[/PREFIX]");
+        let url = Url::parse(&location.url).map_err(|_| malformed())?;
+        let path = url.path().trim_matches('/');
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let has_extras =
+            !url.username().is_empty() || url.password().is_some() || url.query().is_some() || url.fragment().is_some();
+        if !matches!(url.scheme(), "http" | "https") || bucket.is_empty() || has_extras {
+            return Err(malformed());
+        }
+        // Both go into a header, and `object_store` panics on an invalid header value.
+        if ![&location.access_key_id, &location.region].iter().all(|text| text.bytes().all(|c| c.is_ascii_graphic())) {
+            return Err(Error::invalid("the S3 access key id and region must be ASCII without spaces"));
+        }
+        let backoff =
+            BackoffConfig { init_backoff: Duration::from_millis(250), max_backoff: Duration::from_secs(10), base: 3.0 };
+        // With both keys set, the builder consults neither the environment nor an instance metadata service.
+        let bucket = AmazonS3Builder::new()
+            .with_endpoint(url.origin().ascii_serialization())
+            .with_bucket_name(bucket)
+            .with_region(if location.region.is_empty() { "us-east-1" } else { &location.region })
+            .with_access_key_id(&location.access_key_id)
+            .with_secret_access_key(&location.secret_access_key.0)
+            .with_virtual_hosted_style_request(false)
+            .with_allow_http(true)
+            .with_disable_bulk_delete(true)
+            .with_retry(RetryConfig { backoff, max_retries: limits.retries, retry_timeout: limits.retry_timeout })
+            .with_http_connector(Transport::new(
+                url.scheme() == "https",
+                location.ca.as_deref(),
+                limits.inactivity_timeout,
+            )?)
+            .build()
+            .map_err(|error| Error::invalid(format!("the S3 configuration is invalid: {error}")))?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .map_err(|error| Error::other(format!("failed to start the S3 client's threads: {error}")))?;
+        Ok(Self {
+            url: url.to_string(),
+            prefix: Path::from_url_path(prefix).map_err(|_| malformed())?,
+            bucket,
+            runtime,
+        })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(name.split('/').map(Into::into)).collect()
+    }
+
+    /// Runs a request. Returns `None` if the object does not exist.
+    fn request<T>(
+        &self,
+        action: &str,
+        name: &str,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<Option<T>> {
+        match self.runtime.block_on(request) {
+            Ok(value) => Ok(Some(value)),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(Error::find_in(&error)
+                .unwrap_or_else(|| Error::unreachable(error.to_string()))
+                .context(format_args!("failed to {action} {name}"))),
+        }
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Bytes>> {
+        self.request("read", name, async { self.bucket.get(&self.path(name)).await?.bytes().await })
+    }
+
+    fn put(&self, name: &str, payload: PutPayload) -> Result<()> {
+        let result = self.request("write", name, self.bucket.put(&self.path(name), payload))?;
+        result.map(drop).ok_or_else(Error::no_repository)
+    }
+
+    fn delete(&self, name: &str) -> Result<()> {
+        self.request("remove", name, self.bucket.delete(&self.path(name))).map(drop)
+    }
+
+    fn require_config(&self) -> Result<()> {
+        self.get("config")?.map(drop).ok_or_else(Error::no_repository)
+    }
+
+    fn missing(&self, name: &str) -> Error {
+        self.require_config().err().unwrap_or_else(|| Error::missing_file(name))
+    }
+}
+
+impl Store for S3Store {
+    fn location(&self) -> String {
+        self.url.clone()
+    }
+
+    fn probe(&self) -> Result<bool> {
+        if self.get("config")?.is_some() {
+            return Ok(true);
+        }
+        // Consoles create an empty object for a "folder", whose name is the prefix itself.
+        let first_entry = |path: &Path| Some(path.prefix_match(&self.prefix)?.next()?.as_ref().to_owned());
+        let mut entries = self.bucket.list(Some(&self.prefix)).try_filter_map(|object| {
+            std::future::ready(Ok(first_entry(&object.location).filter(|name| name != PROBE_OBJECT)))
+        });
+        if let Some(name) = self.request("list", "the bucket", entries.try_next())?.flatten() {
+            return Err(not_empty(&name));
+        }
+        self.put(PROBE_OBJECT, PutPayload::from_static(b"probe"))?;
+        self.delete(PROBE_OBJECT)?;
+        Ok(false)
+    }
+
+    fn create(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
+        let files = self.bucket.list(Some(&self.path(kind.dirname()))).try_filter_map(|object| {
+            let id = object.location.filename().and_then(|name| name.parse::<Id>().ok());
+            std::future::ready(Ok(id.map(|id| (id, u32::try_from(object.size).unwrap_or(u32::MAX)))))
+        });
+        let files: Vec<_> =
+            self.request("list", kind.dirname(), files.try_collect())?.ok_or_else(Error::no_repository)?;
+        if files.is_empty() {
+            self.require_config()?;
+        }
+        Ok(files)
+    }
+
+    fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
+        let name = file_name(kind, id);
+        self.get(&name)?.ok_or_else(|| self.missing(&name))
+    }
+
+    fn read_range(&self, kind: FileType, id: &Id, offset: u32, length: u32) -> Result<Bytes> {
+        if length == 0 {
+            return Ok(Bytes::new());
+        }
+        let name = file_name(kind, id);
+        let range = u64::from(offset)..u64::from(offset) + u64::from(length);
+        let data = self.request("read", &name, self.bucket.get_range(&self.path(&name), range))?;
+        let data = data.ok_or_else(|| self.missing(&name))?;
+        if data.len() == length as usize { Ok(data) } else { Err(truncated(kind, id)) }
+    }
+
+    fn write(&self, kind: FileType, id: &Id, content: Vec<Bytes>) -> Result<()> {
+        self.put(&file_name(kind, id), content.into_iter().collect())
+    }
+
+    fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
+        self.delete(&file_name(kind, id))
+    }
+}

@@ -1,0 +1,11 @@
+//! Behaviour tests. A byte array models each disk, and Debian's restic is the second reader of the format.
+
+mod damage;
+mod failures;
+mod fixture;
+mod hostile;
+mod pruning;
+mod restic;
+mod retention;
+mod round_trip;
+mod s3;

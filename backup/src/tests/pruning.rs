@@ -1,0 +1,209 @@
+//! Delete, expire and prune, alone and beside backups.
+
+use std::sync::{Arc, Mutex, Once};
+
+use backup_protocol::*;
+use jiff::{SignedDuration, Timestamp};
+use rustic_core::FileType;
+use rustic_core::repofile::IndexFile;
+
+use super::fixture::*;
+use crate::error::Error;
+use crate::library::encrypt;
+use crate::store::checksum;
+
+/// A repository with the data of a disk, but without a backup that needs it.
+fn with_unused_data() -> (Fixture, Disk) {
+    let fixture = Fixture::new();
+    let mut disk = Disk::random(2 * MIB, 1);
+    fixture.delete(&fixture.backup(&mut disk, None).info.id).unwrap();
+    (fixture, disk)
+}
+
+fn prune(fixture: &Fixture) -> Response {
+    fixture.run(Operation::Prune, Host::default()).unwrap()
+}
+
+/// A view that runs an action once, before the first matching access to the store.
+fn before(fixture: &Fixture, trigger: (Call, FileType), action: impl Fn(&Fixture) + Send + Sync + 'static) -> Fixture {
+    let (other, once) = (fixture.clone(), Once::new());
+    fixture.with_hook(move |call, kind| {
+        if (call, kind) == trigger {
+            once.call_once(|| action(&other));
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn prune_frees_space_only_after_the_grace_period() {
+    let fixture = Fixture::new();
+    let mut disk = Disk::random(8 * MIB, 1);
+    let first = fixture.backup(&mut disk, None);
+    disk.write_random(0..6 * MIB, 2);
+    let second = fixture.backup(&mut disk, Some(&first));
+    let unknown = Operation::Delete { backups: vec![first.info.id.clone(), "0".repeat(64)] };
+    assert_fails(fixture.run(unknown, Host::default()), FailureKind::NotFound, "does not exist");
+    fixture.delete(&first.info.id).unwrap();
+    let leftover = fixture.root().join("index/.quorate-tmp-of-a-killed-worker");
+    std::fs::write(&leftover, "").unwrap();
+    for _ in 0..2 {
+        assert!(matches!(prune(&fixture), Response::Pruned { freed_bytes: 0, .. }));
+    }
+    assert!(leftover.exists());
+    assert!(fixture.prune_a_day_later().unwrap() >= 8 * MIB);
+    assert!(!leftover.exists());
+
+    let Response::Pruned { stored_bytes, .. } = prune(&fixture) else { panic!() };
+    let files = walk(&fixture.root()).into_iter().filter(|path| path.is_file() && !path.ends_with("config"));
+    assert_eq!(stored_bytes, files.map(|path| path.metadata().unwrap().len()).sum::<u64>());
+    assert!((8 * MIB..9 * MIB).contains(&stored_bytes));
+    fixture.assert_restores(&second, &disk);
+    fixture.assert_healthy();
+}
+
+#[test]
+fn a_backup_that_overlaps_a_prune_is_restorable_with_restic() {
+    // The prune runs before the backup's index is written, and after the backup's last check.
+    for trigger in [(Call::Write, FileType::Index), (Call::Write, FileType::Snapshot)] {
+        let (fixture, mut disk) = with_unused_data();
+        let backup = before(&fixture, trigger, |fixture| drop(prune(fixture))).backup(&mut disk, None);
+        assert!(backup.info.added_bytes < MIB, "the backup must rely on the packs that the prune marks");
+        fixture.assert_restic_restores(&backup, &[&disk]);
+        fixture.prune_a_day_later().unwrap();
+        fixture.prune_a_day_later().unwrap();
+        fixture.without_cache().assert_restores(&backup, &disk);
+        fixture.assert_healthy();
+    }
+}
+
+#[test]
+fn a_prune_recovers_a_backup_that_was_committed_after_its_plan() {
+    let (fixture, disk) = with_unused_data();
+    let (backup, source) = (Arc::new(Mutex::new(None)), disk.clone());
+    let slot = backup.clone();
+    let commit = move |fixture: &Fixture| *slot.lock().unwrap() = Some(fixture.backup(&mut source.clone(), None));
+    prune(&before(&fixture, (Call::Write, FileType::Index), commit));
+    assert!(fixture.locate_chunk(&disk, 0).0.exists(), "the pack is live again");
+    fixture.assert_restores(backup.lock().unwrap().as_ref().unwrap(), &disk);
+}
+
+#[test]
+fn a_backup_whose_packs_stay_marked_is_restored_and_recovered() {
+    let (fixture, mut disk) = with_unused_data();
+    // The worker loses the repository right after it has written the snapshot.
+    let (other, once) = (fixture.clone(), Once::new());
+    let dying = fixture.with_hook(move |call, kind| {
+        if once.is_completed() {
+            return Err(Error::unreachable("injected"));
+        }
+        if (call, kind) == (Call::Write, FileType::Snapshot) {
+            once.call_once(|| drop(prune(&other)));
+        }
+        Ok(())
+    });
+    let backup = dying.backup(&mut disk, None);
+    assert!(fixture.live_packs().is_empty());
+    fixture.assert_restores(&backup, &disk);
+    fixture.assert_healthy();
+    assert!(fixture.locate_chunk(&disk, 0).0.exists());
+}
+
+#[test]
+fn a_backup_that_outlives_the_grace_period_is_not_committed() {
+    let remove_packs = |fixture: &Fixture| {
+        prune(fixture);
+        assert!(fixture.prune_a_day_later().unwrap() > 2 * MIB);
+    };
+    let age_marks = |fixture: &Fixture| {
+        let mut file = IndexFile { packs_to_delete: fixture.live_packs(), ..IndexFile::default() };
+        let marked = Timestamp::now() - SignedDuration::from_mins(22 * 60 + 30);
+        file.packs_to_delete.iter_mut().for_each(|pack| pack.time = Some(marked));
+        fixture.files(FileType::Index).iter().for_each(|path| std::fs::remove_file(path).unwrap());
+        let data = encrypt(&fixture.repository, serde_json::to_vec(&file).unwrap()).unwrap();
+        fixture.repository.store.write(FileType::Index, &checksum(&data), vec![data]).unwrap();
+    };
+    for pause in [remove_packs as fn(&Fixture), age_marks] {
+        let (fixture, mut disk) = with_unused_data();
+        let other = fixture.clone();
+        let host = Host::with(&[&disk]).on_commit(move || {
+            pause(&other);
+            true
+        });
+        assert_fails(fixture.try_backup(host, None), FailureKind::Damaged, "start the backup again");
+        assert!(fixture.list().is_empty());
+        let retry = fixture.backup(&mut disk, None);
+        fixture.prune_a_day_later().unwrap();
+        fixture.assert_restores(&retry, &disk);
+    }
+}
+
+#[test]
+fn a_prune_that_is_interrupted_at_any_write_loses_nothing() {
+    let fixture = Fixture::new().without_cache();
+    let mut disk = Disk::random(2 * MIB, 1);
+    let mut backup = fixture.backup(&mut disk, None);
+    for allowed_writes in 0..8 {
+        disk.write_random(0..MIB, 100 + allowed_writes);
+        let next = fixture.backup(&mut disk, Some(&backup));
+        fixture.delete(&std::mem::replace(&mut backup, next).info.id).unwrap();
+        let writes = std::sync::atomic::AtomicU64::new(0);
+        let interrupted = fixture.with_hook(move |call, _| match call {
+            Call::Write | Call::Remove
+                if writes.fetch_add(1, std::sync::atomic::Ordering::SeqCst) >= allowed_writes =>
+            {
+                Err(Error::unreachable("injected"))
+            }
+            _ => Ok(()),
+        });
+        let result = interrupted.prune_a_day_later();
+        if result.is_err() || allowed_writes == 0 {
+            assert_fails(result, FailureKind::Unreachable, "injected");
+        }
+        fixture.assert_restores(&backup, &disk);
+        fixture.assert_healthy();
+    }
+    fixture.prune_a_day_later().unwrap();
+    fixture.assert_restores(&backup, &disk);
+}
+
+#[test]
+fn expire_judges_each_vm_of_one_site_and_schedule() {
+    let fixture = Fixture::new();
+    let backup = |site: &str, schedule: Option<&str>, vm: &str, day: u64| {
+        let mut order = Host::default().order(None);
+        let label = &mut order.manifest.label;
+        (label.site, label.schedule, label.vm_id) = (site.into(), schedule.map(Into::into), vm.into());
+        label.at_ms = day * 86_400_000;
+        fixture.submit(order, Host::default()).unwrap().info.id
+    };
+    let old = backup("here", Some("nightly"), "a", 5);
+    let kept = [
+        backup("here", None, "a", 1),
+        backup("here", Some("weekly"), "a", 2),
+        backup("there", Some("nightly"), "a", 3),
+        backup("here", Some("nightly"), "deleted", 4),
+        backup("here", Some("nightly"), "a", 6),
+        backup("here", Some("nightly"), "a", 1_000_000),
+    ];
+    let expire = |zone: &str| {
+        let retention = Retention { last: 1, daily: 0, weekly: 0, monthly: 0, yearly: 0, zone: zone.into() };
+        fixture.run(Operation::Expire { site: "here".into(), schedule: "nightly".into(), retention }, Host::default())
+    };
+    assert_fails(expire("Mars/Olympus"), FailureKind::Other, "time zone");
+    assert_eq!(expire("UTC"), Ok(Response::Expired { backups: vec![old] }));
+    assert_eq!(fixture.list(), kept);
+}
+
+#[test]
+fn a_foreign_snapshot_is_neither_listed_nor_deleted_nor_pruned_with_restic() {
+    let (fixture, _) = with_unused_data();
+    fixture.shell("echo precious > file; restic backup file");
+    let foreign = fixture.repository.list(FileType::Snapshot).unwrap()[0].to_hex().to_string();
+    assert!(fixture.list().is_empty());
+    assert_fails(fixture.delete(&foreign), FailureKind::NotFound, "does not exist");
+    fixture.prune_a_day_later().unwrap();
+    assert!(fixture.prune_a_day_later().unwrap() > 2 * MIB);
+    fixture.assert_healthy();
+    assert_eq!(fixture.shell(&format!("restic dump {foreign} /file")), "precious\n");
+}

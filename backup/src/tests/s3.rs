@@ -1,0 +1,241 @@
+//! S3: the round trip on SeaweedFS, and errors from small servers on the loopback interface.
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use backup_protocol::*;
+use rustic_core::{FileType, Id};
+use rustls_pki_types::PrivatePkcs8KeyDer;
+use tempfile::TempDir;
+
+use super::fixture::*;
+use super::round_trip::random_series;
+use crate::store::Store;
+use crate::store::s3::{Limits, S3Store};
+
+/// `make test` installs it (.ci/tools.sh).
+const WEED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/bin/weed");
+
+fn location(url: String) -> S3Location {
+    let secret_access_key = Secret(KEY.into());
+    S3Location { url, region: "us-east-1".into(), access_key_id: "tester".into(), secret_access_key, ca: None }
+}
+
+struct SeaweedFs {
+    process: Child,
+    port: u16,
+    directory: TempDir,
+}
+
+impl SeaweedFs {
+    /// Starts a server that has the bucket `vault`.
+    fn start() -> Self {
+        let directory = TempDir::new().unwrap();
+        let identity = serde_json::json!({
+            "name": "tester",
+            "credentials": [{ "accessKey": "tester", "secretKey": KEY }],
+            "actions": ["Admin", "Read", "Write", "List"],
+        });
+        fs::write(directory.path().join("s3.json"), serde_json::json!({ "identities": [identity] }).to_string())
+            .unwrap();
+        let listeners = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let ports = listeners.map(|listener| listener.local_addr().unwrap().port());
+        let mut command = Command::new(WEED);
+        command.args(["-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
+        command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=128", "-master.peers=none"]);
+        command.args(["-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"]);
+        command.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]);
+        for (service, ports) in ["s3", "master", "volume", "filer"].iter().zip(ports.chunks(2)) {
+            command.args([format!("-{service}.port={}", ports[0]), format!("-{service}.port.grpc={}", ports[1])]);
+        }
+        let log = File::create(directory.path().join("log")).unwrap();
+        command.current_dir(directory.path()).stdout(log.try_clone().unwrap()).stderr(log);
+        let mut server = Self { process: command.spawn().unwrap(), port: ports[0], directory };
+
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while !server.create_bucket() {
+            let is_starting = server.process.try_wait().unwrap().is_none() && Instant::now() < deadline;
+            assert!(is_starting, "{}", fs::read_to_string(server.directory.path().join("log")).unwrap());
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        server
+    }
+
+    fn create_bucket(&self) -> bool {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "30", "-X", "PUT"]);
+        curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("tester:{KEY}")]);
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", &self.location("vault").url]);
+        curl.output().unwrap().status.success()
+    }
+
+    fn location(&self, path: &str) -> S3Location {
+        location(format!("http://127.0.0.1:{}/{path}", self.port))
+    }
+}
+
+impl Drop for SeaweedFs {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// One test, because the server takes seconds to start.
+#[test]
+fn all_operations_work_with_s3_and_with_restic() {
+    assert!(Path::new(WEED).exists(), "{WEED} is missing: run `make test`");
+    let server = SeaweedFs::start();
+    let run = |location, operation| request(&access(Location::S3(location)), operation);
+    let vault = server.location("vault/site one/a");
+    assert_eq!(run(vault.clone(), Operation::Probe), Ok(Response::Probed { exists: false }));
+    assert_fails(run(vault.clone(), Operation::List), FailureKind::Unreachable, "no repository");
+    let fixture = Fixture::create(Location::S3(server.location("vault/site/a")), TempDir::new().unwrap());
+    let vault = server.location("vault/site/a/");
+    assert_eq!(run(vault.clone(), Operation::Probe), Ok(Response::Probed { exists: true }));
+    assert_fails(run(server.location("vault"), Operation::Probe), FailureKind::Other, "contains \"site\"");
+    assert_fails(run(server.location("absent"), Operation::Probe), FailureKind::Unreachable, "bucket does not exist");
+    let wrong_secret = S3Location { secret_access_key: Secret(format!("{KEY}x")), ..vault.clone() };
+    for wrong in [wrong_secret, S3Location { access_key_id: "stranger".into(), ..vault }] {
+        assert_fails(run(wrong, Operation::List), FailureKind::Unreachable, "rejected the credentials");
+    }
+
+    let mut series = random_series(&fixture, 3, 3);
+    for (backup, disk) in &series {
+        fixture.without_cache().assert_restores(backup, disk);
+    }
+    let (last, mut disk) = series.pop().unwrap();
+    for (backup, _) in &series {
+        fixture.delete(&backup.info.id).unwrap();
+    }
+    fixture.prune_a_day_later().unwrap();
+    assert!(fixture.prune_a_day_later().unwrap() > 0);
+    fixture.assert_healthy();
+    fixture.assert_restic_restores(&last, &[&disk]);
+    fixture.assert_restic_check_passes();
+
+    let store = &fixture.repository.store;
+    let pack = fixture.live_packs().into_iter().max_by_key(|pack| pack.pack_size()).unwrap();
+    for offset in [pack.pack_size() - 1, pack.pack_size() + 1] {
+        assert!(store.read_range(FileType::Pack, &pack.id, offset, 100).unwrap_err().is_damage());
+    }
+    store.remove(FileType::Pack, &pack.id).unwrap();
+    assert_eq!(fixture.verify().damaged_backups, [last.info.id.as_str()]);
+    fixture.assert_restores(&fixture.backup(&mut disk, Some(&last)), &disk);
+}
+
+/// Handles each connection on its own thread. Returns the port and the number of connections.
+fn serve(handle: impl Fn(usize, TcpStream) + Send + Sync + 'static) -> (u16, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (port, handle) = (listener.local_addr().unwrap().port(), Arc::new(handle));
+    let connections = Arc::new(AtomicUsize::new(0));
+    let counter = connections.clone();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let (handle, number) = (handle.clone(), counter.fetch_add(1, Ordering::SeqCst));
+            std::thread::spawn(move || handle(number, stream));
+        }
+    });
+    (port, connections)
+}
+
+/// Reads the head of a request without a body, and sends a response.
+fn respond(stream: &mut (impl Read + Write), status: &str, body: &str) {
+    let (mut head, mut byte) = (Vec::new(), [0]);
+    while !head.ends_with(b"\r\n\r\n") && stream.read_exact(&mut byte).is_ok() {
+        head.push(byte[0]);
+    }
+    let headers = "Connection: close\r\nETag: \"1\"\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT";
+    let _ = write!(stream, "HTTP/1.1 {status}\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+}
+
+fn connect(location: &S3Location, inactivity_timeout: Duration) -> S3Store {
+    S3Store::connect(location, Limits { inactivity_timeout, retries: 1, ..Limits::DEFAULT }).unwrap()
+}
+
+fn read_config(location: &S3Location) -> Result<bytes::Bytes, Failure> {
+    let store = connect(location, Limits::DEFAULT.inactivity_timeout);
+    store.read(FileType::Config, &Id::default()).map_err(|error| error.into_failure("test"))
+}
+
+fn local(port: u16) -> S3Location {
+    location(format!("http://127.0.0.1:{port}/vault"))
+}
+
+#[test]
+fn a_stalled_server_causes_a_timeout() {
+    for prefix in ["", "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\npartial body"] {
+        let (port, _) = serve(move |_, mut stream| {
+            let _ = stream.read(&mut [0; 4096]);
+            let _ = stream.write_all(prefix.as_bytes());
+            loop {
+                std::thread::park();
+            }
+        });
+        let store = connect(&local(port), Duration::from_millis(200));
+        let download = store.read(FileType::Config, &Id::default()).map(drop);
+        let upload = store.write(FileType::Pack, &Id::default(), vec![vec![0; 16 << 20].into()]);
+        for result in [download, upload] {
+            assert_fails(result.map_err(|error| error.into_failure("test")), FailureKind::Unreachable, "timeout");
+        }
+    }
+}
+
+#[test]
+fn server_errors_are_retried_a_bounded_number_of_times() {
+    let (port, _) =
+        serve(|number, mut stream| respond(&mut stream, if number == 0 { "503 Busy" } else { "200 OK" }, "x"));
+    assert_eq!(read_config(&local(port)).unwrap(), "x");
+
+    let (port, connections) = serve(|_, mut stream| respond(&mut stream, "500 Error", "<Code>InternalError</Code>"));
+    assert_fails(read_config(&local(port)), FailureKind::Unreachable, "HTTP 500 InternalError");
+    assert_eq!(connections.load(Ordering::SeqCst), 2);
+
+    let (port, _) = serve(|_, mut stream| respond(&mut stream, "507 Full", ""));
+    assert_fails(read_config(&local(port)), FailureKind::Full, "bucket is full");
+}
+
+#[test]
+fn a_redirect_is_not_followed() {
+    let (target, target_connections) = serve(|_, mut stream| respond(&mut stream, "200 OK", "x"));
+    let status = format!("307 Temporary Redirect\r\nLocation: http://127.0.0.1:{target}/vault/config");
+    let (port, _) = serve(move |_, mut stream| respond(&mut stream, &status, ""));
+    assert_fails(read_config(&local(port)), FailureKind::Unreachable, "another endpoint");
+    assert_eq!(target_connections.load(Ordering::SeqCst), 0);
+}
+
+#[test]
+fn only_a_trusted_certificate_is_accepted() {
+    let [own, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
+    let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![own.cert.der().clone()], key.into()).unwrap());
+    let (port, _) = serve(move |_, stream| {
+        let connection = rustls::ServerConnection::new(config.clone()).unwrap();
+        respond(&mut rustls::StreamOwned::new(connection, stream), "200 OK", "x");
+    });
+    let trusting = |ca| S3Location { ca, ..location(format!("https://127.0.0.1:{port}/vault")) };
+    assert_eq!(read_config(&trusting(Some(own.cert.pem()))).unwrap(), "x");
+    for ca in [None, Some(other.cert.pem())] {
+        assert_fails(read_config(&trusting(ca)), FailureKind::Unreachable, "certificate is not trusted");
+    }
+    let invalid = access(Location::S3(trusting(Some("no certificate".into()))));
+    assert_fails(request(&invalid, Operation::Probe), FailureKind::Other, "PEM");
+}
+
+#[test]
+fn a_malformed_url_is_rejected_without_being_quoted() {
+    let (port, connections) = serve(|_, _| {});
+    let host = format!("127.0.0.1:{port}");
+    for url in [format!("http://user:{KEY}@{host}/vault"), format!("http://{host}/"), format!("ftp://{host}/vault")] {
+        assert_fails(request(&access(Location::S3(location(url))), Operation::Probe), FailureKind::Other, "S3 URL");
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 0);
+}

@@ -1,0 +1,180 @@
+//! Reading the directory tree of a backup. The tree is untrusted input, and everything returned here is validated.
+
+use backup_protocol::{Manifest, ManifestDisk};
+use bytes::Bytes;
+use jiff::Timestamp;
+use rustic_core::Id;
+use rustic_core::repofile::{BlobType, Node, Tree};
+
+use crate::blobs::{BlobKey, BlobReader};
+use crate::error::{Error, Result};
+use crate::layout::{self, CHUNK_BYTES, MAX_MANIFEST_BYTES, ManifestFile, PARTS_PER_GROUP};
+
+pub(crate) struct BackupTree {
+    pub manifest: Manifest,
+    pub disks: Vec<DiskTree>,
+    /// The blobs outside the disks' directories: two trees, the manifest and the README.
+    pub metadata_blobs: Vec<BlobKey>,
+}
+
+pub(crate) struct DiskTree {
+    pub disk: ManifestDisk,
+    pub tree: Id,
+    /// The number of parts according to the manifest.
+    pub part_count: u64,
+}
+
+/// The directory for one GiB of a disk.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Group {
+    number: u32,
+    disk_bytes: u64,
+    pub tree: Id,
+}
+
+pub(crate) struct Part {
+    pub number: u32,
+    pub mtime: Option<Timestamp>,
+    pub chunks: Vec<Chunk>,
+}
+
+pub(crate) struct Chunk {
+    pub id: Id,
+    /// From the start of the disk.
+    pub offset: u64,
+    pub size_bytes: u64,
+}
+
+impl Chunk {
+    pub fn check_size(&self, stored_bytes: u64) -> Result<()> {
+        if stored_bytes == self.size_bytes {
+            return Ok(());
+        }
+        let Self { offset, size_bytes, .. } = self;
+        Err(Error::damaged(format!("the chunk at offset {offset} has {stored_bytes} bytes instead of {size_bytes}")))
+    }
+}
+
+impl BackupTree {
+    pub fn read(reader: &BlobReader, root: Id) -> Result<Self> {
+        let nodes = read_directory(reader, root)?;
+        let ManifestFile { manifest, parts, .. } = read_manifest(reader, find(&nodes, layout::MANIFEST)?)?;
+        let disks_tree = subtree(find(&nodes, layout::DISKS)?)?;
+        let disk_nodes = read_directory(reader, disks_tree)?;
+        let mut disks = Vec::new();
+        for disk in &manifest.disks {
+            let no_count = || Error::damaged(format!("the manifest has no part count for disk {}", disk.id));
+            let part_count = *parts.get(&disk.id).ok_or_else(no_count)?;
+            disks.push(DiskTree { disk: disk.clone(), tree: subtree(find(&disk_nodes, &disk.id)?)?, part_count });
+        }
+        let file_blobs = nodes.iter().flat_map(content).map(|id| (BlobType::Data, id));
+        let metadata_blobs = file_blobs.chain([(BlobType::Tree, root), (BlobType::Tree, disks_tree)]).collect();
+        Ok(Self { manifest, disks, metadata_blobs })
+    }
+
+    pub fn disk(&self, id: &str) -> Option<&DiskTree> {
+        self.disks.iter().find(|tree| tree.disk.id == id)
+    }
+}
+
+impl DiskTree {
+    /// In ascending order.
+    pub fn groups(&self, reader: &BlobReader) -> Result<Vec<Group>> {
+        let disk_bytes = self.disk.size_bytes;
+        let nodes = read_directory(reader, self.tree)?;
+        let group = |node| Ok(Group { number: number(node, layout::group_name)?, disk_bytes, tree: subtree(node)? });
+        nodes.iter().map(group).collect()
+    }
+
+    pub fn check_part_count(&self, found: u64) -> Result<()> {
+        if found == self.part_count {
+            return Ok(());
+        }
+        Err(Error::damaged(format!("disk {} has {found} parts instead of {}", self.disk.id, self.part_count)))
+    }
+
+    /// All parts in ascending order, read one group at a time. The last item is an error if the count is wrong.
+    pub fn parts<'a>(&'a self, reader: &'a BlobReader) -> Result<impl Iterator<Item = Result<Part>> + Send + 'a> {
+        let mut groups = self.groups(reader)?.into_iter();
+        let mut pending = Vec::new().into_iter();
+        let mut count = Some(0);
+        Ok(std::iter::from_fn(move || {
+            loop {
+                if let Some(part) = pending.next() {
+                    *count.as_mut()? += 1;
+                    return Some(Ok(part));
+                }
+                match groups.next().map(|group| group.parts(reader)) {
+                    Some(Ok(parts)) => pending = parts.into_iter(),
+                    Some(Err(error)) => return count.take().map(|_| Err(error)),
+                    None => return self.check_part_count(count.take()?).err().map(Err),
+                }
+            }
+        }))
+    }
+}
+
+impl Group {
+    /// In ascending order.
+    pub fn parts(&self, reader: &BlobReader) -> Result<Vec<Part>> {
+        read_directory(reader, self.tree)?.iter().map(|node| self.part(node)).collect()
+    }
+
+    fn part(&self, node: &Node) -> Result<Part> {
+        let number = number(node, layout::part_name)?;
+        let size_bytes = layout::part_size(number, self.disk_bytes);
+        let is_valid = node.is_file()
+            && number / PARTS_PER_GROUP == self.number
+            && size_bytes > 0
+            && node.meta.size == size_bytes
+            && content(node).count() as u64 == size_bytes.div_ceil(CHUNK_BYTES);
+        if !is_valid {
+            return Err(Error::damaged(format!("part {number} has a wrong position or size")));
+        }
+        let chunks = content(node).zip((0..size_bytes).step_by(CHUNK_BYTES as usize)).map(|(id, start)| Chunk {
+            id,
+            offset: layout::part_offset(number) + start,
+            size_bytes: CHUNK_BYTES.min(size_bytes - start),
+        });
+        Ok(Part { number, mtime: node.meta.mtime, chunks: chunks.collect() })
+    }
+}
+
+/// The entries of a directory, whose names are unique and ascending.
+fn read_directory(reader: &BlobReader, id: Id) -> Result<Vec<Node>> {
+    match serde_json::from_slice::<Tree>(&reader.read((BlobType::Tree, id))?) {
+        Ok(tree) if tree.nodes.is_sorted_by(|a, b| a.name < b.name) => Ok(tree.nodes),
+        _ => Err(Error::damaged(format!("tree {id} is invalid"))),
+    }
+}
+
+fn read_manifest(reader: &BlobReader, node: &Node) -> Result<ManifestFile> {
+    if content(node).count() as u64 > MAX_MANIFEST_BYTES / CHUNK_BYTES {
+        return Err(Error::damaged(format!("the manifest is larger than {MAX_MANIFEST_BYTES} bytes")));
+    }
+    let chunks: Vec<Bytes> = content(node).map(|id| reader.read((BlobType::Data, id))).collect::<Result<_>>()?;
+    ManifestFile::decode(&chunks.concat())
+}
+
+fn find<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node> {
+    let position = nodes.binary_search_by(|node| node.name.as_str().cmp(name));
+    position.map(|position| &nodes[position]).map_err(|_| Error::damaged(format!("the backup lacks {name}")))
+}
+
+fn content(node: &Node) -> impl Iterator<Item = Id> {
+    node.content.iter().flatten().map(|id| **id)
+}
+
+fn subtree(node: &Node) -> Result<Id> {
+    node.subtree.filter(|_| node.is_dir()).map(|id| *id).ok_or_else(|| unexpected(node))
+}
+
+/// Parses a name that `format` must have produced. A fixed width makes the order of names that of the numbers.
+fn number(node: &Node, format: fn(u32) -> String) -> Result<u32> {
+    let is_canonical = |number: &u32| format(*number) == node.name && node.name.len() == format(0).len();
+    node.name.parse().ok().filter(is_canonical).ok_or_else(|| unexpected(node))
+}
+
+fn unexpected(node: &Node) -> Error {
+    Error::damaged(format!("the backup has an unexpected entry {:?}", node.name.chars().take(64).collect::<String>()))
+}

@@ -1,0 +1,173 @@
+//! Verification: find damaged files, repair the index, and name the backups that cannot be restored.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use backup_protocol::{Slice, Verification};
+use rustic_core::repofile::{BlobType, IndexPack};
+use rustic_core::{FileType, Id};
+
+use crate::blobs::BlobKey;
+use crate::catalog::{self, Backup};
+use crate::check::Checker;
+use crate::error::{Error, Result, split_damage};
+use crate::parallel::{self, lock};
+use crate::repository::{Repository, read_key};
+use crate::store::file_name;
+use crate::{Environment, index, repair};
+
+/// Each thread holds one pack in memory.
+const READ_THREADS: usize = 4;
+
+pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Environment) -> Result<Verification> {
+    if slice.index >= slice.count {
+        return Err(Error::invalid(format!("slice {} of {} does not exist", slice.index, slice.count)));
+    }
+    let repository = &repository.without_cache();
+    let verifier = Verifier { repository, problems: Mutex::default(), lost: Mutex::default() };
+    for id in repository.list(FileType::Key)? {
+        if let Err(error) = split_damage(read_key(&repository.store, &id))? {
+            verifier.report(error.to_string());
+        }
+    }
+    // Files are listed in the reverse order of writing, so a concurrent backup does not look incomplete.
+    let catalog = catalog::load(repository)?;
+    let mut live = HashMap::new();
+    let scan = index::scan(repository, |_, file| {
+        live.extend(file.packs.into_iter().map(|pack| (*pack.id, pack)));
+        Ok(())
+    })?;
+    let read_bytes = verifier.check_packs(live, slice, environment)?;
+    verifier.replace_index_files(&scan.unreadable);
+
+    let mut damaged_backups = verifier.check_backups(&catalog.backups)?;
+    for (id, error) in &catalog.unreadable {
+        verifier.report_file(FileType::Snapshot, id, error);
+        damaged_backups.push(id.to_hex().to_string());
+    }
+    // If the repository disappeared meanwhile, the findings are worthless.
+    repository.store.read(FileType::Config, &Id::default())?;
+    let problems = std::mem::take(&mut *lock(&verifier.problems));
+    Ok(Verification { read_bytes, problems, damaged_backups })
+}
+
+struct Verifier<'a> {
+    repository: &'a Repository,
+    problems: Mutex<Vec<String>>,
+    /// Damaged blobs that are still in the index, because it could not be written.
+    lost: Mutex<HashSet<BlobKey>>,
+}
+
+impl Verifier<'_> {
+    fn report(&self, problem: String) {
+        lock(&self.problems).push(problem.replace(char::is_control, " "));
+    }
+
+    fn report_file(&self, kind: FileType, id: &Id, error: &Error) {
+        let (name, cause) = (file_name(kind, id), error.to_string());
+        self.report(if cause.contains(&name) { cause } else { format!("{name} is unreadable: {cause}") });
+    }
+
+    /// A full or read-only repository cannot be repaired, but its damaged backups must still be named.
+    fn try_repair(&self, repair: impl FnOnce() -> Result<()>) -> bool {
+        repair().map_err(|error| self.report(format!("the index was not repaired: {error}"))).is_ok()
+    }
+
+    /// Reads the packs of the slice, all tree packs, and those with a wrong size. Returns the number of bytes read.
+    fn check_packs(&self, live: HashMap<Id, IndexPack>, slice: Slice, environment: &dyn Environment) -> Result<u64> {
+        let sizes: HashMap<Id, u32> = self.repository.store.list(FileType::Pack)?.into_iter().collect();
+        let size = |pack: &IndexPack| sizes.get(&*pack.id).map_or(0, |size| u64::from(*size));
+        let is_selected = |pack: &IndexPack| {
+            pack.id.as_u32() % slice.count == slice.index
+                || pack.blob_type() == BlobType::Tree
+                || size(pack) != repair::expected_size(pack)
+        };
+        let selected: Vec<IndexPack> = live.into_values().filter(is_selected).collect();
+        let total_bytes = selected.iter().map(size).sum();
+        let done_bytes = AtomicU64::new(0);
+        let removable = Mutex::new(HashMap::new());
+        parallel::for_each(READ_THREADS, selected.iter(), |pack| {
+            // A second read tells damage from a transfer error.
+            if repair::inspect(self.repository, pack)?.is_some()
+                && let Some(damage) = repair::inspect(self.repository, pack)?
+            {
+                self.report(damage.problem.clone());
+                let salvage =
+                    || index::add_packs(self.repository, damage.salvage(self.repository, |_| true)?.as_slice());
+                if self.try_repair(salvage) {
+                    lock(&removable).insert(*pack.id, damage.lost);
+                } else {
+                    lock(&self.lost).extend(damage.lost);
+                }
+            }
+            environment.progress(done_bytes.fetch_add(size(pack), Ordering::Relaxed) + size(pack), total_bytes);
+            Ok(())
+        })?;
+        let removable = std::mem::take(&mut *lock(&removable));
+        let remove = || index::remove_packs(self.repository, &removable.keys().copied().collect());
+        if !removable.is_empty() && !self.try_repair(remove) {
+            lock(&self.lost).extend(removable.into_values().flatten());
+        }
+        Ok(total_bytes)
+    }
+
+    /// Indexes all intact packs that no readable index file lists, and removes the corrupt index files.
+    fn replace_index_files(&self, unreadable: &[(Id, Error)]) {
+        if unreadable.is_empty() {
+            return;
+        }
+        for (id, error) in unreadable {
+            self.report_file(FileType::Index, id, error);
+        }
+        self.try_repair(|| {
+            let mut spare = repair::find_spare_packs(self.repository, drop)?;
+            spare.marked.clear();
+            spare.recover(self.repository, &HashSet::new())?;
+            for (id, _) in unreadable {
+                if self.repository.is_corrupt(FileType::Index, id)? {
+                    self.repository.store.remove(FileType::Index, id)?;
+                }
+            }
+            Ok(())
+        });
+    }
+
+    /// Returns the ids of the backups that cannot be restored completely.
+    fn check_backups(&self, backups: &[Backup]) -> Result<Vec<String>> {
+        let (mut damaged, missing) = self.find_damaged(backups.iter())?;
+        if !missing.is_empty() {
+            // A prune that overlapped a backup, or a lost index file, leaves needed blobs in packs that are not live.
+            let mut spare = repair::find_spare_packs(self.repository, drop)?;
+            spare.retain_with(&missing);
+            if self.try_repair(|| spare.recover(self.repository, &missing)) {
+                damaged = self.find_damaged(damaged.into_iter().map(|(backup, _)| backup))?.0;
+            }
+        }
+        let report = |(backup, error): (&Backup, Error)| {
+            self.report(format!("backup {} of VM {}: {error}", backup.info.id, backup.info.label.vm_name));
+            backup.info.id.clone()
+        };
+        Ok(damaged.into_iter().map(report).collect())
+    }
+
+    fn find_damaged<'b>(&self, backups: impl Iterator<Item = &'b Backup>) -> Result<Findings<'b>> {
+        let mut checker = Checker::open(self.repository)?;
+        checker.lost = lock(&self.lost).clone();
+        let mut damaged = Vec::new();
+        for backup in backups {
+            match checker.check(backup.tree) {
+                Ok(_) => {}
+                Err(error) if error.is_damage() => damaged.push((backup, error)),
+                Err(error) if error.is_newer_format => {
+                    self.report(format!("backup {} was not verified: {error}", backup.info.id));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((damaged, checker.missing))
+    }
+}
+
+/// The damaged backups with their first error, and the blobs that they lack.
+type Findings<'b> = (Vec<(&'b Backup, Error)>, HashSet<BlobKey>);

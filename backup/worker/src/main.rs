@@ -1,0 +1,129 @@
+//! `quorate-backup`: runs one request of hostd with the crate `backup`. See [`backup_protocol`].
+
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use backup::{DiskSource, DiskTarget, Environment};
+use backup_protocol::{COMMIT, DiskInput, InputLayer, Message, Request};
+use clap::{CommandFactory, Parser};
+use statemachine::state::DiskFormat;
+use storage::disk_io::{ChainReader, RawWriter};
+use storage::volumes::Layer;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+const NICENESS: i32 = 10;
+
+/// Read and write backup repositories; hostd starts this program, and sends it a request on standard input
+#[derive(Parser)]
+#[command(name = "quorate-backup", version, max_term_width = 110)]
+struct Args {
+    /// Print the manual page and exit
+    #[arg(long, hide = true)]
+    manual: bool,
+}
+
+fn main() -> ExitCode {
+    let result = match Args::parse().manual {
+        true => clap_mangen::Man::new(Args::command()).section("8").render(&mut io::stdout()),
+        false => serve(),
+    };
+    result.map_or_else(
+        |error| {
+            eprintln!("quorate-backup: {error}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+fn serve() -> io::Result<()> {
+    // Guests come first for CPU time, and the kernel kills this process before hostd or a guest. Both are best effort.
+    let _ = rustix::process::nice(NICENESS);
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    // serde's message could quote a secret.
+    let invalid = |error: serde_json::Error| io::Error::other(format!("invalid request at column {}", error.column()));
+    let request: Request = serde_json::from_str(&read_line()?).map_err(invalid)?;
+    match backup::execute(&request, Arc::new(Host::default())) {
+        Ok(response) => send(&Message::Done(response)),
+        Err(failure) => send(&Message::Failed(failure)),
+    }
+}
+
+fn read_line() -> io::Result<String> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line).map(|_| line)
+}
+
+fn send(message: &Message) -> io::Result<()> {
+    writeln!(io::stdout().lock(), "{}", serde_json::to_string(message)?)
+}
+
+#[derive(Default)]
+struct Host {
+    reported_at: Mutex<Option<Instant>>,
+}
+
+impl Environment for Host {
+    fn open_source(&self, input: &DiskInput, size_bytes: u64) -> io::Result<Box<dyn DiskSource>> {
+        let layer = |InputLayer { path, qcow2 }: &InputLayer| Layer {
+            path: path.clone(),
+            format: if *qcow2 { DiskFormat::Qcow2 } else { DiskFormat::Raw },
+        };
+        let chain: Vec<_> = input.chain.iter().map(layer).collect();
+        let reader =
+            ChainReader::open(&chain, size_bytes, input.changed_layers.unwrap_or(0)).map_err(io::Error::other)?;
+        Ok(Box::new(Source { reader, knows_changes: input.changed_layers.is_some() }))
+    }
+
+    fn open_target(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskTarget>> {
+        Ok(Box::new(Target(RawWriter::open(path, size_bytes).map_err(io::Error::other)?)))
+    }
+
+    fn progress(&self, done_bytes: u64, total_bytes: u64) {
+        let mut reported_at = self.reported_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if reported_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            *reported_at = Some(Instant::now());
+            // If hostd is gone, the kernel kills this process.
+            let _ = send(&Message::Progress { done_bytes, total_bytes });
+        }
+    }
+
+    fn may_commit(&self) -> bool {
+        send(&Message::ReadComplete).and_then(|()| read_line()).is_ok_and(|line| line.trim_end() == COMMIT)
+    }
+}
+
+struct Source {
+    reader: ChainReader,
+    knows_changes: bool,
+}
+
+impl DiskSource for Source {
+    fn data(&self) -> &[Range<u64>] {
+        &self.reader.data
+    }
+
+    fn changed(&self) -> Option<&[Range<u64>]> {
+        self.knows_changes.then_some(&self.reader.changed)
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.reader.read_at(offset, buffer).map_err(io::Error::other)
+    }
+}
+
+struct Target(RawWriter);
+
+impl DiskTarget for Target {
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write_at(offset, data).map_err(io::Error::other)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync().map_err(io::Error::other)
+    }
+}

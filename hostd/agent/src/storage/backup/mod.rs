@@ -1,0 +1,80 @@
+//! This host's part in backups (docs/design/backup.md). All access to repositories is in `quorate-backup`.
+//!
+//! - [`planner`]: the leader task that orders backups and moves them through their phases.
+//! - [`task`]: runs a backup or a maintenance that is assigned to this host. [`order`] describes a backup to the worker.
+//! - [`restore`]: the task of a storage job that fills a volume from a backup.
+
+mod order;
+pub(super) mod planner;
+pub(super) mod task;
+
+use std::path::Path;
+use std::time::Duration;
+
+use backup_protocol::{Access, Location, Operation, Request, S3Location, Secret};
+use statemachine::backup::RepositoryLocation;
+use statemachine::storage::{BackupSource, Progress};
+use storage::backup_worker::{self, Supervisor, WorkerError};
+use storage::{Error, Result};
+
+use super::Storage;
+use crate::power::secrets;
+
+/// How long a backup or a restore may make no progress. Loading the index of a large repository takes minutes.
+const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(900);
+/// An election takes seconds, and must not fail a backup.
+const SECRETS_ATTEMPTS: u32 = 10;
+const SECRETS_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+impl Storage {
+    /// For a repository whose secrets the caller has.
+    pub fn repository_access(&self, location: &RepositoryLocation, key: String, credentials: Option<String>) -> Access {
+        let location = match location.clone() {
+            RepositoryLocation::Directory { path } => Location::Directory(path.into()),
+            RepositoryLocation::S3 { url, region, access_key_id, ca } => {
+                let secret_access_key = Secret(credentials.unwrap_or_default());
+                Location::S3(S3Location { url, region, access_key_id, secret_access_key, ca })
+            }
+        };
+        Access { location, key: Secret(key), cache: Some(self.config.data_dir.join("backup-cache")) }
+    }
+}
+
+/// Fetches the secrets of a repository from the leader.
+fn access(storage: &Storage, name: &str) -> Result<Access> {
+    let mut why = String::new();
+    for _ in 0..SECRETS_ATTEMPTS {
+        let Some(repository) = storage.log.fold().state.repositories.get(name).cloned() else {
+            return Err(Error::Refused(format!("repository {name} was removed")));
+        };
+        let (cluster, requested) = (storage.log.cluster.clone(), name.to_owned());
+        match storage.log.wait(async move { secrets::of_repository(&*cluster, &requested).await })? {
+            Ok((key, credentials)) => return Ok(storage.repository_access(&repository.location, key, credentials)),
+            Err(error) => why = error,
+        }
+        storage.log.pause(SECRETS_RETRY_DELAY);
+    }
+    match storage.log.is_current() {
+        true => Err(Error::Refused(format!("cannot get the key of repository {name}: {why}"))),
+        false => Err(Error::Interrupted),
+    }
+}
+
+pub(super) fn restore(
+    storage: &Storage,
+    source: &BackupSource,
+    target: &Path,
+    on_progress: &dyn Fn(Progress) -> Result,
+) -> Result {
+    let (backup, disk, target) = (source.backup.clone(), source.disk.to_string(), target.to_owned());
+    let request = Request {
+        access: access(storage, &source.repository)?,
+        operation: Operation::Restore { backup, disk, target },
+    };
+    let supervisor = Supervisor { idle_timeout: TRANSFER_IDLE_TIMEOUT, on_progress, on_read_complete: &|| Ok(()) };
+    match backup_worker::run(&request, &supervisor) {
+        Ok(_) => Ok(()),
+        Err(WorkerError::Stopped(error)) => Err(error),
+        Err(error) => Err(Error::Refused(format!("cannot restore from repository {}: {error}", source.repository))),
+    }
+}

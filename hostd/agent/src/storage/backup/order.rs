@@ -1,0 +1,74 @@
+//! Describes the backup of a checkpoint to the worker.
+
+use backup_protocol::{BackupOrder, DiskInput, InputLayer, Label, Manifest, ManifestDisk};
+use statemachine::command::{SavedDisk, SavedVm};
+use statemachine::state::{DiskFormat, VmSpec};
+use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
+use statemachine::{Seq, State, VmId};
+use storage::volumes::{Layer, Volumes};
+use storage::{Error, Result};
+
+pub(super) fn of(
+    volumes: &Volumes,
+    state: &State,
+    task: Seq,
+    vm: VmId,
+    repository: &str,
+    schedule: Option<String>,
+) -> Result<BackupOrder> {
+    let (_, checkpoint) = state.checkpoint_of(task, vm).ok_or(Error::Interrupted)?;
+    let last = state.protection(vm, repository).and_then(|protection| protection.last.as_ref());
+    let previous = last.and_then(|last| state.snapshots.get(&(vm, last.checkpoint)));
+    let saved = saved_vm(state, vm, checkpoint).ok_or(Error::Interrupted)?;
+    let (mut disks, mut sources) = (Vec::new(), Vec::new());
+    for (disk, top) in &checkpoint.volumes {
+        let name = state.disks.get(disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
+        disks.push(ManifestDisk { id: disk.to_string(), name, size_bytes: saved.disks[disk].bytes });
+        let layer = |Layer { path, format }| InputLayer { path, qcow2: format == DiskFormat::Qcow2 };
+        let chain = volumes.chain(state, *top)?.into_iter().map(layer).collect();
+        sources.push(DiskInput { chain, changed_layers: changed_layers(state, *disk, *top, previous) });
+    }
+    let consistency = match checkpoint.consistency {
+        Consistency::Stopped => "stopped",
+        Consistency::Frozen => "frozen",
+        Consistency::Crash => "crash",
+    };
+    let label = Label {
+        site: site_id(state),
+        vm_id: vm.to_string(),
+        vm_name: state.vms.get(&vm).ok_or(Error::Interrupted)?.name.clone(),
+        at_ms: checkpoint.at_ms,
+        consistency: consistency.to_owned(),
+        schedule,
+    };
+    let definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
+    Ok(BackupOrder { manifest: Manifest { label, disks, definition }, sources, parent: last.map(|it| it.id.clone()) })
+}
+
+pub(super) fn site_id(state: &State) -> String {
+    state.site.as_ref().map(|site| site.id.to_string()).unwrap_or_default()
+}
+
+/// The layers above the previous checkpoint. `None` if the disk does not descend from it, as after a restore, and
+/// for UEFI variables, of which each checkpoint has a copy.
+fn changed_layers(state: &State, disk: DiskId, top: VolumeId, previous: Option<&Snapshot>) -> Option<usize> {
+    let base = previous?.volumes.get(&disk)?;
+    state.chain(top)?.iter().position(|(volume, _)| volume == base)
+}
+
+fn saved_vm(state: &State, id: VmId, checkpoint: &Snapshot) -> Option<SavedVm> {
+    let (vm, mut spec) = (state.vms.get(&id)?, VmSpec::clone(&checkpoint.spec));
+    (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(id)), spec.smbios.serial_of(id));
+    spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(id)));
+    let disk = |(disk, top): (&DiskId, &VolumeId)| {
+        state.volumes.get(top).map(|volume| (*disk, SavedDisk { bytes: volume.bytes, wipe: volume.wipe }))
+    };
+    Some(SavedVm {
+        cluster: state.clusters.get(&vm.cluster)?.name.clone(),
+        run_strategy: vm.run_strategy,
+        spec,
+        metadata: state.vm_metadata.get(&id).cloned().unwrap_or_default(),
+        scheduling: state.vm_scheduling.get(&id).cloned().unwrap_or_default(),
+        disks: checkpoint.volumes.iter().map(disk).collect::<Option<_>>()?,
+    })
+}

@@ -1,0 +1,92 @@
+//! `/v1/backup-status`: what is protected by backups, and what is not.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use statemachine::backup::Coverage;
+use statemachine::state::Vm;
+use statemachine::storage::{Consistency, DiskContent, DiskId, DiskOwner, disks_of, own_disks_of};
+use statemachine::{State, VmId};
+use utoipa::ToSchema;
+
+use crate::time;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupStatus {
+    /// The least protected come first.
+    pub vms: Vec<VmBackupStatus>,
+    /// Templates are in no backup.
+    pub templates: BTreeSet<String>,
+    /// The ISO images, and the disks that are attached to no VM. They are in no backup.
+    pub other_disks: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VmBackupStatus {
+    pub id: VmId,
+    pub name: String,
+    pub coverage: Coverage,
+    pub schedules: Vec<String>,
+    /// The newest backup in any repository.
+    #[schema(required = true)]
+    pub last: Option<LastBackupView>,
+    /// Why the VM cannot be backed up, or why its last backup failed.
+    #[schema(required = true)]
+    pub error: Option<String>,
+    /// Its shareable and read-only disks, which are in no backup.
+    pub excluded_disks: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LastBackupView {
+    pub id: String,
+    pub repository: String,
+    #[schema(value_type = String, format = DateTime)]
+    pub at: Timestamp,
+    pub consistency: Consistency,
+}
+
+impl BackupStatus {
+    pub fn of(state: &State, now_ms: u64) -> BackupStatus {
+        let mut vms: Vec<_> = state.vms.iter().map(|(id, vm)| VmBackupStatus::of(state, *id, vm, now_ms)).collect();
+        vms.sort_by(|a, b| b.coverage.cmp(&a.coverage).then_with(|| a.name.cmp(&b.name)));
+        let attached: BTreeSet<DiskId> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();
+        let others = state.disks.iter().filter(|(id, disk)| {
+            !matches!(disk.owner, DiskOwner::Template(_))
+                && (disk.content == DiskContent::Iso || !attached.contains(id))
+        });
+        BackupStatus {
+            vms,
+            templates: state.templates.values().map(|template| template.name.clone()).collect(),
+            other_disks: others.map(|(_, disk)| disk.name.clone()).collect(),
+        }
+    }
+}
+
+impl VmBackupStatus {
+    fn of(state: &State, id: VmId, vm: &Vm, now_ms: u64) -> VmBackupStatus {
+        let backups = state.protections_of(id).filter_map(|(repository, it)| Some((repository, it.last.as_ref()?)));
+        let failure = || state.protections_of(id).filter_map(|(_, it)| it.failure.clone()).max().map(|(_, why)| why);
+        let stored = |path: &str| DiskId::of_path(path).and_then(|disk| Some((disk, state.disks.get(&disk)?)));
+        let excluded = vm.spec.disks.iter().filter_map(|disk| match stored(&disk.path) {
+            Some((disk, _)) if own_disks_of(&vm.spec).any(|own| own == disk) => None,
+            Some((_, known)) => Some(known.name.clone()),
+            None => (disk.read_only || disk.shareable).then(|| disk.path.clone()),
+        });
+        VmBackupStatus {
+            id,
+            name: vm.name.clone(),
+            coverage: state.coverage(id, now_ms),
+            schedules: state.backup_schedules_of(id).map(|(name, _)| name.clone()).collect(),
+            last: backups.max_by_key(|(_, last)| last.at_ms).map(|(repository, last)| LastBackupView {
+                id: last.id.clone(),
+                repository: repository.clone(),
+                at: time::of_ms(last.at_ms),
+                consistency: last.consistency,
+            }),
+            error: state.backup_obstacle(id).or_else(failure),
+            excluded_disks: excluded.collect(),
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! `/v1/backup-tasks`.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use statemachine::backup::{BackupOutcome, BackupPhase, BackupWork, MaintenanceResult, StoredBackup};
+use statemachine::storage::Progress;
+use statemachine::{Seq, State};
+use utoipa::ToSchema;
+
+use crate::storage::JobStatus;
+use crate::time;
+
+/// `POST /v1/vms/{vm}/backups`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct BackupCreate {
+    /// May be omitted if the site has only one.
+    pub repository: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupTaskView {
+    pub id: u64,
+    pub repository: String,
+    pub work: BackupWork,
+    #[schema(value_type = String, format = DateTime)]
+    pub ordered: Timestamp,
+    pub status: JobStatus,
+    #[schema(required = true)]
+    pub host: Option<String>,
+    pub progress: Progress,
+    /// What the task is waiting for, or why it failed.
+    #[schema(required = true)]
+    pub detail: Option<String>,
+    /// The result of a backup.
+    #[schema(required = true)]
+    pub stored: Option<StoredBackup>,
+    /// The result of a maintenance. It lists only the first damaged backups.
+    #[schema(required = true)]
+    pub maintained: Option<MaintenanceResult>,
+}
+
+impl BackupTaskView {
+    pub fn of(state: &State, id: Seq) -> Option<BackupTaskView> {
+        let view = |repository: &String, work: &BackupWork, ordered_ms, status| BackupTaskView {
+            id: id.0,
+            repository: repository.clone(),
+            work: work.clone(),
+            ordered: time::of_ms(ordered_ms),
+            status,
+            host: None,
+            progress: Progress::default(),
+            detail: None,
+            stored: None,
+            maintained: None,
+        };
+        if let Some(task) = state.backup_tasks.get(&id) {
+            let base = view(&task.repository, &task.work, task.ordered_ms, JobStatus::Waiting);
+            let waiting = |why: &str| BackupTaskView { detail: Some(why.to_owned()), ..base.clone() };
+            return Some(match &task.phase {
+                BackupPhase::Waiting => waiting("waiting for another operation on the VM"),
+                BackupPhase::Checkpoint { .. } => BackupTaskView { status: JobStatus::Running, ..base },
+                BackupPhase::Queued { interruptions: 0 } => waiting("waiting for a host"),
+                BackupPhase::Queued { .. } => waiting("interrupted; waiting for another attempt"),
+                BackupPhase::Running(attempt) => BackupTaskView {
+                    status: JobStatus::Running,
+                    host: state.hosts.get(&attempt.host).map(|host| host.name.clone()),
+                    progress: attempt.progress,
+                    ..base
+                },
+            });
+        }
+        let task = state.ended_backup_tasks.get(&id)?;
+        let base = view(&task.repository, &task.work, task.ordered_ms, JobStatus::Done);
+        Some(match task.outcome.clone() {
+            BackupOutcome::Stored(stored) => BackupTaskView { stored: Some(stored), ..base },
+            BackupOutcome::Failed(why) => BackupTaskView { status: JobStatus::Failed, detail: Some(why), ..base },
+            BackupOutcome::Maintained(result) => {
+                let detail = damage(&result).or_else(|| result.error.clone());
+                let status = if detail.is_some() { JobStatus::Failed } else { JobStatus::Done };
+                BackupTaskView { status, detail, maintained: Some(result), ..base }
+            }
+        })
+    }
+
+    /// All tasks, ended ones first.
+    pub fn all(state: &State) -> Vec<BackupTaskView> {
+        let ids =
+            state.ended_backup_tasks.iter().map(|(id, _)| *id).chain(state.backup_tasks.iter().map(|(id, _)| *id));
+        ids.filter_map(|id| BackupTaskView::of(state, id)).collect()
+    }
+
+    pub fn is_over(&self) -> bool {
+        matches!(self.status, JobStatus::Done | JobStatus::Failed)
+    }
+}
+
+fn damage(result: &MaintenanceResult) -> Option<String> {
+    let first = result.problems.first();
+    match result.damaged_backups.is_empty() {
+        true => first.map(|problem| format!("the repository has damaged files: {problem}")),
+        false => Some(format!(
+            "some backups are damaged, and `quorate backup list` marks them{}",
+            first.map(|problem| format!(": {problem}")).unwrap_or_default()
+        )),
+    }
+}

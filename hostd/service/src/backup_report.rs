@@ -1,0 +1,71 @@
+//! The alarms and metrics of backups.
+
+use hostd_api::rows::Message;
+use statemachine::State;
+use statemachine::backup::Coverage;
+
+use crate::metrics::Metrics;
+
+const NAMES_SHOWN: usize = 5;
+
+pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
+    let mut alarms = Vec::from_iter(overdue(state, now_ms));
+    for (name, repository) in state.repositories.iter() {
+        let named = || ("repository", name.clone());
+        if !repository.key_confirmed {
+            let text = format!(
+                "the recovery key of repository {name} is not confirmed, and without it no backup can be restored after \
+                 the site is lost; save it (`quorate repository key {name}`), then run `quorate repository confirm {name}`"
+            );
+            alarms.push(Message::new("repository-key-unconfirmed", [named()], text));
+        }
+        let Some(health) = state.repository_health.get(name) else { continue };
+        let count = health.damaged_backups.len();
+        if count > 0 {
+            let text = format!(
+                "repository {name} has damaged backups ({count}), and no backup expires until they are deleted; see \
+                 `quorate backup list --repository {name}`"
+            );
+            alarms.push(Message::new("backups-damaged", [named(), ("count", count.to_string())], text));
+        } else if let Some(why) = health.error.as_ref().or(health.problems.first()) {
+            let text = format!(
+                "the maintenance of repository {name} failed: {why}; fix the cause, then run `quorate repository verify {name}`"
+            );
+            alarms.push(Message::new("repository-maintenance-failed", [named(), ("why", why.clone())], text));
+        }
+    }
+    alarms
+}
+
+fn overdue(state: &State, now_ms: u64) -> Option<Message> {
+    let scheduled = state.vms.iter().take_while(|_| !state.backup_schedules.is_empty());
+    let late = scheduled.filter(|(id, _)| state.coverage(**id, now_ms) == Coverage::Overdue);
+    let mut names: Vec<&str> = late.map(|(_, vm)| vm.name.as_str()).collect();
+    names.sort_unstable();
+    let count = names.len();
+    let vms = names[..count.min(NAMES_SHOWN)].join(", ") + if count > NAMES_SHOWN { ", ..." } else { "" };
+    let text = format!("VMs have missed their recovery point objective ({count}: {vms}); see `quorate backup status`");
+    (count > 0).then(|| Message::new("backups-overdue", [("count", count.to_string()), ("vms", vms)], text))
+}
+
+pub(crate) fn set_metrics(metrics: &Metrics, state: &State, now_ms: u64) {
+    let mut counts = [0; 4];
+    state.vms.iter().for_each(|(id, _)| counts[state.coverage(*id, now_ms) as usize] += 1);
+    for (coverage, label) in [
+        (Coverage::Protected, "protected"),
+        (Coverage::Pending, "pending"),
+        (Coverage::Unscheduled, "unscheduled"),
+        (Coverage::Overdue, "overdue"),
+    ] {
+        metrics.backup_vms.with_label_values(&[label]).set(counts[coverage as usize]);
+    }
+    [&metrics.backup_repository_bytes, &metrics.backup_damaged, &metrics.backup_tasks].iter().for_each(|it| it.reset());
+    for (name, health) in state.repository_health.iter() {
+        let tasks = state.backup_tasks.values().filter(|task| task.repository == *name).count();
+        metrics.backup_tasks.with_label_values(&[name]).set(tasks as i64);
+        metrics.backup_damaged.with_label_values(&[name]).set(health.damaged_backups.len() as i64);
+        if let Some(bytes) = health.stored_bytes {
+            metrics.backup_repository_bytes.with_label_values(&[name]).set(bytes as i64);
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Backups. Every change needs `admin` on the site, because a repository holds the disks of all clusters.
+//!
+//! The host that receives a request runs the worker itself for short operations, such as listing. Long ones are tasks
+//! or storage jobs.
+
+pub mod repositories;
+pub mod restore;
+pub mod schedules;
+pub mod tasks;
+mod worker;
+
+use hostd_api::storage::find;
+use statemachine::rejection::Noun;
+use statemachine::{Rejection, State, names};
+
+/// Returns the name as it is stored.
+fn find_repository(state: &State, text: &str) -> Result<String, Rejection> {
+    let name = names::normal(text);
+    state.repositories.contains(&name).then_some(name).ok_or_else(|| find::missing(Noun::Repository, text))
+}

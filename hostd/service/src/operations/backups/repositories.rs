@@ -1,0 +1,219 @@
+//! Adding, changing and removing repositories, and their recovery keys.
+
+use backup_protocol::{Access, Operation, Response};
+use data_encoding::BASE32_NOPAD;
+use hostd_api::backup::{RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView, S3Body};
+use hostd_api::problem::Code;
+use hostd_api::read::{List, ReadQuery};
+use hostd_api::storage::find;
+use hostd_api::write::WriteAnswer;
+use hostd_api::{Problem, SecretText};
+use reqwest::Url;
+use statemachine::backup::{Repository, RepositoryLocation};
+use statemachine::command::{BackupCommand, RepositoryChange};
+use statemachine::rejection::Noun;
+use statemachine::state::Sealed;
+use statemachine::{Rejection, State, names};
+
+use super::{find_repository, worker};
+use crate::auth::Right;
+use crate::operations::{Reader, Requester, Writer};
+use crate::power::secrets::{self, REPOSITORY_CREDENTIALS, REPOSITORY_KEY};
+
+const SECRET_MAX_BYTES: usize = 1024;
+
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<RepositoryView>, Problem> {
+    reader.list(query, RepositoryView::all).await
+}
+
+/// A new repository enters the log before it is created, so that none exists whose key was lost with a response.
+pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    let name = names::normal(&body.name);
+    let credentials = body.s3.as_ref().map(|s3| secret_text(&s3.credentials.secret_access_key)).transpose()?;
+    let entered_key = body.key.as_ref().map(recovery_key).transpose()?;
+    let is_new = entered_key.is_none();
+    let mut definition = Repository {
+        location: location(body.directory, body.s3)?,
+        key: Sealed::default(),
+        secret_access_key: credentials.as_ref().map(|_| Sealed::default()),
+        key_confirmed: !is_new,
+        maintenance: is_new,
+    };
+    let command = |definition| BackupCommand::RepositoryAdd { name: name.clone(), definition }.into();
+    // A repeated request gets its first response, and any other one is rejected.
+    if writer.dry_run || writer.host.member.read_linearizable().await?.state.repositories.contains(&name) {
+        return writer.write(command(definition)).await;
+    }
+    writer.host.member.rehearse(writer.actor(), command(definition.clone())).await?;
+    let key = entered_key.unwrap_or_else(new_key);
+    let access = writer.host.storage.repository_access(&definition.location, key.clone(), credentials.clone());
+    check_location(&access, &definition.location, is_new).await?;
+    definition.key = seal(writer, REPOSITORY_KEY, &name, key).await?;
+    if let Some(secret) = credentials {
+        definition.secret_access_key = Some(seal(writer, REPOSITORY_CREDENTIALS, &name, secret).await?);
+    }
+    let (writer, command) = (writer.clone(), command(definition));
+    // A separate task, so that a client that disconnects leaves no entry without a repository.
+    let finish = async move {
+        let response = writer.write(command).await?;
+        if is_new && let Err(problem) = worker::call(&access, Operation::Create).await {
+            writer.write_part("undo", BackupCommand::RepositoryRemove { name }.into()).await?;
+            return Err(problem);
+        }
+        Ok(response)
+    };
+    tokio::spawn(finish).await.map_err(|error| Problem::new(Code::Internal, error.to_string()))?
+}
+
+async fn check_location(access: &Access, location: &RepositoryLocation, is_new: bool) -> Result<(), Problem> {
+    let Response::Probed { exists } = worker::call(access, Operation::Probe).await? else {
+        return Err(worker::unexpected_response());
+    };
+    let location = location.for_restic();
+    match (exists, is_new) {
+        (true, true) => Err(Problem::new(Code::BadRequest, format!("{location} already has a repository"))
+            .action("add it with its recovery key (--key-file), or choose an empty location")),
+        (false, false) => Err(Problem::new(Code::BadRequest, format!("{location} has no repository"))
+            .action("check the location and that it is mounted, or omit the key to create a repository")),
+        (true, false) => worker::call(access, Operation::List).await.map(drop),
+        (false, true) => Ok(()),
+    }
+}
+
+fn location(directory: Option<String>, s3: Option<S3Body>) -> Result<RepositoryLocation, Problem> {
+    match (directory, s3) {
+        (Some(path), None) => Ok(RepositoryLocation::Directory { path: path.trim_end_matches('/').to_owned() }),
+        (None, Some(S3Body { url, region, credentials, ca })) => {
+            // Every viewer can read the location.
+            if ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")) {
+                let problem = Problem::new(Code::BadRequest, "the CA file contains a private key");
+                return Err(problem.action("give a file with certificates only"));
+            }
+            let (region, access_key_id) = (region.unwrap_or_else(|| "us-east-1".to_owned()), credentials.access_key_id);
+            Ok(RepositoryLocation::S3 { url: s3_url(&url)?, region, access_key_id, ca })
+        }
+        _ => Err(Problem::new(Code::BadRequest, "a repository needs either a directory or an S3 location")),
+    }
+}
+
+/// The error does not quote the text, which may contain a password.
+fn s3_url(text: &str) -> Result<String, Problem> {
+    let text = text.trim();
+    let url = Url::parse(text.strip_prefix("s3:").unwrap_or(text)).ok().filter(|url| {
+        let has_extras = !url.username().is_empty() || url.password().or(url.query()).or(url.fragment()).is_some();
+        matches!(url.scheme(), "http" | "https") && !url.path().trim_matches('/').is_empty() && !has_extras
+    });
+    url.map(|url| url.as_str().trim_end_matches('/').to_owned()).ok_or_else(|| {
+        Problem::new(Code::BadRequest, "invalid S3 URL")
+            .action("use https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, without credentials")
+    })
+}
+
+/// 160 bits, in groups that are easy to copy by hand.
+fn new_key() -> String {
+    in_groups(&BASE32_NOPAD.encode(&rand::random::<[u8; 20]>()))
+}
+
+fn in_groups(digits: &str) -> String {
+    digits.as_bytes().chunks(4).map(String::from_utf8_lossy).collect::<Vec<_>>().join("-")
+}
+
+/// A key in eight groups of four may be typed in lower case, with spaces, or with 0 and 1 for O and I, which Base32
+/// does not use. Any other text is taken as it is.
+fn recovery_key(entered: &SecretText) -> Result<String, Problem> {
+    let text = secret_text(entered)?;
+    let groups: Vec<_> = text.split([' ', '-']).filter(|group| !group.is_empty()).collect();
+    let digits = groups.concat().to_ascii_uppercase().replace('0', "O").replace('1', "I");
+    let is_ours = groups.len() == 8 && digits.len() == 32 && BASE32_NOPAD.decode(digits.as_bytes()).is_ok();
+    Ok(if is_ours { in_groups(&digits) } else { text })
+}
+
+fn secret_text(secret: &SecretText) -> Result<String, Problem> {
+    let text = secret.expose().trim();
+    match (1..=SECRET_MAX_BYTES).contains(&text.len()) {
+        true => Ok(text.to_owned()),
+        false => Err(Problem::new(Code::BadRequest, format!("a key must have 1 to {SECRET_MAX_BYTES} bytes"))),
+    }
+}
+
+async fn seal(writer: &Writer, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
+    secrets::seal_named(&writer.host.member, kind, name, secret).await
+}
+
+pub async fn change(writer: &Writer, repository: &str, body: RepositoryPatch) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    let (name, mut location) = writer.named(|state| location_of(state, repository)).await?;
+    let mut change = RepositoryChange { maintenance: body.maintenance, ..RepositoryChange::default() };
+    let (mut key, mut secret) = (body.key.as_ref().map(recovery_key).transpose()?, None);
+    if let Some(key) = key.clone() {
+        change.key = Some(seal(writer, REPOSITORY_KEY, &name, key).await?);
+    }
+    if let Some(credentials) = body.credentials {
+        let text = secret.insert(secret_text(&credentials.secret_access_key)?).clone();
+        if let RepositoryLocation::S3 { access_key_id, .. } = &mut location {
+            access_key_id.clone_from(&credentials.access_key_id);
+        }
+        change.credentials =
+            Some((credentials.access_key_id, seal(writer, REPOSITORY_CREDENTIALS, &name, text).await?));
+    }
+    if key.is_some() || secret.is_some() {
+        // The stored secrets are not needed if all are replaced, as after a recovery that lost their encryption key.
+        if key.is_none() || secret.is_none() && matches!(location, RepositoryLocation::S3 { .. }) {
+            let stored = worker::secrets_of(&writer.host, &name).await?;
+            (key, secret) = (key.or(Some(stored.0)), secret.or(stored.1));
+        }
+        let access = writer.host.storage.repository_access(&location, key.unwrap_or_default(), secret);
+        worker::call(&access, Operation::List).await?;
+    }
+    writer.write(BackupCommand::RepositoryChange { name, change }.into()).await
+}
+
+fn location_of(state: &State, text: &str) -> Result<(String, RepositoryLocation), Rejection> {
+    let name = names::normal(text);
+    let missing = || find::missing(Noun::Repository, text);
+    let location = state.repositories.get(&name).ok_or_else(missing)?.location.clone();
+    Ok((name, location))
+}
+
+pub async fn remove(writer: &Writer, repository: &str) -> Result<WriteAnswer, Problem> {
+    writer.write(BackupCommand::RepositoryRemove { name: names::normal(repository) }.into()).await
+}
+
+/// The key is shown only until it is confirmed, so that a stolen admin token cannot read it later.
+pub async fn key(requester: &Requester, repository: &str) -> Result<RecoveryKey, Problem> {
+    requester.caller.require(Right::Administer)?;
+    let fold = requester.host.member.read_linearizable().await?;
+    let name = find_repository(&fold.state, repository)?;
+    let repository = RepositoryView::of(&fold.state, &name).filter(|view| !view.key_confirmed).ok_or_else(|| {
+        let why = format!("the recovery key of repository {name} is confirmed, and is no longer shown");
+        Problem::new(Code::Forbidden, why).action("if you have lost it, add a new repository and use that from now on")
+    })?;
+    let (key, _) = worker::secrets_of(&requester.host, &name).await?;
+    Ok(RecoveryKey { repository, key: SecretText::new(key) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_may_be_typed_from_paper() {
+        let entered = |text: &str| recovery_key(&SecretText::new(text)).unwrap();
+        let key = "ABCD-EFGH-IJKL-MNOP-QRST-UVWX-YZ23-4567";
+        assert_eq!(entered(" abcd efgh 1jkl mn0p  qrst-uvwx yz23 4567\r\n"), key);
+        assert_eq!(entered("a restic password"), "a restic password");
+        let generated = new_key();
+        assert_eq!((entered(&generated), generated.len()), (generated, key.len()));
+    }
+
+    #[test]
+    fn an_s3_url_names_a_bucket_and_has_no_credentials() {
+        assert_eq!(s3_url(" s3:https://S3.example.com/b/p/ ").unwrap(), "https://s3.example.com/b/p");
+        for url in
+            ["s3://bucket", "https://s3.example.com", "https://id:secret@s3.example.com/b", "https://h/b?x=secret"]
+        {
+            assert!(!s3_url(url).unwrap_err().sentence().contains("secret"), "{url}");
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Listing, deleting and restoring the backups of a repository.
+
+use std::collections::BTreeMap;
+
+use backup_protocol::{Access, BackupInfo, Manifest, ManifestDisk, Operation, Response};
+use hostd_api::backup::{
+    BackupDetails, BackupDisk, BackupQuery, BackupRestore, BackupView, RestoreAnswer, RestoreMode,
+};
+use hostd_api::problem::Code;
+use hostd_api::read::{Item, List};
+use hostd_api::write::WriteAnswer;
+use hostd_api::{Problem, find, time};
+use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm};
+use statemachine::state::{Nic, VmSpec};
+use statemachine::storage::{DiskId, own_disks_of};
+use statemachine::{State, names};
+
+use super::worker;
+use crate::operations::{Reader, Writer};
+
+pub async fn list(reader: &Reader, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, Problem> {
+    let (name, access) = worker::open(&reader.host, repository).await?;
+    let Response::Backups(mut backups) = worker::call(&access, Operation::List).await? else {
+        return Err(worker::unexpected_response());
+    };
+    let fold = reader.host.member.fold();
+    if let Some(vm) = &query.vm {
+        let (name, id) = (names::normal(vm), find::vm(&fold.state, vm).map_or(vm.clone(), |id| id.to_string()));
+        backups.retain(|backup| backup.label.vm_name == name || backup.label.vm_id == id);
+    }
+    let items = backups.into_iter().map(|backup| view(&fold.state, &name, backup)).collect();
+    Ok(List { applied_seq: fold.head.seq, items })
+}
+
+fn view(state: &State, repository: &str, BackupInfo { id, label, size_bytes, added_bytes }: BackupInfo) -> BackupView {
+    BackupView {
+        damaged: state.repository_health.get(repository).is_some_and(|health| health.damaged_backups.contains(&id)),
+        id,
+        repository: repository.to_owned(),
+        vm: label.vm_name,
+        vm_id: label.vm_id,
+        site: label.site,
+        at: time::of_ms(label.at_ms),
+        consistency: label.consistency,
+        schedule: label.schedule,
+        size_bytes,
+        added_bytes,
+    }
+}
+
+async fn read(access: &Access, backup: &str) -> Result<(BackupInfo, Vec<ManifestDisk>, SavedVm), Problem> {
+    let Response::Manifest { info, manifest } =
+        worker::call(access, Operation::Show { backup: backup.to_owned() }).await?
+    else {
+        return Err(worker::unexpected_response());
+    };
+    let Manifest { disks, definition, .. } = *manifest;
+    let saved = serde_json::from_value(definition).map_err(|error| {
+        let why = crate::text::one_line(&format!("cannot read the VM definition of backup {}: {error}", info.id), 1024);
+        Problem::new(Code::StorageFailed, why).action("if a newer release made the backup, upgrade this host")
+    })?;
+    Ok((info, disks, saved))
+}
+
+pub async fn show(reader: &Reader, repository: &str, backup: &str) -> Result<Item<BackupDetails>, Problem> {
+    let (name, access) = worker::open(&reader.host, repository).await?;
+    let (info, disks, SavedVm { cluster, spec, .. }) = read(&access, backup).await?;
+    let disk = |ManifestDisk { id, name, size_bytes }| {
+        let device = spec.disks.iter().find(|disk| DiskId::of_path(&disk.path).is_some_and(|it| it.to_string() == id));
+        let device = device.map_or("efivars", |disk| &disk.id).to_owned();
+        BackupDisk { device, name, size_bytes, path: format!("/disks/{id}") }
+    };
+    let fold = reader.host.member.fold();
+    let item = BackupDetails {
+        backup: view(&fold.state, &name, info),
+        cluster,
+        vcpus: spec.vcpus,
+        memory_mib: spec.memory_mib,
+        disks: disks.into_iter().map(disk).collect(),
+        networks: spec.nics.iter().map(|nic| network_of(nic).to_owned()).collect(),
+    };
+    Ok(Item { applied_seq: fold.head.seq, item })
+}
+
+/// Finds the backup in the list, because the manifest of a damaged one may be unreadable.
+pub async fn remove(writer: &Writer, repository: &str, backup: &str) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    let (repository, access) = worker::open(&writer.host, repository).await?;
+    let Response::Backups(listed) = worker::call(&access, Operation::List).await? else {
+        return Err(worker::unexpected_response());
+    };
+    let fold = writer.host.member.fold();
+    let mut ids =
+        fold.state.repository_health.get(&repository).map(|it| it.damaged_backups.clone()).unwrap_or_default();
+    ids.extend(listed.into_iter().map(|info| info.id));
+    ids.retain(|id| id.starts_with(backup));
+    let id = match (ids.pop_first(), ids.is_empty()) {
+        (Some(id), true) => id,
+        (Some(_), false) => {
+            return Err(Problem::new(Code::BadRequest, "several backups have this prefix; give more digits"));
+        }
+        (None, _) => {
+            let why = crate::text::one_line(&format!("repository {repository} has no backup {backup}"), 512);
+            return Err(Problem::new(Code::NotFound, why).action("see `quorate backup list`"));
+        }
+    };
+    let response = writer.write(BackupCommand::Delete { repository, backup: id.clone() }.into()).await?;
+    if !writer.dry_run {
+        let deleted = worker::call(&access, Operation::Delete { backups: vec![id] }).await;
+        deleted.map(drop).or_else(|problem| if problem.status == 404 { Ok(()) } else { Err(problem) })?;
+    }
+    Ok(response)
+}
+
+pub async fn restore(
+    writer: &Writer,
+    repository: &str,
+    backup: &str,
+    body: BackupRestore,
+) -> Result<RestoreAnswer, Problem> {
+    writer.require_site_admin()?;
+    check_options(&body)?;
+    let (repository, access) = worker::open(&writer.host, repository).await?;
+    let (info, _, mut vm) = read(&access, backup).await?;
+    let (name, fold) = (body.name.unwrap_or(info.label.vm_name), writer.host.member.fold());
+    let (target, warnings) = if body.mode == RestoreMode::Overwrite {
+        let id = writer.vm(&name).await?;
+        let present = fold.state.vms.get(&id).filter(|_| body.disks.is_empty());
+        let warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
+        (RestoreTarget::Disks { vm: id, devices: body.disks }, warnings)
+    } else {
+        let is_copy = body.mode == RestoreMode::Copy;
+        let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
+        map_networks(&mut vm.spec, &body.networks)?;
+        let cluster = match &body.cluster {
+            Some(cluster) => Some(writer.cluster(cluster).await?),
+            None => find::cluster(&fold.state, &vm.cluster).ok(),
+        };
+        if cluster.is_none() {
+            warnings.push(format!("the site has no cluster {}, so the VM is in the default cluster", vm.cluster));
+        }
+        let domain = writer.domain_if_named(body.storage.as_deref()).await?;
+        (RestoreTarget::NewVm { name, is_copy, cluster, domain }, warnings)
+    };
+    let order = RestoreOrder { repository, backup: info.id, vm, target };
+    Ok(RestoreAnswer { write: writer.write(BackupCommand::Restore(Box::new(order)).into()).await?, warnings })
+}
+
+fn check_options(body: &BackupRestore) -> Result<(), Problem> {
+    let places_vm = body.cluster.is_some() || body.storage.is_some() || !body.networks.is_empty();
+    let why = match body.mode {
+        RestoreMode::Overwrite if places_vm => "overwriting keeps the VM's cluster, storage domains and networks",
+        RestoreMode::Recreate | RestoreMode::Copy if !body.disks.is_empty() => {
+            "only overwriting can restore single disks"
+        }
+        RestoreMode::Copy if body.name.is_none() => "a copy needs a name",
+        _ => return Ok(()),
+    };
+    Err(Problem::new(Code::BadRequest, why))
+}
+
+fn newer_disks(present: &VmSpec, saved: &VmSpec) -> Vec<String> {
+    let is_saved = |id: &str| saved.disks.iter().any(|disk| disk.id == id && !disk.read_only && !disk.shareable);
+    let others = present.disks.iter().filter(|disk| !disk.read_only && !is_saved(&disk.id));
+    others.map(|disk| format!("disk {} is not in the backup, and keeps its content", disk.id)).collect()
+}
+
+/// Removes the devices whose content neither the backup nor the site has, and returns a warning for each.
+fn remove_missing_disks(state: &State, spec: &mut VmSpec, is_copy: bool) -> Vec<String> {
+    let saved: Vec<DiskId> = own_disks_of(spec).collect();
+    let is_missing =
+        |path: &str| DiskId::of_path(path).is_some_and(|id| !saved.contains(&id) && !state.disks.contains(&id));
+    let removed = spec.disks.extract_if(.., |disk| is_missing(&disk.path) || is_copy && disk.shareable);
+    let warning = |id: String| format!("disk {id} is left out: shareable and read-only disks are in no backup");
+    let mut warnings: Vec<_> = removed.map(|disk| warning(disk.id)).collect();
+    for path in spec.cdroms.iter_mut().filter(|path| is_missing(path)) {
+        path.clear();
+        warnings.push("a CD-ROM drive is empty, because the site no longer has its ISO image".to_owned());
+    }
+    spec.prune_boot_order();
+    warnings
+}
+
+fn network_of(nic: &Nic) -> &str {
+    if nic.network.is_empty() { &nic.bridge } else { &nic.network }
+}
+
+/// A NIC that changes its network loses its fixed address and its profile, which belong to the old one.
+fn map_networks(spec: &mut VmSpec, networks: &BTreeMap<String, String>) -> Result<(), Problem> {
+    if let Some(unused) = networks.keys().find(|old| spec.nics.iter().all(|nic| network_of(nic) != *old)) {
+        let why = crate::text::one_line(&format!("no NIC in the backup is on {unused}"), 512);
+        return Err(Problem::new(Code::BadRequest, why).action("see `quorate backup show`"));
+    }
+    for nic in &mut spec.nics {
+        if let Some(network) = networks.get(network_of(nic)) {
+            (nic.bridge, nic.ip, nic.profile) = Default::default();
+            nic.network.clone_from(network);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Backup schedules, and the status of all VMs.
+
+use std::collections::BTreeSet;
+
+use hostd_api::Problem;
+use hostd_api::backup::{BackupScheduleBody, BackupScheduleView, BackupStatus};
+use hostd_api::problem::Code;
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::write::WriteAnswer;
+use jiff::tz::TimeZone;
+use statemachine::backup::BackupSchedule;
+use statemachine::command::BackupCommand;
+use statemachine::{VmId, names};
+
+use crate::operations::{Reader, Writer};
+
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupScheduleView>, Problem> {
+    reader.list(query, BackupScheduleView::all).await
+}
+
+pub async fn status(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupStatus>, Problem> {
+    reader.item(query, |state| Ok(BackupStatus::of(state, reader.host.member.now_ms()))).await
+}
+
+pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteAnswer, Problem> {
+    let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes } = body;
+    let definition = BackupSchedule {
+        repository: names::normal(&repository),
+        all,
+        vms: vm_ids(writer, &vms).await?,
+        tags,
+        excluded: vm_ids(writer, &excluded).await?,
+        timing,
+        zone: zone_name(zone)?,
+        keep,
+        rpo_minutes: rpo_minutes.unwrap_or_else(|| timing.default_rpo_minutes()),
+        since_ms: 0,
+    };
+    writer.write(BackupCommand::ScheduleSet { name, definition }.into()).await
+}
+
+async fn vm_ids(writer: &Writer, names: &[String]) -> Result<BTreeSet<VmId>, Problem> {
+    let mut ids = BTreeSet::new();
+    for name in names {
+        ids.insert(writer.vm(name).await?);
+    }
+    Ok(ids)
+}
+
+fn zone_name(typed: Option<String>) -> Result<String, Problem> {
+    let unknown = |_| {
+        Problem::new(Code::BadRequest, "the time zone is not in this host's database")
+            .action("use a name such as Europe/Berlin, and check that the package tzdata is installed")
+    };
+    let zone = typed.map_or_else(|| Ok(TimeZone::system()), |name| TimeZone::get(name.trim())).map_err(unknown)?;
+    Ok(zone.iana_name().unwrap_or("UTC").to_owned())
+}
+
+pub async fn remove(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    writer.write(BackupCommand::ScheduleRemove { name: names::normal(name) }.into()).await
+}

@@ -1,0 +1,68 @@
+//! Ordering and following backups and repository maintenance.
+
+use hostd_api::Problem;
+use hostd_api::backup::{BackupCreate, BackupTaskView};
+use hostd_api::problem::Code;
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::storage::find;
+use hostd_api::write::WriteAnswer;
+use statemachine::backup::{Maintenance, VerifyScope};
+use statemachine::command::BackupCommand;
+use statemachine::rejection::Noun;
+use statemachine::{Rejection, Seq, names};
+
+use crate::operations::{Reader, Writer};
+
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupTaskView>, Problem> {
+    reader.list(query, BackupTaskView::all).await
+}
+
+pub async fn show(reader: &Reader, task: &str, query: &ReadQuery) -> Result<Item<BackupTaskView>, Problem> {
+    let id = task_id(task)?;
+    reader
+        .item(query, |state| Ok(BackupTaskView::of(state, id).ok_or_else(|| find::missing(Noun::BackupTask, task))?))
+        .await
+}
+
+pub async fn cancel(writer: &Writer, task: &str) -> Result<WriteAnswer, Problem> {
+    writer.write(BackupCommand::TaskCancel { task: task_id(task)? }.into()).await
+}
+
+fn task_id(text: &str) -> Result<Seq, Rejection> {
+    text.parse().map(Seq).map_err(|_| find::missing(Noun::BackupTask, text))
+}
+
+pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    let vm = writer.vm(vm).await?;
+    let repository = match body.repository {
+        Some(name) => names::normal(&name),
+        None => only_repository(writer).await?,
+    };
+    writer.write(BackupCommand::Create { vm, repository, schedule: None }.into()).await
+}
+
+async fn only_repository(writer: &Writer) -> Result<String, Problem> {
+    let fold = writer.host.member.read_linearizable().await?;
+    match fold.state.repositories.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>()[..] {
+        [only] => Ok(only.to_owned()),
+        [] => {
+            Err(Problem::new(Code::BadRequest, "the site has no backup repository")
+                .action("run `quorate repository add`"))
+        }
+        ref several => Err(Problem::new(Code::BadRequest, "the site has several backup repositories")
+            .action(format!("choose one of {} with --repository", several.join(", ")))),
+    }
+}
+
+pub async fn verify(writer: &Writer, repository: &str) -> Result<WriteAnswer, Problem> {
+    maintain(writer, repository, Maintenance { verify: Some(VerifyScope::All), expire: false, prune: false }).await
+}
+
+pub async fn prune(writer: &Writer, repository: &str) -> Result<WriteAnswer, Problem> {
+    maintain(writer, repository, Maintenance { verify: None, expire: true, prune: true }).await
+}
+
+async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -> Result<WriteAnswer, Problem> {
+    writer.write(BackupCommand::Maintain { repository: names::normal(repository), maintenance }.into()).await
+}

@@ -1,0 +1,56 @@
+//! Short requests to the backup worker, for which an API client waits.
+
+use std::time::Duration;
+
+use backup_protocol::{Access, FailureKind, Operation, Request, Response};
+use hostd_api::Problem;
+use hostd_api::problem::Code;
+use storage::backup_worker::{self, Supervisor, WorkerError};
+use tokio::sync::Semaphore;
+
+use super::find_repository;
+use crate::host::Host;
+use crate::power::secrets;
+use crate::storage::apart;
+
+/// Shorter than a client's timeout, so that the client gets the cause.
+const TIMEOUT: Duration = Duration::from_secs(25);
+/// Each worker derives a key, which takes a CPU and over 100 MiB for a moment.
+static WORKERS: Semaphore = Semaphore::const_new(4);
+
+pub(super) async fn call(access: &Access, operation: Operation) -> Result<Response, Problem> {
+    let busy = || Problem::new(Code::Busy, "this host is busy with other requests to backup repositories");
+    let permit = tokio::time::timeout(TIMEOUT / 5, WORKERS.acquire()).await.map_err(|_| busy())?.map_err(|_| busy())?;
+    let request = Request { access: access.clone(), operation };
+    let run = move || {
+        let _permit = permit;
+        let supervisor = Supervisor { idle_timeout: TIMEOUT, on_progress: &|_| Ok(()), on_read_complete: &|| Ok(()) };
+        Ok(backup_worker::run(&request, &supervisor))
+    };
+    apart(run).await.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+        let code = match &error {
+            WorkerError::Failed(failure) if failure.kind == FailureKind::NotFound => Code::NotFound,
+            WorkerError::Failed(failure) if failure.kind == FailureKind::WrongKey => Code::BadRequest,
+            _ => Code::StorageFailed,
+        };
+        Problem::new(code, crate::text::one_line(&error.to_string(), 2048))
+    })
+}
+
+/// The stored name of a repository, and the access to it.
+pub(super) async fn open(host: &Host, repository: &str) -> Result<(String, Access), Problem> {
+    let fold = host.member.read_linearizable().await?;
+    let name = find_repository(&fold.state, repository)?;
+    let (key, credentials) = secrets_of(host, &name).await?;
+    let known = fold.state.repositories.get(&name).ok_or_else(unexpected_response)?;
+    Ok((name, host.storage.repository_access(&known.location, key, credentials)))
+}
+
+pub(super) async fn secrets_of(host: &Host, name: &str) -> Result<(String, Option<String>), Problem> {
+    let failed = |why| Problem::new(Code::Retry, format!("cannot get the key of repository {name}: {why}"));
+    secrets::of_repository(host.member.node(), name).await.map_err(failed)
+}
+
+pub(super) fn unexpected_response() -> Problem {
+    Problem::new(Code::Internal, "the backup worker's response does not fit the request").action("restart hostd")
+}

@@ -1,0 +1,94 @@
+//! Whether a VM is protected by backups.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{BackupSchedule, MINUTE_MS};
+use crate::ids::VmId;
+use crate::state::State;
+use crate::storage::{Consistency, DiskId, SnapshotId, own_disks_of};
+
+/// The backups of one VM in one repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Protection {
+    /// Absent after that backup was deleted or found damaged.
+    pub last: Option<LastBackup>,
+    /// The time of the last backup that each schedule made.
+    pub scheduled_ms: BTreeMap<String, u64>,
+    /// The time and the cause of the last failure, unless a backup has succeeded since.
+    pub failure: Option<(u64, String)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    pub id: String,
+    /// The time of its checkpoint.
+    pub at_ms: u64,
+    pub consistency: Consistency,
+    pub checkpoint: SnapshotId,
+}
+
+/// Ordered from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = BackupCoverage)]
+pub enum Coverage {
+    /// Each schedule of the VM has a backup within its recovery point objective.
+    Protected,
+    /// A schedule has no backup yet, and the time for the first one has not passed.
+    Pending,
+    /// No schedule selects the VM.
+    Unscheduled,
+    /// A schedule has missed its recovery point objective.
+    Overdue,
+}
+
+/// A backup that is dated this far ahead was made with a wrong clock, and must not postpone the next one.
+const FUTURE_TOLERANCE_MS: u64 = 5 * MINUTE_MS;
+
+pub(super) fn is_plausible(at_ms: u64, now_ms: u64) -> bool {
+    at_ms <= now_ms.saturating_add(FUTURE_TOLERANCE_MS)
+}
+
+impl State {
+    pub fn protections_of(&self, vm: VmId) -> impl Iterator<Item = (&String, &Protection)> {
+        let own = self.protections.iter_from((vm, String::new())).take_while(move |((of, _), _)| *of == vm);
+        own.map(|((_, repository), protection)| (repository, protection))
+    }
+
+    pub fn protection(&self, vm: VmId, repository: &str) -> Option<&Protection> {
+        self.protections.get(&(vm, repository.to_owned()))
+    }
+
+    pub fn backup_schedules_of(&self, vm: VmId) -> impl Iterator<Item = (&String, &BackupSchedule)> {
+        self.backup_schedules.iter().filter(move |(_, schedule)| schedule.selects(self, vm))
+    }
+
+    /// Why no checkpoint of the VM can be taken until a user changes it.
+    pub fn backup_obstacle(&self, vm: VmId) -> Option<String> {
+        let known = self.vms.get(&vm)?;
+        let mut own = known.spec.volumes().filter(|volume| !volume.read_only && !volume.shareable);
+        match own.find(|volume| DiskId::of_path(volume.path).is_none()) {
+            Some(file) => {
+                Some(format!("{} is not on a storage domain; run `quorate disk adopt {}`", file.path, known.name))
+            }
+            None => own_disks_of(&known.spec).next().is_none().then(|| "it has no exclusive writable disk".to_owned()),
+        }
+    }
+
+    pub fn coverage(&self, vm: VmId, now_ms: u64) -> Coverage {
+        let of_schedule = |(_, schedule): (_, &BackupSchedule)| {
+            let last = self.protection(vm, &schedule.repository).and_then(|it| it.last.as_ref());
+            let last_ms = last.map(|last| last.at_ms).filter(|at_ms| is_plausible(*at_ms, now_ms));
+            let is_late = |since_ms: u64| now_ms.saturating_sub(since_ms) > u64::from(schedule.rpo_minutes) * MINUTE_MS;
+            match last_ms {
+                Some(at_ms) if !is_late(at_ms) => Coverage::Protected,
+                _ if is_late(schedule.start_ms(self, vm)) => Coverage::Overdue,
+                _ => Coverage::Pending,
+            }
+        };
+        self.backup_schedules_of(vm).map(of_schedule).max().unwrap_or(Coverage::Unscheduled)
+    }
+}

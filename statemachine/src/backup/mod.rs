@@ -1,0 +1,25 @@
+//! The replicated state of backups (docs/design/backup.md). A repository lists its own backups; the log has only the
+//! last one of each VM, with the checkpoint that makes the next one incremental.
+//!
+//! - [`Repository`] and [`BackupSchedule`]: what users configure.
+//! - [`BackupTask`]: a backup or the maintenance of a repository, in progress. Unlike a storage job, it locks no VM.
+//! - [`Protection`] and [`Coverage`]: the last backup of a VM, and whether that is recent enough.
+//! - [`due`]: the commands that the leader submits.
+//!
+//! The rules are in `decide/storage/backup`.
+
+mod coverage;
+mod planner;
+mod repository;
+mod schedule;
+mod task;
+
+pub use coverage::*;
+pub use planner::due;
+pub use repository::*;
+pub use schedule::*;
+pub use task::*;
+
+pub const FEATURE_LEVEL: u32 = 12;
+
+const MINUTE_MS: u64 = 60_000;

@@ -1,0 +1,129 @@
+//! The backup commands that the leader submits, as a function of the state and the time.
+
+use std::collections::BTreeSet;
+
+use super::coverage::is_plausible;
+use super::{
+    BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork, MINUTE_MS, Maintenance, Repository, VerifyScope,
+    checkpoint_name,
+};
+use crate::command::{BackupCommand, Command, StorageCommand};
+use crate::ids::{Seq, VmId};
+use crate::state::State;
+use crate::view::is_up;
+
+/// A failed backup is repeated after this time, or after its schedule's interval if that is shorter.
+const RETRY_DELAY_MINUTES: u32 = 30;
+const MAINTENANCE_INTERVAL_MS: u64 = 24 * 60 * MINUTE_MS;
+/// Scheduled backups of one repository at once. Leaves most task slots to other repositories and to users.
+const SCHEDULED_MAX: usize = 32;
+
+/// `last_daily_ms` returns the latest occurrence of a daily schedule's time, which needs a time zone database.
+pub fn due(state: &State, now_ms: u64, last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>) -> Vec<Command> {
+    let advancing = state.backup_tasks.iter().filter(|(id, task)| can_advance(state, **id, task, now_ms));
+    let mut due: Vec<Command> = advancing.map(|(task, _)| BackupCommand::TaskAdvance { task: *task }.into()).collect();
+    due.extend(unused_checkpoints(state).map(Command::from));
+    for (name, repository) in state.repositories.iter() {
+        let backups = scheduled_backups(state, name, now_ms, last_daily_ms);
+        let is_quiet = backups.is_empty() && state.tasks_in(name).all(|(_, task)| task.attempt().is_none());
+        due.extend(
+            backups.into_iter().chain(maintenance(state, name, repository, is_quiet, now_ms)).map(Command::from),
+        );
+    }
+    due
+}
+
+fn can_advance(state: &State, id: Seq, task: &BackupTask, now_ms: u64) -> bool {
+    match &task.phase {
+        BackupPhase::Waiting => {
+            let is_busy = |vm: VmId| state.vms.contains(&vm) && !state.is_ready_for_job(vm);
+            !task.work.vm().is_some_and(is_busy) || task.has_waited_too_long(now_ms)
+        }
+        BackupPhase::Queued { .. } => true,
+        BackupPhase::Checkpoint { job } => !state.jobs.contains(job),
+        BackupPhase::Running(it) => !is_up(state, it.host) || state.valid_backup_attempt(id, it.token).is_none(),
+    }
+}
+
+/// The checkpoints of failed tasks, of superseded backups, and of imported domains.
+fn unused_checkpoints(state: &State) -> impl Iterator<Item = StorageCommand> {
+    let in_progress: BTreeSet<String> = state.backup_tasks.iter().map(|(id, _)| checkpoint_name(*id)).collect();
+    let checkpoints =
+        state.snapshots.iter().filter(move |(_, it)| it.is_checkpoint() && !in_progress.contains(&it.name));
+    let unused = checkpoints.filter(|((vm, snapshot), _)| {
+        let mut last_backups = state.protections_of(*vm).filter_map(|(_, it)| it.last.as_ref());
+        last_backups.all(|last| last.checkpoint != *snapshot) && state.is_ready_for_job(*vm)
+    });
+    unused.map(|((vm, snapshot), _)| StorageCommand::SnapshotRemove { vm: *vm, snapshot: *snapshot })
+}
+
+/// The VMs with the oldest backups come first. Only as many are ordered as the hosts can run, so that a checkpoint is
+/// taken shortly before it is read.
+fn scheduled_backups(
+    state: &State,
+    repository: &str,
+    now_ms: u64,
+    last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>,
+) -> Vec<BackupCommand> {
+    let active: Vec<_> = state.tasks_in(repository).filter_map(|(_, task)| task.work.vm()).collect();
+    let slots = (BackupTask::PER_HOST * state.hosts_that_read(&[]).len()).min(SCHEDULED_MAX);
+    let mut due = Vec::new();
+    for (name, schedule) in state.backup_schedules.iter().filter(|(_, it)| it.repository == repository) {
+        let daily_ms = last_daily_ms(schedule);
+        for (vm, _) in state.vms.iter().filter(|(vm, _)| schedule.selects(state, **vm) && !active.contains(vm)) {
+            due.extend(is_due(state, name, schedule, *vm, now_ms, daily_ms).map(|last_ms| (last_ms, *vm, name)));
+        }
+    }
+    due.sort_unstable();
+    let mut ordered = BTreeSet::new();
+    let is_ready = |vm: VmId| state.backup_obstacle(vm).is_none() && state.is_ready_for_job(vm);
+    let ready = due.into_iter().filter(|(_, vm, _)| is_ready(*vm) && ordered.insert(*vm));
+    let command = |(_, vm, schedule): (_, VmId, &String)| BackupCommand::Create {
+        vm,
+        repository: repository.to_owned(),
+        schedule: Some(schedule.clone()),
+    };
+    ready.take(slots.saturating_sub(active.len())).map(command).collect()
+}
+
+/// Returns the time of the schedule's last backup of the VM, or 0, if another one is due.
+fn is_due(
+    state: &State,
+    name: &str,
+    schedule: &BackupSchedule,
+    vm: VmId,
+    now_ms: u64,
+    daily_ms: Option<u64>,
+) -> Option<u64> {
+    let protection = state.protection(vm, &schedule.repository);
+    let last_ms = protection.and_then(|it| it.scheduled_ms.get(name)).copied().filter(|at| is_plausible(*at, now_ms));
+    let retry_ms = u64::from(schedule.timing.interval_minutes().min(RETRY_DELAY_MINUTES)) * MINUTE_MS;
+    let failed_ms = protection.and_then(|it| it.failure.as_ref()).map(|(at_ms, _)| *at_ms);
+    let is_delayed = failed_ms.is_some_and(|at_ms| is_plausible(at_ms, now_ms) && now_ms < at_ms + retry_ms);
+    let is_time = match schedule.timing {
+        BackupTiming::Every { minutes } => last_ms.is_none_or(|at_ms| now_ms >= at_ms + u64::from(minutes) * MINUTE_MS),
+        BackupTiming::Daily { .. } => daily_ms? > last_ms.unwrap_or_else(|| schedule.start_ms(state, vm)),
+    };
+    (is_time && !is_delayed).then_some(last_ms.unwrap_or(0))
+}
+
+/// Retention is applied when the backups of a run have ended, because that reads the list of all backups.
+fn maintenance(
+    state: &State,
+    name: &str,
+    repository: &Repository,
+    is_quiet: bool,
+    now_ms: u64,
+) -> Option<BackupCommand> {
+    let health = state.repository_health.get(name)?;
+    let is_daily = now_ms.abs_diff(health.maintained_ms) >= MAINTENANCE_INTERVAL_MS;
+    let maintenance = match () {
+        () if state.tasks_in(name).any(|(_, task)| matches!(task.work, BackupWork::Maintain(_))) => return None,
+        () if is_daily && repository.maintenance => {
+            Maintenance { verify: Some(VerifyScope::Slice(health.next_slice)), expire: true, prune: true }
+        }
+        () if health.has_new_backups && is_quiet => Maintenance { verify: None, expire: true, prune: false },
+        () => return None,
+    };
+    Some(BackupCommand::Maintain { repository: name.to_owned(), maintenance })
+}

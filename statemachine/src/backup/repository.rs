@@ -1,0 +1,71 @@
+//! Backup repositories, and the results of their maintenance.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::state::Sealed;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Repository {
+    pub location: RepositoryLocation,
+    /// The recovery key.
+    #[schema(value_type = String)]
+    pub key: Sealed,
+    #[schema(value_type = Option<String>)]
+    pub secret_access_key: Option<Sealed>,
+    /// An administrator has entered the recovery key, so it exists outside the site.
+    pub key_confirmed: bool,
+    /// This site verifies and prunes the repository daily. Of the sites that share a repository, only one may.
+    pub maintenance: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RepositoryLocation {
+    /// A directory that every host has at this path.
+    Directory { path: String },
+    /// `ca` holds the PEM certificates that hosts trust in place of their own CAs.
+    S3 { url: String, region: String, access_key_id: String, ca: Option<String> },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryHealth {
+    /// When the last daily maintenance was ordered, or the repository was added.
+    pub maintained_ms: u64,
+    /// The slice of the packs that the next daily maintenance reads.
+    pub next_slice: u32,
+    pub verified_ms: Option<u64>,
+    /// The size of all packs after the last prune.
+    pub stored_bytes: Option<u64>,
+    /// A schedule has made a backup since retention was last applied.
+    pub has_new_backups: bool,
+    /// The ids of the backups that cannot be restored completely.
+    pub damaged_backups: BTreeSet<String>,
+    /// The first damaged files that the last verification found.
+    pub problems: Vec<String>,
+    /// Why the last maintenance failed.
+    pub error: Option<String>,
+}
+
+impl Repository {
+    pub(crate) const MAX: usize = 32;
+    /// Daily maintenance reads every pack once in this many days.
+    pub const SLICES: u32 = 30;
+}
+
+impl RepositoryHealth {
+    pub const DAMAGED_MAX: usize = 4096;
+    pub const PROBLEMS_MAX: usize = 16;
+}
+
+impl RepositoryLocation {
+    /// The location as `restic --repo` takes it.
+    pub fn for_restic(&self) -> String {
+        match self {
+            RepositoryLocation::Directory { path } => path.clone(),
+            RepositoryLocation::S3 { url, .. } => format!("s3:{url}"),
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Backups and repository maintenance in progress. A task only reads checkpoints, so a host that continues one after it
+//! was reassigned can damage no disk, and no fencing is needed before another host takes over.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::ids::{HostId, Seq, VmId};
+use crate::state::State;
+use crate::storage::{DomainId, JobId, Progress, Snapshot, SnapshotId, VolumeId};
+use crate::view::is_up;
+
+/// The id of a task is the seq of the batch that ordered it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupTask {
+    pub repository: String,
+    pub work: BackupWork,
+    pub ordered_ms: u64,
+    pub phase: BackupPhase,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupWork {
+    Backup { vm: VmId, vm_name: String, schedule: Option<String> },
+    Maintain(Maintenance),
+}
+
+/// The steps run in the order of the fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = RepositoryMaintenance)]
+pub struct Maintenance {
+    pub verify: Option<VerifyScope>,
+    /// Apply the retention of the schedules.
+    pub expire: bool,
+    pub prune: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum VerifyScope {
+    All,
+    /// One of [`super::Repository::SLICES`].
+    Slice(u32),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupPhase {
+    /// The VM is busy, for example with a migration.
+    Waiting,
+    Checkpoint {
+        job: JobId,
+    },
+    /// No host has been assigned. `interruptions` counts the attempts that did not end with a result.
+    Queued {
+        interruptions: u8,
+    },
+    Running(BackupAttempt),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupAttempt {
+    pub host: HostId,
+    /// The seq of the assignment, which the host's reports must name.
+    pub token: Seq,
+    pub interruptions: u8,
+    /// The backing chains of the checkpoint at the assignment. If they change, their space may have been reused.
+    pub volumes: Vec<VolumeId>,
+    pub progress: Progress,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupOutcome {
+    Stored(StoredBackup),
+    Maintained(MaintenanceResult),
+    Failed(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StoredBackup {
+    pub id: String,
+    pub read_bytes: u64,
+    pub added_bytes: u64,
+    /// Why all data was read, although the VM had a backup.
+    pub full_read_reason: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MaintenanceResult {
+    pub verified_bytes: u64,
+    pub problems: Vec<String>,
+    pub damaged_backups: BTreeSet<String>,
+    pub expired_backups: u32,
+    pub freed_bytes: u64,
+    pub stored_bytes: Option<u64>,
+    /// Why a step after the verification failed or was left out.
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndedBackupTask {
+    pub repository: String,
+    pub work: BackupWork,
+    pub ordered_ms: u64,
+    pub ended: Seq,
+    pub outcome: BackupOutcome,
+}
+
+impl BackupTask {
+    /// The most active tasks, and the most ended tasks that are kept.
+    pub(crate) const MAX: usize = 256;
+    /// Tasks of one repository that a host runs at once. A stalled repository therefore delays no other.
+    pub(crate) const PER_HOST: usize = 2;
+
+    /// Whether a backup should stop waiting for its VM to finish a migration or a job.
+    pub(crate) fn has_waited_too_long(&self, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.ordered_ms) > 6 * 60 * super::MINUTE_MS
+    }
+
+    pub fn attempt(&self) -> Option<&BackupAttempt> {
+        if let BackupPhase::Running(attempt) = &self.phase { Some(attempt) } else { None }
+    }
+}
+
+impl BackupWork {
+    pub fn vm(&self) -> Option<VmId> {
+        if let BackupWork::Backup { vm, .. } = self { Some(*vm) } else { None }
+    }
+}
+
+pub(crate) fn checkpoint_name(task: Seq) -> String {
+    format!("backup-{task}")
+}
+
+impl State {
+    /// The checkpoint that the task has created.
+    pub fn checkpoint_of(&self, task: Seq, vm: VmId) -> Option<(SnapshotId, &Snapshot)> {
+        let name = checkpoint_name(task);
+        self.snapshots_of(vm).into_iter().find(|(_, it)| it.is_checkpoint() && it.name == name)
+    }
+
+    /// The volumes that the task reads. `None` if its checkpoint no longer exists.
+    pub(crate) fn volumes_of_task(&self, id: Seq, task: &BackupTask) -> Option<Vec<VolumeId>> {
+        let Some(vm) = task.work.vm() else { return Some(Vec::new()) };
+        let chains = self.checkpoint_of(id, vm)?.1.volumes.values().map(|top| self.chain(*top));
+        Some(chains.collect::<Option<Vec<_>>>()?.into_iter().flatten().map(|(volume, _)| volume).collect())
+    }
+
+    /// The task, if this attempt is its current one and still reads what it began to read.
+    pub fn valid_backup_attempt(&self, id: Seq, token: Seq) -> Option<&BackupTask> {
+        let task = self.backup_tasks.get(&id)?;
+        let attempt = task.attempt().filter(|attempt| attempt.token == token)?;
+        (self.volumes_of_task(id, task)? == attempt.volumes).then_some(task)
+    }
+
+    /// The hosts that are up and reach all of the volumes.
+    pub(crate) fn hosts_that_read(&self, volumes: &[VolumeId]) -> Vec<HostId> {
+        let domains: BTreeSet<DomainId> = volumes.iter().filter_map(|id| Some(self.volumes.get(id)?.domain)).collect();
+        let reaches = |host: HostId| domains.iter().all(|domain| self.out_of_reach(*domain, host).is_none());
+        let hosts = self.hosts.iter().map(|(id, _)| *id);
+        hosts.filter(|id| is_up(self, *id) && !self.is_witness(*id) && reaches(*id)).collect()
+    }
+
+    pub(crate) fn tasks_in<'a>(&'a self, repository: &'a str) -> impl Iterator<Item = (Seq, &'a BackupTask)> {
+        self.backup_tasks.iter().filter(move |(_, task)| task.repository == repository).map(|(id, task)| (*id, task))
+    }
+}

@@ -1,0 +1,124 @@
+//! Backup commands. Level 12; new variants go last.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Command;
+use crate::backup::{BackupOutcome, BackupSchedule, Maintenance, Repository};
+use crate::ids::{ClusterId, DomainId, HostId, Seq, VmId};
+use crate::state::{RunStrategy, Sealed, VmMetadata, VmScheduling, VmSpec};
+use crate::storage::{DiskId, Progress};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum BackupCommand {
+    RepositoryAdd {
+        name: String,
+        definition: Repository,
+    },
+    RepositoryChange {
+        name: String,
+        change: RepositoryChange,
+    },
+    /// Removes the repository from the site without touching its data.
+    RepositoryRemove {
+        name: String,
+    },
+    ScheduleSet {
+        name: String,
+        definition: BackupSchedule,
+    },
+    ScheduleRemove {
+        name: String,
+    },
+    Create {
+        vm: VmId,
+        repository: String,
+        schedule: Option<String>,
+    },
+    Maintain {
+        repository: String,
+        maintenance: Maintenance,
+    },
+    /// Precedes the deletion in the repository, so that no VM counts as protected by a backup that is gone.
+    Delete {
+        repository: String,
+        backup: String,
+    },
+    Restore(Box<RestoreOrder>),
+    /// Moves a task to its next phase, if it can.
+    TaskAdvance {
+        task: Seq,
+    },
+    TaskCancel {
+        task: Seq,
+    },
+    Report {
+        host: HostId,
+        task: Seq,
+        token: Seq,
+        report: BackupReport,
+    },
+}
+
+/// `None` leaves a field unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryChange {
+    /// The key as an administrator has entered it, which confirms it.
+    pub key: Option<Sealed>,
+    /// The access key id and the secret access key.
+    pub credentials: Option<(String, Sealed)>,
+    pub maintenance: Option<bool>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupReport {
+    Progress(Progress),
+    /// The host has read all data. It commits the backup only if this report is accepted.
+    ReadComplete,
+    /// Another attempt may succeed.
+    Interrupted(String),
+    Ended(BackupOutcome),
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RestoreOrder {
+    pub repository: String,
+    pub backup: String,
+    /// From the repository, and so validated like user input.
+    pub vm: SavedVm,
+    pub target: RestoreTarget,
+}
+
+/// The definition that a backup stores, as JSON. A new field needs `#[serde(default)]`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SavedVm {
+    pub cluster: String,
+    pub run_strategy: RunStrategy,
+    /// With the MAC addresses and the SMBIOS identity that the guest saw, even if they followed from the VM's id.
+    pub spec: VmSpec,
+    pub metadata: VmMetadata,
+    pub scheduling: VmScheduling,
+    /// The disks whose content the backup has, by their ids in `spec`.
+    pub disks: BTreeMap<DiskId, SavedDisk>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedDisk {
+    pub bytes: u64,
+    pub wipe: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreTarget {
+    /// A copy gets new MAC addresses and a new SMBIOS identity, so that it can run beside the original.
+    NewVm { name: String, is_copy: bool, cluster: Option<ClusterId>, domain: Option<DomainId> },
+    /// Replaces the content of these devices of a stopped VM, or of all that the backup has. The definition stays.
+    Disks { vm: VmId, devices: Vec<String> },
+}
+
+impl From<BackupCommand> for Command {
+    fn from(command: BackupCommand) -> Command {
+        Command::Backup(Box::new(command))
+    }
+}

@@ -1,0 +1,103 @@
+//! Adding, changing and removing repositories.
+
+use crate::backup::{Repository, RepositoryLocation};
+use crate::command::RepositoryChange;
+use crate::decide::context::found;
+use crate::decide::form;
+use crate::decide::storage::RuleResult;
+use crate::decide::storage::draft::{Draft, new_name, state_error};
+use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
+use crate::rejection::Noun;
+use crate::storage::{Source, Step};
+
+const URL_MAX: usize = 1024;
+const CA_MAX: usize = 32 << 10;
+
+pub(super) fn existing(draft: &Draft<'_>, name: &str) -> RuleResult<Repository> {
+    form::text("repository name", name, form::NOTE_MAX)?;
+    found(draft.state.repositories.get(name).cloned(), Noun::Repository, name)
+}
+
+pub(super) fn add(draft: &mut Draft<'_>, name: &str, definition: &Repository) -> RuleResult {
+    let repositories = &draft.state.repositories;
+    let name = new_name(Noun::Repository, name, |name| repositories.get(name).is_some())?;
+    if repositories.len() >= Repository::MAX {
+        return Err(form::invalid("repository", format!("a site can have at most {}", Repository::MAX)));
+    }
+    check(definition)?;
+    let location = definition.location.for_restic();
+    if let Some((other, _)) = repositories.iter().find(|(_, it)| it.location.for_restic() == location) {
+        return Err(form::invalid("location", format!("{location} is already the repository {other}")));
+    }
+    draft.emit(RepositoryDefined { name, definition: definition.clone() });
+    Ok(())
+}
+
+fn check(definition: &Repository) -> RuleResult {
+    match &definition.location {
+        RepositoryLocation::Directory { .. } if definition.secret_access_key.is_some() => {
+            Err(form::invalid("credentials", "only an S3 repository has an access key"))
+        }
+        RepositoryLocation::Directory { path } => form::path("directory", path),
+        RepositoryLocation::S3 { url, region, access_key_id, ca } => {
+            form::text("S3 URL", url, URL_MAX)?;
+            form::text("region", region, form::NOTE_MAX)?;
+            form::text("access key id", access_key_id, form::NOTE_MAX)?;
+            ca.iter().try_for_each(|ca| form::text("CA certificate", &ca.replace(['\r', '\n', '\t'], " "), CA_MAX))?;
+            match access_key_id.is_empty() || definition.secret_access_key.is_none() {
+                true => Err(form::invalid("credentials", "S3 needs an access key id and a secret access key")),
+                false => Ok(()),
+            }
+        }
+    }
+}
+
+pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChange) -> RuleResult {
+    let before = existing(draft, name)?;
+    let mut definition = Repository { maintenance: change.maintenance.unwrap_or(before.maintenance), ..before.clone() };
+    if let Some(key) = &change.key {
+        (definition.key, definition.key_confirmed) = (key.clone(), true);
+    }
+    if let Some((id, secret)) = &change.credentials {
+        definition.secret_access_key = Some(secret.clone());
+        if let RepositoryLocation::S3 { access_key_id, .. } = &mut definition.location {
+            access_key_id.clone_from(id);
+        }
+    }
+    check(&definition)?;
+    if definition != before {
+        draft.emit(RepositoryDefined { name: name.to_owned(), definition });
+    }
+    Ok(())
+}
+
+pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
+    let (known, state) = (existing(draft, name)?, &draft.state);
+    let reads_it = |step: &Step| {
+        let Step::Make { volumes, .. } = step else { return false };
+        volumes.iter().any(|new| matches!(&new.source, Source::Backup(source) if source.repository == name))
+    };
+    let why = if let Some((schedule, _)) = state.backup_schedules.iter().find(|(_, it)| it.repository == name) {
+        format!("a schedule uses it; run `quorate backup schedule delete {schedule}`")
+    } else if let Some((task, _)) = state.tasks_in(name).next() {
+        format!("backup task {task} uses it; run `quorate backup wait {task}` or `quorate backup cancel {task}`")
+    } else if let Some((job, _)) = state.jobs.iter().find(|(_, job)| job.steps.iter().any(reads_it)) {
+        format!("job {job} restores from it; run `quorate job wait {job}`")
+    } else if !known.key_confirmed && state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some()) {
+        format!(
+            "it has backups, and this site may have the only copy of its recovery key; save the key (`quorate \
+             repository key {name}`) and confirm it"
+        )
+    } else {
+        draft.emit(RepositoryRemoved { name: name.to_owned() });
+        return Ok(());
+    };
+    Err(state_error(Noun::Repository, name, why))
+}
+
+pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &str) -> RuleResult {
+    existing(draft, repository)?;
+    super::check_backup_id(backup)?;
+    draft.emit(BackupDeleted { repository: repository.to_owned(), backup: backup.to_owned() });
+    Ok(())
+}

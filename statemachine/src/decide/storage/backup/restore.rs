@@ -1,0 +1,126 @@
+//! Restoring a backup. A restore is a storage job with one step, so it replaces or creates all disks or none.
+
+use std::collections::BTreeMap;
+
+use super::repository;
+use crate::command::{RestoreOrder, RestoreTarget, VmMetadataChange};
+use crate::decide::context::wrong_state;
+use crate::decide::storage::draft::{Draft, state_error};
+use crate::decide::storage::job::Order;
+use crate::decide::storage::{RuleResult, attach, disk, domain, template};
+use crate::decide::{changed_metadata, check_scheduling, form, vm};
+use crate::event::{VmMetadataChanged, VmSchedulingChanged};
+use crate::ids::{ClusterId, DomainId, VmId};
+use crate::rejection::Noun;
+use crate::state::{Created, RunStrategy, VmScheduling, VmSpec};
+use crate::storage::{
+    Allocation, BackupSource, DiskContent, DiskId, DiskOwner, JobKind, NewVolume, Product, Source, StoredDisk, Then,
+    own_disks_of, places_of,
+};
+
+pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult {
+    repository::existing(draft, &order.repository)?;
+    super::check_backup_id(&order.backup)?;
+    let saved = &order.vm;
+    let sizes_are_valid = saved.disks.values().all(|disk| (1..=StoredDisk::MAX_BYTES).contains(&disk.bytes));
+    let mut own: Vec<_> = own_disks_of(&saved.spec).collect();
+    own.sort_unstable();
+    if own.is_empty() || !sizes_are_valid || !own.iter().eq(saved.disks.keys()) {
+        return Err(form::invalid("backup", "its disks do not match its definition"));
+    }
+    match &order.target {
+        RestoreTarget::NewVm { name, is_copy, cluster, domain } => {
+            let spec = if *is_copy { template::without_identity(&saved.spec) } else { saved.spec.clone() };
+            new_vm(draft, order, spec, name, *cluster, *domain)?;
+            restore_settings(draft, order, *is_copy)
+        }
+        RestoreTarget::Disks { vm, devices } => replace_disks(draft, order, *vm, devices),
+    }
+}
+
+/// The exclusive disks of a definition, by device id.
+fn devices_of(spec: &VmSpec) -> BTreeMap<String, DiskId> {
+    let disks = spec.disks.iter().map(|disk| (disk.id.as_str(), &disk.path));
+    let all = disks.chain(spec.uefi_variables.iter().map(|path| (attach::VARIABLES, path)));
+    let stored = all.filter_map(|(device, path)| Some((device.to_owned(), DiskId::of_path(path)?)));
+    stored.filter(|(_, disk)| own_disks_of(spec).any(|own| own == *disk)).collect()
+}
+
+/// The volume is raw, because the worker writes parts in any order.
+fn volume(draft: &Draft<'_>, order: &RestoreOrder, saved: DiskId, disk: DiskId) -> RuleResult<NewVolume> {
+    let (known, bytes) = (draft.disk(disk)?, order.vm.disks[&saved].bytes);
+    let allocation = if known.content == DiskContent::Data { Allocation::Sparse } else { Allocation::Preallocated };
+    let source = BackupSource { repository: order.repository.clone(), backup: order.backup.clone(), disk: saved };
+    Ok(NewVolume { disk, domain: known.domain, allocation, bytes, source: Source::Backup(Box::new(source)) })
+}
+
+fn new_vm(
+    draft: &mut Draft<'_>,
+    order: &RestoreOrder,
+    mut spec: VmSpec,
+    name: &str,
+    cluster: Option<ClusterId>,
+    domain: Option<DomainId>,
+) -> RuleResult {
+    let (name, domain) = (form::vm_name(draft.base, name)?, domain::choose(draft, domain)?);
+    let devices: BTreeMap<_, _> = devices_of(&spec).into_iter().map(|(device, disk)| (disk, device)).collect();
+    let mut volumes = Vec::new();
+    for (path, content) in places_of(&mut spec) {
+        let Some(saved) = DiskId::of_path(path).filter(|id| order.vm.disks.contains_key(id)) else { continue };
+        let name = format!("{name}-{}", devices.get(&saved).map_or("disk", String::as_str));
+        let definition = disk::without_volume(&name, content, domain, DiskOwner::Vm);
+        let disk = disk::define(draft, StoredDisk { wipe: order.vm.disks[&saved].wipe, ..definition })?;
+        *path = disk.path();
+        volumes.push(volume(draft, order, saved, disk)?);
+    }
+    // A restored VM never starts by itself. `vm start` turns `halted` back into `always`.
+    let strategy = if order.vm.run_strategy == RunStrategy::Manual { RunStrategy::Manual } else { RunStrategy::Halted };
+    draft.apply_rule(|context| vm::define(context, &name, cluster, &spec, strategy))?;
+    let vm = vm::new_id(draft.base);
+    draft.set_created(Created::Vm(vm));
+    let mut job = Order::new(JobKind::Restore, &name).make(volumes, Then::Nothing);
+    job.0.product = Some(Product::Vm(vm));
+    job.submit(draft)
+}
+
+/// A copy gets no tags, because schedules and scripts would take it for the original.
+fn restore_settings(draft: &mut Draft<'_>, order: &RestoreOrder, is_copy: bool) -> RuleResult {
+    let (vm, mut metadata, scheduling) = (vm::new_id(draft.base), order.vm.metadata.clone(), &order.vm.scheduling);
+    if is_copy {
+        (metadata.tags, metadata.delete_protected) = Default::default();
+    }
+    let metadata = changed_metadata(&metadata, &VmMetadataChange::default())?;
+    check_scheduling(scheduling)?;
+    if !metadata.is_empty() {
+        draft.emit(VmMetadataChanged { vm, metadata });
+    }
+    if *scheduling != VmScheduling::default() {
+        draft.emit(VmSchedulingChanged { vm, scheduling: scheduling.clone() });
+    }
+    Ok(())
+}
+
+fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: &[String]) -> RuleResult {
+    let known = draft.vm(vm)?;
+    attach::check_down(&draft.state, vm, &known)?;
+    let (saved, present) = (devices_of(&order.vm.spec), devices_of(&known.spec));
+    if let Some(unknown) = wanted.iter().find(|device| !saved.contains_key(*device)) {
+        form::text("disk", unknown, form::NOTE_MAX)?;
+        let all = saved.keys().cloned().collect::<Vec<_>>().join(", ");
+        return Err(form::invalid("disk", format!("the backup has no disk {unknown}; it has {all}")));
+    }
+    let mut volumes = Vec::new();
+    for (device, from) in saved.iter().filter(|(device, _)| wanted.is_empty() || wanted.contains(device)) {
+        let why = format!(
+            "the backup has the disk {device}, and the VM does not; choose disks with --disk, or restore a copy with \
+             --as NAME"
+        );
+        let disk = *present.get(device).ok_or_else(|| wrong_state(&known, why))?;
+        if draft.state.split_disks().contains_key(&disk) {
+            let why = "it has volumes on several storage domains; finish its move with `quorate disk move`";
+            return Err(state_error(Noun::Disk, &draft.disk(disk)?.name, why));
+        }
+        volumes.push(volume(draft, order, *from, disk)?);
+    }
+    Order::on_vm(draft, JobKind::Restore, vm)?.make(volumes, Then::RenewGeneration).submit(draft)
+}

@@ -1,0 +1,76 @@
+//! Setting and removing backup schedules.
+
+use super::repository;
+use crate::backup::{BackupRetention, BackupSchedule, BackupTiming};
+use crate::decide::context::found;
+use crate::decide::storage::RuleResult;
+use crate::decide::storage::draft::{Draft, new_name};
+use crate::decide::{form, metadata};
+use crate::event::{BackupScheduleDefined, BackupScheduleRemoved};
+use crate::rejection::Noun;
+
+const INTERVAL_MINUTES: std::ops::RangeInclusive<u32> = 5..=366 * 24 * 60;
+const NAMED_VMS_MAX: usize = 1000;
+
+pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule) -> RuleResult {
+    let name = new_name(Noun::BackupSchedule, name, |_| false)?;
+    let before = draft.state.backup_schedules.get(&name);
+    if before.is_none() && draft.state.backup_schedules.len() >= BackupSchedule::MAX {
+        return Err(form::invalid("schedule", format!("a site can have at most {}", BackupSchedule::MAX)));
+    }
+    repository::existing(draft, &definition.repository)?;
+    check_selection(draft, definition)?;
+    check_times(definition)?;
+    let unmoved = before.filter(|before| before.repository == definition.repository);
+    let definition = BackupSchedule {
+        tags: metadata::normalized(&definition.tags)?,
+        since_ms: unmoved.map_or(draft.base.clock_ms(), |before| before.since_ms),
+        ..definition.clone()
+    };
+    if before != Some(&definition) {
+        draft.emit(BackupScheduleDefined { name, definition });
+    }
+    Ok(())
+}
+
+fn check_selection(draft: &Draft<'_>, schedule: &BackupSchedule) -> RuleResult {
+    let BackupSchedule { all, vms, tags, excluded, .. } = schedule;
+    if vms.len() + excluded.len() > NAMED_VMS_MAX {
+        return Err(form::invalid("VMs", format!("a schedule can name at most {NAMED_VMS_MAX}; use a tag")));
+    }
+    vms.iter().chain(excluded).try_for_each(|vm| draft.context().vm(*vm).map(drop))?;
+    if let Some(vm) = vms.intersection(excluded).next() {
+        return Err(form::invalid("VMs", format!("{} is both selected and excluded", draft.vm(*vm)?.name)));
+    }
+    match *all == (vms.is_empty() && tags.is_empty()) {
+        true => Ok(()),
+        false => Err(form::invalid("VMs", "select either all VMs, or VMs by name and by tag")),
+    }
+}
+
+fn check_times(schedule: &BackupSchedule) -> RuleResult {
+    form::text("time zone", &schedule.zone, form::NOTE_MAX)?;
+    match schedule.timing {
+        BackupTiming::Every { minutes } if !INTERVAL_MINUTES.contains(&minutes) => {
+            Err(form::invalid("interval", "must be between 5 minutes and a year"))
+        }
+        BackupTiming::Daily { hour, minute } if hour > 23 || minute > 59 => {
+            Err(form::invalid("time", "must be between 00:00 and 23:59"))
+        }
+        timing if schedule.rpo_minutes <= timing.interval_minutes() => {
+            Err(form::invalid("RPO", "must be longer than the interval, because a backup takes time"))
+        }
+        _ if schedule.keep == BackupRetention::default() => {
+            Err(form::invalid("retention", "it keeps no backup; give at least one count, such as `--keep 14d`"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The schedule's backups stay in the repository until a user deletes them.
+pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
+    form::text("schedule name", name, form::NOTE_MAX)?;
+    found(draft.state.backup_schedules.get(name), Noun::BackupSchedule, name)?;
+    draft.emit(BackupScheduleRemoved { name: name.to_owned() });
+    Ok(())
+}

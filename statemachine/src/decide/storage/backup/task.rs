@@ -1,0 +1,194 @@
+//! The life of a backup task: order, checkpoint, assignment to a host, and result.
+
+use super::repository;
+use crate::backup::{
+    BackupAttempt, BackupOutcome, BackupPhase, BackupTask, BackupWork, Maintenance, RepositoryHealth, checkpoint_name,
+};
+use crate::command::BackupReport;
+use crate::decide::context::{found, wrong_state};
+use crate::decide::form;
+use crate::decide::storage::draft::{Draft, state_error};
+use crate::decide::storage::{RuleResult, snapshot};
+use crate::event::{BackupCompleted, BackupFailed, BackupTaskAdvanced, BackupTaskOrdered, RepositoryMaintained};
+use crate::ids::{HostId, Seq, VmId};
+use crate::rejection::{Noun, Rejection};
+use crate::storage::{JobId, Progress};
+use crate::view::is_up;
+
+/// A task fails after this many attempts without a result.
+const INTERRUPTIONS_MAX: u8 = 5;
+
+pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: &str, schedule: Option<&String>) -> RuleResult {
+    let known = draft.vm(vm)?;
+    repository::existing(draft, repository)?;
+    if let Some(name) = schedule {
+        found(draft.state.backup_schedules.get(name), Noun::BackupSchedule, name)?;
+    }
+    if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm() == Some(vm)) {
+        let why = format!("its backup to {repository} is in progress; run `quorate backup wait {task}`");
+        return Err(wrong_state(&known, why));
+    }
+    let work = BackupWork::Backup { vm, vm_name: known.name.clone(), schedule: schedule.cloned() };
+    let (id, task) = order(draft, repository, work, BackupPhase::Waiting)?;
+    match snapshot::stored_disks(&known).and_then(|_| take_checkpoint(draft, id, vm)) {
+        // No user waits for a scheduled backup, so the log must record why it is missing.
+        Err(why) if schedule.is_some() => fail(draft, id, &task, why.job_error()),
+        result => return result,
+    }
+    Ok(())
+}
+
+pub(super) fn maintain(draft: &mut Draft<'_>, repository: &str, maintenance: Maintenance) -> RuleResult {
+    repository::existing(draft, repository)?;
+    if let Some((task, _)) = draft.state.tasks_in(repository).find(|(_, task)| task.work.vm().is_none()) {
+        let why = format!("its maintenance is in progress; run `quorate backup wait {task}`");
+        return Err(state_error(Noun::Repository, repository, why));
+    }
+    let (id, _) =
+        order(draft, repository, BackupWork::Maintain(maintenance), BackupPhase::Queued { interruptions: 0 })?;
+    advance(draft, id)
+}
+
+fn order(
+    draft: &mut Draft<'_>,
+    repository: &str,
+    work: BackupWork,
+    phase: BackupPhase,
+) -> RuleResult<(Seq, BackupTask)> {
+    if draft.state.backup_tasks.len() >= BackupTask::MAX {
+        let why = format!("the limit of {} active tasks is reached; see `quorate backup tasks`", BackupTask::MAX);
+        return Err(form::invalid("backup task", why));
+    }
+    let definition = BackupTask { repository: repository.to_owned(), work, ordered_ms: draft.base.clock_ms(), phase };
+    draft.emit(BackupTaskOrdered { task: draft.base.seq, definition: definition.clone() });
+    Ok((draft.base.seq, definition))
+}
+
+/// Does nothing while the VM is busy.
+fn take_checkpoint(draft: &mut Draft<'_>, task: Seq, vm: VmId) -> RuleResult {
+    draft.vm(vm)?;
+    if draft.state.is_ready_for_job(vm) {
+        snapshot::checkpoint(draft, vm, checkpoint_name(task))?;
+        draft.emit(BackupTaskAdvanced { task, phase: BackupPhase::Checkpoint { job: JobId(draft.base.seq.0) } });
+    }
+    Ok(())
+}
+
+pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
+    let Some(task) = draft.state.backup_tasks.get(&id).cloned() else { return Ok(()) };
+    match (&task.phase, task.work.vm()) {
+        (BackupPhase::Waiting, _) if task.has_waited_too_long(draft.base.clock_ms()) => {
+            fail(draft, id, &task, "the VM has been busy with other operations for 6 hours".to_owned());
+        }
+        (BackupPhase::Waiting, Some(vm)) => {
+            if let Err(why) = take_checkpoint(draft, id, vm) {
+                fail(draft, id, &task, why.job_error());
+            }
+        }
+        (BackupPhase::Checkpoint { job }, Some(vm)) if !draft.state.jobs.contains(job) => {
+            match draft.state.ended_jobs.get(job).and_then(|job| job.failure.clone()) {
+                Some(why) if draft.state.checkpoint_of(id, vm).is_none() => {
+                    fail(draft, id, &task, format!("cannot create the checkpoint: {why}"));
+                }
+                _ => assign(draft, id, &task, 0),
+            }
+        }
+        (BackupPhase::Queued { interruptions }, _) => assign(draft, id, &task, *interruptions),
+        (BackupPhase::Running(attempt), _) if !is_up(&draft.state, attempt.host) => {
+            interrupt(draft, id, &task, attempt, "its host stopped responding");
+        }
+        (BackupPhase::Running(attempt), _) if draft.state.valid_backup_attempt(id, attempt.token).is_none() => {
+            interrupt(draft, id, &task, attempt, "the layers of its disks were merged or moved");
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Chooses the least busy host, and avoids those in maintenance. The task stays queued if all are fully busy.
+fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) {
+    let state = &draft.state;
+    let Some(volumes) = state.volumes_of_task(id, task) else {
+        return fail(draft, id, task, "its VM or its checkpoint was deleted".to_owned());
+    };
+    let hosts = state.hosts_that_read(&volumes);
+    if hosts.is_empty() {
+        return fail(draft, id, task, "no host that is up reaches its disks; see `quorate storage list`".to_owned());
+    }
+    let load = |host: HostId| {
+        state.tasks_in(&task.repository).filter(|(_, it)| it.attempt().is_some_and(|it| it.host == host)).count()
+    };
+    // The rotation lets a retry reach another host, which may have the repository mounted.
+    let first = draft.base.seq.0 as usize % hosts.len();
+    let rotated = hosts[first..].iter().chain(&hosts[..first]).copied();
+    let free = rotated.filter(|host| load(*host) < BackupTask::PER_HOST);
+    let phase = match free.min_by_key(|host| (!state.takes_guests(*host), load(*host))) {
+        Some(host) => {
+            let (token, progress) = (draft.base.seq, Progress::default());
+            BackupPhase::Running(BackupAttempt { host, token, interruptions, volumes, progress })
+        }
+        None => BackupPhase::Queued { interruptions },
+    };
+    if phase != task.phase {
+        draft.emit(BackupTaskAdvanced { task: id, phase });
+    }
+}
+
+fn interrupt(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, attempt: &BackupAttempt, why: &str) {
+    match attempt.interruptions + 1 {
+        INTERRUPTIONS_MAX.. => fail(draft, id, task, format!("it was interrupted {INTERRUPTIONS_MAX} times: {why}")),
+        interruptions => draft.emit(BackupTaskAdvanced { task: id, phase: BackupPhase::Queued { interruptions } }),
+    }
+}
+
+fn fail(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, why: String) {
+    draft.emit(BackupFailed { task: id, repository: task.repository.clone(), vm: task.work.vm(), why });
+}
+
+/// A checkpoint that is still being created is removed later, like every unused one.
+pub(super) fn cancel(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
+    if !draft.state.ended_backup_tasks.contains(&id) {
+        let task = found(draft.state.backup_tasks.get(&id).cloned(), Noun::BackupTask, id)?;
+        fail(draft, id, &task, "it was canceled".to_owned());
+    }
+    Ok(())
+}
+
+pub(super) fn report(draft: &mut Draft<'_>, host: HostId, id: Seq, token: Seq, report: &BackupReport) -> RuleResult {
+    let task = draft.state.backup_tasks.get(&id).cloned().ok_or(Rejection::StaleReport)?;
+    let attempt = task.attempt().filter(|it| (it.host, it.token) == (host, token)).ok_or(Rejection::StaleReport)?;
+    let repository = task.repository.clone();
+    match (report, task.work.vm()) {
+        (BackupReport::Progress(progress), _) => {
+            let phase = BackupPhase::Running(BackupAttempt { progress: *progress, ..attempt.clone() });
+            draft.emit(BackupTaskAdvanced { task: id, phase });
+        }
+        (BackupReport::ReadComplete, _) => {
+            draft.state.valid_backup_attempt(id, token).ok_or(Rejection::StaleReport)?;
+        }
+        (BackupReport::Interrupted(why), _) => {
+            form::text("failure", why, form::DETAIL_MAX)?;
+            interrupt(draft, id, &task, attempt, why);
+        }
+        (BackupReport::Ended(BackupOutcome::Failed(why)), _) => {
+            form::text("failure", why, form::DETAIL_MAX)?;
+            fail(draft, id, &task, why.clone());
+        }
+        (BackupReport::Ended(BackupOutcome::Stored(backup)), Some(vm)) => {
+            super::check_backup_id(&backup.id)?;
+            backup.full_read_reason.iter().try_for_each(|why| form::text("reason", why, form::DETAIL_MAX))?;
+            draft.emit(BackupCompleted { task: id, repository, vm, backup: backup.clone() });
+        }
+        (BackupReport::Ended(BackupOutcome::Maintained(result)), None) => {
+            let (problems, damaged) = (&result.problems, &result.damaged_backups);
+            if problems.len() > RepositoryHealth::PROBLEMS_MAX || damaged.len() > RepositoryHealth::DAMAGED_MAX {
+                return Err(form::invalid("result", "it lists too many problems"));
+            }
+            problems.iter().chain(&result.error).try_for_each(|text| form::text("problem", text, form::DETAIL_MAX))?;
+            damaged.iter().try_for_each(|backup| super::check_backup_id(backup))?;
+            draft.emit(RepositoryMaintained { task: id, repository, result: result.clone() });
+        }
+        (BackupReport::Ended(_), _) => return Err(form::invalid("result", "it belongs to another kind of task")),
+    }
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! Repositories, backup schedules and backup tasks, where an event changes more than one entry.
+
+use super::At;
+use crate::backup::{
+    BackupOutcome, BackupTask, BackupWork, EndedBackupTask, LastBackup, Protection, Repository, RepositoryHealth,
+    VerifyScope,
+};
+use crate::event;
+use crate::ids::{Seq, VmId};
+use crate::state::State;
+
+pub(super) fn repository_defined(state: &mut State, e: &event::RepositoryDefined, at: At) {
+    state.repositories.insert(e.name.clone(), e.definition.clone());
+    if !state.repository_health.contains(&e.name) {
+        let health = RepositoryHealth { maintained_ms: at.at_ms, ..RepositoryHealth::default() };
+        state.repository_health.insert(e.name.clone(), health);
+    }
+}
+
+pub(super) fn repository_removed(state: &mut State, e: &event::RepositoryRemoved) {
+    state.repositories.remove(&e.name);
+    state.repository_health.remove(&e.name);
+    state.protections.retain(|(_, repository), _| *repository != e.name);
+}
+
+pub(super) fn schedule_removed(state: &mut State, e: &event::BackupScheduleRemoved) {
+    state.backup_schedules.remove(&e.name);
+    let has_run = |it: &Protection| it.scheduled_ms.contains_key(&e.name);
+    for key in keys_where(state, |_, it| has_run(it)) {
+        state.protections.update(&key, |it| it.scheduled_ms.retain(|name, _| *name != e.name));
+    }
+}
+
+pub(super) fn task_ordered(state: &mut State, e: &event::BackupTaskOrdered) {
+    if let BackupWork::Maintain(maintenance) = e.definition.work {
+        state.repository_health.update(&e.definition.repository, |health| {
+            health.has_new_backups &= !maintenance.expire;
+            if let Some(VerifyScope::Slice(_)) = maintenance.verify {
+                health.maintained_ms = e.definition.ordered_ms;
+            }
+        });
+    }
+    state.backup_tasks.insert(e.task, e.definition.clone());
+}
+
+pub(super) fn completed(state: &mut State, e: &event::BackupCompleted, at: At) {
+    let last = state.checkpoint_of(e.task, e.vm).map(|(checkpoint, it)| LastBackup {
+        id: e.backup.id.clone(),
+        at_ms: it.at_ms,
+        consistency: it.consistency,
+        checkpoint,
+    });
+    let ended = end(state, e.task, BackupOutcome::Stored(e.backup.clone()), at);
+    let (Some(last), Some(BackupWork::Backup { schedule, .. })) = (last, ended) else { return };
+    state.repository_health.update(&e.repository, |health| health.has_new_backups |= schedule.is_some());
+    update_protection(state, e.vm, &e.repository, |protection| {
+        protection.scheduled_ms.extend(schedule.map(|name| (name, last.at_ms)));
+        (protection.last, protection.failure) = (Some(last), None);
+    });
+}
+
+pub(super) fn failed(state: &mut State, e: &event::BackupFailed, at: At) {
+    end(state, e.task, BackupOutcome::Failed(e.why.clone()), at);
+    match e.vm {
+        Some(vm) => update_protection(state, vm, &e.repository, |it| it.failure = Some((at.at_ms, e.why.clone()))),
+        None => state.repository_health.update(&e.repository, |health| health.error = Some(e.why.clone())),
+    }
+}
+
+pub(super) fn maintained(state: &mut State, e: &event::RepositoryMaintained, at: At) {
+    // The repository's entry has the ids, which would take much space in each ended task.
+    let mut summary = e.result.clone();
+    summary.damaged_backups = summary.damaged_backups.into_iter().take(RepositoryHealth::PROBLEMS_MAX).collect();
+    let Some(BackupWork::Maintain(work)) = end(state, e.task, BackupOutcome::Maintained(summary), at) else { return };
+    state.repository_health.update(&e.repository, |health| {
+        health.stored_bytes = e.result.stored_bytes.or(health.stored_bytes);
+        // Applying retention alone does not show that verification and pruning work again.
+        if work.verify.is_some() || work.prune || e.result.error.is_some() {
+            health.error.clone_from(&e.result.error);
+        }
+        if let Some(scope) = work.verify {
+            health.verified_ms = Some(at.at_ms);
+            health.problems.clone_from(&e.result.problems);
+            health.damaged_backups.clone_from(&e.result.damaged_backups);
+            if let VerifyScope::Slice(slice) = scope {
+                health.next_slice = (slice % Repository::SLICES + 1) % Repository::SLICES;
+            }
+        }
+    });
+    forget_backups(state, &e.repository, |id| e.result.damaged_backups.contains(id));
+}
+
+pub(super) fn deleted(state: &mut State, e: &event::BackupDeleted) {
+    state.repository_health.update(&e.repository, |health| health.damaged_backups.retain(|id| *id != e.backup));
+    forget_backups(state, &e.repository, |id| *id == e.backup);
+}
+
+pub(super) fn forget_vm(state: &mut State, vm: VmId) {
+    for repository in state.protections_of(vm).map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        state.protections.remove(&(vm, repository));
+    }
+    let naming = state.backup_schedules.iter().filter(|(_, it)| it.vms.contains(&vm) || it.excluded.contains(&vm));
+    for name in naming.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        state.backup_schedules.update(&name, |schedule| {
+            schedule.vms.remove(&vm);
+            schedule.excluded.remove(&vm);
+        });
+    }
+}
+
+/// A VM that loses its last backup is due in all of its schedules, and its next backup reads everything.
+fn forget_backups(state: &mut State, repository: &str, is_lost: impl Fn(&String) -> bool) {
+    for key in keys_where(state, |of, it| of == repository && it.last.as_ref().is_some_and(|last| is_lost(&last.id))) {
+        state.protections.remove(&key);
+    }
+}
+
+fn keys_where(state: &State, matches: impl Fn(&str, &Protection) -> bool) -> Vec<(VmId, String)> {
+    state
+        .protections
+        .iter()
+        .filter(|((_, repository), it)| matches(repository, it))
+        .map(|(key, _)| key.clone())
+        .collect()
+}
+
+fn update_protection(state: &mut State, vm: VmId, repository: &str, change: impl FnOnce(&mut Protection)) {
+    if state.vms.contains(&vm) {
+        let mut protection = state.protection(vm, repository).cloned().unwrap_or_default();
+        change(&mut protection);
+        state.protections.insert((vm, repository.to_owned()), protection);
+    }
+}
+
+fn end(state: &mut State, id: Seq, outcome: BackupOutcome, at: At) -> Option<BackupWork> {
+    let BackupTask { repository, work, ordered_ms, .. } = state.backup_tasks.remove(&id)?;
+    let oldest = state.ended_backup_tasks.iter().min_by_key(|(_, task)| task.ended).map(|(id, _)| *id);
+    if let Some(oldest) = oldest.filter(|_| state.ended_backup_tasks.len() >= BackupTask::MAX) {
+        state.ended_backup_tasks.remove(&oldest);
+    }
+    let ended = EndedBackupTask { repository, work: work.clone(), ordered_ms, ended: at.seq, outcome };
+    state.ended_backup_tasks.insert(id, ended);
+    Some(work)
+}

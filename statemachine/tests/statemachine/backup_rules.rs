@@ -1,0 +1,247 @@
+//! Backup tasks and schedules, on a site whose hosts report what each test chooses.
+
+use statemachine::backup::{
+    self, BackupAttempt, BackupOutcome, BackupSchedule, BackupTiming, BackupWork, Coverage, Maintenance,
+    MaintenanceResult, VerifyScope,
+};
+use statemachine::command::{Actor, BackupCommand, BackupReport, Command, StorageCommand};
+use statemachine::ids::{HostId, Seq, VmId};
+use statemachine::rejection::Rejection;
+
+use crate::escalation::site::Site;
+use crate::world::backup::{repository, schedule, stored};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+fn site() -> Site {
+    let mut site = Site::new();
+    site.set_up(BackupCommand::RepositoryAdd { name: "vault".to_owned(), definition: repository("/backup") }.into());
+    site
+}
+
+fn set_schedule(site: &mut Site, definition: BackupSchedule) {
+    site.set_up(BackupCommand::ScheduleSet { name: "nightly".to_owned(), definition }.into());
+}
+
+/// Submits what the leader would, until only hosts can continue.
+fn plan(site: &mut Site) {
+    loop {
+        let (state, now_ms) = (site.state(), site.cluster.clock_ms);
+        let last_daily_ms = |_: &BackupSchedule| Some(now_ms - now_ms % DAY_MS);
+        let (before, leader) = (site.cluster.fold.head.seq, site.cluster.host(0));
+        for command in backup::due(&state, now_ms, &last_daily_ms) {
+            site.submit(&Actor::Duty(leader), command.clone()).unwrap_or_else(|why| panic!("{command:?}: {why}"));
+        }
+        if site.cluster.fold.head.seq == before {
+            return;
+        }
+    }
+}
+
+fn attempt(site: &Site, task: Seq) -> BackupAttempt {
+    site.state().backup_tasks.get(&task).and_then(|it| it.attempt()).expect("a running task").clone()
+}
+
+fn report(site: &mut Site, task: Seq, attempt: &BackupAttempt, report: BackupReport) -> Result<(), Rejection> {
+    let BackupAttempt { host, token, .. } = *attempt;
+    site.cluster.submit(Actor::Host(host), host, BackupCommand::Report { host, task, token, report }.into()).map(drop)
+}
+
+fn start(site: &mut Site, vm: VmId) -> Seq {
+    let task = site.root(BackupCommand::Create { vm, repository: "vault".to_owned(), schedule: None }.into()).unwrap().seq;
+    plan(site);
+    task
+}
+
+/// Ends all tasks, and those that follow. Returns the work that was done.
+fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
+    let mut done = Vec::new();
+    loop {
+        plan(site);
+        let state = site.state();
+        let Some((id, task)) = state.backup_tasks.iter().find(|(_, task)| task.attempt().is_some()) else { return done };
+        let outcome = match task.work {
+            _ if fails => BackupOutcome::Failed("the repository is full".to_owned()),
+            BackupWork::Backup { .. } => BackupOutcome::Stored(stored(id.0)),
+            BackupWork::Maintain(_) => BackupOutcome::Maintained(MaintenanceResult::default()),
+        };
+        report(site, *id, task.attempt().unwrap(), BackupReport::Ended(outcome)).unwrap();
+        done.push(task.work.clone());
+    }
+}
+
+fn checkpoints(site: &Site, vm: VmId) -> usize {
+    site.state().snapshots_of(vm).iter().filter(|(_, it)| it.is_checkpoint()).count()
+}
+
+fn coverage(site: &Site, vm: VmId) -> Coverage {
+    site.state().coverage(vm, site.cluster.clock_ms)
+}
+
+fn backups_of(done: &[BackupWork], vm: VmId) -> usize {
+    done.iter().filter(|work| work.vm() == Some(vm)).count()
+}
+
+#[test]
+fn a_vm_starts_and_migrates_while_its_backup_is_read() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    let task = start(&mut site, db);
+    let first = attempt(&site, task);
+    site.set_up(Command::VmStart { vm: db, host: None });
+    site.cluster.root(Command::VmMigrate { vm: db, host: None }).unwrap();
+    assert_eq!(report(&mut site, task, &first, BackupReport::ReadComplete), Ok(()));
+}
+
+#[test]
+fn a_backup_waits_for_a_migration() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    site.set_up(Command::VmStart { vm: db, host: None });
+    site.cluster.root(Command::VmMigrate { vm: db, host: None }).unwrap();
+    let create = BackupCommand::Create { vm: db, repository: "vault".to_owned(), schedule: None };
+    let task = site.cluster.root(create.into()).unwrap().seq;
+    assert_eq!((checkpoints(&site, db), site.state().jobs.len()), (0, 0));
+    site.set_up(Command::VmCancelMigration { vm: db });
+    plan(&mut site);
+    assert_eq!((checkpoints(&site, db), attempt(&site, task).interruptions), (1, 0));
+}
+
+#[test]
+fn reads_of_volumes_that_were_merged_meanwhile_are_never_committed() {
+    let mut site = site();
+    let web = site.cluster.vm("web");
+    let task = start(&mut site, web);
+    let first = attempt(&site, task);
+    let snapshot = site.state().snapshots_of(web)[0].0;
+    site.set_up(StorageCommand::SnapshotRemove { vm: web, snapshot }.into());
+    assert_eq!(report(&mut site, task, &first, BackupReport::ReadComplete), Err(Rejection::StaleReport));
+    plan(&mut site);
+    let second = attempt(&site, task);
+    assert_eq!(second.volumes.len() + 1, first.volumes.len());
+    assert_eq!(report(&mut site, task, &second, BackupReport::ReadComplete), Ok(()));
+}
+
+#[test]
+fn another_host_continues_the_backup_of_a_silent_one_whose_result_no_longer_counts() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    let task = start(&mut site, db);
+    // The leader cannot suspect itself.
+    while attempt(&site, task).host == HostId(1) {
+        let current = attempt(&site, task);
+        report(&mut site, task, &current, BackupReport::Interrupted("killed".to_owned())).unwrap();
+        plan(&mut site);
+    }
+    let first = attempt(&site, task);
+    site.cluster.duty(Command::HostSuspect { host: first.host }).unwrap();
+    plan(&mut site);
+    assert_ne!(attempt(&site, task).host, first.host);
+    let result = BackupReport::Ended(BackupOutcome::Stored(stored(1)));
+    assert_eq!(report(&mut site, task, &first, result), Err(Rejection::StaleReport));
+    assert_eq!(site.state().protection(db, "vault"), None);
+}
+
+#[test]
+fn a_task_fails_after_five_interruptions_and_its_checkpoint_is_deleted() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    let task = start(&mut site, db);
+    for _ in 0..5 {
+        let current = attempt(&site, task);
+        report(&mut site, task, &current, BackupReport::Interrupted("killed".to_owned())).unwrap();
+        plan(&mut site);
+    }
+    let outcome = site.state().ended_backup_tasks.get(&task).unwrap().outcome.clone();
+    assert_eq!(outcome, BackupOutcome::Failed("it was interrupted 5 times: killed".to_owned()));
+    assert_eq!(checkpoints(&site, db), 0);
+}
+
+#[test]
+fn a_daily_schedule_runs_once_a_day_and_a_full_repository_raises_the_alarm_without_piling_up_checkpoints() {
+    let mut site = site();
+    let (web, db) = (site.cluster.vm("web"), site.cluster.vm("db"));
+    let daily = schedule(BackupTiming::Daily { hour: 0, minute: 0 });
+    set_schedule(&mut site, BackupSchedule { excluded: [web].into(), ..daily });
+    assert_eq!(finish_all(&mut site, false), []);
+    assert_eq!([web, db].map(|vm| coverage(&site, vm)), [Coverage::Unscheduled, Coverage::Pending]);
+    let run_hours = |site: &mut Site, hours: u64, fails: bool| -> Vec<BackupWork> {
+        let hour = |_| {
+            site.cluster.clock_ms += HOUR_MS;
+            let done = finish_all(site, fails);
+            assert!(checkpoints(site, db) <= 1);
+            done
+        };
+        (0..hours).flat_map(hour).collect()
+    };
+
+    let done = run_hours(&mut site, 31 * 24, false);
+    assert_eq!([web, db].map(|vm| backups_of(&done, vm)), [0, 31]);
+    let slices = done.iter().filter_map(|work| match work {
+        BackupWork::Maintain(Maintenance { verify: Some(VerifyScope::Slice(slice)), .. }) => Some(*slice),
+        _ => None,
+    });
+    assert_eq!(slices.take(30).collect::<Vec<_>>(), Vec::from_iter(0..30));
+    assert_eq!(coverage(&site, db), Coverage::Protected);
+
+    let last = site.state().protection(db, "vault").unwrap().last.clone();
+    assert_eq!(backups_of(&run_hours(&mut site, 35, true), db), 12, "one attempt an hour, from midnight");
+    assert_eq!(coverage(&site, db), Coverage::Protected);
+    run_hours(&mut site, 2, true);
+    assert_eq!((coverage(&site, db), &site.state().protection(db, "vault").unwrap().last), (Coverage::Overdue, &last));
+    assert_eq!(backups_of(&run_hours(&mut site, 1, false), db), 1);
+    assert_eq!(coverage(&site, db), Coverage::Protected);
+}
+
+#[test]
+fn a_backup_from_the_future_protects_nothing_and_postpones_nothing() {
+    let mut site = site();
+    let (db, now_ms) = (site.cluster.vm("db"), site.cluster.clock_ms);
+    set_schedule(&mut site, schedule(BackupTiming::Every { minutes: 60 }));
+    site.cluster.clock_ms += 400 * DAY_MS;
+    assert_eq!(backups_of(&finish_all(&mut site, false), db), 1);
+    site.cluster.clock_ms = now_ms + DAY_MS;
+    assert_eq!(coverage(&site, db), Coverage::Overdue);
+    assert_eq!(backups_of(&finish_all(&mut site, false), db), 1);
+    assert_eq!(coverage(&site, db), Coverage::Protected);
+}
+
+#[test]
+fn a_vm_whose_last_backup_is_damaged_or_deleted_is_backed_up_again() {
+    let mut site = site();
+    let (web, db) = (site.cluster.vm("web"), site.cluster.vm("db"));
+    set_schedule(&mut site, schedule(BackupTiming::Every { minutes: 60 }));
+    finish_all(&mut site, false);
+    let last_id = |site: &Site, vm| site.state().protection(vm, "vault").unwrap().last.clone().unwrap().id;
+    let maintenance = Maintenance { verify: Some(VerifyScope::All), expire: false, prune: false };
+    let task = site.root(BackupCommand::Maintain { repository: "vault".to_owned(), maintenance }.into()).unwrap().seq;
+    let result = MaintenanceResult { damaged_backups: [last_id(&site, db)].into(), ..MaintenanceResult::default() };
+    let current = attempt(&site, task);
+    report(&mut site, task, &current, BackupReport::Ended(BackupOutcome::Maintained(result))).unwrap();
+    assert_eq!([web, db].map(|vm| coverage(&site, vm)), [Coverage::Protected, Coverage::Pending]);
+    let done = finish_all(&mut site, false);
+    assert_eq!([web, db].map(|vm| backups_of(&done, vm)), [0, 1]);
+
+    site.set_up(BackupCommand::Delete { repository: "vault".to_owned(), backup: last_id(&site, web) }.into());
+    let done = finish_all(&mut site, false);
+    assert_eq!([web, db].map(|vm| (backups_of(&done, vm), checkpoints(&site, vm))), [(1, 1), (0, 1)]);
+}
+
+#[test]
+fn a_repository_stays_while_it_is_used_or_holds_the_only_copy_of_its_key() {
+    let mut site = Site::new();
+    let (db, name) = (site.cluster.vm("db"), || "vault".to_owned());
+    let definition = backup::Repository { key_confirmed: false, ..repository("/backup") };
+    site.set_up(BackupCommand::RepositoryAdd { name: name(), definition }.into());
+    let remove = |site: &mut Site| site.root(BackupCommand::RepositoryRemove { name: name() }.into());
+    start(&mut site, db);
+    assert!(remove(&mut site).unwrap_err().to_string().contains("quorate backup wait"));
+    finish_all(&mut site, false);
+    assert!(remove(&mut site).unwrap_err().to_string().contains("quorate repository key vault"));
+    let change = statemachine::command::RepositoryChange { key: Some(Default::default()), ..Default::default() };
+    site.set_up(BackupCommand::RepositoryChange { name: name(), change }.into());
+    remove(&mut site).unwrap();
+    plan(&mut site);
+    assert_eq!((checkpoints(&site, db), site.state().protections.len()), (0, 0));
+}

@@ -1,0 +1,139 @@
+//! Random access to volumes from several threads, for backups and restores.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::content::{Compressed, WINDOW_BYTES};
+use crate::direct::{self, BLOCK, Direct};
+use crate::error::reject;
+use crate::qemu_img::{self, Mapped, Node};
+use crate::volumes::Layer;
+use crate::{At, Result};
+
+/// Ranges are widened to this size, which bounds their number however fragmented the disk is.
+const RANGE_BYTES: u64 = 1 << 20;
+/// Readers move through the disk in order, so they need two maps only at the border between them.
+const WINDOWS_KEPT: usize = 2;
+
+/// The guest-visible data of a backing chain that has no writer.
+pub struct ChainReader {
+    node: Node,
+    size_bytes: u64,
+    files: Vec<Direct>,
+    windows: Mutex<VecDeque<(u64, Arc<Vec<Mapped>>)>>,
+    compressed: Mutex<Compressed>,
+    /// The ranges that may hold data other than zeros.
+    pub data: Vec<Range<u64>>,
+    /// The ranges that may be allocated in the newer layers.
+    pub changed: Vec<Range<u64>>,
+}
+
+impl ChainReader {
+    /// The top `newer` layers hold the changes since a snapshot.
+    pub fn open(chain: &[Layer], size_bytes: u64, newer: usize) -> Result<ChainReader> {
+        let mut reader = ChainReader {
+            node: Node::chain(chain),
+            size_bytes,
+            files: chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<_>>()?,
+            windows: Mutex::default(),
+            compressed: Mutex::new(Compressed::new(chain, size_bytes)),
+            data: Vec::new(),
+            changed: Vec::new(),
+        };
+        for start in (0..size_bytes).step_by(WINDOW_BYTES as usize) {
+            for extent in reader.window(start)?.iter() {
+                if !extent.zero {
+                    add_range(&mut reader.data, extent, size_bytes);
+                }
+                if extent.present && extent.depth < newer {
+                    add_range(&mut reader.changed, extent, size_bytes);
+                }
+            }
+        }
+        Ok(reader)
+    }
+
+    /// The map of the window that contains `offset`. It covers the window without a gap.
+    fn window(&self, offset: u64) -> Result<Arc<Vec<Mapped>>> {
+        let start = offset - offset % WINDOW_BYTES;
+        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, map)) = windows.iter().find(|(at, _)| *at == start) {
+            return Ok(map.clone());
+        }
+        let length = WINDOW_BYTES.min(self.size_bytes - start);
+        let map = Arc::new(qemu_img::map(&self.node, start, length, &|_| Ok(()))?);
+        let end = map.iter().try_fold(start, |at, extent| (extent.start == at).then_some(at + extent.length));
+        if end.is_none_or(|end| end < start + length) {
+            return reject(format!("the image is shorter than the {} bytes of its disk", self.size_bytes));
+        }
+        windows.truncate(WINDOWS_KEPT - 1);
+        windows.push_front((start, map.clone()));
+        Ok(map)
+    }
+
+    pub fn read_at(&self, mut offset: u64, mut buffer: &mut [u8]) -> Result {
+        if offset.saturating_add(buffer.len() as u64) > self.size_bytes {
+            return reject(format!("a read at {offset} ends after the {} bytes of the disk", self.size_bytes));
+        }
+        while !buffer.is_empty() {
+            let map = self.window(offset)?;
+            let extent = map[map.partition_point(|extent| extent.start + extent.length <= offset)];
+            let skipped = offset - extent.start;
+            let (piece, rest) = buffer.split_at_mut((extent.length - skipped).min(buffer.len() as u64) as usize);
+            match self.files.get(extent.depth).zip(extent.offset) {
+                _ if extent.zero => piece.fill(0),
+                Some((file, at)) => file.read_into(at + skipped, piece)?,
+                None => self.compressed.lock().unwrap_or_else(PoisonError::into_inner).read(offset, piece)?,
+            }
+            (offset, buffer) = (offset + piece.len() as u64, rest);
+        }
+        Ok(())
+    }
+}
+
+fn add_range(ranges: &mut Vec<Range<u64>>, extent: &Mapped, size_bytes: u64) {
+    let start = extent.start - extent.start % RANGE_BYTES;
+    let end = (extent.start + extent.length).next_multiple_of(RANGE_BYTES).min(size_bytes);
+    match ranges.last_mut().filter(|last| start <= last.end) {
+        Some(last) => last.end = end,
+        None => ranges.push(start..end),
+    }
+}
+
+/// Writes a raw volume without leaving its data in the page cache.
+pub struct RawWriter {
+    direct: Direct,
+    /// For the end of a disk whose size is not a multiple of the block size.
+    buffered: File,
+    path: PathBuf,
+}
+
+impl RawWriter {
+    pub fn open(path: &Path, size_bytes: u64) -> Result<RawWriter> {
+        let direct = Direct::open(path, true)?;
+        let available = direct.bytes()?;
+        if available < size_bytes {
+            return reject(format!("{} has {available} bytes, and the disk {size_bytes}", path.display()));
+        }
+        let buffered = File::options().write(true).open(path).at("open", path)?;
+        Ok(RawWriter { direct, buffered, path: path.to_owned() })
+    }
+
+    /// `offset` must be a multiple of 4096.
+    pub fn write_at(&self, offset: u64, data: &[u8]) -> Result {
+        let (blocks, tail) = data.split_at(data.len() - data.len() % BLOCK);
+        let mut allocation = Vec::new();
+        let aligned = direct::aligned(&mut allocation, blocks.len());
+        aligned.copy_from_slice(blocks);
+        self.direct.write_aligned(offset, aligned)?;
+        self.buffered.write_all_at(tail, offset + blocks.len() as u64).at("write", &self.path)
+    }
+
+    pub fn sync(&self) -> Result {
+        self.buffered.sync_all().at("sync", &self.path)
+    }
+}

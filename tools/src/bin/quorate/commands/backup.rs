@@ -1,0 +1,227 @@
+//! `quorate backup ...`.
+
+use std::time::Duration;
+
+use hostd_api::backup::{
+    BackupCreate, BackupDetails, BackupQuery, BackupRestore, BackupScheduleBody, BackupScheduleView, BackupStatus,
+    BackupTaskView, BackupView, RestoreAnswer, RestoreMode,
+};
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::storage::JobStatus;
+use hostd_api::vm::EmptyBody;
+use hostd_api::words::{moment, printable};
+use hostd_api::write::WriteAnswer;
+use statemachine::Seq;
+use statemachine::backup::BackupTiming;
+
+use super::job::{self, confirm};
+use super::{Context, repository};
+use crate::args::{
+    BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, FollowTask, InRepository, unique_pairs,
+};
+use crate::exit::Failure;
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failure> {
+    let (client, format) = (&context.client, context.format);
+    match command {
+        BackupCommand::Status => {
+            output::show(format, &client.get::<Item<BackupStatus>>(&["v1", "backup-status"], &()).await?)
+        }
+        BackupCommand::Create { vm, place, follow } => {
+            let response =
+                client.post(&["v1", "vms", &vm, "backups"], &BackupCreate { repository: place.repository }).await?;
+            finish(context, &response, follow).await
+        }
+        BackupCommand::List { vm, repository } => {
+            let (backups, failure) = list(context, vm, repository).await?;
+            output::show(format, &backups).and(failure.map_or(Ok(()), Err))
+        }
+        BackupCommand::Show { backup, place } => {
+            let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup];
+            output::show(format, &client.get::<Item<BackupDetails>>(&path, &()).await?)
+        }
+        BackupCommand::Restore(args) => restore(context, args).await,
+        BackupCommand::Delete { backup, place } => {
+            let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup];
+            confirm(context, &client.delete(&path).await?, &format!("backup {backup} deleted"))
+        }
+        BackupCommand::Schedule(BackupScheduleCommand::List) => {
+            output::show(format, &client.get::<List<BackupScheduleView>>(&["v1", "backup-schedules"], &()).await?)
+        }
+        BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, args).await,
+        BackupCommand::Schedule(BackupScheduleCommand::Delete { schedule }) => {
+            let response = client.delete(&["v1", "backup-schedules", &schedule]).await?;
+            confirm(context, &response, &format!("backup schedule {schedule} deleted; its backups stay"))
+        }
+        BackupCommand::Tasks { all } => {
+            let mut tasks: List<BackupTaskView> = client.get(&["v1", "backup-tasks"], &()).await?;
+            tasks.items.retain(|task| all || !task.is_over());
+            output::show(format, &tasks)
+        }
+        BackupCommand::Wait { task } => follow(context, task, None).await,
+        BackupCommand::Cancel { task } => {
+            let response = client.post(&["v1", "backup-tasks", &task.to_string(), "cancel"], &EmptyBody {}).await?;
+            confirm(context, &response, &format!("backup task {task} has ended"))
+        }
+    }
+}
+
+async fn repository_names(context: &Context, chosen: Option<String>) -> Result<Vec<String>, Failure> {
+    let names: Vec<_> = match chosen {
+        Some(name) => vec![name],
+        None => repository::list(context).await?.items.into_iter().map(|it| it.name).collect(),
+    };
+    match names.is_empty() {
+        true => Err(Failure::NotFound("the site has no backup repository; run `quorate repository add`".to_owned())),
+        false => Ok(names),
+    }
+}
+
+async fn repository_of(context: &Context, place: InRepository) -> Result<String, Failure> {
+    match &repository_names(context, place.repository).await?[..] {
+        [only] => Ok(only.clone()),
+        several => Err(Failure::Usage(format!("choose one of {} with --repository", several.join(", ")))),
+    }
+}
+
+/// Oldest first. A repository that fails does not hide the backups in the others, so its error is returned separately.
+async fn list(
+    context: &Context,
+    vm: Option<String>,
+    repository: Option<String>,
+) -> Result<(List<BackupView>, Option<Failure>), Failure> {
+    let (mut all, mut failure) = (List { applied_seq: Seq(0), items: Vec::new() }, None);
+    let (names, query) = (repository_names(context, repository).await?, BackupQuery { vm });
+    for name in &names {
+        match context.client.get::<List<BackupView>>(&["v1", "repositories", name, "backups"], &query).await {
+            Ok(list) => {
+                all.applied_seq = list.applied_seq;
+                all.items.extend(list.items);
+            }
+            Err(error) if names.len() == 1 => return Err(error.into()),
+            Err(error) => {
+                let why = format!("cannot list repository {name}: {error}; choose another with --repository");
+                failure = Some(Failure::OperationFailed(why));
+            }
+        }
+    }
+    all.items.sort_by_key(|backup| backup.at);
+    Ok((all, failure))
+}
+
+/// Never falls back to an older backup by itself, because that would silently lose more data.
+fn choose(mut backups: Vec<BackupView>, args: &BackupRestoreArgs) -> Result<BackupView, Failure> {
+    let vm = &args.vm;
+    backups.retain(|it| args.before.is_none_or(|time| it.at <= time));
+    backups.retain(|it| args.backup.as_ref().is_none_or(|prefix| it.id.starts_with(&prefix.to_lowercase())));
+    let see = format!("see `quorate backup list {vm}`");
+    match backups.pop() {
+        None => Err(Failure::NotFound(format!("VM {vm} has no such backup; {see}"))),
+        Some(_) if args.backup.is_some() && !backups.is_empty() => {
+            Err(Failure::Usage(format!("several backups have this prefix; {see}")))
+        }
+        Some(newest) if newest.damaged && args.backup.is_none() => Err(Failure::OperationFailed(format!(
+            "the newest backup of VM {vm} is damaged; choose one with --backup, {see}"
+        ))),
+        Some(chosen) => Ok(chosen),
+    }
+}
+
+async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
+    let (backups, failure) = list(context, Some(args.vm.clone()), args.repository.clone()).await?;
+    failure.map_or(Ok(()), Err)?;
+    let backup = choose(backups.items, &args)?;
+    let BackupRestoreArgs { vm, copy, overwrite, disk, storage, cluster, network, follow, .. } = args;
+    let (mode, name) = match copy {
+        Some(name) => (RestoreMode::Copy, name),
+        None if overwrite => (RestoreMode::Overwrite, vm),
+        None if vm == backup.vm_id => (RestoreMode::Recreate, backup.vm.clone()),
+        None => (RestoreMode::Recreate, vm),
+    };
+    if mode == RestoreMode::Recreate
+        && context.client.get::<serde_json::Value>(&["v1", "vms", &name], &()).await.is_ok()
+    {
+        let why =
+            format!("VM {name} exists; restore a copy with --as NAME, or replace its disk contents with --overwrite");
+        return Err(Failure::OperationFailed(why));
+    }
+    let networks = unique_pairs("--network", network).map_err(Failure::Usage)?;
+    let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk };
+    let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
+    let RestoreAnswer { write, warnings } = context.client.post(&path, &body).await?;
+    warnings.iter().for_each(|warning| output::warn(&format!("warning: {}", printable(warning))));
+    let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
+    job::finish(
+        context,
+        &write,
+        follow,
+        &printable(&format!("VM {name} restored from backup {id} of {at}; it is stopped")),
+    )
+    .await
+}
+
+async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {
+    let BackupScheduleArgs { name, place, all, vm, tag, exclude, daily, interval, zone, keep, rpo } = args;
+    let minutes = |duration: Duration| u32::try_from(duration.as_secs() / 60).unwrap_or(u32::MAX);
+    let body = BackupScheduleBody {
+        repository: repository_of(context, place).await?,
+        all,
+        vms: vm,
+        tags: tag.into_iter().collect(),
+        excluded: exclude,
+        timing: daily.unwrap_or(BackupTiming::Every { minutes: interval.map_or(0, minutes) }),
+        zone,
+        keep,
+        rpo_minutes: rpo.map(minutes),
+    };
+    let response: WriteAnswer = context.client.put(&["v1", "backup-schedules", &name], &body).await?;
+    let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };
+    let schedules: List<BackupScheduleView> = context.client.get(&["v1", "backup-schedules"], &query).await?;
+    let saved = schedules.items.iter().find(|it| it.name == statemachine::names::normal(&name));
+    let details =
+        saved.map(|it| format!(": {} {}", output::pluralize(it.selected as u64, "VM"), output::backup_timing(it)));
+    confirm(context, &response, &format!("backup schedule {name} saved{}", details.unwrap_or_default()))
+}
+
+/// Completes a command that ordered a task.
+pub async fn finish(context: &Context, response: &WriteAnswer, options: FollowTask) -> Result<(), Failure> {
+    if options.no_wait {
+        let queued = format!("backup task {0} queued; follow it with `quorate backup wait {0}`", response.seq);
+        return output::done(context.format, response, &queued);
+    }
+    follow(context, response.seq.0, Some(response.seq)).await
+}
+
+/// Polls the task until it ends, and prints its result.
+async fn follow(context: &Context, id: u64, min_seq: Option<Seq>) -> Result<(), Failure> {
+    let (bar, query) = (job::bar(context, String::new(), 0), ReadQuery { min_seq, ..ReadQuery::default() });
+    let mut last_detail = None;
+    loop {
+        let Item::<BackupTaskView> { item: task, .. } =
+            context.client.get(&["v1", "backup-tasks", &id.to_string()], &query).await?;
+        let what = format!("backup task {id} ({})", output::backup_work(&task));
+        match (task.status, &task.detail) {
+            (JobStatus::Done, _) => {
+                bar.finish_and_clear();
+                return output::done(context.format, &task, &output::backup_result(&task));
+            }
+            (JobStatus::Failed, why) => {
+                return Err(Failure::OperationFailed(format!("{what} failed: {}", why.as_deref().unwrap_or_default())));
+            }
+            (_, Some(why)) if last_detail != task.detail => {
+                bar.suspend(|| output::advise(context.format, &format!("{what}: {why}")));
+            }
+            _ => {}
+        }
+        if task.progress.total_bytes > 0 {
+            bar.set_message(what);
+            bar.set_length(task.progress.total_bytes);
+            bar.set_position(task.progress.done_bytes);
+        }
+        last_detail = task.detail;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,241 @@
+//! The tables of repositories, backups, schedules and backup tasks, and the recovery sheet.
+
+use hostd_api::backup::{
+    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, BackupView, RecoveryKey, RepositoryView,
+};
+use hostd_api::read::{Item, List};
+use statemachine::backup::{BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
+use statemachine::storage::{MIB, size_in_words};
+
+use super::fields::{interval, moment};
+use super::table::{Table, or_dash, pluralize, printable, yes_no};
+use super::{Show, name};
+
+/// Precedes the key in a recovery sheet, which `--key-file` accepts.
+pub const KEY_LABEL: &str = "Recovery key:";
+
+/// As restic shortens it.
+pub fn short_backup_id(id: &str) -> &str {
+    id.get(..8).unwrap_or(id)
+}
+
+fn joined(names: &[String]) -> String {
+    or_dash((!names.is_empty()).then(|| names.join(", ")))
+}
+
+impl Show for List<RepositoryView> {
+    fn table(&self) -> String {
+        let header = ["NAME", "LOCATION", "KEY CONFIRMED", "MAINTENANCE", "SIZE", "VERIFIED", "DAMAGED", "ERROR"];
+        let mut table = Table::with_header(&header);
+        for it in &self.items {
+            table.row(vec![
+                it.name.clone(),
+                it.location.for_restic(),
+                yes_no(it.key_confirmed).to_owned(),
+                if it.maintenance { "daily" } else { "off" }.to_owned(),
+                or_dash(it.stored_bytes.map(size_in_words)),
+                or_dash(it.verified.map(moment)),
+                it.damaged_backups.to_string(),
+                or_dash(it.error.as_ref().or(it.problems.first())),
+            ]);
+        }
+        table.render()
+    }
+}
+
+/// Quotes a word for a POSIX shell, if it needs that.
+fn shell_word(text: &str) -> String {
+    match text.chars().all(|it| it.is_ascii_alphanumeric() || "/:._-".contains(it)) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
+impl Show for RecoveryKey {
+    fn table(&self) -> String {
+        let RepositoryView { name, location, .. } = &self.repository;
+        let options = match location {
+            RepositoryLocation::Directory { path } => format!("--directory {}", shell_word(path)),
+            RepositoryLocation::S3 { url, region, access_key_id, ca } => {
+                let [url, region, id] = [url, region, access_key_id].map(|it| shell_word(it));
+                let ca = if ca.is_some() { " --s3-ca-file CA_FILE" } else { "" };
+                format!("--s3 {url} --region {region} --access-key-id {id} --secret-key-file SECRET_FILE{ca}")
+            }
+        };
+        format!(
+            "Recovery sheet of the backup repository {name}
+
+Location: {location}
+{KEY_LABEL} {key}
+
+Anyone with this key and access to the location can read every backup. Without the key, they cannot be restored after
+the site is lost. To restore VMs on a new site, save this sheet as a file and run:
+
+  quorate repository add {name} {options} --key-file SHEET_FILE
+  quorate backup list
+  quorate backup restore VM
+
+Without Quorate, the key is the password for `restic --repo {restic}`.
+The file /README in each backup has the commands that restore a disk.
+",
+            location = location.for_restic(),
+            restic = shell_word(&location.for_restic()),
+            key = self.key.expose(),
+        )
+    }
+}
+
+impl Show for List<BackupView> {
+    fn table(&self) -> String {
+        let header = ["ID", "VM", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS"];
+        let mut table = Table::with_header(&header);
+        for it in &self.items {
+            table.row(vec![
+                short_backup_id(&it.id).to_owned(),
+                it.vm.clone(),
+                moment(it.at),
+                it.repository.clone(),
+                or_dash(it.schedule.as_ref()),
+                it.consistency.clone(),
+                size_in_words(it.size_bytes),
+                size_in_words(it.added_bytes),
+                if it.damaged { "DAMAGED" } else { "complete" }.to_owned(),
+            ]);
+        }
+        table.render()
+    }
+}
+
+impl Show for Item<BackupDetails> {
+    fn table(&self) -> String {
+        let BackupDetails { backup, cluster, vcpus, memory_mib, disks, networks } = &self.item;
+        let mut fields = Table::bare();
+        fields.field("ID", &backup.id);
+        fields.field("Repository", &backup.repository);
+        fields.field("VM", format!("{} ({})", backup.vm, backup.vm_id));
+        fields.field("Time", moment(backup.at));
+        fields.field("Consistency", &backup.consistency);
+        fields.field("Schedule", or_dash(backup.schedule.as_ref()));
+        fields.field("Damaged", yes_no(backup.damaged));
+        fields.field("Cluster", cluster);
+        fields.field("vCPUs", vcpus);
+        fields.field("Memory", size_in_words(memory_mib.saturating_mul(MIB)));
+        fields.field("Networks", joined(networks));
+        let mut table = Table::with_header(&["DEVICE", "DISK", "SIZE", "PATH IN THE BACKUP"]);
+        for disk in disks {
+            table.row(vec![disk.device.clone(), disk.name.clone(), size_in_words(disk.size_bytes), disk.path.clone()]);
+        }
+        format!("{}\n{}", fields.render(), table.render())
+    }
+}
+
+pub fn backup_timing(schedule: &BackupScheduleView) -> String {
+    match schedule.timing {
+        BackupTiming::Every { minutes } => format!("every {}", interval(minutes)),
+        BackupTiming::Daily { hour, minute } => format!("daily at {hour:02}:{minute:02} {}", schedule.zone),
+    }
+}
+
+impl Show for List<BackupScheduleView> {
+    fn table(&self) -> String {
+        let mut table =
+            Table::with_header(&["NAME", "REPOSITORY", "SELECTION", "EXCLUDED", "VMS", "WHEN", "KEEP", "RPO"]);
+        for it in &self.items {
+            let tags = it.tags.iter().map(|tag| format!("tag {tag}"));
+            let selection: Vec<_> =
+                it.all.then(|| "all".to_owned()).into_iter().chain(it.vms.clone()).chain(tags).collect();
+            let BackupRetention { last, daily, weekly, monthly, yearly } = it.keep;
+            let counts = [(last, ""), (daily, "d"), (weekly, "w"), (monthly, "m"), (yearly, "y")];
+            let keep: Vec<_> =
+                counts.iter().filter(|(count, _)| *count > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
+            table.row(vec![
+                it.name.clone(),
+                it.repository.clone(),
+                joined(&selection),
+                joined(&it.excluded),
+                it.selected.to_string(),
+                backup_timing(it),
+                keep.join(","),
+                interval(it.rpo_minutes),
+            ]);
+        }
+        table.render()
+    }
+}
+
+impl Show for Item<BackupStatus> {
+    fn table(&self) -> String {
+        let BackupStatus { vms, templates, other_disks } = &self.item;
+        let mut table = Table::with_header(&["VM", "COVERAGE", "SCHEDULES", "LAST BACKUP", "CONSISTENCY", "DETAIL"]);
+        for vm in vms {
+            let excluded =
+                (!vm.excluded_disks.is_empty()).then(|| format!("not backed up: {}", joined(&vm.excluded_disks)));
+            table.row(vec![
+                vm.name.clone(),
+                name(&vm.coverage),
+                joined(&vm.schedules),
+                or_dash(vm.last.as_ref().map(|last| moment(last.at))),
+                or_dash(vm.last.as_ref().map(|last| name(&last.consistency))),
+                vm.error.iter().cloned().chain(excluded).collect::<Vec<_>>().join("; "),
+            ]);
+        }
+        let mut text = table.render();
+        for (what, names) in [("Templates", &Vec::from_iter(templates.clone())), ("Other disks", other_disks)] {
+            if !names.is_empty() {
+                text += &format!("\n{what} that are in no backup: {}\n", printable(&joined(names)));
+            }
+        }
+        text
+    }
+}
+
+pub fn backup_work(task: &BackupTaskView) -> String {
+    match &task.work {
+        BackupWork::Backup { vm_name, .. } => format!("back up {vm_name} to {}", task.repository),
+        BackupWork::Maintain(it) => {
+            let steps = [(it.verify.is_some(), "verify"), (it.expire, "expire"), (it.prune, "prune")];
+            let steps: Vec<_> = steps.into_iter().filter_map(|(is_on, step)| is_on.then_some(step)).collect();
+            format!("{} {}", steps.join(", "), task.repository)
+        }
+    }
+}
+
+/// Empty unless the task has succeeded.
+pub fn backup_result(task: &BackupTaskView) -> String {
+    match (&task.work, &task.stored, &task.maintained) {
+        (BackupWork::Backup { vm_name, .. }, Some(it), _) => format!(
+            "backup {} of VM {vm_name} is complete: {} read, {} added{}",
+            short_backup_id(&it.id),
+            size_in_words(it.read_bytes),
+            size_in_words(it.added_bytes),
+            it.full_read_reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default()
+        ),
+        (BackupWork::Maintain(work), _, Some(it)) => {
+            let results = [
+                work.verify.map(|_| format!("{} verified, no damage", size_in_words(it.verified_bytes))),
+                work.expire.then(|| format!("{} expired", pluralize(it.expired_backups.into(), "backup"))),
+                work.prune.then(|| format!("{} freed", size_in_words(it.freed_bytes))),
+            ];
+            format!("repository {}: {}", task.repository, results.into_iter().flatten().collect::<Vec<_>>().join(", "))
+        }
+        _ => String::new(),
+    }
+}
+
+impl Show for List<BackupTaskView> {
+    fn table(&self) -> String {
+        let mut table = Table::with_header(&["TASK", "CREATED", "WHAT", "STATUS", "HOST", "DETAIL"]);
+        for it in &self.items {
+            let percent = it.progress.done_bytes.saturating_mul(100).checked_div(it.progress.total_bytes);
+            table.row(vec![
+                it.id.to_string(),
+                moment(it.ordered),
+                backup_work(it),
+                name(&it.status) + &percent.map(|percent| format!(" {percent} %")).unwrap_or_default(),
+                or_dash(it.host.as_ref()),
+                it.detail.clone().unwrap_or_else(|| backup_result(it)),
+            ]);
+        }
+        table.render()
+    }
+}

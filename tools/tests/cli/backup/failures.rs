@@ -1,0 +1,104 @@
+//! A failure gives a clear error, lists no incomplete backup, and changes no VM.
+
+use std::fs;
+
+use super::{add_repository, back_up, id_of, listed};
+use crate::site::{Host, TestDir, Tmpfs, until};
+
+/// The VM `db` has a raw disk of random data, which is returned.
+fn site_with_data(dir: &TestDir, mib: u32) -> (Host, Vec<u8>) {
+    let host = dir.site("n1");
+    add_repository(dir, &host);
+    dir.sh(&format!("head -c {mib}M /dev/urandom >data"));
+    host.ok("disk upload data --name db-root");
+    host.ok("vm create db --firmware bios --disk id=root,path=disk:db-root");
+    (host, fs::read(dir.path("data")).unwrap())
+}
+
+#[test]
+fn with_tmpfs_a_full_or_vanished_repository_fails_the_backup_and_leaves_no_checkpoint() {
+    let dir = TestDir::new();
+    dir.sh("mkdir vault");
+    let _vault = Tmpfs::mount(&dir, "vault", 4);
+    let (host, data) = site_with_data(&dir, 12);
+    host.rejects("backup create db", "space");
+    assert_eq!(listed(&host).len(), 0);
+    assert!(host.ok("backup status").contains("space"));
+    until("the checkpoint is deleted", || host.snapshots("db").is_empty());
+
+    {
+        // Hides the repository, as an unmounted share does.
+        let _empty = Tmpfs::mount(&dir, "vault", 64);
+        host.rejects("backup create db", "vault");
+        host.rejects("backup list", "vault");
+        assert_eq!(dir.sh("ls -A vault"), "");
+    }
+    dir.sh("mount -o remount,size=64M vault");
+    back_up(&host, "db");
+    host.ok("backup restore db --as copy");
+    assert!(host.content("copy-root") == data);
+}
+
+#[test]
+fn a_damaged_pack_fails_the_restore_changes_no_vm_and_is_healed_by_the_next_backup() {
+    let dir = TestDir::new();
+    let (host, data) = site_with_data(&dir, 8);
+    let damaged = back_up(&host, "db");
+    dir.sh("pack=$(ls -S vault/data/*/* | head -1); printf damaged | dd of=$pack bs=1 seek=3000000 conv=notrunc");
+    host.rejects("backup restore db --as copy", "damaged");
+    assert_eq!([host.names("vm"), host.names("disk")].concat(), ["db", "db-root"]);
+    host.rejects("backup restore db --overwrite", "damaged");
+    assert!(host.content("db-root") == data);
+
+    host.rejects("repository verify vault", "damaged");
+    assert_eq!(listed(&host)[0]["damaged"], true);
+    assert!(host.ok("status").contains("has damaged backups"));
+    host.rejects("backup restore db --as copy", "--backup");
+    host.rejects("repository prune vault", "no backup is removed");
+    back_up(&host, "db");
+    host.ok("backup restore db --as copy");
+    assert!(host.content("copy-root") == data);
+    host.ok(&format!("backup delete {}", id_of(&damaged)));
+    host.ok("repository verify vault");
+    assert!(!host.ok("status").contains("repository vault"));
+}
+
+/// The process ids of the host's backup workers.
+fn workers(dir: &TestDir, host: &Host) -> Vec<String> {
+    dir.sh(&format!("pgrep -x -P {} quorate-backup || true", host.pid())).lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn a_backup_survives_a_killed_worker_and_a_killed_hostd() {
+    let dir = TestDir::new();
+    let (mut host, data) = site_with_data(&dir, 8);
+    // A worker blocks on this FIFO as on a hung file server.
+    dir.sh("mv vault/config config; mkfifo vault/config");
+    let task = host.json("backup create db --no-wait")["seq"].take();
+    let mut previous = String::new();
+    for kills_hostd in [false, true, false] {
+        until("a new worker runs", || workers(&dir, &host).iter().any(|worker| *worker != previous));
+        previous = workers(&dir, &host).remove(0);
+        match kills_hostd {
+            true => host.restart(),
+            false => drop(dir.sh(&format!("kill -KILL {previous}"))),
+        }
+    }
+    until("a new worker runs", || workers(&dir, &host).iter().any(|worker| *worker != previous));
+    dir.sh(&format!("mv config vault/config; kill -KILL {}", workers(&dir, &host)[0]));
+    host.ok(&format!("backup wait {task}"));
+    assert_eq!(listed(&host).len(), 1);
+    host.ok("backup restore db --as copy");
+    assert!(host.content("copy-root") == data);
+}
+
+#[test]
+fn a_truncated_source_fails_the_backup() {
+    let dir = TestDir::new();
+    let (host, _) = site_with_data(&dir, 8);
+    host.ok("snapshot create db base");
+    let paths = host.ok("disk paths db-root");
+    dir.sh(&format!("truncate -s 3M {}", paths.lines().last().unwrap()));
+    host.rejects("backup create db", "db-root");
+    assert_eq!(listed(&host).len(), 0);
+}

@@ -1,0 +1,45 @@
+//! Backups of a guest that continuously writes and verifies its disk (`lab/domains/writer.s`).
+
+use super::{add_repository, id_of, read_with_restic};
+use crate::site::{TestDir, until};
+use crate::storage::guests::{GUEST, last};
+
+/// `QUORATE_BACKUPS` sets the number of backups. Each is disturbed by a migration, a resize or a killed hostd.
+#[test]
+fn with_kvm_with_restic_each_backup_of_a_running_guest_equals_its_checkpoint() {
+    let count: usize = std::env::var("QUORATE_BACKUPS").map_or(4, |count| count.parse().unwrap());
+    let dir = TestDir::new();
+    let leader = dir.site("n0");
+    let mut hosts = ["n1", "n2"].map(|name| {
+        let host = dir.host_without_cgroups(name);
+        host.ok(&format!("join --wait {}", leader.ok("token create")));
+        host
+    });
+    leader.ok("storage add one --shared ~/one");
+    add_repository(&dir, &hosts[0]);
+    leader.ok(&format!("vm create web --image writer.raw --size 16MiB --storage one {GUEST}"));
+    leader.ok("vm start web --host n1 --wait");
+    let mut counter = 0;
+    for round in 0..count {
+        let task = leader.json("backup create web --no-wait")["seq"].take();
+        let checkpoint = format!("backup-{task}");
+        until("the checkpoint exists", || leader.snapshots("web").contains(&checkpoint));
+        let other = if leader.json("vm show web")["item"]["host_name"] == "n1" { "n2" } else { "n1" };
+        match round % 4 {
+            1 => drop(leader.when_idle(&format!("vm migrate web --host {other} --wait"))),
+            2 => drop(leader.when_idle(&format!("disk resize web-root {}MiB", 17 + round))),
+            3 => hosts[round / 4 % 2].restart(),
+            _ => {}
+        }
+        let backup = leader.json(&format!("backup wait {task}"))["stored"].take();
+        let expected = leader.content(&format!("web-root --snapshot {checkpoint}"));
+        assert!(last(&expected) >= counter, "round {round}");
+        counter = last(&expected);
+        assert!(read_with_restic(&dir, &leader, id_of(&backup), "root") == expected, "round {round}, by restic");
+        leader.ok("backup restore web --as copy");
+        assert!(leader.content("copy-root") == expected, "round {round}");
+        leader.when_idle("vm delete copy");
+    }
+    assert!(counter > 0, "the guest has written");
+    leader.ok("vm stop web --power-off --wait");
+}

@@ -1,0 +1,48 @@
+//! Backups and restores with real hostd processes and their worker. Debian's restic is the second reader.
+
+mod failures;
+mod guests;
+mod round_trip;
+
+use serde_json::Value;
+
+use crate::site::{Host, TestDir};
+
+/// Creates the repository `vault` in the directory of that name, and its recovery sheet in `sheet`.
+pub fn add_repository(dir: &TestDir, host: &Host) {
+    std::fs::write(dir.path("sheet"), host.ok("repository add vault --directory ~/vault")).unwrap();
+    host.ok("repository confirm vault --key-file sheet");
+}
+
+/// Returns the result of the backup.
+#[track_caller]
+fn back_up(host: &Host, vm: &str) -> Value {
+    host.json(&format!("backup create {vm}"))["stored"].take()
+}
+
+fn id_of(backup: &Value) -> &str {
+    backup["id"].as_str().unwrap()
+}
+
+fn listed(host: &Host) -> Vec<Value> {
+    serde_json::from_value(host.json("backup list")["items"].take()).unwrap()
+}
+
+pub fn restic(dir: &TestDir, script: &str) -> String {
+    dir.sh(&format!(
+        "export RESTIC_REPOSITORY=$PWD/vault RESTIC_CACHE_DIR=$PWD/restic-cache
+         export RESTIC_PASSWORD=$(sed -n 's/^Recovery key: //p' sheet); {script}"
+    ))
+}
+
+/// Restores a disk with restic alone, as docs/guides/backup.md describes.
+pub fn read_with_restic(dir: &TestDir, host: &Host, backup: &str, device: &str) -> Vec<u8> {
+    let shown = host.json(&format!("backup show {backup}"));
+    let disk = shown["item"]["disks"].as_array().unwrap().iter().find(|disk| disk["device"] == device).unwrap();
+    let (size, path) = (&disk["size_bytes"], disk["path"].as_str().unwrap());
+    restic(dir, &format!(
+        "rm -f restic.raw; truncate -s {size} restic.raw; restic --no-lock dump {backup} {path} |
+         tar -x --to-command='dd of=restic.raw bs=4M seek=${{TAR_FILENAME##*/}} conv=notrunc status=none'"
+    ));
+    std::fs::read(dir.path("restic.raw")).unwrap()
+}
