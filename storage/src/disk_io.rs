@@ -16,6 +16,8 @@ use crate::{At, Result};
 
 /// Ranges are widened to this size, which bounds their number however fragmented the disk is.
 const RANGE_BYTES: u64 = 1 << 20;
+/// A qcow2 file may end inside its last cluster.
+const CLUSTER_MAX_BYTES: u64 = 2 << 20;
 /// Readers move through the disk in order, so they need two maps only at the border between them.
 const WINDOWS_KEPT: usize = 2;
 
@@ -44,8 +46,14 @@ impl ChainReader {
             data: Vec::new(),
             changed: Vec::new(),
         };
+        let file_bytes = reader.files.iter().map(Direct::bytes).collect::<Result<Vec<_>>>()?;
         for start in (0..size_bytes).step_by(WINDOW_BYTES as usize) {
             for extent in reader.window(start)?.iter() {
+                let limit = file_bytes.get(extent.depth).map(|bytes| bytes.next_multiple_of(CLUSTER_MAX_BYTES));
+                if extent.data && extent.offset.zip(limit).is_some_and(|(at, limit)| at + extent.length > limit) {
+                    let path = chain[extent.depth].path.display();
+                    return reject(format!("{path} is truncated: it ends before the data at offset {}", extent.start));
+                }
                 if !extent.zero {
                     add_range(&mut reader.data, extent, size_bytes);
                 }

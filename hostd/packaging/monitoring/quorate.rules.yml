@@ -75,6 +75,20 @@ groups:
         annotations:
           summary: '{{ $labels.directory }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} left'
           runbook: docs/reference/runbooks/QuorateStorageFull.md
+      - alert: QuorateBackupOverdue
+        expr: 'max without (instance) (quorate_backup_vms{coverage="overdue"}) > 0'
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} VMs have missed their recovery point objective'
+          runbook: docs/reference/runbooks/QuorateBackupOverdue.md
+      - alert: QuorateBackupDamaged
+        expr: 'max without (instance) (quorate_backup_damaged) > 0'
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $value }} backups in repository {{ $labels.repository }} cannot be restored'
+          runbook: docs/reference/runbooks/QuorateBackupDamaged.md
       - alert: QuorateMemoryShort
         expr: 'quorate_host_memory_bytes{kind="available"} / ignoring (kind) quorate_host_memory_bytes{kind="total"} < 0.05'
         for: 5m

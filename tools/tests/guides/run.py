@@ -45,6 +45,7 @@ PARALLEL_SITES = 3
 SECOND_HOST = "needs a second machine"
 BMC = "needs a BMC"
 NFS = "needs an NFS server"
+S3 = "needs an S3 server"
 SAN = "needs iSCSI or Fibre Channel LUNs"
 LDAP = "needs an LDAP server"
 HOST_ROOT = "upgrades or reboots the machine"
@@ -570,6 +571,35 @@ def cpu_pinning(g: Guide) -> None:
     g.check("quorate vm show db1", r"cpu policy: +dedicated\s+numa nodes: +2")
 
 
+def backup(g: Guide) -> None:
+    g.site("web1", "db1")
+    g.replacements["/mnt/backup/quorate"] = f"{g.dir}/vault"
+    g.run("repository create vault")
+    g.parse("repository create offsite", S3)
+    g.run("repository confirm")
+    g.run("backup create", "is complete")
+    g.sh("quorate vm set db1 --add-tag db")
+    g.run("backup schedule set nightly", "2 VMs daily at 02:00 Europe/Berlin")
+    g.run("backup schedule set databases", "1 VM every 1h")
+    g.wait_for("quorate backup tasks --all", "expire vault +done")
+    g.run("backup status", r"db1 +protected")
+    g.sh("quorate backup schedule delete nightly; quorate backup schedule delete databases")
+    g.run("backup list", "web1")
+    g.run("backup restore web1 --as")
+    g.run("backup restore web1 --overwrite")
+    g.sh("quorate vm delete db1")
+    g.run("backup restore db1")
+    g.sh("quorate vm delete db1")
+    g.sh("quorate repository delete vault")
+    g.run("repository import")
+    g.run("backup list", "db1")
+    g.run("backup restore db1")
+    g.sh("quorate disk download db1-root db1.raw; cmp db1.raw boot.raw")
+    g.run("repository set")
+    g.run("repository verify", "no damage")
+    g.run("repository prune")
+
+
 def clusters(g: Guide) -> None:
     g.site()
     g.diskless_vm("build1")
@@ -909,7 +939,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
-        cpu_pinning,
+        *(cpu_pinning, backup),
     )
 }
 

@@ -95,10 +95,15 @@ fn a_backup_survives_a_killed_worker_and_a_killed_hostd() {
 #[test]
 fn a_truncated_source_fails_the_backup() {
     let dir = TestDir::new();
-    let (host, _) = site_with_data(&dir, 8);
-    host.ok("snapshot create db base");
-    let paths = host.ok("disk paths db-root");
-    dir.sh(&format!("truncate -s 3M {}", paths.lines().last().unwrap()));
-    host.rejects("backup create db", "db-root");
+    let host = dir.site("n1");
+    add_repository(&dir, &host);
+    for (vm, allocation, error) in [("raw", " --preallocated", "is damaged"), ("thin", "", "is truncated")] {
+        host.ok(&format!("disk create {vm} --size 8MiB{allocation}"));
+        host.qemu_io(vm, "write -P 1 0 8M");
+        host.ok(&format!("vm create {vm} --firmware bios --disk id=root,path=disk:{vm}"));
+        host.ok(&format!("snapshot create {vm} base"));
+        dir.sh(&format!("truncate -s 3M {}", host.ok(&format!("disk paths {vm}")).lines().last().unwrap()));
+        host.rejects(&format!("backup create {vm}"), error);
+    }
     assert_eq!(listed(&host).len(), 0);
 }

@@ -10,7 +10,7 @@ use crate::site::{Host, TestDir};
 
 /// Creates the repository `vault` in the directory of that name, and its recovery sheet in `sheet`.
 pub fn add_repository(dir: &TestDir, host: &Host) {
-    std::fs::write(dir.path("sheet"), host.ok("repository add vault --directory ~/vault")).unwrap();
+    std::fs::write(dir.path("sheet"), host.ok("repository create vault --directory ~/vault")).unwrap();
     host.ok("repository confirm vault --key-file sheet");
 }
 
@@ -40,9 +40,12 @@ pub fn read_with_restic(dir: &TestDir, host: &Host, backup: &str, device: &str) 
     let shown = host.json(&format!("backup show {backup}"));
     let disk = shown["item"]["disks"].as_array().unwrap().iter().find(|disk| disk["device"] == device).unwrap();
     let (size, path) = (&disk["size_bytes"], disk["path"].as_str().unwrap());
-    restic(dir, &format!(
-        "rm -f restic.raw; truncate -s {size} restic.raw; restic --no-lock dump {backup} {path} |
+    restic(
+        dir,
+        &format!(
+            "rm -f restic.raw; truncate -s {size} restic.raw; restic --no-lock dump {backup} {path} |
          tar -x --to-command='dd of=restic.raw bs=4M seek=${{TAR_FILENAME##*/}} conv=notrunc status=none'"
-    ));
+        ),
+    );
     std::fs::read(dir.path("restic.raw")).unwrap()
 }

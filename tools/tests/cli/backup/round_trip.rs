@@ -82,8 +82,10 @@ fn a_new_site_restores_a_whole_vm_from_the_repository_and_the_sheet_alone() {
     dir.sh("head -c 3M /dev/urandom >data; head -c 2M /dev/urandom >variables");
     lost.ok("disk upload data");
     lost.ok("disk create quorum --size 1MiB --shareable");
-    lost.ok("vm create win --image writer.raw --firmware uefi --tpm --secure-boot --vcpus 2 --memory 1GiB --priority 70 \
-             --nic id=lan,bridge=br0,mac=52:54:00:12:34:56 --disk id=data,path=disk:data,bus=scsi --tag prod");
+    lost.ok(
+        "vm create win --image writer.raw --firmware uefi --tpm --secure-boot --vcpus 2 --memory 1GiB --priority 70 \
+             --nic id=lan,bridge=br0,mac=52:54:00:12:34:56 --disk id=data,path=disk:data,bus=scsi --tag prod",
+    );
     lost.qemu_io("win-efivars", &format!("write -s {} 0 2M", dir.path("variables").display()));
     let expected = definition(&lost, "win");
     lost.when_idle("disk attach quorum win");
@@ -93,13 +95,13 @@ fn a_new_site_restores_a_whole_vm_from_the_repository_and_the_sheet_alone() {
     dir.sh("rm -r n1");
 
     let host = dir.site("n2");
-    host.rejects("repository add vault --directory ~/vault", "--key-file");
+    host.rejects("repository create vault --directory ~/vault", "repository import");
     dir.sh("echo AAAA-AAAA-AAAA-AAAA-AAAA-AAAA-AAAA-AAAA >wrong");
-    host.rejects("repository add vault --directory ~/vault --key-file wrong", "key");
-    host.rejects("repository add vault --directory ~/one --key-file sheet", "has no repository");
+    host.rejects("repository import vault --directory ~/vault --key-file wrong", "key");
+    host.rejects("repository import vault --directory ~/one --key-file sheet", "has no repository");
     // As an editor on Windows saves it.
     dir.sh(r"(printf '\357\273\277'; sed 's/$/\r/' sheet) >saved");
-    host.ok("repository add vault --directory ~/vault/ --key-file saved");
+    host.ok("repository import vault --directory ~/vault/ --key-file saved");
     assert!(host.warnings("backup restore win").contains("is left out"));
     assert_eq!(definition(&host, "win"), expected);
     for (disk, file) in [("win-root", "writer.raw"), ("win-data", "data"), ("win-efivars", "variables")] {
@@ -122,7 +124,7 @@ fn a_new_site_restores_a_whole_vm_from_the_repository_and_the_sheet_alone() {
 fn the_recovery_key_is_shown_only_until_it_is_confirmed_and_is_stored_nowhere() {
     let dir = TestDir::new();
     let host = dir.site("n1");
-    let sheet = host.ok("repository add vault --directory ~/vault");
+    let sheet = host.ok("repository create vault --directory ~/vault");
     let key = sheet.lines().find_map(|line| line.strip_prefix("Recovery key: ")).unwrap();
     assert_eq!(host.ok("repository key vault"), sheet);
     assert!(host.ok("status").contains("recovery key of repository vault is not confirmed"));

@@ -6,7 +6,7 @@ use statemachine::state::{DiskFormat, VmSpec};
 use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
 use statemachine::{Seq, State, VmId};
 use storage::volumes::{Layer, Volumes};
-use storage::{Error, Result};
+use storage::{At, Error, Result};
 
 pub(super) fn of(
     volumes: &Volumes,
@@ -25,7 +25,8 @@ pub(super) fn of(
         let name = state.disks.get(disk).map_or_else(|| disk.to_string(), |disk| disk.name.clone());
         disks.push(ManifestDisk { id: disk.to_string(), name, size_bytes: saved.disks[disk].bytes });
         let layer = |Layer { path, format }| InputLayer { path, qcow2: format == DiskFormat::Qcow2 };
-        let chain = volumes.chain(state, *top)?.into_iter().map(layer).collect();
+        let chain: Vec<_> = volumes.chain(state, *top)?.into_iter().map(layer).collect();
+        check_raw_sizes(state, *top, &chain)?;
         sources.push(DiskInput { chain, changed_layers: changed_layers(state, *disk, *top, previous) });
     }
     let consistency = match checkpoint.consistency {
@@ -43,6 +44,21 @@ pub(super) fn of(
     };
     let definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
     Ok(BackupOrder { manifest: Manifest { label, disks, definition }, sources, parent: last.map(|it| it.id.clone()) })
+}
+
+/// qemu-img reports the missing end of a truncated base image as zeros, which would be stored as a good backup.
+fn check_raw_sizes(state: &State, top: VolumeId, chain: &[InputLayer]) -> Result {
+    for ((_, volume), layer) in state.chain(top).into_iter().flatten().zip(chain).filter(|(_, layer)| !layer.qcow2) {
+        let file = layer.path.metadata().at("read", &layer.path)?;
+        if file.is_file() && file.len().next_multiple_of(512) < volume.bytes {
+            let disk = state.disks.get(&volume.disk).map_or("", |disk| &disk.name);
+            let (path, length, expected) = (layer.path.display(), file.len(), volume.bytes);
+            return Err(Error::Refused(format!(
+                "disk {disk} is damaged: {path} has {length} of its {expected} bytes; restore it from an earlier backup"
+            )));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn site_id(state: &State) -> String {

@@ -73,9 +73,9 @@ async fn check_location(access: &Access, location: &RepositoryLocation, is_new: 
     let location = location.for_restic();
     match (exists, is_new) {
         (true, true) => Err(Problem::new(Code::BadRequest, format!("{location} already has a repository"))
-            .action("add it with its recovery key (--key-file), or choose an empty location")),
+            .action("use `quorate repository import` with its recovery key, or choose an empty location")),
         (false, false) => Err(Problem::new(Code::BadRequest, format!("{location} has no repository"))
-            .action("check the location and that it is mounted, or omit the key to create a repository")),
+            .action("check the location and that it is mounted, or use `quorate repository create`")),
         (true, false) => worker::call(access, Operation::List).await.map(drop),
         (false, true) => Ok(()),
     }

@@ -123,27 +123,27 @@ pub async fn restore(
     let (repository, access) = worker::open(&writer.host, repository).await?;
     let (info, _, mut vm) = read(&access, backup).await?;
     let (name, fold) = (body.name.unwrap_or(info.label.vm_name), writer.host.member.fold());
-    let (target, warnings) = if body.mode == RestoreMode::Overwrite {
+    let command =
+        |vm, target| BackupCommand::Restore(Box::new(RestoreOrder { repository, backup: info.id, vm, target }));
+    if body.mode == RestoreMode::Overwrite {
         let id = writer.vm(&name).await?;
         let present = fold.state.vms.get(&id).filter(|_| body.disks.is_empty());
         let warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
-        (RestoreTarget::Disks { vm: id, devices: body.disks }, warnings)
-    } else {
-        let is_copy = body.mode == RestoreMode::Copy;
-        let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
-        map_networks(&mut vm.spec, &body.networks)?;
-        let cluster = match &body.cluster {
-            Some(cluster) => Some(writer.cluster(cluster).await?),
-            None => find::cluster(&fold.state, &vm.cluster).ok(),
-        };
-        if cluster.is_none() {
-            warnings.push(format!("the site has no cluster {}, so the VM is in the default cluster", vm.cluster));
-        }
-        let domain = writer.domain_if_named(body.storage.as_deref()).await?;
-        (RestoreTarget::NewVm { name, is_copy, cluster, domain }, warnings)
+        let target = RestoreTarget::Disks { vm: id, devices: body.disks };
+        return Ok(RestoreAnswer { write: writer.write(command(vm, target).into()).await?, warnings });
+    }
+    let is_copy = body.mode == RestoreMode::Copy;
+    let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
+    map_networks(&mut vm.spec, &body.networks)?;
+    let cluster = match &body.cluster {
+        Some(cluster) => Some(writer.cluster(cluster).await?),
+        None => find::cluster(&fold.state, &vm.cluster).ok(),
     };
-    let order = RestoreOrder { repository, backup: info.id, vm, target };
-    Ok(RestoreAnswer { write: writer.write(BackupCommand::Restore(Box::new(order)).into()).await?, warnings })
+    if cluster.is_none() {
+        warnings.push(format!("the site has no cluster {}, so the VM is in the default cluster", vm.cluster));
+    }
+    let on_domain = |domain| command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain });
+    Ok(RestoreAnswer { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
 }
 
 fn check_options(body: &BackupRestore) -> Result<(), Problem> {

@@ -46,10 +46,8 @@ async fn only_repository(writer: &Writer) -> Result<String, Problem> {
     let fold = writer.host.member.read_linearizable().await?;
     match fold.state.repositories.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>()[..] {
         [only] => Ok(only.to_owned()),
-        [] => {
-            Err(Problem::new(Code::BadRequest, "the site has no backup repository")
-                .action("run `quorate repository add`"))
-        }
+        [] => Err(Problem::new(Code::BadRequest, "the site has no backup repository")
+            .action("run `quorate repository create`")),
         ref several => Err(Problem::new(Code::BadRequest, "the site has several backup repositories")
             .action(format!("choose one of {} with --repository", several.join(", ")))),
     }

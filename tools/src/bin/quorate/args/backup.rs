@@ -15,10 +15,21 @@ pub enum RepositoryCommand {
     /// List the backup repositories
     #[command(after_help = "Example:\n  quorate repository list")]
     List,
-    /// Create a repository and print its recovery key, or add an existing one with --key-file
-    #[command(after_help = "Examples:\n  quorate repository add vault --directory /mnt/backup/quorate\n  quorate \
-        repository add offsite --s3 https://s3.example.com/backups --access-key-id ID --secret-key-file secret.txt")]
-    Add(RepositoryAddArgs),
+    /// Create a repository, and print its recovery sheet
+    #[command(after_help = "Examples:\n  quorate repository create vault --directory /mnt/backup/quorate\n  quorate \
+        repository create offsite --s3 https://s3.example.com/backups --access-key-id ID --secret-key-file secret.txt")]
+    Create(RepositoryArgs),
+    /// Add an existing repository to the site
+    #[command(
+        after_help = "Example:\n  quorate repository import vault --directory /mnt/backup/quorate --key-file sheet.txt"
+    )]
+    Import {
+        #[command(flatten)]
+        repository: RepositoryArgs,
+        /// File with the recovery key or with the recovery sheet; `-` is standard input [default: prompt]
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
+    },
     /// Print the recovery key again; this works until it is confirmed
     #[command(after_help = "Example:\n  quorate repository key vault")]
     Key { repository: String },
@@ -56,13 +67,13 @@ pub enum RepositoryCommand {
         follow: FollowTask,
     },
     /// Remove a repository from the site; its data stays
-    #[command(after_help = "Example:\n  quorate repository remove vault")]
-    Remove { repository: String },
+    #[command(after_help = "Example:\n  quorate repository delete vault")]
+    Delete { repository: String },
 }
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("location").required(true).args(["directory", "s3"])))]
-pub struct RepositoryAddArgs {
+pub struct RepositoryArgs {
     pub name: String,
     /// Directory that every host has at this path, such as one on an NFS mount
     #[arg(long, value_name = "PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
@@ -78,9 +89,6 @@ pub struct RepositoryAddArgs {
     /// PEM file with the CA of the S3 server [default: the CAs of each host]
     #[arg(long, value_name = "FILE")]
     pub s3_ca_file: Option<PathBuf>,
-    /// File with the recovery key of an existing repository, or with its recovery sheet; `-` is standard input
-    #[arg(long, value_name = "FILE")]
-    pub key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -75,7 +75,7 @@ async fn repository_names(context: &Context, chosen: Option<String>) -> Result<V
         None => repository::list(context).await?.items.into_iter().map(|it| it.name).collect(),
     };
     match names.is_empty() {
-        true => Err(Failure::NotFound("the site has no backup repository; run `quorate repository add`".to_owned())),
+        true => Err(Failure::NotFound("the site has no backup repository; run `quorate repository create`".to_owned())),
         false => Ok(names),
     }
 }

@@ -11,7 +11,7 @@ use hostd_api::vm::EmptyBody;
 
 use super::job::confirm;
 use super::{Context, backup};
-use crate::args::{RepositoryAddArgs, RepositoryCommand, S3CredentialArgs};
+use crate::args::{RepositoryArgs, RepositoryCommand, S3CredentialArgs};
 use crate::exit::Failure;
 use crate::{output, password};
 
@@ -25,12 +25,13 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
     let client = &context.client;
     match command {
         RepositoryCommand::List => output::show(context.format, &list(context).await?),
-        RepositoryCommand::Add(args) => add(context, args).await,
+        RepositoryCommand::Create(args) => add(context, args, None).await,
+        RepositoryCommand::Import { repository, key_file } => {
+            add(context, repository, Some(read_or_prompt_key(key_file.as_deref())?)).await
+        }
         RepositoryCommand::Key { repository } => print_sheet(context, &repository).await,
         RepositoryCommand::Confirm { repository, key_file } => {
-            let prompt = || password::prompt_secret("Recovery key", "the prompt needs a terminal; use --key-file");
-            let body =
-                RepositoryPatch { key: Some(key_file.as_deref().map_or_else(prompt, read_key)?), ..Default::default() };
+            let body = RepositoryPatch { key: Some(read_or_prompt_key(key_file.as_deref())?), ..Default::default() };
             let response = client.patch(&["v1", "repositories", &repository], &body).await?;
             confirm(context, &response, &format!("the recovery key opens repository {repository}, and is confirmed"))
         }
@@ -47,18 +48,18 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
             let response = client.post(&["v1", "repositories", &repository, "prune"], &EmptyBody {}).await?;
             backup::finish(context, &response, follow).await
         }
-        RepositoryCommand::Remove { repository } => {
+        RepositoryCommand::Delete { repository } => {
             let response = client.delete(&["v1", "repositories", &repository]).await?;
             confirm(context, &response, &format!("repository {repository} removed from the site; its data stays"))
         }
     }
 }
 
-async fn add(context: &Context, args: RepositoryAddArgs) -> Result<(), Failure> {
-    let RepositoryAddArgs { name, directory, s3, credentials, region, s3_ca_file, key_file } = args;
+async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -> Result<(), Failure> {
+    let RepositoryArgs { name, directory, s3, credentials, region, s3_ca_file } = args;
     let ca = s3_ca_file.map(|path| read_text("CA certificate", &path)).transpose()?;
     let s3 = s3.zip(read_credentials(credentials)?).map(|(url, credentials)| S3Body { url, region, credentials, ca });
-    let body = RepositoryAdd { name: name.clone(), directory, s3, key: key_file.as_deref().map(read_key).transpose()? };
+    let body = RepositoryAdd { name: name.clone(), directory, s3, key };
     let response = context.client.post(&["v1", "repositories"], &body).await?;
     if body.key.is_none() {
         output::advise(context.format, &format!("repository {name} created"));
@@ -68,7 +69,7 @@ async fn add(context: &Context, args: RepositoryAddArgs) -> Result<(), Failure> 
         "if no other site maintains the repository, run `quorate repository set {name} --maintenance true`, so that \
          this one verifies and prunes it"
     );
-    confirm(context, &response, &format!("repository {name} added"))
+    confirm(context, &response, &format!("repository {name} imported"))
         .inspect(|()| output::advise(context.format, &advice))
 }
 
@@ -94,12 +95,13 @@ fn read_text(what: &str, path: &Path) -> Result<String, Failure> {
         false => File::open(path).and_then(|file| textfile::read(file, FILE_MAX_BYTES)),
     };
     let bytes = bytes.map_err(|error| failed(error.to_string()))?;
-    textfile::decode(&bytes)
-        .and_then(textfile::Text::whole)
-        .map_err(|error| failed(error.to_string()))
+    textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| failed(error.to_string()))
 }
 
-fn read_key(path: &Path) -> Result<SecretText, Failure> {
+fn read_or_prompt_key(file: Option<&Path>) -> Result<SecretText, Failure> {
+    let Some(path) = file else {
+        return password::prompt_secret("Recovery key", "the prompt for the key needs a terminal; use --key-file");
+    };
     key_in(&read_text("recovery key", path)?).map(SecretText::new).ok_or_else(|| {
         Failure::Local(format!("{} has neither a line `{} ...` nor the key alone", path.display(), output::KEY_LABEL))
     })

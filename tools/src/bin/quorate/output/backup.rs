@@ -71,7 +71,7 @@ Location: {location}
 Anyone with this key and access to the location can read every backup. Without the key, they cannot be restored after
 the site is lost. To restore VMs on a new site, save this sheet as a file and run:
 
-  quorate repository add {name} {options} --key-file SHEET_FILE
+  quorate repository import {name} {options} --key-file SHEET_FILE
   quorate backup list
   quorate backup restore VM
 

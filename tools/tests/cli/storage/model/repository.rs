@@ -40,7 +40,7 @@ impl World {
         {
             self.disks.extend(DISKS.map(str::to_owned).into_iter().zip(content));
         }
-        self.run("repository remove vault");
+        self.run("repository delete vault");
         self.wait_for_checkpoints(0);
     }
 
