@@ -17,7 +17,7 @@ use crate::error::{Error, Result, split_damage};
 use crate::library::Opened;
 use crate::parallel::{self, lock};
 use crate::repository::Repository;
-use crate::retention;
+use crate::{check, retention};
 
 const MARKER_TAG: &str = "quorate-backup";
 /// Snapshot files are small, so reading them is limited by latency.
@@ -143,7 +143,8 @@ pub(crate) fn delete(repository: &Repository, names: &[String]) -> Result<()> {
     ids.iter().try_for_each(|id| repository.store.remove(FileType::Snapshot, id))
 }
 
-/// Returns the ids of the removed backups.
+/// Returns the ids of the removed backups. A damaged backup is neither removed nor counted as kept, so it cannot
+/// displace an intact one.
 pub(crate) fn expire(
     repository: &Repository,
     site: &str,
@@ -155,8 +156,9 @@ pub(crate) fn expire(
         let cause = format!("time zone {:?} is unknown", policy.zone);
         Error::other(cause).next_step("correct the schedule's time zone, or install tzdata")
     })?;
-    // A cached copy of a damaged snapshot file must not count as a backup that is kept.
-    let catalog = load(&repository.without_cache())?;
+    // A cached copy of a damaged file must not count as a backup that is kept.
+    let repository = &repository.without_cache();
+    let catalog = load(repository)?;
     let mut by_vm: BTreeMap<&str, Vec<&Backup>> = BTreeMap::new();
     for backup in &catalog.backups {
         let label = &backup.info.label;
@@ -164,10 +166,20 @@ pub(crate) fn expire(
             by_vm.entry(&label.vm_id).or_default().push(backup);
         }
     }
-    let mut removed = Vec::new();
-    for backups in by_vm.values() {
+    let expired = |backups: &[&Backup]| {
         let times: Vec<Timestamp> = backups.iter().map(|backup| backup.time).collect();
-        for position in retention::expired(&times, policy, &zone, now) {
+        retention::expired(&times, policy, &zone, now)
+    };
+    by_vm.retain(|_, backups| !expired(backups).is_empty());
+    if by_vm.is_empty() {
+        return Ok(Vec::new());
+    }
+    let roots: Vec<Id> = by_vm.values().flatten().map(|backup| backup.tree).collect();
+    let intact = check::find_intact(repository, &roots)?;
+    let mut removed = Vec::new();
+    for mut backups in by_vm.into_values() {
+        backups.retain(|backup| intact.contains(&backup.tree));
+        for position in expired(&backups) {
             repository.store.remove(FileType::Snapshot, &backups[position].id)?;
             removed.push(backups[position].info.id.clone());
         }

@@ -87,6 +87,34 @@ impl<'a> Checker<'a> {
     }
 }
 
+/// Returns the root trees of the backups that are well formed, and whose packs are live and complete. A backup in a
+/// newer format cannot be checked, and is left out.
+pub(crate) fn find_intact(repository: &Repository, roots: &[Id]) -> Result<HashSet<Id>> {
+    let check_all = |checker: &mut Checker<'_>| {
+        let mut intact = HashSet::new();
+        for root in roots {
+            match checker.check(*root) {
+                Ok(_) => intact.extend([*root]),
+                Err(error) if error.is_damage() || error.is_newer_format => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(intact)
+    };
+    let mut checker = Checker::open(repository)?;
+    let intact = check_all(&mut checker)?;
+    let incomplete = repair::find_incomplete_packs(repository, &checker.packs)?;
+    if incomplete.is_empty() {
+        return Ok(intact);
+    }
+    if incomplete.iter().any(|pack| pack.blobs.is_empty()) {
+        return Err(Error::other("the index changed while the backups were checked").next_step("retry later"));
+    }
+    checker.lost = incomplete.iter().flat_map(|pack| &pack.blobs).map(repair::key).collect();
+    checker.groups.clear();
+    check_all(&mut checker)
+}
+
 /// Makes the packs live again that the given backups need and that a concurrent prune has marked. Until then Quorate
 /// can restore such a backup, but restic cannot.
 pub(crate) fn recover_backups(repository: &Repository, roots: &[Id]) -> Result<()> {

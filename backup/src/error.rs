@@ -18,6 +18,8 @@ pub(crate) struct Error {
     pub is_missing_file: bool,
     /// A later release wrote the backup.
     pub is_newer_format: bool,
+    /// The file system returned EIO, which means either a bad sector or an outage.
+    pub is_eio: bool,
 }
 
 impl Error {
@@ -32,7 +34,7 @@ impl Error {
             FailureKind::Aborted => "start the backup again",
             FailureKind::Other => "retry, and report a bug if the error persists",
         };
-        Self { kind, cause: cause.into(), next_step, is_missing_file: false, is_newer_format: false }
+        Self { kind, cause: cause.into(), next_step, is_missing_file: false, is_newer_format: false, is_eio: false }
     }
 
     pub fn damaged(cause: impl Into<String>) -> Self {
@@ -53,6 +55,14 @@ impl Error {
 
     pub fn missing_file(name: &str) -> Self {
         Self { is_missing_file: true, ..Self::damaged(format!("{name} is missing")) }
+    }
+
+    pub fn eio(cause: String) -> Self {
+        Self { is_eio: true, ..Self::unreachable(cause) }
+    }
+
+    pub fn into_damage(self) -> Self {
+        Self { is_eio: self.is_eio, ..Self::damaged(self.cause) }
     }
 
     pub fn newer_format(cause: String) -> Self {

@@ -9,7 +9,7 @@
 //! | one backup | `layout` (names, manifest, README), `tree` (validated reading), `check` (are all blobs indexed?) |
 //! | the repository | `repository` (create, open), `blobs` (reading), `index`, `repair` (damaged and unindexed packs) |
 //! | `rustic_core` | `library`: its backend traits on top of a store, and encryption |
-//! | storage | `store`: a directory, S3, and the local cache |
+//! | storage | `store`: a directory, S3, and the local cache; `progress` reports each access |
 //!
 //! Files are written in the order packs, index, snapshot, and each is durable before the next kind is written. A
 //! backup therefore exists completely or not at all. No operation takes a lock. Backups and restores may run beside
@@ -24,6 +24,7 @@ mod index;
 mod layout;
 mod library;
 mod parallel;
+mod progress;
 mod prune;
 mod repair;
 mod repository;
@@ -45,7 +46,10 @@ use jiff::Timestamp;
 
 use crate::blobs::BlobReader;
 use crate::error::{Error, Result, catch_panic};
+use crate::progress::ProgressReporter;
 use crate::repository::Repository;
+use crate::store::Store;
+use crate::store::s3::Limits;
 use crate::tree::BackupTree;
 
 /// The content of a disk at a checkpoint. Several threads read it at once.
@@ -74,7 +78,7 @@ pub trait Environment: Send + Sync {
 
     fn open_target(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskTarget>>;
 
-    /// Called often, from any thread.
+    /// Called often, from any thread: also after each access to the repository, with the last figures or zeros.
     fn progress(&self, done_bytes: u64, total_bytes: u64);
 
     /// Called once, after the last read of a backup. The backup is committed only if this returns true.
@@ -85,15 +89,28 @@ pub trait Environment: Send + Sync {
 pub fn execute(request: &Request, environment: Arc<dyn Environment>) -> Result<Response, Failure> {
     let Request { access, operation } = request;
     let action = describe(operation);
-    let store =
-        store::connect(&access.location).map_err(|error| error.into_failure(&format!("{action} the repository")))?;
+    let store = store::connect(&access.location, s3_limits(operation))
+        .map_err(|error| error.into_failure(&format!("{action} the repository")))?;
+    let reporter = Arc::new(ProgressReporter::new(environment, store));
+    let store: Arc<dyn Store> = reporter.clone();
     let context = format!("{action} repository {}", store.location());
     catch_panic(|| match operation {
         Operation::Probe => Ok(Response::Probed { exists: store.probe()? }),
         Operation::Create => Repository::create(store, &access.key).map(|()| Response::Empty),
-        _ => run(&Repository::open(store, &access.key, access.cache.as_deref())?, operation, environment),
+        _ => run(&Repository::open(store, &access.key, access.cache.as_deref())?, operation, reporter),
     })
     .map_err(|error| error.into_failure(&context))
+}
+
+fn s3_limits(operation: &Operation) -> Limits {
+    match operation {
+        // The first write to a bucket can be slow, for example while SeaweedFS allocates volumes.
+        Operation::Probe | Operation::Create => {
+            Limits { inactivity_timeout: Limits::DEFAULT.inactivity_timeout, ..Limits::INTERACTIVE }
+        }
+        Operation::List | Operation::Show { .. } | Operation::Delete { .. } => Limits::INTERACTIVE,
+        _ => Limits::DEFAULT,
+    }
 }
 
 /// Runs an operation on an existing repository.
@@ -120,7 +137,7 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         Operation::Expire { site, schedule, retention } => {
             Response::Expired { backups: catalog::expire(repository, site, schedule, retention, Timestamp::now())? }
         }
-        Operation::Prune => prune::run(repository, prune::KEEP_DELETE)?,
+        Operation::Prune => prune::run(repository, prune::Periods::DEFAULT)?,
         Operation::Verify { slice } => Response::Verified(verify::run(repository, *slice, &*environment)?),
     })
 }

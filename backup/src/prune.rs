@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use backup_protocol::{FailureKind, Response};
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use rustic_core::{ALL_FILE_TYPES, FileType, Id, LimitOption, PruneOptions};
 
 use crate::error::{Error, Result};
@@ -19,7 +19,25 @@ pub(crate) const KEEP_DELETE: SignedDuration = SignedDuration::from_hours(23);
 const MIN_REPACK_LIMIT_BYTES: u64 = 1 << 30;
 const MAX_ATTEMPTS: usize = 5;
 
-pub(crate) fn run(repository: &Repository, keep_delete: SignedDuration) -> Result<Response> {
+#[derive(Clone, Copy)]
+pub(crate) struct Periods {
+    /// How long a pack stays marked before it is removed.
+    pub keep_delete: SignedDuration,
+    /// Younger packs are neither marked nor repacked, because they may belong to a running backup.
+    pub keep_pack: SignedDuration,
+    /// How much of the one-hour margin in `backup::commit` planning may use. The rest covers clock skew.
+    pub planning_margin: SignedDuration,
+}
+
+impl Periods {
+    pub const DEFAULT: Self = Self {
+        keep_delete: KEEP_DELETE,
+        keep_pack: SignedDuration::from_hours(23),
+        planning_margin: SignedDuration::from_mins(10),
+    };
+}
+
+pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response> {
     // The decision to remove data must rest on the repository's own files.
     let repository = &repository.without_cache();
     let before = catalog::load(repository)?;
@@ -27,12 +45,12 @@ pub(crate) fn run(repository: &Repository, keep_delete: SignedDuration) -> Resul
         let context = format!("the data of snapshot {} is unknown", id.to_hex().as_str());
         return Err(error.context(context).next_step("restore the file, or delete that backup by its full id"));
     }
-    repository.store.remove_temporary_files(keep_delete.unsigned_abs())?;
+    repository.store.remove_temporary_files(periods.keep_delete.unsigned_abs())?;
 
     let repack_limit_bytes = MIN_REPACK_LIMIT_BYTES.max(stored_bytes(repository)? / 10);
-    let freed_bytes = match prune(repository, keep_delete, repack_limit_bytes) {
+    let freed_bytes = match prune(repository, periods, repack_limit_bytes) {
         // Without repacking, a prune writes only index files.
-        Err(error) if error.kind == FailureKind::Full => prune(repository, keep_delete, 0),
+        Err(error) if error.kind == FailureKind::Full => prune(repository, periods, 0),
         result => result,
     }?;
 
@@ -50,11 +68,16 @@ pub(crate) fn run(repository: &Repository, keep_delete: SignedDuration) -> Resul
 }
 
 /// Returns the size of the removed packs.
-fn prune(repository: &Repository, keep_delete: SignedDuration, repack_limit_bytes: u64) -> Result<u64> {
+fn prune(repository: &Repository, periods: Periods, repack_limit_bytes: u64) -> Result<u64> {
     let mut options = PruneOptions::default();
-    options.keep_delete = keep_delete.try_into().map_err(|_| Error::invalid("keep_delete is out of range"))?;
+    let span = |period: SignedDuration| period.try_into().map_err(|_| Error::invalid("a prune period is out of range"));
+    options.keep_pack = span(periods.keep_pack)?;
     options.max_repack = repack_limit_bytes.to_string().parse::<LimitOption>()?;
+    let mut extension = SignedDuration::ZERO;
     for _ in 0..MAX_ATTEMPTS {
+        options.keep_delete = span(periods.keep_delete + extension)?;
+        // The library's cutoff uses the wall clock too.
+        let started = Timestamp::now();
         // The library lists the index first, so a backup committed in between would seem to lack its blobs.
         let snapshots = repository.store.list(FileType::Snapshot)?;
         let index_files = repository.store.list(FileType::Index)?;
@@ -69,10 +92,18 @@ fn prune(repository: &Repository, keep_delete: SignedDuration, repack_limit_byte
             Err(error) => return Err(error),
         };
         let freed_bytes = plan.stats.size_to_delete.remove;
+        // The library measures the age of marks at the end of planning, but the plan ignores backups that were
+        // committed after its start. Such a backup may need a pack whose mark became old enough in between.
+        let planning_time = Timestamp::now().duration_since(started);
+        if plan.stats.packs_to_delete.remove > 0 && planning_time > extension + periods.planning_margin {
+            extension = planning_time * 2;
+            continue;
+        }
         view.prune(&options, plan).map_err(|error| backend.write_error().unwrap_or_else(|| error.into()))?;
         return Ok(freed_bytes);
     }
-    Err(Error::other("backups keep being deleted during planning").next_step("retry later"))
+    Err(Error::other("planning was repeated too often, because backups were deleted or the storage slowed down")
+        .next_step("retry later"))
 }
 
 fn any_removed(repository: &Repository, snapshots: &[(Id, u32)], index_files: &[(Id, u32)]) -> Result<bool> {

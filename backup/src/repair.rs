@@ -88,8 +88,9 @@ pub(crate) struct PackDamage {
 
 /// Reads a pack, and checks its checksum and each blob. Returns `None` if the pack is intact.
 pub(crate) fn inspect(repository: &Repository, pack: &IndexPack) -> Result<Option<PackDamage>> {
-    let data = match split_damage(repository.store.read(FileType::Pack, &pack.id))? {
-        Ok(data) => data,
+    let (data, read_error) = match split_damage(repository.store.read(FileType::Pack, &pack.id))? {
+        Ok(data) => (data, None),
+        Err(error) if error.is_eio => (read_each_blob(repository, pack)?, Some(error)),
         Err(error) => {
             let lost = pack.blobs.iter().map(key).collect();
             return Ok(Some(PackDamage { problem: error.to_string(), lost, intact: Vec::new() }));
@@ -110,8 +111,49 @@ pub(crate) fn inspect(repository: &Repository, pack: &IndexPack) -> Result<Optio
         return Ok(None);
     }
     let name = file_name(FileType::Pack, &pack.id);
-    let problem = format!("{name} is damaged: {} of its {} blobs are unreadable", lost.len(), pack.blobs.len());
+    let cause = read_error.map(|error| format!(": {error}")).unwrap_or_default();
+    let problem = format!("{name} is damaged: {} of its {} blobs are unreadable{cause}", lost.len(), pack.blobs.len());
     Ok(Some(PackDamage { problem, lost, intact }))
+}
+
+/// The content of a pack with zeros in place of unreadable blobs, so that a bad sector loses only the blob in it.
+fn read_each_blob(repository: &Repository, pack: &IndexPack) -> Result<Bytes> {
+    let mut data = vec![0; expected_size(pack).min(store::MAX_FILE_BYTES) as usize];
+    for blob in &pack.blobs {
+        let (offset, length) = (blob.location.offset, blob.location.length);
+        if let Some(target) = data.get_mut(offset as usize..offset as usize + length as usize)
+            && let Ok(stored) = split_damage(repository.store.read_range(FileType::Pack, &pack.id, offset, length))?
+        {
+            target.copy_from_slice(&stored);
+        }
+    }
+    Ok(data.into())
+}
+
+/// Returns the index entries of those packs in `ids` that are missing, or shorter than the index specifies.
+pub(crate) fn find_incomplete_packs(repository: &Repository, ids: &HashSet<Id>) -> Result<Vec<IndexPack>> {
+    let sizes: HashMap<Id, u32> = repository.store.list(FileType::Pack)?.into_iter().collect();
+    let is_complete =
+        |pack: &IndexPack| sizes.get(&*pack.id).is_some_and(|size| u64::from(*size) >= expected_size(pack));
+    // A pack that has left the index meanwhile gets an entry without blobs.
+    let unlisted = ids.iter().filter(|id| !sizes.contains_key(id));
+    let mut suspects: HashMap<Id, IndexPack> =
+        unlisted.map(|id| (*id, IndexPack { id: (*id).into(), ..IndexPack::default() })).collect();
+    index::scan(repository, |_, file| {
+        let packs = file.packs.into_iter().chain(file.packs_to_delete).filter(|pack| !pack.blobs.is_empty());
+        suspects
+            .extend(packs.filter(|pack| ids.contains(&*pack.id) && !is_complete(pack)).map(|pack| (*pack.id, pack)));
+        Ok(())
+    })?;
+    let mut incomplete = Vec::new();
+    for pack in suspects.into_values() {
+        // A listing may lag behind, for example in an NFS client's cache.
+        let last_byte = u32::try_from(expected_size(&pack) - 1).unwrap_or(u32::MAX);
+        if split_damage(repository.store.read_range(FileType::Pack, &pack.id, last_byte, 1))?.is_err() {
+            incomplete.push(pack);
+        }
+    }
+    Ok(incomplete)
 }
 
 impl PackDamage {

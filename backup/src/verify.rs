@@ -1,8 +1,8 @@
 //! Verification: find damaged files, repair the index, and name the backups that cannot be restored.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use backup_protocol::{Slice, Verification};
 use rustic_core::repofile::{BlobType, IndexPack};
@@ -14,6 +14,7 @@ use crate::check::Checker;
 use crate::error::{Error, Result, split_damage};
 use crate::parallel::{self, lock};
 use crate::repository::{Repository, read_key};
+use crate::store::eio::EioClassifier;
 use crate::store::file_name;
 use crate::{Environment, index, repair};
 
@@ -24,8 +25,11 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
     if slice.index >= slice.count {
         return Err(Error::invalid(format!("slice {} of {} does not exist", slice.index, slice.count)));
     }
-    let repository = &repository.without_cache();
-    let verifier = Verifier { repository, problems: Mutex::default(), lost: Mutex::default() };
+    let store = Arc::new(EioClassifier::new(repository.store.clone()));
+    let mut repository = repository.without_cache();
+    repository.store = store.clone();
+    let repository = &repository;
+    let verifier = Verifier { repository, store: &store, problems: Mutex::default(), lost: Mutex::default() };
     for id in repository.list(FileType::Key)? {
         if let Err(error) = split_damage(read_key(&repository.store, &id))? {
             verifier.report(error.to_string());
@@ -47,13 +51,14 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
         damaged_backups.push(id.to_hex().to_string());
     }
     // If the repository disappeared meanwhile, the findings are worthless.
-    repository.store.read(FileType::Config, &Id::default())?;
+    store.check_available()?;
     let problems = std::mem::take(&mut *lock(&verifier.problems));
     Ok(Verification { read_bytes, problems, damaged_backups })
 }
 
 struct Verifier<'a> {
     repository: &'a Repository,
+    store: &'a EioClassifier,
     problems: Mutex<Vec<String>>,
     /// Damaged blobs that are still in the index, because it could not be written.
     lost: Mutex<HashSet<BlobKey>>,
@@ -104,6 +109,8 @@ impl Verifier<'_> {
             environment.progress(done_bytes.fetch_add(size(pack), Ordering::Relaxed) + size(pack), total_bytes);
             Ok(())
         })?;
+        // An outage must not take packs out of the index.
+        self.store.check_available()?;
         let removable = std::mem::take(&mut *lock(&removable));
         let remove = || index::remove_packs(self.repository, &removable.keys().copied().collect());
         if !removable.is_empty() && !self.try_repair(remove) {
@@ -124,6 +131,8 @@ impl Verifier<'_> {
             let mut spare = repair::find_spare_packs(self.repository, drop)?;
             spare.marked.clear();
             spare.recover(self.repository, &HashSet::new())?;
+            // Without a readable index, the pack headers were the first evidence of whether packs are readable.
+            self.store.check_available()?;
             for (id, _) in unreadable {
                 if self.repository.is_corrupt(FileType::Index, id)? {
                     self.repository.store.remove(FileType::Index, id)?;

@@ -15,7 +15,8 @@ use crate::repository::Repository;
 use crate::store::file_name;
 use crate::{index, repair};
 
-/// A prune may be about to remove a pack that was marked longer ago. The margin covers clock differences between hosts.
+/// A prune may be about to remove a pack that was marked longer ago. The margin covers clock skew between hosts,
+/// and [`crate::prune::Periods::planning_margin`].
 const MAX_MARK_AGE: SignedDuration = SignedDuration::from_hours(KEEP_DELETE.as_hours() - 1);
 
 pub(super) fn run(repository: &Repository, plan: &Plan, backup: &Backup, snapshot: Bytes) -> Result<()> {
@@ -48,14 +49,14 @@ fn check_stored(repository: &Repository, plan: &Plan, root: Id) -> Result<()> {
         checker = Checker::open(repository)?;
         result = split_damage(checker.check(root))?;
     }
-    if result.as_ref().is_err_and(|error| error.is_missing_file) {
-        // The check stopped at a lost pack, so the needed packs are not all known.
+    if result.is_err() {
+        // The check may have stopped at a lost or truncated tree pack, so the needed packs are not all known.
         index::scan(repository, |_, file| {
             checker.packs.extend(file.packs.iter().map(|pack| *pack.id));
             Ok(())
         })?;
     }
-    check_packs_exist(repository, &checker.packs)?;
+    check_packs_complete(repository, &checker.packs)?;
     let tree = result.map_err(|error| retry(format!("the stored backup is incomplete: {error}")))?;
 
     for planned in &plan.disks {
@@ -71,19 +72,21 @@ fn check_stored(repository: &Repository, plan: &Plan, root: Id) -> Result<()> {
     repository.store.read(FileType::Config, &Id::default()).map(drop)
 }
 
-/// The index may list a pack that was lost. Such a pack is taken out of the index, so that the next attempt succeeds.
-fn check_packs_exist(repository: &Repository, packs: &HashSet<Id>) -> Result<()> {
-    let existing = repository.list(FileType::Pack)?;
-    let mut lost = HashSet::new();
-    for id in packs.iter().copied().filter(|id| existing.binary_search(id).is_err()) {
-        // A listing may lag behind, for example in an NFS client's cache.
-        if split_damage(repository.store.read_range(FileType::Pack, &id, 0, 1))?.is_err() {
-            lost.insert(id);
+/// The index may list a pack that was lost or truncated. Such a pack is taken out of the index, so that the next
+/// attempt succeeds.
+fn check_packs_complete(repository: &Repository, packs: &HashSet<Id>) -> Result<()> {
+    let incomplete = repair::find_incomplete_packs(repository, packs)?;
+    let Some(example) = incomplete.first().map(|pack| file_name(FileType::Pack, &pack.id)) else { return Ok(()) };
+    let mut damaged = HashSet::new();
+    for pack in &incomplete {
+        // A truncated pack has no header, so only its index entry locates the intact blobs that older backups need.
+        if let Some(damage) = repair::inspect(repository, pack)? {
+            index::add_packs(repository, damage.salvage(repository, |_| true)?.as_slice())?;
+            damaged.insert(*pack.id);
         }
     }
-    let Some(example) = lost.iter().next() else { return Ok(()) };
-    index::remove_packs(repository, &lost)?;
-    Err(retry(format!("{} packs are missing, such as {}", lost.len(), file_name(FileType::Pack, example))))
+    index::remove_packs(repository, &damaged)?;
+    Err(retry(format!("{} packs are missing or truncated, such as {example}", incomplete.len())))
 }
 
 fn retry(cause: String) -> Error {

@@ -1,5 +1,6 @@
 //! The view of a repository that `rustic_core` gets: a store, the cache, and files that exist only in memory.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -10,6 +11,9 @@ use crate::parallel::lock;
 use crate::store::cache::Cache;
 use crate::store::{self, Store, checksum, file_name};
 
+/// Quorate's tree packs have at most about 4 MiB.
+const RECENT_TREE_PACKS: usize = 8;
+
 pub(crate) struct Backend {
     store: Arc<dyn Store>,
     cache: Option<Cache>,
@@ -17,14 +21,25 @@ pub(crate) struct Backend {
     memory_kinds: Vec<FileType>,
     memory: Mutex<Vec<(FileType, Id, Bytes)>>,
     listings: Vec<(FileType, Vec<(Id, u32)>)>,
+    /// Most recently used first. `None` stands for a damaged pack.
+    tree_packs: Mutex<VecDeque<(Id, Option<Bytes>)>>,
     read_error: OnceLock<Error>,
     write_error: OnceLock<Error>,
 }
 
 impl Backend {
     pub fn new(store: Arc<dyn Store>, cache: Option<Cache>) -> Self {
-        let (memory, read_error, write_error) = Default::default();
-        Self { store, cache, memory_kinds: Vec::new(), memory, listings: Vec::new(), read_error, write_error }
+        let (memory, tree_packs, read_error, write_error) = Default::default();
+        Self {
+            store,
+            cache,
+            memory_kinds: Vec::new(),
+            memory,
+            listings: Vec::new(),
+            tree_packs,
+            read_error,
+            write_error,
+        }
     }
 
     /// Hides the store's files of one type, and keeps new ones in memory.
@@ -81,6 +96,9 @@ impl Backend {
     /// Reads a file and verifies it against its id, which the library does not do.
     pub fn read_file(&self, kind: FileType, id: &Id) -> Result<Bytes> {
         if let Some(data) = self.memory_file(kind, id).or_else(|| self.cache.as_ref()?.get(kind, id)) {
+            if !self.memory_kinds.contains(&kind) {
+                self.store.record_cache_read();
+            }
             return Ok(data);
         }
         let data = self.store.read(kind, id)?;
@@ -93,10 +111,27 @@ impl Backend {
         Ok(data)
     }
 
+    /// Keeps recent packs in memory, because loading and hashing a whole pack for each tree is slow.
+    fn read_tree_pack(&self, id: &Id) -> Result<Option<Bytes>> {
+        let recent = lock(&self.tree_packs).iter().find(|pack| pack.0 == *id).map(|pack| pack.1.clone());
+        let data = match recent {
+            Some(data) => {
+                self.store.record_cache_read();
+                data
+            }
+            None => split_damage(self.read_file(FileType::Pack, id))?.ok(),
+        };
+        let mut packs = lock(&self.tree_packs);
+        packs.retain(|pack| pack.0 != *id);
+        packs.push_front((*id, data.clone()));
+        packs.truncate(RECENT_TREE_PACKS);
+        Ok(data)
+    }
+
     fn read_range(&self, kind: FileType, id: &Id, is_tree: bool, offset: u32, length: u32) -> Result<Bytes> {
         let file = match self.memory_file(kind, id) {
             // A damaged pack cannot be cached, but the requested blob may still be intact.
-            None if is_tree && self.cache.is_some() => split_damage(self.read_file(kind, id))?.ok(),
+            None if is_tree && self.cache.is_some() => self.read_tree_pack(id)?,
             file => file,
         };
         match file {

@@ -16,6 +16,8 @@ use crate::error::{Error, Result};
 
 /// restic ignores files whose name is not an id.
 const TEMPORARY_PREFIX: &str = ".quorate-tmp-";
+/// `ErrorKind` has no variant for this error number.
+const EIO: i32 = 5;
 
 pub(crate) struct DirectoryStore {
     root: PathBuf,
@@ -224,14 +226,16 @@ fn sync_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// EIO is not treated as damage, because a soft NFS mount also returns it after a timeout.
-fn io_error(action: &str, name: &str, error: &io::Error) -> Error {
+/// EIO is not treated as damage, because a soft NFS mount also returns it after a timeout. Only a verification
+/// distinguishes the two cases, in `store::eio`.
+pub(crate) fn io_error(action: &str, name: &str, error: &io::Error) -> Error {
     let cause = format!("failed to {action} {name}: {error}");
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::new(FailureKind::Full, cause),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
             Error::unreachable(cause).next_step("check the directory's permissions and the mount options")
         }
+        _ if error.raw_os_error() == Some(EIO) => Error::eio(cause),
         _ => Error::unreachable(cause),
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod directory;
+pub(crate) mod eio;
 mod http;
 pub(crate) mod s3;
 
@@ -16,7 +17,7 @@ use rustic_core::{FileType, Id};
 use crate::error::{Error, Result};
 
 /// The largest file that is read into memory. restic's packs have at most 128 MiB, and Quorate's about 64 MiB.
-const MAX_FILE_BYTES: u64 = 512 << 20;
+pub(crate) const MAX_FILE_BYTES: u64 = 512 << 20;
 
 /// A store reports a file as missing only while the repository's config file exists. Otherwise an unmounted share
 /// would look like a repository that lost all its files.
@@ -48,12 +49,15 @@ pub(crate) trait Store: Send + Sync {
     fn remove_temporary_files(&self, _min_age: Duration) -> Result<()> {
         Ok(())
     }
+
+    /// Called when a cache has served a read in place of the store, which also counts as progress.
+    fn record_cache_read(&self) {}
 }
 
-pub(crate) fn connect(location: &Location) -> Result<Arc<dyn Store>> {
+pub(crate) fn connect(location: &Location, limits: s3::Limits) -> Result<Arc<dyn Store>> {
     Ok(match location {
         Location::Directory(root) => Arc::new(directory::DirectoryStore::new(root)),
-        Location::S3(location) => Arc::new(s3::S3Store::connect(location, s3::Limits::DEFAULT)?),
+        Location::S3(location) => Arc::new(s3::S3Store::connect(location, limits)?),
     })
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use backup_protocol::S3Location;
 use bytes::Bytes;
 use futures::TryStreamExt;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt, PutPayload, RetryConfig};
 use reqwest::Url;
@@ -24,13 +24,27 @@ pub(crate) struct Limits {
     /// How long a request may transfer no data.
     pub inactivity_timeout: Duration,
     pub retries: usize,
-    /// No retry starts later than this after the first attempt.
+    /// No retry starts later than this after the start of the first attempt, apart from the backoff.
     pub retry_timeout: Duration,
+    pub max_backoff: Duration,
 }
 
 impl Limits {
-    pub const DEFAULT: Self =
-        Self { inactivity_timeout: Duration::from_secs(60), retries: 8, retry_timeout: Duration::from_secs(150) };
+    /// Allows the retry of a slow upload, and reports a stalled server before hostd's timeout of 15 minutes.
+    pub const DEFAULT: Self = Self {
+        inactivity_timeout: Duration::from_secs(60),
+        retries: 8,
+        retry_timeout: Duration::from_mins(10),
+        max_backoff: Duration::from_secs(10),
+    };
+
+    /// For operations that a client waits for. The server's error must arrive before hostd's timeout of 25 seconds.
+    pub const INTERACTIVE: Self = Self {
+        inactivity_timeout: Duration::from_secs(20),
+        retries: 8,
+        retry_timeout: Duration::from_secs(8),
+        max_backoff: Duration::from_secs(2),
+    };
 }
 
 pub(crate) struct S3Store {
@@ -57,7 +71,7 @@ impl S3Store {
             return Err(Error::invalid("the S3 access key id and region must be ASCII without spaces"));
         }
         let backoff =
-            BackoffConfig { init_backoff: Duration::from_millis(250), max_backoff: Duration::from_secs(10), base: 3.0 };
+            BackoffConfig { init_backoff: Duration::from_millis(250), max_backoff: limits.max_backoff, base: 3.0 };
         // With both keys set, the builder consults neither the environment nor an instance metadata service.
         let bucket = AmazonS3Builder::new()
             .with_endpoint(url.origin().ascii_serialization())
@@ -67,6 +81,8 @@ impl S3Store {
             .with_secret_access_key(&location.secret_access_key.0)
             .with_virtual_hosted_style_request(false)
             .with_allow_http(true)
+            // A bucket with default Object Lock retention rejects an upload without a checksum.
+            .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { backoff, max_retries: limits.retries, retry_timeout: limits.retry_timeout })
             .with_http_connector(Transport::new(

@@ -1,6 +1,7 @@
 //! Flipped bits and lost files.
 
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use backup_protocol::*;
 use rustic_core::FileType;
@@ -216,4 +217,77 @@ fn each_data_pack_is_in_exactly_one_slice() {
     let read_bytes: u64 = (0..3).map(|index| fixture.try_verify(index, 3).unwrap().read_bytes).sum();
     assert_eq!(read_bytes, size(BlobType::Data) + 3 * size(BlobType::Tree));
     assert_fails(fixture.try_verify(0, 0), FailureKind::Other, "slice");
+}
+
+#[test]
+fn repeated_eio_on_one_pack_is_damage_of_the_backups_that_need_the_bad_sector() {
+    let fixture = Fixture::new();
+    let mut disk = Disk::random(3 * MIB, 1);
+    let first = fixture.backup(&mut disk, None);
+    let mut clone = disk.clone();
+    clone.write_random(MIB..2 * MIB, 2);
+    let unaffected = fixture.backup(&mut clone, Some(&first));
+    let (pack, offset) = fixture.locate_chunk(&disk, 1);
+    let failing = fixture.with_eio(move |name, range| pack.ends_with(name) && range.contains(&(offset + 50)));
+
+    let verification = failing.verify();
+    assert_eq!(verification.damaged_backups, [first.info.id.as_str()]);
+    assert!(verification.problems[0].contains("os error 5"), "{verification:?}");
+    assert_eq!(failing.verify().damaged_backups, [first.info.id.as_str()]);
+    failing.assert_restores(&unaffected, &clone);
+    failing.backup(&mut disk, Some(&first));
+    failing.assert_healthy();
+    failing.assert_restores(&first, &disk);
+}
+
+#[test]
+fn eio_on_a_whole_pack_is_damage_only_if_it_repeats() {
+    let fixture = Fixture::new();
+    let mut disk = Disk::random(MIB, 1);
+    let backup = fixture.backup(&mut disk, None);
+    let (pack, _) = fixture.locate_chunk(&disk, 0);
+    let (path, has_failed) = (pack.clone(), AtomicBool::new(false));
+    fixture.with_eio(move |name, _| path.ends_with(name) && !has_failed.swap(true, Ordering::SeqCst)).assert_healthy();
+    assert_eq!(fixture.with_eio(move |name, _| pack.ends_with(name)).verify().damaged_backups, [backup.info.id]);
+    fixture.assert_healthy();
+}
+
+#[test]
+fn eio_on_the_whole_repository_fails_the_verification_without_a_repair() {
+    let fixture = Fixture::new();
+    fixture.backup(&mut Disk::random(MIB, 1), None);
+    let index_files = fixture.files(FileType::Index);
+    for first_failure in ["snapshots/", "index/", "data/"] {
+        // The page cache may still have the config file of a failed disk.
+        for is_config_cached in [false, true] {
+            let is_down = AtomicBool::new(false);
+            let failing = fixture.with_eio(move |name, _| {
+                is_down.fetch_or(name.starts_with(first_failure), Ordering::SeqCst);
+                is_down.load(Ordering::SeqCst) && !(is_config_cached && name == "config")
+            });
+            assert_fails(failing.try_verify(0, 1), FailureKind::Unreachable, "os error 5");
+            assert_eq!(fixture.files(FileType::Index), index_files);
+        }
+    }
+}
+
+#[test]
+fn a_backup_that_needs_a_truncated_pack_fails_and_the_intact_blobs_stay_indexed() {
+    let fixture = Fixture::new();
+    let mut disk = Disk::random(2 * MIB, 1);
+    let first = fixture.backup(&mut disk, None);
+    let (pack, offset) = (0..2).map(|chunk| fixture.locate_chunk(&disk, chunk)).max().unwrap();
+    fs::File::options().write(true).open(pack).unwrap().set_len(offset + 50).unwrap();
+    // With its own manifest, the backup needs only disk data from the truncated pack, which the commit does not read.
+    let backup = || {
+        let host = Host::with(&[&disk]);
+        let mut order = host.order(Some(&first));
+        order.manifest.label.at_ms += 1;
+        fixture.submit(order, host)
+    };
+    assert_fails(backup(), FailureKind::Damaged, "truncated");
+    assert_eq!(fixture.list(), [first.info.id.as_str()]);
+    let second = backup().unwrap();
+    assert!((MIB..2 * MIB).contains(&second.info.added_bytes), "{second:?}");
+    fixture.assert_restores(&second, &disk);
 }

@@ -16,6 +16,7 @@ use rustic_core::{FileType, Id};
 use tempfile::TempDir;
 
 use crate::error::{Result, catch_panic};
+use crate::prune::Periods;
 use crate::repository::Repository;
 use crate::store::{self, Store, checksum, file_name};
 use crate::{DiskSource, DiskTarget, Environment, execute, index};
@@ -157,6 +158,7 @@ pub struct Host {
     pub disks: Vec<Disk>,
     pub reads: Arc<Mutex<Vec<Range<u64>>>>,
     pub target: Arc<Target>,
+    pub progress: Arc<Mutex<Vec<(u64, u64)>>>,
     pub on_commit: Option<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
@@ -207,6 +209,7 @@ impl Environment for Host {
 
     fn progress(&self, done_bytes: u64, total_bytes: u64) {
         assert!(done_bytes <= total_bytes);
+        self.progress.lock().unwrap().push((done_bytes, total_bytes));
     }
 
     fn may_commit(&self) -> bool {
@@ -239,7 +242,7 @@ impl Fixture {
     pub fn create(location: Location, directory: TempDir) -> Self {
         let access = Access { cache: Some(directory.path().join("cache")), ..access(location) };
         assert_eq!(request(&access, Operation::Create), Ok(Response::Empty));
-        let store = store::connect(&access.location).unwrap();
+        let store = store::connect(&access.location, store::s3::Limits::DEFAULT).unwrap();
         let repository = Repository::open(store, &access.key, access.cache.as_deref()).unwrap();
         Self { directory: Arc::new(directory), access, repository }
     }
@@ -254,8 +257,21 @@ impl Fixture {
 
     /// The same repository, with a hook that runs before each access to the store and can fail it.
     pub fn with_hook(&self, hook: impl Fn(Call, FileType) -> Result<()> + Send + Sync + 'static) -> Self {
+        self.with_hooks(Box::new(hook), Box::new(|_, _| Ok(())))
+    }
+
+    /// The same repository, in which a read fails with EIO if `fails` returns true for the file's name and the range.
+    pub fn with_eio(&self, fails: impl Fn(&str, Range<u64>) -> bool + Send + Sync + 'static) -> Self {
+        let read_hook = move |name: &str, range| match fails(name, range) {
+            true => Err(store::directory::io_error("read", name, &io::Error::from_raw_os_error(5))),
+            false => Ok(()),
+        };
+        self.with_hooks(Box::new(|_, _| Ok(())), Box::new(read_hook))
+    }
+
+    fn with_hooks(&self, hook: Hook, read_hook: ReadHook) -> Self {
         let mut fixture = self.clone();
-        fixture.repository.store = Arc::new(HookedStore { store: self.repository.store.clone(), hook: Box::new(hook) });
+        fixture.repository.store = Arc::new(HookedStore { store: self.repository.store.clone(), hook, read_hook });
         fixture
     }
 
@@ -322,9 +338,10 @@ impl Fixture {
         assert_eq!((problems, damaged_backups), (vec![], vec![]));
     }
 
-    /// Prunes as if the marks of earlier prunes were `keep_delete` old. Returns the freed bytes.
+    /// Prunes as if all packs and the marks of earlier prunes were a day old. Returns the freed bytes.
     pub fn prune_a_day_later(&self) -> Result<u64, Failure> {
-        match crate::prune::run(&self.repository, jiff::SignedDuration::ZERO) {
+        let zero = jiff::SignedDuration::ZERO;
+        match crate::prune::run(&self.repository, Periods { keep_delete: zero, keep_pack: zero, ..Periods::DEFAULT }) {
             Ok(Response::Pruned { freed_bytes, .. }) => Ok(freed_bytes),
             Ok(other) => panic!("{other:?}"),
             Err(error) => Err(error.into_failure("test")),
@@ -387,9 +404,13 @@ pub enum Call {
     Remove,
 }
 
+type Hook = Box<dyn Fn(Call, FileType) -> Result<()> + Send + Sync>;
+type ReadHook = Box<dyn Fn(&str, Range<u64>) -> Result<()> + Send + Sync>;
+
 struct HookedStore {
     store: Arc<dyn Store>,
-    hook: Box<dyn Fn(Call, FileType) -> Result<()> + Send + Sync>,
+    hook: Hook,
+    read_hook: ReadHook,
 }
 
 impl Store for HookedStore {
@@ -410,10 +431,12 @@ impl Store for HookedStore {
     }
 
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
+        (self.read_hook)(&file_name(kind, id), 0..u64::MAX)?;
         (self.hook)(Call::Read, kind).and_then(|()| self.store.read(kind, id))
     }
 
     fn read_range(&self, kind: FileType, id: &Id, offset: u32, length: u32) -> Result<Bytes> {
+        (self.read_hook)(&file_name(kind, id), offset.into()..u64::from(offset) + u64::from(length))?;
         (self.hook)(Call::Read, kind).and_then(|()| self.store.read_range(kind, id, offset, length))
     }
 

@@ -4,6 +4,7 @@ mod damage;
 mod failures;
 mod fixture;
 mod hostile;
+mod progress;
 mod pruning;
 mod restic;
 mod retention;

@@ -10,6 +10,7 @@ use rustic_core::repofile::IndexFile;
 use super::fixture::*;
 use crate::error::Error;
 use crate::library::encrypt;
+use crate::prune::Periods;
 use crate::store::checksum;
 
 /// A repository with the data of a disk, but without a backup that needs it.
@@ -20,8 +21,9 @@ fn with_unused_data() -> (Fixture, Disk) {
     (fixture, disk)
 }
 
+/// Prunes as if all packs were a day old.
 fn prune(fixture: &Fixture) -> Response {
-    fixture.run(Operation::Prune, Host::default()).unwrap()
+    crate::prune::run(&fixture.repository, Periods { keep_pack: SignedDuration::ZERO, ..Periods::DEFAULT }).unwrap()
 }
 
 /// A view that runs an action once, before the first matching access to the store.
@@ -206,4 +208,69 @@ fn a_foreign_snapshot_is_neither_listed_nor_deleted_nor_pruned_with_restic() {
     assert!(fixture.prune_a_day_later().unwrap() > 2 * MIB);
     fixture.assert_healthy();
     assert_eq!(fixture.shell(&format!("restic dump {foreign} /file")), "precious\n");
+}
+
+#[test]
+fn prune_does_not_mark_recent_packs() {
+    let (fixture, _) = with_unused_data();
+    let count = fixture.live_packs().len();
+    fixture.run(Operation::Prune, Host::default()).unwrap();
+    assert_eq!(fixture.live_packs().len(), count);
+}
+
+#[test]
+fn slow_planning_does_not_remove_the_packs_of_a_backup_that_was_committed_meanwhile() {
+    let (fixture, disk) = with_unused_data();
+    let periods = Periods {
+        keep_delete: SignedDuration::from_secs(2),
+        keep_pack: SignedDuration::ZERO,
+        planning_margin: SignedDuration::from_millis(100),
+    };
+    let (other, source) = (fixture.clone(), disk.clone());
+    // The backup has loaded the index before the packs are marked, and commits while the second prune is planning.
+    let (ready, is_ready) = std::sync::mpsc::channel();
+    let (commit, may_commit) = std::sync::mpsc::channel();
+    let may_commit = Mutex::new(may_commit);
+    let host =
+        Host::with(&[&source]).on_commit(move || ready.send(()).is_ok() && may_commit.lock().unwrap().recv().is_ok());
+    let running = Mutex::new(Some(std::thread::spawn(move || other.try_backup(host, None).unwrap())));
+    is_ready.recv().unwrap();
+    prune(&fixture);
+    let slow = before(&fixture, (Call::Read, FileType::Index), move |_| {
+        commit.send(()).unwrap();
+        running.lock().unwrap().take().unwrap().join().unwrap();
+        std::thread::sleep(periods.keep_delete.unsigned_abs());
+    });
+    crate::prune::run(&slow.repository, periods).unwrap();
+    assert!(fixture.without_cache().restore(&fixture.list()[0], "root").unwrap() == *disk.bytes);
+    fixture.assert_healthy();
+}
+
+#[test]
+fn expire_neither_counts_nor_removes_damaged_backups() {
+    let retention = Retention { last: 1, daily: 0, weekly: 0, monthly: 0, yearly: 0, zone: "UTC".into() };
+    let expire = Operation::Expire { site: "site-1".into(), schedule: "nightly".into(), retention };
+    for is_verified in [true, false] {
+        let fixture = Fixture::new();
+        let disks = [1, 2, 3].map(|seed| Disk::random(4096, seed));
+        let [old, good, damaged] = [0, 1, 2].map(|day| {
+            let host = Host::with(&[&disks[day]]);
+            let mut order = host.order(None);
+            order.manifest.label.at_ms = day as u64 * 86_400_000;
+            fixture.submit(order, host).unwrap().info.id
+        });
+        std::fs::remove_file(fixture.locate_chunk(&disks[2], 0).0).unwrap();
+        if is_verified {
+            assert_eq!(fixture.verify().damaged_backups, [damaged.as_str()]);
+        }
+        assert_eq!(fixture.run(expire.clone(), Host::default()), Ok(Response::Expired { backups: vec![old] }));
+        assert_eq!(fixture.list(), [good, damaged.clone()]);
+
+        fixture.delete(&damaged).unwrap();
+        let snapshots_only = fixture.with_hook(|_, kind| match kind {
+            FileType::Snapshot => Ok(()),
+            _ => Err(Error::unreachable("nothing expires, so nothing needs a check")),
+        });
+        assert_eq!(snapshots_only.run(expire.clone(), Host::default()), Ok(Response::Expired { backups: vec![] }));
+    }
 }

@@ -239,3 +239,50 @@ fn a_malformed_url_is_rejected_without_being_quoted() {
     }
     assert_eq!(connections.load(Ordering::SeqCst), 0);
 }
+
+#[test]
+fn interactive_operations_report_a_failing_server_before_hostd_times_out() {
+    let (failing, _) = serve(|_, mut stream| {
+        std::thread::sleep(Duration::from_secs(2));
+        respond(&mut stream, "503 Busy", "");
+    });
+    // A socket that is bound but does not listen refuses connections, and keeps its port reserved.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let refusing = socket.local_addr().unwrap().port();
+    let (show, delete) = (Operation::Show { backup: "0".into() }, Operation::Delete { backups: vec!["0".into()] });
+    let start = Instant::now();
+    std::thread::scope(|scope| {
+        for operation in [Operation::Probe, Operation::Create, Operation::List, show, delete] {
+            for (port, text) in [(failing, "HTTP 503"), (refusing, "Connection refused")] {
+                let (access, operation) = (access(Location::S3(local(port))), operation.clone());
+                scope.spawn(move || assert_fails(request(&access, operation), FailureKind::Unreachable, text));
+            }
+        }
+    });
+    assert!(start.elapsed() < Duration::from_secs(17), "{:?}", start.elapsed());
+}
+
+#[test]
+fn long_operations_retry_a_slow_upload_but_fail_before_hostd_times_out() {
+    let Limits { retry_timeout, inactivity_timeout, .. } = Limits::DEFAULT;
+    assert!(retry_timeout >= Duration::from_mins(10));
+    assert!(retry_timeout + inactivity_timeout < Duration::from_mins(14));
+}
+
+#[test]
+fn an_upload_has_the_checksum_that_object_lock_requires() {
+    let (port, _) = serve(|_, mut stream| {
+        let mut request = Vec::new();
+        while !request.ends_with(b"\r\n\r\nabc") {
+            let mut byte = [0];
+            stream.read_exact(&mut byte).unwrap();
+            request.push(byte[0]);
+        }
+        let header = "x-amz-checksum-sha256: ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=";
+        let status = if String::from_utf8_lossy(&request).contains(header) { "200 OK" } else { "400 Bad Request" };
+        write!(stream, "HTTP/1.1 {status}\r\nETag: \"1\"\r\nContent-Length: 0\r\n\r\n").unwrap();
+    });
+    let store = connect(&local(port), Limits::DEFAULT.inactivity_timeout);
+    store.write(FileType::Pack, &Id::default(), vec!["abc".into()]).unwrap();
+}
