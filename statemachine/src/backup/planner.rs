@@ -9,7 +9,8 @@ use super::{
 };
 use crate::command::{BackupCommand, Command, StorageCommand};
 use crate::ids::{Seq, VmId};
-use crate::state::State;
+use crate::state::{Administrative, State};
+use crate::storage::JobKind;
 use crate::view::is_up;
 
 /// A failed backup is repeated after this time, or after its schedule's interval if that is shorter.
@@ -17,12 +18,16 @@ const RETRY_DELAY_MINUTES: u32 = 30;
 const MAINTENANCE_INTERVAL_MS: u64 = 24 * 60 * MINUTE_MS;
 /// Scheduled backups of one repository at once. Leaves most task slots to other repositories and to users.
 const SCHEDULED_MAX: usize = 32;
+/// Merges of checkpoints at once. Leaves most job slots to users.
+const MERGES_MAX: usize = 32;
+/// The daily prune is left out after a backup has run this long, because it would delete that backup's first packs.
+const LONG_BACKUP_MS: u64 = 12 * 60 * MINUTE_MS;
 
 /// `last_daily_ms` returns the latest occurrence of a daily schedule's time, which needs a time zone database.
 pub fn due(state: &State, now_ms: u64, last_daily_ms: &dyn Fn(&BackupSchedule) -> Option<u64>) -> Vec<Command> {
     let advancing = state.backup_tasks.iter().filter(|(id, task)| can_advance(state, **id, task, now_ms));
     let mut due: Vec<Command> = advancing.map(|(task, _)| BackupCommand::TaskAdvance { task: *task }.into()).collect();
-    due.extend(unused_checkpoints(state).map(Command::from));
+    due.extend(obstructing_merges(state).chain(unused_checkpoints(state)).map(Command::from));
     for (name, repository) in state.repositories.iter() {
         let backups = scheduled_backups(state, name, now_ms, last_daily_ms);
         let is_quiet = backups.is_empty() && state.tasks_in(name).all(|(_, task)| task.attempt().is_none());
@@ -45,15 +50,35 @@ fn can_advance(state: &State, id: Seq, task: &BackupTask, now_ms: u64) -> bool {
     }
 }
 
-/// The checkpoints of failed tasks, of superseded backups, and of imported domains.
+/// Whether the leader wants to start the VM, or to migrate it off a host in maintenance.
+fn is_needed_elsewhere(state: &State, id: VmId) -> bool {
+    let is_draining = |host| state.hosts.get(&host).is_some_and(|it| it.administrative == Administrative::Maintenance);
+    let Some(vm) = state.vms.get(&id) else { return false };
+    vm.waits() || vm.permit.is_some_and(|permit| is_draining(permit.host))
+}
+
+fn obstructing_merges(state: &State) -> impl Iterator<Item = StorageCommand> {
+    let merging = state.jobs.values().filter(|job| job.kind == JobKind::CheckpointMerge).filter_map(|job| job.vm);
+    let obstructing = merging.filter(|vm| is_needed_elsewhere(state, *vm)).filter_map(|vm| state.optional_merge_of(vm));
+    obstructing.map(|job| StorageCommand::JobCancel { job })
+}
+
+/// The checkpoints of failed tasks, of superseded backups, and of imported domains. They are deleted even if the merge
+/// is then canceled, so that they do not accumulate.
 fn unused_checkpoints(state: &State) -> impl Iterator<Item = StorageCommand> {
     let in_progress: BTreeSet<String> = state.backup_tasks.iter().map(|(id, _)| checkpoint_name(*id)).collect();
     let checkpoints =
         state.snapshots.iter().filter(move |(_, it)| it.is_checkpoint() && !in_progress.contains(&it.name));
-    let unused = checkpoints.filter(|((vm, snapshot), _)| {
+    let mut chosen = BTreeSet::new();
+    let unused = checkpoints.filter(move |((vm, id), checkpoint)| {
         let mut last_backups = state.protections_of(*vm).filter_map(|(_, it)| it.last.as_ref());
-        last_backups.all(|last| last.checkpoint != *snapshot) && state.is_ready_for_job(*vm)
+        last_backups.all(|last| last.checkpoint != *id)
+            && state.domains_under(checkpoint.volumes.keys().copied()).into_iter().all(|it| state.is_active_domain(it))
+            && state.is_ready_for_job(*vm)
+            && chosen.insert(*vm)
     });
+    let merging = state.jobs.values().filter(|job| job.kind == JobKind::CheckpointMerge).count();
+    let unused = unused.take(MERGES_MAX.saturating_sub(merging));
     unused.map(|((vm, snapshot), _)| StorageCommand::SnapshotRemove { vm: *vm, snapshot: *snapshot })
 }
 
@@ -108,6 +133,7 @@ fn is_due(
 }
 
 /// Retention is applied when the backups of a run have ended, because that reads the list of all backups.
+/// After a failed verification it waits for the next daily one.
 fn maintenance(
     state: &State,
     name: &str,
@@ -120,9 +146,12 @@ fn maintenance(
     let maintenance = match () {
         () if state.tasks_in(name).any(|(_, task)| matches!(task.work, BackupWork::Maintain(_))) => return None,
         () if is_daily && repository.maintenance => {
-            Maintenance { verify: Some(VerifyScope::Slice(health.next_slice)), expire: true, prune: true }
+            let prune = state.tasks_in(name).all(|(_, task)| now_ms.saturating_sub(task.ordered_ms) < LONG_BACKUP_MS);
+            Maintenance { verify: Some(VerifyScope::Slice(health.next_slice)), expire: true, prune }
         }
-        () if health.has_new_backups && is_quiet => Maintenance { verify: None, expire: true, prune: false },
+        () if health.has_new_backups && is_quiet && health.error.is_none() => {
+            Maintenance { verify: None, expire: true, prune: false }
+        }
         () => return None,
     };
     Some(BackupCommand::Maintain { repository: name.to_owned(), maintenance })

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use crate::ids::{HostId, Seq, VmId};
 use crate::state::State;
-use crate::storage::{DomainId, JobId, Progress, Snapshot, SnapshotId, VolumeId};
+use crate::storage::{DomainId, DomainPhase, JobId, Progress, Snapshot, SnapshotId, VolumeId};
 use crate::view::is_up;
 
 /// The id of a task is the seq of the batch that ordered it.
@@ -142,11 +142,17 @@ impl State {
         self.snapshots_of(vm).into_iter().find(|(_, it)| it.is_checkpoint() && it.name == name)
     }
 
-    /// The volumes that the task reads. `None` if its checkpoint no longer exists.
+    /// The volumes that the task reads. `None` if its checkpoint no longer exists, or if one of the domains is not
+    /// active: another site may then change it.
     pub(crate) fn volumes_of_task(&self, id: Seq, task: &BackupTask) -> Option<Vec<VolumeId>> {
         let Some(vm) = task.work.vm() else { return Some(Vec::new()) };
         let chains = self.checkpoint_of(id, vm)?.1.volumes.values().map(|top| self.chain(*top));
-        Some(chains.collect::<Option<Vec<_>>>()?.into_iter().flatten().map(|(volume, _)| volume).collect())
+        let volumes = chains.collect::<Option<Vec<_>>>()?.into_iter().flatten();
+        volumes.map(|(id, volume)| self.is_active_domain(volume.domain).then_some(id)).collect()
+    }
+
+    pub(super) fn is_active_domain(&self, id: DomainId) -> bool {
+        self.domains.get(&id).is_some_and(|domain| domain.phase == DomainPhase::Active)
     }
 
     /// The task, if this attempt is its current one and still reads what it began to read.

@@ -8,7 +8,7 @@ use super::Command;
 use crate::backup::{BackupOutcome, BackupSchedule, Maintenance, Repository};
 use crate::ids::{ClusterId, DomainId, HostId, Seq, VmId};
 use crate::state::{RunStrategy, Sealed, VmMetadata, VmScheduling, VmSpec};
-use crate::storage::{DiskId, Progress};
+use crate::storage::{Allocation, DiskId, Progress};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum BackupCommand {
@@ -107,6 +107,8 @@ pub struct SavedVm {
 pub struct SavedDisk {
     pub bytes: u64,
     pub wipe: bool,
+    /// Of the disk's base volume.
+    pub allocation: Allocation,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -60,6 +60,8 @@ pub enum JobKind {
     Clone,
     /// Deletes the unused volumes of a domain.
     Cleanup,
+    /// Merges what a backup checkpoint has left. It is canceled for a start or a migration of its VM. Level 12.
+    CheckpointMerge,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -302,7 +304,11 @@ impl Job {
     }
 
     pub(crate) fn feature_level(&self) -> u32 {
-        if self.mirror().is_some() { MIRROR_LEVEL } else { super::FEATURE_LEVEL }
+        match self.kind {
+            JobKind::CheckpointMerge => crate::backup::FEATURE_LEVEL,
+            _ if self.mirror().is_some() => MIRROR_LEVEL,
+            _ => super::FEATURE_LEVEL,
+        }
     }
 
     pub fn waits_for_client(&self) -> bool {
@@ -311,6 +317,13 @@ impl Job {
 
     pub fn must_finish(&self) -> bool {
         matches!(self.steps.first(), Some(Step::Replace { .. }))
+    }
+
+    /// The backups that the job has yet to restore from.
+    pub fn backup_sources(&self) -> impl Iterator<Item = &BackupSource> {
+        let steps = self.steps.iter();
+        let volumes = steps.flat_map(|step| if let Step::Make { volumes, .. } = step { &volumes[..] } else { &[] });
+        volumes.filter_map(|new| if let Source::Backup(source) = &new.source { Some(&**source) } else { None })
     }
 
     /// The image of an upload job.
@@ -325,7 +338,7 @@ impl Job {
 
 impl JobKind {
     pub fn name(self) -> String {
-        format!("{self:?}").to_lowercase()
+        if self == JobKind::CheckpointMerge { "merge".to_owned() } else { format!("{self:?}").to_lowercase() }
     }
 }
 
@@ -371,6 +384,22 @@ impl State {
     pub fn job_of_vm(&self, id: VmId, vm: &Vm) -> Option<(JobId, &Job)> {
         let own = self.jobs.iter().find(|(_, job)| job.vm == Some(id)).map(|(id, job)| (*id, job));
         own.or_else(|| self.specs_of(&id, vm).flat_map(disks_of).find_map(|disk| self.job_of_disk(disk)))
+    }
+
+    /// The job of the VM, if it may be canceled in favor of a start or a migration. The leader orders it again later.
+    pub fn optional_merge_of(&self, id: VmId) -> Option<JobId> {
+        let (job, known) = self.job_of_vm(id, self.vms.get(&id)?)?;
+        (known.kind == JobKind::CheckpointMerge && !known.must_finish()).then_some(job)
+    }
+
+    /// Whether a host is still merging layers of the VM's disks, for example for a job that was just canceled.
+    pub fn is_merging(&self, id: VmId) -> bool {
+        let is_own = |disk: DiskId| self.vms.get(&id).is_some_and(|vm| disks_of(&vm.spec).any(|own| own == disk));
+        let mut tasks = self.attempts.values().filter(|attempt| !attempt.fenced).flat_map(|attempt| &attempt.tasks);
+        tasks.any(|task| match task {
+            Task::Commit { parent, .. } => self.volumes.get(parent).is_some_and(|volume| is_own(volume.disk)),
+            _ => false,
+        })
     }
 
     /// Whether the VM is up or down, and no other operation is changing it or its disks.

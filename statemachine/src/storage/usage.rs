@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{DiskId, Job, Snapshot, StoredVolume, Task, VolumeId};
+use crate::backup::BackupTask;
 use crate::mutant::{self, Mutant};
 use crate::state::State;
 
@@ -11,7 +12,7 @@ pub struct Usage<'a> {
     state: &'a State,
     /// The top volumes of disks, and the volumes of snapshots.
     named: BTreeSet<VolumeId>,
-    /// The volumes that jobs will read, and those that attempts may write.
+    /// The volumes that jobs and backups read, and those that attempts may write.
     busy: BTreeSet<VolumeId>,
     /// Both sets with their backing chains, each volume with its number of needed children.
     needed: BTreeMap<VolumeId, u32>,
@@ -25,6 +26,8 @@ impl<'a> Usage<'a> {
         let named: BTreeSet<_> = tops.chain(state.snapshots.values().flat_map(Snapshot::all_volumes)).collect();
         let attempts = state.attempts.values().filter(|it| !(it.fenced && mutant::is_on(Mutant::FencedVolumesReused)));
         let mut busy: BTreeSet<_> = state.jobs.values().flat_map(Job::sources).collect();
+        // A merge would restart the backup, and regular ones would keep it from ever ending.
+        busy.extend(state.backup_tasks.values().filter_map(BackupTask::attempt).flat_map(|it| it.volumes.clone()));
         let mut deleting = BTreeSet::new();
         for task in attempts.flat_map(|attempt| &attempt.tasks) {
             match task {

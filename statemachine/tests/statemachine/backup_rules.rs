@@ -4,11 +4,12 @@ use statemachine::backup::{
     self, BackupAttempt, BackupOutcome, BackupSchedule, BackupTiming, BackupWork, Coverage, Maintenance,
     MaintenanceResult, VerifyScope,
 };
-use statemachine::command::{Actor, BackupCommand, BackupReport, Command, StorageCommand};
+use statemachine::command::{Actor, BackupCommand, BackupReport, Command, StorageCommand, StorageReport};
 use statemachine::ids::{HostId, Seq, VmId};
 use statemachine::rejection::Rejection;
+use statemachine::storage::{DomainPhase, JobId, Outcome};
 
-use crate::escalation::site::Site;
+use crate::escalation::site::{NAS, SAN, Site, set_phase};
 use crate::world::backup::{repository, schedule, stored};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -49,7 +50,8 @@ fn report(site: &mut Site, task: Seq, attempt: &BackupAttempt, report: BackupRep
 }
 
 fn start(site: &mut Site, vm: VmId) -> Seq {
-    let task = site.root(BackupCommand::Create { vm, repository: "vault".to_owned(), schedule: None }.into()).unwrap().seq;
+    let task =
+        site.root(BackupCommand::Create { vm, repository: "vault".to_owned(), schedule: None }.into()).unwrap().seq;
     plan(site);
     task
 }
@@ -60,7 +62,9 @@ fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
     loop {
         plan(site);
         let state = site.state();
-        let Some((id, task)) = state.backup_tasks.iter().find(|(_, task)| task.attempt().is_some()) else { return done };
+        let Some((id, task)) = state.backup_tasks.iter().find(|(_, task)| task.attempt().is_some()) else {
+            return done;
+        };
         let outcome = match task.work {
             _ if fails => BackupOutcome::Failed("the repository is full".to_owned()),
             BackupWork::Backup { .. } => BackupOutcome::Stored(stored(id.0)),
@@ -109,18 +113,78 @@ fn a_backup_waits_for_a_migration() {
 }
 
 #[test]
-fn reads_of_volumes_that_were_merged_meanwhile_are_never_committed() {
+fn a_merge_waits_for_the_backup_that_reads_its_volumes() {
     let mut site = site();
     let web = site.cluster.vm("web");
     let task = start(&mut site, web);
-    let first = attempt(&site, task);
+    let (first, layers) = (attempt(&site, task), site.state().volumes.len());
     let snapshot = site.state().snapshots_of(web)[0].0;
     site.set_up(StorageCommand::SnapshotRemove { vm: web, snapshot }.into());
+    assert_eq!(report(&mut site, task, &first, BackupReport::ReadComplete), Ok(()));
+    finish_all(&mut site, false);
+    // Any command lets the background jobs run.
+    site.set_up(set_phase(NAS, DomainPhase::Active));
+    assert_eq!(site.state().volumes.len(), layers - 1);
+}
+
+#[test]
+fn reads_of_volumes_that_were_moved_or_detached_meanwhile_are_never_committed() {
+    let mut site = site();
+    site.add_domain(SAN, "san");
+    let (db, disk) = (site.cluster.vm("db"), site.state().find_disk("db").unwrap());
+    let task = start(&mut site, db);
+    let first = attempt(&site, task);
+    site.set_up(StorageCommand::DiskMove { disk, domain: SAN }.into());
     assert_eq!(report(&mut site, task, &first, BackupReport::ReadComplete), Err(Rejection::StaleReport));
     plan(&mut site);
     let second = attempt(&site, task);
-    assert_eq!(second.volumes.len() + 1, first.volumes.len());
     assert_eq!(report(&mut site, task, &second, BackupReport::ReadComplete), Ok(()));
+
+    site.set_up(set_phase(SAN, DomainPhase::Maintenance));
+    assert_eq!(report(&mut site, task, &second, BackupReport::ReadComplete), Err(Rejection::StaleReport));
+    plan(&mut site);
+    assert!(matches!(site.state().ended_backup_tasks.get(&task).unwrap().outcome, BackupOutcome::Failed(_)));
+}
+
+/// Makes two backups, and leaves the merge of the first checkpoint in progress on a host.
+fn begin_merge(site: &mut Site, vm: VmId) -> Seq {
+    start(site, vm);
+    finish_all(site, false);
+    let task = start(site, vm);
+    report(site, task, &attempt(site, task), BackupReport::Ended(BackupOutcome::Stored(stored(task.0)))).unwrap();
+    let remove = backup::due(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
+    let job = JobId(site.cluster.duty(remove).unwrap().seq.0);
+    let host = site.state().worker(site.state().jobs.get(&job).unwrap()).unwrap();
+    let take = StorageCommand::Report { host, report: StorageReport::Take { job } };
+    site.cluster.submit(Actor::Host(host), host, take.into()).unwrap().seq
+}
+
+#[test]
+fn the_merge_of_a_checkpoint_is_canceled_for_a_start() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    begin_merge(&mut site, db);
+    site.cluster.root(Command::VmStart { vm: db, host: None }).unwrap();
+    let cancel = backup::due(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
+    site.cluster.duty(cancel).unwrap();
+    site.run_without_jobs();
+    assert!(site.state().vms.get(&db).unwrap().permit.is_some());
+}
+
+#[test]
+fn a_migration_follows_a_canceled_merge_only_after_its_host_has_stopped_writing() {
+    let mut site = site();
+    let db = site.cluster.vm("db");
+    site.set_up(Command::VmStart { vm: db, host: None });
+    let (token, host) = (begin_merge(&mut site, db), site.cluster.permit("db").host);
+    site.cluster.root(Command::HostMaintenance { host }).unwrap();
+    let cancel = backup::due(&site.state(), site.cluster.clock_ms, &|_| None).remove(0);
+    site.cluster.duty(cancel).unwrap();
+    let error = site.cluster.root(Command::VmMigrate { vm: db, host: None }).unwrap_err().to_string();
+    assert!(error.contains("has not stopped yet"), "{error}");
+    let ended = StorageCommand::Report { host, report: StorageReport::Ended { token, outcome: Outcome::Interrupted } };
+    site.cluster.submit(Actor::Host(host), host, ended.into()).unwrap();
+    site.cluster.root(Command::VmMigrate { vm: db, host: None }).unwrap();
 }
 
 #[test]

@@ -6,6 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use hostd_api::DRY_RUN;
+use hostd_api::backup::{BackupQuery, BackupView};
+use hostd_api::read::List;
 use hostd_api::storage::{
     ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadChecksum, UploadRange, UploadView,
 };
@@ -26,6 +28,14 @@ impl Client {
         let request = |it: &Endpoint| {
             it.request(Method::POST, &["v1", "storage-imports"]).json(&body).timeout(STORAGE_ANSWERS_WITHIN)
         };
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await
+    }
+
+    /// Reads all labels of a repository, which takes minutes on a host that has not cached them.
+    pub async fn backups(&self, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, ClientError> {
+        let path = ["v1", "repositories", repository, "backups"];
+        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
     }

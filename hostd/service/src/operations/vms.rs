@@ -85,6 +85,7 @@ pub async fn migrate(writer: &Writer, name: &str, host: Option<&str>) -> Result<
 
 async fn vm_and_host(writer: &Writer, name: &str, host: Option<&str>) -> Result<(VmId, Option<HostId>), Problem> {
     let vm = writer.vm(name).await?;
+    super::backups::tasks::cancel_optional_merge(writer, vm).await;
     let Some(host) = host else { return Ok((vm, None)) };
     let is_in_cluster = |_: &Roles, state: &State, id| {
         state.hosts.get(&id).map(|host| host.cluster) == state.vms.get(&vm).map(|vm| vm.cluster)

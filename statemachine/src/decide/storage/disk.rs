@@ -192,18 +192,21 @@ pub(super) fn relocate(draft: &mut Draft<'_>, disk: DiskId, domain: DomainId) ->
 
 /// A move or a merge, which locks all disks of its VM but changes only the one that its last step merges.
 fn is_on_another_disk(job: &Job, disk: DiskId) -> bool {
-    matches!(job.kind, JobKind::Move | JobKind::Merge)
+    matches!(job.kind, JobKind::Move | JobKind::Merge | JobKind::CheckpointMerge)
         && matches!(job.steps.last(), Some(Step::Merge { disk: other, .. }) if *other != disk)
 }
 
 pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
-    let order = Order::on_disk(draft, JobKind::Merge, disk)?;
+    let mut order = Order::on_disk(draft, JobKind::Merge, disk)?;
     if draft.state.has_unsettled_header(disk) {
         return order.make(vec![job::layer_on(draft, disk)?], Then::Nothing).submit(draft);
     }
     let is_due = Usage::of(&draft.state).merges().any(|(of, ..)| of == disk);
     // A pending VM start takes priority over an optional merge.
     let waits = order.0.vm.and_then(|vm| draft.state.vms.get(&vm)).is_some_and(|vm| vm.waits());
+    if order.0.vm.is_some_and(|vm| draft.state.protections_of(vm).next().is_some()) {
+        order.0.kind = JobKind::CheckpointMerge;
+    }
     if is_due && !waits { order.merge([disk]).submit(draft) } else { Ok(()) }
 }
 

@@ -155,6 +155,9 @@ pub(super) fn restore(
 /// The snapshot is removed in this batch, so that it cannot be restored once the merge starts to overwrite it.
 pub(super) fn remove(draft: &mut Draft<'_>, vm: VmId, snapshot: SnapshotId) -> RuleResult {
     let (known, mut order) = (draft.snapshot(vm, snapshot)?, Order::on_vm(draft, JobKind::Merge, vm)?);
+    if known.is_checkpoint() && matches!(draft.base.request.actor, Actor::Duty(_)) {
+        order.0.kind = JobKind::CheckpointMerge;
+    }
     let reads_it =
         |job: &crate::storage::Job| job.sources().iter().any(|read| known.all_volumes().any(|id| id == *read));
     if let Some((id, reader)) = draft.state.jobs.iter().find(|(_, job)| reads_it(job)) {

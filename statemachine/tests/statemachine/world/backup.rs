@@ -54,7 +54,10 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         BackupCommand::ScheduleSet { name: name(), definition: schedule(BackupTiming::Every { minutes: 60 }) },
         BackupCommand::ScheduleRemove { name: name() },
         BackupCommand::Create { vm, repository: name(), schedule: None },
-        BackupCommand::Maintain { repository: name(), maintenance: Maintenance { verify: None, expire: true, prune: true } },
+        BackupCommand::Maintain {
+            repository: name(),
+            maintenance: Maintenance { verify: None, expire: true, prune: true },
+        },
         BackupCommand::Delete { repository: name(), backup: name() },
         BackupCommand::Restore(Box::new(RestoreOrder { repository: name(), backup: name(), vm: saved, target })),
         BackupCommand::TaskAdvance { task },
@@ -71,7 +74,8 @@ pub fn events(vm: VmId) -> Vec<Event> {
     vec![
         RepositoryDefined { name: name(), definition: repository("/backup") }.into(),
         RepositoryRemoved { name: name() }.into(),
-        BackupScheduleDefined { name: name(), definition: schedule(BackupTiming::Daily { hour: 2, minute: 30 }) }.into(),
+        BackupScheduleDefined { name: name(), definition: schedule(BackupTiming::Daily { hour: 2, minute: 30 }) }
+            .into(),
         BackupScheduleRemoved { name: name() }.into(),
         BackupTaskOrdered { task, definition }.into(),
         BackupTaskAdvanced { task, phase: BackupPhase::Queued { interruptions: 1 } }.into(),

@@ -108,6 +108,8 @@ fn a_new_site_restores_a_whole_vm_from_the_repository_and_the_sheet_alone() {
         assert!(host.content(disk) == fs::read(dir.path(file)).unwrap(), "{disk}");
     }
 
+    // The backup is of the lost VM, which had another id.
+    host.rejects("backup restore win --overwrite", "--backup");
     host.ok("backup restore win --as test");
     let copy = definition(&host, "test");
     assert!(copy[2] != expected[2] && copy[0]["nics"][0]["mac"] != expected[0]["nics"][0]["mac"], "{copy}");

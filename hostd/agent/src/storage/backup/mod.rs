@@ -20,8 +20,8 @@ use storage::{Error, Result};
 use super::Storage;
 use crate::power::secrets;
 
-/// How long a backup or a restore may make no progress. Loading the index of a large repository takes minutes.
-const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(900);
+/// How long the worker may complete no request to the repository. Its S3 retries take up to 10 minutes.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
 /// An election takes seconds, and must not fail a backup.
 const SECRETS_ATTEMPTS: u32 = 10;
 const SECRETS_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -71,7 +71,7 @@ pub(super) fn restore(
         access: access(storage, &source.repository)?,
         operation: Operation::Restore { backup, disk, target },
     };
-    let supervisor = Supervisor { idle_timeout: TRANSFER_IDLE_TIMEOUT, on_progress, on_read_complete: &|| Ok(()) };
+    let supervisor = Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress, on_read_complete: &|| Ok(()) };
     match backup_worker::run(&request, &supervisor) {
         Ok(_) => Ok(()),
         Err(WorkerError::Stopped(error)) => Err(error),

@@ -77,7 +77,8 @@ fn saved_vm(state: &State, id: VmId, checkpoint: &Snapshot) -> Option<SavedVm> {
     (spec.smbios.uuid, spec.smbios.serial) = (Some(spec.smbios.uuid_of(id)), spec.smbios.serial_of(id));
     spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(id)));
     let disk = |(disk, top): (&DiskId, &VolumeId)| {
-        state.volumes.get(top).map(|volume| (*disk, SavedDisk { bytes: volume.bytes, wipe: volume.wipe }))
+        let (volume, allocation) = (state.volumes.get(top)?, state.chain(*top)?.last()?.1.allocation);
+        Some((*disk, SavedDisk { bytes: volume.bytes, wipe: volume.wipe, allocation }))
     };
     Some(SavedVm {
         cluster: state.clusters.get(&vm.cluster)?.name.clone(),

@@ -9,20 +9,19 @@ use statemachine::backup::{
     RepositoryHealth, StoredBackup, VerifyScope,
 };
 use statemachine::command::{BackupCommand, BackupReport, Command};
-use statemachine::storage::Progress;
+use statemachine::storage::{Job, Progress};
 use statemachine::{Seq, State};
 use storage::Error;
 use storage::backup_worker::{self, Supervisor, WorkerError};
 
-use super::{TRANSFER_IDLE_TIMEOUT, access, order};
+use super::{IDLE_TIMEOUT, access, order};
 use crate::storage::Storage;
 use crate::text;
 
-/// Each report is a batch in the log.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// Each report is a batch in the log, so the interval grows from this to a tenth of the time that the attempt has run.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// A prune reports no progress while it reads the trees of all backups.
-const MAINTENANCE_IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
 type Result<T> = std::result::Result<T, WorkerError>;
 
@@ -37,7 +36,7 @@ pub(in crate::storage) fn run(storage: &Storage, id: Seq) {
     let fold = storage.log.fold();
     let Some(task) = fold.state.backup_tasks.get(&id).filter(|task| is_due(storage, &fold.state, task)) else { return };
     let Some(token) = task.attempt().map(|attempt| attempt.token) else { return };
-    let attempt = Attempt { storage, id, token, reported_at: Cell::new(Instant::now()) };
+    let attempt = Attempt { storage, id, token, began: Instant::now(), reported_at: Cell::new(Instant::now()) };
     let host = fold.state.hosts.get(&storage.log.host()).map_or("", |host| &host.name);
     let detail = |error: &WorkerError| text::detail(&format!("on {host}: {error}"));
     let report = match attempt.execute(&fold.state, task) {
@@ -61,6 +60,7 @@ struct Attempt<'a> {
     storage: &'a Storage,
     id: Seq,
     token: Seq,
+    began: Instant,
     reported_at: Cell<Instant>,
 }
 
@@ -81,7 +81,8 @@ impl Attempt<'_> {
 
     fn on_progress(&self, progress: Progress) -> storage::Result {
         let log = &self.storage.log;
-        if progress.total_bytes > 0 && self.reported_at.get().elapsed() >= PROGRESS_INTERVAL {
+        let interval = (self.began.elapsed() / 10).clamp(PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX);
+        if progress.total_bytes > 0 && self.reported_at.get().elapsed() >= interval {
             self.reported_at.set(Instant::now());
             log.runtime.spawn(log.clone().propose(self.command(BackupReport::Progress(progress))));
         }
@@ -98,9 +99,8 @@ impl Attempt<'_> {
     }
 
     fn call(&self, access: &Access, operation: Operation) -> Result<Response> {
-        let is_transfer = matches!(operation, Operation::Backup(_));
         let supervisor = Supervisor {
-            idle_timeout: if is_transfer { TRANSFER_IDLE_TIMEOUT } else { MAINTENANCE_IDLE_TIMEOUT },
+            idle_timeout: IDLE_TIMEOUT,
             on_progress: &|progress| self.on_progress(progress),
             on_read_complete: &|| self.confirm_reads(),
         };
@@ -168,9 +168,10 @@ impl Attempt<'_> {
         work: Maintenance,
         result: &mut MaintenanceResult,
     ) -> Result<()> {
-        for (schedule, definition) in
-            state.backup_schedules.iter().filter(|(_, it)| work.expire && it.repository == name)
-        {
+        // A restore opens its backup once for each disk. The next maintenance applies the retention.
+        let is_restoring = state.jobs.values().flat_map(Job::backup_sources).any(|it| it.repository == name);
+        let expire = work.expire && !is_restoring;
+        for (schedule, definition) in state.backup_schedules.iter().filter(|(_, it)| expire && it.repository == name) {
             let (BackupRetention { last, daily, weekly, monthly, yearly }, zone) =
                 (definition.keep, definition.zone.clone());
             let retention = Retention { last, daily, weekly, monthly, yearly, zone };

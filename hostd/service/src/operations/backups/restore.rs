@@ -10,6 +10,7 @@ use hostd_api::problem::Code;
 use hostd_api::read::{Item, List};
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find, time};
+use statemachine::backup::BackupSchedule;
 use statemachine::command::{BackupCommand, RestoreOrder, RestoreTarget, SavedVm};
 use statemachine::state::{Nic, VmSpec};
 use statemachine::storage::{DiskId, own_disks_of};
@@ -123,11 +124,14 @@ pub async fn restore(
     let (repository, access) = worker::open(&writer.host, repository).await?;
     let (info, _, mut vm) = read(&access, backup).await?;
     let (name, fold) = (body.name.unwrap_or(info.label.vm_name), writer.host.member.fold());
-    let command =
-        |vm, target| BackupCommand::Restore(Box::new(RestoreOrder { repository, backup: info.id, vm, target }));
+    let backup = info.id;
+    let command = |vm, target| BackupCommand::Restore(Box::new(RestoreOrder { repository, backup, vm, target }));
     if body.mode == RestoreMode::Overwrite {
         let id = writer.vm(&name).await?;
         let present = fold.state.vms.get(&id).filter(|_| body.disks.is_empty());
+        if let Some(present) = present.filter(|_| info.label.vm_id == id.to_string()) {
+            check_same_disks(&present.spec, &vm.spec)?;
+        }
         let warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
         let target = RestoreTarget::Disks { vm: id, devices: body.disks };
         return Ok(RestoreAnswer { write: writer.write(command(vm, target).into()).await?, warnings });
@@ -141,6 +145,10 @@ pub async fn restore(
     };
     if cluster.is_none() {
         warnings.push(format!("the site has no cluster {}, so the VM is in the default cluster", vm.cluster));
+    }
+    let selects = |it: &BackupSchedule| it.all || !it.tags.is_disjoint(&vm.metadata.tags);
+    if !is_copy && !fold.state.backup_schedules.values().any(selects) {
+        warnings.push("no backup schedule selects the restored VM; see `quorate backup schedule set`".to_owned());
     }
     let on_domain = |domain| command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain });
     Ok(RestoreAnswer { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
@@ -157,6 +165,18 @@ fn check_options(body: &BackupRestore) -> Result<(), Problem> {
         _ => return Ok(()),
     };
     Err(Problem::new(Code::BadRequest, why))
+}
+
+/// Another disk that was attached under the id of a device in the backup is overwritten only if the user names it.
+fn check_same_disks(present: &VmSpec, saved: &VmSpec) -> Result<(), Problem> {
+    let mut writable = present.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
+    match writable.find(|disk| saved.disks.iter().any(|old| old.id == disk.id && old.path != disk.path)) {
+        Some(disk) => {
+            Err(Problem::new(Code::BadRequest, format!("the device {} has another disk than in the backup", disk.id))
+                .action("name the devices to overwrite with --disk"))
+        }
+        None => Ok(()),
+    }
 }
 
 fn newer_disks(present: &VmSpec, saved: &VmSpec) -> Vec<String> {

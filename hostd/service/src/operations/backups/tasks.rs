@@ -1,5 +1,7 @@
 //! Ordering and following backups and repository maintenance.
 
+use std::time::Duration;
+
 use hostd_api::Problem;
 use hostd_api::backup::{BackupCreate, BackupTaskView};
 use hostd_api::problem::Code;
@@ -7,11 +9,13 @@ use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::find;
 use hostd_api::write::WriteAnswer;
 use statemachine::backup::{Maintenance, VerifyScope};
-use statemachine::command::BackupCommand;
+use statemachine::command::{Actor, BackupCommand, StorageCommand};
 use statemachine::rejection::Noun;
-use statemachine::{Rejection, Seq, names};
+use statemachine::{Rejection, Seq, VmId, names};
 
 use crate::operations::{Reader, Writer};
+
+const MERGE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<BackupTaskView>, Problem> {
     reader.list(query, BackupTaskView::all).await
@@ -26,6 +30,18 @@ pub async fn show(reader: &Reader, task: &str, query: &ReadQuery) -> Result<Item
 
 pub async fn cancel(writer: &Writer, task: &str) -> Result<WriteAnswer, Problem> {
     writer.write(BackupCommand::TaskCancel { task: task_id(task)? }.into()).await
+}
+
+/// Makes way for a start or a migration. If that fails, the command is rejected with the job that is in its way.
+pub(in crate::operations) async fn cancel_optional_merge(writer: &Writer, vm: VmId) {
+    let member = &writer.host.member;
+    let Some(job) = member.fold().state.optional_merge_of(vm).filter(|_| !writer.dry_run) else { return };
+    let mut folds = member.node().watch_fold();
+    // An operator may start the VM, but not cancel jobs.
+    if member.propose(Actor::Root(member.own()), None, StorageCommand::JobCancel { job }.into()).await.is_ok() {
+        let has_stopped = folds.wait_for(|fold| !fold.state.jobs.contains(&job) && !fold.state.is_merging(vm));
+        let _ = tokio::time::timeout(MERGE_STOP_TIMEOUT, has_stopped).await;
+    }
 }
 
 fn task_id(text: &str) -> Result<Seq, Rejection> {

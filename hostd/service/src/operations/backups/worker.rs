@@ -13,7 +13,7 @@ use crate::host::Host;
 use crate::power::secrets;
 use crate::storage::apart;
 
-/// Shorter than a client's timeout, so that the client gets the cause.
+/// The time without progress. It is shorter than a client's timeout, so that the client gets the cause.
 const TIMEOUT: Duration = Duration::from_secs(25);
 /// Each worker derives a key, which takes a CPU and over 100 MiB for a moment.
 static WORKERS: Semaphore = Semaphore::const_new(4);

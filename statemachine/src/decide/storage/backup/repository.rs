@@ -8,7 +8,6 @@ use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, new_name, state_error};
 use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
 use crate::rejection::Noun;
-use crate::storage::{Source, Step};
 
 const URL_MAX: usize = 1024;
 const CA_MAX: usize = 32 << 10;
@@ -73,15 +72,13 @@ pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChang
 
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let (known, state) = (existing(draft, name)?, &draft.state);
-    let reads_it = |step: &Step| {
-        let Step::Make { volumes, .. } = step else { return false };
-        volumes.iter().any(|new| matches!(&new.source, Source::Backup(source) if source.repository == name))
-    };
     let why = if let Some((schedule, _)) = state.backup_schedules.iter().find(|(_, it)| it.repository == name) {
         format!("a schedule uses it; run `quorate backup schedule delete {schedule}`")
     } else if let Some((task, _)) = state.tasks_in(name).next() {
         format!("backup task {task} uses it; run `quorate backup wait {task}` or `quorate backup cancel {task}`")
-    } else if let Some((job, _)) = state.jobs.iter().find(|(_, job)| job.steps.iter().any(reads_it)) {
+    } else if let Some((job, _)) =
+        state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.repository == name))
+    {
         format!("job {job} restores from it; run `quorate job wait {job}`")
     } else if !known.key_confirmed && state.protections.iter().any(|((_, of), it)| of == name && it.last.is_some()) {
         format!(
@@ -98,6 +95,11 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
 pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &str) -> RuleResult {
     existing(draft, repository)?;
     super::check_backup_id(backup)?;
+    if let Some((job, _)) = draft.state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.backup == backup))
+    {
+        let why = format!("job {job} restores this backup; run `quorate job wait {job}`");
+        return Err(state_error(Noun::Repository, repository, why));
+    }
     draft.emit(BackupDeleted { repository: repository.to_owned(), backup: backup.to_owned() });
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::repository;
-use crate::command::{RestoreOrder, RestoreTarget, VmMetadataChange};
+use crate::command::{RestoreOrder, RestoreTarget, SavedDisk, VmMetadataChange};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::{Draft, state_error};
 use crate::decide::storage::job::Order;
@@ -48,8 +48,9 @@ fn devices_of(spec: &VmSpec) -> BTreeMap<String, DiskId> {
 
 /// The volume is raw, because the worker writes parts in any order.
 fn volume(draft: &Draft<'_>, order: &RestoreOrder, saved: DiskId, disk: DiskId) -> RuleResult<NewVolume> {
-    let (known, bytes) = (draft.disk(disk)?, order.vm.disks[&saved].bytes);
-    let allocation = if known.content == DiskContent::Data { Allocation::Sparse } else { Allocation::Preallocated };
+    let (known, SavedDisk { bytes, allocation, .. }) = (draft.disk(disk)?, order.vm.disks[&saved].clone());
+    let is_sparse = known.content == DiskContent::Data && allocation != Allocation::Preallocated;
+    let allocation = if is_sparse { Allocation::Sparse } else { Allocation::Preallocated };
     let source = BackupSource { repository: order.repository.clone(), backup: order.backup.clone(), disk: saved };
     Ok(NewVolume { disk, domain: known.domain, allocation, bytes, source: Source::Backup(Box::new(source)) })
 }

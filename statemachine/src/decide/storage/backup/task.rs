@@ -98,7 +98,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
             interrupt(draft, id, &task, attempt, "its host stopped responding");
         }
         (BackupPhase::Running(attempt), _) if draft.state.valid_backup_attempt(id, attempt.token).is_none() => {
-            interrupt(draft, id, &task, attempt, "the layers of its disks were merged or moved");
+            interrupt(draft, id, &task, attempt, "its disks were changed by a storage job");
         }
         _ => {}
     }
@@ -109,7 +109,7 @@ pub(super) fn advance(draft: &mut Draft<'_>, id: Seq) -> RuleResult {
 fn assign(draft: &mut Draft<'_>, id: Seq, task: &BackupTask, interruptions: u8) {
     let state = &draft.state;
     let Some(volumes) = state.volumes_of_task(id, task) else {
-        return fail(draft, id, task, "its VM or its checkpoint was deleted".to_owned());
+        return fail(draft, id, task, "its checkpoint was deleted, or a storage domain is not active".to_owned());
     };
     let hosts = state.hosts_that_read(&volumes);
     if hosts.is_empty() {

@@ -8,7 +8,7 @@ use hostd_api::backup::{
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::storage::JobStatus;
-use hostd_api::vm::EmptyBody;
+use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::words::{moment, printable};
 use hostd_api::write::WriteAnswer;
 use statemachine::Seq;
@@ -96,7 +96,7 @@ async fn list(
     let (mut all, mut failure) = (List { applied_seq: Seq(0), items: Vec::new() }, None);
     let (names, query) = (repository_names(context, repository).await?, BackupQuery { vm });
     for name in &names {
-        match context.client.get::<List<BackupView>>(&["v1", "repositories", name, "backups"], &query).await {
+        match context.client.backups(name, &query).await {
             Ok(list) => {
                 all.applied_seq = list.applied_seq;
                 all.items.extend(list.items);
@@ -110,6 +110,31 @@ async fn list(
     }
     all.items.sort_by_key(|backup| backup.at);
     Ok((all, failure))
+}
+
+/// A name can belong to several VMs: earlier ones, and those of other sites. An existing VM is restored only from its own
+/// backups, unless the user gives an id.
+fn of_same_vm(
+    mut backups: Vec<BackupView>,
+    existing: Option<String>,
+    args: &BackupRestoreArgs,
+) -> Result<Vec<BackupView>, Failure> {
+    let vm = &args.vm;
+    match existing {
+        _ if args.backup.is_some() => {}
+        Some(id) if backups.iter().any(|it| it.vm_id == id) => backups.retain(|it| it.vm_id == id),
+        Some(_) if args.overwrite && !backups.is_empty() => {
+            return Err(Failure::Usage(format!(
+                "all backups named {vm} are of another VM, or of this one before it was restored; choose one with \
+                 --backup, see `quorate backup list {vm}`"
+            )));
+        }
+        _ if backups.windows(2).any(|pair| pair[0].vm_id != pair[1].vm_id) => {
+            output::warn(&format!("warning: several VMs had the name {vm}; `quorate backup show` has the VM's ID"));
+        }
+        _ => {}
+    }
+    Ok(backups)
 }
 
 /// Never falls back to an older backup by itself, because that would silently lose more data.
@@ -133,7 +158,15 @@ fn choose(mut backups: Vec<BackupView>, args: &BackupRestoreArgs) -> Result<Back
 async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
     let (backups, failure) = list(context, Some(args.vm.clone()), args.repository.clone()).await?;
     failure.map_or(Ok(()), Err)?;
-    let backup = choose(backups.items, &args)?;
+    let existing = match context.client.get::<Item<VmView>>(&["v1", "vms", &args.vm], &()).await {
+        Err(error) if error.is_not_found() => None,
+        found => Some(found?.item.id.to_string()),
+    };
+    if existing.is_some() && args.copy.is_none() && !args.overwrite {
+        let why = "restore a copy with --as NAME, or replace its disk contents with --overwrite";
+        return Err(Failure::OperationFailed(format!("VM {} exists; {why}", args.vm)));
+    }
+    let backup = choose(of_same_vm(backups.items, existing, &args)?, &args)?;
     let BackupRestoreArgs { vm, copy, overwrite, disk, storage, cluster, network, follow, .. } = args;
     let (mode, name) = match copy {
         Some(name) => (RestoreMode::Copy, name),
@@ -141,13 +174,6 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         None if vm == backup.vm_id => (RestoreMode::Recreate, backup.vm.clone()),
         None => (RestoreMode::Recreate, vm),
     };
-    if mode == RestoreMode::Recreate
-        && context.client.get::<serde_json::Value>(&["v1", "vms", &name], &()).await.is_ok()
-    {
-        let why =
-            format!("VM {name} exists; restore a copy with --as NAME, or replace its disk contents with --overwrite");
-        return Err(Failure::OperationFailed(why));
-    }
     let networks = unique_pairs("--network", network).map_err(Failure::Usage)?;
     let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
