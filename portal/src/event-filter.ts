@@ -1,6 +1,7 @@
 // The severity of events, and the search on the Events page.
 
 import type { CommandEvents, EventView } from "./events.ts";
+import type { EventData } from "./schemas.ts";
 import { changeOf, TASK_EVENT_KINDS } from "./tasks/tasks.ts";
 
 export type Severity = "normal" | "warning" | "error";
@@ -27,6 +28,8 @@ export const PROBLEM_KINDS = [
     ...ERROR_KINDS,
     ...WARNING_KINDS,
     "HostOverlayChanged",
+    "BackupFailed",
+    "RepositoryMaintained",
     ...TASK_EVENT_KINDS.filter((kind) => /Ended|Aborted|Answered/.test(kind)),
   ]),
 ];
@@ -60,6 +63,11 @@ function isWarning(event: EventView): boolean {
   const { kind, data } = event;
   const task = changeOf(event);
   if (task) return task.status === "failed";
+  if (kind === "BackupFailed") return true;
+  if (kind === "RepositoryMaintained") {
+    const { problems, damaged_backups, error } = (data as EventData<"RepositoryMaintained">).result;
+    return problems.length + damaged_backups.length > 0 || Boolean(error);
+  }
   if (kind !== "HostOverlayChanged") return WARNING_KINDS.includes(kind);
   const { errors, noLink, unreachable } = overlayProblems(data);
   return errors.length > 0 || noLink.length > 0 || unreachable.length > 0;

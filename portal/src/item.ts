@@ -20,8 +20,10 @@ const READ_INTERVAL_MS = 1_000;
 /** Long lists are read less often: every 10 s for 20,000 disks. */
 const DELAY_PER_ENTRY_MS = 0.5;
 
-/** Without a `path` nothing is read. */
-export function useItem<T>(path: string | null): Reading<T> {
+const lengthOf = (value: unknown) => (Array.isArray(value) ? value.length : 0);
+
+/** Without a `path` nothing is read. `countEntries` is for an item that contains a long list, and must be a constant. */
+export function useItem<T>(path: string | null, countEntries: (value: T) => number = lengthOf): Reading<T> {
   const [reading, setReading] = useState<Reading<T>>({ path, ...LOADING });
   useEffect(() => {
     if (path === null) return undefined;
@@ -33,7 +35,7 @@ export function useItem<T>(path: string | null): Reading<T> {
       [seen, isWaiting] = [seq, true];
       item<T>(withPointInTime(path), stop.signal)
         .then((value) => {
-          if (Array.isArray(value)) rest = Math.max(READ_INTERVAL_MS, value.length * DELAY_PER_ENTRY_MS);
+          rest = Math.max(READ_INTERVAL_MS, countEntries(value) * DELAY_PER_ENTRY_MS);
           setReading({ path, value, isLoaded: true, error: null });
         })
         .catch((error: unknown) => {
@@ -54,6 +56,6 @@ export function useItem<T>(path: string | null): Reading<T> {
       stop.abort();
       for (const end of ends) end();
     };
-  }, [path]);
+  }, [path, countEntries]);
   return reading.path === path ? reading : { path, ...LOADING };
 }

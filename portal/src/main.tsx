@@ -15,6 +15,7 @@ import "./styles/clusters.css";
 import "./styles/admin.css";
 import "./styles/vms.css";
 import "./styles/transfer.css";
+import "./styles/backups.css";
 import { createRoot } from "react-dom/client";
 import { Portal } from "./portal.tsx";
 import { applySettings } from "./settings.ts";

@@ -5,6 +5,7 @@ import { Link, Route, Router, Switch, useLocation } from "wouter";
 import type { Session } from "./api.ts";
 import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
 import { AffinityGroupsPage } from "./pages/affinity-groups.tsx";
+import { BackupListPage, BackupSchedulesPage, BackupStatusPage, BackupTasksPage, RepositoriesPage } from "./pages/backups.tsx";
 import { ChangesPage } from "./pages/changes.tsx";
 import { ClustersPage } from "./pages/clusters.tsx";
 import { CreatePage } from "./pages/create.tsx";
@@ -113,6 +114,11 @@ function Pages() {
       <Route path="/security-groups/:name">{({ name }) => <SecurityGroupPage key={name} name={decodeURIComponent(name)} />}</Route>
       <Route path="/inbound-access" component={InboundAccessPage} />
       <Route path="/storage" component={StoragePage} />
+      <Route path="/backups" component={BackupStatusPage} />
+      <Route path="/backups/list" component={BackupListPage} />
+      <Route path="/backups/schedules" component={BackupSchedulesPage} />
+      <Route path="/backups/repositories" component={RepositoriesPage} />
+      <Route path="/backups/tasks" component={BackupTasksPage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/top" component={TopPage} />
       <Route path="/changes" component={ChangesPage} />

@@ -22,6 +22,11 @@ const REMEDIES: Record<keyof AdminCatalog["remedies"], RegExp> = {
   scanListsAll: /--dry-run lists all/,
   force: /add --force/,
   enlargePool: /enlarge it with `quorate pool set [^`]*`/,
+  saveRecoveryKey: /save the key \(`quorate repository key [^`]*`\) and confirm it/,
+  addExisting: /use `quorate repository import` with its recovery key/,
+  createRepository: /use `quorate repository create`/,
+  nameDisks: /name the devices to overwrite with --disk/,
+  chooseDisks: /choose disks with --disk, or restore a copy with --as NAME/,
   correctCredentials: /set the directory with the correct credentials/,
 };
 

@@ -35,6 +35,11 @@ export const adminInEnglish = {
     scanListsAll: "the scan lists all",
     force: "select “Force”",
     enlargePool: "an admin can raise its number of VMs",
+    saveRecoveryKey: "save the recovery sheet and confirm the key first",
+    addExisting: "select “Existing repository”",
+    createRepository: "clear “Existing repository” to create one",
+    nameDisks: "clear “All disks in the backup”, and select the disks to overwrite",
+    chooseDisks: "select only the other disks, or restore a copy",
     correctCredentials: "correct them",
   },
   /** The labels of the fields for CLI flags. */

@@ -34,6 +34,11 @@ export const adminInKorean: typeof adminInEnglish = {
     scanListsAll: "전체 목록은 검사 결과에 있습니다",
     force: "“강제”를 선택하십시오",
     enlargePool: "관리자가 가상 머신 수를 늘릴 수 있습니다",
+    saveRecoveryKey: "먼저 복구 시트를 보관하고 키를 확인하십시오",
+    addExisting: "“기존 저장소”를 선택하십시오",
+    createRepository: "새로 생성하려면 “기존 저장소” 선택을 해제하십시오",
+    nameDisks: "“백업의 모든 디스크” 선택을 해제하고 덮어쓸 디스크를 선택하십시오",
+    chooseDisks: "다른 디스크만 선택하거나 사본으로 복원하십시오",
     correctCredentials: "올바른 값을 입력하십시오",
   },
   flags: {

@@ -6,6 +6,7 @@ import type { Column } from "../search.ts";
 import { actionsInEnglish } from "./actions-en.ts";
 import { accessInEnglish } from "./access-en.ts";
 import { adminInEnglish } from "./admin-en.ts";
+import { backupsInEnglish } from "./backups-en.ts";
 import { clustersInEnglish } from "./clusters-en.ts";
 import { domainsInEnglish } from "./domains-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
@@ -367,6 +368,7 @@ export const en = {
   access: accessInEnglish,
   affinity: affinityInEnglish,
   pools: poolsInEnglish,
+  backups: backupsInEnglish,
   inventory: inventoryInEnglish,
   transfer: transferInEnglish,
   domains: domainsInEnglish,

@@ -210,7 +210,17 @@ export type EventKind =
   | "JobEnded"
   | "AttemptBegan"
   | "AttemptFenced"
-  | "AttemptEnded";
+  | "AttemptEnded"
+  | "RepositoryDefined"
+  | "RepositoryRemoved"
+  | "BackupScheduleDefined"
+  | "BackupScheduleRemoved"
+  | "BackupTaskOrdered"
+  | "BackupTaskAdvanced"
+  | "BackupCompleted"
+  | "BackupFailed"
+  | "RepositoryMaintained"
+  | "BackupDeleted";
 
 /** Builds the lookup of event descriptions, which returns nothing for an unknown kind. */
 export function sentences(known: Record<EventKind, Sentence>): (kind: string) => Sentence | undefined {
@@ -265,6 +275,7 @@ type ParamName =
   | "place"
   | "port"
   | "recorded"
+  | "repository"
   | "requested"
   | "resource"
   | "role"

@@ -460,4 +460,29 @@ export const eventsInEnglish = sentences({
       {because(text("failure"))}
     </>
   ),
+  RepositoryDefined: ({ text }) => `Backup repository ${text("name")} added or updated`,
+  RepositoryRemoved: ({ text }) => `Backup repository ${text("name")} removed`,
+  BackupScheduleDefined: ({ text }) => `Backup schedule ${text("name")} created or updated`,
+  BackupScheduleRemoved: ({ text }) => `Backup schedule ${text("name")} deleted`,
+  BackupTaskOrdered: ({ text }) => {
+    const vm = text("definition.work.backup.vm_name");
+    return `Backup task ${text("task")} queued: ${vm ? `back up VM ${vm} to` : "maintain"} repository ${text("definition.repository")}`;
+  },
+  BackupTaskAdvanced: ({ text }) => `Backup task ${text("task")} in progress`,
+  BackupCompleted: ({ vm, text }) => (
+    <>
+      VM {vm} backed up to repository {text("repository")}
+    </>
+  ),
+  BackupFailed: ({ vm, text }) => (
+    <>
+      {text("vm") ? <>Backup of VM {vm} to</> : "Maintenance of"} repository {text("repository")} failed{because(text("why"))}
+    </>
+  ),
+  RepositoryMaintained: ({ text }) => {
+    const isDamaged = text("result.damaged_backups.0") || text("result.problems.0");
+    const outcome = isDamaged ? "found damage" : text("result.error") ? "failed" : "completed";
+    return `Maintenance of repository ${text("repository")} ${outcome}${because(text("result.problems.0") || text("result.error"))}`;
+  },
+  BackupDeleted: ({ text }) => `Backup ${text("backup").slice(0, 8)} deleted from repository ${text("repository")}`,
 });

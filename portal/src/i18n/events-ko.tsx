@@ -39,6 +39,7 @@ const JOBS: Record<string, string> = {
   snapshot: "스냅샷",
   restore: "복원",
   merge: "병합",
+  checkpoint_merge: "백업 체크포인트 병합",
   template: "템플릿 생성",
   clone: "복제",
   cleanup: "정리",
@@ -475,4 +476,29 @@ export const eventsInKorean = sentences({
       {because(text("failure"))}
     </>
   ),
+  RepositoryDefined: ({ text }) => `${text("name")} 백업 저장소 추가 또는 변경`,
+  RepositoryRemoved: ({ text }) => `${text("name")} 백업 저장소 제거`,
+  BackupScheduleDefined: ({ text }) => `${text("name")} 백업 일정 생성 또는 변경`,
+  BackupScheduleRemoved: ({ text }) => `${text("name")} 백업 일정 삭제`,
+  BackupTaskOrdered: ({ text }) => {
+    const vm = text("definition.work.backup.vm_name");
+    return `${text("task")}번 백업 작업 대기열에 추가: ${text("definition.repository")} 저장소${vm ? `에 ${vm} 가상 머신 백업` : " 유지 보수"}`;
+  },
+  BackupTaskAdvanced: ({ text }) => `${text("task")}번 백업 작업 진행 중`,
+  BackupCompleted: ({ vm, text }) => (
+    <>
+      {text("repository")} 저장소에 {vm} 가상 머신 백업 완료
+    </>
+  ),
+  BackupFailed: ({ vm, text }) => (
+    <>
+      {text("repository")} 저장소{text("vm") ? <>에 {vm} 가상 머신 백업</> : " 유지 보수"} 실패{because(text("why"))}
+    </>
+  ),
+  RepositoryMaintained: ({ text }) => {
+    const isDamaged = text("result.damaged_backups.0") || text("result.problems.0");
+    const outcome = isDamaged ? "중 손상 발견" : text("result.error") ? "실패" : "완료";
+    return `${text("repository")} 저장소 유지 보수 ${outcome}${because(text("result.problems.0") || text("result.error"))}`;
+  },
+  BackupDeleted: ({ text }) => `${text("repository")} 저장소의 ${text("backup").slice(0, 8)} 백업 삭제`,
 });

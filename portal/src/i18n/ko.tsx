@@ -6,6 +6,7 @@ import type { Catalog } from "./en.tsx";
 import { actionsInKorean } from "./actions-ko.ts";
 import { accessInKorean } from "./access-ko.ts";
 import { adminInKorean } from "./admin-ko.ts";
+import { backupsInKorean } from "./backups-ko.ts";
 import { clustersInKorean } from "./clusters-ko.ts";
 import { domainsInKorean } from "./domains-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
@@ -340,6 +341,7 @@ export const ko: Catalog = {
   access: accessInKorean,
   affinity: affinityInKorean,
   pools: poolsInKorean,
+  backups: backupsInKorean,
   inventory: inventoryInKorean,
   transfer: transferInKorean,
   domains: domainsInKorean,

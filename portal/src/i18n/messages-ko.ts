@@ -140,5 +140,12 @@ export const messagesInKorean: MessageCatalog = {
     `스토리지 작업이 응답하지 않는 ${host} 호스트를 기다립니다. 호스트를 복구하거나, 전원이 꺼져 있으면 펜싱하십시오: \`quorate host fence ${host} --confirm-off\``,
   "disk-split": ({ disk, domains }) =>
     `이동이 끝나지 않아 ${disk} 디스크의 레이어가 여러 스토리지 도메인(${domains})에 있습니다: \`quorate disk move ${disk} DOMAIN\``,
+  "backups-overdue": ({ count, vms }) => `가상 머신 ${count}개가 복구 시점 목표를 지키지 못했습니다(${vms}): \`quorate backup status\``,
+  "repository-key-unconfirmed": ({ repository }) =>
+    `${repository} 저장소의 복구 키가 확인되지 않았습니다. 키가 없으면 사이트가 손실된 뒤 백업을 복원할 수 없습니다. 백업 페이지에서 복구 시트를 보관한 뒤 키를 확인하십시오.`,
+  "backups-damaged": ({ repository, count }) =>
+    `${repository} 저장소에 손상된 백업이 ${count}개 있으며, 이를 삭제할 때까지 어떤 백업도 만료되지 않습니다: \`quorate backup list --repository ${repository}\``,
+  "repository-maintenance-failed": ({ repository, why }) =>
+    `${repository} 저장소의 유지 보수에 실패했습니다${detail(why)}. 원인을 해결한 뒤: \`quorate repository verify ${repository}\``,
   "vm-waits-for-job": ({ job }) => `디스크를 사용 중인 ${job}번 작업이 끝나면 시작합니다: \`quorate job wait ${job}\``,
 };

@@ -21,6 +21,9 @@ const NOUNS: Readonly<Record<string, string>> = {
   Template: "템플릿",
   Pool: "풀",
   Job: "작업",
+  Repository: "저장소",
+  BackupSchedule: "백업 일정",
+  BackupTask: "백업 작업",
   AffinityGroup: "선호도 그룹",
 };
 const noun = (name = "") => NOUNS[name] ?? name;

@@ -1,8 +1,10 @@
 // Korean translations of the reasons that the server gives. Other text stays English, such as errors from guests, storage and the OS.
 
 import { ADMIN_REASONS } from "./admin-reasons-ko.ts";
+import { BACKUP_REASONS } from "./backup-reasons-ko.ts";
 
 const REASONS: readonly (readonly [RegExp, string])[] = [
+  ...BACKUP_REASONS,
   ...ADMIN_REASONS,
   // Why the scheduler rejected a host. Longer patterns come before their substrings.
   [/\bthe cluster is in maintenance and starts highly available VMs only\b/g, "클러스터가 유지 보수 중이라 고가용성 가상 머신만 시작"],

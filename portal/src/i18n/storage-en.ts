@@ -50,5 +50,5 @@ export const storageInEnglish = {
   restore: "Restore",
   restoreMeans: "Data written since the VM’s last snapshot is lost. All snapshots are kept.",
   status: (status: string) => (status === "waiting" ? "Queued" : capitalize(status)),
-  job: capitalize,
+  job: (kind: string) => capitalize(kind.replaceAll("_", " ")),
 };

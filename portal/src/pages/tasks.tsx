@@ -72,6 +72,7 @@ function Tasks({ log }: { log: ReturnType<typeof useLog> }) {
   ] as const;
   const actions = (
     <>
+      {seesSite && <Link href="/backups/tasks">{catalog.backups.backupTasks}</Link>}
       {seesSite && <Link href="/events">{catalog.events}</Link>}
       <Commands of={commands} />
     </>

@@ -11,6 +11,7 @@ import { EditVmDialog } from "../actions/edit-vm.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
 import { ActionError } from "../actions/action-error.tsx";
 import { runVmAction, VmButtons } from "../actions/vm-actions.tsx";
+import { VmBackups } from "../backups/vm-backups.tsx";
 import { pointInTime } from "../point-in-time.ts";
 import { BootWarnings } from "../components/boot-warnings.tsx";
 import { Charts } from "../components/charts.tsx";
@@ -87,6 +88,7 @@ function VmContent({ row }: { row: VmRow }) {
           {view && <Devices view={view} may={may?.plug} />}
           {view && seesSite && <VmInboundAccess view={view} />}
           {view?.spec.disks.some(({ path }) => isStored(path)) && <Snapshots vm={row.id} isRunning={row.host !== null} may={may?.change} />}
+          {seesSite && pointInTime === null && <VmBackups vm={row} />}
           {seesSite && <Roles vm={row} />}
           {seesSite && <History entity={`vm/${row.id}`} />}
         </div>

@@ -110,6 +110,7 @@ function useSearchResults(query: string, vmIds: readonly string[]): SearchResult
     ["/security-groups", catalog.traffic.groups],
     ["/inbound-access", catalog.inbound.title, [forwards, floatingIps, apiAddress].join(", ")],
     ["/storage", catalog.storage.title],
+    ["/backups", catalog.backups.title],
     ["/pools", catalog.pools.title],
     ["/affinity-groups", catalog.affinity.title],
     ["/people", catalog.users.title, [catalog.users.directories, catalog.access.tokens].join(", ")],

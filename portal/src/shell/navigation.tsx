@@ -1,5 +1,6 @@
 // Page navigation: a sidebar of groups on desktops, and a bottom bar on phones, where "More" leads to the other pages.
 
+import ArchiveIcon from "@patternfly/react-icons/dist/esm/icons/archive-icon";
 import BellIcon from "@patternfly/react-icons/dist/esm/icons/list-icon";
 import CloneIcon from "@patternfly/react-icons/dist/esm/icons/clone-icon";
 import ChartIcon from "@patternfly/react-icons/dist/esm/icons/chart-line-icon";
@@ -58,6 +59,7 @@ export function usePageGroups(): { title?: string; entries: PageEntry[] }[] {
         { to: CLUSTERS_PAGE, Icon: ClusterIcon, text: catalog.clusters.title },
         { to: "/networks", also: ["/security-groups", "/inbound-access"], Icon: NetworkIcon, text: catalog.networks.title, isInBar: true },
         { to: "/storage", Icon: DatabaseIcon, text: catalog.storage.title, isInBar: true },
+        { to: "/backups", Icon: ArchiveIcon, text: catalog.backups.title },
       ],
     },
     {

@@ -71,9 +71,13 @@ export function RestoreSnapshot({ vm, snapshot, isPreview = false, ...dialogProp
 export function DeleteSnapshot({ vm, snapshot, ...dialogProps }: Omit<RestoreProps, "isPreview">) {
   const catalog = useCatalog();
   const request = () => ({ method: "DELETE" as const, path: `/v1/vms/${vm}/snapshots/${snapshot.id}` });
+  const helpByKind: Partial<Record<SnapshotView["kind"], string>> = {
+    before_preview: catalog.vmSnapshots.commitHelp,
+    checkpoint: catalog.backups.deleteCheckpointHelp,
+  };
   return (
     <FormDialog {...dialogProps} isJob isLossy initial={{}} request={request}>
-      {() => <p>{snapshot.kind === "before_preview" ? catalog.vmSnapshots.commitHelp : catalog.vmSnapshots.deleteHelp}</p>}
+      {() => <p>{helpByKind[snapshot.kind] ?? catalog.vmSnapshots.deleteHelp}</p>}
     </FormDialog>
   );
 }

@@ -86,7 +86,9 @@ function Row({ vm, snapshot }: { vm: string; snapshot: SnapshotView }) {
     <li>
       <strong>{name}</strong>
       <span>{format.moment(Date.parse(at))}</span>
-      <span className="aside">{[note, state].filter(Boolean).join(" · ")}</span>
+      <span className="aside">
+        {[snapshot.kind === "checkpoint" ? catalog.backups.checkpoint : note, state].filter(Boolean).join(" · ")}
+      </span>
       <RowMenu name={name} rowActions={rowActions} />
     </li>
   );

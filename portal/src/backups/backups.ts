@@ -1,0 +1,96 @@
+// The types and paths of backups, and the hook that lists the backups in repositories.
+
+import { useEffect, useRef, useState } from "react";
+import { item } from "../api.ts";
+import { type EventView, useLog } from "../events.ts";
+import { useItem } from "../item.ts";
+import type { Schema } from "../schemas.ts";
+import { Signal, useSignal } from "../signal.ts";
+
+export type Backup = Schema<"BackupView">;
+export type BackupDetails = Schema<"BackupDetails">;
+export type BackupSchedule = Schema<"BackupScheduleView">;
+export type BackupTask = Schema<"BackupTaskView">;
+export type Repository = Schema<"RepositoryView">;
+
+export const repositoryPath = (name: string) => `/v1/repositories/${encodeURIComponent(name)}`;
+export const backupPath = ({ repository, id }: Backup) => `${repositoryPath(repository)}/backups/${id}`;
+
+export const useRepositories = () => useItem<Repository[]>("/v1/repositories");
+
+/** As restic shortens it. */
+export const shortId = (id: string) => id.slice(0, 8);
+
+/** The location as `restic --repo` takes it. */
+export const locationOf = ({ location }: Repository) => ("s3" in location ? `s3:${location.s3.url}` : location.directory.path);
+
+/** Counts the backups that this page has deleted. `BackupDeleted` precedes the deletion, so a read that it starts can be too early. */
+export const completedDeletions = new Signal(0);
+
+const CHANGING_KINDS = ["BackupCompleted", "BackupDeleted", "RepositoryMaintained", "RepositoryDefined"].join();
+/** The pause after a read is this multiple of its duration, because a large site completes backups continuously. */
+const PAUSE_FACTOR = 2;
+
+interface Listing {
+  /** Newest first; `null` until loaded. */
+  backups: Backup[] | null;
+  errors: { repository: string; error: Error }[];
+}
+
+/** A repository that fails does not hide the backups in the others. Reads are sequential, because a host runs few workers at once. */
+async function readBackups(repositories: readonly string[], query: string, signal: AbortSignal): Promise<Listing> {
+  const lists: Backup[][] = [];
+  const errors: Listing["errors"] = [];
+  for (const repository of repositories) {
+    try {
+      lists.push(await item<Backup[]>(`${repositoryPath(repository)}/backups${query}`, signal));
+    } catch (error) {
+      errors.push({ repository, error: error as Error });
+    }
+  }
+  const dated = lists.flat().map((backup) => ({ backup, at: Date.parse(backup.at) }));
+  return { backups: dated.sort((a, b) => b.at - a.at).map(({ backup }) => backup), errors };
+}
+
+/**
+ * Lists the backups in `repositories`, or only those of `vm`. Each read starts a worker process on the host, so only backup
+ * events and `reload` repeat it.
+ */
+export function useBackups(repositories: readonly string[], vm?: { id: string; name: string }): Listing & { reload: () => void } {
+  const log = useLog(CHANGING_KINDS, "kind");
+  const [listing, setListing] = useState<Listing>({ backups: null, errors: [] });
+  const [reloads, setReloads] = useState(0);
+  const deletions = useSignal(completedDeletions);
+  const isRelevant = ({ data }: EventView) =>
+    repositories.includes(String(data.repository ?? data.name)) && (!vm || data.vm === undefined || data.vm === vm.id);
+  const lastChange = log.commands?.find(({ events }) => events.some(isRelevant))?.seq ?? 0;
+  // The first read waits for the log, whose arrival would otherwise cause a second one.
+  const version = log.commands || log.error ? [lastChange, deletions, reloads].join() : null;
+  const [names, query] = [JSON.stringify(repositories), vm ? `?vm=${encodeURIComponent(vm.name)}` : ""];
+
+  const requestRead = useRef<() => void>(null);
+  useEffect(() => {
+    const stop = new AbortController();
+    let [isBusy, isOutdated] = [false, false];
+    const read = () => {
+      isOutdated = isBusy;
+      if (isBusy || stop.signal.aborted) return;
+      isBusy = true;
+      const start = performance.now();
+      void readBackups(JSON.parse(names) as string[], query, stop.signal).then((result) => {
+        if (!stop.signal.aborted) setListing(result);
+        const resume = () => {
+          isBusy = false;
+          if (isOutdated) read();
+        };
+        setTimeout(resume, (performance.now() - start) * PAUSE_FACTOR);
+      });
+    };
+    requestRead.current = read;
+    return () => stop.abort();
+  }, [names, query]);
+  useEffect(() => {
+    if (version !== null) requestRead.current?.();
+  }, [version, names, query]);
+  return { ...listing, reload: () => setReloads(reloads + 1) };
+}

@@ -1,0 +1,116 @@
+// The recovery sheet of a repository, and the confirmation of its key.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { useEffect, useState } from "react";
+import { ErrorText } from "../admin/error-text.tsx";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { ResultDialog } from "../admin/result-dialog.tsx";
+import { call } from "../api.ts";
+import { Command } from "../components/command.tsx";
+import { Field } from "../components/field.tsx";
+import { Facts } from "../components/page.tsx";
+import { download } from "../download.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { shellQuote } from "../sanitize.ts";
+import type { Schema } from "../schemas.ts";
+import { locationOf, repositoryPath } from "./backups.ts";
+
+type RecoveryKey = Schema<"RecoveryKey">;
+
+interface Props {
+  name: string;
+  close: () => void;
+}
+
+/** The text of `quorate repository key`. It is not translated, because `--key-file` looks for the line `Recovery key:`. */
+function sheetText({ repository, key }: RecoveryKey): string {
+  const { name, location } = repository;
+  const options =
+    "s3" in location
+      ? `--s3 ${shellQuote(location.s3.url)} --region ${shellQuote(location.s3.region)} ` +
+        `--access-key-id ${shellQuote(location.s3.access_key_id)} --secret-key-file SECRET_FILE` +
+        (location.s3.ca ? " --s3-ca-file CA_FILE" : "")
+      : `--directory ${shellQuote(location.directory.path)}`;
+  return `Recovery sheet of the backup repository ${name}
+
+Location: ${locationOf(repository)}
+Recovery key: ${key}
+
+Anyone with this key and access to the location can read every backup. Without the key, they cannot be restored after
+the site is lost. To restore VMs on a new site, save this sheet as a file and run:
+
+  quorate repository import ${shellQuote(name)} ${options} --key-file SHEET_FILE
+  quorate backup list
+  quorate backup restore VM
+
+Without Quorate, the key is the password for \`restic --repo ${shellQuote(locationOf(repository))}\`.
+The file /README in each backup has the commands that restore a disk.
+`;
+}
+
+export function RecoverySheetDialog({ name, close }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.backups;
+  const [{ sheet, error }, setResult] = useState<{ sheet?: RecoveryKey; error?: Error }>({});
+  const [isConfirming, setConfirming] = useState(false);
+  useEffect(() => {
+    // `no-store` keeps the key out of the browser's disk cache.
+    call(`${repositoryPath(name)}/key`, { cache: "no-store" })
+      .then(async (response) => setResult({ sheet: (await response.json()) as RecoveryKey }))
+      .catch((error: unknown) => setResult({ error: error as Error }));
+  }, [name]);
+  if (isConfirming) return <ConfirmKeyDialog name={name} close={close} />;
+  const buttons = sheet && (
+    <>
+      <Button
+        variant="secondary"
+        onClick={() => download(new Blob([sheetText(sheet)], { type: "text/plain" }), `${name}-recovery-sheet.txt`)}
+      >
+        {texts.downloadSheet}
+      </Button>
+      <Button variant="secondary" onClick={() => setConfirming(true)}>
+        {texts.confirmKey}
+      </Button>
+    </>
+  );
+  return (
+    <ResultDialog title={texts.sheetOf(name)} close={close} buttons={buttons}>
+      {error && <ErrorText error={error} />}
+      {!error && !sheet && <p role="status">{catalog.admin.waiting}</p>}
+      {sheet && (
+        <>
+          <p>{texts.sheetHelp}</p>
+          <Facts
+            of={[
+              [texts.location, locationOf(sheet.repository)],
+              [texts.recoveryKey, <Command key="key" line={sheet.key} />],
+            ]}
+          />
+          <p className="aside">{texts.sheetWarning}</p>
+        </>
+      )}
+    </ResultDialog>
+  );
+}
+
+export function ConfirmKeyDialog({ name, close }: Props) {
+  const texts = useCatalog().backups;
+  const [key, setKey] = useState("");
+  return (
+    <FormDialog
+      title={`${texts.confirmKey}: ${name}`}
+      does={texts.confirmKey}
+      close={close}
+      skipDryRun
+      request={key.trim() === "" ? null : { method: "PATCH", path: repositoryPath(name), body: { key } }}
+      fields={{ key: /^bad-request:/ }}
+    >
+      {(errorOf) => (
+        <>
+          <p>{texts.confirmHelp}</p>
+          <Field label={texts.recoveryKey} value={key} change={setKey} syntaxError={errorOf("key")} isRequired autoFocus />
+        </>
+      )}
+    </FormDialog>
+  );
+}

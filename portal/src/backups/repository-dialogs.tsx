@@ -1,0 +1,100 @@
+// The forms that add a repository and replace its S3 credentials.
+
+import { useState } from "react";
+import { CaField } from "../access/ca-field.tsx";
+import { useDraft } from "../admin/draft.ts";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { write, type WriteRequest } from "../api.ts";
+import { STAY_OPEN } from "../components/dialog.tsx";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { repositoryPath } from "./backups.ts";
+import { RecoverySheetDialog } from "./recovery-key.tsx";
+
+const FIELDS = {
+  name: /^(repository name|name|name-taken):/,
+  location: /^(directory|location|S3 URL):|invalid S3 URL|has (a|no) repository/,
+  region: /^region:/,
+  ca: /^CA certificate:|CA file/,
+};
+
+export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
+  const catalog = useCatalog();
+  const texts = catalog.backups;
+  const [draft, bind] = useDraft({
+    name: "",
+    kind: "directory",
+    directory: "",
+    url: "",
+    region: "",
+    id: "",
+    secret: "",
+    ca: "",
+    exists: false,
+    key: "",
+  });
+  const [created, setCreated] = useState<string | null>(null);
+  if (created !== null) return <RecoverySheetDialog name={created} close={dialogProps.close} />;
+
+  const [name, isS3] = [draft.name.trim(), draft.kind === "s3"];
+  const credentials = { access_key_id: draft.id.trim(), secret_access_key: draft.secret };
+  const s3 = { url: draft.url.trim(), region: draft.region.trim() || null, credentials, ca: draft.ca.trim() || null };
+  const body = { name, ...(isS3 ? { s3 } : { directory: draft.directory.trim() }), ...(draft.exists && { key: draft.key }) };
+  const required = [name, ...(isS3 ? [draft.url, draft.id, draft.secret] : [draft.directory]), ...(draft.exists ? [draft.key] : [])];
+  const send = async (request: WriteRequest) => {
+    await write(request);
+    if (draft.exists) return undefined;
+    setCreated(name);
+    return STAY_OPEN;
+  };
+  return (
+    <FormDialog
+      {...dialogProps}
+      request={required.every((text) => text.trim() !== "") ? { method: "POST", path: "/v1/repositories", body } : null}
+      fields={FIELDS}
+      send={send}
+    >
+      {(errorOf) => (
+        <>
+          <Field label={catalog.columns.name} {...bind("name")} syntaxError={errorOf("name")} isRequired autoFocus />
+          <Choice label={catalog.storage.kind} {...bind("kind")} of={Object.entries(texts.kinds)} />
+          {isS3 ? (
+            <>
+              <Field label={texts.url} {...bind("url")} means={texts.urlHelp} syntaxError={errorOf("location")} isRequired />
+              <Field label={texts.region} {...bind("region")} placeholder="us-east-1" syntaxError={errorOf("region")} />
+              <Field label={texts.accessKeyId} {...bind("id")} isRequired />
+              <Field label={texts.secretAccessKey} {...bind("secret")} type="password" autoComplete="new-password" isRequired />
+              <CaField {...bind("ca")} syntaxError={errorOf("ca")} />
+            </>
+          ) : (
+            <Field
+              label={catalog.storage.path}
+              {...bind("directory")}
+              means={texts.pathHelp}
+              syntaxError={errorOf("location")}
+              isRequired
+            />
+          )}
+          <Checkbox label={texts.existing} {...bind("exists")} means={texts.existingHelp} />
+          {draft.exists && <Field label={texts.recoveryKey} {...bind("key")} isRequired />}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+export function CredentialsDialog({ name, id, ...dialogProps }: DialogBaseProps & { name: string; id: string }) {
+  const catalog = useCatalog();
+  const texts = catalog.backups;
+  const [draft, bind] = useDraft({ id, secret: "" });
+  const credentials = { access_key_id: draft.id.trim(), secret_access_key: draft.secret };
+  const request: WriteRequest = { method: "PATCH", path: repositoryPath(name), body: { credentials } };
+  return (
+    <FormDialog {...dialogProps} does={catalog.actions.save} skipDryRun request={draft.id.trim() && draft.secret ? request : null}>
+      <p>{texts.credentialsHelp}</p>
+      <Field label={texts.accessKeyId} {...bind("id")} isRequired />
+      <Field label={texts.secretAccessKey} {...bind("secret")} type="password" autoComplete="new-password" isRequired />
+    </FormDialog>
+  );
+}

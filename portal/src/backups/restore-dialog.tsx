@@ -1,0 +1,157 @@
+// The dialog that restores a backup, and then shows the warnings of the response.
+
+import { useEffect, useState } from "react";
+import { Link } from "wouter";
+import { useDraft } from "../admin/draft.ts";
+import { ErrorText, reasonText } from "../admin/error-text.tsx";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { Picker } from "../admin/picker.tsx";
+import { ResultDialog } from "../admin/result-dialog.tsx";
+import { item, write, type WriteRequest } from "../api.ts";
+import { ClusterChoice } from "../clusters/choice.tsx";
+import { STAY_OPEN } from "../components/dialog.tsx";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import { useNetworkChoices } from "../networks/networks.ts";
+import type { Schema } from "../schemas.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { site } from "../stream.ts";
+import { TASKS_PAGE } from "../tasks/tasks.ts";
+import { useActiveDomains } from "../vms/fields.tsx";
+import { type Backup, type BackupDetails, backupPath } from "./backups.ts";
+
+type Mode = Schema<"RestoreMode">;
+
+const MODES: readonly Mode[] = ["recreate", "copy", "overwrite"];
+const FIELDS = { name: /^(vm name|name-taken):/i };
+
+/** The default mode is never `overwrite`, which destroys data. */
+function initialDraft(backup: Backup) {
+  const { vms } = site.value;
+  const existing = vms.get(backup.vm_id) ?? [...vms.values()].find(({ name }) => name === backup.vm);
+  const mode: Mode = existing ? "copy" : "recreate";
+  const names: Record<Mode, string> = { recreate: backup.vm, copy: `${backup.vm}-restored`, overwrite: existing?.name ?? backup.vm };
+  const networks: Record<string, string> = {};
+  return { mode: mode as Mode, names, cluster: null as number | null, storage: "", networks, allDisks: true, disks: [] as string[] };
+}
+
+/** Reads the details once, because each read starts a worker process on the host. */
+function useDetails(path: string): { details?: BackupDetails; error?: Error } {
+  const [result, setResult] = useState({});
+  useEffect(() => {
+    const stop = new AbortController();
+    item<BackupDetails>(path, stop.signal).then(
+      (details) => setResult({ details }),
+      (error: unknown) => stop.signal.aborted || setResult({ error }),
+    );
+    return () => stop.abort();
+  }, [path]);
+  return result;
+}
+
+export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Backup }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.backups;
+  const { details, error } = useDetails(backupPath(backup));
+  const [domains, siteNetworks] = [useActiveDomains() ?? [], useNetworkChoices() ?? []];
+  const [initial] = useState(() => initialDraft(backup));
+  const [draft, bind, update] = useDraft(initial);
+  const [warnings, setWarnings] = useState<string[] | null>(null);
+
+  const { mode } = draft;
+  const [name, isOverwrite] = [draft.names[mode].trim(), mode === "overwrite"];
+  if (warnings) return <RestoreResult {...dialogProps} vm={name} warnings={warnings} />;
+
+  const devices = details?.disks.map(({ device }) => device) ?? [];
+  const options = isOverwrite
+    ? { disks: draft.allDisks ? [] : draft.disks }
+    : {
+        cluster: draft.cluster === null ? null : String(draft.cluster),
+        storage: draft.storage || null,
+        networks: Object.fromEntries(Object.entries(draft.networks).filter(([, network]) => network !== "")),
+      };
+  const request: WriteRequest = { method: "POST", path: `${backupPath(backup)}/restore`, body: { mode, name, ...options } };
+  const isComplete = details !== undefined && name !== "" && (!isOverwrite || draft.allDisks || draft.disks.length > 0);
+  const send = async (request: WriteRequest) => {
+    setWarnings((await write<Schema<"RestoreAnswer">>(request)).warnings);
+    return STAY_OPEN;
+  };
+  return (
+    // A dry run would start a worker process for each edit.
+    <FormDialog
+      {...dialogProps}
+      does={isOverwrite ? texts.overwrite : dialogProps.does}
+      isLossy={isOverwrite}
+      skipDryRun
+      request={isComplete ? request : null}
+      fields={FIELDS}
+      send={send}
+    >
+      {(errorOf) => (
+        <>
+          <p>{texts.backupOf(backup.vm, format.exact(Date.parse(backup.at)))}</p>
+          {backup.damaged && <p className="refused">{texts.damagedHelp}</p>}
+          <Choice label={texts.mode} {...bind("mode")} of={MODES.map((it) => [it, texts.modes[it]])} />
+          <p className={isOverwrite ? "refused" : "aside"}>{texts.modeHelp[mode]}</p>
+          <Field
+            label={isOverwrite ? texts.vmToOverwrite : catalog.columns.name}
+            value={draft.names[mode]}
+            change={(text) => update({ names: { ...draft.names, [mode]: text } })}
+            syntaxError={errorOf("name")}
+            isRequired
+          />
+          {error && <ErrorText error={error} />}
+          {!details && !error && <p role="status">{texts.reading}</p>}
+          {details && isOverwrite && (
+            <>
+              <Checkbox label={texts.allDisks} {...bind("allDisks")} />
+              {!draft.allDisks && <Picker label={catalog.storage.disks} of={devices} {...bind("disks")} />}
+            </>
+          )}
+          {details && !isOverwrite && (
+            <>
+              <ClusterChoice {...bind("cluster")} none={texts.asInBackup(details.cluster)} />
+              <Choice
+                label={catalog.storage.domain}
+                {...bind("storage")}
+                of={[["", texts.mostFreeSpace], ...domains.map(({ name }) => [name, name] as const)]}
+              />
+              {[...new Set(details.networks)].map((old) => (
+                <Choice
+                  key={old}
+                  label={texts.networkFor(old)}
+                  value={Object.hasOwn(draft.networks, old) ? (draft.networks[old] ?? "") : ""}
+                  change={(network) => update({ networks: { ...draft.networks, [old]: network } })}
+                  of={[
+                    ["", texts.asInBackup(old)],
+                    ...siteNetworks.filter(({ name }) => name !== old).map(({ name }) => [name, name] as const),
+                  ]}
+                />
+              ))}
+            </>
+          )}
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+function RestoreResult({ title, close, vm, warnings }: DialogBaseProps & { vm: string; warnings: string[] }) {
+  const catalog = useCatalog();
+  const texts = catalog.backups;
+  return (
+    <ResultDialog title={title} close={close}>
+      <p role="status">{texts.restoreStarted(vm)}</p>
+      {warnings.map((warning, index) => (
+        <p key={index} className="banner">
+          {reasonText(warning, catalog)}
+        </p>
+      ))}
+      <p>
+        <Link href={TASKS_PAGE}>{texts.followRestore}</Link>
+      </p>
+    </ResultDialog>
+  );
+}

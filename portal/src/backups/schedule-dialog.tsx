@@ -1,0 +1,154 @@
+// The form that creates or edits a backup schedule.
+
+import { useState } from "react";
+import { isNameTaken, parseWhole, rebaseDraft, splitList, useDraft } from "../admin/draft.ts";
+import { FormDialog } from "../admin/form-dialog.tsx";
+import { Picker } from "../admin/picker.tsx";
+import { latestItem, write, type WriteRequest } from "../api.ts";
+import { Checkbox, Choice, Field } from "../components/field.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { byName } from "../search.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { site } from "../stream.ts";
+import type { BackupSchedule } from "./backups.ts";
+
+export const RETENTION_UNITS = ["last", "daily", "weekly", "monthly", "yearly"] as const;
+
+const FIELDS = { name: /^(backup schedule )?name:/, tags: /^tags?:/, interval: /^interval:/, zone: /time zone/, rpo: /^RPO:/ };
+/** The largest number that the request can carry. The host enforces the real limits. */
+const U32_MAX = 2 ** 32 - 1;
+
+export const schedulePath = (name: string) => `/v1/backup-schedules/${encodeURIComponent(name)}`;
+
+export const clockTime = ({ hour, minute }: { hour: number; minute: number }) =>
+  [hour, minute].map((part) => String(part).padStart(2, "0")).join(":");
+
+function parseTime(text: string): { hour: number; minute: number } | null {
+  const match = /^([01]?\d|2[0-3]):([0-5]\d)$/.exec(text.trim());
+  return match && { hour: Number(match[1]), minute: Number(match[2]) };
+}
+
+const parseCount = (text: string) => parseWhole(text.trim() || "0", 0, U32_MAX);
+
+function draftOf(schedule: BackupSchedule | null, repository = "") {
+  const timing = schedule?.timing ?? { daily: { hour: 2, minute: 0 } };
+  const keep = schedule?.keep ?? { daily: 14, weekly: 8, monthly: 12 };
+  const count = (value = 0) => (value === 0 ? "" : String(value));
+  return {
+    name: schedule?.name ?? "",
+    repository: schedule?.repository ?? repository,
+    all: schedule?.all ?? true,
+    vms: schedule?.vms ?? [],
+    tags: schedule?.tags.join(", ") ?? "",
+    excluded: schedule?.excluded ?? [],
+    frequency: "daily" in timing ? "daily" : "interval",
+    time: "daily" in timing ? clockTime(timing.daily) : "02:00",
+    interval: "every" in timing ? String(timing.every.minutes) : "60",
+    zone: schedule?.zone ?? "",
+    rpo: count(schedule?.rpo_minutes),
+    last: count(keep.last),
+    daily: count(keep.daily),
+    weekly: count(keep.weekly),
+    monthly: count(keep.monthly),
+    yearly: count(keep.yearly),
+  };
+}
+
+type Draft = ReturnType<typeof draftOf>;
+
+const keepsNothing = (draft: Draft) => RETENTION_UNITS.every((unit) => parseCount(draft[unit]) === 0);
+
+/** Returns `null` while the draft is incomplete. */
+function requestOf(draft: Draft): WriteRequest | null {
+  const { repository, all, excluded } = draft;
+  const [daily, minutes, rpo] = [parseTime(draft.time), parseCount(draft.interval), parseCount(draft.rpo)];
+  const timing = draft.frequency === "daily" ? daily && { daily } : minutes === null ? null : { every: { minutes } };
+  const keep = Object.fromEntries(RETENTION_UNITS.map((unit) => [unit, parseCount(draft[unit])]));
+  const [vms, tags] = all ? [[], []] : [draft.vms, splitList(draft.tags)];
+  const isSelected = all || vms.length + tags.length > 0;
+  if (!draft.name.trim() || !isSelected || !timing || rpo === null || Object.values(keep).includes(null) || keepsNothing(draft))
+    return null;
+  const [zone, rpo_minutes] = [draft.zone.trim() || null, draft.rpo.trim() === "" ? null : rpo];
+  const body = { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes };
+  return { method: "PUT", path: schedulePath(draft.name.trim()), body };
+}
+
+interface Props extends DialogBaseProps {
+  repositories: string[];
+  schedule: BackupSchedule | null;
+  /** The schedules whose names a new one must not have. */
+  others: readonly BackupSchedule[];
+}
+
+export function ScheduleDialog({ repositories, schedule, others, ...dialogProps }: Props) {
+  const catalog = useCatalog();
+  const texts = catalog.backups;
+  const [initial] = useState(() => draftOf(schedule, repositories[0]));
+  const [draft, bind] = useDraft(initial);
+  // The pickers sort on each render, which is fast for 20,000 names only if they are in order.
+  const [vmNames] = useState(() => [...site.value.vms.values()].map(({ name }) => name).sort(byName));
+  const isTaken = isNameTaken(draft.name, others);
+  const countError = (text: string) => parseCount(text) === null && catalog.inventory.wholeNumber;
+  // The request replaces the schedule, so it must include what others have changed while the form was open.
+  const send = async (request: WriteRequest) => {
+    const latest = schedule && (await latestItem<BackupSchedule[]>("/v1/backup-schedules")).find(({ name }) => name === schedule.name);
+    return write((latest && requestOf(rebaseDraft(draft, initial, draftOf(latest)))) ?? request);
+  };
+  return (
+    <FormDialog
+      {...dialogProps}
+      does={schedule ? catalog.actions.save : catalog.actions.create}
+      request={isTaken ? null : requestOf(draft)}
+      fields={FIELDS}
+      send={send}
+    >
+      {(errorOf) => (
+        <>
+          {!schedule && (
+            <Field
+              label={catalog.columns.name}
+              {...bind("name")}
+              syntaxError={isTaken ? catalog.admin.nameTaken : errorOf("name")}
+              isRequired
+              autoFocus
+            />
+          )}
+          <Choice label={texts.repository} {...bind("repository")} of={repositories.map((name) => [name, name])} />
+          <Checkbox label={texts.allVms} {...bind("all")} means={texts.allVmsHelp} />
+          {!draft.all && (
+            <>
+              <Field label={texts.tags} {...bind("tags")} means={texts.tagsHelp} syntaxError={errorOf("tags")} />
+              <Picker label={catalog.vms} of={vmNames} {...bind("vms")} />
+            </>
+          )}
+          <Picker label={texts.excludedVms} of={vmNames} {...bind("excluded")} />
+          <div className="side-by-side">
+            <Choice label={texts.frequency} {...bind("frequency")} of={Object.entries(texts.frequencies)} />
+            {draft.frequency === "daily" ? (
+              <Field label={texts.time} {...bind("time")} syntaxError={parseTime(draft.time) === null && texts.timeSyntax} />
+            ) : (
+              <Field label={texts.intervalMinutes} {...bind("interval")} syntaxError={countError(draft.interval) || errorOf("interval")} />
+            )}
+          </div>
+          <Field label={texts.zone} {...bind("zone")} means={texts.zoneHelp} syntaxError={errorOf("zone")} />
+          <fieldset className="picker">
+            <legend>{texts.retention}</legend>
+            <div className="retention">
+              {RETENTION_UNITS.map((unit) => (
+                <Field key={unit} label={texts.keep[unit]} {...bind(unit)} syntaxError={countError(draft[unit])} />
+              ))}
+            </div>
+            {keepsNothing(draft) ? (
+              <p className="refused" role="alert">
+                {texts.keepsNothing}
+              </p>
+            ) : (
+              <p className="aside">{texts.retentionHelp}</p>
+            )}
+          </fieldset>
+          <Field label={texts.rpoMinutes} {...bind("rpo")} means={texts.rpoHelp} syntaxError={countError(draft.rpo) || errorOf("rpo")} />
+        </>
+      )}
+    </FormDialog>
+  );
+}

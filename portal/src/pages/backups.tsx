@@ -1,0 +1,94 @@
+// The Backups pages: status, backups, schedules, repositories and tasks.
+
+import { type ReactNode, useState } from "react";
+import { Link, useLocation } from "wouter";
+import { BackupList } from "../backups/backup-list.tsx";
+import { type Repository, useRepositories } from "../backups/backups.ts";
+import { Repositories, UnconfirmedKeys } from "../backups/repositories.tsx";
+import { Schedules } from "../backups/schedules.tsx";
+import { BackupStatus } from "../backups/status.tsx";
+import { BackupTasks } from "../backups/tasks.tsx";
+import { Commands } from "../components/commands.tsx";
+import { Choice } from "../components/field.tsx";
+import { Page, Section } from "../components/page.tsx";
+import { RequestError } from "../components/request-error.tsx";
+import { SearchBox } from "../components/search-box.tsx";
+import { useCatalog } from "../i18n/index.ts";
+import { pointInTime } from "../point-in-time.ts";
+
+const REPOSITORIES_PAGE = "/backups/repositories";
+
+const namesOf = (repositories: Repository[]) => repositories.map(({ name }) => name);
+
+export const BackupStatusPage = () => <Layout>{(it) => <BackupStatus repositories={namesOf(it)} />}</Layout>;
+export const BackupListPage = () => <Layout>{(it) => <RepositoryBackups repositories={namesOf(it)} />}</Layout>;
+export const BackupSchedulesPage = () => <Layout>{(it) => <Schedules repositories={namesOf(it)} />}</Layout>;
+export const RepositoriesPage = () => <Layout>{(it) => <Repositories repositories={it} />}</Layout>;
+export const BackupTasksPage = () => <Layout>{() => <BackupTasks />}</Layout>;
+
+function Layout({ children }: { children: (repositories: Repository[]) => ReactNode }) {
+  const catalog = useCatalog();
+  const texts = catalog.backups;
+  const [path] = useLocation();
+  const { value: repositories, error } = useRepositories();
+  const tabs = [
+    ["/backups", catalog.columns.status],
+    ["/backups/list", texts.title],
+    ["/backups/schedules", texts.schedules],
+    [REPOSITORIES_PAGE, texts.repositories],
+    ["/backups/tasks", catalog.tasks.title],
+  ] as const;
+  const commands = [
+    [texts.addRepository, "quorate repository create NAME --directory PATH"],
+    [texts.createSchedule, "quorate backup schedule set nightly --all --daily 02:00 --keep 14d,8w,12m"],
+    [texts.coverage, "quorate backup status"],
+    [texts.backUpNow, "quorate backup create VM"],
+    [catalog.storage.restore, "quorate backup restore VM --as NAME"],
+    [texts.verify, "quorate repository verify NAME"],
+  ] as const;
+  return (
+    <Page title={texts.title} actions={<Commands of={commands} />}>
+      <div className="backups">
+        <nav className="tabs" aria-label={texts.title}>
+          {tabs.map(([to, text]) => (
+            <Link key={to} href={to} aria-current={path === to ? "page" : undefined}>
+              {text}
+            </Link>
+          ))}
+        </nav>
+        {error && <RequestError error={error} />}
+        {repositories?.length === 0 && path !== REPOSITORIES_PAGE && (
+          <p className="banner">
+            <span>
+              {texts.noRepositories} <Link href={REPOSITORIES_PAGE}>{texts.repositories}</Link>
+            </span>
+          </p>
+        )}
+        {repositories && <UnconfirmedKeys repositories={repositories} />}
+        {repositories && children(repositories)}
+      </div>
+    </Page>
+  );
+}
+
+function RepositoryBackups({ repositories }: { repositories: string[] }) {
+  const texts = useCatalog().backups;
+  const [query, setQuery] = useState("");
+  const [selected, select] = useState("");
+  const repository = repositories.includes(selected) ? selected : repositories[0];
+  if (pointInTime !== null) return <p className="aside">{texts.noPastList}</p>;
+  if (repository === undefined) return null;
+  return (
+    <>
+      <div className="filters">
+        <SearchBox label={texts.searchBackups} query={query} change={setQuery} />
+        {repositories.length > 1 && (
+          <Choice label={texts.repository} value={repository} change={select} of={repositories.map((name) => [name, name])} />
+        )}
+      </div>
+      <Section title={texts.backupsIn(repository)}>
+        <BackupList key={repository} repositories={[repository]} query={query} />
+      </Section>
+    </>
+  );
+}

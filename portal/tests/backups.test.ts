@@ -1,0 +1,160 @@
+// Backups through the portal, with a real hostd and its backup worker. The tests build on each other.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import type { Schema } from "../src/schemas.ts";
+import { Admin } from "./admin.ts";
+import { button, visit } from "./browser.ts";
+import { until } from "./site.ts";
+
+let admin: Admin;
+
+before(async () => {
+  admin = await Admin.start([], { single: true });
+  admin.cli("vm create db --size 8MiB --firmware bios");
+  admin.cli("disk create quorum --size 1MiB --shareable");
+  admin.cli("disk create spare --size 1MiB");
+  await until("the shareable disk is attached", () => admin.cli("disk attach quorum db"));
+});
+
+after(() => admin.close("backups"));
+
+const backups = () => admin.json<Schema<"BackupView">[]>("backup list");
+const repositories = () => admin.json<Schema<"RepositoryView">[]>("repository list");
+const schedules = () => admin.json<Schema<"BackupScheduleView">[]>("backup schedule list");
+const row = (text: string | RegExp) => admin.page.locator(".entries > li").filter({ hasText: text });
+const openTab = (name: string) => admin.page.getByRole("navigation", { name: "Backups" }).getByRole("link", { name }).click();
+
+let backupName = "";
+
+test("a new repository shows its recovery sheet until the key is confirmed", async () => {
+  const { page, site } = admin;
+  const [path, sheetFile] = [join(site.dir, "vault"), join(site.dir, "sheet.txt")];
+  await admin.open("/backups/repositories");
+  await admin.click("Add repository");
+  await admin.fill({ Name: "vault", Path: path });
+  await admin.inspect("add repository");
+  await admin.submitButton.click();
+  const [file] = await Promise.all([page.waitForEvent("download"), admin.click("Download")]);
+  await file.saveAs(sheetFile);
+  const sheet = readFileSync(sheetFile, "utf8");
+  assert.equal(sheet.trim(), admin.cli("repository key vault").trim());
+  const key = /^Recovery key: (.+)$/m.exec(sheet)?.[1] ?? assert.fail("the sheet has no key");
+  await admin.inspect("recovery sheet");
+  await admin.dismiss("Done");
+
+  await admin.click("Show recovery sheet");
+  await admin.dialog.getByText(key).waitFor();
+  await admin.dialog.getByRole("button", { name: "Confirm recovery key" }).click();
+  await admin.fill({ "Recovery key": "wrong" });
+  await admin.submitButton.click();
+  await admin.expectError("Recovery key", /key/);
+  assert.equal(repositories()[0]?.key_confirmed, false);
+  await admin.fill({ "Recovery key": key });
+  await admin.submit();
+  await button(page, "Show recovery sheet").waitFor({ state: "detached" });
+  assert.deepEqual(
+    repositories().map((it) => [it.name, it.location, it.key_confirmed]),
+    [["vault", { directory: { path } }, true]],
+  );
+  assert.ok(!(await page.evaluate(() => JSON.stringify([location.href, localStorage, sessionStorage]))).includes(key));
+});
+
+test("a VM is backed up from its page, and restored as a copy", async () => {
+  const { page } = admin;
+  let listings = 0;
+  page.on("request", (request) => (listings += Number(request.url().includes("/vault/backups?"))));
+  await admin.open("/vms/db");
+  await page.getByText("No backups.").waitFor();
+  admin.cli("vm set db --description unrelated");
+  await page.getByText("unrelated").first().waitFor();
+  await admin.click("Back up now");
+  await admin.submit();
+  await row("manual").waitFor();
+  assert.equal(listings, 2, "only the completed backup causes another listing");
+  await row("Backup checkpoint").waitFor();
+  const [backup = assert.fail("the repository has no backup")] = backups();
+  assert.deepEqual([backup.vm, backup.schedule, backup.size_bytes], ["db", null, 8 << 20]);
+  backupName = `db (${backup.id.slice(0, 8)})`;
+
+  await admin.choose(backupName, "Restore");
+  await admin.field("Storage domain").waitFor();
+  await admin.fill({ Mode: ["Create a copy"], Name: "db-copy" });
+  await admin.inspect("restore");
+  await admin.submitButton.click();
+  await admin.dialog.getByText(/is left out: shareable/).waitFor();
+  await admin.dismiss("Done");
+  await until("the restore has completed", () => {
+    const jobs = admin.json<Schema<"JobView">[]>("job list --all").filter(({ kind }) => kind === "restore");
+    assert.deepEqual(
+      jobs.map(({ subject, status }) => [subject, status]),
+      [["db-copy", "done"]],
+    );
+  });
+});
+
+test("a schedule is created, edited and deleted, and the status follows it", async () => {
+  await admin.open("/backups/schedules");
+  await admin.click("Create schedule");
+  // The time is half a day away, so that the schedule makes no backup during the test.
+  const hour = (new Date().getUTCHours() + 12) % 24;
+  await admin.fill({ Name: "nightly", "All VMs": false, Time: `${hour}:30`, "Time zone": "UTC", Latest: "3", Months: "" });
+  await admin.dialog.getByRole("group", { name: "VMs", exact: true }).getByLabel("db", { exact: true }).check();
+  await admin.inspect("create schedule");
+  await admin.submit();
+  const expected = {
+    ...{ name: "nightly", repository: "vault", all: false, vms: ["db"], tags: [], excluded: [], selected: 1 },
+    ...{ timing: { daily: { hour, minute: 30 } }, zone: "UTC", rpo_minutes: 36 * 60 },
+    keep: { last: 3, daily: 14, weekly: 8, monthly: 0, yearly: 0 },
+  };
+  assert.deepEqual(schedules(), [expected]);
+  await admin.choose("nightly", "Edit");
+  await admin.fill({ Years: "2" });
+  await admin.submit();
+  assert.deepEqual(schedules(), [{ ...expected, keep: { ...expected.keep, yearly: 2 } }]);
+
+  await openTab("Status");
+  await row(/Protected.*nightly.*not backed up: quorum/).waitFor();
+  assert.match(await row("db").first().innerText(), /db-copy\s+No schedule/);
+  await admin.page.getByText("spare").waitFor();
+  await admin.inspectPage("status");
+
+  await openTab("Schedules");
+  await admin.choose("nightly", "Delete");
+  await admin.submit();
+  assert.deepEqual(schedules(), []);
+});
+
+test("a viewer reads the backups, and can change nothing", async () => {
+  const { page, context, consoleErrors } = await visit(admin.browser);
+  await page.goto(`${admin.site.first.url}/backups/list#signin=${admin.cli("token create --purpose viewer").trim()}`);
+  await button(page, `Actions for ${backupName}`).click();
+  await page.getByRole("menuitem").first().waitFor();
+  assert.deepEqual(await page.getByRole("menuitem").allInnerTexts(), ["Show details"]);
+  await page.getByRole("menuitem").click();
+  await page
+    .getByRole("dialog")
+    .getByText(/^\/disks\//)
+    .waitFor();
+  assert.deepEqual(consoleErrors(), []);
+  await context.close();
+});
+
+test("a repository is verified, and the backup of a deleted VM is listed and deleted", async () => {
+  await openTab("Repositories");
+  await admin.choose("vault", "Verify");
+  await admin.submit();
+  await row(/Verify vault.*Completed.*no damage/).waitFor();
+  assert.notEqual(repositories()[0]?.verified, null);
+
+  admin.cli("vm delete db");
+  await openTab("Backups");
+  await row("deleted VM").waitFor();
+  await admin.inspectPage("backups");
+  await admin.choose(backupName, "Delete");
+  await admin.submit();
+  await admin.page.getByText("No backups.").waitFor();
+  assert.deepEqual(backups(), []);
+});
