@@ -22,6 +22,7 @@
 //! samples.
 
 pub mod aggregate;
+mod backup_report;
 pub mod chart;
 pub mod database;
 pub mod entity;

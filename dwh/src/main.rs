@@ -60,6 +60,8 @@ enum About {
     Top,
     /// Changes made by users
     Changes,
+    /// Completed and failed backups, and repository maintenance
+    Backups,
 }
 
 #[derive(Clone, Copy, Default, clap::ValueEnum)]
@@ -298,6 +300,7 @@ async fn run(args: Args) -> anyhow::Result<bool> {
                 About::Capacity => database.report_capacity(period).await?,
                 About::Top => database.report_top(period, count).await?,
                 About::Changes => database.report_changes(period).await?,
+                About::Backups => database.report_backups(period).await?,
             };
             match output {
                 Format::Csv => write_stdout(&report.csv())?,

@@ -21,6 +21,7 @@ export const WARNING_KINDS = [
   "HostNetworkChangeEnded",
   "AuditRecordsDropped",
   "ApiAddressFailed",
+  "BackupFailed",
 ];
 /** The kinds that can be warnings or errors. */
 export const PROBLEM_KINDS = [
@@ -28,7 +29,6 @@ export const PROBLEM_KINDS = [
     ...ERROR_KINDS,
     ...WARNING_KINDS,
     "HostOverlayChanged",
-    "BackupFailed",
     "RepositoryMaintained",
     ...TASK_EVENT_KINDS.filter((kind) => /Ended|Aborted|Answered/.test(kind)),
   ]),
@@ -63,7 +63,6 @@ function isWarning(event: EventView): boolean {
   const { kind, data } = event;
   const task = changeOf(event);
   if (task) return task.status === "failed";
-  if (kind === "BackupFailed") return true;
   if (kind === "RepositoryMaintained") {
     const { problems, damaged_backups, error } = (data as EventData<"RepositoryMaintained">).result;
     return problems.length + damaged_backups.length > 0 || Boolean(error);

@@ -93,5 +93,5 @@ fn not_empty(entry: &str) -> Error {
     if ["data", "index", "keys", "locks", "snapshots"].contains(&entry) {
         return error.next_step("restore the config file if the location holds backups, otherwise empty the location");
     }
-    error.next_step("choose an empty location")
+    error.next_step("give the location of a repository, or an empty one for a new repository")
 }

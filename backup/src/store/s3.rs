@@ -33,7 +33,8 @@ impl Limits {
     /// Allows the retry of a slow upload, and reports a stalled server before hostd's timeout of 15 minutes.
     pub const DEFAULT: Self = Self {
         inactivity_timeout: Duration::from_secs(60),
-        retries: 8,
+        // More than fit into the timeout, so that an outage of several minutes fails nothing.
+        retries: 1000,
         retry_timeout: Duration::from_mins(10),
         max_backoff: Duration::from_secs(10),
     };

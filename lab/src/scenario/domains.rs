@@ -49,6 +49,8 @@ pub enum Part {
     Spm,
     /// Snapshots and merges under a busy guest.
     Snapshots,
+    /// Backups of guests on NFS and on a LUN to a repository on NFS, and their restores.
+    Backup,
     /// Destroy the site, then import its domains and two oVirt domains into a new one.
     Import,
 }
@@ -75,6 +77,7 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
             Part::Spm => spm::run(stage).await?,
             Part::Snapshots => script(stage, CLIENT_HOST, &format!("load {snapshots}")).await?,
             Part::Multipath => multipath::run(stage).await?,
+            Part::Backup => backup(stage).await?,
             Part::Import => import(stage).await?,
         }
     }
@@ -88,6 +91,13 @@ pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId,
     spm::fence_from(stage, runner, lost).await?;
     let line = format!("smoke {vm} {target} {}", target.address());
     script_within(stage, runner, &line, SMOKE_TIMEOUT_S).await
+}
+
+async fn backup(stage: &Stage) -> Result<()> {
+    let mount = format!("mount --mkdir -t nfs {}:/srv/nas/backup /mnt/backup", SERVER.address());
+    try_join_all(stage.hosts().map(|host| stage.sh(host, &mount))).await?;
+    script(stage, CLIENT_HOST, "backup nfs4").await?;
+    script(stage, CLIENT_HOST, "backup san").await
 }
 
 async fn import(stage: &Stage) -> Result<()> {

@@ -583,6 +583,8 @@ def backup(g: Guide) -> None:
     g.run("backup schedule set databases", "1 VM every 1h")
     g.wait_for("quorate backup tasks --all", "expire vault +done")
     g.run("backup status", r"db1 +protected")
+    g.sh("dwhd catchup")
+    g.run("report backups", r"vault +db1 +completed +[0-9a-f]{64} +1048576 ")
     g.sh("quorate backup schedule delete nightly; quorate backup schedule delete databases")
     g.run("backup list", "web1")
     g.run("backup restore web1 --as")

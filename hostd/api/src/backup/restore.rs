@@ -12,7 +12,7 @@ use crate::write::WriteAnswer;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct BackupQuery {
-    /// Only the backups of this VM: its name, its id, or the name that it had. The VM may have been deleted.
+    /// Only the backups of the VM with this id, or of all VMs that have or had this name.
     pub vm: Option<String>,
 }
 

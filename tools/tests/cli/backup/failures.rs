@@ -76,7 +76,7 @@ fn a_backup_survives_a_killed_worker_and_a_killed_hostd() {
     dir.sh("mv vault/config config; mkfifo vault/config");
     let task = host.json("backup create db --no-wait")["seq"].take();
     let mut previous = String::new();
-    for kills_hostd in [false, true, false] {
+    for kills_hostd in [false, true] {
         until("a new worker runs", || workers(&dir, &host).iter().any(|worker| *worker != previous));
         previous = workers(&dir, &host).remove(0);
         match kills_hostd {

@@ -32,17 +32,17 @@ fn with_restic_each_backup_equals_its_disk_and_reads_only_what_changed() {
     };
     write(&mut model, 1, 0, 24);
     check(&model, 24);
-    host.ok("snapshot create db early");
+    host.when_idle("snapshot create db early");
     let early = model.clone();
     write(&mut model, 2, 4, 4);
     write(&mut model, 0, 16, 4);
     check(&model, 4);
     check(&model, 0);
     // The disk then no longer descends from the last checkpoint.
-    host.ok("snapshot restore db early");
+    host.when_idle("snapshot restore db early");
     model = early;
     check(&model, 24);
-    host.ok("disk resize db-root 80MiB");
+    host.when_idle("disk resize db-root 80MiB");
     model.resize(80 * MIB, 0);
     write(&mut model, 3, 76, 4);
     check(&model, 28);
@@ -55,7 +55,7 @@ fn with_restic_each_backup_equals_its_disk_and_reads_only_what_changed() {
     assert!(restic(&dir, "restic --no-lock check --read-data").contains("no errors were found"));
 
     host.rejects("backup restore db", "--overwrite");
-    host.ok(&format!("backup restore db --backup {} --overwrite", backups[1].0));
+    host.when_idle(&format!("backup restore db --backup {} --overwrite", backups[1].0));
     assert!(host.content("db-root") == backups[1].1);
 
     let all = listed(&host);
@@ -90,7 +90,7 @@ fn a_new_site_restores_a_whole_vm_from_the_repository_and_the_sheet_alone() {
     let expected = definition(&lost, "win");
     lost.when_idle("disk attach quorum win");
     assert!(lost.ok("backup status").contains("not backed up: quorum"));
-    back_up(&lost, "win");
+    assert!(lost.warnings("backup create win").contains("is not backed up"));
     lost.kill();
     dir.sh("rm -r n1");
 
@@ -102,6 +102,7 @@ fn a_new_site_restores_a_whole_vm_from_the_repository_and_the_sheet_alone() {
     // As an editor on Windows saves it.
     dir.sh(r"(printf '\357\273\277'; sed 's/$/\r/' sheet) >saved");
     host.ok("repository import vault --directory ~/vault/ --key-file saved");
+    host.rejects("repository prune vault", "--maintenance true");
     assert!(host.warnings("backup restore win").contains("is left out"));
     assert_eq!(definition(&host, "win"), expected);
     for (disk, file) in [("win-root", "writer.raw"), ("win-data", "data"), ("win-efivars", "variables")] {
@@ -139,4 +140,19 @@ fn the_recovery_key_is_shown_only_until_it_is_confirmed_and_is_stored_nowhere() 
     host.ok("vm create db --size 8MiB --firmware bios");
     back_up(&host, "db");
     assert_eq!(dir.sh(&format!("grep -rlF -D skip {key} n1 vault || true")), "");
+}
+
+#[test]
+fn a_deleted_vm_is_restored_from_its_newest_backup_by_any_of_its_names() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    add_repository(&dir, &host);
+    host.ok("vm create old --size 1MiB --firmware bios");
+    back_up(&host, "old");
+    host.ok("vm set old --rename new");
+    host.qemu_io("old-root", "write -P 7 0 1M");
+    back_up(&host, "new");
+    host.when_idle("vm delete new");
+    assert!(host.warnings("backup restore old").contains("has the name new in this backup"));
+    assert!(host.content("old-root") == [7; MIB]);
 }

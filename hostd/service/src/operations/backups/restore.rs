@@ -1,6 +1,6 @@
 //! Listing, deleting and restoring the backups of a repository.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use backup_protocol::{Access, BackupInfo, Manifest, ManifestDisk, Operation, Response};
 use hostd_api::backup::{
@@ -27,7 +27,10 @@ pub async fn list(reader: &Reader, repository: &str, query: &BackupQuery) -> Res
     let fold = reader.host.member.fold();
     if let Some(vm) = &query.vm {
         let (name, id) = (names::normal(vm), find::vm(&fold.state, vm).map_or(vm.clone(), |id| id.to_string()));
-        backups.retain(|backup| backup.label.vm_name == name || backup.label.vm_id == id);
+        // A renamed VM has backups under several names.
+        let named = backups.iter().filter(|backup| backup.label.vm_name == name);
+        let ids: BTreeSet<String> = named.map(|backup| backup.label.vm_id.clone()).chain([id]).collect();
+        backups.retain(|backup| ids.contains(&backup.label.vm_id));
     }
     let items = backups.into_iter().map(|backup| view(&fold.state, &name, backup)).collect();
     Ok(List { applied_seq: fold.head.seq, items })

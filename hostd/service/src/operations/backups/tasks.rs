@@ -77,6 +77,14 @@ pub async fn prune(writer: &Writer, repository: &str) -> Result<WriteAnswer, Pro
     maintain(writer, repository, Maintenance { verify: None, expire: true, prune: true }).await
 }
 
+/// Both operations replace index files, and no lock keeps the sites that share a repository apart.
 async fn maintain(writer: &Writer, repository: &str, maintenance: Maintenance) -> Result<WriteAnswer, Problem> {
-    writer.write(BackupCommand::Maintain { repository: names::normal(repository), maintenance }.into()).await
+    writer.require_site_admin()?;
+    let (name, fold) = (names::normal(repository), writer.host.member.read_linearizable().await?);
+    if fold.state.repositories.get(&name).is_some_and(|it| !it.maintenance) {
+        let why = format!("this site does not maintain repository {name}, and only one site may verify or prune it");
+        let action = format!("if no other site does, run `quorate repository set {name} --maintenance true`");
+        return Err(Problem::new(Code::BadRequest, why).action(action));
+    }
+    writer.write(BackupCommand::Maintain { repository: name, maintenance }.into()).await
 }

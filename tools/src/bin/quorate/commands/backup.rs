@@ -15,7 +15,7 @@ use statemachine::Seq;
 use statemachine::backup::BackupTiming;
 
 use super::job::{self, confirm};
-use super::{Context, repository};
+use super::{Context, backup_choice, repository};
 use crate::args::{
     BackupCommand, BackupRestoreArgs, BackupScheduleArgs, BackupScheduleCommand, FollowTask, InRepository, unique_pairs,
 };
@@ -33,6 +33,7 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
         BackupCommand::Create { vm, place, follow } => {
             let response =
                 client.post(&["v1", "vms", &vm, "backups"], &BackupCreate { repository: place.repository }).await?;
+            warn_of_excluded_disks(context, &vm).await?;
             finish(context, &response, follow).await
         }
         BackupCommand::List { vm, repository } => {
@@ -67,6 +68,14 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             confirm(context, &response, &format!("backup task {task} has ended"))
         }
     }
+}
+
+async fn warn_of_excluded_disks(context: &Context, vm: &str) -> Result<(), Failure> {
+    let Item::<VmView> { item, .. } = context.client.get(&["v1", "vms", vm], &()).await?;
+    for disk in item.spec.disks.iter().filter(|disk| disk.read_only || disk.shareable) {
+        output::warn(&format!("warning: disk {} is shareable or read-only, and is not backed up", printable(&disk.id)));
+    }
+    Ok(())
 }
 
 async fn repository_names(context: &Context, chosen: Option<String>) -> Result<Vec<String>, Failure> {
@@ -112,49 +121,6 @@ async fn list(
     Ok((all, failure))
 }
 
-/// A name can belong to several VMs: earlier ones, and those of other sites. An existing VM is restored only from its own
-/// backups, unless the user gives an id.
-fn of_same_vm(
-    mut backups: Vec<BackupView>,
-    existing: Option<String>,
-    args: &BackupRestoreArgs,
-) -> Result<Vec<BackupView>, Failure> {
-    let vm = &args.vm;
-    match existing {
-        _ if args.backup.is_some() => {}
-        Some(id) if backups.iter().any(|it| it.vm_id == id) => backups.retain(|it| it.vm_id == id),
-        Some(_) if args.overwrite && !backups.is_empty() => {
-            return Err(Failure::Usage(format!(
-                "all backups named {vm} are of another VM, or of this one before it was restored; choose one with \
-                 --backup, see `quorate backup list {vm}`"
-            )));
-        }
-        _ if backups.windows(2).any(|pair| pair[0].vm_id != pair[1].vm_id) => {
-            output::warn(&format!("warning: several VMs had the name {vm}; `quorate backup show` has the VM's ID"));
-        }
-        _ => {}
-    }
-    Ok(backups)
-}
-
-/// Never falls back to an older backup by itself, because that would silently lose more data.
-fn choose(mut backups: Vec<BackupView>, args: &BackupRestoreArgs) -> Result<BackupView, Failure> {
-    let vm = &args.vm;
-    backups.retain(|it| args.before.is_none_or(|time| it.at <= time));
-    backups.retain(|it| args.backup.as_ref().is_none_or(|prefix| it.id.starts_with(&prefix.to_lowercase())));
-    let see = format!("see `quorate backup list {vm}`");
-    match backups.pop() {
-        None => Err(Failure::NotFound(format!("VM {vm} has no such backup; {see}"))),
-        Some(_) if args.backup.is_some() && !backups.is_empty() => {
-            Err(Failure::Usage(format!("several backups have this prefix; {see}")))
-        }
-        Some(newest) if newest.damaged && args.backup.is_none() => Err(Failure::OperationFailed(format!(
-            "the newest backup of VM {vm} is damaged; choose one with --backup, {see}"
-        ))),
-        Some(chosen) => Ok(chosen),
-    }
-}
-
 async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failure> {
     let (backups, failure) = list(context, Some(args.vm.clone()), args.repository.clone()).await?;
     failure.map_or(Ok(()), Err)?;
@@ -166,7 +132,8 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         let why = "restore a copy with --as NAME, or replace its disk contents with --overwrite";
         return Err(Failure::OperationFailed(format!("VM {} exists; {why}", args.vm)));
     }
-    let backup = choose(of_same_vm(backups.items, existing, &args)?, &args)?;
+    let (backup, notes) = backup_choice::choose(backups.items, existing.as_deref(), &args)?;
+    notes.iter().for_each(|note| output::warn(&format!("warning: {}", printable(note))));
     let BackupRestoreArgs { vm, copy, overwrite, disk, storage, cluster, network, follow, .. } = args;
     let (mode, name) = match copy {
         Some(name) => (RestoreMode::Copy, name),

@@ -3,6 +3,7 @@
 mod adopt;
 mod affinity;
 mod backup;
+mod backup_choice;
 mod backup_file;
 mod capture;
 mod checksum;

@@ -87,12 +87,13 @@ The file /README in each backup has the commands that restore a disk.
 
 impl Show for List<BackupView> {
     fn table(&self) -> String {
-        let header = ["ID", "VM", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS"];
+        let header = ["ID", "VM", "VM ID", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS"];
         let mut table = Table::with_header(&header);
         for it in &self.items {
             table.row(vec![
                 short_backup_id(&it.id).to_owned(),
                 it.vm.clone(),
+                it.vm_id.clone(),
                 moment(it.at),
                 it.repository.clone(),
                 or_dash(it.schedule.as_ref()),

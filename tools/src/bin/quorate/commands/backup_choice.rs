@@ -1,0 +1,105 @@
+//! Chooses the backup that `quorate backup restore` uses. A VM can have had several names, and a name can have belonged
+//! to several VMs: earlier ones, and those of other sites.
+
+use hostd_api::backup::BackupView;
+use hostd_api::words::moment;
+use statemachine::names;
+
+use crate::args::BackupRestoreArgs;
+use crate::exit::Failure;
+
+/// `backups` are those of all VMs that had the name, oldest first. `existing` is the id of the VM that has it now.
+/// Returns warnings too. Never falls back to an older backup by itself, because that would silently lose more data.
+pub fn choose(
+    mut backups: Vec<BackupView>,
+    existing: Option<&str>,
+    args: &BackupRestoreArgs,
+) -> Result<(BackupView, Vec<String>), Failure> {
+    let (vm, mut warnings) = (names::normal(&args.vm), Vec::new());
+    let see = format!("see `quorate backup list {vm}`");
+    if backups.is_empty() {
+        let why =
+            format!("VM {vm} has no backup; see `quorate backup list`, and give the ID of a backup with --backup");
+        return Err(Failure::NotFound(why));
+    }
+    if let Some(prefix) = &args.backup {
+        backups.retain(|it| it.id.starts_with(&prefix.to_lowercase()));
+        return match (backups.pop(), backups.is_empty()) {
+            (Some(chosen), true) => Ok((chosen, warnings)),
+            (Some(_), false) => Err(Failure::Usage(format!("several backups have this prefix; {see}"))),
+            (None, _) => Err(Failure::NotFound(format!("VM {vm} has no backup {prefix}; {see}"))),
+        };
+    }
+    let own = existing.filter(|id| backups.iter().any(|it| it.vm_id == *id));
+    let last_named = backups.iter().rfind(|it| it.vm == vm || it.vm_id == vm).map(|it| it.vm_id.as_str());
+    let id = own.or(last_named).unwrap_or_default().to_owned();
+    let foreign = format!("all backups named {vm} are of another VM, or of this one before it was restored");
+    match existing {
+        Some(_) if own.is_some() => {}
+        Some(_) if args.overwrite => return Err(Failure::Usage(format!("{foreign}; choose one with --backup, {see}"))),
+        Some(_) => warnings.push(foreign),
+        None if backups.iter().any(|it| it.vm_id != id) => {
+            warnings.push(format!("several VMs had the name {vm}, and the latest one is restored; {see}"));
+        }
+        None => {}
+    }
+    backups.retain(|it| it.vm_id == id && args.before.is_none_or(|time| it.at <= time));
+    let too_new = || format!("VM {vm} has no backup up to {}; {see}", args.before.map(moment).unwrap_or_default());
+    let chosen = backups.pop().ok_or_else(|| Failure::NotFound(too_new()))?;
+    if chosen.damaged {
+        let why = format!("the newest backup of VM {vm} is damaged; choose one with --backup, {see}");
+        return Err(Failure::OperationFailed(why));
+    }
+    if existing.is_none() && chosen.vm != vm && chosen.vm_id != vm {
+        warnings.push(format!("the VM was renamed, and has the name {} in this backup", chosen.vm));
+    }
+    Ok((chosen, warnings))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{BackupCommand, Cli, Command};
+
+    /// VM 1 was `web` and then `old`. VM 2 was `web` later, and VM 1 has the newest backup.
+    fn chosen(line: &str, existing: Option<&str>) -> Result<(String, usize), String> {
+        let backup = |(second, (id, vm, vm_id)): (i64, (&str, &str, &str))| BackupView {
+            id: id.to_owned(),
+            repository: String::new(),
+            vm: vm.to_owned(),
+            vm_id: vm_id.to_owned(),
+            site: String::new(),
+            at: jiff::Timestamp::from_second(second * 86_400).unwrap(),
+            consistency: String::new(),
+            schedule: None,
+            size_bytes: 0,
+            added_bytes: 0,
+            damaged: false,
+        };
+        let all = [("a0", "first", "1"), ("a1", "web", "1"), ("b2", "web", "2"), ("a3", "old", "1")];
+        let cli = Cli::parse_from(format!("quorate backup restore {line}").split(' '));
+        let Command::Backup(BackupCommand::Restore(args)) = cli.command else { panic!("{line}") };
+        let is_listed = |it: &BackupView| args.vm == "web" || it.vm_id == "1";
+        let result = choose((0..).zip(all).map(backup).filter(is_listed).collect(), existing, &args);
+        result.map(|(backup, warnings)| (backup.id, warnings.len())).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_name_means_the_newest_backup_of_the_vm_that_has_it_or_had_it_last() {
+        for (line, existing, id, warnings) in [
+            ("old", None, "a3", 0),
+            ("first", None, "a3", 1),
+            ("old --before 1970-01-03T12:00:00Z", None, "a1", 1),
+            ("web", None, "b2", 1),
+            ("web --overwrite", Some("1"), "a3", 0),
+            ("web --as copy", Some("3"), "b2", 1),
+            ("web --overwrite --backup A1", Some("3"), "a1", 0),
+        ] {
+            assert_eq!(chosen(line, existing), Ok((id.to_owned(), warnings)), "{line}");
+        }
+        assert!(chosen("web --overwrite", Some("3")).unwrap_err().contains("--backup"));
+        assert!(chosen("web --backup a", None).unwrap_err().contains("several"));
+    }
+}
