@@ -383,7 +383,7 @@ fn an_unsupported_discard_completes_without_pausing_the_guest() {
     let (mut guest, injector) = guest_with_policy(OnError::Stop);
     let range = [&0u64.to_le_bytes()[..], &64u64.to_le_bytes()].concat();
     let at = guest.driver.buffer(&range);
-    for errno in [libc::EINVAL, libc::EOPNOTSUPP, libc::EREMOTEIO] {
+    for errno in [libc::EINVAL, libc::EOPNOTSUPP, libc::EREMOTEIO, libc::EACCES] {
         injector.fail_with(errno);
         const UNSUPPORTED: u8 = 2;
         assert_eq!(guest.execute(VIRTIO_BLK_T_DISCARD, 0, &[Buffer::Out(at, 16)]).0, UNSUPPORTED);

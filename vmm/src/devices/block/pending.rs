@@ -221,9 +221,11 @@ impl Pending {
     /// Whether the storage permanently rejects discard or write-zeroes. The error is then reported, and the guest stops
     /// using the operation. Pausing the guest for a retry would pause it forever.
     fn can_never_succeed(&self, errno: i32) -> bool {
-        // EREMOTEIO: the device itself rejects the command.
-        let is_rejected =
-            matches!(errno, libc::EOPNOTSUPP | libc::EINVAL | libc::ENOSYS | libc::EPERM | libc::EREMOTEIO);
+        // EREMOTEIO: the device itself rejects the command. EACCES: NFS 4.2 checks `fallocate` against the VMM's user.
+        let is_rejected = matches!(
+            errno,
+            libc::EOPNOTSUPP | libc::EINVAL | libc::ENOSYS | libc::EPERM | libc::EACCES | libc::EREMOTEIO
+        );
         matches!(self.request.operation, Operation::Discard { .. } | Operation::Zero { .. }) && is_rejected
     }
 

@@ -302,7 +302,12 @@ impl ImageFile {
         self.will_write(end)?;
         let (offset, len) = (file_offset(offset)?, file_offset(len)?);
         // SAFETY: `self` owns the descriptor.
-        let done = self.checked(i64::from(unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, len) }));
+        let result = unsafe { libc::fallocate(self.file.as_raw_fd(), mode, offset, len) };
+        // NFS 4.2 checks the call against the VMM's user, not the open file. Callers then use their fallback.
+        if result < 0 && io::Error::last_os_error().kind() == io::ErrorKind::PermissionDenied {
+            return Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP));
+        }
+        let done = self.checked(i64::from(result));
         self.mark_dirty(offset as u64, len as u64);
         done?;
         #[cfg(test)]

@@ -177,8 +177,10 @@ impl Allocator {
         let (start, end) = (self.end.get().max(clusters.start), clusters.end + ahead);
         match task.run([Operation::Preallocate { offset: start << bits, len: (end - start) << bits }]).await {
             Ok(()) => self.end.set(end),
-            // NFS before version 4.2, for example.
-            Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) => self.can_preallocate.set(false),
+            // NFS before version 4.2 lacks the call. Later ones check it against the VMM's user, not the open file.
+            Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS | Errno::ACCESS | Errno::PERM) => {
+                self.can_preallocate.set(false)
+            }
             // The write itself needs less space.
             Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG) => {}
             Err(errno) => return Err(errno),

@@ -153,6 +153,15 @@ fn on_full_storage_a_write_fails_but_a_drain_succeeds() {
     }
 }
 
+/// As on NFS 4.2, whose server checks `fallocate` against the VMM's user, but writes against the open file.
+#[test]
+fn a_write_succeeds_where_preallocation_is_denied() {
+    let mut guest = Guest::on_new_image("cluster_size=512", 256 << 10);
+    guest.disk.storage().fallocate_errno = Some(libc::EACCES);
+    assert_eq!(guest.execute(Request::Write, 0..4096), 4096);
+    guest.close();
+}
+
 #[test]
 fn a_canceled_request_starts_no_further_operation() {
     let mut guest = guest();

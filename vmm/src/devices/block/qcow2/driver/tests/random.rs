@@ -132,7 +132,7 @@ fn run(create: Create, cluster_bytes: usize, options: &str, seed: u64) {
     let backing = create(&images, &format!("cluster_size={cluster_bytes},{options}"));
     let alignment = [None, Some(SECTOR), Some(cluster_bytes.min(4096))][rng.random_range(0..3)];
     let guest = Guest::open(images, &backing, alignment, if rng.random() { LIMITS } else { SMALL_LIMITS });
-    guest.disk.storage().lacks_fallocate = rng.random_ratio(1, 3);
+    guest.disk.storage().fallocate_errno = rng.random_ratio(1, 3).then_some(libc::EOPNOTSUPP);
     let (block_bytes, has_faults) = (alignment.unwrap_or(SECTOR), seed % 2 == 1);
     let mut scenario = Scenario { guest, rng, block_bytes, cluster_bytes, has_faults, last_offset: 0 };
     for step in 1..=STEPS {

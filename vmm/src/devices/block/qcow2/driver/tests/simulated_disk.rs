@@ -56,7 +56,8 @@ pub struct Storage {
     completed: Vec<Completion>,
     /// Every offset, length and address must be a multiple of this, as with O_DIRECT.
     pub alignment: usize,
-    pub lacks_fallocate: bool,
+    /// The error of every `fallocate`.
+    pub fallocate_errno: Option<i32>,
     /// The top cannot grow beyond this size.
     pub capacity: Option<usize>,
 }
@@ -108,7 +109,7 @@ impl Storage {
                 self.synced_changes += count;
                 Ok(0)
             }
-            Kind::Preallocate | Kind::Punch if self.lacks_fallocate => Err(libc::EOPNOTSUPP),
+            Kind::Preallocate | Kind::Punch if let Some(errno) = self.fallocate_errno => Err(errno),
             Kind::Preallocate => {
                 self.change(Change { offset, bytes: Vec::new(), min_file_len: offset + operation.len });
                 Ok(0)
