@@ -231,8 +231,10 @@ fn tidy(storage: &Storage, state: &State, id: DomainId) {
     }
     let guests = storage.agent.running();
     let specs = guests.iter().filter_map(|guest| state.vms.get(&guest.vm)?.granted_spec.as_deref());
-    let open: BTreeSet<_> =
+    let mut open: BTreeSet<_> =
         specs.flat_map(disks_of).filter_map(|disk| state.chain_of_disk(disk)).flatten().map(|(id, _)| id).collect();
+    let backups = state.backup_tasks.values().filter_map(|task| task.attempt());
+    open.extend(backups.filter(|attempt| attempt.host == storage.log.host()).flat_map(|attempt| &attempt.volumes));
     storage.volumes.tidy(state, id, DEVICE_IDLE_TIMEOUT, &|volume| open.contains(&volume));
 }
 
