@@ -4,13 +4,14 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use rustic_core::repofile::{BlobType, IndexPack};
-use rustic_core::{DataId, Id, TreeId};
+use rustic_core::{DataId, FileType, Id, TreeId};
 
 use crate::error::{Error, Result};
 use crate::layout::CHUNK_BYTES;
 use crate::library::Indexed;
 use crate::repository::Repository;
 use crate::store::checksum;
+use crate::tree::Chunk;
 use crate::{index, repair};
 
 /// The largest tree of a backup is the directory of a disk, which takes about 200 bytes per GiB.
@@ -20,8 +21,8 @@ const ENCRYPTION_OVERHEAD_BYTES: u32 = 32;
 
 pub(crate) type BlobKey = (BlobType, Id);
 
-pub(crate) struct BlobReader<'a> {
-    repository: &'a Repository,
+pub(crate) struct BlobReader {
+    repository: Repository,
     live: Indexed,
     /// The packs that are not live: marked by a prune, listed in a damaged index file, or damaged in part. Finding them
     /// is slow, so it is done only when a blob cannot be read otherwise.
@@ -31,17 +32,19 @@ pub(crate) struct BlobReader<'a> {
 /// Where the index has a blob.
 pub(crate) struct BlobEntry {
     pub pack: Id,
+    offset: u32,
+    is_compressed: bool,
     stored_bytes: u64,
     pub size_bytes: u64,
 }
 
-impl<'a> BlobReader<'a> {
-    pub fn open(repository: &'a Repository) -> Result<Self> {
+impl BlobReader {
+    pub fn open(repository: &Repository) -> Result<Self> {
         Ok(Self::new(repository, index::load(repository)?.0))
     }
 
-    pub fn new(repository: &'a Repository, live: Indexed) -> Self {
-        Self { repository, live, fallback: OnceLock::new() }
+    pub fn new(repository: &Repository, live: Indexed) -> Self {
+        Self { repository: repository.clone(), live, fallback: OnceLock::new() }
     }
 
     pub fn into_index(self) -> Indexed {
@@ -54,12 +57,49 @@ impl<'a> BlobReader<'a> {
     }
 
     pub fn read(&self, blob: BlobKey) -> Result<Bytes> {
-        read_bounded(&self.live, blob).or_else(|error| {
+        self.with_fallback(blob, |index| read_bounded(index, blob, |_| read_verified(index, blob)))
+    }
+
+    /// `buffer` has the size of the chunk.
+    pub fn read_chunk(&self, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
+        self.with_fallback((BlobType::Data, chunk.id), |index| self.read_chunk_from(index, chunk, buffer))
+    }
+
+    /// Like [`Self::read_chunk`], but without the slow search of the packs that are not live.
+    pub fn read_live_chunk(&self, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
+        self.read_chunk_from(&self.live, chunk, buffer)
+    }
+
+    /// Whether the search of the packs that are not live has failed. This reader does not repeat it.
+    pub fn has_failed_fallback(&self) -> bool {
+        self.fallback.get().is_some_and(Result::is_err)
+    }
+
+    /// Bypasses the library, which copies each blob several times, and its backend, in which an outage is permanent.
+    fn read_chunk_from(&self, index: &Indexed, chunk: &Chunk, buffer: &mut [u8]) -> Result<()> {
+        read_bounded(index, (BlobType::Data, chunk.id), |entry| {
+            chunk.check_size(entry.size_bytes)?;
+            let Repository { store, cipher, .. } = &self.repository;
+            let length = entry.stored_bytes as u32 + ENCRYPTION_OVERHEAD_BYTES;
+            let stored = cipher.decrypt(store.read_range(FileType::Pack, &entry.pack, entry.offset, length)?)?;
+            if entry.is_compressed {
+                let size = zstd::bulk::decompress_to_buffer(&stored, buffer)
+                    .map_err(|error| Error::damaged(format!("decompression failed: {error}")))?;
+                chunk.check_size(size as u64)?;
+            } else {
+                buffer.copy_from_slice(&stored);
+            }
+            if checksum(buffer) == chunk.id { Ok(()) } else { Err(Error::damaged("wrong checksum")) }
+        })
+    }
+
+    fn with_fallback<T>(&self, blob: BlobKey, mut read: impl FnMut(&Indexed) -> Result<T>) -> Result<T> {
+        read(&self.live).or_else(|error| {
             if !error.is_damage() {
                 return Err(error);
             }
             let fallback = self.fallback.get_or_init(|| self.load_fallback()).as_ref().map_err(Clone::clone)?;
-            if locate(fallback, blob).is_some() { read_bounded(fallback, blob) } else { Err(error) }
+            if locate(fallback, blob).is_some() { read(fallback) } else { Err(error) }
         })
     }
 
@@ -69,13 +109,13 @@ impl<'a> BlobReader<'a> {
             pack.blobs.iter().all(|blob| self.locate((blob.tpe, *blob.id)).is_some_and(|entry| entry.pack == *pack.id))
         };
         let mut packs = Vec::new();
-        let spare = repair::find_spare_packs(self.repository, |pack| {
+        let spare = repair::find_spare_packs(&self.repository, |pack| {
             if !is_known(&pack) {
                 packs.push(pack);
             }
         })?;
         packs.extend(spare.marked.into_iter().chain(spare.unindexed).filter(|pack| !is_known(pack)));
-        index::load_packs(self.repository, self.repository.backend(), &packs)
+        index::load_packs(&self.repository, self.repository.backend(), &packs)
     }
 }
 
@@ -87,17 +127,23 @@ fn locate(index: &Indexed, (kind, id): BlobKey) -> Option<BlobEntry> {
     let entry = entry.ok()?;
     let stored_bytes = entry.location.length.saturating_sub(ENCRYPTION_OVERHEAD_BYTES);
     let size_bytes = entry.location.uncompressed_length.map_or(stored_bytes, Into::into);
-    Some(BlobEntry { pack: *entry.pack, stored_bytes: stored_bytes.into(), size_bytes: size_bytes.into() })
+    Some(BlobEntry {
+        pack: *entry.pack,
+        offset: entry.location.offset,
+        is_compressed: entry.location.uncompressed_length.is_some(),
+        stored_bytes: stored_bytes.into(),
+        size_bytes: size_bytes.into(),
+    })
 }
 
-fn read_bounded(index: &Indexed, blob: BlobKey) -> Result<Bytes> {
+fn read_bounded<T>(index: &Indexed, blob: BlobKey, read: impl FnOnce(&BlobEntry) -> Result<T>) -> Result<T> {
     let entry = locate(index, blob).ok_or_else(|| Error::damaged(format!("blob {} is missing", blob.1)))?;
     let limit = if blob.0 == BlobType::Tree { MAX_TREE_BYTES } else { CHUNK_BYTES };
     // Compression expands random data slightly.
     if entry.size_bytes > limit || entry.stored_bytes > 2 * limit {
         return Err(Error::damaged(format!("blob {} is larger than {limit} bytes", blob.1)));
     }
-    read_verified(index, blob).map_err(|error| error.context(format_args!("blob {} in pack {}", blob.1, entry.pack)))
+    read(&entry).map_err(|error| error.context(format_args!("blob {} in pack {}", blob.1, entry.pack)))
 }
 
 pub(crate) fn read_verified(index: &Indexed, (kind, id): BlobKey) -> Result<Bytes> {

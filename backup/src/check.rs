@@ -11,8 +11,8 @@ use crate::repair;
 use crate::repository::Repository;
 use crate::tree::{BackupTree, Group};
 
-pub(crate) struct Checker<'a> {
-    pub reader: BlobReader<'a>,
+pub(crate) struct Checker {
+    pub reader: BlobReader,
     /// Blobs that count as missing although the index has them.
     pub lost: HashSet<BlobKey>,
     /// The blobs that the checked backups need, and that are in no live pack.
@@ -29,8 +29,8 @@ struct GroupSummary {
     missing_blobs: u64,
 }
 
-impl<'a> Checker<'a> {
-    pub fn open(repository: &'a Repository) -> Result<Self> {
+impl Checker {
+    pub fn open(repository: &Repository) -> Result<Self> {
         let (lost, missing, packs, groups) = Default::default();
         Ok(Self { reader: BlobReader::open(repository)?, lost, missing, packs, groups })
     }
@@ -90,7 +90,7 @@ impl<'a> Checker<'a> {
 /// Returns the root trees of the backups that are well formed, and whose packs are live and complete. A backup in a
 /// newer format cannot be checked, and is left out.
 pub(crate) fn find_intact(repository: &Repository, roots: &[Id]) -> Result<HashSet<Id>> {
-    let check_all = |checker: &mut Checker<'_>| {
+    let check_all = |checker: &mut Checker| {
         let mut intact = HashSet::new();
         for root in roots {
             match checker.check(*root) {

@@ -101,9 +101,12 @@ impl Error {
     }
 
     pub fn into_failure(self, operation: &str) -> Failure {
-        let message = format!("{operation}: {}; {}", self.cause, self.next_step);
+        Self::failure(self.kind, &format!("{operation}: {}; {}", self.cause, self.next_step))
+    }
+
+    pub fn failure(kind: FailureKind, message: &str) -> Failure {
         // Names from a repository or a server may contain line breaks and terminal escapes.
-        Failure { kind: self.kind, message: message.replace(char::is_control, " ") }
+        Failure { kind, message: message.replace(char::is_control, " ") }
     }
 }
 

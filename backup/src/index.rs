@@ -11,7 +11,7 @@ use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, RepairIndexOptions};
 
 use crate::error::{Error, Result, split_damage};
-use crate::library::{Backend, Indexed, encrypt};
+use crate::library::{Backend, Indexed};
 use crate::repository::Repository;
 use crate::store::{checksum, file_name};
 
@@ -137,7 +137,7 @@ fn split_into_files(packs: &[IndexPack]) -> impl Iterator<Item = IndexFile> {
 
 fn encode(repository: &Repository, file: &IndexFile) -> Result<(Id, Bytes)> {
     let json = serde_json::to_vec(file).map_err(|error| Error::other(format!("failed to encode an index: {error}")))?;
-    let data = encrypt(repository, json)?;
+    let data = repository.cipher.encrypt(&[&json])?;
     Ok((checksum(&data), data))
 }
 

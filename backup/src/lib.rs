@@ -5,10 +5,11 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | operations | `backup`, `restore`, `catalog` (list, delete, expire), `retention`, `prune`, `verify` |
+//! | operations | `backup`, `restore`, `update`, `catalog` (list, delete, expire), `retention`, `prune`, `verify` |
+//! | other access | `images` (random reads, for [`open_images`]), `site` (the files that hold the logs of sites) |
 //! | one backup | `layout` (names, manifest, README), `tree` (validated reading), `check` (are all blobs indexed?) |
 //! | the repository | `repository` (create, open), `blobs` (reading), `index`, `repair` (damaged and unindexed packs) |
-//! | `rustic_core` | `library`: its backend traits on top of a store, and encryption |
+//! | `rustic_core` | `library`: its backend traits on top of a store; `cipher`: the encryption that it does not export |
 //! | storage | `store`: a directory, S3, and the local cache; `progress` reports each access |
 //!
 //! Files are written in the order packs, index, snapshot, and each is durable before the next kind is written. A
@@ -19,7 +20,9 @@ mod backup;
 mod blobs;
 mod catalog;
 mod check;
+mod cipher;
 mod error;
+mod images;
 mod index;
 mod layout;
 mod library;
@@ -30,10 +33,12 @@ mod repair;
 mod repository;
 mod restore;
 mod retention;
+mod site;
 mod store;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod update;
 mod verify;
 
 use std::io;
@@ -46,6 +51,7 @@ use jiff::Timestamp;
 
 use crate::blobs::BlobReader;
 use crate::error::{Error, Result, catch_panic};
+pub use crate::images::{Image, Images};
 use crate::progress::ProgressReporter;
 use crate::repository::Repository;
 use crate::store::Store;
@@ -72,11 +78,19 @@ pub trait DiskTarget: Send + Sync {
     fn sync(&self) -> io::Result<()>;
 }
 
+/// The destination of an update, which reads as its backing image where nothing is written.
+pub trait OverlayTarget: DiskTarget {
+    /// Like each write, the range consists of whole MiB, except at the end of the disk.
+    fn write_zeros(&self, range: Range<u64>) -> io::Result<()>;
+}
+
 /// What a request needs from the process that runs it.
 pub trait Environment: Send + Sync {
     fn open_source(&self, input: &DiskInput, size_bytes: u64) -> io::Result<Box<dyn DiskSource>>;
 
     fn open_target(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskTarget>>;
+
+    fn open_overlay(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>>;
 
     /// Called often, from any thread: also after each access to the repository, with the last figures or zeros.
     fn progress(&self, done_bytes: u64, total_bytes: u64);
@@ -88,12 +102,8 @@ pub trait Environment: Send + Sync {
 /// Runs one request. Blocks, and must not be called from an async task.
 pub fn execute(request: &Request, environment: Arc<dyn Environment>) -> Result<Response, Failure> {
     let Request { access, operation } = request;
-    let action = describe(operation);
-    let store = store::connect(&access.location, s3_limits(operation))
-        .map_err(|error| error.into_failure(&format!("{action} the repository")))?;
-    let reporter = Arc::new(ProgressReporter::new(environment, store));
+    let (reporter, context) = connect(request, environment)?;
     let store: Arc<dyn Store> = reporter.clone();
-    let context = format!("{action} repository {}", store.location());
     catch_panic(|| match operation {
         Operation::Probe => Ok(Response::Probed { exists: store.probe()? }),
         Operation::Create => Repository::create(store, &access.key).map(|()| Response::Empty),
@@ -102,13 +112,38 @@ pub fn execute(request: &Request, environment: Arc<dyn Environment>) -> Result<R
     .map_err(|error| error.into_failure(&context))
 }
 
+/// Opens a backup for the operations that mount it, which the caller implements: `Mount`, `ListFiles` and `Extract`.
+pub fn open_images(request: &Request, backup: &str, environment: Arc<dyn Environment>) -> Result<Images, Failure> {
+    let (store, context) = connect(request, environment)?;
+    catch_panic(|| {
+        let repository = Repository::open(store, &request.access.key, request.access.cache.as_deref())?;
+        Images::open(&repository, backup, &context, images::READ_TIMEOUT)
+    })
+    .map_err(|error| error.into_failure(&context))
+}
+
+/// Returns the store, and the start of the request's failure messages.
+fn connect(request: &Request, environment: Arc<dyn Environment>) -> Result<(Arc<ProgressReporter>, String), Failure> {
+    let action = describe(&request.operation);
+    let store = store::connect(&request.access.location, s3_limits(&request.operation))
+        .map_err(|error| error.into_failure(&format!("{action} the repository")))?;
+    let context = format!("{action} repository {}", store.location());
+    Ok((Arc::new(ProgressReporter::new(environment, store)), context))
+}
+
 fn s3_limits(operation: &Operation) -> Limits {
     match operation {
         // The first write to a bucket can be slow, for example while SeaweedFS allocates volumes.
         Operation::Probe | Operation::Create => {
             Limits { inactivity_timeout: Limits::DEFAULT.inactivity_timeout, ..Limits::INTERACTIVE }
         }
-        Operation::List | Operation::Show { .. } | Operation::Delete { .. } => Limits::INTERACTIVE,
+        Operation::List
+        | Operation::Show { .. }
+        | Operation::Delete { .. }
+        | Operation::SiteList
+        | Operation::Mount { .. }
+        | Operation::ListFiles(_)
+        | Operation::Extract { .. } => Limits::INTERACTIVE,
         _ => Limits::DEFAULT,
     }
 }
@@ -129,6 +164,21 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
         Operation::Restore { backup, disk, target } => {
             restore::run(repository, backup, disk, target, &*environment)?;
             Response::Empty
+        }
+        Operation::Update { backup, disk, base, target } => {
+            update::run(repository, backup, disk, base, target, &*environment)?;
+            Response::Empty
+        }
+        Operation::SiteList => Response::SiteFiles(site::list(repository)?),
+        Operation::SiteWrite { directory, names, delete } => {
+            site::write(repository, directory, names, delete, &*environment)?;
+            Response::SiteFiles(site::list(repository)?)
+        }
+        Operation::SiteRead { directory, names } => {
+            Response::SiteFiles(site::read(repository, directory, names, &*environment)?)
+        }
+        Operation::Mount { .. } | Operation::ListFiles(_) | Operation::Extract { .. } => {
+            return Err(Error::invalid("this operation needs `open_images`"));
         }
         Operation::Delete { backups } => {
             catalog::delete(repository, backups)?;
@@ -155,5 +205,14 @@ fn describe(operation: &Operation) -> String {
         Operation::Expire { schedule, .. } => format!("cannot expire the backups of schedule {schedule} in"),
         Operation::Prune => "cannot prune".into(),
         Operation::Verify { .. } => "cannot verify".into(),
+        Operation::Update { backup, disk, .. } => format!("cannot update disk {disk} to backup {backup} from"),
+        Operation::SiteList => "cannot list the site files in".into(),
+        Operation::SiteWrite { .. } => "cannot write site files to".into(),
+        Operation::SiteRead { .. } => "cannot read site files from".into(),
+        Operation::Mount { backup, .. } => format!("cannot serve backup {backup} from"),
+        Operation::ListFiles(source) => format!("cannot list {:?} of backup {} in", source.path, source.backup),
+        Operation::Extract { source, .. } => {
+            format!("cannot extract {:?} of backup {} from", source.path, source.backup)
+        }
     }
 }

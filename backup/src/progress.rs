@@ -14,8 +14,8 @@ use rustic_core::{FileType, Id};
 
 use crate::error::Result;
 use crate::parallel::lock;
-use crate::store::Store;
-use crate::{DiskSource, DiskTarget, Environment};
+use crate::store::{SiteStore, Store};
+use crate::{DiskSource, DiskTarget, Environment, OverlayTarget};
 
 /// Wraps both the environment and the store of a request: it records the figures that an operation reports, and repeats
 /// them after each store call and cache read.
@@ -54,6 +54,10 @@ impl Environment for ProgressReporter {
         self.environment.open_target(path, size_bytes)
     }
 
+    fn open_overlay(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>> {
+        self.environment.open_overlay(path, size_bytes)
+    }
+
     fn progress(&self, done_bytes: u64, total_bytes: u64) {
         let mut figures = lock(&self.figures);
         *figures = (done_bytes, total_bytes);
@@ -68,6 +72,10 @@ impl Environment for ProgressReporter {
 impl Store for ProgressReporter {
     fn location(&self) -> String {
         self.store.location()
+    }
+
+    fn site_files(&self) -> &dyn SiteStore {
+        self.store.site_files()
     }
 
     fn probe(&self) -> Result<bool> {

@@ -13,7 +13,6 @@ use rustic_core::{FileType, Id};
 use crate::blobs::{BlobKey, read_verified};
 use crate::error::{Error, Result, split_damage};
 use crate::index;
-use crate::library::encrypt;
 use crate::repository::Repository;
 use crate::store::{self, checksum, file_name};
 
@@ -170,7 +169,7 @@ impl PackDamage {
         if blobs.is_empty() {
             return Ok(None);
         }
-        let header = encrypt(repository, header)?;
+        let header = repository.cipher.encrypt(&[&header])?;
         content.extend_from_slice(&header);
         content.extend_from_slice(&(header.len() as u32).to_le_bytes());
         let id = checksum(&content);

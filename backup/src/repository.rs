@@ -8,6 +8,7 @@ use bytes::Bytes;
 use rustic_core::repofile::{Chunker, KeyFile};
 use rustic_core::{ConfigOptions, Credentials, FileType, Id, KeyOptions};
 
+use crate::cipher::Cipher;
 use crate::error::{Error, Result, split_damage};
 use crate::layout::CHUNK_BYTES;
 use crate::library::{self, Backend, Opened};
@@ -22,7 +23,8 @@ const MAX_SCRYPT_PASSES: u32 = 64;
 #[derive(Clone)]
 pub(crate) struct Repository {
     pub store: Arc<dyn Store>,
-    pub credentials: Credentials,
+    credentials: Credentials,
+    pub cipher: Cipher,
     pub cache: Option<Cache>,
     config: Bytes,
 }
@@ -74,7 +76,8 @@ impl Repository {
         // Copies of a repository have the same id, but different files.
         let cache_id = checksum(&[store.location().as_bytes(), &config].concat());
         let cache = cache.map(|directory| Cache::new(directory, &cache_id));
-        Ok(Self { store, credentials: Credentials::Masterkey(opened.key()), cache, config })
+        let cipher = Cipher::new(&opened.key())?;
+        Ok(Self { store, credentials: Credentials::Masterkey(opened.key()), cipher, cache, config })
     }
 
     pub fn without_cache(&self) -> Self {

@@ -1,6 +1,8 @@
 //! Reading the directory tree of a backup. The tree is untrusted input, and everything returned here is validated.
 
-use backup_protocol::{Manifest, ManifestDisk};
+use std::sync::LazyLock;
+
+use backup_protocol::{FailureKind, Manifest, ManifestDisk};
 use bytes::Bytes;
 use jiff::Timestamp;
 use rustic_core::Id;
@@ -9,6 +11,7 @@ use rustic_core::repofile::{BlobType, Node, Tree};
 use crate::blobs::{BlobKey, BlobReader};
 use crate::error::{Error, Result};
 use crate::layout::{self, CHUNK_BYTES, MAX_MANIFEST_BYTES, ManifestFile, PARTS_PER_GROUP};
+use crate::store::checksum;
 
 pub(crate) struct BackupTree {
     pub manifest: Manifest,
@@ -38,6 +41,7 @@ pub(crate) struct Part {
     pub chunks: Vec<Chunk>,
 }
 
+#[derive(PartialEq, Eq)]
 pub(crate) struct Chunk {
     pub id: Id,
     /// From the start of the disk.
@@ -46,6 +50,18 @@ pub(crate) struct Chunk {
 }
 
 impl Chunk {
+    pub fn end(&self) -> u64 {
+        self.offset + self.size_bytes
+    }
+
+    pub fn is_zero(&self) -> bool {
+        static WHOLE_CHUNK: LazyLock<Id> = LazyLock::new(|| checksum(&vec![0; CHUNK_BYTES as usize]));
+        match self.size_bytes {
+            CHUNK_BYTES => self.id == *WHOLE_CHUNK,
+            size_bytes => self.id == checksum(&vec![0; size_bytes as usize]),
+        }
+    }
+
     pub fn check_size(&self, stored_bytes: u64) -> Result<()> {
         if stored_bytes == self.size_bytes {
             return Ok(());
@@ -75,9 +91,25 @@ impl BackupTree {
     pub fn disk(&self, id: &str) -> Option<&DiskTree> {
         self.disks.iter().find(|tree| tree.disk.id == id)
     }
+
+    pub fn require_disk(&self, id: &str) -> Result<&DiskTree> {
+        self.disk(id).ok_or_else(|| {
+            Error::new(FailureKind::NotFound, "the backup has no such disk")
+                .next_step("show the backup to see its disks")
+        })
+    }
 }
 
 impl DiskTree {
+    /// The chunks with data other than zeros, in ascending order. They take 48 MiB of memory per TiB of data.
+    pub fn data_chunks(&self, reader: &BlobReader) -> Result<Vec<Chunk>> {
+        let mut chunks = Vec::new();
+        for part in self.parts(reader)? {
+            chunks.extend(part?.chunks.into_iter().filter(|chunk| !chunk.is_zero()));
+        }
+        Ok(chunks)
+    }
+
     /// In ascending order.
     pub fn groups(&self, reader: &BlobReader) -> Result<Vec<Group>> {
         let disk_bytes = self.disk.size_bytes;

@@ -49,7 +49,15 @@ pub struct Supervisor<'a> {
 /// The process has exited when this returns.
 pub fn run(request: &Request, supervisor: &Supervisor<'_>) -> std::result::Result<Response, WorkerError> {
     let program = Program { name: PATH.as_str(), package: "quorate" };
-    let mut child = program.command().stdin(Stdio::piped()).spawn().map_err(|error| program.failed(error))?;
+    let guestfs_settings = std::env::vars_os().filter(|(name, _)| {
+        name.to_str().is_some_and(|name| name.starts_with("LIBGUESTFS_") || name.starts_with("SUPERMIN_"))
+    });
+    let mut child = program
+        .command()
+        .envs(guestfs_settings)
+        .stdin(Stdio::piped())
+        .spawn()
+        .map_err(|error| program.failed(error))?;
     let stderr = child.stderr.take().map(|mut pipe| {
         std::thread::spawn(move || {
             let mut text = Vec::new();
@@ -87,6 +95,7 @@ fn supervise(
                 (supervisor.on_read_complete)()?;
                 let _ = writeln!(input, "{COMMIT}");
             }
+            Ok(Message::Mounted) => {}
             Ok(Message::Done(response)) => return Ok(Some(response)),
             Ok(Message::Failed(failure)) => return Err(WorkerError::Failed(failure)),
             Err(RecvTimeoutError::Disconnected) => return Ok(None),

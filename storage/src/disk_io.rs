@@ -134,10 +134,14 @@ impl RawWriter {
     /// `offset` must be a multiple of 4096.
     pub fn write_at(&self, offset: u64, data: &[u8]) -> Result {
         let (blocks, tail) = data.split_at(data.len() - data.len() % BLOCK);
-        let mut allocation = Vec::new();
-        let aligned = direct::aligned(&mut allocation, blocks.len());
-        aligned.copy_from_slice(blocks);
-        self.direct.write_aligned(offset, aligned)?;
+        if direct::is_aligned(offset, blocks) {
+            self.direct.write_aligned(offset, blocks)?;
+        } else {
+            let mut allocation = Vec::new();
+            let aligned = direct::aligned(&mut allocation, blocks.len());
+            aligned.copy_from_slice(blocks);
+            self.direct.write_aligned(offset, aligned)?;
+        }
         self.buffered.write_all_at(tail, offset + blocks.len() as u64).at("write", &self.path)
     }
 

@@ -71,6 +71,10 @@ pub enum Operation {
     Backup(Box<BackupOrder>),
     /// Writes one disk of a backup to an existing file or device, which must read as zeros.
     Restore { backup: String, disk: String, target: PathBuf },
+    /// Writes the chunks in which a disk of `backup` differs from `base` to `target`, an empty qcow2 overlay in a file
+    /// or device. Its backing image holds `base`, is no larger, and is not opened. If `base` is missing or unreadable,
+    /// the overlay gets the whole disk, holes as zero clusters.
+    Update { backup: String, disk: String, base: BackupDisk, target: PathBuf },
     /// Removes backups. [`Operation::Prune`] frees their space.
     Delete { backups: Vec<String> },
     /// Removes the backups of a schedule that its retention does not keep, judging each VM separately. Responds with
@@ -80,6 +84,57 @@ pub enum Operation {
     Prune,
     /// Checks the structure of all backups, and reads the packs of one slice. Responds with [`Response::Verified`].
     Verify { slice: Slice },
+    /// Responds with [`Response::SiteFiles`]: the names of the files that hold the logs of sites, in ascending order.
+    /// A name has up to 200 lowercase ASCII letters, digits, hyphens, underscores and dots, and begins with no dot.
+    SiteList,
+    /// Encrypts and stores the local files `directory/NAME` in the given order, each durably before the next, and
+    /// replaces files of the same name. Then deletes `delete` in the given order, where a missing file is no error.
+    /// Responds like [`Operation::SiteList`].
+    SiteWrite { directory: PathBuf, names: Vec<String>, delete: Vec<String> },
+    /// Decrypts these files to `directory/NAME`, with mode 0600. Responds with [`Response::SiteFiles`]: the names of
+    /// those that are missing, damaged or stored under another name, for which it leaves no local file.
+    SiteRead { directory: PathBuf, names: Vec<String> },
+    /// Serves the disks of a backup as the read-only raw images `mountpoint/DISK_ID`, with FUSE. After
+    /// [`Message::Mounted`] the worker no longer needs its standard streams, and runs until it is unmounted or killed.
+    /// A read fails with EIO while the repository is unreachable, and succeeds again afterwards.
+    Mount { backup: String, mountpoint: PathBuf },
+    /// Lists a directory of the guest. Responds with [`Response::Files`].
+    ListFiles(GuestPath),
+    /// Writes a file of the guest, or a directory as a tar archive, to the existing file `target`. Fails if that takes
+    /// more than `max_bytes`. Responds with [`Response::Extracted`].
+    Extract { source: GuestPath, target: PathBuf, max_bytes: u64 },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupDisk {
+    pub backup: String,
+    pub disk: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuestPath {
+    pub backup: String,
+    /// One of [`DirectoryListing::filesystems`]. `None` means the tree as the guest's operating system mounts it, or
+    /// else the only file system.
+    pub filesystem: Option<String>,
+    pub path: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryListing {
+    /// The device names of all mountable file systems, such as `/dev/sda1`.
+    pub filesystems: Vec<String>,
+    /// Sorted by name. `None` if the request must name one of several file systems.
+    pub entries: Option<Vec<DirectoryEntry>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryEntry {
+    pub name: String,
+    /// `file`, `directory`, `symlink` or `other`.
+    pub kind: String,
+    pub size_bytes: u64,
+    pub modified_ms: u64,
 }
 
 /// One of `count` disjoint parts of a repository's packs. `index` counts from 0.
@@ -169,6 +224,8 @@ pub enum Message {
     /// All source data of a backup has been read. The worker waits for [`COMMIT`], because only hostd can check that
     /// the volumes did not change meanwhile.
     ReadComplete,
+    /// The images of [`Operation::Mount`] can be opened.
+    Mounted,
     Done(Response),
     Failed(Failure),
 }
@@ -184,6 +241,9 @@ pub enum Response {
     Expired { backups: Vec<String> },
     Pruned { freed_bytes: u64, stored_bytes: u64 },
     Verified(Verification),
+    SiteFiles(Vec<String>),
+    Files(DirectoryListing),
+    Extracted { is_archive: bool },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,14 +1,12 @@
 //! Adapters between this crate and `rustic_core`.
 
 mod backend;
-mod encrypt;
 
 use std::sync::Arc;
 
 use rustic_core::{RepositoryBackends, RepositoryOptions};
 
 pub(crate) use self::backend::Backend;
-pub(crate) use self::encrypt::encrypt;
 use crate::error::Result;
 
 pub(crate) type Opened = rustic_core::Repository<rustic_core::OpenStatus>;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};
 use tempfile::NamedTempFile;
 
-use super::{MAX_FILE_BYTES, Store, file_name, not_empty, truncated};
+use super::{MAX_FILE_BYTES, SITE_DIRECTORY, SiteStore, Store, file_name, not_empty, site_file_name, truncated};
 use crate::error::{Error, Result};
 
 /// restic ignores files whose name is not an id.
@@ -49,11 +49,11 @@ impl DirectoryStore {
     }
 
     /// The entries of the directories that hold one type of file. Copying a repository may drop empty directories.
-    fn entries(&self, kind: FileType, mut visit: impl FnMut(DirEntry) -> io::Result<()>) -> Result<()> {
+    fn entries(&self, directory: &str, mut visit: impl FnMut(DirEntry) -> io::Result<()>) -> Result<()> {
         let mut scan = || {
-            for entry in read_dir_if_exists(&self.root.join(kind.dirname()))? {
+            for entry in read_dir_if_exists(&self.root.join(directory))? {
                 let entry = entry?;
-                if kind == FileType::Pack && entry.file_type()?.is_dir() {
+                if directory == FileType::Pack.dirname() && entry.file_type()?.is_dir() {
                     read_dir_if_exists(&entry.path())?.try_for_each(|entry| ignore_missing(visit(entry?)))?;
                 } else {
                     ignore_missing(visit(entry))?;
@@ -61,7 +61,7 @@ impl DirectoryStore {
             }
             Ok(())
         };
-        scan().map_err(|error| io_error("list", kind.dirname(), &error))?;
+        scan().map_err(|error| io_error("list", directory, &error))?;
         self.require_config()
     }
 
@@ -75,11 +75,47 @@ impl DirectoryStore {
         }
         Ok(())
     }
+
+    /// `is_lazy_directory` means that the file's directory is created on first use.
+    fn write_file(&self, name: &str, content: &[Bytes], is_lazy_directory: bool) -> Result<()> {
+        let path = self.root.join(name);
+        let directory = parent(&path);
+        if !directory.exists() {
+            self.create_parents(name)?;
+        }
+        let write = || {
+            write_temporary(directory, content)?.persist(&path)?;
+            sync_directory(directory)?;
+            // Another process may have created the directory without having synced its parent yet.
+            if is_lazy_directory { sync_directory(parent(directory)) } else { Ok(()) }
+        };
+        write().map_err(|error| io_error("write", name, &error))
+    }
+
+    fn remove_file(&self, name: &str) -> Result<()> {
+        let path = self.root.join(name);
+        // Without the sync, a crash could bring back a snapshot or an index whose packs were removed after it.
+        match fs::remove_file(&path).and_then(|()| sync_directory(parent(&path))) {
+            Err(error) if error.kind() == ErrorKind::NotFound => self.require_config(),
+            result => result.map_err(|error| io_error("remove", name, &error)),
+        }
+    }
+
+    /// An NFS client caches that a name does not exist, until opening its directory revalidates the cache.
+    fn revalidate_site_directory(&self) -> Result<()> {
+        let open = |path: &Path| ignore_missing(File::open(path).map(drop));
+        let result = open(&self.root).and_then(|()| open(&self.root.join(SITE_DIRECTORY)));
+        result.map_err(|error| io_error("open", SITE_DIRECTORY, &error))
+    }
 }
 
 impl Store for DirectoryStore {
     fn location(&self) -> String {
         self.root.display().to_string()
+    }
+
+    fn site_files(&self) -> &dyn SiteStore {
+        self
     }
 
     fn probe(&self) -> Result<bool> {
@@ -110,7 +146,7 @@ impl Store for DirectoryStore {
 
     fn list(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
         let mut files = Vec::new();
-        self.entries(kind, |entry| {
+        self.entries(kind.dirname(), |entry| {
             if let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) {
                 files.push((id, u32::try_from(entry.metadata()?.len()).unwrap_or(u32::MAX)));
             }
@@ -135,39 +171,50 @@ impl Store for DirectoryStore {
     }
 
     fn write(&self, kind: FileType, id: &Id, content: Vec<Bytes>) -> Result<()> {
-        let name = file_name(kind, id);
-        let path = self.root.join(&name);
-        let directory = parent(&path);
-        if !directory.exists() {
-            self.create_parents(&name)?;
-        }
-        let write = || {
-            write_temporary(directory, &content)?.persist(&path)?;
-            sync_directory(directory)?;
-            // Another process may have created the subdirectory without having synced `data` yet.
-            if kind == FileType::Pack { sync_directory(parent(directory)) } else { Ok(()) }
-        };
-        write().map_err(|error| io_error("write", &name, &error))
+        self.write_file(&file_name(kind, id), &content, kind == FileType::Pack)
     }
 
     fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
-        let name = file_name(kind, id);
-        let path = self.root.join(&name);
-        // Without the sync, a crash could bring back a snapshot or an index whose packs were removed after it.
-        match fs::remove_file(&path).and_then(|()| sync_directory(parent(&path))) {
-            Err(error) if error.kind() == ErrorKind::NotFound => self.require_config(),
-            result => result.map_err(|error| io_error("remove", &name, &error)),
-        }
+        self.remove_file(&file_name(kind, id))
     }
 
     fn remove_temporary_files(&self, min_age: Duration) -> Result<()> {
-        ALL_FILE_TYPES.into_iter().try_for_each(|kind| {
-            self.entries(kind, |entry| {
+        ALL_FILE_TYPES.map(FileType::dirname).into_iter().chain([SITE_DIRECTORY]).try_for_each(|directory| {
+            self.entries(directory, |entry| {
                 let is_stale = entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX)
                     && entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= min_age);
                 if is_stale { fs::remove_file(entry.path()) } else { Ok(()) }
             })
         })
+    }
+}
+
+impl SiteStore for DirectoryStore {
+    fn list_names(&self) -> Result<Vec<String>> {
+        self.revalidate_site_directory()?;
+        let mut names = Vec::new();
+        self.entries(SITE_DIRECTORY, |entry| {
+            if !entry.file_type()?.is_dir() {
+                names.extend(entry.file_name().into_string());
+            }
+            Ok(())
+        })?;
+        Ok(names)
+    }
+
+    fn read_named(&self, name: &str) -> Result<Bytes> {
+        self.revalidate_site_directory()?;
+        let name = site_file_name(name);
+        let (file, size) = self.open(&name)?;
+        read_exact(file, &name, 0, size)
+    }
+
+    fn write_named(&self, name: &str, content: Bytes) -> Result<()> {
+        self.write_file(&site_file_name(name), &[content], true)
+    }
+
+    fn remove_named(&self, name: &str) -> Result<()> {
+        self.remove_file(&site_file_name(name))
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rustic_core::{FileType, Id};
 
-use super::Store;
+use super::{SiteStore, Store};
 use crate::error::{Error, Result};
 use crate::parallel::lock;
 
@@ -66,6 +66,10 @@ impl EioClassifier {
 impl Store for EioClassifier {
     fn location(&self) -> String {
         self.store.location()
+    }
+
+    fn site_files(&self) -> &dyn SiteStore {
+        self.store.site_files()
     }
 
     fn probe(&self) -> Result<bool> {

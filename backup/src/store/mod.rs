@@ -18,6 +18,8 @@ use crate::error::{Error, Result};
 
 /// The largest file that is read into memory. restic's packs have at most 128 MiB, and Quorate's about 64 MiB.
 pub(crate) const MAX_FILE_BYTES: u64 = 512 << 20;
+/// restic ignores this directory.
+const SITE_DIRECTORY: &str = "site";
 
 /// A store reports a file as missing only while the repository's config file exists. Otherwise an unmounted share
 /// would look like a repository that lost all its files.
@@ -45,6 +47,8 @@ pub(crate) trait Store: Send + Sync {
     /// Succeeds if the file does not exist.
     fn remove(&self, kind: FileType, id: &Id) -> Result<()>;
 
+    fn site_files(&self) -> &dyn SiteStore;
+
     /// Removes the temporary files that killed processes left behind.
     fn remove_temporary_files(&self, _min_age: Duration) -> Result<()> {
         Ok(())
@@ -52,6 +56,21 @@ pub(crate) trait Store: Send + Sync {
 
     /// Called when a cache has served a read in place of the store, which also counts as progress.
     fn record_cache_read(&self) {}
+}
+
+/// The files in [`SITE_DIRECTORY`], with the guarantees of [`Store`]. The caller validates the names.
+pub(crate) trait SiteStore {
+    fn list_names(&self) -> Result<Vec<String>>;
+
+    fn read_named(&self, name: &str) -> Result<Bytes>;
+
+    fn write_named(&self, name: &str, content: Bytes) -> Result<()>;
+
+    fn remove_named(&self, name: &str) -> Result<()>;
+}
+
+fn site_file_name(name: &str) -> String {
+    format!("{SITE_DIRECTORY}/{name}")
 }
 
 pub(crate) fn connect(location: &Location, limits: s3::Limits) -> Result<Arc<dyn Store>> {

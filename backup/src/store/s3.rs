@@ -13,7 +13,7 @@ use rustic_core::{FileType, Id};
 use tokio::runtime::Runtime;
 
 use super::http::Transport;
-use super::{Store, file_name, not_empty, truncated};
+use super::{SITE_DIRECTORY, SiteStore, Store, file_name, not_empty, site_file_name, truncated};
 use crate::error::{Error, Result};
 
 /// The object with which a probe tests write access.
@@ -153,6 +153,10 @@ impl Store for S3Store {
         self.url.clone()
     }
 
+    fn site_files(&self) -> &dyn SiteStore {
+        self
+    }
+
     fn probe(&self) -> Result<bool> {
         if self.get("config")?.is_some() {
             return Ok(true);
@@ -209,5 +213,29 @@ impl Store for S3Store {
 
     fn remove(&self, kind: FileType, id: &Id) -> Result<()> {
         self.delete(&file_name(kind, id))
+    }
+}
+
+impl SiteStore for S3Store {
+    fn list_names(&self) -> Result<Vec<String>> {
+        let directory = self.path(SITE_DIRECTORY);
+        let listing = self.request("list", SITE_DIRECTORY, self.bucket.list_with_delimiter(Some(&directory)))?;
+        let objects = listing.ok_or_else(Error::no_repository)?.objects;
+        self.require_config()?;
+        let files = objects.iter().filter(|object| object.location != directory);
+        Ok(files.filter_map(|object| object.location.filename().map(Into::into)).collect())
+    }
+
+    fn read_named(&self, name: &str) -> Result<Bytes> {
+        let name = site_file_name(name);
+        self.get(&name)?.ok_or_else(|| self.missing(&name))
+    }
+
+    fn write_named(&self, name: &str, content: Bytes) -> Result<()> {
+        self.put(&site_file_name(name), content.into())
+    }
+
+    fn remove_named(&self, name: &str) -> Result<()> {
+        self.delete(&site_file_name(name))
     }
 }

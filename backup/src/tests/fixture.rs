@@ -18,8 +18,8 @@ use tempfile::TempDir;
 use crate::error::{Result, catch_panic};
 use crate::prune::Periods;
 use crate::repository::Repository;
-use crate::store::{self, Store, checksum, file_name};
-use crate::{DiskSource, DiskTarget, Environment, execute, index};
+use crate::store::{self, SiteStore, Store, checksum, file_name};
+use crate::{DiskSource, DiskTarget, Environment, OverlayTarget, execute, index};
 
 pub const MIB: u64 = 1 << 20;
 pub const KEY: &str = "correct-recovery-key-4711";
@@ -205,6 +205,10 @@ impl Environment for Host {
     fn open_target(&self, _path: &Path, size_bytes: u64) -> io::Result<Box<dyn DiskTarget>> {
         *self.target.bytes.lock().unwrap() = vec![0; size_bytes as usize];
         Ok(Box::new(self.target.clone()))
+    }
+
+    fn open_overlay(&self, _path: &Path, _size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>> {
+        unreachable!("the worker's tests cover updates, with real images")
     }
 
     fn progress(&self, done_bytes: u64, total_bytes: u64) {
@@ -416,6 +420,10 @@ struct HookedStore {
 impl Store for HookedStore {
     fn location(&self) -> String {
         self.store.location()
+    }
+
+    fn site_files(&self) -> &dyn SiteStore {
+        self.store.site_files()
     }
 
     fn probe(&self) -> Result<bool> {

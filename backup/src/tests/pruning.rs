@@ -9,7 +9,6 @@ use rustic_core::repofile::IndexFile;
 
 use super::fixture::*;
 use crate::error::Error;
-use crate::library::encrypt;
 use crate::prune::Periods;
 use crate::store::checksum;
 
@@ -122,7 +121,7 @@ fn a_backup_that_outlives_the_grace_period_is_not_committed() {
         let marked = Timestamp::now() - SignedDuration::from_mins(22 * 60 + 30);
         file.packs_to_delete.iter_mut().for_each(|pack| pack.time = Some(marked));
         fixture.files(FileType::Index).iter().for_each(|path| std::fs::remove_file(path).unwrap());
-        let data = encrypt(&fixture.repository, serde_json::to_vec(&file).unwrap()).unwrap();
+        let data = fixture.repository.cipher.encrypt(&[&serde_json::to_vec(&file).unwrap()]).unwrap();
         fixture.repository.store.write(FileType::Index, &checksum(&data), vec![data]).unwrap();
     };
     for pause in [remove_packs as fn(&Fixture), age_marks] {

@@ -117,7 +117,8 @@ fn an_incremental_backup_reads_and_stores_only_the_changes() {
     let restore = Operation::Restore { backup: second.info.id[..12].into(), disk: "root".into(), target: "t".into() };
     fixture.run(restore, host).unwrap();
     assert!(*target.bytes.lock().unwrap() == *disk.bytes);
-    assert_eq!(target.writes.lock().unwrap().len(), 13, "chunks of zeros must not be written");
+    let written_bytes: u64 = target.writes.lock().unwrap().iter().map(|range| range.end - range.start).sum();
+    assert_eq!(written_bytes.div_ceil(MIB), 13, "chunks of zeros must not be written");
 
     disk.checkpoint();
     assert_eq!(fixture.backup(&mut disk, Some(&second)).read_bytes, 0);

@@ -106,6 +106,7 @@ fn all_operations_work_with_s3_and_with_restic() {
         assert_fails(run(wrong, Operation::List), FailureKind::Unreachable, "rejected the credentials");
     }
 
+    super::site::assert_round_trip(&fixture);
     let mut series = random_series(&fixture, 3, 3);
     for (backup, disk) in &series {
         fixture.without_cache().assert_restores(backup, disk);
@@ -253,7 +254,7 @@ fn interactive_operations_report_a_failing_server_before_hostd_times_out() {
     let (show, delete) = (Operation::Show { backup: "0".into() }, Operation::Delete { backups: vec!["0".into()] });
     let start = Instant::now();
     std::thread::scope(|scope| {
-        for operation in [Operation::Probe, Operation::Create, Operation::List, show, delete] {
+        for operation in [Operation::Probe, Operation::Create, Operation::List, Operation::SiteList, show, delete] {
             for (port, text) in [(failing, "HTTP 503"), (refusing, "Connection refused")] {
                 let (access, operation) = (access(Location::S3(local(port))), operation.clone());
                 scope.spawn(move || assert_fails(request(&access, operation), FailureKind::Unreachable, text));

@@ -1,14 +1,20 @@
 //! `quorate-backup`: runs one request of hostd with the crate `backup`. See [`backup_protocol`].
 
+mod files;
+mod fuse;
+mod mount;
+mod overlay;
+
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use backup::{DiskSource, DiskTarget, Environment};
-use backup_protocol::{COMMIT, DiskInput, InputLayer, Message, Request};
+use backup::{DiskSource, DiskTarget, Environment, OverlayTarget};
+use backup_protocol::{COMMIT, DiskInput, Failure, InputLayer, Message, Operation, Request, Response};
 use clap::{CommandFactory, Parser};
 use statemachine::state::DiskFormat;
 use storage::disk_io::{ChainReader, RawWriter};
@@ -24,12 +30,16 @@ struct Args {
     /// Print the manual page and exit
     #[arg(long, hide = true)]
     manual: bool,
+    /// Run as the child process that reads a guest's files
+    #[arg(long, hide = true)]
+    guest_files: bool,
 }
 
 fn main() -> ExitCode {
-    let result = match Args::parse().manual {
-        true => clap_mangen::Man::new(Args::command()).section("8").render(&mut io::stdout()),
-        false => serve(),
+    let result = match Args::parse() {
+        Args { manual: true, .. } => clap_mangen::Man::new(Args::command()).section("8").render(&mut io::stdout()),
+        Args { guest_files: true, .. } => files::child::run(),
+        _ => serve(),
     };
     result.map_or_else(
         |error| {
@@ -41,15 +51,33 @@ fn main() -> ExitCode {
 }
 
 fn serve() -> io::Result<()> {
-    // Guests come first for CPU time, and the kernel kills this process before hostd or a guest. Both are best effort.
-    let _ = rustix::process::nice(NICENESS);
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     // serde's message could quote a secret.
     let invalid = |error: serde_json::Error| io::Error::other(format!("invalid request at column {}", error.column()));
     let request: Request = serde_json::from_str(&read_line()?).map_err(invalid)?;
-    match backup::execute(&request, Arc::new(Host::default())) {
-        Ok(response) => send(&Message::Done(response)),
-        Err(failure) => send(&Message::Failed(failure)),
+    // Guests come first for CPU time, and the kernel kills this process before hostd or a guest. Both are best effort.
+    // A mount is exempt, because a guest depends on it.
+    if !matches!(request.operation, Operation::Mount { .. }) {
+        let _ = rustix::process::nice(NICENESS);
+        let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    }
+    let host = Arc::new(Host::default());
+    let result = send(&execute(&request, host.clone()).map_or_else(Message::Failed, Message::Done));
+    if host.is_detached.load(Ordering::SeqCst) { Ok(()) } else { result }
+}
+
+fn execute(request: &Request, host: Arc<Host>) -> Result<Response, Failure> {
+    match &request.operation {
+        Operation::Mount { backup, mountpoint } => {
+            mount::run(backup::open_images(request, backup, host.clone())?, mountpoint, || {
+                host.is_detached.store(true, Ordering::SeqCst);
+                send(&Message::Mounted)
+            })
+        }
+        Operation::ListFiles(source) => files::run(request, source, None, host),
+        Operation::Extract { source, target, max_bytes } => {
+            files::run(request, source, Some(files::Output { path: target.clone(), max_bytes: *max_bytes }), host)
+        }
+        _ => backup::execute(request, host),
     }
 }
 
@@ -65,6 +93,8 @@ fn send(message: &Message) -> io::Result<()> {
 #[derive(Default)]
 struct Host {
     reported_at: Mutex<Option<Instant>>,
+    /// Set once nobody reads the standard output, where a write could block forever.
+    is_detached: AtomicBool,
 }
 
 impl Environment for Host {
@@ -83,9 +113,13 @@ impl Environment for Host {
         Ok(Box::new(Target(RawWriter::open(path, size_bytes).map_err(io::Error::other)?)))
     }
 
+    fn open_overlay(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>> {
+        Ok(Box::new(overlay::Overlay::open(path, size_bytes)?))
+    }
+
     fn progress(&self, done_bytes: u64, total_bytes: u64) {
         let mut reported_at = self.reported_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if reported_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+        if !self.is_detached.load(Ordering::SeqCst) && reported_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             *reported_at = Some(Instant::now());
             // If hostd is gone, the kernel kills this process.
             let _ = send(&Message::Progress { done_bytes, total_bytes });

@@ -1,0 +1,96 @@
+//! Threads for reads that have a deadline. A read from a hard NFS mount cannot be interrupted, so a separate thread
+//! reports the timeout, and the late result is dropped.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, Result, catch_panic};
+use crate::parallel::lock;
+
+const THREADS: usize = 16;
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+
+type Read = Box<dyn FnOnce() -> Result<Vec<u8>> + Send>;
+type Completion = Box<dyn FnOnce(Result<Vec<u8>>) + Send>;
+
+pub(super) struct ReadPool(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    has_work: Condvar,
+}
+
+/// The maps are keyed by the sequence number of a read.
+#[derive(Default)]
+struct State {
+    next_number: u64,
+    queued: BTreeMap<u64, Read>,
+    /// The queued and the running reads, with the time of their submission.
+    incomplete: BTreeMap<u64, (Instant, Completion)>,
+    is_closed: bool,
+}
+
+impl ReadPool {
+    pub fn start(timeout: Duration) -> Self {
+        let shared = Arc::new(Shared::default());
+        for shared in std::iter::repeat_n(shared.clone(), THREADS) {
+            thread::spawn(move || shared.run_reads());
+        }
+        let pool = Self(shared.clone());
+        thread::spawn(move || shared.expire_reads(timeout));
+        pool
+    }
+
+    pub fn submit(&self, read: Read, done: Completion) {
+        let mut state = lock(&self.0.state);
+        let number = state.next_number;
+        state.next_number += 1;
+        state.queued.insert(number, read);
+        state.incomplete.insert(number, (Instant::now(), done));
+        self.0.has_work.notify_one();
+    }
+}
+
+impl Drop for ReadPool {
+    fn drop(&mut self) {
+        lock(&self.0.state).is_closed = true;
+        self.0.has_work.notify_all();
+    }
+}
+
+impl Shared {
+    fn run_reads(&self) {
+        while let Some((number, read)) = self.next_read() {
+            self.complete(number, catch_panic(read));
+        }
+    }
+
+    fn next_read(&self) -> Option<(u64, Read)> {
+        let state = self.has_work.wait_while(lock(&self.state), |state| state.queued.is_empty() && !state.is_closed);
+        state.unwrap_or_else(PoisonError::into_inner).queued.pop_first()
+    }
+
+    fn expire_reads(&self, timeout: Duration) {
+        while !lock(&self.state).is_closed {
+            let oldest = lock(&self.state).incomplete.first_key_value().map(|(number, (at, _))| (*number, *at));
+            match oldest.filter(|(_, submitted_at)| submitted_at.elapsed() >= timeout) {
+                Some((number, _)) => {
+                    self.complete(number, Err(Error::unreachable(format!("a read timed out after {timeout:?}"))));
+                }
+                None => thread::sleep(EXPIRY_INTERVAL),
+            }
+        }
+    }
+
+    fn complete(&self, number: u64, result: Result<Vec<u8>>) {
+        let mut state = lock(&self.state);
+        state.queued.remove(&number);
+        if let Some((_, done)) = state.incomplete.remove(&number) {
+            drop(state);
+            done(result);
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The files that hold the logs of sites. They are in no index or snapshot, so restic and prune ignore them.
+//!
+//! `site/NAME` is the encryption of a version byte, the name, a line feed, and the content compressed with zstd. Its
+//! key is derived from the master key, so that a blob, whose content a guest chooses, is never a valid site file.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::path::Path;
+
+use backup_protocol::FailureKind;
+use bytes::Bytes;
+use tempfile::NamedTempFile;
+
+use crate::Environment;
+use crate::error::{Error, Result, split_damage};
+use crate::repository::Repository;
+use crate::store::MAX_FILE_BYTES;
+
+const KEY_PURPOSE: &str = "quorate site files";
+const FORMAT_VERSION: u8 = 1;
+const MAX_NAME_BYTES: usize = 200;
+/// Compression may expand the content, and the store must still be able to read the file.
+const MAX_CONTENT_BYTES: u64 = MAX_FILE_BYTES - (12 << 20);
+
+pub(crate) fn list(repository: &Repository) -> Result<Vec<String>> {
+    let mut names = repository.store.site_files().list_names()?;
+    names.retain(|name| is_valid(name));
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
+}
+
+pub(crate) fn write(
+    repository: &Repository,
+    directory: &Path,
+    names: &[String],
+    delete: &[String],
+    environment: &dyn Environment,
+) -> Result<()> {
+    validate(names)?;
+    validate(delete)?;
+    let (store, cipher) = (repository.store.site_files(), repository.cipher.derive(KEY_PURPOSE));
+    for name in names {
+        let path = directory.join(name);
+        let compressed = compress(&path).map_err(|error| local_error("read", &path, &error))?;
+        let message = cipher.encrypt(&[&[FORMAT_VERSION], name.as_bytes(), b"\n", &compressed])?;
+        drop(compressed);
+        store.write_named(name, message)?;
+        environment.progress(0, 0);
+    }
+    for name in delete {
+        store.remove_named(name)?;
+        environment.progress(0, 0);
+    }
+    Ok(())
+}
+
+/// Returns the names of the files that are missing or damaged.
+pub(crate) fn read(
+    repository: &Repository,
+    directory: &Path,
+    names: &[String],
+    environment: &dyn Environment,
+) -> Result<Vec<String>> {
+    validate(names)?;
+    let mut unreadable = Vec::new();
+    for name in names {
+        let path = directory.join(name);
+        match split_damage(read_compressed(repository, name))? {
+            Ok(data) => decompress(&data, directory, &path).map_err(|error| local_error("write", &path, &error))?,
+            Err(_) => match fs::remove_file(&path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(local_error("remove", &path, &error)),
+                _ => unreadable.push(name.clone()),
+            },
+        }
+        environment.progress(0, 0);
+    }
+    Ok(unreadable)
+}
+
+fn read_compressed(repository: &Repository, name: &str) -> Result<Bytes> {
+    let data = repository.cipher.derive(KEY_PURPOSE).decrypt(repository.store.site_files().read_named(name)?)?;
+    if let Some(version) = data.first().filter(|version| **version > FORMAT_VERSION) {
+        return Err(Error::newer_format(format!("site file {name} has the unknown format version {version}")));
+    }
+    let header = [&[FORMAT_VERSION], name.as_bytes(), b"\n"].concat();
+    if data.starts_with(&header) { Ok(data.slice(header.len()..)) } else { Err(Error::damaged("the file was renamed")) }
+}
+
+fn compress(path: &Path) -> io::Result<Vec<u8>> {
+    let mut content = File::open(path)?.take(MAX_CONTENT_BYTES + 1);
+    let compressed = zstd::encode_all(&mut content, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+    if content.limit() == 0 { Err(too_large()) } else { Ok(compressed) }
+}
+
+fn decompress(compressed: &[u8], directory: &Path, path: &Path) -> io::Result<()> {
+    let mut file = NamedTempFile::new_in(directory)?;
+    let mut content = zstd::Decoder::with_buffer(compressed)?.take(MAX_CONTENT_BYTES + 1);
+    if io::copy(&mut content, &mut file)? > MAX_CONTENT_BYTES {
+        return Err(too_large());
+    }
+    file.persist(path)?;
+    Ok(())
+}
+
+fn too_large() -> io::Error {
+    io::Error::other(format!("a site file must not exceed {MAX_CONTENT_BYTES} bytes"))
+}
+
+fn local_error(action: &str, path: &Path, error: &io::Error) -> Error {
+    Error::new(FailureKind::Disk, format!("failed to {action} {}: {error}", path.display()))
+        .next_step("check this directory and its free space, and retry")
+}
+
+fn is_valid(name: &str) -> bool {
+    (1..=MAX_NAME_BYTES).contains(&name.len())
+        && !name.starts_with('.')
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
+}
+
+fn validate(names: &[String]) -> Result<()> {
+    let Some(name) = names.iter().find(|name| !is_valid(name)) else { return Ok(()) };
+    Err(Error::invalid(format!(
+        "the file name {name:?} must have 1 to {MAX_NAME_BYTES} lowercase ASCII letters, digits, hyphens, underscores \
+         and dots, and must not begin with a dot"
+    )))
+}
