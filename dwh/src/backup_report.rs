@@ -10,10 +10,11 @@ use crate::database::Database;
 use crate::report::{Period, Report};
 
 impl Database {
-    /// Reports each backup and each maintenance of a repository that ended in the period, oldest first.
+    /// Reports each backup, restore drill and maintenance of a repository that ended in the period, oldest first.
     pub async fn report_backups(&self, period: Period) -> anyhow::Result<Report> {
         let ended = "SELECT at_ms, kind, data FROM event WHERE at_ms >= $1 AND at_ms < $2 \
-                     AND kind IN ('BackupCompleted', 'BackupFailed', 'RepositoryMaintained') ORDER BY seq, position";
+                     AND kind IN ('BackupCompleted', 'BackupFailed', 'RepositoryMaintained', 'DrillPassed', \
+                     'DrillFailed') ORDER BY seq, position";
         let events: Vec<(i64, String, String)> =
             query_as(ended).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
         let names: Vec<(String, String)> =
@@ -27,22 +28,46 @@ impl Database {
 
 fn row(at_ms: i64, kind: &str, data: &Value, names: &BTreeMap<String, String>) -> Vec<Value> {
     let (backup, maintenance) = (&data["backup"], &data["result"]);
+    let drill = kind.starts_with("Drill").then_some(&data["result"]);
+    let duration = json!(drill.and_then(|it| it["duration_ms"].as_f64()).map(|ms| format!("in {:.1} s", ms / 1000.0)));
     let is_damaged = ["damaged_backups", "problems"].iter().any(|list| !maintenance[list][0].is_null());
     let (result, read_bytes, detail) = match kind {
         "BackupCompleted" => ("completed", &backup["read_bytes"], &backup["full_read_reason"]),
         "BackupFailed" => ("failed", &Value::Null, &data["why"]),
+        "DrillPassed" => ("drill_passed", &Value::Null, &duration),
+        "DrillFailed" => ("drill_failed", &Value::Null, &data["result"]["failure"]),
         _ if is_damaged => ("damaged", &maintenance["verified_bytes"], &maintenance["problems"][0]),
         _ if !maintenance["error"].is_null() => ("failed", &maintenance["verified_bytes"], &maintenance["error"]),
         _ => ("maintained", &maintenance["verified_bytes"], &Value::Null),
     };
     vec![
         json!(Timestamp::from_millisecond(at_ms).ok().map(|at| at.to_string())),
-        data["repository"].clone(),
+        drill.unwrap_or(data)["repository"].clone(),
         json!(data["vm"].as_str().map(|id| names.get(id).map_or(id, String::as_str))),
         json!(result),
-        backup["id"].clone(),
+        drill.map_or(&backup["id"], |it| &it["backup"]).clone(),
         read_bytes.clone(),
         backup["added_bytes"].clone(),
         detail.clone(),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use statemachine::backup::DrillResult;
+    use statemachine::event::DrillPassed;
+    use statemachine::{Seq, VmId};
+
+    use super::*;
+
+    #[test]
+    fn a_drill_is_reported_with_its_duration_or_its_failure() {
+        let vm = VmId::default();
+        for (kind, failure, outcome, detail) in [("DrillPassed", None, "drill_passed", "in 12.3 s"), ("DrillFailed", Some("timeout"), "drill_failed", "timeout")] {
+            let (repository, backup, failure) = ("vault".to_owned(), "3f9c".to_owned(), failure.map(str::to_owned));
+            let result = DrillResult { id: Seq(7), repository, backup, ordered_ms: 0, duration_ms: 12_340, failure, screenshot: None };
+            let row = row(0, kind, &json!(DrillPassed { vm, result }), &[(vm.to_string(), "web".to_owned())].into());
+            assert_eq!(json!(row[1..]), json!(["vault", "web", outcome, "3f9c", null, null, detail]));
+        }
+    }
 }

@@ -22,6 +22,7 @@ export const WARNING_KINDS = [
   "AuditRecordsDropped",
   "ApiAddressFailed",
   "BackupFailed",
+  "DrillFailed",
 ];
 /** The kinds that can be warnings or errors. */
 export const PROBLEM_KINDS = [

@@ -1,19 +1,20 @@
 // Backups through the portal, with a real hostd and its backup worker. The tests build on each other.
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import type { Schema } from "../src/schemas.ts";
 import { Admin } from "./admin.ts";
 import { button, visit } from "./browser.ts";
+import { noKvm } from "./guest.ts";
 import { until } from "./site.ts";
 
 let admin: Admin;
 
 before(async () => {
   admin = await Admin.start([], { single: true });
-  admin.cli("vm create db --size 8MiB --firmware bios");
+  admin.cli("vm create db --memory 64MiB --size 8MiB --firmware bios");
   admin.cli("disk create quorum --size 1MiB --shareable");
   admin.cli("disk create spare --size 1MiB");
   await until("the shareable disk is attached", () => admin.cli("disk attach quorum db"));
@@ -106,7 +107,7 @@ test("a schedule is created, edited and deleted, and the status follows it", asy
   await admin.submit();
   const expected = {
     ...{ name: "nightly", repository: "vault", all: false, vms: ["db"], tags: [], excluded: [], selected: 1 },
-    ...{ timing: { daily: { hour, minute: 30 } }, zone: "UTC", rpo_minutes: 36 * 60 },
+    ...{ timing: { daily: { hour, minute: 30 } }, zone: "UTC", rpo_minutes: 36 * 60, drill: null },
     keep: { last: 3, daily: 14, weekly: 8, monthly: 0, yearly: 0 },
   };
   assert.deepEqual(schedules(), [expected]);
@@ -125,6 +126,36 @@ test("a schedule is created, edited and deleted, and the status follows it", asy
   await admin.choose("nightly", "Delete");
   await admin.submit();
   assert.deepEqual(schedules(), []);
+});
+
+const noDrills = noKvm() || (!existsSync("/dev/fuse") && "needs FUSE");
+
+test("a drill of an empty disk fails with a screenshot, and drills are scheduled", { skip: noDrills }, async () => {
+  await openTab("Status");
+  await admin.choose("db", "Run restore drill");
+  await admin.fill({ "Boot timeout in seconds": "2" });
+  await admin.inspect("run drill");
+  await admin.submit();
+  await row(/Drill failed.*guest agent did not respond within 2 s/).waitFor();
+  await admin.inspectPage("failed drill");
+  await admin.choose("db", "Show drill screenshot");
+  await admin.dialog.getByRole("img", { name: /display/ }).waitFor();
+  await admin.inspect("drill screenshot");
+  await admin.dismiss("Done");
+
+  await openTab("Schedules");
+  await admin.click("Create schedule");
+  await admin.fill({ Name: "tested", Time: `${(new Date().getUTCHours() + 12) % 24}:30`, "Time zone": "UTC" });
+  await admin.fill({ "Restore drills": true, "Console text": "login:" });
+  await admin.inspect("schedule with drills");
+  await admin.submit();
+  assert.deepEqual(schedules()[0]?.drill, { interval_minutes: 7 * 24 * 60, check: { console_text: "login:", timeout_s: 600 } });
+  admin.cli("backup schedule delete tested");
+
+  await openTab("Status");
+  await admin.choose("db", "Dismiss drill result");
+  await admin.submit();
+  await row(/drill/i).waitFor({ state: "detached" });
 });
 
 test("a viewer reads the backups, and can change nothing", async () => {

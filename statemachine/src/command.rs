@@ -33,7 +33,7 @@ use crate::state::{
 
 pub use audit::AuditRecord;
 pub use auth::{AccountAction, AuthCommand, CodeCheck};
-pub use backup::{BackupCommand, BackupReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm};
+pub use backup::{BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};

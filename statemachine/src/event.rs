@@ -513,6 +513,14 @@ events! {
     280 RepositoryMaintained level 12 { task: Seq, repository: String, result: MaintenanceResult }
     /// A user has ordered the deletion. Backups that expire are only counted, in `RepositoryMaintained`.
     281 BackupDeleted level 12 { repository: String, backup: String }
+    /// The volume has no data on its domain; hosts read it from the backup.
+    282 BackupVolumeDefined level 12 { volume: VolumeId, source: crate::storage::BackupSource }
+    283 DrillOrdered level 12 { vm: VmId, definition: crate::backup::Drill }
+    /// `guest` is the temporary VM that boots the backup of `vm`.
+    284 DrillStarted level 12 { vm: VmId, guest: VmId }
+    285 DrillPassed level 12 { vm: VmId, result: crate::backup::DrillResult }
+    286 DrillFailed level 12 { vm: VmId, result: crate::backup::DrillResult }
+    287 DrillDismissed level 12 { vm: VmId }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -765,6 +773,12 @@ impl Event {
             Event::BackupFailed(e) => e.vm.iter().map(vm).chain([repository(&e.repository)]).collect(),
             Event::RepositoryMaintained(e) => vec![repository(&e.repository)],
             Event::BackupDeleted(e) => vec![repository(&e.repository)],
+            Event::BackupVolumeDefined(e) => vec![repository(&e.source.repository)],
+            Event::DrillOrdered(e) => vec![vm(&e.vm), repository(&e.definition.repository)],
+            Event::DrillStarted(e) => vec![vm(&e.vm)],
+            Event::DrillPassed(e) => vec![vm(&e.vm), repository(&e.result.repository)],
+            Event::DrillFailed(e) => vec![vm(&e.vm), repository(&e.result.repository)],
+            Event::DrillDismissed(e) => vec![vm(&e.vm)],
             Event::JobOwnerRecorded(e) => vec![job(&e.job), user(&e.user)],
             Event::SpmGranted(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],
             Event::SpmReleased(e) => vec![format!("data_center/{}", e.data_center), host(&e.host)],

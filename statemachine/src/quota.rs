@@ -116,7 +116,7 @@ pub fn usage(state: &State, clusters: impl IntoIterator<Item = ClusterId>) -> BT
         return all;
     }
     let pending = Pending::of(state);
-    for (id, vm) in state.vms.iter() {
+    for (id, vm) in state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id)) {
         let Some(usage) = all.get_mut(&vm.cluster) else { continue };
         // A running guest keeps its size when its definition shrinks.
         let specs = || state.specs_of(id, vm).chain(pending.restored_specs.get(id).copied());
@@ -127,7 +127,7 @@ pub fn usage(state: &State, clusters: impl IntoIterator<Item = ClusterId>) -> BT
     if let Some(usage) = state.default_cluster().and_then(|cluster| all.get_mut(&cluster)) {
         add_missing_pool_vms(state, usage);
     }
-    for (disk, cluster) in state.disk_clusters.iter() {
+    for (disk, cluster) in state.disk_clusters.iter().filter(|(disk, _)| !state.is_drill_disk(**disk)) {
         if let Some(usage) = all.get_mut(cluster) {
             usage.storage_bytes = usage.storage_bytes.saturating_add(pending.size(state, *disk));
         }

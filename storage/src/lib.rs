@@ -18,6 +18,7 @@
 //! - [`import`]: imports existing Quorate and [`ovirt`] domains. [`lvm`] reads volume groups, [`volume_group`] creates
 //!   them.
 
+pub mod backup_mounts;
 pub mod backup_worker;
 pub mod content;
 mod direct;

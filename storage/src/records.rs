@@ -331,7 +331,7 @@ mod tests {
         let found = Record::at(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/records/1")), 0).unwrap().unwrap();
         let (description, _) = found.body().unwrap().unwrap();
         let name = |item: &Described| match item {
-            Described::Volume(..) | Described::VmMetadata(..) => None,
+            Described::Volume(..) | Described::VmMetadata(..) | Described::BackupVolume(..) => None,
             Described::Disk(_, disk) => Some(disk.name.clone()),
             Described::Template(_, template) => Some(template.name.clone()),
             Described::Vm { name, spec, .. } => Some(format!("{name}, {} MiB", spec.memory_mib)),

@@ -11,6 +11,7 @@ use statemachine::State;
 use statemachine::state::DiskFormat;
 use statemachine::storage::{Allocation, DomainId, StoredVolume, VolumeId, extents};
 
+use crate::backup_mounts::BackupMounts;
 use crate::error::ignore_kind;
 use crate::mapper::Mapper;
 use crate::recorded::Recorded;
@@ -34,6 +35,8 @@ pub struct Volumes {
     mappers: Mutex<BTreeMap<DomainId, Arc<Mutex<Mapper>>>>,
     /// The last metadata record read from each domain.
     records: Mutex<BTreeMap<DomainId, Arc<Recorded>>>,
+    /// In the directory `backups` beside `links`.
+    pub backups: BackupMounts,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -42,7 +45,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Volumes {
     pub fn new(links: PathBuf) -> Volumes {
-        Volumes { links, stores: Mutex::default(), mappers: Mutex::default(), records: Mutex::default() }
+        let backups = BackupMounts::new(links.with_file_name("backups"));
+        Volumes { links, backups, stores: Mutex::default(), mappers: Mutex::default(), records: Mutex::default() }
     }
 
     /// Registers a domain that was probed and matches the log.
@@ -98,6 +102,14 @@ impl Volumes {
         Ok(Layer { path: locked(&self.mapper(volume.domain)).map(id, &pieces)?, format })
     }
 
+    /// Like [`Volumes::layer`], for a volume that may be a backup volume.
+    pub(crate) fn backing_layer(&self, state: &State, id: VolumeId, volume: &StoredVolume) -> Result<Layer> {
+        match state.backup_volumes.get(&id) {
+            Some(source) => Ok(Layer { path: self.backups.image(source)?, format: DiskFormat::Raw }),
+            None => self.layer(id, volume),
+        }
+    }
+
     /// Moves a domain's devices to the LUN devices that it was last admitted with. Returns how many were elsewhere.
     pub fn retarget(&self, state: &State, domain: DomainId) -> Result<usize> {
         let store = self.store(domain)?;
@@ -109,14 +121,14 @@ impl Volumes {
 
     /// A volume and its backing chain, top first.
     pub fn chain(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
-        full_chain(state, top)?.into_iter().map(|(id, volume)| self.layer(id, volume)).collect()
+        full_chain(state, top)?.into_iter().map(|(id, volume)| self.backing_layer(state, id, volume)).collect()
     }
 
     /// Like [`Volumes::chain`], but returns the symlinks, for a guest or a tool that follows backing file names.
     pub fn linked_chain(&self, state: &State, top: VolumeId) -> Result<Vec<Layer>> {
         fs::create_dir_all(&self.links).at("create", &self.links)?;
         let link = |(id, volume): (VolumeId, &StoredVolume)| {
-            let (layer, path) = (self.layer(id, volume)?, self.links.join(id.to_string()));
+            let (layer, path) = (self.backing_layer(state, id, volume)?, self.links.join(id.to_string()));
             if fs::read_link(&path).ok().as_ref() != Some(&layer.path) {
                 let new = path.with_extension(uuid::Uuid::new_v4().to_string());
                 std::os::unix::fs::symlink(&layer.path, &new)
@@ -138,7 +150,8 @@ impl Volumes {
                 None => self.layer(id, volume),
             }
         };
-        full_chain(state, top)?.into_iter().map(layer).collect::<Result<Vec<_>>>().map(|all| all[..1].to_vec())
+        let stored = full_chain(state, top)?.into_iter().filter(|(id, _)| *id == top || !state.backup_volumes.contains(id));
+        stored.map(layer).collect::<Result<Vec<_>>>().map(|all| all[..1].to_vec())
     }
 
     pub fn remove(&self, id: VolumeId, domain: DomainId) -> Result {

@@ -145,7 +145,7 @@ impl Work<'_> {
     /// An empty layer that is at least as large as the image of its parent, whatever the log has as its size. Returns
     /// the size.
     pub fn overlay(&self, id: VolumeId, parent: VolumeId) -> Result<u64> {
-        let layer = self.volumes.layer(parent, &self.volume(parent)?)?;
+        let layer = self.volumes.backing_layer(&self.permit.state(), parent, &self.volume(parent)?)?;
         let file = Direct::open(&layer.path, false)?;
         let parent_bytes = match layer.format {
             // The header's other fields may change under a running guest.

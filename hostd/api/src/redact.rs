@@ -121,6 +121,9 @@ pub(crate) fn entry(mut entry: StateEntry) -> Option<StateEntry> {
         | StateEntry::BackupTask(..)
         | StateEntry::EndedBackupTask(..)
         | StateEntry::Protection(..)
+        | StateEntry::BackupVolume(..)
+        | StateEntry::Drill(..)
+        | StateEntry::LastDrill(..)
         | StateEntry::EndedJob(..) => {}
     }
     Some(entry)
@@ -323,6 +326,12 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::BackupFailed(_)
         | Event::RepositoryMaintained(_)
         | Event::BackupDeleted(_)
+        | Event::BackupVolumeDefined(_)
+        | Event::DrillOrdered(_)
+        | Event::DrillStarted(_)
+        | Event::DrillPassed(_)
+        | Event::DrillFailed(_)
+        | Event::DrillDismissed(_)
         | Event::AttemptEnded(_) => {}
     }
     event

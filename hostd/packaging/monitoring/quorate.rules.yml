@@ -89,6 +89,20 @@ groups:
         annotations:
           summary: '{{ $value }} backups in repository {{ $labels.repository }} cannot be restored'
           runbook: docs/reference/runbooks/QuorateBackupDamaged.md
+      - alert: QuorateDrillFailed
+        expr: 'max without (instance) (quorate_backup_drills{result="failed"}) > 0'
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} VMs have failed their restore drill'
+          runbook: docs/reference/runbooks/QuorateDrillFailed.md
+      - alert: QuorateLiveRestoreStalled
+        expr: 'max without (instance) (max_over_time(quorate_backup_live_restore_disks{state="stalled"}[3m])) > 0'
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The live restore of {{ $value }} disks is stalled'
+          runbook: docs/reference/runbooks/QuorateLiveRestoreStalled.md
       - alert: QuorateMemoryShort
         expr: 'quorate_host_memory_bytes{kind="available"} / ignoring (kind) quorate_host_memory_bytes{kind="total"} < 0.05'
         for: 5m

@@ -6,10 +6,11 @@ use statemachine::backup::Coverage;
 
 use crate::metrics::Metrics;
 
-const NAMES_SHOWN: usize = 5;
+pub(crate) const NAMES_SHOWN: usize = 5;
 
 pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
     let mut alarms = Vec::from_iter(overdue(state, now_ms));
+    alarms.extend(crate::restore_report::alarms(state));
     for (name, repository) in state.repositories.iter() {
         let named = || ("repository", name.clone());
         if !repository.key_confirmed {
@@ -49,8 +50,10 @@ fn overdue(state: &State, now_ms: u64) -> Option<Message> {
 }
 
 pub(crate) fn set_metrics(metrics: &Metrics, state: &State, now_ms: u64) {
+    crate::restore_report::set_metrics(metrics, state);
     let mut counts = [0; 4];
-    state.vms.iter().for_each(|(id, _)| counts[state.coverage(*id, now_ms) as usize] += 1);
+    let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id));
+    permanent.for_each(|(id, _)| counts[state.coverage(*id, now_ms) as usize] += 1);
     for (coverage, label) in [
         (Coverage::Protected, "protected"),
         (Coverage::Pending, "pending"),

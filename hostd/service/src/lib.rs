@@ -15,6 +15,7 @@
 pub mod alarms;
 mod audit;
 mod backup_report;
+mod restore_report;
 mod fence_results;
 pub mod host;
 mod memory_report;

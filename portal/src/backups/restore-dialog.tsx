@@ -33,7 +33,7 @@ function initialDraft(backup: Backup) {
   const mode: Mode = existing ? "copy" : "recreate";
   const names: Record<Mode, string> = { recreate: backup.vm, copy: `${backup.vm}-restored`, overwrite: existing?.name ?? backup.vm };
   const networks: Record<string, string> = {};
-  return { mode: mode as Mode, names, cluster: null as number | null, storage: "", networks, allDisks: true, disks: [] as string[] };
+  return { mode: mode as Mode, names, cluster: null as number | null, storage: "", networks, live: false, allDisks: true, disks: [] as string[] };
 }
 
 /** Reads the details once, because each read starts a worker process on the host. */
@@ -60,9 +60,9 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
   const [draft, bind, update] = useDraft(initial);
   const [warnings, setWarnings] = useState<string[] | null>(null);
 
-  const { mode } = draft;
+  const { mode, live } = draft;
   const [name, isOverwrite] = [draft.names[mode].trim(), mode === "overwrite"];
-  if (warnings) return <RestoreResult {...dialogProps} vm={name} warnings={warnings} />;
+  if (warnings) return <RestoreResult {...dialogProps} message={live ? catalog.drills.liveStarted(name) : texts.restoreStarted(name)} warnings={warnings} />;
 
   const devices = details?.disks.map(({ device }) => device) ?? [];
   const options = isOverwrite
@@ -72,7 +72,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
         storage: draft.storage || null,
         networks: Object.fromEntries(Object.entries(draft.networks).filter(([, network]) => network !== "")),
       };
-  const request: WriteRequest = { method: "POST", path: `${backupPath(backup)}/restore`, body: { mode, name, ...options } };
+  const request: WriteRequest = { method: "POST", path: `${backupPath(backup)}/restore`, body: { mode, name, live, ...options } };
   const isComplete = details !== undefined && name !== "" && (!isOverwrite || draft.allDisks || draft.disks.length > 0);
   const send = async (request: WriteRequest) => {
     setWarnings((await write<Schema<"RestoreAnswer">>(request)).warnings);
@@ -102,6 +102,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
             syntaxError={errorOf("name")}
             isRequired
           />
+          <Checkbox label={catalog.drills.live} {...bind("live")} means={catalog.drills.liveHelp} />
           {error && <ErrorText error={error} />}
           {!details && !error && <p role="status">{texts.reading}</p>}
           {details && isOverwrite && (
@@ -138,12 +139,12 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
   );
 }
 
-function RestoreResult({ title, close, vm, warnings }: DialogBaseProps & { vm: string; warnings: string[] }) {
+function RestoreResult({ title, close, message, warnings }: DialogBaseProps & { message: string; warnings: string[] }) {
   const catalog = useCatalog();
   const texts = catalog.backups;
   return (
     <ResultDialog title={title} close={close}>
-      <p role="status">{texts.restoreStarted(vm)}</p>
+      <p role="status">{message}</p>
       {warnings.map((warning, index) => (
         <p key={index} className="banner">
           {reasonText(warning, catalog)}

@@ -11,6 +11,7 @@ import { byName } from "../search.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import type { BackupSchedule } from "./backups.ts";
+import { DEFAULT_TIMEOUT_S, drillCheck, DrillCheckFields } from "./drills.tsx";
 
 export const RETENTION_UNITS = ["last", "daily", "weekly", "monthly", "yearly"] as const;
 
@@ -29,6 +30,9 @@ function parseTime(text: string): { hour: number; minute: number } | null {
 }
 
 const parseCount = (text: string) => parseWhole(text.trim() || "0", 0, U32_MAX);
+
+/** Returns minutes. The CLI can set an interval that is no whole number of hours. */
+const parseDrillHours = (text: string) => (Number(text) >= 1 && Number(text) <= 366 * 24 ? Math.round(Number(text) * 60) : null);
 
 function draftOf(schedule: BackupSchedule | null, repository = "") {
   const timing = schedule?.timing ?? { daily: { hour: 2, minute: 0 } };
@@ -51,6 +55,10 @@ function draftOf(schedule: BackupSchedule | null, repository = "") {
     weekly: count(keep.weekly),
     monthly: count(keep.monthly),
     yearly: count(keep.yearly),
+    hasDrills: Boolean(schedule?.drill),
+    drillHours: String(schedule?.drill ? schedule.drill.interval_minutes / 60 : 7 * 24),
+    drillText: schedule?.drill?.check?.console_text ?? "",
+    drillTimeout: String(schedule?.drill?.check?.timeout_s ?? DEFAULT_TIMEOUT_S),
   };
 }
 
@@ -69,7 +77,9 @@ function requestOf(draft: Draft): WriteRequest | null {
   if (!draft.name.trim() || !isSelected || !timing || rpo === null || Object.values(keep).includes(null) || keepsNothing(draft))
     return null;
   const [zone, rpo_minutes] = [draft.zone.trim() || null, draft.rpo.trim() === "" ? null : rpo];
-  const body = { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes };
+  const drill = draft.hasDrills ? { interval_minutes: parseDrillHours(draft.drillHours), check: drillCheck(draft.drillText, draft.drillTimeout) } : null;
+  if (drill && Object.values(drill).includes(null)) return null;
+  const body = { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill };
   return { method: "PUT", path: schedulePath(draft.name.trim()), body };
 }
 
@@ -147,6 +157,11 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
             )}
           </fieldset>
           <Field label={texts.rpoMinutes} {...bind("rpo")} means={texts.rpoHelp} syntaxError={countError(draft.rpo) || errorOf("rpo")} />
+          <Checkbox label={catalog.drills.title} {...bind("hasDrills")} means={catalog.drills.scheduleHelp} />
+          {draft.hasDrills && (<>
+            <Field label={catalog.drills.interval} {...bind("drillHours")} syntaxError={parseDrillHours(draft.drillHours) === null && catalog.drills.intervalSyntax} />
+            <DrillCheckFields text={bind("drillText")} timeout={bind("drillTimeout")} />
+          </>)}
         </>
       )}
     </FormDialog>

@@ -65,6 +65,7 @@ function Row({ schedule, repositories }: { schedule: BackupSchedule; repositorie
           excluded.length > 0 ? [texts.excludedVms, someNames(excluded, catalog)] : null,
           [texts.retention, retention.join(", ")],
           [texts.rpo, texts.duration(schedule.rpo_minutes)],
+          schedule.drill && [catalog.drills.title, catalog.vmSnapshots.every(schedule.drill.interval_minutes)],
         ]}
       />
     </li>

@@ -15,6 +15,7 @@ import { useItem } from "../item.ts";
 import type { Schema } from "../schemas.ts";
 import type { RowAction } from "../storage/dialogs.tsx";
 import { CreateBackupDialog } from "./create-dialog.tsx";
+import { restoreActions, RestoreNotes } from "./drills.tsx";
 
 type Status = Schema<"BackupStatus">;
 type Coverage = Schema<"BackupCoverage">;
@@ -103,13 +104,14 @@ function Row({ vm, repositories }: { vm: Status["vms"][number]; repositories: st
         <span className="aside">{schedules.join(", ")}</span>
       </span>
       <span className="aside">{lastBackup?.join(" · ") ?? texts.noBackup}</span>
-      {repositories.length > 0 && <AdminMenu name={name} rowActions={[backUp]} />}
+      {repositories.length > 0 && <AdminMenu name={name} rowActions={[backUp, ...restoreActions(vm, catalog)]} />}
       {error !== null && (
         <small className="full-row">
           <strong>{catalog.severity.error}: </strong>
           <Sentence text={capitalize(catalog.reason(error))} />
         </small>
       )}
+      <RestoreNotes vm={vm} />
       {excluded_disks.length > 0 && <small className="full-row">{texts.excludedDisks(excluded_disks.join(", "))}</small>}
     </li>
   );

@@ -8,6 +8,7 @@ import { accessInEnglish } from "./access-en.ts";
 import { adminInEnglish } from "./admin-en.ts";
 import { backupsInEnglish } from "./backups-en.ts";
 import { clustersInEnglish } from "./clusters-en.ts";
+import { drillsInEnglish } from "./drills-en.ts";
 import { domainsInEnglish } from "./domains-en.ts";
 import { eventsInEnglish, EXITS } from "./events-en.tsx";
 import { hostAdminInEnglish } from "./host-admin-en.ts";
@@ -369,6 +370,7 @@ export const en = {
   affinity: affinityInEnglish,
   pools: poolsInEnglish,
   backups: backupsInEnglish,
+  drills: drillsInEnglish,
   inventory: inventoryInEnglish,
   transfer: transferInEnglish,
   domains: domainsInEnglish,

@@ -220,7 +220,13 @@ export type EventKind =
   | "BackupCompleted"
   | "BackupFailed"
   | "RepositoryMaintained"
-  | "BackupDeleted";
+  | "BackupDeleted"
+  | "BackupVolumeDefined"
+  | "DrillOrdered"
+  | "DrillStarted"
+  | "DrillPassed"
+  | "DrillFailed"
+  | "DrillDismissed";
 
 /** Builds the lookup of event descriptions, which returns nothing for an unknown kind. */
 export function sentences(known: Record<EventKind, Sentence>): (kind: string) => Sentence | undefined {

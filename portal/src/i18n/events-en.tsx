@@ -485,4 +485,10 @@ export const eventsInEnglish = sentences({
     return `Maintenance of repository ${text("repository")} ${outcome}${because(text("result.problems.0") || text("result.error"))}`;
   },
   BackupDeleted: ({ text }) => `Backup ${text("backup").slice(0, 8)} deleted from repository ${text("repository")}`,
+  BackupVolumeDefined: ({ text }) => `A disk reads from backup ${text("source.backup").slice(0, 8)} in repository ${text("source.repository")}`,
+  DrillOrdered: ({ vm }) => <>Restore drill of VM {vm} queued</>,
+  DrillStarted: ({ vm }) => <>Restore drill of VM {vm} started</>,
+  DrillPassed: ({ vm }) => <>Restore drill of VM {vm} passed</>,
+  DrillFailed: ({ vm, text }) => <>Restore drill of VM {vm} failed{because(text("result.failure"))}</>,
+  DrillDismissed: ({ vm }) => <>Restore drill result of VM {vm} dismissed</>,
 });

@@ -40,6 +40,7 @@ const JOBS: Record<string, string> = {
   restore: "복원",
   merge: "병합",
   checkpoint_merge: "백업 체크포인트 병합",
+  live_restore: "라이브 복원",
   template: "템플릿 생성",
   clone: "복제",
   cleanup: "정리",
@@ -501,4 +502,10 @@ export const eventsInKorean = sentences({
     return `${text("repository")} 저장소 유지 보수 ${outcome}${because(text("result.problems.0") || text("result.error"))}`;
   },
   BackupDeleted: ({ text }) => `${text("repository")} 저장소의 ${text("backup").slice(0, 8)} 백업 삭제`,
+  BackupVolumeDefined: ({ text }) => `${text("source.repository")} 저장소의 ${text("source.backup").slice(0, 8)} 백업을 디스크에 연결`,
+  DrillOrdered: ({ vm }) => <>{vm} 가상 머신 복원 훈련 대기열에 추가</>,
+  DrillStarted: ({ vm }) => <>{vm} 가상 머신 복원 훈련 시작</>,
+  DrillPassed: ({ vm }) => <>{vm} 가상 머신 복원 훈련 성공</>,
+  DrillFailed: ({ vm, text }) => <>{vm} 가상 머신 복원 훈련 실패{because(text("result.failure"))}</>,
+  DrillDismissed: ({ vm }) => <>{vm} 가상 머신 복원 훈련 결과 삭제</>,
 });

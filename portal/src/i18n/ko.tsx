@@ -8,6 +8,7 @@ import { accessInKorean } from "./access-ko.ts";
 import { adminInKorean } from "./admin-ko.ts";
 import { backupsInKorean } from "./backups-ko.ts";
 import { clustersInKorean } from "./clusters-ko.ts";
+import { drillsInKorean } from "./drills-ko.ts";
 import { domainsInKorean } from "./domains-ko.ts";
 import { eventsInKorean, EXITS } from "./events-ko.tsx";
 import { messagesInKorean } from "./messages-ko.ts";
@@ -342,6 +343,7 @@ export const ko: Catalog = {
   affinity: affinityInKorean,
   pools: poolsInKorean,
   backups: backupsInKorean,
+  drills: drillsInKorean,
   inventory: inventoryInKorean,
   transfer: transferInKorean,
   domains: domainsInKorean,

@@ -13,6 +13,7 @@ const kinds: Record<TaskKind, string> = {
   restore: "Restore VM",
   merge: "Merge disk layers",
   checkpoint_merge: "Merge backup checkpoint",
+  live_restore: "Live restore",
   template: "Create template",
   clone: "Clone VM",
   cleanup: "Delete unused volumes",

@@ -44,6 +44,7 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
     [texts.coverage, "quorate backup status"],
     [texts.backUpNow, "quorate backup create VM"],
     [catalog.storage.restore, "quorate backup restore VM --as NAME"],
+    [catalog.drills.run, "quorate backup drill VM"],
     [texts.verify, "quorate repository verify NAME"],
   ] as const;
   return (

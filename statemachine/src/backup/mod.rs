@@ -4,17 +4,21 @@
 //! - [`Repository`] and [`BackupSchedule`]: what users configure.
 //! - [`BackupTask`]: a backup or the maintenance of a repository, in progress. Unlike a storage job, it locks no VM.
 //! - [`Protection`] and [`Coverage`]: the last backup of a VM, and whether that is recent enough.
+//! - [`Drill`]: a test boot of a backup. `live` has the disks that read from a backup.
 //! - [`due`]: the commands that the leader submits.
 //!
 //! The rules are in `decide/storage/backup`.
 
 mod coverage;
+mod drill;
+mod live;
 mod planner;
 mod repository;
 mod schedule;
 mod task;
 
 pub use coverage::*;
+pub use drill::{Drill, DrillCheck, DrillResult, DrillSchedule};
 pub use planner::due;
 pub use repository::*;
 pub use schedule::*;

@@ -28,6 +28,7 @@ pub fn due(state: &State, now_ms: u64, last_daily_ms: &dyn Fn(&BackupSchedule) -
     let advancing = state.backup_tasks.iter().filter(|(id, task)| can_advance(state, **id, task, now_ms));
     let mut due: Vec<Command> = advancing.map(|(task, _)| BackupCommand::TaskAdvance { task: *task }.into()).collect();
     due.extend(obstructing_merges(state).chain(unused_checkpoints(state)).map(Command::from));
+    due.extend(super::drill::due(state, now_ms).map(Command::from));
     for (name, repository) in state.repositories.iter() {
         let backups = scheduled_backups(state, name, now_ms, last_daily_ms);
         let is_quiet = backups.is_empty() && state.tasks_in(name).all(|(_, task)| task.attempt().is_none());

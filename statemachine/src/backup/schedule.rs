@@ -26,6 +26,7 @@ pub struct BackupSchedule {
     pub rpo_minutes: u32,
     /// When the schedule was created. The leader sets it.
     pub since_ms: u64,
+    pub drill: Option<super::DrillSchedule>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -53,7 +54,8 @@ impl BackupSchedule {
     /// A stateless pool VM is selected only by name, because its disks are discarded at every stop.
     pub fn selects(&self, state: &State, vm: VmId) -> bool {
         let has_tag = || state.vm_metadata.get(&vm).is_some_and(|metadata| !metadata.tags.is_disjoint(&self.tags));
-        !self.excluded.contains(&vm) && (self.vms.contains(&vm) || (self.all || has_tag()) && !state.is_stateless(vm))
+        let is_excluded = self.excluded.contains(&vm) || state.is_drill_guest(vm);
+        !is_excluded && (self.vms.contains(&vm) || (self.all || has_tag()) && !state.is_stateless(vm))
     }
 
     /// Since when the schedule could have backed up the VM.

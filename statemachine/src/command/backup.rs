@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Command;
-use crate::backup::{BackupOutcome, BackupSchedule, Maintenance, Repository};
+use crate::backup::{BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository};
 use crate::ids::{ClusterId, DomainId, HostId, Seq, VmId};
 use crate::state::{RunStrategy, Sealed, VmMetadata, VmScheduling, VmSpec};
 use crate::storage::{Allocation, DiskId, Progress};
@@ -59,6 +59,25 @@ pub enum BackupCommand {
         token: Seq,
         report: BackupReport,
     },
+    /// Starts the VM on overlays above the backup, and copies the data while it runs.
+    RestoreLive(Box<RestoreOrder>),
+    /// Orders the copy of a live restore again, after its job has ended or its domain was imported.
+    RestoreResume { vm: VmId },
+    /// Without `backup`, tests the VM's last backup in `repository`, or in any repository.
+    DrillCreate { vm: VmId, repository: Option<String>, backup: Option<String>, check: DrillCheck },
+    /// Fails a drill that can no longer pass, and cleans up one that has ended.
+    DrillAdvance { vm: VmId },
+    DrillCancel { vm: VmId },
+    /// Removes the result of the VM's last drill, and with it the alarm.
+    DrillDismiss { vm: VmId },
+    DrillReport { host: HostId, vm: VmId, drill: Seq, report: DrillReport },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum DrillReport {
+    /// The definition in the backup.
+    Definition(Box<SavedVm>),
+    Ended { failure: Option<String>, has_screenshot: bool },
 }
 
 /// `None` leaves a field unchanged.

@@ -55,6 +55,7 @@ pub(super) fn start(context: &Context<'_>, vm: VmId, pinned: Option<HostId>) -> 
         None => suspension::check_not_suspending(context, vm, known)?,
     }
     super::storage::attach::check_idle(context.state, vm, known)?;
+    super::storage::backup::live::check_restored(context.state, known)?;
     // A copy of a volume that is being merged into would have inconsistent metadata.
     if context.state.is_merging(vm) {
         return Err(wrong_state(known, "a canceled merge of its disks has not stopped yet; try again in a moment"));

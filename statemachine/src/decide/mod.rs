@@ -91,6 +91,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
         (true, false) | (false, true) => permission::check(&context)?,
     }
     let mut decided = dispatch(&context)?;
+    storage::backup::drill::check_isolation(&context, &decided.events)?;
     storage::mirror::end_together(&context, &mut decided.events);
     network::addresses::reconcile(&context, &mut decided.events)?;
     size_limit::check(state, &decided.events)?;

@@ -88,9 +88,10 @@ impl Role {
 
     fn may_run_backup_command(self, command: &BackupCommand) -> bool {
         match command {
-            BackupCommand::Report { host, .. } => self == Role::Host(*host),
+            BackupCommand::Report { host, .. } | BackupCommand::DrillReport { host, .. } => self == Role::Host(*host),
             BackupCommand::TaskAdvance { .. } | BackupCommand::Create { schedule: Some(_), .. } => self == Role::Duty,
-            BackupCommand::Maintain { .. } => matches!(self, Role::Duty | Role::Administrator),
+            BackupCommand::DrillAdvance { .. } => self == Role::Duty,
+            BackupCommand::Maintain { .. } | BackupCommand::DrillCreate { .. } => matches!(self, Role::Duty | Role::Administrator),
             _ => self == Role::Administrator,
         }
     }

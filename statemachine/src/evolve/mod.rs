@@ -6,6 +6,7 @@
 mod affinity;
 mod backup;
 mod devices;
+mod drill;
 mod host;
 mod host_network;
 mod inbound;
@@ -244,7 +245,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DiskDefined(e) => storage::disk_defined(state, e),
         Event::DiskRemoved(e) => storage::disk_removed(state, e),
         Event::VolumeDefined(e) => state.volumes.insert(e.volume, e.definition.clone()),
-        Event::VolumeRemoved(e) => drop(state.volumes.remove(&e.volume)),
+        Event::VolumeRemoved(e) => { state.volumes.remove(&e.volume); state.backup_volumes.remove(&e.volume); }
         Event::SnapshotDefined(e) => state.snapshots.insert((e.vm, e.snapshot), e.definition.clone()),
         Event::SnapshotRemoved(e) => drop(state.snapshots.remove(&(e.vm, e.snapshot))),
         Event::SnapshotRestored(e) => storage::snapshot_restored(state, e),
@@ -279,5 +280,11 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::BackupFailed(e) => backup::failed(state, e, at),
         Event::RepositoryMaintained(e) => backup::maintained(state, e, at),
         Event::BackupDeleted(e) => backup::deleted(state, e),
+        Event::BackupVolumeDefined(e) => state.backup_volumes.insert(e.volume, e.source.clone()),
+        Event::DrillOrdered(e) => state.drills.insert(e.vm, e.definition.clone()),
+        Event::DrillStarted(e) => state.drills.update(&e.vm, |drill| drill.guest = Some(e.guest)),
+        Event::DrillPassed(e) => drill::ended(state, e.vm, &e.result),
+        Event::DrillFailed(e) => drill::ended(state, e.vm, &e.result),
+        Event::DrillDismissed(e) => drop(state.last_drills.remove(&e.vm)),
     }
 }

@@ -20,6 +20,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.roles.retain(|(_, scope), _| *scope != Scope::Domain(e.domain));
     state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
     state.volumes.retain(|_, volume| volume.domain != e.domain);
+    state.backup_volumes.retain(|id, _| state.volumes.contains(id));
     // A partly moved disk is kept, so that its volumes on other domains are not considered unused.
     let left: std::collections::BTreeSet<_> = state.volumes.values().map(|volume| volume.disk).collect();
     state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));

@@ -113,6 +113,7 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.retain_roles(|_, scope| scope != Scope::Vm(e.vm));
         affinity::forget_vm(state, e.vm);
         super::backup::forget_vm(state, e.vm);
+        super::drill::forget_vm(state, e.vm);
     }
 }
 

@@ -285,4 +285,8 @@ maps! {
     EndedBackupTask: ended_backup_tasks as "ended_backup_task", Seq => EndedBackupTask;
     /// By VM and repository.
     Protection: protections as "protection", (VmId, String) => Protection;
+    BackupVolume: backup_volumes as "backup_volume", VolumeId => crate::storage::BackupSource;
+    /// By the VM whose backup is tested.
+    Drill: drills as "drill", VmId => crate::backup::Drill;
+    LastDrill: last_drills as "last_drill", VmId => crate::backup::DrillResult;
 }

@@ -29,6 +29,7 @@ pub enum Described {
     Vm { id: VmId, name: String, spec: Arc<VmSpec> },
     Snapshot(VmId, SnapshotId, Snapshot),
     VmMetadata(VmId, VmMetadata),
+    BackupVolume(VolumeId, super::BackupSource),
 }
 
 impl Described {
@@ -37,6 +38,7 @@ impl Described {
         match self {
             Described::Volume(..) | Described::Disk(..) => super::FEATURE_LEVEL,
             Described::VmMetadata(..) => INVENTORY_LEVEL,
+            Described::BackupVolume(..) => crate::backup::FEATURE_LEVEL,
             Described::Snapshot(_, _, snapshot) if snapshot.is_checkpoint() => {
                 snapshot.spec.feature_level().max(crate::backup::FEATURE_LEVEL)
             }
@@ -63,6 +65,7 @@ impl Description {
                     named.extend(disk.top);
                 }
                 Described::Snapshot(_, _, snapshot) => named.extend(snapshot.all_volumes()),
+                Described::BackupVolume(id, _) => named.extend([*id]),
                 Described::Template(..) | Described::Vm { .. } | Described::VmMetadata(..) => {}
             }
         }
@@ -78,11 +81,14 @@ impl Description {
         for upload in state.jobs.values().filter(|job| job.kind == JobKind::Upload) {
             here.retain(|disk| !upload.locks.contains(disk));
         }
+        // An import must not bring back the temporary VM of a drill.
+        here.retain(|disk| !state.is_drill_disk(*disk));
         let whole = |id: &DiskId| state.disks.get(id).filter(|disk| here.contains(id) && disk.top.is_some());
         let is_here =
             |spec: &VmSpec| disks_of(spec).any(|id| whole(&id).is_some_and(|it| it.content != DiskContent::Iso));
 
         let mut items: Vec<_> = volumes().map(|(id, volume)| Described::Volume(*id, volume.clone())).collect();
+        items.extend(volumes().filter_map(|(id, _)| Some(Described::BackupVolume(*id, state.backup_volumes.get(id)?.clone()))));
         items.extend(here.iter().filter_map(|id| Some(Described::Disk(*id, whole(id)?.clone()))));
         let templates = state.templates.iter().filter(|(_, template)| is_here(&template.spec));
         items.extend(templates.map(|(id, template)| Described::Template(*id, template.clone())));

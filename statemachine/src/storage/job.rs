@@ -62,6 +62,8 @@ pub enum JobKind {
     Cleanup,
     /// Merges what a backup checkpoint has left. It is canceled for a start or a migration of its VM. Level 12.
     CheckpointMerge,
+    /// Copies the data of a backup underneath a guest that already runs from it. Level 12.
+    LiveRestore,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -119,6 +121,8 @@ pub enum Step {
         copies: Vec<VolumeCopy>,
         phase: MirrorPhase,
     },
+    /// Copy the backup volume `base` from its repository. Retried until it succeeds or is canceled. Level 12.
+    Fetch { base: VolumeId, copy: NewVolume },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -209,6 +213,8 @@ pub enum Then {
     Refresh,
     /// The VM gets a new generation ID, because its disks are now older than what the guest last wrote. Level 12.
     RenewGeneration,
+    /// The VM gets a new generation ID, and starts. Level 12.
+    Start,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -305,7 +311,7 @@ impl Job {
 
     pub(crate) fn feature_level(&self) -> u32 {
         match self.kind {
-            JobKind::CheckpointMerge => crate::backup::FEATURE_LEVEL,
+            JobKind::CheckpointMerge | JobKind::LiveRestore => crate::backup::FEATURE_LEVEL,
             _ if self.mirror().is_some() => MIRROR_LEVEL,
             _ => super::FEATURE_LEVEL,
         }
@@ -338,7 +344,7 @@ impl Job {
 
 impl JobKind {
     pub fn name(self) -> String {
-        if self == JobKind::CheckpointMerge { "merge".to_owned() } else { format!("{self:?}").to_lowercase() }
+        match self { JobKind::CheckpointMerge => "merge".to_owned(), JobKind::LiveRestore => "live restore".to_owned(), _ => format!("{self:?}").to_lowercase() }
     }
 }
 
@@ -418,7 +424,7 @@ impl State {
 
     /// Whether the VM must wait for storage work before it gets a permit.
     pub fn waits_for_storage(&self, id: VmId, vm: &Vm) -> bool {
-        self.job_of_vm(id, vm).is_some()
+        self.job_of_vm(id, vm).is_some_and(|(_, job)| !job.is_fetching())
             || self.is_used_up(id)
             || disks_of(&vm.spec).any(|disk| self.has_unsettled_header(disk))
     }
@@ -439,10 +445,13 @@ impl State {
     }
 
     /// A move waits for earlier jobs on other disks of its VM, and a complete mirror for the commit of its migration.
+    /// A live restore switches volumes only after a starting guest has opened them.
     pub fn is_queued(&self, job: &Job) -> bool {
         let is_behind = || self.jobs.values().find(|it| it.vm == job.vm).is_some_and(|first| first != job);
+        let is_starting = |vm: &Vm| vm.permit.is_some() && vm.observed.is_none_or(|it| it.status == GuestStatus::PoweringUp);
         match job.mirror() {
             Some((_, phase)) => phase != MirrorPhase::Copying,
+            None if job.kind == JobKind::LiveRestore => job.must_finish() && job.vm.and_then(|vm| self.vms.get(&vm)).is_some_and(is_starting),
             None => job.kind == JobKind::Move && job.vm.is_some() && is_behind(),
         }
     }

@@ -15,18 +15,18 @@ use crate::world::backup::{repository, schedule, stored};
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-fn site() -> Site {
+pub fn site() -> Site {
     let mut site = Site::new();
     site.set_up(BackupCommand::RepositoryAdd { name: "vault".to_owned(), definition: repository("/backup") }.into());
     site
 }
 
-fn set_schedule(site: &mut Site, definition: BackupSchedule) {
+pub fn set_schedule(site: &mut Site, definition: BackupSchedule) {
     site.set_up(BackupCommand::ScheduleSet { name: "nightly".to_owned(), definition }.into());
 }
 
 /// Submits what the leader would, until only hosts can continue.
-fn plan(site: &mut Site) {
+pub fn plan(site: &mut Site) {
     loop {
         let (state, now_ms) = (site.state(), site.cluster.clock_ms);
         let last_daily_ms = |_: &BackupSchedule| Some(now_ms - now_ms % DAY_MS);
@@ -49,7 +49,7 @@ fn report(site: &mut Site, task: Seq, attempt: &BackupAttempt, report: BackupRep
     site.cluster.submit(Actor::Host(host), host, BackupCommand::Report { host, task, token, report }.into()).map(drop)
 }
 
-fn start(site: &mut Site, vm: VmId) -> Seq {
+pub fn start(site: &mut Site, vm: VmId) -> Seq {
     let task =
         site.root(BackupCommand::Create { vm, repository: "vault".to_owned(), schedule: None }.into()).unwrap().seq;
     plan(site);
@@ -57,7 +57,7 @@ fn start(site: &mut Site, vm: VmId) -> Seq {
 }
 
 /// Ends all tasks, and those that follow. Returns the work that was done.
-fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
+pub fn finish_all(site: &mut Site, fails: bool) -> Vec<BackupWork> {
     let mut done = Vec::new();
     loop {
         plan(site);

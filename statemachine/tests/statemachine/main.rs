@@ -7,6 +7,7 @@ mod cluster;
 mod world;
 
 mod backup_rules;
+mod live_restore_rules;
 mod data_center_rules;
 mod device_rules;
 mod encodings;

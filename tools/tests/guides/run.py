@@ -46,6 +46,7 @@ SECOND_HOST = "needs a second machine"
 BMC = "needs a BMC"
 NFS = "needs an NFS server"
 S3 = "needs an S3 server"
+FUSE = "needs FUSE and KVM; tools/tests/cli/backup/live.rs runs it"
 SAN = "needs iSCSI or Fibre Channel LUNs"
 LDAP = "needs an LDAP server"
 HOST_ROOT = "upgrades or reboots the machine"
@@ -591,6 +592,7 @@ def backup(g: Guide) -> None:
     g.run("backup restore web1 --overwrite")
     g.sh("quorate vm delete db1")
     g.run("backup restore db1")
+    g.parse("backup restore db1 --live", FUSE)
     g.sh("quorate vm delete db1")
     g.sh("quorate repository delete vault")
     g.run("repository import")
@@ -600,6 +602,17 @@ def backup(g: Guide) -> None:
     g.run("repository set")
     g.run("repository verify", "no damage")
     g.run("repository prune")
+
+
+def restore_drills(g: Guide) -> None:
+    g.site("web1")
+    g.sh(f"quorate repository create vault --directory {g.dir}/vault")
+    g.parse("backup drill web1", FUSE)
+    g.parse("backup drill web1 --console-text", FUSE)
+    g.run("backup schedule set")
+    g.check("quorate backup schedule list", r"DRILL\n.* (7d|1w)")
+    g.parse("backup drill web1 --last", FUSE)
+    g.run("backup drill web1 --dismiss")
 
 
 def clusters(g: Guide) -> None:
@@ -941,7 +954,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
-        *(cpu_pinning, backup),
+        *(cpu_pinning, backup, restore_drills),
     )
 }
 

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use statemachine::state::{BackingImage, Disk, VmSpec};
-use statemachine::storage::{DiskId, VolumeId, extents, places_of};
+use statemachine::state::{BackingImage, Disk, OnError, VmSpec};
+use statemachine::storage::{DiskId, VolumeId, disks_of, extents, places_of};
 use statemachine::{Epoch, Fold, State, VmId};
 use storage::volumes::{Layer, Volumes};
 use tokio::sync::watch;
@@ -24,10 +24,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 type Chain = fn(&Volumes, &State, VolumeId) -> storage::Result<Vec<Layer>>;
 
-/// Extends thin volumes before a guest opens them.
+/// Prepares volumes before a guest opens them.
 pub(crate) trait Headroom: Send + Sync {
     /// Returns whether a volume was extended.
     fn extend(&self, disks: &[DiskId]) -> bool;
+
+    /// Mounts the backups under these disks. An error is reported when their files are resolved.
+    fn mount_backups(&self, disks: &[DiskId]);
 }
 
 /// The default resolver knows no stored disks.
@@ -63,6 +66,18 @@ impl Resolver {
         }
     }
 
+    fn mount_backups(&self, disks: &[DiskId]) {
+        self.storage.get().and_then(Weak::upgrade).inspect(|storage| storage.mount_backups(disks));
+    }
+
+    /// A repository is less reliable than a domain, and its errors must neither reach the guest nor drop a write.
+    fn pause_on_backup_errors(&self, disk: &mut Disk) {
+        let Some(((_, fold), id)) = self.site.as_ref().zip(DiskId::of_path(&disk.path)) else { return };
+        if fold.borrow().state.backup_under(id).is_some() {
+            disk.on_error = OnError::Stop;
+        }
+    }
+
     fn leased(&self) -> MutexGuard<'_, BTreeMap<VmId, Epoch>> {
         self.leased.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -82,6 +97,7 @@ impl Resolver {
         let disks: Vec<_> = spec.into_iter().flat_map(write_ahead::written_by).collect();
         write_ahead::of_guest(volumes, &fold.state, &disks);
         self.add_headroom(&disks);
+        self.mount_backups(&spec.into_iter().flat_map(disks_of).collect::<Vec<_>>());
         let has_waited = started.elapsed() > RESOLVE_TIMEOUT;
         self.leased().extend(has_waited.then_some((vm, epoch)));
         has_waited
@@ -107,6 +123,7 @@ impl Resolver {
         let fold = fold.borrow().clone();
         let bytes = fold.state.volumes.get(&fold.state.disks.get(&disk)?.top?)?.bytes;
         let own = fold.state.chain_of_disk(disk)?.into_iter().filter(|(_, volume)| volume.disk == disk);
+        let own = own.filter(|(id, _)| !fold.state.backup_volumes.contains(id));
         let allocated = own.map(|(id, volume)| match volumes.store(volume.domain).ok()?.file(id) {
             Some(file) => Some(file.metadata().ok()?.blocks() * 512),
             None => Some(extents::bytes(&volume.extents)),
@@ -122,6 +139,7 @@ impl Resolver {
         let disks: Vec<_> = stored.iter().map(|(id, _)| *id).collect();
         let fold = fold.borrow().clone();
         write_ahead::of_guest(volumes, &fold.state, &disks);
+        self.mount_backups(&disks);
         self.add_headroom(&stored.iter().filter(|(_, read_only)| !read_only).map(|(id, _)| *id).collect::<Vec<_>>());
     }
 
@@ -173,6 +191,7 @@ impl Resolver {
 
     fn resolve_by(&self, chain: Chain, spec: &VmSpec, allowed: &[PathBuf]) -> Result<Resolved, GuestFilesError> {
         let (mut spec, mut allowed) = (spec.clone(), allowed.to_vec());
+        spec.disks.iter_mut().for_each(|disk| self.pause_on_backup_errors(disk));
         let mut chains = Vec::new();
         for (path, content) in places_of(&mut spec) {
             let layers = match DiskId::of_path(path).map(|id| self.layers(id, chain)) {

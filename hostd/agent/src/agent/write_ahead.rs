@@ -24,7 +24,8 @@ pub(crate) fn written_by(spec: &VmSpec) -> impl Iterator<Item = DiskId> + '_ {
 /// Waits for the metadata of these disks before a guest opens them. A site without a metadata owner must still run
 /// guests, so a timeout only logs a warning.
 pub(crate) fn of_guest(volumes: &Volumes, state: &State, disks: &[DiskId]) {
-    let chains: Vec<_> = disks.iter().filter_map(|disk| Some((*disk, state.chain_of_disk(*disk)?))).collect();
+    let recorded = disks.iter().filter(|disk| !state.is_drill_disk(**disk));
+    let chains: Vec<_> = recorded.filter_map(|disk| Some((*disk, state.chain_of_disk(*disk)?))).collect();
     let domains: BTreeSet<_> = chains.iter().flat_map(|(_, chain)| chain).map(|(_, volume)| volume.domain).collect();
     let started = Instant::now();
     for domain in domains {

@@ -124,4 +124,8 @@ impl crate::agent::resolve::Headroom for Storage {
     fn extend(&self, disks: &[DiskId]) -> bool {
         self.add_headroom(disks)
     }
+
+    fn mount_backups(&self, disks: &[DiskId]) {
+        let _ = super::backup::mounts::mount_under(self, disks);
+    }
 }

@@ -80,6 +80,11 @@ enum Subject {
     DisksOf(VmId),
     GrowthOf(VmId),
     BackupTask(Seq),
+    /// The mounted backups that the guest reads.
+    MountsOf(VmId),
+    Drill(Seq),
+    /// The removal of unused mounts and screenshots.
+    BackupCleanup,
 }
 
 /// A thread's claim on its subjects, released on drop however the thread ends.
@@ -206,13 +211,17 @@ impl Storage {
         for (&id, job) in state.jobs.iter().filter(|(_, job)| worker::is_due(self, state, job)) {
             let running_jobs = locked(&self.claims).keys().filter(|it| matches!(it, Subject::Job(_))).count();
             if running_jobs < JOBS_MAX || job.must_finish() {
-                let subjects = [Subject::Job(id)].into_iter().chain(job.vm.map(Subject::DisksOf)).collect();
-                self.start(subjects, move |storage| worker::work(storage, id));
+                // During the copy of a live restore, the guest may need its disks reopened on a new mount.
+                let disks = job.vm.filter(|_| !job.is_fetching()).map(Subject::DisksOf);
+                let (subjects, is_fetching) = ([Subject::Job(id)].into_iter().chain(disks).collect(), job.is_fetching());
+                self.start(subjects, move |storage| worker::work(storage, id, is_fetching));
             }
         }
         for (&id, _) in state.backup_tasks.iter().filter(|(_, task)| backup::task::is_due(self, state, task)) {
             self.start(vec![Subject::BackupTask(id)], move |storage| backup::task::run(storage, id));
         }
+        backup::mounts::start_due(self, state);
+        backup::drill::start_due(self, state);
         for guest in self.agent.running().iter().filter(|guest| guest.is_alive()) {
             let (vm, epoch) = (guest.vm, guest.epoch);
             if guest::spec(state, vm, epoch).is_some_and(|spec| disks_of(&spec).next().is_some()) {

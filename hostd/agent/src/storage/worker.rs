@@ -21,6 +21,8 @@ use crate::agent::suspended::SuspendedGuests;
 use crate::text;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The delay of a live restore doubles up to this, because its repository may be unreachable for hours.
+const FETCH_RETRY_DELAY_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum amount of data copied while a guest's disks are closed.
@@ -44,11 +46,13 @@ pub(super) fn give_back(storage: &Storage, token: Seq) {
     storage.log.end(token, &Outcome::Interrupted);
 }
 
-pub(super) fn work(storage: &Storage, id: JobId) {
-    let log = &storage.log;
+/// Returns when [`Job::is_fetching`] changes, because the thread then needs other claims.
+pub(super) fn work(storage: &Storage, id: JobId, is_fetching: bool) {
+    let (log, mut delay) = (&storage.log, RETRY_DELAY);
     loop {
         let fold = log.fold();
-        let Some(job) = fold.state.jobs.get(&id).filter(|job| is_due(storage, &fold.state, job)) else { return };
+        let job = fold.state.jobs.get(&id).filter(|job| job.is_fetching() == is_fetching);
+        let Some(job) = job.filter(|job| is_due(storage, &fold.state, job)) else { return };
         let Ok(token) = log.report_blocking(StorageReport::Take { job: id }) else {
             log.pause(RETRY_DELAY / 4);
             return;
@@ -71,9 +75,12 @@ pub(super) fn work(storage: &Storage, id: JobId) {
         run.clean_up();
         if matches!(outcome, Outcome::Interrupted | Outcome::Failed(_))
             && log.fold().state.jobs.contains(&id)
-            && !log.pause(RETRY_DELAY)
+            && !log.pause(delay)
         {
             return;
+        }
+        if is_fetching {
+            delay = FETCH_RETRY_DELAY_MAX.min(2 * delay);
         }
     }
 }
@@ -186,7 +193,11 @@ impl Run<'_> {
     fn fill(&self, work: &Work<'_>, volume: VolumeId, source: &Source) -> Result<Option<u64>> {
         match source {
             Source::Zeros => work.empty(volume).map(|()| None),
-            Source::Over(parent) => work.overlay(volume, *parent).map(Some),
+            Source::Over(parent) => {
+                // Also proves that the backup still exists, now that the log protects it, before any top is replaced.
+                self.state().backup_volumes.get(parent).map_or(Ok(()), |it| backup::mounts::mount(self.storage, it))?;
+                work.overlay(volume, *parent).map(Some)
+            }
             Source::Unwritten | Source::Upload(_) => work.unwritten(volume).map(|_| None),
             Source::Copy(from) => work.copy(*from, volume).map(Some),
             Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),

@@ -77,6 +77,8 @@ pub struct BackupRestore {
     pub networks: BTreeMap<String, String>,
     /// For `overwrite`: the ids of the devices to restore. Default: all that the backup has.
     pub disks: Vec<String>,
+    /// Start the VM at once, and copy its data while it runs.
+    pub live: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use statemachine::backup::{BackupRetention, BackupSchedule, BackupTiming};
+use statemachine::backup::{BackupRetention, BackupSchedule, BackupTiming, DrillSchedule};
 use statemachine::{State, VmId};
 use utoipa::ToSchema;
 
@@ -30,6 +30,8 @@ pub struct BackupScheduleBody {
     /// A VM whose last backup is older raises an alarm. Default: one and a half intervals, and at least 30 minutes more
     /// than one.
     pub rpo_minutes: Option<u32>,
+    /// Regular restore drills of the selected VMs.
+    pub drill: Option<DrillSchedule>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -44,6 +46,8 @@ pub struct BackupScheduleView {
     pub zone: String,
     pub keep: BackupRetention,
     pub rpo_minutes: u32,
+    #[schema(required = true)]
+    pub drill: Option<DrillSchedule>,
     /// The number of VMs that the schedule selects now.
     pub selected: usize,
 }
@@ -62,6 +66,7 @@ impl BackupScheduleView {
             zone: it.zone.clone(),
             keep: it.keep,
             rpo_minutes: it.rpo_minutes,
+            drill: it.drill.clone(),
             selected: state.vms.iter().filter(|(vm, _)| it.selects(state, **vm)).count(),
         };
         state.backup_schedules.iter().map(view).collect()

@@ -10,6 +10,7 @@ use statemachine::storage::{Consistency, DiskContent, DiskId, DiskOwner, disks_o
 use statemachine::{State, VmId};
 use utoipa::ToSchema;
 
+use super::DrillStatus;
 use crate::time;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -36,6 +37,18 @@ pub struct VmBackupStatus {
     pub error: Option<String>,
     /// Its shareable and read-only disks, which are in no backup.
     pub excluded_disks: Vec<String>,
+    pub drill: DrillStatus,
+    /// Set while a disk of the VM still depends on the backup of a live restore.
+    #[schema(required = true)]
+    pub live_restore: Option<LiveRestoreStatus>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LiveRestoreStatus {
+    Copying,
+    /// No job copies the data until the restore is resumed.
+    Stopped,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -49,7 +62,8 @@ pub struct LastBackupView {
 
 impl BackupStatus {
     pub fn of(state: &State, now_ms: u64) -> BackupStatus {
-        let mut vms: Vec<_> = state.vms.iter().map(|(id, vm)| VmBackupStatus::of(state, *id, vm, now_ms)).collect();
+        let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id));
+        let mut vms: Vec<_> = permanent.map(|(id, vm)| VmBackupStatus::of(state, *id, vm, now_ms)).collect();
         vms.sort_by(|a, b| b.coverage.cmp(&a.coverage).then_with(|| a.name.cmp(&b.name)));
         let attached: BTreeSet<DiskId> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();
         let others = state.disks.iter().filter(|(id, disk)| {
@@ -87,6 +101,11 @@ impl VmBackupStatus {
             }),
             error: state.backup_obstacle(id).or_else(failure),
             excluded_disks: excluded.collect(),
+            drill: DrillStatus::of(state, id),
+            live_restore: state.runs_from_backup(&vm.spec).then(|| match state.job_of_vm(id, vm) {
+                Some(_) => LiveRestoreStatus::Copying,
+                None => LiveRestoreStatus::Stopped,
+            }),
         }
     }
 }

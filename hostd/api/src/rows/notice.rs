@@ -18,7 +18,7 @@ pub(super) fn of_vm(scene: &Scene, id: VmId, vm: &Vm, status: VmStatus) -> Optio
     let name = || ("vm", vm.name.clone());
     match status {
         VmStatus::WaitForLaunch if vm.permit.is_none() => {
-            let busy = state.job_of_vm(id, vm).map(|(job, _)| {
+            let busy = state.job_of_vm(id, vm).filter(|(_, job)| !job.is_fetching()).map(|(job, _)| {
                 let text =
                     format!("the VM starts when job {job} has finished with its disks; run `quorate job wait {job}`");
                 Message::new("vm-waits-for-job", [name(), ("job", job.to_string())], text)

@@ -60,7 +60,7 @@ impl DomainFound {
                 }
                 Described::Disk(..) => found.disks += 1,
                 Described::Snapshot(..) => found.snapshots += 1,
-                Described::Volume(..) | Described::VmMetadata(..) => {}
+                Described::Volume(..) | Described::VmMetadata(..) | Described::BackupVolume(..) => {}
             }
         }
         found.vms.sort();

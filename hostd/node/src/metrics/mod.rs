@@ -68,6 +68,8 @@ metrics! {
 
     // -- storage domains
     backup_vms: IntGaugeVec["coverage"] = "quorate_backup_vms", "VMs of the site by backup coverage: protected, pending, unscheduled or overdue.";
+    backup_drills: IntGaugeVec["result"] = "quorate_backup_drills", "VMs by the result of their last restore drill: passed or failed.";
+    backup_live_restore_disks: IntGaugeVec["state"] = "quorate_backup_live_restore_disks", "Disks that still depend on a backup, by the state of their live restore: copying or stalled.";
     backup_repository_bytes: IntGaugeVec["repository"] = "quorate_backup_repository_bytes", "Size of a backup repository after its last prune.";
     backup_damaged: IntGaugeVec["repository"] = "quorate_backup_damaged", "Backups of a repository that cannot be restored completely.";
     backup_tasks: IntGaugeVec["repository"] = "quorate_backup_tasks", "Backups and maintenance tasks of a repository that have not ended.";

@@ -14,11 +14,12 @@ use super::Api;
 use super::extract::{Params, Write};
 use super::failure::Failure;
 use crate::operations::Reader;
-use crate::operations::backups::{schedules, tasks};
+use crate::operations::backups::{restore, schedules, tasks};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(create))
+        .routes(routes!(resume_restore))
         .routes(routes!(list_tasks))
         .routes(routes!(show_task))
         .routes(routes!(cancel_task))
@@ -37,6 +38,14 @@ pub async fn create(
     Write { writer, body }: Write<BackupCreate>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(tasks::create(&writer, &vm, body).await?))
+}
+
+/// Continues a live restore whose job has ended early. The response's `seq` is the id of the new job.
+#[utoipa::path(post, path = "/v1/vms/{vm}/resume-restore", tag = "backups",
+    params(("vm" = String, Path, description = "Name or id")),
+    responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+pub async fn resume_restore(Path(vm): Path<String>, Write { writer, .. }: Write<EmptyBody>) -> Result<Json<WriteAnswer>, Failure> {
+    Ok(Json(restore::resume(&writer, &vm).await?))
 }
 
 /// The backups and repository maintenance in progress, after the latest ones that have ended.

@@ -18,6 +18,7 @@ mod difference;
 mod digest;
 mod disks;
 mod domains;
+mod drills;
 pub mod events;
 mod extract;
 mod failure;
@@ -155,6 +156,7 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(data_centers::router())
         .merge(instance_types::router())
         .merge(backups::router())
+        .merge(drills::router())
         .merge(repositories::router())
         .merge(affinity::router())
         .merge(vms::router())

@@ -58,7 +58,7 @@ impl<'a> Notification<'a> {
             ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmObservedUnwell", _) => Severity::Warning,
             ("RequestFailed" | "SignInFailed" | "TotpCodeRejected" | "AuditRecordsDropped", _) => Severity::Warning,
             ("HostFirewallRestored" | "MigrationNetworkBypassed" | "ApiAddressFailed", _) => Severity::Warning,
-            ("BackupFailed", _) => Severity::Warning,
+            ("BackupFailed" | "DrillFailed", _) => Severity::Warning,
             ("HostNetworkChangeEnded", _) if self.event.data["failure"].is_null() => Severity::Normal,
             ("HostNetworkChangeEnded", _) => Severity::Warning,
             _ => Severity::Normal,

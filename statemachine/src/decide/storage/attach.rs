@@ -185,7 +185,7 @@ pub(in crate::decide) fn check_in_cluster(state: &State, cluster: ClusterId, spe
 /// Checks that a guest may open these disks now.
 pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) -> RuleResult {
     for id in disks {
-        job::check_free(state, *id)?;
+        if state.job_of_disk(*id).is_some_and(|(_, job)| !job.is_fetching()) { job::check_free(state, *id)?; }
         let Some((disk, chain)) = state.disks.get(id).zip(state.chain_of_disk(*id)) else {
             let why = format!(
                 "its disk {id} is not in this site; import the disk's domain (`quorate storage import`), or detach \

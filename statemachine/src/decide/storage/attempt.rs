@@ -27,7 +27,7 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
     let permit = job.vm.and_then(|vm| draft.state.vms.get(&vm)?.permit);
     let must_finish =
         job.must_finish() || job.steps.first().is_some_and(|step| covers_unsettled_header(&draft.state, step));
-    if job.live && permit.is_none() && !must_finish {
+    if job.live && permit.is_none() && !must_finish || super::backup::live::defers_merge(&draft.state, &job) {
         // The VM may be waiting for this job before it restarts.
         let is_done = job.steps.iter().all(|step| matches!(step, Step::Merge { .. }));
         job::end(draft, id, (!is_done).then(|| "the guest stopped during the job".to_owned()));
@@ -35,7 +35,7 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
     }
     match tasks(draft, &job) {
         Ok(tasks) => {
-            let epoch = permit.filter(|permit| permit.host == host).map(|permit| permit.epoch);
+            let epoch = permit.filter(|permit| permit.host == host && !job.is_fetching()).map(|permit| permit.epoch);
             draft.emit(AttemptBegan { attempt: Attempt { job: id, host, epoch, tasks, fenced: false } });
         }
         Err(why) => job::end(draft, id, Some(why.job_error())),
@@ -51,6 +51,7 @@ fn tasks(draft: &mut Draft<'_>, job: &Job) -> RuleResult<Vec<Task>> {
     let state = draft.base.state;
     Ok(match job.steps.first().ok_or(Rejection::StaleReport)? {
         Step::Make { volumes, then } => make(draft, job, volumes, then)?,
+        Step::Fetch { copy, .. } => make(draft, job, std::slice::from_ref(copy), &Then::Nothing)?,
         Step::Receive { disk } => vec![Task::Receive(draft.top(*disk)?.0)],
         Step::Move { disk, domain } => relocate(draft, *disk, *domain)?,
         Step::Merge { disk, .. } => merge(state, job, *disk),

@@ -238,6 +238,7 @@ fn next_phase(draft: &Draft<'_>, id: DomainId, domain: &Domain, wanted: DomainPh
         (_, Maintenance) => check_unused(draft, id, domain).map(|()| Maintenance),
         (_, Detaching | Detached) => {
             check_unused(draft, id, domain)?;
+            super::backup::live::check_detachable(&draft.state, id)?;
             check_no_split_disk(draft, id, domain).map(|()| Detaching)
         }
     }

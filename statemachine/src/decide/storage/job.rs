@@ -100,6 +100,7 @@ impl Order {
             ));
         }
         job.locks.iter().try_for_each(|disk| check_free(&draft.state, *disk))?;
+        super::backup::live::check_job(&draft.state, &job)?;
         let needs = needs(&draft.state, &job);
         job.domains.extend(domains(&draft.state, &job).into_iter().chain(needs.keys().copied()));
         job.ordered_ms = draft.base.clock_ms();
@@ -120,17 +121,16 @@ impl Order {
 
 /// The space that a job is known to need on each domain on which it creates volumes.
 fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
+    let allocated = |new: &NewVolume| {
+        let is_block = state.domains.get(&new.domain).is_some_and(|domain| domain.place.is_block());
+        let is_whole = new.allocation == Allocation::Preallocated || new.allocation == Allocation::Sparse && is_block;
+        if is_whole { new.bytes } else { 0 }
+    };
     let mut needs = BTreeMap::new();
     for step in &job.steps {
         match step {
-            Step::Make { volumes, .. } => {
-                for new in volumes {
-                    let is_block = state.domains.get(&new.domain).is_some_and(|domain| domain.place.is_block());
-                    let is_whole =
-                        new.allocation == Allocation::Preallocated || new.allocation == Allocation::Sparse && is_block;
-                    *needs.entry(new.domain).or_default() += if is_whole { new.bytes } else { 0 };
-                }
-            }
+            Step::Make { volumes, .. } => volumes.iter().for_each(|new| *needs.entry(new.domain).or_default() += allocated(new)),
+            Step::Fetch { copy, .. } => *needs.entry(copy.domain).or_default() += allocated(copy),
             Step::Move { domain, .. } => drop(needs.entry(*domain).or_default()),
             Step::Mirror { copies, .. } => {
                 needs.extend(copies.iter().filter_map(|copy| Some((state.volumes.get(&copy.to)?.domain, 0))));

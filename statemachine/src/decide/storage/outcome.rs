@@ -43,7 +43,7 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
             CompletedAttempt { job, attempt, token, frozen: *frozen }.apply(draft, step, sizes)
         }
         (Outcome::TooLarge, Step::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
-        (Outcome::Failed(_), _) if !job.must_finish() => {
+        (Outcome::Failed(_), _) if !job.must_finish() && !job.is_fetching() => {
             job::end(draft, attempt.job, failure);
             return Ok(());
         }
@@ -85,6 +85,10 @@ impl CompletedAttempt<'_> {
         }
         match (step, tasks.last()) {
             (Step::Make { volumes, then }, _) => self.made(draft, volumes, then)?,
+            (Step::Fetch { base, copy }, _) => {
+                let by = tasks.iter().filter_map(Task::made).map(|made| (*base, made)).collect();
+                return Ok(vec![Step::Replace { disk: copy.disk, by }]);
+            }
             (Step::Move { disk, .. }, _) => {
                 let pair =
                     |task: &Task| if let Task::CopyLayer { from, to } = task { Some((*from, *to)) } else { None };
@@ -165,6 +169,10 @@ impl CompletedAttempt<'_> {
                 }
             }
             Then::RenewGeneration => generation::renew(draft, vm),
+            Then::Start => {
+                generation::renew(draft, vm);
+                draft.apply_rule(|context| crate::decide::vm::want_running(context, vm))?;
+            }
             Then::Nothing | Then::Seal => {}
         }
         Ok(())

@@ -106,6 +106,7 @@ fn import_item(draft: &mut Draft<'_>, domain: DomainId, item: Described) -> Rule
             let metadata = crate::decide::changed_metadata(&found, &Default::default())?;
             draft.emit(crate::event::VmMetadataChanged { vm, metadata });
         }
+        Described::BackupVolume(volume, source) => super::backup::live::import(draft, domain, volume, source)?,
         Described::Disk(..) | Described::Template(..) | Described::VmMetadata(..) => {}
     }
     Ok(())

@@ -2,10 +2,11 @@
 
 use statemachine::Event;
 use statemachine::backup::*;
-use statemachine::command::{BackupCommand, BackupReport, RestoreOrder, RestoreTarget, SavedVm};
+use statemachine::command::{BackupCommand, BackupReport, DrillReport, RestoreOrder, RestoreTarget, SavedVm};
 use statemachine::event::*;
-use statemachine::ids::{HostId, Seq, VmId};
+use statemachine::ids::{HostId, Seq, VmId, DiskId, VolumeId};
 use statemachine::state::{RunStrategy, Sealed};
+use statemachine::storage::BackupSource;
 
 pub fn repository(path: &str) -> Repository {
     Repository {
@@ -29,6 +30,7 @@ pub fn schedule(timing: BackupTiming) -> BackupSchedule {
         keep: BackupRetention { daily: 7, ..BackupRetention::default() },
         rpo_minutes: timing.default_rpo_minutes(),
         since_ms: 0,
+        drill: None,
     }
 }
 
@@ -47,6 +49,8 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         disks: [].into(),
     };
     let target = RestoreTarget::Disks { vm, devices: Vec::new() };
+    let order = Box::new(RestoreOrder { repository: name(), backup: name(), vm: saved, target });
+    let report = DrillReport::Ended { failure: None, has_screenshot: true };
     vec![
         BackupCommand::RepositoryAdd { name: name(), definition: repository("/backup") },
         BackupCommand::RepositoryChange { name: name(), change: Default::default() },
@@ -59,10 +63,14 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
             maintenance: Maintenance { verify: None, expire: true, prune: true },
         },
         BackupCommand::Delete { repository: name(), backup: name() },
-        BackupCommand::Restore(Box::new(RestoreOrder { repository: name(), backup: name(), vm: saved, target })),
+        BackupCommand::Restore(order.clone()),
         BackupCommand::TaskAdvance { task },
         BackupCommand::TaskCancel { task },
         BackupCommand::Report { host, task, token: task, report: BackupReport::ReadComplete },
+BackupCommand::RestoreLive(order), BackupCommand::RestoreResume { vm },
+BackupCommand::DrillCreate { vm, repository: None, backup: None, check: DrillCheck::default() },
+BackupCommand::DrillAdvance { vm }, BackupCommand::DrillCancel { vm }, BackupCommand::DrillDismiss { vm },
+BackupCommand::DrillReport { host, vm, drill: task, report },
     ]
 }
 
@@ -71,6 +79,10 @@ pub fn events(vm: VmId) -> Vec<Event> {
     let work = BackupWork::Backup { vm, vm_name: "web".to_owned(), schedule: Some("nightly".to_owned()) };
     let definition = BackupTask { repository: name(), work, ordered_ms: 9, phase: BackupPhase::Waiting };
     let result = MaintenanceResult { expired_backups: 3, stored_bytes: Some(4), ..MaintenanceResult::default() };
+let source = BackupSource { repository: name(), backup: stored(1).id, disk: DiskId(vm.0) };
+let check = DrillCheck { console_text: Some("login:".to_owned()), timeout_s: 60 };
+let drill = Drill { id: task, repository: name(), backup: stored(1).id, check, ordered_ms: 9, reader: HostId(1), guest: None, has_ended: false };
+let passed = DrillResult { id: task, repository: name(), backup: stored(1).id, ordered_ms: 9, duration_ms: 8, failure: None, screenshot: Some(HostId(1)) };
     vec![
         RepositoryDefined { name: name(), definition: repository("/backup") }.into(),
         RepositoryRemoved { name: name() }.into(),
@@ -83,5 +95,8 @@ pub fn events(vm: VmId) -> Vec<Event> {
         BackupFailed { task, repository: name(), vm: Some(vm), why: "full".to_owned() }.into(),
         RepositoryMaintained { task, repository: name(), result }.into(),
         BackupDeleted { repository: name(), backup: stored(1).id }.into(),
+BackupVolumeDefined { volume: VolumeId(vm.0), source }.into(), DrillOrdered { vm, definition: drill }.into(),
+DrillStarted { vm, guest: vm }.into(), DrillPassed { vm, result: passed.clone() }.into(),
+DrillFailed { vm, result: DrillResult { failure: Some("timeout".to_owned()), ..passed } }.into(), DrillDismissed { vm }.into(),
     ]
 }

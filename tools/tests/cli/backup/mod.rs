@@ -2,6 +2,7 @@
 
 mod failures;
 mod guests;
+mod live;
 mod round_trip;
 
 use serde_json::Value;

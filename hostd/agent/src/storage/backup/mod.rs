@@ -3,7 +3,10 @@
 //! - [`planner`]: the leader task that orders backups and moves them through their phases.
 //! - [`task`]: runs a backup or a maintenance that is assigned to this host. [`order`] describes a backup to the worker.
 //! - [`restore`]: the task of a storage job that fills a volume from a backup.
+//! - [`mounts`]: keeps the backups mounted that guests run from. [`drill`] checks the guest of a restore drill.
 
+pub(super) mod drill;
+pub(super) mod mounts;
 mod order;
 pub(super) mod planner;
 pub(super) mod task;

@@ -9,7 +9,7 @@ use statemachine::backup::{
     RepositoryHealth, StoredBackup, VerifyScope,
 };
 use statemachine::command::{BackupCommand, BackupReport, Command};
-use statemachine::storage::{Job, Progress};
+use statemachine::storage::Progress;
 use statemachine::{Seq, State};
 use storage::Error;
 use storage::backup_worker::{self, Supervisor, WorkerError};
@@ -169,8 +169,7 @@ impl Attempt<'_> {
         result: &mut MaintenanceResult,
     ) -> Result<()> {
         // A restore opens its backup once for each disk. The next maintenance applies the retention.
-        let is_restoring = state.jobs.values().flat_map(Job::backup_sources).any(|it| it.repository == name);
-        let expire = work.expire && !is_restoring;
+        let expire = work.expire && !self.storage.log.fold().state.is_retention_suspended(name);
         for (schedule, definition) in state.backup_schedules.iter().filter(|(_, it)| expire && it.repository == name) {
             let (BackupRetention { last, daily, weekly, monthly, yearly }, zone) =
                 (definition.keep, definition.zone.clone());

@@ -3,6 +3,7 @@
 //! The host that receives a request runs the worker itself for short operations, such as listing. Long ones are tasks
 //! or storage jobs.
 
+pub mod drills;
 pub mod repositories;
 pub mod restore;
 pub mod schedules;

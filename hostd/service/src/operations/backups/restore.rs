@@ -52,7 +52,7 @@ fn view(state: &State, repository: &str, BackupInfo { id, label, size_bytes, add
     }
 }
 
-async fn read(access: &Access, backup: &str) -> Result<(BackupInfo, Vec<ManifestDisk>, SavedVm), Problem> {
+pub(super) async fn read(access: &Access, backup: &str) -> Result<(BackupInfo, Vec<ManifestDisk>, SavedVm), Problem> {
     let Response::Manifest { info, manifest } =
         worker::call(access, Operation::Show { backup: backup.to_owned() }).await?
     else {
@@ -128,7 +128,8 @@ pub async fn restore(
     let (info, _, mut vm) = read(&access, backup).await?;
     let (name, fold) = (body.name.unwrap_or(info.label.vm_name), writer.host.member.fold());
     let backup = info.id;
-    let command = |vm, target| BackupCommand::Restore(Box::new(RestoreOrder { repository, backup, vm, target }));
+    let variant = if body.live { BackupCommand::RestoreLive } else { BackupCommand::Restore };
+    let command = |vm, target| variant(Box::new(RestoreOrder { repository, backup, vm, target }));
     if body.mode == RestoreMode::Overwrite {
         let id = writer.vm(&name).await?;
         let present = fold.state.vms.get(&id).filter(|_| body.disks.is_empty());
@@ -155,6 +156,11 @@ pub async fn restore(
     }
     let on_domain = |domain| command(vm, RestoreTarget::NewVm { name, is_copy, cluster, domain });
     Ok(RestoreAnswer { write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?, warnings })
+}
+
+pub async fn resume(writer: &Writer, vm: &str) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    writer.write(BackupCommand::RestoreResume { vm: writer.vm(vm).await? }.into()).await
 }
 
 fn check_options(body: &BackupRestore) -> Result<(), Problem> {

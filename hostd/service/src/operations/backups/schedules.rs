@@ -23,7 +23,7 @@ pub async fn status(reader: &Reader, query: &ReadQuery) -> Result<Item<BackupSta
 }
 
 pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Result<WriteAnswer, Problem> {
-    let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes } = body;
+    let BackupScheduleBody { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill } = body;
     let definition = BackupSchedule {
         repository: names::normal(&repository),
         all,
@@ -35,6 +35,7 @@ pub async fn set(writer: &Writer, name: String, body: BackupScheduleBody) -> Res
         keep,
         rpo_minutes: rpo_minutes.unwrap_or_else(|| timing.default_rpo_minutes()),
         since_ms: 0,
+        drill,
     };
     writer.write(BackupCommand::ScheduleSet { name, definition }.into()).await
 }

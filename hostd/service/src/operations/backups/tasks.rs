@@ -58,7 +58,7 @@ pub async fn create(writer: &Writer, vm: &str, body: BackupCreate) -> Result<Wri
     writer.write(BackupCommand::Create { vm, repository, schedule: None }.into()).await
 }
 
-async fn only_repository(writer: &Writer) -> Result<String, Problem> {
+pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> {
     let fold = writer.host.member.read_linearizable().await?;
     match fold.state.repositories.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>()[..] {
         [only] => Ok(only.to_owned()),

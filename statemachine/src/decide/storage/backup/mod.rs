@@ -1,5 +1,7 @@
 //! Validation of backup commands ([`crate::backup`]).
 
+pub(in crate::decide) mod drill;
+pub(in crate::decide) mod live;
 mod repository;
 mod restore;
 mod schedule;
@@ -24,7 +26,14 @@ pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &BackupCommand
         TaskAdvance { task } => task::advance(draft, *task),
         TaskCancel { task } => task::cancel(draft, *task),
         Report { host, task, token, report } => task::report(draft, *host, *task, *token, report),
-        Restore(order) => restore::restore(draft, order),
+        Restore(order) => restore::prepare(draft, order)?.submit(draft),
+        RestoreLive(order) => live::restore(draft, order),
+        RestoreResume { vm } => live::resume(draft, *vm),
+        DrillCreate { vm, repository, backup, check } => drill::create(draft, *vm, repository.as_ref(), backup.as_ref(), check),
+        DrillAdvance { vm } => drill::advance(draft, *vm),
+        DrillCancel { vm } => drill::cancel(draft, *vm),
+        DrillDismiss { vm } => drill::dismiss(draft, *vm),
+        DrillReport { host, vm, drill, report } => drill::report(draft, *host, *vm, *drill, report),
     })
 }
 

@@ -72,6 +72,7 @@ pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChang
 
 pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     let (known, state) = (existing(draft, name)?, &draft.state);
+    super::live::check_unread(state, name, None)?;
     let why = if let Some((schedule, _)) = state.backup_schedules.iter().find(|(_, it)| it.repository == name) {
         format!("a schedule uses it; run `quorate backup schedule delete {schedule}`")
     } else if let Some((task, _)) = state.tasks_in(name).next() {
@@ -95,6 +96,7 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
 pub(super) fn delete_backup(draft: &mut Draft<'_>, repository: &str, backup: &str) -> RuleResult {
     existing(draft, repository)?;
     super::check_backup_id(backup)?;
+    super::live::check_unread(&draft.state, repository, Some(backup))?;
     if let Some((job, _)) = draft.state.jobs.iter().find(|(_, job)| job.backup_sources().any(|it| it.backup == backup))
     {
         let why = format!("job {job} restores this backup; run `quorate job wait {job}`");

@@ -18,7 +18,8 @@ use crate::storage::{
     own_disks_of, places_of,
 };
 
-pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult {
+/// Defines the VM, if it is new, and returns the job that fills its disks.
+pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<Order> {
     repository::existing(draft, &order.repository)?;
     super::check_backup_id(&order.backup)?;
     let saved = &order.vm;
@@ -31,8 +32,8 @@ pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult
     match &order.target {
         RestoreTarget::NewVm { name, is_copy, cluster, domain } => {
             let spec = if *is_copy { template::without_identity(&saved.spec) } else { saved.spec.clone() };
-            new_vm(draft, order, spec, name, *cluster, *domain)?;
-            restore_settings(draft, order, *is_copy)
+            let job = new_vm(draft, order, spec, name, *cluster, *domain)?;
+            restore_settings(draft, order, *is_copy).map(|()| job)
         }
         RestoreTarget::Disks { vm, devices } => replace_disks(draft, order, *vm, devices),
     }
@@ -62,7 +63,7 @@ fn new_vm(
     name: &str,
     cluster: Option<ClusterId>,
     domain: Option<DomainId>,
-) -> RuleResult {
+) -> RuleResult<Order> {
     let (name, domain) = (form::vm_name(draft.base, name)?, domain::choose(draft, domain)?);
     let devices: BTreeMap<_, _> = devices_of(&spec).into_iter().map(|(device, disk)| (disk, device)).collect();
     let mut volumes = Vec::new();
@@ -81,7 +82,7 @@ fn new_vm(
     draft.set_created(Created::Vm(vm));
     let mut job = Order::new(JobKind::Restore, &name).make(volumes, Then::Nothing);
     job.0.product = Some(Product::Vm(vm));
-    job.submit(draft)
+    Ok(job)
 }
 
 /// A copy gets no tags, because schedules and scripts would take it for the original.
@@ -101,7 +102,7 @@ fn restore_settings(draft: &mut Draft<'_>, order: &RestoreOrder, is_copy: bool) 
     Ok(())
 }
 
-fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: &[String]) -> RuleResult {
+fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: &[String]) -> RuleResult<Order> {
     let known = draft.vm(vm)?;
     attach::check_down(&draft.state, vm, &known)?;
     let (saved, present) = (devices_of(&order.vm.spec), devices_of(&known.spec));
@@ -123,5 +124,5 @@ fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: 
         }
         volumes.push(volume(draft, order, *from, disk)?);
     }
-    Order::on_vm(draft, JobKind::Restore, vm)?.make(volumes, Then::RenewGeneration).submit(draft)
+    Ok(Order::on_vm(draft, JobKind::Restore, vm)?.make(volumes, Then::RenewGeneration))
 }

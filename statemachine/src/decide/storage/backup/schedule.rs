@@ -21,6 +21,7 @@ pub(super) fn set(draft: &mut Draft<'_>, name: &str, definition: &BackupSchedule
     repository::existing(draft, &definition.repository)?;
     check_selection(draft, definition)?;
     check_times(definition)?;
+    definition.drill.iter().try_for_each(super::drill::check_schedule)?;
     let unmoved = before.filter(|before| before.repository == definition.repository);
     let definition = BackupSchedule {
         tags: metadata::normalized(&definition.tags)?,

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use statemachine::backup::{BackupRetention, BackupTiming};
 use tools::duration::moment;
 
-use super::{Follow, parse_duration, parse_pair};
+use super::{DrillArgs, DrillScheduleArgs, Follow, parse_duration, parse_pair};
 
 #[derive(Debug, Subcommand)]
 pub enum RepositoryCommand {
@@ -149,6 +149,17 @@ pub enum BackupCommand {
     #[command(after_help = "Examples:\n  quorate backup restore web1\n  quorate backup restore web1 --before 2d --as \
         web1-old\n  quorate backup restore web1 --overwrite --disk root")]
     Restore(BackupRestoreArgs),
+    /// Continue a live restore whose job was canceled or has failed
+    #[command(after_help = "Example:\n  quorate backup resume web1")]
+    Resume {
+        vm: String,
+        #[command(flatten)]
+        follow: Follow,
+    },
+    /// Test a backup by booting it in isolation
+    #[command(after_help = "Examples:\n  quorate backup drill web1\n  quorate backup drill web1 --console-text login: \
+        --screenshot web1.png")]
+    Drill(DrillArgs),
     /// Delete a backup
     #[command(after_help = "Example:\n  quorate backup delete 3f9c01d2")]
     Delete {
@@ -205,6 +216,9 @@ pub struct BackupRestoreArgs {
     /// Connect the NICs on the network or bridge OLD to the network NEW; repeatable
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
     pub network: Vec<(String, String)>,
+    /// Start the VM at once, and copy its data while it runs
+    #[arg(long)]
+    pub live: bool,
     #[command(flatten)]
     pub follow: Follow,
 }
@@ -257,6 +271,8 @@ pub struct BackupScheduleArgs {
     /// Age of a VM's last backup that raises an alarm [default: 1.5 intervals]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub rpo: Option<Duration>,
+    #[command(flatten)]
+    pub drills: DrillScheduleArgs,
 }
 
 fn parse_daily(text: &str) -> Result<BackupTiming, String> {

@@ -2,6 +2,7 @@
 
 mod auth;
 mod backup;
+mod drill;
 mod contexts;
 mod devices;
 mod disks;
@@ -25,6 +26,7 @@ mod vm;
 
 pub use auth::*;
 pub use backup::*;
+pub use drill::*;
 pub use contexts::*;
 pub use devices::*;
 pub use disks::*;

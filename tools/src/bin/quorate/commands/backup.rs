@@ -45,6 +45,11 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
             output::show(format, &client.get::<Item<BackupDetails>>(&path, &()).await?)
         }
         BackupCommand::Restore(args) => restore(context, args).await,
+        BackupCommand::Resume { vm, follow } => {
+            let response = client.post(&["v1", "vms", &vm, "resume-restore"], &EmptyBody {}).await?;
+            job::finish(context, &response, follow, &format!("the live restore of VM {vm} is complete")).await
+        }
+        BackupCommand::Drill(args) => super::drill::run(context, args).await,
         BackupCommand::Delete { backup, place } => {
             let path = ["v1", "repositories", &repository_of(context, place).await?, "backups", &backup];
             confirm(context, &client.delete(&path).await?, &format!("backup {backup} deleted"))
@@ -134,7 +139,7 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     }
     let (backup, notes) = backup_choice::choose(backups.items, existing.as_deref(), &args)?;
     notes.iter().for_each(|note| output::warn(&format!("warning: {}", printable(note))));
-    let BackupRestoreArgs { vm, copy, overwrite, disk, storage, cluster, network, follow, .. } = args;
+    let BackupRestoreArgs { vm, copy, overwrite, disk, storage, cluster, network, live, follow, .. } = args;
     let (mode, name) = match copy {
         Some(name) => (RestoreMode::Copy, name),
         None if overwrite => (RestoreMode::Overwrite, vm),
@@ -142,22 +147,26 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         None => (RestoreMode::Recreate, vm),
     };
     let networks = unique_pairs("--network", network).map_err(Failure::Usage)?;
-    let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk };
+    let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk, live };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
     let RestoreAnswer { write, warnings } = context.client.post(&path, &body).await?;
     warnings.iter().for_each(|warning| output::warn(&format!("warning: {}", printable(warning))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
+    if live {
+        output::advise(context.format, &printable(&format!("VM {name} starts now, while its data is copied")));
+    }
+    let state = if live { "it no longer depends on the repository" } else { "it is stopped" };
     job::finish(
         context,
         &write,
         follow,
-        &printable(&format!("VM {name} restored from backup {id} of {at}; it is stopped")),
+        &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")),
     )
     .await
 }
 
 async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {
-    let BackupScheduleArgs { name, place, all, vm, tag, exclude, daily, interval, zone, keep, rpo } = args;
+    let BackupScheduleArgs { name, place, all, vm, tag, exclude, daily, interval, zone, keep, rpo, drills } = args;
     let minutes = |duration: Duration| u32::try_from(duration.as_secs() / 60).unwrap_or(u32::MAX);
     let body = BackupScheduleBody {
         repository: repository_of(context, place).await?,
@@ -169,6 +178,7 @@ async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(),
         zone,
         keep,
         rpo_minutes: rpo.map(minutes),
+        drill: drills.into_schedule(),
     };
     let response: WriteAnswer = context.client.put(&["v1", "backup-schedules", &name], &body).await?;
     let query = ReadQuery { min_seq: Some(response.seq), ..ReadQuery::default() };

@@ -17,6 +17,7 @@ mod device_notes;
 mod devices;
 mod disk;
 mod download;
+mod drill;
 mod events;
 mod export;
 mod fetch;

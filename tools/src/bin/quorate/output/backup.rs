@@ -1,7 +1,7 @@
 //! The tables of repositories, backups, schedules and backup tasks, and the recovery sheet.
 
 use hostd_api::backup::{
-    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, BackupView, RecoveryKey, RepositoryView,
+    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, BackupView, DrillStatus, LiveRestoreStatus, RecoveryKey, RepositoryView,
 };
 use hostd_api::read::{Item, List};
 use statemachine::backup::{BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
@@ -140,7 +140,7 @@ pub fn backup_timing(schedule: &BackupScheduleView) -> String {
 impl Show for List<BackupScheduleView> {
     fn table(&self) -> String {
         let mut table =
-            Table::with_header(&["NAME", "REPOSITORY", "SELECTION", "EXCLUDED", "VMS", "WHEN", "KEEP", "RPO"]);
+            Table::with_header(&["NAME", "REPOSITORY", "SELECTION", "EXCLUDED", "VMS", "WHEN", "KEEP", "RPO", "DRILL"]);
         for it in &self.items {
             let tags = it.tags.iter().map(|tag| format!("tag {tag}"));
             let selection: Vec<_> =
@@ -158,26 +158,41 @@ impl Show for List<BackupScheduleView> {
                 backup_timing(it),
                 keep.join(","),
                 interval(it.rpo_minutes),
+                or_dash(it.drill.as_ref().map(|drill| interval(drill.interval_minutes))),
             ]);
         }
         table.render()
     }
 }
 
+fn last_drill(drill: &DrillStatus) -> String {
+    let last = drill.last.as_ref().map(|last| match last.failure {
+        Some(_) => format!("FAILED {}", moment(last.ordered)),
+        None => format!("passed {} ({} s)", moment(last.ordered), last.duration_ms.div_ceil(1000)),
+    });
+    or_dash(drill.phase.as_ref().map(name).or(last))
+}
+
 impl Show for Item<BackupStatus> {
     fn table(&self) -> String {
         let BackupStatus { vms, templates, other_disks } = &self.item;
-        let mut table = Table::with_header(&["VM", "COVERAGE", "SCHEDULES", "LAST BACKUP", "CONSISTENCY", "DETAIL"]);
+        let mut table = Table::with_header(&["VM", "COVERAGE", "SCHEDULES", "LAST BACKUP", "CONSISTENCY", "LAST DRILL", "DETAIL"]);
         for vm in vms {
             let excluded =
                 (!vm.excluded_disks.is_empty()).then(|| format!("not backed up: {}", joined(&vm.excluded_disks)));
+            let drill = vm.drill.last.as_ref().and_then(|last| Some(format!("drill: {}", last.failure.as_ref()?)));
+            let restore = vm.live_restore.map(|status| match status {
+                LiveRestoreStatus::Copying => "live restore in progress: see `quorate job list`".to_owned(),
+                LiveRestoreStatus::Stopped => format!("live restore stopped: run `quorate backup resume {}`", vm.name),
+            });
             table.row(vec![
                 vm.name.clone(),
                 name(&vm.coverage),
                 joined(&vm.schedules),
                 or_dash(vm.last.as_ref().map(|last| moment(last.at))),
                 or_dash(vm.last.as_ref().map(|last| name(&last.consistency))),
-                vm.error.iter().cloned().chain(excluded).collect::<Vec<_>>().join("; "),
+                last_drill(&vm.drill),
+ vm.error.iter().cloned().chain(restore).chain(drill).chain(excluded).collect::<Vec<_>>().join("; "),
             ]);
         }
         let mut text = table.render();

@@ -1,0 +1,96 @@
+//! Keeps the backups mounted that guests run from, and unmounts the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use statemachine::storage::{BackupSource, DiskId, disks_of};
+use statemachine::{Epoch, State, VmId};
+use storage::backup_mounts::has_stale_image;
+use storage::{Error, Result};
+use vmm_control::{Call, Hello};
+
+use crate::storage::guest::{self, Guest};
+use crate::storage::{POLL_INTERVAL, Storage, Subject};
+
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+
+pub(in crate::storage) fn start_due(storage: &Arc<Storage>, state: &State) {
+    if state.repositories.is_empty() {
+        return;
+    }
+    storage.start(vec![Subject::BackupCleanup], |storage| clean_up(storage));
+    for guest in storage.agent.running().iter().filter(|guest| guest.is_alive() && !state.backup_volumes.is_empty()) {
+        let (vm, epoch) = (guest.vm, guest.epoch);
+        if guest::spec(state, vm, epoch).is_some_and(|spec| state.runs_from_backup(&spec)) {
+            storage.start(vec![Subject::MountsOf(vm)], move |storage| watch(storage, vm, epoch));
+        }
+    }
+}
+
+pub(in crate::storage) fn mount(storage: &Storage, source: &BackupSource) -> Result {
+    storage.volumes.backups.mount(source, || super::access(storage, &source.repository))
+}
+
+pub(in crate::storage) fn mount_under(storage: &Storage, disks: &[DiskId]) -> Result {
+    let fold = storage.log.fold();
+    disks.iter().filter_map(|disk| fold.state.backup_under(*disk)).try_for_each(|(_, source)| mount(storage, source))
+}
+
+fn watch(storage: &Arc<Storage>, vm: VmId, epoch: Epoch) {
+    let (guest, mut last_error) = (Guest::of(storage, vm, epoch), None);
+    while guest.spec().is_ok_and(|spec| storage.log.fold().state.runs_from_backup(&spec)) {
+        let error = reconnect(storage, &guest, vm).err().filter(|why| !matches!(why, Error::Interrupted));
+        let error = error.map(|why| why.to_string());
+        if let Some(why) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!(%vm, "cannot reconnect the guest to its backup; retrying: {why}");
+        }
+        last_error = error;
+        if !storage.log.pause(if last_error.is_some() { RETRY_DELAY } else { POLL_INTERVAL }) {
+            return;
+        }
+    }
+}
+
+/// Replaces a worker that has exited, and reopens the disks that it served. Meanwhile the guest is paused on its first
+/// failed request, which the agent retries.
+fn reconnect(storage: &Arc<Storage>, guest: &Guest<'_>, vm: VmId) -> Result {
+    let mut disks: Vec<_> = disks_of(&*guest.spec()?).collect();
+    mount_under(storage, &disks)?;
+    // The guest may be starting or stopping.
+    let hello = guest.connection().ok().and_then(|mut it| it.answer::<Hello>(Call::Hello).ok());
+    let (Some(Hello { pid, .. }), Ok(status)) = (hello, guest.status()) else { return Ok(()) };
+    let fold = storage.log.fold();
+    disks.retain(|disk| fold.state.backup_under(*disk).is_some_and(|(_, source)| has_stale_image(pid, source)));
+    // An earlier hostd may have exited while the disks were closed.
+    if disks.is_empty() && status.switch.is_none() {
+        return Ok(());
+    }
+    let claim = storage.claim(vec![Subject::DisksOf(vm)], true).filter(|_| storage.log.is_current());
+    if claim.is_none() || storage.log.fold().state.jobs.values().any(|job| job.vm == Some(vm) && !job.is_fetching()) {
+        return Ok(());
+    }
+    let closed = if disks.is_empty() { Ok(()) } else { guest.hold(&disks, false).map(drop) };
+    guest.release();
+    closed
+}
+
+/// Runs while the site has a repository.
+fn clean_up(storage: &Storage) {
+    let mut cleaned = None;
+    while storage.log.pause(POLL_INTERVAL) {
+        let fold = storage.log.fold();
+        // Each call reads the state again, because a backup may have been mounted since.
+        let is_used = |backup: &str| storage.log.fold().state.backup_volumes.values().any(|it| it.backup == backup);
+        if let Err(why) = storage.volumes.backups.unmount_unused(is_used) {
+            tracing::warn!("cannot unmount an unused backup: {why}");
+            storage.log.pause(20 * RETRY_DELAY);
+        }
+        let drills = fold.state.last_drills.digest();
+        if cleaned.replace(drills) != Some(drills) {
+            super::drill::remove_old_screenshots(storage, &fold);
+        }
+        if fold.state.repositories.is_empty() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The life of a restore drill: order, temporary VM, result and cleanup.
+
+use super::{live, repository};
+use crate::backup::{Drill, DrillCheck, DrillResult, DrillSchedule};
+use crate::command::{DrillReport, RestoreOrder, RestoreTarget, SavedVm};
+use crate::decide::context::wrong_state;
+use crate::decide::storage::draft::{Draft, free_name};
+use crate::decide::storage::{RuleResult, job};
+use crate::decide::{Context, form, vm};
+use crate::event::{DrillDismissed, DrillFailed, DrillOrdered, DrillPassed, DrillStarted, Event};
+use crate::ids::{HostId, Seq, VmId};
+use crate::rejection::Rejection;
+use crate::state::{RunStrategy, StopMode, VmMetadata, VmScheduling, VmSpec};
+use crate::storage::{DiskId, own_disks_of};
+
+const DRILLS_MAX: usize = 16;
+
+fn check_condition(check: &DrillCheck) -> RuleResult {
+    match &check.console_text {
+        _ if !(1..=2 * 3600).contains(&check.timeout_s) => Err(form::invalid("drill timeout", "must be between 1 second and 2 hours")),
+        Some(text) if text.trim().is_empty() => Err(form::invalid("console text", "must not be empty")),
+        Some(text) => form::text("console text", text, form::NOTE_MAX),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn check_schedule(schedule: &DrillSchedule) -> RuleResult {
+    match (60..=366 * 24 * 60).contains(&schedule.interval_minutes) {
+        true => check_condition(&schedule.check),
+        false => Err(form::invalid("drill interval", "must be between an hour and a year")),
+    }
+}
+
+pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: Option<&String>, backup: Option<&String>, check: &DrillCheck) -> RuleResult {
+    let (known, state) = (draft.vm(vm)?, draft.base.state);
+    check_condition(check)?;
+    repository.map(|name| repository::existing(draft, name)).transpose()?;
+    if state.drills.contains(&vm) {
+        let why = format!("its restore drill is in progress; wait, or run `quorate backup drill {} --cancel`", known.name);
+        return Err(wrong_state(&known, why));
+    }
+    if state.drills.len() >= DRILLS_MAX {
+        return Err(form::invalid("drill", format!("at most {DRILLS_MAX} run at once; see `quorate backup status`")));
+    }
+    let (repository, backup) = match backup {
+        Some(backup) => (repository.ok_or_else(|| form::invalid("backup id", "needs a repository"))?, backup),
+        None => {
+            let chosen = state.protections_of(vm).filter(|(name, _)| repository.is_none_or(|it| it == *name));
+            let last = chosen.filter_map(|(name, it)| Some((name, it.last.as_ref()?))).max_by_key(|(_, it)| it.at_ms);
+            let why = format!("it has no current backup; run `quorate backup create {}`, or use --backup", known.name);
+            last.map(|(name, it)| (name, &it.id)).ok_or_else(|| wrong_state(&known, why))?
+        }
+    };
+    super::check_backup_id(backup)?;
+    let reader = state.hosts_that_read(&[]).into_iter().max_by_key(|host| *host == draft.base.request.origin);
+    let definition = Drill {
+        id: draft.base.seq,
+        repository: repository.clone(),
+        backup: backup.clone(),
+        check: check.clone(),
+        ordered_ms: draft.base.clock_ms(),
+        reader: reader.ok_or_else(|| wrong_state(&known, "no host is up to run its drill; see `quorate host list`"))?,
+        guest: None,
+        has_ended: false,
+    };
+    draft.emit(DrillOrdered { vm, definition });
+    Ok(())
+}
+
+/// If the definition is rejected, the host reports the rejection as the drill's failure.
+pub(super) fn report(draft: &mut Draft<'_>, host: HostId, vm: VmId, id: Seq, report: &DrillReport) -> RuleResult {
+    let state = draft.base.state;
+    let drill = state.drills.get(&vm).filter(|drill| drill.id == id && drill.reporter(state) == Some(host));
+    match (drill.ok_or(Rejection::StaleReport)?, report) {
+        (drill, DrillReport::Definition(saved)) if drill.guest.is_none() => start(draft, vm, drill, saved),
+        (drill, DrillReport::Ended { failure, has_screenshot }) if drill.guest.is_some() || failure.is_some() => {
+            failure.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+            end(draft, vm, drill, failure.clone(), has_screenshot.then_some(host))
+        }
+        _ => Err(Rejection::StaleReport),
+    }
+}
+
+fn start(draft: &mut Draft<'_>, vm: VmId, drill: &Drill, saved: &SavedVm) -> RuleResult {
+    let (original, state) = (draft.vm(vm)?, draft.base.state);
+    let target = RestoreTarget::NewVm {
+        name: free_name(&format!("drill-{}-{}", drill.id, original.name), |name| state.vm_by_name(name).is_some()),
+        is_copy: true,
+        cluster: Some(original.cluster),
+        domain: own_disks_of(&original.spec).find_map(|disk| Some(state.disks.get(&disk)?.domain)),
+    };
+    let saved = SavedVm {
+        run_strategy: RunStrategy::Manual,
+        spec: isolated(saved),
+        metadata: VmMetadata::default(),
+        // The labels may stand for licenses, which also bind a copy.
+        scheduling: VmScheduling { priority: 1, labels: saved.scheduling.labels.clone(), ..VmScheduling::default() },
+        ..saved.clone()
+    };
+    let order = RestoreOrder { repository: drill.repository.clone(), backup: drill.backup.clone(), vm: saved, target };
+    let (job, _) = live::start_on_overlays(draft, &order)?;
+    let guest = vm::new_id(draft.base);
+    // A drill that waited for capacity would compete with the VMs that wait for it.
+    draft.context().choose_host(&draft.vm(guest)?, None)?;
+    draft.emit(DrillStarted { vm, guest });
+    job.submit(draft)
+}
+
+/// The definition without everything that reaches beyond the backup. Fields are copied by name, so that a new kind of
+/// device is left out until it is known to be safe.
+fn isolated(SavedVm { spec, disks, .. }: &SavedVm) -> VmSpec {
+    let is_saved = |path: &str| DiskId::of_path(path).is_some_and(|id| disks.contains_key(&id));
+    let mut isolated = VmSpec {
+        machine: spec.machine,
+        vcpus: spec.vcpus,
+        memory_mib: spec.memory_mib,
+        cpu: spec.cpu,
+        kernel: spec.kernel.clone(),
+        initrd: spec.initrd.clone(),
+        cmdline: spec.cmdline.clone(),
+        disks: spec.disks.iter().filter(|it| is_saved(&it.path) && !it.read_only && !it.shareable).cloned().collect(),
+        uefi_variables: spec.uefi_variables.clone().filter(|path| is_saved(path)),
+        cdroms: vec![String::new(); spec.cdroms.len()],
+        os: spec.os,
+        clock_offset_minutes: spec.clock_offset_minutes,
+        tpm: spec.tpm,
+        secure_boot: spec.secure_boot,
+        virtio_transitional: spec.virtio_transitional,
+        smbios: spec.smbios.clone(),
+        boot_order: spec.boot_order.clone(),
+        ..VmSpec::default()
+    };
+    isolated.prune_boot_order();
+    isolated
+}
+
+/// Rejects the events that would end the isolation of a temporary VM, or prevent its cleanup.
+pub(in crate::decide) fn check_isolation(context: &Context<'_>, events: &[Event]) -> RuleResult {
+    let mut changed = events.iter().filter_map(|event| match event {
+        Event::VmSpecChanged(e) => Some(e.vm),
+        Event::VmRunOnceChanged(e) => Some(e.vm),
+        Event::VmRunStrategyChanged(e) => Some(e.vm),
+        Event::VmMetadataChanged(e) => Some(e.vm),
+        Event::VmSchedulingChanged(e) => Some(e.vm),
+        Event::VmClusterChanged(e) => Some(e.vm),
+        Event::SuspensionStarted(e) => Some(e.vm),
+        Event::JobOrdered(e) => e.definition.vm,
+        _ => None,
+    });
+    match changed.find(|vm| context.state.is_drill_guest(*vm)) {
+        Some(vm) => Err(wrong_state(context.vm(vm)?, "it belongs to a restore drill, and can only be stopped")),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn advance(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    let state = draft.base.state;
+    let Some(drill) = state.drills.get(&vm) else { return Ok(()) };
+    match drill.failure(state, vm, draft.base.clock_ms()) {
+        _ if drill.has_ended => clean_up(draft, drill),
+        Some(why) => end(draft, vm, drill, Some(why), None),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn cancel(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    match draft.base.state.drills.get(&vm) {
+        Some(drill) if drill.has_ended => Ok(()),
+        Some(drill) => end(draft, vm, drill, Some("it was canceled".to_owned()), None),
+        None => Err(wrong_state(&draft.vm(vm)?, "it has no restore drill in progress")),
+    }
+}
+
+pub(super) fn dismiss(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    draft.vm(vm)?;
+    if draft.state.last_drills.contains(&vm) {
+        draft.emit(DrillDismissed { vm });
+    }
+    Ok(())
+}
+
+fn end(draft: &mut Draft<'_>, vm: VmId, drill: &Drill, failure: Option<String>, screenshot: Option<HostId>) -> RuleResult {
+    let Drill { id, repository, backup, ordered_ms, .. } = drill.clone();
+    let duration_ms = draft.base.clock_ms().saturating_sub(ordered_ms);
+    let result = DrillResult { id, repository, backup, ordered_ms, duration_ms, failure, screenshot };
+    match result.failure {
+        Some(_) => draft.emit(DrillFailed { vm, result }),
+        None => draft.emit(DrillPassed { vm, result }),
+    }
+    clean_up(draft, drill)
+}
+
+fn clean_up(draft: &mut Draft<'_>, drill: &Drill) -> RuleResult {
+    let state = draft.base.state;
+    let Some((id, guest)) = drill.guest.and_then(|id| Some((id, state.vms.get(&id)?))) else { return Ok(()) };
+    match state.job_of_vm(id, guest) {
+        // The VM is the product of its only job.
+        Some((job, _)) => job::cancel(draft, job),
+        None if guest.permit.is_some() => draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff)),
+        None => draft.apply_rule(|context| vm::delete(context, id)),
+    }
+}

@@ -1,0 +1,157 @@
+//! Live restore: a restore whose guest starts on overlays above backup volumes ([`crate::backup`]).
+//!
+//! The first step gives every disk its top. From then on the job counts as having created them, so neither a failure
+//! nor a cancellation removes anything that the guest has written.
+
+use super::{repository, restore};
+use crate::backup::BackupWork;
+use crate::command::RestoreOrder;
+use crate::decide::context::wrong_state;
+use crate::decide::storage::RuleResult;
+use crate::decide::storage::draft::{Draft, state_error};
+use crate::decide::storage::job::Order;
+use crate::decide::{form, vm};
+use crate::event::{BackupVolumeDefined, VolumeDefined};
+use crate::ids::{DomainId, VmId};
+use crate::rejection::Noun;
+use crate::state::{State, Vm};
+use crate::storage::{
+    Allocation, BackupSource, DiskContent, DiskId, Job, JobKind, NewVolume, Source, Step, StoredVolume, Then, VolumeId,
+    disks_of, own_disks_of,
+};
+
+pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult {
+    let (mut job, bases) = start_on_overlays(draft, order)?;
+    check_dependable(&draft.state, order)?;
+    job.0.kind = JobKind::LiveRestore;
+    fetch(draft, job, &bases)
+}
+
+/// The guest's writes are useless without the backup, so it must not be about to expire, or be known as damaged.
+fn check_dependable(state: &State, RestoreOrder { repository, backup, .. }: &RestoreOrder) -> RuleResult {
+    let expires = |work: &BackupWork| matches!(work, BackupWork::Maintain(it) if it.expire);
+    let why = if let Some((task, _)) = state.tasks_in(repository).find(|(_, task)| expires(&task.work)) {
+        format!("its maintenance may remove this backup; run `quorate backup wait {task}` or `quorate backup cancel {task}`")
+    } else if state.repository_health.get(repository).is_some_and(|it| it.damaged_backups.contains(backup)) {
+        "this backup is damaged, so its live restore could never complete; choose another one".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(state_error(Noun::Repository, repository, why))
+}
+
+/// Returns the job that creates the overlays and starts the VM, and the backup volumes. UEFI variables cannot have an
+/// overlay, and are restored by this job.
+pub(super) fn start_on_overlays(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<(Order, Vec<VolumeId>)> {
+    let (mut job, mut bases) = (restore::prepare(draft, order)?, Vec::new());
+    job.0.vm.get_or_insert_with(|| vm::new_id(draft.base));
+    for step in &mut job.0.steps {
+        let Step::Make { volumes, then } = step else { continue };
+        *then = Then::Start;
+        for new in volumes {
+            let NewVolume { disk, domain, allocation, bytes, source } = new.clone();
+            let (Source::Backup(source), DiskContent::Data) = (source, draft.disk(disk)?.content) else { continue };
+            let volume = VolumeId(draft.new_id());
+            let definition = StoredVolume { domain, disk, parent: None, allocation, bytes, extents: Vec::new(), wipe: false };
+            draft.emit(VolumeDefined { volume, definition });
+            draft.emit(BackupVolumeDefined { volume, source: *source });
+            (new.allocation, new.source) = (Allocation::Thin, Source::Over(volume));
+            bases.push(volume);
+        }
+    }
+    Ok((job, bases))
+}
+
+/// Submits the job with steps that copy these backup volumes, and then merge the overlays.
+fn fetch(draft: &mut Draft<'_>, mut job: Order, bases: &[VolumeId]) -> RuleResult {
+    let mut disks = Vec::new();
+    for (base, source) in bases.iter().filter_map(|id| Some((*id, draft.state.backup_volumes.get(id)?))) {
+        repository::existing(draft, &source.repository)?;
+        let StoredVolume { disk, domain, allocation, bytes, .. } = draft.volume(base)?;
+        let copy = NewVolume { disk, domain, allocation, bytes, source: Source::Backup(Box::new(source.clone())) };
+        job = job.step(Step::Fetch { base, copy });
+        disks.push(disk);
+    }
+    job.merge(disks).submit(draft)
+}
+
+/// Unlike other jobs, this one is accepted while the guest is paused on an error, and continues when it stops.
+pub(super) fn resume(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    let (known, state) = (draft.vm(vm)?, &draft.state);
+    let mut job = Order::new(JobKind::LiveRestore, &known.name);
+    (job.0.vm, job.0.locks) = (Some(vm), state.specs_of(&vm, &known).flat_map(own_disks_of).collect());
+    let bases: Vec<_> = job.0.locks.iter().filter_map(|disk| Some(state.backup_under(*disk)?.0)).collect();
+    if bases.is_empty() {
+        return Err(wrong_state(&known, "it has no unfinished live restore"));
+    }
+    let is_plugging = state.plugs.get(&vm).is_some_and(|it| !it.coming.is_empty() || !it.leaving.is_empty());
+    if is_plugging {
+        return Err(wrong_state(&known, "a hot-plug is in progress; try again when it has ended"));
+    }
+    crate::decide::suspension::check_not_suspending(&draft.context(), vm, &known)?;
+    fetch(draft, job, &bases)
+}
+
+/// Whether a live restore should leave its merges to the background tasks, so that they delay no start.
+pub(in crate::decide::storage) fn defers_merge(state: &State, job: &Job) -> bool {
+    let is_unsettled = |id: VmId| state.vms.get(&id).is_some_and(|vm| vm.waits() || !state.is_up_or_down(id, vm));
+    job.kind == JobKind::LiveRestore
+        && matches!(job.steps.first(), Some(Step::Merge { .. }))
+        && job.vm.is_some_and(is_unsettled)
+}
+
+/// Rejects the jobs that would read a backup volume, or keep it in a snapshot.
+pub(in crate::decide::storage) fn check_job(state: &State, job: &Job) -> RuleResult {
+    match job.kind {
+        JobKind::LiveRestore | JobKind::Merge | JobKind::CheckpointMerge => Ok(()),
+        // Overwriting is the way out if the backup turns out to be damaged.
+        JobKind::Restore if job.backup_sources().next().is_some() => Ok(()),
+        _ => job.locks.iter().try_for_each(|disk| check_disk(state, *disk)),
+    }
+}
+
+pub(in crate::decide) fn check_restored(state: &State, vm: &Vm) -> RuleResult {
+    disks_of(&vm.spec).try_for_each(|disk| check_disk(state, disk))
+}
+
+/// Once the domain has left the site, nothing would keep the backup from expiring.
+pub(in crate::decide::storage) fn check_detachable(state: &State, domain: DomainId) -> RuleResult {
+    let is_here = |disk: &DiskId| state.disks.get(disk).is_some_and(|it| it.domain == domain);
+    state.live_restore_disks().filter(is_here).try_for_each(|disk| check_disk(state, disk))
+}
+
+fn check_disk(state: &State, disk: DiskId) -> RuleResult {
+    let Some(known) = state.backup_under(disk).and(state.disks.get(&disk)) else { return Ok(()) };
+    let why = match state.vms_with(disk).next() {
+        Some((vm, _)) if state.is_drill_guest(vm) => "it belongs to a restore drill".to_owned(),
+        Some((_, vm)) => format!("its live restore is not complete; run `quorate backup resume {}`", vm.name),
+        None => "its live restore is not complete; attach it to a VM, and run `quorate backup resume VM`".to_owned(),
+    };
+    Err(state_error(Noun::Disk, &known.name, why))
+}
+
+/// Checks that no disk and no drill reads this backup, or with `None` any backup of the repository.
+pub(super) fn check_unread(state: &State, repository: &str, backup: Option<&str>) -> RuleResult {
+    let matches = |name: &str, id: &str| name == repository && backup.is_none_or(|it| it == id);
+    let reader = if state.drills.values().any(|it| matches(&it.repository, &it.backup)) {
+        "a restore drill"
+    } else if state.backup_volumes.values().any(|it| matches(&it.repository, &it.backup)) {
+        "a live restore"
+    } else {
+        return Ok(());
+    };
+    let what = if backup.is_some() { "this backup" } else { "it" };
+    Err(state_error(Noun::Repository, repository, format!("{reader} uses {what}; see `quorate backup status`")))
+}
+
+/// The repository may be imported later.
+pub(in crate::decide::storage) fn import(draft: &mut Draft<'_>, domain: DomainId, volume: VolumeId, source: BackupSource) -> RuleResult {
+    form::text("repository name", &source.repository, form::NOTE_MAX)?;
+    super::check_backup_id(&source.backup)?;
+    let known = draft.volume(volume)?;
+    if known.domain != domain || known.parent.is_some() || known.allocation == Allocation::Thin {
+        return Err(form::invalid("volume", format!("{volume} refers to a backup, but is no raw base of this domain")));
+    }
+    draft.emit(BackupVolumeDefined { volume, source });
+    Ok(())
+}

@@ -1,0 +1,20 @@
+//! A drill stays in the state until it has a result and its temporary VM is deleted.
+
+use crate::backup::DrillResult;
+use crate::ids::VmId;
+use crate::state::State;
+
+pub(super) fn ended(state: &mut State, vm: VmId, result: &DrillResult) {
+    match state.drills.get(&vm).and_then(|drill| drill.guest).is_some_and(|guest| state.vms.contains(&guest)) {
+        true => state.drills.update(&vm, |drill| drill.has_ended = true),
+        false => drop(state.drills.remove(&vm)),
+    }
+    if state.vms.contains(&vm) {
+        state.last_drills.insert(vm, result.clone());
+    }
+}
+
+pub(super) fn forget_vm(state: &mut State, vm: VmId) {
+    state.last_drills.remove(&vm);
+    state.drills.retain(|_, drill| !(drill.has_ended && drill.guest == Some(vm)));
+}

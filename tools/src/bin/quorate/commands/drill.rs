@@ -1,0 +1,80 @@
+//! `quorate backup drill`.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use hostd_api::backup::{DrillCreate, DrillPhase, DrillScreenshot, DrillStatus, DrillView};
+use hostd_api::read::{Item, ReadQuery};
+use hostd_api::vm::EmptyBody;
+use hostd_api::words::printable;
+use hostd_api::write::WriteAnswer;
+use statemachine::Seq;
+
+use super::Context;
+use super::job::confirm;
+use crate::args::{DrillArgs, drill_check};
+use crate::exit::Failure;
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The cleanup waits for a host that does not respond, but the result should not.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
+    let (client, vm) = (&context.client, args.vm.as_str());
+    if args.cancel {
+        let response = client.post(&["v1", "drills", vm, "cancel"], &EmptyBody {}).await?;
+        return confirm(context, &response, &format!("the drill of VM {vm} has ended"));
+    }
+    if args.dismiss {
+        let response = client.delete(&["v1", "drills", vm]).await?;
+        return confirm(context, &response, &format!("the last drill of VM {vm} is dismissed"));
+    }
+    let mut ordered = None;
+    if !args.last {
+        let check = drill_check(args.console_text, args.boot_timeout);
+        let body = DrillCreate { repository: args.repository, backup: args.backup, check };
+        let response: WriteAnswer = client.post(&["v1", "drills", vm], &body).await?;
+        if args.no_wait {
+            return confirm(context, &response, &format!("drill queued; follow it with `quorate backup drill {vm} --last`"));
+        }
+        ordered = Some(response.seq);
+    }
+    let result = wait(context, vm, ordered).await?;
+    match &args.screenshot {
+        Some(file) if result.has_screenshot => save_screenshot(context, vm, file).await?,
+        Some(_) => output::warn("warning: no screenshot is saved, because the guest has no display or was not running"),
+        None => {}
+    }
+    let subject = format!("the drill of backup {} of VM {vm}", output::short_backup_id(&result.backup));
+    match &result.failure {
+        Some(why) => Err(Failure::OperationFailed(printable(&format!("{subject} failed: {why}")))),
+        None => output::done(context.format, &result, &format!("{subject} passed in {} s", result.duration_ms.div_ceil(1000))),
+    }
+}
+
+async fn wait(context: &Context, vm: &str, min_seq: Option<Seq>) -> Result<DrillView, Failure> {
+    let (query, mut shown, mut changed) = (ReadQuery { min_seq, ..ReadQuery::default() }, None, Instant::now());
+    loop {
+        let Item::<DrillStatus> { item, .. } = context.client.get(&["v1", "drills", vm], &query).await?;
+        if item.phase != shown {
+            (shown, changed) = (item.phase, Instant::now());
+            if let (Some(DrillPhase::Booting), Some(guest)) = (item.phase, &item.guest) {
+                output::advise(context.format, &format!("booting the backup as the temporary VM {guest}"));
+            }
+        }
+        if item.phase.is_none_or(|phase| phase == DrillPhase::Cleanup && changed.elapsed() > CLEANUP_TIMEOUT) {
+            let none = || Failure::NotFound(format!("VM {vm} has no drill result; run `quorate backup drill {vm}`"));
+            return item.last.ok_or_else(none);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn save_screenshot(context: &Context, vm: &str, file: &Path) -> Result<(), Failure> {
+    let Item::<DrillScreenshot> { item, .. } = context.client.get(&["v1", "drills", vm, "screenshot"], &()).await?;
+    let saved = BASE64.decode(item.png_base64).map_err(std::io::Error::other).and_then(|png| std::fs::write(file, png));
+    saved.map_err(|error| Failure::Local(format!("cannot save the screenshot to {}: {error}", file.display())))
+}
