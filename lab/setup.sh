@@ -67,7 +67,7 @@ if [ "${#all[@]}" -gt 0 ] || [ -z "$(apt-cache depends linux-image-cloud-amd64 2
 fi
 if [ "${#all[@]}" -gt 0 ]; then
     log "installing Debian packages: ${all[*]}"
-    if [[ "${all[*]}" != *qemu-* || ${VERSION_CODENAME:-} != bookworm ]]; then
+    if [[ "${all[*]}" != *@(qemu-|libguestfs0)* || ${VERSION_CODENAME:-} != bookworm ]]; then
         install "${all[@]}"
     # The emulator's packages are built together, so all come from one release. Asked for one by one (PACKAGE/RELEASE), what they
     # depend on would still come from the older one.

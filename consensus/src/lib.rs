@@ -31,6 +31,7 @@ pub mod node;
 pub mod pki;
 pub mod platform;
 pub mod recover;
+pub mod site_backup;
 pub mod store;
 pub mod tasks;
 pub mod transport;

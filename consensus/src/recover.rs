@@ -28,12 +28,12 @@ use crate::store::alone::{LastEntry, Whole};
 use crate::store::{Store, StoreError};
 
 /// Subdirectories of hostd's data directory.
-const IDENTITY: &str = "identity";
-const RAFT: &str = "raft";
+pub(crate) const IDENTITY: &str = "identity";
+pub(crate) const RAFT: &str = "raft";
 /// Exists while a recovery is incomplete.
 pub const IDENTITY_NEXT: &str = "identity.next";
 /// A file in the identity directory, until the recovery is in the log.
-const RECOVERY_FILE: &str = "recovery";
+pub(crate) const RECOVERY_FILE: &str = "recovery";
 
 #[derive(Debug, Error)]
 pub enum RecoverError {
@@ -186,7 +186,7 @@ pub fn missing_key_file(data_dir: &Path) -> Option<PathBuf> {
     Some(identity.join(CA_KEY_FILE)).filter(|path| identity.exists() && !path.exists())
 }
 
-fn sync_parent(path: &Path) -> std::io::Result<()> {
+pub(crate) fn sync_parent(path: &Path) -> std::io::Result<()> {
     std::fs::File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 

@@ -10,11 +10,11 @@ use crate::database::Database;
 use crate::report::{Period, Report};
 
 impl Database {
-    /// Reports each backup, restore drill and maintenance of a repository that ended in the period, oldest first.
+    /// Reports each backup, restore drill, failover and maintenance of a repository that ended in the period, oldest first.
     pub async fn report_backups(&self, period: Period) -> anyhow::Result<Report> {
         let ended = "SELECT at_ms, kind, data FROM event WHERE at_ms >= $1 AND at_ms < $2 \
                      AND kind IN ('BackupCompleted', 'BackupFailed', 'RepositoryMaintained', 'DrillPassed', \
-                     'DrillFailed') ORDER BY seq, position";
+                     'DrillFailed', 'VmFailedOver', 'SiteRestored') ORDER BY seq, position";
         let events: Vec<(i64, String, String)> =
             query_as(ended).bind(period.from_ms).bind(period.to_ms).fetch_all(self.pool()).await?;
         let names: Vec<(String, String)> =
@@ -36,6 +36,8 @@ fn row(at_ms: i64, kind: &str, data: &Value, names: &BTreeMap<String, String>) -
         "BackupFailed" => ("failed", &Value::Null, &data["why"]),
         "DrillPassed" => ("drill_passed", &Value::Null, &duration),
         "DrillFailed" => ("drill_failed", &Value::Null, &data["result"]["failure"]),
+        "VmFailedOver" => ("failover", &Value::Null, &data["kind"]),
+        "SiteRestored" => ("site_restored", &Value::Null, &json!(format!("as of seq {}", data["seq"]))),
         _ if is_damaged => ("damaged", &maintenance["verified_bytes"], &maintenance["problems"][0]),
         _ if !maintenance["error"].is_null() => ("failed", &maintenance["verified_bytes"], &maintenance["error"]),
         _ => ("maintained", &maintenance["verified_bytes"], &Value::Null),
@@ -45,7 +47,7 @@ fn row(at_ms: i64, kind: &str, data: &Value, names: &BTreeMap<String, String>) -
         drill.unwrap_or(data)["repository"].clone(),
         json!(data["vm"].as_str().map(|id| names.get(id).map_or(id, String::as_str))),
         json!(result),
-        drill.map_or(&backup["id"], |it| &it["backup"]).clone(),
+        drill.or(data.get("point")).map_or(&backup["id"], |it| &it["backup"]).clone(),
         read_bytes.clone(),
         backup["added_bytes"].clone(),
         detail.clone(),
@@ -63,9 +65,20 @@ mod tests {
     #[test]
     fn a_drill_is_reported_with_its_duration_or_its_failure() {
         let vm = VmId::default();
-        for (kind, failure, outcome, detail) in [("DrillPassed", None, "drill_passed", "in 12.3 s"), ("DrillFailed", Some("timeout"), "drill_failed", "timeout")] {
+        for (kind, failure, outcome, detail) in [
+            ("DrillPassed", None, "drill_passed", "in 12.3 s"),
+            ("DrillFailed", Some("timeout"), "drill_failed", "timeout"),
+        ] {
             let (repository, backup, failure) = ("vault".to_owned(), "3f9c".to_owned(), failure.map(str::to_owned));
-            let result = DrillResult { id: Seq(7), repository, backup, ordered_ms: 0, duration_ms: 12_340, failure, screenshot: None };
+            let result = DrillResult {
+                id: Seq(7),
+                repository,
+                backup,
+                ordered_ms: 0,
+                duration_ms: 12_340,
+                failure,
+                screenshot: None,
+            };
             let row = row(0, kind, &json!(DrillPassed { vm, result }), &[(vm.to_string(), "web".to_owned())].into());
             assert_eq!(json!(row[1..]), json!(["vault", "web", outcome, "3f9c", null, null, detail]));
         }

@@ -5,7 +5,14 @@ import { Link, Route, Router, Switch, useLocation } from "wouter";
 import type { Session } from "./api.ts";
 import { CLUSTERS_PAGE } from "./clusters/clusters.ts";
 import { AffinityGroupsPage } from "./pages/affinity-groups.tsx";
-import { BackupListPage, BackupSchedulesPage, BackupStatusPage, BackupTasksPage, RepositoriesPage } from "./pages/backups.tsx";
+import {
+  BackupListPage,
+  BackupSchedulesPage,
+  BackupStatusPage,
+  BackupTasksPage,
+  RepositoriesPage,
+  StandbysPage,
+} from "./pages/backups.tsx";
 import { ChangesPage } from "./pages/changes.tsx";
 import { ClustersPage } from "./pages/clusters.tsx";
 import { CreatePage } from "./pages/create.tsx";
@@ -118,6 +125,7 @@ function Pages() {
       <Route path="/backups/list" component={BackupListPage} />
       <Route path="/backups/schedules" component={BackupSchedulesPage} />
       <Route path="/backups/repositories" component={RepositoriesPage} />
+      <Route path="/backups/standbys" component={StandbysPage} />
       <Route path="/backups/tasks" component={BackupTasksPage} />
       <Route path="/events" component={EventsPage} />
       <Route path="/top" component={TopPage} />

@@ -9,6 +9,7 @@ mod inventory;
 mod network;
 mod people;
 mod request;
+mod standby;
 mod storage;
 mod traffic;
 mod vm_change;
@@ -33,13 +34,16 @@ use crate::state::{
 
 pub use audit::AuditRecord;
 pub use auth::{AccountAction, AuthCommand, CodeCheck};
-pub use backup::{BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm};
+pub use backup::{
+    BackupCommand, BackupReport, DrillReport, RepositoryChange, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
+};
 pub use host_network::HostNetworkCommand;
 pub use inbound::{ApiReport, InboundCommand, NicChoice};
 pub use inventory::{InventoryCommand, NewObject, VmMetadataChange};
 pub use network::{NetworkSettings, PhysicalSettings, ProfileSettings};
 pub use people::{DirectoryStatus, Proof, UserChange};
 pub use request::{Actor, IdempotencyKey, Request};
+pub use standby::{SavedReplica, SiteBackupCommand, StandbyCommand};
 pub use storage::{DiskOrigin, DomainChange, NewDisk, Original, StorageCommand, StorageReport};
 pub use traffic::{NicPolicyChange, TrafficCommand};
 pub use vm_change::{LaterChange, MachineChange, VmChange, VmSpecChange};

@@ -521,6 +521,23 @@ events! {
     285 DrillPassed level 12 { vm: VmId, result: crate::backup::DrillResult }
     286 DrillFailed level 12 { vm: VmId, result: crate::backup::DrillResult }
     287 DrillDismissed level 12 { vm: VmId }
+
+    /// An upload of the log to a repository was requested, has failed, or has succeeded.
+    300 SiteBackupChanged level 12 { repository: String, status: crate::backup::SiteBackup }
+    /// The site was restored from a repository as of batch `seq`, and is on hold.
+    301 SiteRestored level 12 { site: SiteId, seq: Seq, at_ms: u64 }
+    /// The hold of a restored site has ended.
+    302 SiteResumed level 12 { site: SiteId }
+    /// The role, the settings or the recovery point of a replicated VM changed.
+    303 ReplicaChanged level 12 max(|e| e.replica.feature_level())
+        { vm: VmId, replica: Box<crate::backup::Replica> }
+    /// The replication of a VM was disabled.
+    304 ReplicaRemoved level 12 { vm: VmId }
+    /// The failover claims in a repository were read after a host had booted, or reading them began or ceased to fail.
+    305 ClaimsChecked level 12 { repository: String, check: crate::backup::ClaimCheck }
+    /// A VM has failed over to this site, or away from it. `point` is the backup that the disks here equal.
+    306 VmFailedOver level 12
+        { vm: VmId, repository: String, kind: crate::backup::FailoverKind, point: Option<crate::backup::RecoveryPoint> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -761,6 +778,12 @@ impl Event {
             | Event::InstanceTypeRemoved(_)
             | Event::CustomRoleDefined(_)
             | Event::CustomRoleRemoved(_) => Vec::new(),
+            Event::SiteBackupChanged(e) => vec![repository(&e.repository)],
+            Event::SiteRestored(_) | Event::SiteResumed(_) => Vec::new(),
+            Event::ReplicaChanged(e) => vec![vm(&e.vm)],
+            Event::ReplicaRemoved(e) => vec![vm(&e.vm)],
+            Event::ClaimsChecked(e) => vec![repository(&e.repository)],
+            Event::VmFailedOver(e) => vec![vm(&e.vm), repository(&e.repository)],
             Event::RepositoryDefined(e) => vec![repository(&e.name)],
             Event::RepositoryRemoved(e) => vec![repository(&e.name)],
             Event::BackupScheduleDefined(e) => vec![format!("backup_schedule/{}", e.name)],

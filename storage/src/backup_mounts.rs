@@ -55,7 +55,9 @@ impl BackupMounts {
             return Ok(mountpoint.join(source.disk.to_string()));
         }
         let error = self.error_of(&source.backup).try_lock().ok().and_then(|error| error.clone());
-        reject(error.unwrap_or_else(|| "its live restore is not complete, and its backup is not mounted here".to_owned()))
+        reject(
+            error.unwrap_or_else(|| "its live restore is not complete, and its backup is not mounted here".to_owned()),
+        )
     }
 
     /// Mounts the backup, unless a worker already serves it.
@@ -138,7 +140,9 @@ fn wait_until_mounted(worker: &mut Child, request: &Request) -> Result {
             Ok(Message::Mounted) => Ok(()),
             Ok(Message::Failed(failure)) => reject(failure.message),
             Ok(_) => continue,
-            Err(RecvTimeoutError::Timeout) => reject("the backup worker made no progress; check that the repository responds"),
+            Err(RecvTimeoutError::Timeout) => {
+                reject("the backup worker made no progress; check that the repository responds")
+            }
             Err(RecvTimeoutError::Disconnected) => reject("the backup worker ended unexpectedly"),
         };
     }

@@ -41,6 +41,7 @@ mod program;
 mod qemu_img;
 pub mod recorded;
 pub mod records;
+mod repository;
 pub mod reserve;
 pub mod rollback;
 pub mod staged;
@@ -51,6 +52,7 @@ pub mod volume_group;
 pub mod volumes;
 pub mod work;
 
+pub use self::repository::repository_location;
 pub use error::{At, Error, Result};
 
 pub fn hex(bytes: &[u8]) -> String {

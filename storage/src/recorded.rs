@@ -23,7 +23,10 @@ impl Recorded {
                 Described::Volume(id, volume) => volumes.extend([(id, volume)]),
                 Described::Disk(id, disk) => tops.extend(disk.top.map(|top| (id, top))),
                 Described::Snapshot(_, _, snapshot) => of_snapshots.extend(snapshot.all_volumes()),
-                Described::Template(..) | Described::Vm { .. } | Described::VmMetadata(..) | Described::BackupVolume(..) => {}
+                Described::Template(..)
+                | Described::Vm { .. }
+                | Described::VmMetadata(..)
+                | Described::BackupVolume(..) => {}
             }
         }
         Recorded { head, volumes, tops, of_snapshots }

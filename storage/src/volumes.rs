@@ -150,7 +150,8 @@ impl Volumes {
                 None => self.layer(id, volume),
             }
         };
-        let stored = full_chain(state, top)?.into_iter().filter(|(id, _)| *id == top || !state.backup_volumes.contains(id));
+        let stored =
+            full_chain(state, top)?.into_iter().filter(|(id, _)| *id == top || !state.backup_volumes.contains(id));
         stored.map(layer).collect::<Result<Vec<_>>>().map(|all| all[..1].to_vec())
     }
 

@@ -131,11 +131,13 @@ impl Work<'_> {
         direct::sync(&self.create(id, self.volume(id)?.bytes, 0)?.path)
     }
 
-    /// Creates a raw volume that reads as zeros, and lets `write` fill it. `write` must call its second argument often,
+    /// Creates an empty raw volume or overlay, and lets `write` fill it. `write` must call its second argument often,
     /// and stop when that fails.
     pub fn fill_with(&self, id: VolumeId, write: impl FnOnce(&Path, &dyn Fn(Progress) -> Result) -> Result) -> Result {
-        let bytes = self.volume(id)?.bytes;
-        let layer = self.create(id, bytes, 0)?;
+        let volume = self.volume(id)?;
+        // The writer cannot wait for an extension, so an overlay on LUNs gets the space for all clusters and tables.
+        let (bytes, needs_extents) = (volume.bytes, volume.allocation == Allocation::Thin && self.is_block(&volume)?);
+        let layer = self.create(id, bytes, if needs_extents { bytes + bytes / 1024 + 4 * MIB } else { 0 })?;
         // How much of the disk is data becomes known only while it is written.
         let check_space = self.watch_space(id, 0, bytes, || Ok(1))?;
         write(&layer.path, &|progress| check_space(0.0).and_then(|()| self.permit.go_on(progress)))?;

@@ -93,7 +93,7 @@ fn send(message: &Message) -> io::Result<()> {
 #[derive(Default)]
 struct Host {
     reported_at: Mutex<Option<Instant>>,
-    /// Set once nobody reads the standard output, where a write could block forever.
+    /// Set once the standard output has no reader, where a write could block forever.
     is_detached: AtomicBool,
 }
 

@@ -36,7 +36,7 @@ fn serve(images: Arc<Images>, path: &Path, on_mounted: impl FnOnce() -> io::Resu
         umount2(path, MntFlags::MNT_DETACH)?;
         return Err(error);
     }
-    // Logging has its own thread, because the standard error may be a pipe that nobody reads.
+    // Logging has its own thread, because the standard error may be a pipe that is never drained.
     thread::spawn(move || {
         for failure in failures {
             let _ = writeln!(io::stderr(), "quorate-backup: {}", failure.message);

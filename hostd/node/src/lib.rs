@@ -38,6 +38,7 @@ pub mod peer;
 pub mod placing;
 pub mod power;
 pub mod renewal;
+pub mod repository_input;
 #[cfg(test)]
 pub mod test_site;
 pub mod text;

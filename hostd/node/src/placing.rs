@@ -81,6 +81,7 @@ pub async fn obstacle(cluster: Option<&dyn Cluster>, fold: &Fold, id: VmId, vm: 
         Some(cluster) => objections(cluster, fold, (id, vm), None, &mut Silent::new()).await,
         None => Vec::new(),
     };
+    let objections = [fold.state.claim_objections(id), objections].concat();
     scheduler::place_among(&fold.state, vm, None, &objections, fold.head.seq).err()
 }
 

@@ -75,6 +75,27 @@ groups:
         annotations:
           summary: '{{ $labels.directory }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} left'
           runbook: docs/reference/runbooks/QuorateStorageFull.md
+      - alert: QuorateSiteBackupFailing
+        expr: 'max without (instance) (quorate_site_backup_failing) > 0'
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The site is not being backed up to repository {{ $labels.repository }}'
+          runbook: docs/reference/runbooks/QuorateSiteBackupFailing.md
+      - alert: QuorateStandbyOverdue
+        expr: 'max without (instance) (quorate_standby_vms{state="overdue"}) > 0'
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $value }} standby VMs have missed their recovery point objective'
+          runbook: docs/reference/runbooks/QuorateStandbyOverdue.md
+      - alert: QuorateFailoverClaimsFailing
+        expr: 'max without (instance) (quorate_standby_claims_failing) > 0'
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The failover claims in repository {{ $labels.repository }} cannot be exchanged'
+          runbook: docs/reference/runbooks/QuorateFailoverClaimsFailing.md
       - alert: QuorateBackupOverdue
         expr: 'max without (instance) (quorate_backup_vms{coverage="overdue"}) > 0'
         for: 5m

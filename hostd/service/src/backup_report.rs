@@ -52,7 +52,7 @@ fn overdue(state: &State, now_ms: u64) -> Option<Message> {
 pub(crate) fn set_metrics(metrics: &Metrics, state: &State, now_ms: u64) {
     crate::restore_report::set_metrics(metrics, state);
     let mut counts = [0; 4];
-    let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id));
+    let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id));
     permanent.for_each(|(id, _)| counts[state.coverage(*id, now_ms) as usize] += 1);
     for (coverage, label) in [
         (Coverage::Protected, "protected"),

@@ -155,6 +155,7 @@ impl Host {
         let storage = Storage::new(config, log, volumes, stored, agent.clone());
         storage.connect_through(member.clone());
         tasks::spawn("storage", shutdown, storage.clone().keep());
+        tasks::spawn("offsite", shutdown, crate::offsite::run(member.clone(), storage.clone()));
         let sampler = Sampler {
             cluster: cluster.clone(),
             agent: agent.clone(),

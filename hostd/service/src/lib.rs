@@ -15,14 +15,15 @@
 pub mod alarms;
 mod audit;
 mod backup_report;
-mod restore_report;
 mod fence_results;
 pub mod host;
 mod memory_report;
 mod network_alarms;
+mod offsite;
 pub mod operations;
 pub mod people;
 mod protection;
+mod restore_report;
 mod row_feed;
 pub mod rows;
 pub mod scrape;

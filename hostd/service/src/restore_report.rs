@@ -9,7 +9,9 @@ use crate::metrics::Metrics;
 
 /// A job keeps its last error during the next attempt, so only progress shows that the copy works again.
 fn is_stalled(state: &State, disk: DiskId) -> bool {
-    state.job_of_disk(disk).is_none_or(|(_, job)| job.trouble.is_some() && (job.attempt.is_none() || job.progress.done_bytes == 0))
+    state
+        .job_of_disk(disk)
+        .is_none_or(|(_, job)| job.trouble.is_some() && (job.attempt.is_none() || job.progress.done_bytes == 0))
 }
 
 /// The count and the first names. `None` if there are none.

@@ -31,6 +31,7 @@ pub fn text(host: &Host) -> Result<String, prometheus::Error> {
     set_host_network(metrics, member.own(), &fold.state);
     set_inbound(metrics, member.own(), &fold.state);
     set_quotas(metrics, &fold.state);
+    crate::offsite::report::set_metrics(metrics, &fold.state, member.now_ms());
     backup_report::set_metrics(metrics, &fold.state, member.now_ms());
     memory_report::set_metrics(metrics, &fold.state, member.own(), &host.memory.borrow());
     set_pinning(metrics, host, &fold.state);

@@ -14,6 +14,7 @@ import { useSignal } from "../signal.ts";
 import { type DialogBaseProps, type RowAction, RowMenu } from "../storage/dialogs.tsx";
 import { site } from "../stream.ts";
 import { type Backup, type BackupDetails, backupPath, completedDeletions, shortId, useBackups } from "./backups.ts";
+import { FilesDialog } from "./files-dialog.tsx";
 import { RestoreDialog } from "./restore-dialog.tsx";
 
 const SHOWN_OF_VM = 10;
@@ -67,6 +68,7 @@ function Row({ backup, pageVm }: { backup: Backup; pageVm: string | undefined })
   const details: RowAction = { text: texts.showDetails, dialog: (props) => <DetailsDialog {...props} backup={backup} /> };
   const changes: RowAction[] = [
     { text: catalog.storage.restore, dialog: (props) => <RestoreDialog {...props} backup={backup} /> },
+    { text: catalog.recovery.browse, dialog: (props) => <FilesDialog {...props} backup={backup} /> },
     { text: catalog.actions.vm.delete, dialog: (props) => <DeleteDialog {...props} backup={backup} /> },
   ];
   const notes = [

@@ -16,7 +16,10 @@ import { shortId } from "./backups.ts";
 
 type VmStatus = Schema<"VmBackupStatus">;
 
-interface Binding { value: string; change: (text: string) => void }
+interface Binding {
+  value: string;
+  change: (text: string) => void;
+}
 
 export const DEFAULT_TIMEOUT_S = 600;
 
@@ -64,11 +67,17 @@ async function loadScreenshot(vm: string): Promise<ImageBitmap> {
 export function restoreActions({ id, last, drill, live_restore }: VmStatus, { drills: texts }: Catalog): RowAction[] {
   const confirmed = (text: string, help: string, request: WriteRequest): RowAction => ({
     text,
-    dialog: (props) => (<FormDialog {...props} request={request}><p>{help}</p></FormDialog>),
+    dialog: (props) => (
+      <FormDialog {...props} request={request}>
+        <p>{help}</p>
+      </FormDialog>
+    ),
   });
   const actions: (RowAction | false)[] = [
     last !== null && drill.phase === null && { text: texts.run, dialog: (props) => <DrillDialog {...props} vm={id} /> },
-    drill.phase !== null && drill.phase !== "cleanup" && confirmed(texts.cancel, texts.cancelHelp, { method: "POST", path: `/v1/drills/${id}/cancel` }),
+    drill.phase !== null &&
+      drill.phase !== "cleanup" &&
+      confirmed(texts.cancel, texts.cancelHelp, { method: "POST", path: `/v1/drills/${id}/cancel` }),
     Boolean(drill.last?.has_screenshot) && {
       text: texts.showScreenshot,
       dialog: ({ title, close }) => (
@@ -95,10 +104,15 @@ export function RestoreNotes({ vm: { drill, live_restore } }: { vm: VmStatus }) 
           <StatusIcon tone={live_restore === "stopped" ? "bad" : "busy"} /> {texts.liveRestores[live_restore]}
         </small>
       )}
-      {phase && (<small className="full-row"><StatusIcon tone="busy" /> {texts.phases[phase]}</small>)}
+      {phase && (
+        <small className="full-row">
+          <StatusIcon tone="busy" /> {texts.phases[phase]}
+        </small>
+      )}
       {last && (
         <small className="full-row">
-          <StatusIcon tone={last.failure === null ? "good" : "bad"} /> <strong>{last.failure === null ? texts.passed : texts.failed}</strong>{" "}
+          <StatusIcon tone={last.failure === null ? "good" : "bad"} />{" "}
+          <strong>{last.failure === null ? texts.passed : texts.failed}</strong>{" "}
           {texts.result(format.moment(Date.parse(last.ordered)), shortId(last.backup), Math.ceil(last.duration_ms / 1000))}{" "}
           {last.failure !== null && <Sentence text={capitalize(catalog.reason(last.failure))} />}
         </small>

@@ -23,7 +23,7 @@ interface Props {
 }
 
 /** The text of `quorate repository key`. It is not translated, because `--key-file` looks for the line `Recovery key:`. */
-function sheetText({ repository, key }: RecoveryKey): string {
+function sheetText({ site, repository, key }: RecoveryKey): string {
   const { name, location } = repository;
   const options =
     "s3" in location
@@ -36,8 +36,12 @@ function sheetText({ repository, key }: RecoveryKey): string {
 Location: ${locationOf(repository)}
 Recovery key: ${key}
 
-Anyone with this key and access to the location can read every backup. Without the key, they cannot be restored after
-the site is lost. To restore VMs on a new site, save this sheet as a file and run:
+Anyone with this key and access to the location can read every backup, and every secret of the site. Without the key,
+nothing can be restored after the site is lost. To rebuild the site, save this sheet as a file on a new host and run:
+
+  quorate site restore ${options} --site ${site} --key-file SHEET_FILE
+
+To restore single VMs on another site:
 
   quorate repository import ${shellQuote(name)} ${options} --key-file SHEET_FILE
   quorate backup list

@@ -29,8 +29,8 @@ export function Repositories({ repositories }: { repositories: Repository[] }) {
   );
 }
 
-function useActions({ name, location, maintenance }: Repository): RowAction[] {
-  const texts = useCatalog().backups;
+function useActions({ name, location, maintenance, site_backup }: Repository): RowAction[] {
+  const { backups: texts, recovery } = useCatalog();
   const [, navigate] = useLocation();
   const path = repositoryPath(name);
   const startTask = async (request: WriteRequest) => {
@@ -56,6 +56,11 @@ function useActions({ name, location, maintenance }: Repository): RowAction[] {
     maintenance
       ? confirmed(texts.disableMaintenance, texts.disableMaintenanceHelp, toggleMaintenance)
       : confirmed(texts.enableMaintenance, texts.enableMaintenanceHelp, toggleMaintenance),
+    confirmed(site_backup ? recovery.disableSiteBackup : recovery.enableSiteBackup, recovery.siteBackupHelp, {
+      method: "PATCH",
+      path,
+      body: { site_backup: !site_backup },
+    }),
     ...credentials,
     { text: texts.confirmKey, dialog: (props) => <ConfirmKeyDialog {...props} name={name} /> },
     confirmed(texts.remove, texts.removeHelp, { method: "DELETE", path }, { isLossy: true }),

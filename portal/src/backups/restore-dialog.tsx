@@ -23,7 +23,7 @@ import { type Backup, type BackupDetails, backupPath } from "./backups.ts";
 
 type Mode = Schema<"RestoreMode">;
 
-const MODES: readonly Mode[] = ["recreate", "copy", "overwrite"];
+const MODES: readonly Mode[] = ["recreate", "copy", "overwrite", "lost"];
 const FIELDS = { name: /^(vm name|name-taken):/i };
 
 /** The default mode is never `overwrite`, which destroys data. */
@@ -31,9 +31,23 @@ function initialDraft(backup: Backup) {
   const { vms } = site.value;
   const existing = vms.get(backup.vm_id) ?? [...vms.values()].find(({ name }) => name === backup.vm);
   const mode: Mode = existing ? "copy" : "recreate";
-  const names: Record<Mode, string> = { recreate: backup.vm, copy: `${backup.vm}-restored`, overwrite: existing?.name ?? backup.vm };
+  const names: Record<Mode, string> = {
+    recreate: backup.vm,
+    copy: `${backup.vm}-restored`,
+    overwrite: existing?.name ?? backup.vm,
+    lost: existing?.name ?? backup.vm,
+  };
   const networks: Record<string, string> = {};
-  return { mode: mode as Mode, names, cluster: null as number | null, storage: "", networks, live: false, allDisks: true, disks: [] as string[] };
+  return {
+    mode: mode as Mode,
+    names,
+    cluster: null as number | null,
+    storage: "",
+    networks,
+    live: false,
+    allDisks: true,
+    disks: [] as string[],
+  };
 }
 
 /** Reads the details once, because each read starts a worker process on the host. */
@@ -62,16 +76,21 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
 
   const { mode, live } = draft;
   const [name, isOverwrite] = [draft.names[mode].trim(), mode === "overwrite"];
-  if (warnings) return <RestoreResult {...dialogProps} message={live ? catalog.drills.liveStarted(name) : texts.restoreStarted(name)} warnings={warnings} />;
+  if (warnings)
+    return (
+      <RestoreResult {...dialogProps} message={live ? catalog.drills.liveStarted(name) : texts.restoreStarted(name)} warnings={warnings} />
+    );
 
   const devices = details?.disks.map(({ device }) => device) ?? [];
   const options = isOverwrite
     ? { disks: draft.allDisks ? [] : draft.disks }
-    : {
-        cluster: draft.cluster === null ? null : String(draft.cluster),
-        storage: draft.storage || null,
-        networks: Object.fromEntries(Object.entries(draft.networks).filter(([, network]) => network !== "")),
-      };
+    : mode === "lost"
+      ? { storage: draft.storage || null }
+      : {
+          cluster: draft.cluster === null ? null : String(draft.cluster),
+          storage: draft.storage || null,
+          networks: Object.fromEntries(Object.entries(draft.networks).filter(([, network]) => network !== "")),
+        };
   const request: WriteRequest = { method: "POST", path: `${backupPath(backup)}/restore`, body: { mode, name, live, ...options } };
   const isComplete = details !== undefined && name !== "" && (!isOverwrite || draft.allDisks || draft.disks.length > 0);
   const send = async (request: WriteRequest) => {
@@ -113,13 +132,13 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
           )}
           {details && !isOverwrite && (
             <>
-              <ClusterChoice {...bind("cluster")} none={texts.asInBackup(details.cluster)} />
+              {mode !== "lost" && <ClusterChoice {...bind("cluster")} none={texts.asInBackup(details.cluster)} />}
               <Choice
                 label={catalog.storage.domain}
                 {...bind("storage")}
                 of={[["", texts.mostFreeSpace], ...domains.map(({ name }) => [name, name] as const)]}
               />
-              {[...new Set(details.networks)].map((old) => (
+              {[...new Set(mode === "lost" ? [] : details.networks)].map((old) => (
                 <Choice
                   key={old}
                   label={texts.networkFor(old)}

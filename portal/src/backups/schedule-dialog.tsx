@@ -77,7 +77,9 @@ function requestOf(draft: Draft): WriteRequest | null {
   if (!draft.name.trim() || !isSelected || !timing || rpo === null || Object.values(keep).includes(null) || keepsNothing(draft))
     return null;
   const [zone, rpo_minutes] = [draft.zone.trim() || null, draft.rpo.trim() === "" ? null : rpo];
-  const drill = draft.hasDrills ? { interval_minutes: parseDrillHours(draft.drillHours), check: drillCheck(draft.drillText, draft.drillTimeout) } : null;
+  const drill = draft.hasDrills
+    ? { interval_minutes: parseDrillHours(draft.drillHours), check: drillCheck(draft.drillText, draft.drillTimeout) }
+    : null;
   if (drill && Object.values(drill).includes(null)) return null;
   const body = { repository, all, vms, tags, excluded, timing, zone, keep, rpo_minutes, drill };
   return { method: "PUT", path: schedulePath(draft.name.trim()), body };
@@ -158,10 +160,16 @@ export function ScheduleDialog({ repositories, schedule, others, ...dialogProps 
           </fieldset>
           <Field label={texts.rpoMinutes} {...bind("rpo")} means={texts.rpoHelp} syntaxError={countError(draft.rpo) || errorOf("rpo")} />
           <Checkbox label={catalog.drills.title} {...bind("hasDrills")} means={catalog.drills.scheduleHelp} />
-          {draft.hasDrills && (<>
-            <Field label={catalog.drills.interval} {...bind("drillHours")} syntaxError={parseDrillHours(draft.drillHours) === null && catalog.drills.intervalSyntax} />
-            <DrillCheckFields text={bind("drillText")} timeout={bind("drillTimeout")} />
-          </>)}
+          {draft.hasDrills && (
+            <>
+              <Field
+                label={catalog.drills.interval}
+                {...bind("drillHours")}
+                syntaxError={parseDrillHours(draft.drillHours) === null && catalog.drills.intervalSyntax}
+              />
+              <DrillCheckFields text={bind("drillText")} timeout={bind("drillTimeout")} />
+            </>
+          )}
         </>
       )}
     </FormDialog>

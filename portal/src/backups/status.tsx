@@ -16,6 +16,7 @@ import type { Schema } from "../schemas.ts";
 import type { RowAction } from "../storage/dialogs.tsx";
 import { CreateBackupDialog } from "./create-dialog.tsx";
 import { restoreActions, RestoreNotes } from "./drills.tsx";
+import { SiteBackup } from "./site-backup.tsx";
 
 type Status = Schema<"BackupStatus">;
 type Coverage = Schema<"BackupCoverage">;
@@ -41,6 +42,7 @@ export function BackupStatus({ repositories }: { repositories: string[] }) {
   const vmsWith = (coverage: Coverage | null) => value?.vms.filter((vm) => coverage === null || vm.coverage === coverage) ?? null;
   return (
     <>
+      {value && repositories.length > 0 && <SiteBackup {...value.site} />}
       <div className="filters">
         <SearchBox label={texts.searchStatus} query={query} change={setQuery} />
         <ToggleGroup aria-label={texts.coverage} isCompact className="coverage-filter">

@@ -2,6 +2,16 @@
 
 export const BACKUP_REASONS: readonly (readonly [english: RegExp, korean: string])[] = [
   [/\bwaiting for another operation on the VM/g, "가상 머신의 다른 작업을 기다리는 중"],
+  [/^its claim is not in the repository yet$/g, "클레임이 아직 저장소에 없습니다"],
+  [/^hosts that have booted start it only after the claims are read$/g, "새로 부팅한 호스트는 클레임을 읽은 뒤에만 시작합니다"],
+  [/^no schedule backs it up to this repository$/g, "이 저장소로 백업하는 일정이 없습니다"],
+  [/^waiting for the guest to shut down$/g, "게스트 종료를 기다리는 중"],
+  [/^making the last backup$/g, "마지막 백업 중"],
+  [/^applying the last backup$/g, "마지막 백업 적용 중"],
+  [/^waiting for the other site to stop it and back it up$/g, "다른 사이트의 중지와 백업을 기다리는 중"],
+  [/^no site runs it until it fails over to this one$/g, "이 사이트로 장애 조치할 때까지 어느 사이트에서도 실행되지 않습니다"],
+  [/^applying a backup$/g, "백업 적용 중"],
+  [/^waiting for a backup from the site that runs it$/g, "실행 중인 사이트의 백업을 기다리는 중"],
   [/^waiting for a host$/g, "호스트를 기다리는 중"],
   [/\binterrupted; waiting for another attempt/g, "중단되어 재시도를 기다리는 중"],
   [/\bit has no exclusive writable disk/g, "이 가상 머신만 쓰는 쓰기 가능 디스크가 없습니다"],

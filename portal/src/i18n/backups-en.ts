@@ -44,8 +44,9 @@ export const backupsInEnglish = {
   // Restore.
   backupOf: (vm: string, time: string) => `Backup of ${vm} from ${time}`,
   mode: "Mode",
-  modes: { recreate: "Recreate the VM", copy: "Create a copy", overwrite: "Overwrite the disks of a VM" },
+  modes: { lost: "Restore lost disks", recreate: "Recreate the VM", copy: "Create a copy", overwrite: "Overwrite the disks of a VM" },
   modeHelp: {
+    lost: "Creates the disks that the VM has lost with their storage domain. The VM keeps its definition and its roles.",
     recreate: "Creates a lost VM again, with its MAC addresses and its SMBIOS identity.",
     copy: "Creates a VM with new MAC addresses, a new SMBIOS identity and no tags. It can run beside the original.",
     overwrite: "The current data on the selected disks is lost. The VM must be stopped, and keeps its settings.",

@@ -44,8 +44,9 @@ export const backupsInKorean: typeof backupsInEnglish = {
   // Restore.
   backupOf: (vm, time) => `${vm} 가상 머신의 ${time} 백업`,
   mode: "복원 방식",
-  modes: { recreate: "가상 머신 다시 생성", copy: "사본 생성", overwrite: "가상 머신의 디스크 덮어쓰기" },
+  modes: { lost: "손실된 디스크 복원", recreate: "가상 머신 다시 생성", copy: "사본 생성", overwrite: "가상 머신의 디스크 덮어쓰기" },
   modeHelp: {
+    lost: "스토리지 도메인과 함께 손실된 디스크를 만듭니다. 가상 머신의 정의와 역할은 유지됩니다.",
     recreate: "손실된 가상 머신을 원래의 MAC 주소와 SMBIOS 식별 정보로 다시 생성합니다.",
     copy: "새 MAC 주소와 새 SMBIOS 식별 정보로 태그 없는 가상 머신을 생성합니다. 원본과 함께 실행할 수 있습니다.",
     overwrite: "선택한 디스크의 현재 데이터가 손실됩니다. 가상 머신은 중지되어 있어야 하며 설정은 유지됩니다.",

@@ -24,7 +24,10 @@ export const drillsInEnglish = {
   live: "Live restore",
   liveHelp: "Starts the VM at once, and copies its data while it runs. The guest pauses while it cannot read the repository.",
   liveStarted: (vm: string) => `VM ${vm} starts now. It depends on the repository until its data is copied.`,
-  liveRestores: { copying: "A live restore is copying the data.", stopped: "The live restore has stopped, and the VM still depends on its backup." },
+  liveRestores: {
+    copying: "A live restore is copying the data.",
+    stopped: "The live restore has stopped, and the VM still depends on its backup.",
+  },
   resume: "Resume live restore",
   resumeHelp: "Copies the remaining disks from the backup. The VM keeps everything that it has written.",
 };

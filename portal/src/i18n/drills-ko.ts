@@ -26,7 +26,10 @@ export const drillsInKorean: typeof drillsInEnglish = {
   live: "라이브 복원",
   liveHelp: "가상 머신을 즉시 시작하고 실행 중에 데이터를 복사합니다. 저장소를 읽을 수 없는 동안에는 게스트가 일시 중지됩니다.",
   liveStarted: (vm) => `${vm} 가상 머신이 지금 시작됩니다. 데이터 복사가 끝날 때까지 저장소가 필요합니다.`,
-  liveRestores: { copying: "라이브 복원으로 데이터를 복사하는 중입니다.", stopped: "라이브 복원이 중단되어 가상 머신이 아직 백업에 의존합니다." },
+  liveRestores: {
+    copying: "라이브 복원으로 데이터를 복사하는 중입니다.",
+    stopped: "라이브 복원이 중단되어 가상 머신이 아직 백업에 의존합니다.",
+  },
   resume: "라이브 복원 재개",
   resumeHelp: "남은 디스크를 백업에서 복사합니다. 가상 머신이 기록한 내용은 모두 유지됩니다.",
 };

@@ -17,6 +17,7 @@ import { inboundInEnglish } from "./inbound-en.ts";
 import { certificateInEnglish, twoFactorInEnglish } from "./auth-en.ts";
 import { networksInEnglish } from "./networks-en.ts";
 import { siteInEnglish } from "./site-en.ts";
+import { recoveryInEnglish } from "./recovery-en.ts";
 import { storageInEnglish } from "./storage-en.ts";
 import { tasksInEnglish } from "./tasks-en.ts";
 import { trafficInEnglish } from "./traffic-en.ts";
@@ -369,6 +370,7 @@ export const en = {
   access: accessInEnglish,
   affinity: affinityInEnglish,
   pools: poolsInEnglish,
+  recovery: recoveryInEnglish,
   backups: backupsInEnglish,
   drills: drillsInEnglish,
   inventory: inventoryInEnglish,

@@ -460,6 +460,19 @@ export const eventsInEnglish = sentences({
       {because(text("failure"))}
     </>
   ),
+  SiteBackupChanged: ({ text }) =>
+    `Site backup to ${text("repository")} ${text("status.requested") ? "requested" : text("status.error") ? `failed: ${text("status.error")}` : "verified"}`,
+  SiteRestored: ({ text }) => `Site restored from a backup, as of seq ${text("seq")}`,
+  SiteResumed: () => "Restored site resumed",
+  ReplicaChanged: ({ vm }) => <>Replication status of {vm} changed</>,
+  ReplicaRemoved: ({ vm }) => <>Replication of {vm} disabled</>,
+  ClaimsChecked: ({ text }) =>
+    `Failover claims in ${text("repository")} ${text("check.error") ? `not exchanged: ${text("check.error")}` : "checked"}`,
+  VmFailedOver: ({ vm, text }) => (
+    <>
+      {vm} failed over to {text("kind").endsWith("planned") ? "this" : "another"} site
+    </>
+  ),
   RepositoryDefined: ({ text }) => `Backup repository ${text("name")} added or updated`,
   RepositoryRemoved: ({ text }) => `Backup repository ${text("name")} removed`,
   BackupScheduleDefined: ({ text }) => `Backup schedule ${text("name")} created or updated`,
@@ -485,10 +498,15 @@ export const eventsInEnglish = sentences({
     return `Maintenance of repository ${text("repository")} ${outcome}${because(text("result.problems.0") || text("result.error"))}`;
   },
   BackupDeleted: ({ text }) => `Backup ${text("backup").slice(0, 8)} deleted from repository ${text("repository")}`,
-  BackupVolumeDefined: ({ text }) => `A disk reads from backup ${text("source.backup").slice(0, 8)} in repository ${text("source.repository")}`,
+  BackupVolumeDefined: ({ text }) =>
+    `A disk reads from backup ${text("source.backup").slice(0, 8)} in repository ${text("source.repository")}`,
   DrillOrdered: ({ vm }) => <>Restore drill of VM {vm} queued</>,
   DrillStarted: ({ vm }) => <>Restore drill of VM {vm} started</>,
   DrillPassed: ({ vm }) => <>Restore drill of VM {vm} passed</>,
-  DrillFailed: ({ vm, text }) => <>Restore drill of VM {vm} failed{because(text("result.failure"))}</>,
+  DrillFailed: ({ vm, text }) => (
+    <>
+      Restore drill of VM {vm} failed{because(text("result.failure"))}
+    </>
+  ),
   DrillDismissed: ({ vm }) => <>Restore drill result of VM {vm} dismissed</>,
 });

@@ -477,6 +477,19 @@ export const eventsInKorean = sentences({
       {because(text("failure"))}
     </>
   ),
+  SiteBackupChanged: ({ text }) =>
+    `${text("repository")} 저장소의 사이트 백업 ${text("status.requested") ? "요청" : text("status.error") ? `실패: ${text("status.error")}` : "검증"}`,
+  SiteRestored: ({ text }) => `백업에서 사이트 복원(순번 ${text("seq")})`,
+  SiteResumed: () => "복원된 사이트 재개",
+  ReplicaChanged: ({ vm }) => <>{vm} 복제 상태 변경</>,
+  ReplicaRemoved: ({ vm }) => <>{vm} 복제 중지</>,
+  ClaimsChecked: ({ text }) =>
+    `${text("repository")} 저장소의 장애 조치 클레임 ${text("check.error") ? `교환 실패: ${text("check.error")}` : "확인"}`,
+  VmFailedOver: ({ vm, text }) => (
+    <>
+      {vm} {text("kind").endsWith("planned") ? "이" : "다른"} 사이트로 장애 조치
+    </>
+  ),
   RepositoryDefined: ({ text }) => `${text("name")} 백업 저장소 추가 또는 변경`,
   RepositoryRemoved: ({ text }) => `${text("name")} 백업 저장소 제거`,
   BackupScheduleDefined: ({ text }) => `${text("name")} 백업 일정 생성 또는 변경`,
@@ -506,6 +519,10 @@ export const eventsInKorean = sentences({
   DrillOrdered: ({ vm }) => <>{vm} 가상 머신 복원 훈련 대기열에 추가</>,
   DrillStarted: ({ vm }) => <>{vm} 가상 머신 복원 훈련 시작</>,
   DrillPassed: ({ vm }) => <>{vm} 가상 머신 복원 훈련 성공</>,
-  DrillFailed: ({ vm, text }) => <>{vm} 가상 머신 복원 훈련 실패{because(text("result.failure"))}</>,
+  DrillFailed: ({ vm, text }) => (
+    <>
+      {vm} 가상 머신 복원 훈련 실패{because(text("result.failure"))}
+    </>
+  ),
   DrillDismissed: ({ vm }) => <>{vm} 가상 머신 복원 훈련 결과 삭제</>,
 });

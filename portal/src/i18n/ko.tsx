@@ -18,6 +18,7 @@ import { inboundInKorean } from "./inbound-ko.ts";
 import { certificateInKorean, twoFactorInKorean } from "./auth-ko.ts";
 import { networksInKorean } from "./networks-ko.ts";
 import { siteInKorean } from "./site-ko.ts";
+import { recoveryInKorean } from "./recovery-ko.ts";
 import { storageInKorean } from "./storage-ko.ts";
 import { tasksInKorean } from "./tasks-ko.ts";
 import { trafficInKorean } from "./traffic-ko.ts";
@@ -342,6 +343,7 @@ export const ko: Catalog = {
   access: accessInKorean,
   affinity: affinityInKorean,
   pools: poolsInKorean,
+  recovery: recoveryInKorean,
   backups: backupsInKorean,
   drills: drillsInKorean,
   inventory: inventoryInKorean,

@@ -142,7 +142,15 @@ export const messagesInKorean: MessageCatalog = {
     `이동이 끝나지 않아 ${disk} 디스크의 레이어가 여러 스토리지 도메인(${domains})에 있습니다: \`quorate disk move ${disk} DOMAIN\``,
   "backups-overdue": ({ count, vms }) => `가상 머신 ${count}개가 복구 시점 목표를 지키지 못했습니다(${vms}): \`quorate backup status\``,
   "drills-failed": ({ count, vms }) => `가상 머신 ${count}개가 복원 훈련에 실패했습니다(${vms}): \`quorate backup status\``,
-  "live-restores-stalled": ({ count, disks }) => `라이브 복원이 진행되지 않아 디스크 ${count}개가 아직 백업에 의존합니다(${disks}): \`quorate backup status\``,
+  "live-restores-stalled": ({ count, disks }) =>
+    `라이브 복원이 진행되지 않아 디스크 ${count}개가 아직 백업에 의존합니다(${disks}): \`quorate backup status\``,
+  "site-on-hold": () =>
+    "사이트가 백업에서 복원되어 일정, 풀, 웹훅, 백업이 보류 중입니다. 스토리지가 복구되면 실행하십시오: `quorate site resume`",
+  "site-backup-failed": ({ repository, why }) => `사이트를 ${repository} 저장소에 백업할 수 없습니다(${why}): \`quorate site backup\``,
+  "claims-failed": ({ repository, why }) =>
+    `${repository} 저장소의 장애 조치 클레임을 교환할 수 없어 장애 조치를 감지하지 못합니다(${why}): \`quorate standby status\``,
+  "standbys-overdue": ({ count, vms }) =>
+    `대기 가상 머신 ${count}개가 복구 시점 목표를 지키지 못했습니다(${vms}): \`quorate standby status\``,
   "repository-key-unconfirmed": ({ repository }) =>
     `${repository} 저장소의 복구 키가 확인되지 않았습니다. 키가 없으면 사이트가 손실된 뒤 백업을 복원할 수 없습니다. 백업 페이지에서 복구 시트를 보관한 뒤 키를 확인하십시오.`,
   "backups-damaged": ({ repository, count }) =>

@@ -28,7 +28,7 @@ export const tasksInKorean: typeof tasksInEnglish = {
     restore: "가상 머신 복원",
     merge: "디스크 레이어 병합",
     checkpoint_merge: "백업 체크포인트 병합",
-  live_restore: "라이브 복원",
+    live_restore: "라이브 복원",
     template: "템플릿 생성",
     clone: "가상 머신 복제",
     cleanup: "미사용 볼륨 삭제",

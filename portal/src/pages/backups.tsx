@@ -1,4 +1,4 @@
-// The Backups pages: status, backups, schedules, repositories and tasks.
+// The Backups pages: status, backups, schedules, repositories, standby VMs and tasks.
 
 import { type ReactNode, useState } from "react";
 import { Link, useLocation } from "wouter";
@@ -6,6 +6,7 @@ import { BackupList } from "../backups/backup-list.tsx";
 import { type Repository, useRepositories } from "../backups/backups.ts";
 import { Repositories, UnconfirmedKeys } from "../backups/repositories.tsx";
 import { Schedules } from "../backups/schedules.tsx";
+import { Standbys } from "../backups/standbys.tsx";
 import { BackupStatus } from "../backups/status.tsx";
 import { BackupTasks } from "../backups/tasks.tsx";
 import { Commands } from "../components/commands.tsx";
@@ -24,6 +25,7 @@ export const BackupStatusPage = () => <Layout>{(it) => <BackupStatus repositorie
 export const BackupListPage = () => <Layout>{(it) => <RepositoryBackups repositories={namesOf(it)} />}</Layout>;
 export const BackupSchedulesPage = () => <Layout>{(it) => <Schedules repositories={namesOf(it)} />}</Layout>;
 export const RepositoriesPage = () => <Layout>{(it) => <Repositories repositories={it} />}</Layout>;
+export const StandbysPage = () => <Layout>{(it) => <Standbys repositories={namesOf(it)} />}</Layout>;
 export const BackupTasksPage = () => <Layout>{() => <BackupTasks />}</Layout>;
 
 function Layout({ children }: { children: (repositories: Repository[]) => ReactNode }) {
@@ -36,6 +38,7 @@ function Layout({ children }: { children: (repositories: Repository[]) => ReactN
     ["/backups/list", texts.title],
     ["/backups/schedules", texts.schedules],
     [REPOSITORIES_PAGE, texts.repositories],
+    ["/backups/standbys", catalog.recovery.secondSite],
     ["/backups/tasks", catalog.tasks.title],
   ] as const;
   const commands = [

@@ -48,7 +48,7 @@ pub enum Coverage {
 /// A backup that is dated this far ahead was made with a wrong clock, and must not postpone the next one.
 const FUTURE_TOLERANCE_MS: u64 = 5 * MINUTE_MS;
 
-pub(super) fn is_plausible(at_ms: u64, now_ms: u64) -> bool {
+pub fn is_plausible(at_ms: u64, now_ms: u64) -> bool {
     at_ms <= now_ms.saturating_add(FUTURE_TOLERANCE_MS)
 }
 
@@ -74,6 +74,10 @@ impl State {
             Some(file) => {
                 Some(format!("{} is not on a storage domain; run `quorate disk adopt {}`", file.path, known.name))
             }
+            None if self.lost_disks(known).next().is_some() => Some(format!(
+                "it has lost disks; run `quorate storage import`, or `quorate backup restore-lost {}`",
+                known.name
+            )),
             None => own_disks_of(&known.spec).next().is_none().then(|| "it has no exclusive writable disk".to_owned()),
         }
     }

@@ -131,7 +131,7 @@ fn next_scheduled(state: &State, now_ms: u64) -> Option<BackupCommand> {
         let permit = drill.guest.and_then(|id| state.vms.get(&id)?.permit);
         drill.has_ended && permit.is_some_and(|permit| !crate::view::is_up(state, permit.host))
     };
-    if !state.drills.values().all(is_stuck) {
+    if state.is_on_hold() || !state.drills.values().all(is_stuck) {
         return None;
     }
     let schedules = state.backup_schedules.values().filter_map(|it| Some((it, it.drill.as_ref()?)));

@@ -5,23 +5,30 @@
 //! - [`BackupTask`]: a backup or the maintenance of a repository, in progress. Unlike a storage job, it locks no VM.
 //! - [`Protection`] and [`Coverage`]: the last backup of a VM, and whether that is recent enough.
 //! - [`Drill`]: a test boot of a backup. `live` has the disks that read from a backup.
+//! - [`SiteBackup`]: the backup of the log. [`Replica`] and [`Claim`]: VMs that can fail over to another site.
 //! - [`due`]: the commands that the leader submits.
 //!
 //! The rules are in `decide/storage/backup`.
 
+mod claim;
 mod coverage;
 mod drill;
 mod live;
 mod planner;
 mod repository;
 mod schedule;
+mod site;
+mod standby;
 mod task;
 
+pub use claim::*;
 pub use coverage::*;
 pub use drill::{Drill, DrillCheck, DrillResult, DrillSchedule};
 pub use planner::due;
 pub use repository::*;
 pub use schedule::*;
+pub use site::*;
+pub use standby::*;
 pub use task::*;
 
 pub const FEATURE_LEVEL: u32 = 12;

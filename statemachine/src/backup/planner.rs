@@ -7,7 +7,7 @@ use super::{
     BackupPhase, BackupSchedule, BackupTask, BackupTiming, BackupWork, MINUTE_MS, Maintenance, Repository, VerifyScope,
     checkpoint_name,
 };
-use crate::command::{BackupCommand, Command, StorageCommand};
+use crate::command::{BackupCommand, Command, StandbyCommand, StorageCommand};
 use crate::ids::{Seq, VmId};
 use crate::state::{Administrative, State};
 use crate::storage::JobKind;
@@ -29,7 +29,9 @@ pub fn due(state: &State, now_ms: u64, last_daily_ms: &dyn Fn(&BackupSchedule) -
     let mut due: Vec<Command> = advancing.map(|(task, _)| BackupCommand::TaskAdvance { task: *task }.into()).collect();
     due.extend(obstructing_merges(state).chain(unused_checkpoints(state)).map(Command::from));
     due.extend(super::drill::due(state, now_ms).map(Command::from));
-    for (name, repository) in state.repositories.iter() {
+    let replicas = state.replicas.iter().filter(|(vm, replica)| state.can_advance_replica(**vm, replica));
+    due.extend(replicas.map(|(vm, _)| Command::from(StandbyCommand::Advance { vm: *vm })));
+    for (name, repository) in state.repositories.iter().filter(|_| !state.is_on_hold()) {
         let backups = scheduled_backups(state, name, now_ms, last_daily_ms);
         let is_quiet = backups.is_empty() && state.tasks_in(name).all(|(_, task)| task.attempt().is_none());
         due.extend(

@@ -19,6 +19,8 @@ pub struct Repository {
     pub key_confirmed: bool,
     /// This site verifies and prunes the repository daily. Of the sites that share a repository, only one may.
     pub maintenance: bool,
+    /// The repository gets this site's log, with the keys of all its secrets.
+    pub site_backup: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -54,7 +54,7 @@ impl BackupSchedule {
     /// A stateless pool VM is selected only by name, because its disks are discarded at every stop.
     pub fn selects(&self, state: &State, vm: VmId) -> bool {
         let has_tag = || state.vm_metadata.get(&vm).is_some_and(|metadata| !metadata.tags.is_disjoint(&self.tags));
-        let is_excluded = self.excluded.contains(&vm) || state.is_drill_guest(vm);
+        let is_excluded = self.excluded.contains(&vm) || state.is_drill_guest(vm) || !state.may_run_here(vm);
         !is_excluded && (self.vms.contains(&vm) || (self.all || has_tag()) && !state.is_stateless(vm))
     }
 

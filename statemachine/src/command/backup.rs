@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Command;
+use super::{Command, SavedReplica, SiteBackupCommand, StandbyCommand};
 use crate::backup::{BackupOutcome, BackupSchedule, DrillCheck, Maintenance, Repository};
 use crate::ids::{ClusterId, DomainId, HostId, Seq, VmId};
 use crate::state::{RunStrategy, Sealed, VmMetadata, VmScheduling, VmSpec};
@@ -62,22 +62,45 @@ pub enum BackupCommand {
     /// Starts the VM on overlays above the backup, and copies the data while it runs.
     RestoreLive(Box<RestoreOrder>),
     /// Orders the copy of a live restore again, after its job has ended or its domain was imported.
-    RestoreResume { vm: VmId },
+    RestoreResume {
+        vm: VmId,
+    },
     /// Without `backup`, tests the VM's last backup in `repository`, or in any repository.
-    DrillCreate { vm: VmId, repository: Option<String>, backup: Option<String>, check: DrillCheck },
+    DrillCreate {
+        vm: VmId,
+        repository: Option<String>,
+        backup: Option<String>,
+        check: DrillCheck,
+    },
     /// Fails a drill that can no longer pass, and cleans up one that has ended.
-    DrillAdvance { vm: VmId },
-    DrillCancel { vm: VmId },
+    DrillAdvance {
+        vm: VmId,
+    },
+    DrillCancel {
+        vm: VmId,
+    },
     /// Removes the result of the VM's last drill, and with it the alarm.
-    DrillDismiss { vm: VmId },
-    DrillReport { host: HostId, vm: VmId, drill: Seq, report: DrillReport },
+    DrillDismiss {
+        vm: VmId,
+    },
+    DrillReport {
+        host: HostId,
+        vm: VmId,
+        drill: Seq,
+        report: DrillReport,
+    },
+    Site(SiteBackupCommand),
+    Standby(StandbyCommand),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum DrillReport {
     /// The definition in the backup.
     Definition(Box<SavedVm>),
-    Ended { failure: Option<String>, has_screenshot: bool },
+    Ended {
+        failure: Option<String>,
+        has_screenshot: bool,
+    },
 }
 
 /// `None` leaves a field unchanged.
@@ -88,6 +111,7 @@ pub struct RepositoryChange {
     /// The access key id and the secret access key.
     pub credentials: Option<(String, Sealed)>,
     pub maintenance: Option<bool>,
+    pub site_backup: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,10 +144,14 @@ pub struct SavedVm {
     pub scheduling: VmScheduling,
     /// The disks whose content the backup has, by their ids in `spec`.
     pub disks: BTreeMap<DiskId, SavedDisk>,
+    #[serde(default)]
+    pub replica: SavedReplica,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedDisk {
+    #[serde(default)]
+    pub name: Option<String>,
     pub bytes: u64,
     pub wipe: bool,
     /// Of the disk's base volume.
@@ -136,6 +164,8 @@ pub enum RestoreTarget {
     NewVm { name: String, is_copy: bool, cluster: Option<ClusterId>, domain: Option<DomainId> },
     /// Replaces the content of these devices of a stopped VM, or of all that the backup has. The definition stays.
     Disks { vm: VmId, devices: Vec<String> },
+    /// Creates the disks that a VM has lost with their storage domain.
+    LostDisks { vm: VmId, domain: Option<DomainId> },
 }
 
 impl From<BackupCommand> for Command {

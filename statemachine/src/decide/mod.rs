@@ -32,6 +32,7 @@ mod release;
 mod run_once;
 mod session;
 mod site;
+mod site_restore;
 mod size_limit;
 mod spm;
 mod storage;
@@ -46,6 +47,7 @@ pub use self::metadata::changed_metadata;
 pub use self::network::addresses::address_problem;
 pub use self::permission::{Right, Role};
 pub use self::site::FEATURE_LEVEL;
+pub use self::site_restore::SiteRestore;
 
 use self::context::Context;
 use crate::command::{Command, IdempotencyKey, InventoryCommand, Objection, Placing, Request};
@@ -94,6 +96,7 @@ pub fn decide(state: &State, request: &Request, seq: Seq, stamp: Stamp) -> Resul
     storage::backup::drill::check_isolation(&context, &decided.events)?;
     storage::mirror::end_together(&context, &mut decided.events);
     network::addresses::reconcile(&context, &mut decided.events)?;
+    storage::backup::standby::check_events(&context, &decided.events)?;
     size_limit::check(state, &decided.events)?;
     quota::check(&context, &decided.events)?;
     data_center::check(&context, &decided.events)?;

@@ -88,10 +88,14 @@ impl Role {
 
     fn may_run_backup_command(self, command: &BackupCommand) -> bool {
         match command {
+            BackupCommand::Site(crate::command::SiteBackupCommand::Report { .. }) => self == Role::Duty,
+            BackupCommand::Standby(command) if command.is_of_leader() => self == Role::Duty,
             BackupCommand::Report { host, .. } | BackupCommand::DrillReport { host, .. } => self == Role::Host(*host),
             BackupCommand::TaskAdvance { .. } | BackupCommand::Create { schedule: Some(_), .. } => self == Role::Duty,
             BackupCommand::DrillAdvance { .. } => self == Role::Duty,
-            BackupCommand::Maintain { .. } | BackupCommand::DrillCreate { .. } => matches!(self, Role::Duty | Role::Administrator),
+            BackupCommand::Maintain { .. } | BackupCommand::DrillCreate { .. } => {
+                matches!(self, Role::Duty | Role::Administrator)
+            }
             _ => self == Role::Administrator,
         }
     }

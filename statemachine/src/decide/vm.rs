@@ -279,6 +279,7 @@ pub(super) fn permit(
     known: &Vm,
     pinned: Option<HostId>,
 ) -> Result<Vec<Event>, Rejection> {
+    super::storage::backup::standby::check_primary(context.state, vm)?;
     if context.state.waits_for_storage(vm, known) {
         // The VM is placed when its storage job ends. A requested host would not be remembered until then.
         return pinned.map_or(Ok(()), |_| attach::check_idle(context.state, vm, known)).map(|()| Vec::new());
@@ -295,7 +296,8 @@ pub(super) fn permit(
     let spec = known.granted_spec.as_ref().unwrap_or(&known.spec);
     attach::check_usable(context.state, &known, &disks_of(spec).collect::<Vec<_>>())?;
     check_volumes(context, vm, &known.name, spec.volumes())?;
-    let (host, boot, explanation) = context.choose_host(&known, pinned)?;
+    let objections = [&context.state.claim_objections(vm), context.objections].concat();
+    let (host, boot, explanation) = Context { objections: &objections, ..*context }.choose_host(&known, pinned)?;
     let release = known.spec.release_class();
     let mut events = vec![VmPlaced { vm, explanation }.into(), VmPermitGranted { vm, host, boot, release }.into()];
     events.extend(pinning::book(context, vm, &known, host)?);

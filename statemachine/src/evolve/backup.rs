@@ -11,6 +11,9 @@ use crate::state::State;
 
 pub(super) fn repository_defined(state: &mut State, e: &event::RepositoryDefined, at: At) {
     state.repositories.insert(e.name.clone(), e.definition.clone());
+    if !e.definition.site_backup {
+        state.site_backups.remove(&e.name);
+    }
     if !state.repository_health.contains(&e.name) {
         let health = RepositoryHealth { maintained_ms: at.at_ms, ..RepositoryHealth::default() };
         state.repository_health.insert(e.name.clone(), health);
@@ -19,6 +22,8 @@ pub(super) fn repository_defined(state: &mut State, e: &event::RepositoryDefined
 
 pub(super) fn repository_removed(state: &mut State, e: &event::RepositoryRemoved) {
     state.repositories.remove(&e.name);
+    state.site_backups.remove(&e.name);
+    state.claim_checks.remove(&e.name);
     state.repository_health.remove(&e.name);
     state.protections.retain(|(_, repository), _| *repository != e.name);
 }
@@ -95,7 +100,16 @@ pub(super) fn deleted(state: &mut State, e: &event::BackupDeleted) {
     forget_backups(state, &e.repository, |id| *id == e.backup);
 }
 
+/// The disks of a removed domain may return with other content, so no update can build on them.
+pub(super) fn forget_lost_recovery_points(state: &mut State) {
+    let has_lost_disks = |id: &VmId| state.vms.get(id).is_some_and(|vm| state.lost_disks(vm).next().is_some());
+    for vm in state.replicas.iter().map(|(vm, _)| *vm).filter(has_lost_disks).collect::<Vec<_>>() {
+        state.replicas.update(&vm, |replica| replica.applied = None);
+    }
+}
+
 pub(super) fn forget_vm(state: &mut State, vm: VmId) {
+    state.replicas.remove(&vm);
     for repository in state.protections_of(vm).map(|(name, _)| name.clone()).collect::<Vec<_>>() {
         state.protections.remove(&(vm, repository));
     }

@@ -245,7 +245,10 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::DiskDefined(e) => storage::disk_defined(state, e),
         Event::DiskRemoved(e) => storage::disk_removed(state, e),
         Event::VolumeDefined(e) => state.volumes.insert(e.volume, e.definition.clone()),
-        Event::VolumeRemoved(e) => { state.volumes.remove(&e.volume); state.backup_volumes.remove(&e.volume); }
+        Event::VolumeRemoved(e) => {
+            state.volumes.remove(&e.volume);
+            state.backup_volumes.remove(&e.volume);
+        }
         Event::SnapshotDefined(e) => state.snapshots.insert((e.vm, e.snapshot), e.definition.clone()),
         Event::SnapshotRemoved(e) => drop(state.snapshots.remove(&(e.vm, e.snapshot))),
         Event::SnapshotRestored(e) => storage::snapshot_restored(state, e),
@@ -269,6 +272,22 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::AttemptBegan(e) => storage::attempt_began(state, e, at),
         Event::AttemptFenced(e) => storage::attempt_fenced(state, e),
         Event::AttemptEnded(e) => storage::attempt_ended(state, e),
+
+        Event::SiteBackupChanged(e) => state.site_backups.insert(e.repository.clone(), e.status.clone()),
+        Event::SiteRestored(e) => {
+            state.restored_sites.insert(e.site, e.at_ms);
+            state.site_backups.retain(|_, _| false);
+            state.claim_checks.retain(|_, _| false);
+        }
+        Event::SiteResumed(e) => drop(state.restored_sites.remove(&e.site)),
+        Event::ReplicaChanged(e) => state.replicas.insert(e.vm, (*e.replica).clone()),
+        Event::ReplicaRemoved(e) => drop(state.replicas.remove(&e.vm)),
+        Event::ClaimsChecked(e) => state.claim_checks.insert(e.repository.clone(), e.check.clone()),
+        // The checkpoints of the VM's last backups would keep its old disks allocated.
+        Event::VmFailedOver(e) if e.kind == crate::backup::FailoverKind::Superseded => {
+            state.protections.retain(|(vm, _), _| *vm != e.vm)
+        }
+        Event::VmFailedOver(_) => {}
 
         Event::RepositoryDefined(e) => backup::repository_defined(state, e, at),
         Event::RepositoryRemoved(e) => backup::repository_removed(state, e),

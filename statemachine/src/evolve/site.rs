@@ -32,6 +32,9 @@ pub(super) fn recovered(state: &mut State, e: &event::SiteRecovered, at: At) {
         site.ca = e.ca;
         site.recovered_at = at.seq;
     });
+    for vm in state.replicas.iter().map(|(vm, _)| *vm).collect::<Vec<_>>() {
+        state.replicas.update(&vm, |replica| replica.is_recovered = true);
+    }
     if state.feature_level() >= crate::state::history::FEATURE_LEVEL {
         state.histories.insert(at.seq, state.history_id());
     }

@@ -26,6 +26,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
     state.disk_clusters.retain(|disk, _| state.disks.contains(disk));
+    super::backup::forget_lost_recovery_points(state);
 }
 
 /// Roles end with the last version, so that a later template of the same name inherits none.

@@ -16,7 +16,7 @@ impl Site {
 
 impl State {
     /// What the ids of new VMs and storage objects are derived from, together with a seq.
-    pub(crate) fn history_id(&self) -> SiteId {
+    pub fn history_id(&self) -> SiteId {
         self.site.as_ref().map_or_else(SiteId::default, Site::history_id)
     }
 }

@@ -289,4 +289,11 @@ maps! {
     /// By the VM whose backup is tested.
     Drill: drills as "drill", VmId => crate::backup::Drill;
     LastDrill: last_drills as "last_drill", VmId => crate::backup::DrillResult;
+    /// By repository.
+    SiteBackup: site_backups as "site_backup", String => crate::backup::SiteBackup;
+    /// The point in time of a restored site that is on hold.
+    RestoredSite: restored_sites as "restored_site", SiteId => u64;
+    Replica: replicas as "replica", VmId => crate::backup::Replica;
+    /// By repository.
+    ClaimCheck: claim_checks as "claim_check", String => crate::backup::ClaimCheck;
 }

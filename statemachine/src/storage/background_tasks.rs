@@ -22,6 +22,9 @@ pub fn due(state: &State, now_ms: u64) -> Vec<Command> {
         has_ended && job.host.is_some_and(|host| state.losses.contains(&host)) && !job.must_finish()
     });
     due.extend(abandoned.chain(stranded).map(|(job, _)| StorageCommand::JobCancel { job: *job }));
+    if state.is_on_hold() {
+        return due.into_iter().map(Command::from).collect();
+    }
     due.extend(state.snapshot_schedules.iter().filter_map(|(vm, schedule)| scheduled(state, *vm, *schedule, now_ms)));
     let used_up = state.pool_members.iter().filter(|(vm, _)| state.is_used_up(**vm) && is_idle(state, **vm));
     due.extend(used_up.map(|(vm, _)| StorageCommand::PoolRefresh { vm: *vm }));

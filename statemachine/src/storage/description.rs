@@ -88,7 +88,9 @@ impl Description {
             |spec: &VmSpec| disks_of(spec).any(|id| whole(&id).is_some_and(|it| it.content != DiskContent::Iso));
 
         let mut items: Vec<_> = volumes().map(|(id, volume)| Described::Volume(*id, volume.clone())).collect();
-        items.extend(volumes().filter_map(|(id, _)| Some(Described::BackupVolume(*id, state.backup_volumes.get(id)?.clone()))));
+        items.extend(
+            volumes().filter_map(|(id, _)| Some(Described::BackupVolume(*id, state.backup_volumes.get(id)?.clone()))),
+        );
         items.extend(here.iter().filter_map(|id| Some(Described::Disk(*id, whole(id)?.clone()))));
         let templates = state.templates.iter().filter(|(_, template)| is_here(&template.spec));
         items.extend(templates.map(|(id, template)| Described::Template(*id, template.clone())));

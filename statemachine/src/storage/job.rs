@@ -122,7 +122,10 @@ pub enum Step {
         phase: MirrorPhase,
     },
     /// Copy the backup volume `base` from its repository. Retried until it succeeds or is canceled. Level 12.
-    Fetch { base: VolumeId, copy: NewVolume },
+    Fetch {
+        base: VolumeId,
+        copy: NewVolume,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -154,6 +157,8 @@ pub enum Source {
     Memory,
     /// Level 12.
     Backup(Box<BackupSource>),
+    /// Level 12.
+    Changes(Box<BackupChanges>),
 }
 
 /// One disk of a backup.
@@ -163,6 +168,14 @@ pub struct BackupSource {
     pub backup: String,
     /// The id that the disk had when it was backed up.
     pub disk: DiskId,
+}
+
+/// An overlay on a volume that equals the backup `base`, with the differences to a later backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupChanges {
+    pub over: VolumeId,
+    pub base: String,
+    pub to: BackupSource,
 }
 
 /// An uploaded file, as the client describes it.
@@ -215,6 +228,8 @@ pub enum Then {
     RenewGeneration,
     /// The VM gets a new generation ID, and starts. Level 12.
     Start,
+    /// The pending update of a standby VM takes effect. Level 12.
+    UpdateStandby,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -329,7 +344,11 @@ impl Job {
     pub fn backup_sources(&self) -> impl Iterator<Item = &BackupSource> {
         let steps = self.steps.iter();
         let volumes = steps.flat_map(|step| if let Step::Make { volumes, .. } = step { &volumes[..] } else { &[] });
-        volumes.filter_map(|new| if let Source::Backup(source) = &new.source { Some(&**source) } else { None })
+        volumes.filter_map(|new| match &new.source {
+            Source::Backup(source) => Some(&**source),
+            Source::Changes(changes) => Some(&changes.to),
+            _ => None,
+        })
     }
 
     /// The image of an upload job.
@@ -344,7 +363,11 @@ impl Job {
 
 impl JobKind {
     pub fn name(self) -> String {
-        match self { JobKind::CheckpointMerge => "merge".to_owned(), JobKind::LiveRestore => "live restore".to_owned(), _ => format!("{self:?}").to_lowercase() }
+        match self {
+            JobKind::CheckpointMerge => "merge".to_owned(),
+            JobKind::LiveRestore => "live restore".to_owned(),
+            _ => format!("{self:?}").to_lowercase(),
+        }
     }
 }
 
@@ -352,6 +375,7 @@ impl Source {
     fn volume(&self) -> Option<VolumeId> {
         match self {
             Source::Over(volume) | Source::Copy(volume) => Some(*volume),
+            Source::Changes(changes) => Some(changes.over),
             _ => None,
         }
     }
@@ -448,12 +472,29 @@ impl State {
     /// A live restore switches volumes only after a starting guest has opened them.
     pub fn is_queued(&self, job: &Job) -> bool {
         let is_behind = || self.jobs.values().find(|it| it.vm == job.vm).is_some_and(|first| first != job);
-        let is_starting = |vm: &Vm| vm.permit.is_some() && vm.observed.is_none_or(|it| it.status == GuestStatus::PoweringUp);
+        let is_starting =
+            |vm: &Vm| vm.permit.is_some() && vm.observed.is_none_or(|it| it.status == GuestStatus::PoweringUp);
         match job.mirror() {
             Some((_, phase)) => phase != MirrorPhase::Copying,
-            None if job.kind == JobKind::LiveRestore => job.must_finish() && job.vm.and_then(|vm| self.vms.get(&vm)).is_some_and(is_starting),
+            // LUNs may have no space for another copy until that of the failed attempt is deleted.
+            None if let Some(Step::Fetch { copy, .. }) = job.steps.first() => {
+                self.domains.get(&copy.domain).is_some_and(|domain| domain.place.is_block())
+                    && super::usage::Usage::of(self)
+                        .unused()
+                        .map(|(_, volume)| volume)
+                        .chain(self.volumes_in_deletion())
+                        .any(|volume| volume.disk == copy.disk)
+            }
+            None if job.kind == JobKind::LiveRestore => {
+                job.must_finish() && job.vm.and_then(|vm| self.vms.get(&vm)).is_some_and(is_starting)
+            }
             None => job.kind == JobKind::Move && job.vm.is_some() && is_behind(),
         }
+    }
+
+    fn volumes_in_deletion(&self) -> impl Iterator<Item = &super::StoredVolume> {
+        let tasks = self.attempts.values().filter(|attempt| !attempt.fenced).flat_map(|attempt| &attempt.tasks);
+        tasks.filter_map(|task| if let Task::Delete(volume) = task { self.volumes.get(volume) } else { None })
     }
 
     /// The host that should run the job's next step.

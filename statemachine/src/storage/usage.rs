@@ -69,7 +69,8 @@ impl<'a> Usage<'a> {
             let under = child.parent.filter(|parent| !self.named.contains(parent) && !self.busy.contains(parent))?;
             let parent = self.state.volumes.get(&under).filter(|_| self.needed.get(&under) == Some(&1))?;
             let is_writable = !self.state.backup_volumes.contains(&under);
-            (is_writable && (parent.disk, parent.domain) == (child.disk, child.domain)).then_some((child.disk, *id, under))
+            (is_writable && (parent.disk, parent.domain) == (child.disk, child.domain))
+                .then_some((child.disk, *id, under))
         })
     }
 }

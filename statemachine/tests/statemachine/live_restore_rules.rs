@@ -2,7 +2,8 @@
 
 use statemachine::backup::{BackupSchedule, BackupTiming, DrillCheck, DrillSchedule, Maintenance};
 use statemachine::command::{
-    Actor, BackupCommand, Command, DrillReport, Original, RestoreOrder, RestoreTarget, SavedDisk, SavedVm, StorageCommand, StorageReport,
+    Actor, BackupCommand, Command, DrillReport, Original, RestoreOrder, RestoreTarget, SavedDisk, SavedVm,
+    StorageCommand, StorageReport,
 };
 use statemachine::ids::{DiskId, HostId, JobId, VmId, VolumeId};
 use statemachine::rejection::Rejection;
@@ -20,8 +21,9 @@ fn spec(site: &Site, vm: VmId) -> VmSpec {
 }
 
 fn saved(site: &Site, vm: VmId) -> SavedVm {
-    let disk = SavedDisk { bytes: MIB, wipe: false, allocation: Allocation::Thin };
+    let disk = SavedDisk { name: None, bytes: MIB, wipe: false, allocation: Allocation::Thin };
     SavedVm {
+        replica: Default::default(),
         cluster: "Default".to_owned(),
         run_strategy: RunStrategy::Always,
         spec: spec(site, vm),
@@ -51,13 +53,21 @@ fn rejects(site: &mut Site, command: impl Into<Command>, expected: &str) {
 
 fn restore_live(site: &Site, target: RestoreTarget) -> Command {
     let vm = saved(site, site.cluster.vm("db"));
-    BackupCommand::RestoreLive(Box::new(RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm, target })).into()
+    BackupCommand::RestoreLive(Box::new(RestoreOrder {
+        repository: "vault".to_owned(),
+        backup: stored(1).id,
+        vm,
+        target,
+    }))
+    .into()
 }
 
 /// Begins the job's next step, and ends it if there is an outcome.
 fn step(site: &mut Site, job: JobId, outcome: Option<Outcome>) {
     let host = site.state().worker(site.state().jobs.get(&job).unwrap()).unwrap();
-    let mut report = |report| site.cluster.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into()).unwrap().seq;
+    let mut report = |report| {
+        site.cluster.submit(Actor::Host(host), host, StorageCommand::Report { host, report }.into()).unwrap().seq
+    };
     let token = report(StorageReport::Take { job });
     if let Some(outcome) = outcome {
         report(StorageReport::Ended { token, outcome });
@@ -71,7 +81,10 @@ fn done() -> Option<Outcome> {
 
 /// A copy of `db` that runs on its overlay.
 fn running_from_backup(site: &mut Site) -> (VmId, JobId) {
-    let command = restore_live(site, RestoreTarget::NewVm { name: "live".to_owned(), is_copy: true, cluster: None, domain: None });
+    let command = restore_live(
+        site,
+        RestoreTarget::NewVm { name: "live".to_owned(), is_copy: true, cluster: None, domain: None },
+    );
     let job = JobId(site.cluster.root(command).unwrap().seq.0);
     step(site, job, done());
     (site.cluster.vm("live"), job)
@@ -160,7 +173,9 @@ fn an_unfinished_live_restore_keeps_its_domain_attached_until_the_vm_is_deleted(
 fn report(site: &mut Site, vm: VmId, report: DrillReport) -> Result<(), Rejection> {
     let drill = site.state().drills.get(&vm).unwrap().clone();
     let host = drill.reporter(&site.state()).unwrap();
-    site.cluster.submit(Actor::Host(host), host, BackupCommand::DrillReport { host, vm, drill: drill.id, report }.into()).map(drop)
+    site.cluster
+        .submit(Actor::Host(host), host, BackupCommand::DrillReport { host, vm, drill: drill.id, report }.into())
+        .map(drop)
 }
 
 /// Lets the hosts and the leader finish their work.

@@ -349,7 +349,11 @@ fn permissions_match_the_golden_table() {
         let name = match command {
             Command::Considered { placing, .. } => format!("Considered {}", variant(placing)),
             Command::Storage(command) => format!("Storage {}", variant(command)),
-            Command::Backup(command) => format!("Backup {}", variant(command)),
+            Command::Backup(command) => match &**command {
+                BackupCommand::Site(command) => format!("SiteBackup {}", variant(command)),
+                BackupCommand::Standby(command) => format!("Standby {}", variant(command)),
+                command => format!("Backup {}", variant(command)),
+            },
             Command::Traffic(command) => format!("Traffic {}", variant(command)),
             Command::Inbound(command) => format!("Inbound {}", variant(command)),
             Command::Inventory(command) => format!("Inventory {}", variant(command)),

@@ -97,6 +97,13 @@ impl TestDir {
         self.host(name)
     }
 
+    /// A site that reads and writes its backup repositories every two seconds. It has no cgroups, because a standby VM
+    /// has the id of its original.
+    pub fn fast_syncing_site(&self, name: &str) -> Host {
+        self.sh(&format!("mkdir {name}; touch {name}/no-cgroups; echo QUORATE_TEST_SYNC_MS=2000 >{name}/environment"));
+        self.site(name)
+    }
+
     pub fn site(&self, name: &str) -> Host {
         let host = self.host(name);
         host.ok("init --wait");
@@ -121,10 +128,13 @@ fn spawn(home: &Path) -> Child {
     let program = Path::new(QUORATE).with_file_name("hostd");
     let mut hostd = Command::new(&program);
     if home.join("no-cgroups").exists() {
-        let hide = r#"for it in /sys/fs/cgroup /run/systemd; do [ ! -d $it ] || mount -t tmpfs none $it; done; exec "$0" "$@""#;
+        let hide = r#"for it in /sys/fs/cgroup /run/systemd; do [ ! -d $it ] || mount -t tmpfs none $it; done
+            [ ! -f "$0" ] || mount --bind "$0" /proc/sys/kernel/random/boot_id; exec "$@""#;
         hostd = Command::new("unshare");
-        hostd.args(["--mount", "sh", "-ec", hide]).arg(program);
+        hostd.args(["--mount", "sh", "-ec", hide]).arg(home.join("boot_id")).arg(program);
     }
+    let environment = fs::read_to_string(home.join("environment")).unwrap_or_default();
+    hostd.envs(environment.lines().filter_map(|line| line.split_once('=')));
     let faults = home.join("faults");
     if faults.exists() {
         hostd.env("QUORATE_TEST_TASK_FAULTS", faults);

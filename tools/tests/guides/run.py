@@ -47,6 +47,8 @@ BMC = "needs a BMC"
 NFS = "needs an NFS server"
 S3 = "needs an S3 server"
 FUSE = "needs FUSE and KVM; tools/tests/cli/backup/live.rs runs it"
+GUESTFS = "needs libguestfs; tools/tests/cli/backup/files.rs runs it"
+SECOND_SITE = "needs a second site; tools/tests/cli/backup/standby.rs runs it"
 SAN = "needs iSCSI or Fibre Channel LUNs"
 LDAP = "needs an LDAP server"
 HOST_ROOT = "upgrades or reboots the machine"
@@ -594,6 +596,8 @@ def backup(g: Guide) -> None:
     g.run("backup restore db1")
     g.parse("backup restore db1 --live", FUSE)
     g.sh("quorate vm delete db1")
+    g.parse("backup files", GUESTFS)
+    g.parse("backup extract", GUESTFS)
     g.sh("quorate repository delete vault")
     g.run("repository import")
     g.run("backup list", "db1")
@@ -613,6 +617,38 @@ def restore_drills(g: Guide) -> None:
     g.check("quorate backup schedule list", r"DRILL\n.* (7d|1w)")
     g.parse("backup drill web1 --last", FUSE)
     g.run("backup drill web1 --dismiss")
+
+
+def site_restore(g: Guide) -> None:
+    g.site("web1")
+    g.replacements["/mnt/backup/quorate"] = f"{g.dir}/vault"
+    g.env["QUORATE_HOSTD_CONFIG"] = f"{g.dir}/hostd.toml"
+    g.sh("quorate repository create vault --directory ~/vault >sheet.txt")
+    until("the domain metadata lists the disk", lambda: b"web1-root" in domain_metadata(g.dir / "shared"))
+    g.run("site backup", "vault +current")
+    g.stop_hostd()
+    g.sh("mv state lost-state")
+    g.run("site restore", "former domain:? +data --shared", status=1)
+    g.run("site restore")
+    g.start_hostd()
+    g.wait_for("quorate host list", rf"{HOST} .* Up ")
+    g.parse_nfs("storage import", "shared")
+    g.run("backup restore-lost")
+    g.run("site resume")
+    g.sh("quorate disk download web1-root web1.raw; cmp web1.raw boot.raw")
+
+
+def second_site(g: Guide) -> None:
+    g.site("web1", "db1")
+    g.sh("quorate repository create vault --directory ~/vault")
+    g.run("standby enable", "db1 +primary .* no schedule")
+    g.run("backup schedule set")
+    for example in ("repository import", "standby add", "backup schedule set"):
+        g.parse(example, SECOND_SITE)
+    g.run("standby status", "web1 +primary")
+    for example in ("simulate site-failure", "standby failover", "standby failover", "standby failover --all"):
+        g.parse(example, SECOND_SITE)
+    g.run("standby unblock")
 
 
 def clusters(g: Guide) -> None:
@@ -954,7 +990,7 @@ SCENARIOS: dict[str, Callable[[Guide], None]] = {
         *(storage, managing_vms, recovery, moving_to_quorate, users, high_availability, cloud_init, history, hosts),
         *(monitoring, networks, physical_networks, placement, portal, san, security, sign_in, troubleshooting),
         *(security_groups, host_networking, inbound_access, webhooks, clusters, memory, data_centers),
-        *(cpu_pinning, backup, restore_drills),
+        *(cpu_pinning, backup, restore_drills, site_restore, second_site),
     )
 }
 

@@ -3,7 +3,7 @@
 //! ```text
 //! worker            serves the images with FUSE, in its own mount namespace, and supervises the child
 //!   child           has no repository key and no network; process 1 of a PID namespace; calls libguestfs
-//!     QEMU          runs the appliance
+//!     QEMU          runs the appliance, as root: it is the only security boundary
 //! ```
 //!
 //! The child exits when the worker's pipe closes. The kernel then kills the rest of the PID namespace and removes the

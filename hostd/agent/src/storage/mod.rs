@@ -209,11 +209,15 @@ impl Storage {
             self.start(vec![Subject::Job(attempt.job)], move |storage| worker::give_back(storage, token));
         }
         for (&id, job) in state.jobs.iter().filter(|(_, job)| worker::is_due(self, state, job)) {
-            let running_jobs = locked(&self.claims).keys().filter(|it| matches!(it, Subject::Job(_))).count();
+            // The copies of live restores count separately, because they take hours and are retried without end.
+            let is_alike = |id| state.jobs.get(&id).is_some_and(|it| it.is_fetching()) == job.is_fetching();
+            let running_jobs =
+                locked(&self.claims).keys().filter(|it| matches!(it, Subject::Job(id) if is_alike(*id))).count();
             if running_jobs < JOBS_MAX || job.must_finish() {
                 // During the copy of a live restore, the guest may need its disks reopened on a new mount.
                 let disks = job.vm.filter(|_| !job.is_fetching()).map(Subject::DisksOf);
-                let (subjects, is_fetching) = ([Subject::Job(id)].into_iter().chain(disks).collect(), job.is_fetching());
+                let (subjects, is_fetching) =
+                    ([Subject::Job(id)].into_iter().chain(disks).collect(), job.is_fetching());
                 self.start(subjects, move |storage| worker::work(storage, id, is_fetching));
             }
         }

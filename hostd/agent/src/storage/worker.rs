@@ -202,10 +202,13 @@ impl Run<'_> {
             Source::Copy(from) => work.copy(*from, volume).map(Some),
             Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),
             Source::Path(disk) => self.adopt(work, disk, volume).map(Some),
+            Source::Changes(it) => work
+                .fill_with(volume, |path, go_on| backup::restore(self.storage, &it.to, Some(&it.base), path, go_on))
+                .map(|()| None),
             Source::Memory => self.guest()?.save(&work.unwritten(volume)?.path, self).map(Some),
-            Source::Backup(source) => {
-                work.fill_with(volume, |path, go_on| backup::restore(self.storage, source, path, go_on)).map(|()| None)
-            }
+            Source::Backup(source) => work
+                .fill_with(volume, |path, go_on| backup::restore(self.storage, source, None, path, go_on))
+                .map(|()| None),
         }
     }
 

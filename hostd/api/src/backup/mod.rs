@@ -1,15 +1,21 @@
 //! Backup repositories, schedules, tasks and the backups themselves.
 
 mod drill;
+mod files;
 mod repository;
 mod restore;
 mod schedule;
+mod site;
+mod standby;
 mod status;
 mod task;
 
 pub use drill::*;
+pub use files::*;
 pub use repository::*;
 pub use restore::*;
 pub use schedule::*;
+pub use site::*;
+pub use standby::*;
 pub use status::*;
 pub use task::*;

@@ -51,11 +51,15 @@ pub struct RepositoryPatch {
     pub key: Option<SecretText>,
     pub credentials: Option<S3Credentials>,
     pub maintenance: Option<bool>,
+    pub site_backup: Option<bool>,
 }
 
 /// `GET /v1/repositories/{repository}/key`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryKey {
+    #[serde(default)]
+    #[schema(required = true)]
+    pub site: statemachine::SiteId,
     pub repository: RepositoryView,
     #[schema(value_type = String)]
     pub key: SecretText,
@@ -68,6 +72,8 @@ pub struct RepositoryView {
     pub key_confirmed: bool,
     /// This site verifies and prunes the repository daily.
     pub maintenance: bool,
+    /// The repository gets this site's log and secrets. It is off after an import.
+    pub site_backup: bool,
     #[schema(value_type = Option<String>, format = DateTime, required = true)]
     pub verified: Option<Timestamp>,
     /// As of the last prune.
@@ -90,6 +96,7 @@ impl RepositoryView {
             location: repository.location.clone(),
             key_confirmed: repository.key_confirmed,
             maintenance: repository.maintenance,
+            site_backup: repository.site_backup,
             verified: health.verified_ms.map(time::of_ms),
             stored_bytes: health.stored_bytes,
             damaged_backups: health.damaged_backups.len(),

@@ -91,6 +91,8 @@ pub enum RestoreMode {
     Copy,
     /// Replace the disk contents of a stopped VM. Its definition stays as it is.
     Overwrite,
+    /// Create the disks that a VM has lost with their storage domain. Its definition stays as it is.
+    Lost,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

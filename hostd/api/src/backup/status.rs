@@ -15,7 +15,8 @@ use crate::time;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupStatus {
-    /// The least protected come first.
+    pub site: super::SiteBackupStatus,
+    /// The least protected come first. Standby VMs are left out, because their own site backs them up.
     pub vms: Vec<VmBackupStatus>,
     /// Templates are in no backup.
     pub templates: BTreeSet<String>,
@@ -28,6 +29,8 @@ pub struct VmBackupStatus {
     pub id: VmId,
     pub name: String,
     pub coverage: Coverage,
+    /// The storage domain of one of its disks is not in the site.
+    pub has_lost_disks: bool,
     pub schedules: Vec<String>,
     /// The newest backup in any repository.
     #[schema(required = true)]
@@ -62,7 +65,7 @@ pub struct LastBackupView {
 
 impl BackupStatus {
     pub fn of(state: &State, now_ms: u64) -> BackupStatus {
-        let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id));
+        let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id));
         let mut vms: Vec<_> = permanent.map(|(id, vm)| VmBackupStatus::of(state, *id, vm, now_ms)).collect();
         vms.sort_by(|a, b| b.coverage.cmp(&a.coverage).then_with(|| a.name.cmp(&b.name)));
         let attached: BTreeSet<DiskId> = state.vms.values().flat_map(|vm| disks_of(&vm.spec)).collect();
@@ -71,6 +74,7 @@ impl BackupStatus {
                 && (disk.content == DiskContent::Iso || !attached.contains(id))
         });
         BackupStatus {
+            site: super::SiteBackupStatus::of(state),
             vms,
             templates: state.templates.values().map(|template| template.name.clone()).collect(),
             other_disks: others.map(|(_, disk)| disk.name.clone()).collect(),
@@ -92,6 +96,7 @@ impl VmBackupStatus {
             id,
             name: vm.name.clone(),
             coverage: state.coverage(id, now_ms),
+            has_lost_disks: state.lost_disks(vm).next().is_some(),
             schedules: state.backup_schedules_of(id).map(|(name, _)| name.clone()).collect(),
             last: backups.max_by_key(|(_, last)| last.at_ms).map(|(repository, last)| LastBackupView {
                 id: last.id.clone(),

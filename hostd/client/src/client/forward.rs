@@ -62,7 +62,12 @@ impl Forwarder {
     /// Tries the host that responded last, then the others. Any response counts, including an error response.
     pub async fn send(&self, request: &Forwarded) -> Result<Answered, ClientError> {
         let (first, count) = (self.current.load(Ordering::Relaxed), self.endpoints.len());
-        let limit = if request.may_be_repeated() { HEADERS_TIMEOUT } else { NON_RETRYABLE_TIMEOUT };
+        let limit = match request.may_be_repeated() {
+            // The host first reads the repository, and for a guest's files starts libguestfs.
+            _ if request.path.starts_with("/v1/repositories/") => super::storage::STORAGE_ANSWERS_WITHIN,
+            true => HEADERS_TIMEOUT,
+            false => NON_RETRYABLE_TIMEOUT,
+        };
         let mut last = ClientError::NoServer;
         for by in (first..first + count).map(|turn| turn % count) {
             let endpoint = &self.endpoints[by];

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use hostd_api::DRY_RUN;
-use hostd_api::backup::{BackupQuery, BackupView};
+use hostd_api::backup::{BackupDirectory, BackupFileQuery, BackupQuery, BackupView, TAR};
 use hostd_api::read::List;
 use hostd_api::storage::{
     ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadChecksum, UploadRange, UploadView,
@@ -38,6 +38,32 @@ impl Client {
         let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await
+    }
+
+    pub async fn backup_files(
+        &self,
+        repository: &str,
+        backup: &str,
+        query: &BackupFileQuery,
+    ) -> Result<BackupDirectory, ClientError> {
+        let path = ["v1", "repositories", repository, "backups", backup, "files"];
+        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await
+    }
+
+    /// The size of a guest's file in a backup, whether it is the tar archive of a directory, and its content.
+    pub async fn backup_file(
+        &self,
+        repository: &str,
+        backup: &str,
+        query: &BackupFileQuery,
+    ) -> Result<(u64, bool, impl Stream<Item = Result<Bytes, ClientError>>), ClientError> {
+        let path = ["v1", "repositories", repository, "backups", backup, "file-content"];
+        let (endpoint, response) = self.send(|it| it.request(Method::GET, &path).query(query)).await?;
+        let is_archive = response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == TAR);
+        let bytes = response.content_length().unwrap_or(0);
+        Ok((bytes, is_archive, response.bytes_stream().map_err(|error| ClientError::of_transport(endpoint, error))))
     }
 
     pub fn only_tries(&self) -> bool {

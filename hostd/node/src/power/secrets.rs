@@ -76,6 +76,11 @@ impl Seal {
         })
     }
 
+    /// Like [`seal_named`], for a site that is not running.
+    pub fn named(&self, kind: &str, name: &str, secret: &str) -> Sealed {
+        self.encrypt(&context(NO_HOST, kind, name), secret)
+    }
+
     /// Decrypts the secrets of a host's fence devices.
     pub fn open_all(&self, host: HostId, devices: &[FenceDevice]) -> Result<Vec<Device>, String> {
         let open = |device: &FenceDevice| {

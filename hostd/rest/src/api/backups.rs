@@ -44,7 +44,10 @@ pub async fn create(
 #[utoipa::path(post, path = "/v1/vms/{vm}/resume-restore", tag = "backups",
     params(("vm" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn resume_restore(Path(vm): Path<String>, Write { writer, .. }: Write<EmptyBody>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn resume_restore(
+    Path(vm): Path<String>,
+    Write { writer, .. }: Write<EmptyBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(restore::resume(&writer, &vm).await?))
 }
 

@@ -24,7 +24,11 @@ pub(super) fn router() -> OpenApiRouter<Api> {
 #[utoipa::path(get, path = "/v1/drills/{vm}", tag = "backups",
     params(("vm" = String, Path, description = "Name or id"), ReadQuery),
     responses((status = 200, body = Item<DrillStatus>), (status = "default", body = Problem)))]
-pub async fn show(Path(vm): Path<String>, reader: Reader, Params(query): Params<ReadQuery>) -> Result<Json<Item<DrillStatus>>, Failure> {
+pub async fn show(
+    Path(vm): Path<String>,
+    reader: Reader,
+    Params(query): Params<ReadQuery>,
+) -> Result<Json<Item<DrillStatus>>, Failure> {
     Ok(Json(drills::show(&reader, &vm, &query).await?))
 }
 
@@ -33,7 +37,10 @@ pub async fn show(Path(vm): Path<String>, reader: Reader, Params(query): Params<
     params(("vm" = String, Path, description = "Name or id")),
     request_body = DrillCreate,
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn create(Path(vm): Path<String>, Write { writer, body }: Write<DrillCreate>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn create(
+    Path(vm): Path<String>,
+    Write { writer, body }: Write<DrillCreate>,
+) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(drills::create(&writer, &vm, body).await?))
 }
 
@@ -41,7 +48,10 @@ pub async fn create(Path(vm): Path<String>, Write { writer, body }: Write<DrillC
 #[utoipa::path(delete, path = "/v1/drills/{vm}", tag = "backups",
     params(("vm" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn dismiss(Path(vm): Path<String>, Write { writer, .. }: Write<EmptyBody>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn dismiss(
+    Path(vm): Path<String>,
+    Write { writer, .. }: Write<EmptyBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(drills::dismiss(&writer, &vm).await?))
 }
 
@@ -49,7 +59,10 @@ pub async fn dismiss(Path(vm): Path<String>, Write { writer, .. }: Write<EmptyBo
 #[utoipa::path(post, path = "/v1/drills/{vm}/cancel", tag = "backups",
     params(("vm" = String, Path, description = "Name or id")),
     responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
-pub async fn cancel(Path(vm): Path<String>, Write { writer, .. }: Write<EmptyBody>) -> Result<Json<WriteAnswer>, Failure> {
+pub async fn cancel(
+    Path(vm): Path<String>,
+    Write { writer, .. }: Write<EmptyBody>,
+) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(drills::cancel(&writer, &vm).await?))
 }
 

@@ -7,6 +7,7 @@
 
 mod affinity;
 mod audit;
+mod backup_files;
 mod backups;
 mod boot;
 mod clusters;
@@ -16,6 +17,7 @@ mod csrf;
 mod data_centers;
 mod difference;
 mod digest;
+mod disaster_recovery;
 mod disks;
 mod domains;
 mod drills;
@@ -158,6 +160,8 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(backups::router())
         .merge(drills::router())
         .merge(repositories::router())
+        .merge(backup_files::router())
+        .merge(disaster_recovery::router())
         .merge(affinity::router())
         .merge(vms::router())
         .merge(boot::router())

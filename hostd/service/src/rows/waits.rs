@@ -34,6 +34,7 @@ async fn find_reasons(cluster: &dyn Cluster, fold: &Fold) -> BTreeMap<VmId, Mess
     let (mut found, mut silent) = (BTreeMap::new(), Silent::new());
     for (id, vm) in waiting.take(VMS_MAX) {
         let objections = placing::objections(cluster, fold, (*id, vm), None, &mut silent).await;
+        let objections = [state.claim_objections(*id), objections].concat();
         if let Err(explanation) = scheduler::place_among(state, vm, None, &objections, fold.head.seq) {
             let (why, message) = (explanation.summary(), explanation.message());
             let text = format!("no host can run it: {message}; it starts automatically when a host can");

@@ -73,6 +73,7 @@ impl Webhooks {
         let mut running: BTreeMap<String, (Webhook, Arc<AtomicU64>, AbortHandle)> = BTreeMap::new();
         loop {
             let (fold, leads) = (member.fold(), member.raft().leader == Some(member.own()));
+            let leads = leads && !fold.state.is_on_hold();
             let wanted = |name: &String, webhook: &Webhook, checkpoint: &AtomicU64| {
                 let cursor = fold.state.webhook_cursors.get(name).copied();
                 // If the webhook or its cursor was changed externally, the delivery restarts from there.

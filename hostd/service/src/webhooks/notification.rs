@@ -55,7 +55,9 @@ impl<'a> Notification<'a> {
             ("HostUnreachable" | "HostFenced" | "VmObservedDiskFault", _) => Severity::Error,
             ("VmObservedExit", Some("guest_powered_off" | "powered_off")) => Severity::Normal,
             ("VmObservedExit", _) => Severity::Error,
-            ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmObservedUnwell", _) => Severity::Warning,
+            ("HostSuspected" | "HostRebooted" | "SiteRecovered" | "VmFailedOver" | "VmObservedUnwell", _) => {
+                Severity::Warning
+            }
             ("RequestFailed" | "SignInFailed" | "TotpCodeRejected" | "AuditRecordsDropped", _) => Severity::Warning,
             ("HostFirewallRestored" | "MigrationNetworkBypassed" | "ApiAddressFailed", _) => Severity::Warning,
             ("BackupFailed" | "DrillFailed", _) => Severity::Warning,

@@ -112,7 +112,9 @@ fn is_required(context: &Context<'_>, after: &State, id: VmId, nic: &Nic) -> boo
     let is_new = before.is_none_or(|vm| !context.state.specs_of(&id, vm).flat_map(|spec| &spec.nics).any(is_same));
     let is_import =
         matches!(&context.request.command, Command::Storage(it) if matches!(**it, StorageCommand::DomainStock { .. }));
-    starts || is_new && !is_import && !matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_))
+    // A standby VM must not wait for its failover to find that a network is missing.
+    let is_background = matches!(context.request.actor, Actor::Host(_) | Actor::Duty(_)) && after.may_run_here(id);
+    starts || is_new && !is_import && !is_background
 }
 
 /// Why a NIC would get no address, profile or security group at the next start.

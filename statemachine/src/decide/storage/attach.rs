@@ -185,11 +185,13 @@ pub(in crate::decide) fn check_in_cluster(state: &State, cluster: ClusterId, spe
 /// Checks that a guest may open these disks now.
 pub(in crate::decide) fn check_usable(state: &State, vm: &Vm, disks: &[DiskId]) -> RuleResult {
     for id in disks {
-        if state.job_of_disk(*id).is_some_and(|(_, job)| !job.is_fetching()) { job::check_free(state, *id)?; }
+        if state.job_of_disk(*id).is_some_and(|(_, job)| !job.is_fetching()) {
+            job::check_free(state, *id)?;
+        }
         let Some((disk, chain)) = state.disks.get(id).zip(state.chain_of_disk(*id)) else {
             let why = format!(
-                "its disk {id} is not in this site; import the disk's domain (`quorate storage import`), or detach \
-                 the disk"
+                "its disk {id} is not in this site; import the disk's domain (`quorate storage import`), \
+                 restore the disk (`quorate backup restore-lost`), or detach it"
             );
             return Err(wrong_state(vm, why));
         };

@@ -80,7 +80,11 @@ fn make(draft: &mut Draft<'_>, job: &Job, volumes: &[NewVolume], then: &Then) ->
     let mut systems = Vec::new();
     for NewVolume { disk, domain, allocation, bytes, source } in volumes.iter().cloned() {
         let known = draft.disk(disk)?;
-        let parent = if let Source::Over(under) = source { Some(under) } else { None };
+        let parent = match &source {
+            Source::Over(under) => Some(*under),
+            Source::Changes(changes) => Some(changes.over),
+            _ => None,
+        };
         if parent.and_then(|under| draft.state.chain(under)).is_some_and(|chain| chain.len() > Disk::MAX_BACKING) {
             return Err(state_error(Noun::Disk, &known.name, "it has too many layers; delete some of its snapshots"));
         }

@@ -62,11 +62,16 @@ pub(super) fn without_volume(name: &str, content: DiskContent, domain: DomainId,
     StoredDisk { name: name.to_owned(), content, domain, top: None, shareable: false, wipe: false, owner }
 }
 
-/// Defines the disk under its name, or under the closest unused name.
-pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> RuleResult<DiskId> {
+pub(super) fn check_limit(draft: &Draft<'_>) -> RuleResult {
     if draft.state.disks.len() >= StoredDisk::MAX {
         return Err(form::invalid("disk", format!("a site can have at most {} disks", StoredDisk::MAX)));
     }
+    Ok(())
+}
+
+/// Defines the disk under its name, or under the closest unused name.
+pub(super) fn define(draft: &mut Draft<'_>, mut definition: StoredDisk) -> RuleResult<DiskId> {
+    check_limit(draft)?;
     definition.name = free_name(&definition.name, |name| draft.state.disk_names.get(name).is_some());
     let disk = match draft.base.chosen_id {
         Some(ChosenId::Disk(chosen)) => chosen,
@@ -204,7 +209,11 @@ pub(super) fn merge(draft: &mut Draft<'_>, disk: DiskId) -> RuleResult {
     let is_due = Usage::of(&draft.state).merges().any(|(of, ..)| of == disk);
     // A pending VM start takes priority over an optional merge.
     let waits = order.0.vm.and_then(|vm| draft.state.vms.get(&vm)).is_some_and(|vm| vm.waits());
-    if order.0.vm.is_some_and(|vm| draft.state.protections_of(vm).next().is_some()) {
+    if order
+        .0
+        .vm
+        .is_some_and(|vm| draft.state.protections_of(vm).next().is_some() || draft.state.replicas.contains(&vm))
+    {
         order.0.kind = JobKind::CheckpointMerge;
     }
     if is_due && !waits { order.merge([disk]).submit(draft) } else { Ok(()) }

@@ -129,7 +129,9 @@ fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
     let mut needs = BTreeMap::new();
     for step in &job.steps {
         match step {
-            Step::Make { volumes, .. } => volumes.iter().for_each(|new| *needs.entry(new.domain).or_default() += allocated(new)),
+            Step::Make { volumes, .. } => {
+                volumes.iter().for_each(|new| *needs.entry(new.domain).or_default() += allocated(new))
+            }
             Step::Fetch { copy, .. } => *needs.entry(copy.domain).or_default() += allocated(copy),
             Step::Move { domain, .. } => drop(needs.entry(*domain).or_default()),
             Step::Mirror { copies, .. } => {

@@ -7,8 +7,8 @@ use super::draft::Draft;
 use super::{RuleResult, attempt, generation, job, pool};
 use crate::decide::form;
 use crate::event::{
-    AttemptEnded, DiskDefined, JobAdvanced, PoolMemberChanged, SnapshotDefined, SnapshotRemoved, SnapshotRestored,
-    StaleWriteRefused, VmSpecChanged, VolumeDefined, VolumeRemoved,
+    AttemptEnded, DiskDefined, JobAdvanced, JobProgressed, PoolMemberChanged, SnapshotDefined, SnapshotRemoved,
+    SnapshotRestored, StaleWriteRefused, VmSpecChanged, VolumeDefined, VolumeRemoved,
 };
 use crate::ids::{HostId, Seq, VmId};
 use crate::mutant::{self, Mutant};
@@ -45,6 +45,11 @@ pub(super) fn ended(draft: &mut Draft<'_>, host: HostId, token: Seq, outcome: &O
         (Outcome::TooLarge, Step::Merge { disk, rounds }) => catch_up(draft, *disk, *rounds),
         (Outcome::Failed(_), _) if !job.must_finish() && !job.is_fetching() => {
             job::end(draft, attempt.job, failure);
+            return Ok(());
+        }
+        // The next attempt starts again, and counts as stalled until it makes progress.
+        (_, Step::Fetch { .. }) => {
+            draft.emit(JobProgressed { job: attempt.job, progress: Default::default() });
             return Ok(());
         }
         (_, Step::Mirror { .. }) => {
@@ -173,6 +178,7 @@ impl CompletedAttempt<'_> {
                 generation::renew(draft, vm);
                 draft.apply_rule(|context| crate::decide::vm::want_running(context, vm))?;
             }
+            Then::UpdateStandby => super::backup::standby::update::completed(draft, vm, before)?,
             Then::Nothing | Then::Seal => {}
         }
         Ok(())

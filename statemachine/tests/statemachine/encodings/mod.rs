@@ -193,6 +193,7 @@ fn only_these_commands_and_events_contain_a_spec_a_disk_or_a_nic() {
     ];
     let enums = ["Command", "StorageCommand", "StorageReport", "Described", "InventoryCommand"];
     assert_eq!(carriers::<Command>(&enums), commands, "{next_step}");
-    let events = ["VmDefined", "VmSpecChanged", "VmDesiredDevices", "SnapshotDefined", "TemplateDefined"];
+    let events =
+        ["VmDefined", "VmSpecChanged", "VmDesiredDevices", "SnapshotDefined", "TemplateDefined", "ReplicaChanged"];
     assert_eq!(carriers::<Event>(&["Event"]), events.map(|name| format!("Event::{name}")), "{next_step}");
 }

@@ -2,9 +2,11 @@
 
 use statemachine::Event;
 use statemachine::backup::*;
-use statemachine::command::{BackupCommand, BackupReport, DrillReport, RestoreOrder, RestoreTarget, SavedVm};
+use statemachine::command::{
+    BackupCommand, BackupReport, DrillReport, RestoreOrder, RestoreTarget, SavedVm, SiteBackupCommand, StandbyCommand,
+};
 use statemachine::event::*;
-use statemachine::ids::{HostId, Seq, VmId, DiskId, VolumeId};
+use statemachine::ids::{DiskId, HostId, Seq, SiteId, VmId, VolumeId};
 use statemachine::state::{RunStrategy, Sealed};
 use statemachine::storage::BackupSource;
 
@@ -15,6 +17,7 @@ pub fn repository(path: &str) -> Repository {
         secret_access_key: None,
         key_confirmed: true,
         maintenance: true,
+        site_backup: true,
     }
 }
 
@@ -47,11 +50,23 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         metadata: Default::default(),
         scheduling: Default::default(),
         disks: [].into(),
+        replica: Default::default(),
     };
     let target = RestoreTarget::Disks { vm, devices: Vec::new() };
     let order = Box::new(RestoreOrder { repository: name(), backup: name(), vm: saved, target });
     let report = DrillReport::Ended { failure: None, has_screenshot: true };
     vec![
+        BackupCommand::Site(SiteBackupCommand::Request),
+        BackupCommand::Site(SiteBackupCommand::Report { repository: name(), head: task, error: None }),
+        BackupCommand::Site(SiteBackupCommand::Resume),
+        BackupCommand::Standby(StandbyCommand::Enable {
+            vms: [(vm, Default::default())].into(),
+            change: Default::default(),
+        }),
+        BackupCommand::Standby(StandbyCommand::Failover { vms: [vm].into(), source_is_off: true }),
+        BackupCommand::Standby(StandbyCommand::Unblock),
+        BackupCommand::Standby(StandbyCommand::Observe { vm, claims: Default::default() }),
+        BackupCommand::Standby(StandbyCommand::Checked { repository: name(), boots: None, error: None }),
         BackupCommand::RepositoryAdd { name: name(), definition: repository("/backup") },
         BackupCommand::RepositoryChange { name: name(), change: Default::default() },
         BackupCommand::RepositoryRemove { name: name() },
@@ -67,10 +82,13 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<BackupCommand> {
         BackupCommand::TaskAdvance { task },
         BackupCommand::TaskCancel { task },
         BackupCommand::Report { host, task, token: task, report: BackupReport::ReadComplete },
-BackupCommand::RestoreLive(order), BackupCommand::RestoreResume { vm },
-BackupCommand::DrillCreate { vm, repository: None, backup: None, check: DrillCheck::default() },
-BackupCommand::DrillAdvance { vm }, BackupCommand::DrillCancel { vm }, BackupCommand::DrillDismiss { vm },
-BackupCommand::DrillReport { host, vm, drill: task, report },
+        BackupCommand::RestoreLive(order),
+        BackupCommand::RestoreResume { vm },
+        BackupCommand::DrillCreate { vm, repository: None, backup: None, check: DrillCheck::default() },
+        BackupCommand::DrillAdvance { vm },
+        BackupCommand::DrillCancel { vm },
+        BackupCommand::DrillDismiss { vm },
+        BackupCommand::DrillReport { host, vm, drill: task, report },
     ]
 }
 
@@ -79,10 +97,47 @@ pub fn events(vm: VmId) -> Vec<Event> {
     let work = BackupWork::Backup { vm, vm_name: "web".to_owned(), schedule: Some("nightly".to_owned()) };
     let definition = BackupTask { repository: name(), work, ordered_ms: 9, phase: BackupPhase::Waiting };
     let result = MaintenanceResult { expired_backups: 3, stored_bytes: Some(4), ..MaintenanceResult::default() };
-let source = BackupSource { repository: name(), backup: stored(1).id, disk: DiskId(vm.0) };
-let check = DrillCheck { console_text: Some("login:".to_owned()), timeout_s: 60 };
-let drill = Drill { id: task, repository: name(), backup: stored(1).id, check, ordered_ms: 9, reader: HostId(1), guest: None, has_ended: false };
-let passed = DrillResult { id: task, repository: name(), backup: stored(1).id, ordered_ms: 9, duration_ms: 8, failure: None, screenshot: Some(HostId(1)) };
+    let source = BackupSource { repository: name(), backup: stored(1).id, disk: DiskId(vm.0) };
+    let check = DrillCheck { console_text: Some("login:".to_owned()), timeout_s: 60 };
+    let drill = Drill {
+        id: task,
+        repository: name(),
+        backup: stored(1).id,
+        check,
+        ordered_ms: 9,
+        reader: HostId(1),
+        guest: None,
+        has_ended: false,
+    };
+    let passed = DrillResult {
+        id: task,
+        repository: name(),
+        backup: stored(1).id,
+        ordered_ms: 9,
+        duration_ms: 8,
+        failure: None,
+        screenshot: Some(HostId(1)),
+    };
+    let (site, point) =
+        (SiteId::default(), RecoveryPoint { backup: stored(1).id, claim: 2, at_ms: 9, was_running: true });
+    let replica = Box::new(Replica {
+        name: "web".to_owned(),
+        settings: StandbySettings {
+            repository: name(),
+            cluster: None,
+            domain: None,
+            networks: [].into(),
+            rpo_minutes: 30,
+        },
+        role: ReplicaRole::Standby,
+        claim: Claim { number: 2, site, handover: None },
+        is_published: true,
+        has_ended: false,
+        is_recovered: false,
+        applied: Some(point.clone()),
+        update: None,
+        error: None,
+    });
     vec![
         RepositoryDefined { name: name(), definition: repository("/backup") }.into(),
         RepositoryRemoved { name: name() }.into(),
@@ -95,8 +150,18 @@ let passed = DrillResult { id: task, repository: name(), backup: stored(1).id, o
         BackupFailed { task, repository: name(), vm: Some(vm), why: "full".to_owned() }.into(),
         RepositoryMaintained { task, repository: name(), result }.into(),
         BackupDeleted { repository: name(), backup: stored(1).id }.into(),
-BackupVolumeDefined { volume: VolumeId(vm.0), source }.into(), DrillOrdered { vm, definition: drill }.into(),
-DrillStarted { vm, guest: vm }.into(), DrillPassed { vm, result: passed.clone() }.into(),
-DrillFailed { vm, result: DrillResult { failure: Some("timeout".to_owned()), ..passed } }.into(), DrillDismissed { vm }.into(),
+        BackupVolumeDefined { volume: VolumeId(vm.0), source }.into(),
+        DrillOrdered { vm, definition: drill }.into(),
+        DrillStarted { vm, guest: vm }.into(),
+        DrillPassed { vm, result: passed.clone() }.into(),
+        DrillFailed { vm, result: DrillResult { failure: Some("timeout".to_owned()), ..passed } }.into(),
+        DrillDismissed { vm }.into(),
+        SiteBackupChanged { repository: name(), status: SiteBackup { stored: task, ..Default::default() } }.into(),
+        SiteRestored { site, seq: task, at_ms: 9 }.into(),
+        SiteResumed { site }.into(),
+        ReplicaChanged { vm, replica }.into(),
+        ReplicaRemoved { vm }.into(),
+        ClaimsChecked { repository: name(), check: ClaimCheck::default() }.into(),
+        VmFailedOver { vm, repository: name(), kind: FailoverKind::Planned, point: Some(point) }.into(),
     ]
 }

@@ -89,7 +89,10 @@ fn mount_worker(dir: &TestDir, host: &Host) -> String {
 fn assert_equals_model(dir: &TestDir, host: &Host) {
     host.check("live-root");
     let paths = host.ok("disk paths live-root");
-    assert_eq!(dir.sh(&format!("qemu-img compare model.raw {}", paths.lines().next().unwrap())), "Images are identical.");
+    assert_eq!(
+        dir.sh(&format!("qemu-img compare model.raw {}", paths.lines().next().unwrap())),
+        "Images are identical."
+    );
 }
 
 #[test]
@@ -141,6 +144,9 @@ fn with_kvm_with_fuse_another_site_completes_the_live_restore_of_a_lost_host() {
     let job = host.json("backup resume live --no-wait")["seq"].take();
     host.ok("vm start live --wait");
     wait_for_console(&dir, "n2", "booted");
+    // The runbook's way out if the pack never returns. The guest is idle.
+    let top = host.ok("disk paths live-root").lines().next().unwrap().to_owned();
+    dir.sh(&format!("qemu-img convert -U -q --salvage -O raw {top} saved.raw; cmp -n 126M saved.raw model.raw"));
     dir.sh(&format!("mv hidden {pack}"));
     host.ok(&format!("job wait {job}"));
     host.ok("vm stop live --power-off --wait");
@@ -164,7 +170,8 @@ fn with_kvm_with_fuse_a_wiped_boot_loader_fails_its_drill_and_the_intact_backup_
     assert_eq!(last_drill()["backup"], wiped["id"]);
     assert!(host.ok("status").contains("failed their restore drill (1: web)"));
 
-    let passed = host.json(&format!("{drill} --backup {} --screenshot intact.png", &id_of(&intact)[..8]));
+    let passed =
+        host.json(&format!("{drill} --backup {} --boot-timeout 60s --screenshot intact.png", &id_of(&intact)[..8]));
     assert_eq!((&passed["backup"], &passed["failure"]), (&intact["id"], &json!(null)));
     assert_eq!(last_drill(), passed);
     assert!(!host.ok("status").contains("drill"));

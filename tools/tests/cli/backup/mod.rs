@@ -1,17 +1,22 @@
 //! Backups and restores with real hostd processes and their worker. Debian's restic is the second reader.
 
 mod failures;
+mod files;
 mod guests;
 mod live;
 mod round_trip;
+mod site_restore;
+mod standby;
 
 use serde_json::Value;
 
 use crate::site::{Host, TestDir};
 
-/// Creates the repository `vault` in the directory of that name, and its recovery sheet in `sheet`.
+/// Creates the repository `vault` in the directory of that name, and its recovery sheet in `sheet`. It gets no site
+/// backup, whose workers and alarms would disturb the tests that kill a worker or remove the repository.
 pub fn add_repository(dir: &TestDir, host: &Host) {
     std::fs::write(dir.path("sheet"), host.ok("repository create vault --directory ~/vault")).unwrap();
+    host.ok("repository set vault --site-backup false");
     host.ok("repository confirm vault --key-file sheet");
 }
 

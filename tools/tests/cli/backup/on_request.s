@@ -4,8 +4,6 @@
         .set    LOADED, 0x7c00
         .set    BUFFER, 0x8000
         .set    PACKET, LOADED + packet - start
-        .set    DATA, 0x3f8
-        .set    LINE_STATUS, 0x3fd
 
 start:  xor     %ax, %ax
         mov     %ax, %ds
@@ -13,19 +11,12 @@ start:  xor     %ax, %ax
         cld
         mov     $LOADED + banner - start, %si
         mov     $packet - banner, %cx
-        mov     $DATA, %dx
 1:      lodsb
-        out     %al, %dx
+        call    print
         loop    1b
 
-next:   sti
-        hlt
-        mov     $LINE_STATUS, %dx
-        in      %dx, %al
-        test    $1, %al
-        jz      next
-        mov     $DATA, %dx
-        in      %dx, %al
+next:   xor     %ah, %ah
+        int     $0x16
         mov     $BUFFER, %di
         mov     $512, %cx
         rep stosb
@@ -39,9 +30,14 @@ next:   sti
         mov     BUFFER, %al
         jnc     1f
         mov     $0x21, %al
-1:      mov     $DATA, %dx
-        out     %al, %dx
+1:      call    print
         jmp     next
+
+# SeaBIOS connects its keyboard and its screen to the serial port.
+print:  mov     $0xe, %ah
+        mov     $7, %bx
+        int     $0x10
+        ret
 
 banner: .ascii  "booted"
 packet: .word   16, 1, BUFFER, 0

@@ -33,7 +33,10 @@ fn on_disk_error(view: &View<'_>, known: &Vm, guest: &Guest, wish: Seq) -> Optio
             let is_requested = paused.is_some_and(|paused| paused.at < wish);
             resume.filter(|_| is_requested && guest.retry.is_new_command(wish))
         }
-        OnError::Kill if guest.retry.elapsed_ms(view.now) >= KILL_AFTER_MS => {
+        // No other host could run a guest whose repository is unreachable.
+        OnError::Kill
+            if !view.fold.state.runs_from_backup(&known.spec) && guest.retry.elapsed_ms(view.now) >= KILL_AFTER_MS =>
+        {
             let last = guest.stopping.and_then(|stopping| stopping.killed);
             last.is_none_or(|last| view.now.ms_since(last) >= view.stop.kill_ms).then_some(Order::Kill)
         }

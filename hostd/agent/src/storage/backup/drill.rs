@@ -89,10 +89,16 @@ impl DrillStep<'_> {
 
     fn read_definition(&self) -> Result<DrillReport> {
         let Drill { repository, backup, .. } = &self.drill;
-        let request = Request { access: super::access(self.storage, repository)?, operation: Operation::Show { backup: backup.clone() } };
-        let supervisor = Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress: &|_| self.check(), on_read_complete: &|| Ok(()) };
+        let request = Request {
+            access: super::access(self.storage, repository)?,
+            operation: Operation::Show { backup: backup.clone() },
+        };
+        let supervisor =
+            Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress: &|_| self.check(), on_read_complete: &|| Ok(()) };
         let definition = match backup_worker::run(&request, &supervisor) {
-            Ok(Response::Manifest { manifest, .. }) => serde_json::from_value(manifest.definition).map_err(|error| error.to_string()),
+            Ok(Response::Manifest { manifest, .. }) => {
+                serde_json::from_value(manifest.definition).map_err(|error| error.to_string())
+            }
             Ok(_) => Err("the backup worker's response does not fit the request".to_owned()),
             Err(WorkerError::Stopped(error)) => return Err(error),
             Err(error) => Err(error.to_string()),

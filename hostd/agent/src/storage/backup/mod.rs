@@ -14,7 +14,7 @@ pub(super) mod task;
 use std::path::Path;
 use std::time::Duration;
 
-use backup_protocol::{Access, Location, Operation, Request, S3Location, Secret};
+use backup_protocol::{Access, Operation, Request, Secret};
 use statemachine::backup::RepositoryLocation;
 use statemachine::storage::{BackupSource, Progress};
 use storage::backup_worker::{self, Supervisor, WorkerError};
@@ -32,15 +32,26 @@ const SECRETS_RETRY_DELAY: Duration = Duration::from_millis(500);
 impl Storage {
     /// For a repository whose secrets the caller has.
     pub fn repository_access(&self, location: &RepositoryLocation, key: String, credentials: Option<String>) -> Access {
-        let location = match location.clone() {
-            RepositoryLocation::Directory { path } => Location::Directory(path.into()),
-            RepositoryLocation::S3 { url, region, access_key_id, ca } => {
-                let secret_access_key = Secret(credentials.unwrap_or_default());
-                Location::S3(S3Location { url, region, access_key_id, secret_access_key, ca })
-            }
-        };
+        let location = storage::repository_location(location, credentials);
         Access { location, key: Secret(key), cache: Some(self.config.data_dir.join("backup-cache")) }
     }
+}
+
+/// Runs a request on a thread of its own, which keeps `held` until the worker has exited. Dropping the future kills the
+/// worker.
+pub async fn run_worker(
+    request: Request,
+    idle_timeout: Duration,
+    held: impl Send + 'static,
+) -> std::result::Result<backup_protocol::Response, WorkerError> {
+    let dropped = tokio_util::sync::CancellationToken::new();
+    let _guard = dropped.clone().drop_guard();
+    let run = move || {
+        let _held = held;
+        let on_progress = &|_| if dropped.is_cancelled() { Err(Error::Interrupted) } else { Ok(()) };
+        Ok(backup_worker::run(&request, &Supervisor { idle_timeout, on_progress, on_read_complete: &|| Ok(()) }))
+    };
+    super::apart(run).await?
 }
 
 /// Fetches the secrets of a repository from the leader.
@@ -63,17 +74,20 @@ fn access(storage: &Storage, name: &str) -> Result<Access> {
     }
 }
 
+/// With `base`, the target is an overlay on that backup of the same disk.
 pub(super) fn restore(
     storage: &Storage,
     source: &BackupSource,
+    base: Option<&String>,
     target: &Path,
     on_progress: &dyn Fn(Progress) -> Result,
 ) -> Result {
     let (backup, disk, target) = (source.backup.clone(), source.disk.to_string(), target.to_owned());
-    let request = Request {
-        access: access(storage, &source.repository)?,
-        operation: Operation::Restore { backup, disk, target },
+    let operation = match base.map(|base| backup_protocol::BackupDisk { backup: base.clone(), disk: disk.clone() }) {
+        Some(base) => Operation::Update { backup, disk, base, target },
+        None => Operation::Restore { backup, disk, target },
     };
+    let request = Request { access: access(storage, &source.repository)?, operation };
     let supervisor = Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress, on_read_complete: &|| Ok(()) };
     match backup_worker::run(&request, &supervisor) {
         Ok(_) => Ok(()),

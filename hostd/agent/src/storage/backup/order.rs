@@ -1,7 +1,7 @@
 //! Describes the backup of a checkpoint to the worker.
 
 use backup_protocol::{BackupOrder, DiskInput, InputLayer, Label, Manifest, ManifestDisk};
-use statemachine::command::{SavedDisk, SavedVm};
+use statemachine::command::{SavedDisk, SavedReplica, SavedVm};
 use statemachine::state::{DiskFormat, VmSpec};
 use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
 use statemachine::{Seq, State, VmId};
@@ -78,9 +78,13 @@ fn saved_vm(state: &State, id: VmId, checkpoint: &Snapshot) -> Option<SavedVm> {
     spec.nics.iter_mut().for_each(|nic| nic.mac = Some(nic.mac_of(id)));
     let disk = |(disk, top): (&DiskId, &VolumeId)| {
         let (volume, allocation) = (state.volumes.get(top)?, state.chain(*top)?.last()?.1.allocation);
-        Some((*disk, SavedDisk { bytes: volume.bytes, wipe: volume.wipe, allocation }))
+        let name = state.disks.get(disk).map(|it| it.name.clone());
+        Some((*disk, SavedDisk { name, bytes: volume.bytes, wipe: volume.wipe, allocation }))
     };
+    let replica = state.replicas.get(&id).filter(|it| !it.is_following());
+    let replica = replica.map(|it| SavedReplica { claim: it.claim.number, networks: it.settings.networks.clone() });
     Some(SavedVm {
+        replica: replica.unwrap_or_default(),
         cluster: state.clusters.get(&vm.cluster)?.name.clone(),
         run_strategy: vm.run_strategy,
         spec,

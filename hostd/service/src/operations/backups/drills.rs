@@ -30,7 +30,8 @@ pub async fn create(writer: &Writer, vm: &str, body: DrillCreate) -> Result<Writ
         };
         let (info, ..) = restore::read(&worker::open(&writer.host, &name).await?.1, prefix).await?;
         if info.label.vm_id != vm.to_string() {
-            return Err(Problem::new(Code::BadRequest, "the backup belongs to another VM").action("compare the VM IDs in `quorate backup list`"));
+            return Err(Problem::new(Code::BadRequest, "the backup belongs to another VM")
+                .action("compare the VM IDs in `quorate backup list`"));
         }
         (repository, backup) = (Some(name), Some(info.id));
     }
@@ -54,7 +55,8 @@ pub async fn screenshot(requester: &Requester, vm: &str) -> Result<Item<DrillScr
     let fold = member.read_linearizable().await?;
     let vm = find::vm(&fold.state, vm)?;
     let Some((drill, host)) = fold.state.last_drills.get(&vm).and_then(|it| Some((it.id, it.screenshot?))) else {
-        return Err(Problem::new(Code::NotFound, "the VM has no screenshot of a restore drill").action("only a guest that started and has a display leaves one; see `quorate backup status`"));
+        return Err(Problem::new(Code::NotFound, "the VM has no screenshot of a restore drill")
+            .action("only a guest that started and has a display leaves one; see `quorate backup status`"));
     };
     if host != member.own() && !requester.is_forwarded() {
         return member.peers().get_json(&fold, host, &format!("/v1/drills/{vm}/screenshot")).await;

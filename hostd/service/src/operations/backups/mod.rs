@@ -4,9 +4,12 @@
 //! or storage jobs.
 
 pub mod drills;
+pub mod files;
 pub mod repositories;
 pub mod restore;
 pub mod schedules;
+pub mod site;
+pub mod standbys;
 pub mod tasks;
 mod worker;
 

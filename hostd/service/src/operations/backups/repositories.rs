@@ -1,14 +1,13 @@
 //! Adding, changing and removing repositories, and their recovery keys.
 
 use backup_protocol::{Access, Operation, Response};
-use data_encoding::BASE32_NOPAD;
-use hostd_api::backup::{RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView, S3Body};
+use hostd_api::backup::{RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView};
 use hostd_api::problem::Code;
 use hostd_api::read::{List, ReadQuery};
 use hostd_api::storage::find;
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, SecretText};
-use reqwest::Url;
+use hostd_node::repository_input::{location, new_key, recovery_key, secret_text};
 use statemachine::backup::{Repository, RepositoryLocation};
 use statemachine::command::{BackupCommand, RepositoryChange};
 use statemachine::rejection::Noun;
@@ -19,8 +18,6 @@ use super::{find_repository, worker};
 use crate::auth::Right;
 use crate::operations::{Reader, Requester, Writer};
 use crate::power::secrets::{self, REPOSITORY_CREDENTIALS, REPOSITORY_KEY};
-
-const SECRET_MAX_BYTES: usize = 1024;
 
 pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<RepositoryView>, Problem> {
     reader.list(query, RepositoryView::all).await
@@ -39,6 +36,7 @@ pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteAnswer, Pr
         secret_access_key: credentials.as_ref().map(|_| Sealed::default()),
         key_confirmed: !is_new,
         maintenance: is_new,
+        site_backup: is_new,
     };
     let command = |definition| BackupCommand::RepositoryAdd { name: name.clone(), definition }.into();
     // A repeated request gets its first response, and any other one is rejected.
@@ -81,62 +79,6 @@ async fn check_location(access: &Access, location: &RepositoryLocation, is_new: 
     }
 }
 
-fn location(directory: Option<String>, s3: Option<S3Body>) -> Result<RepositoryLocation, Problem> {
-    match (directory, s3) {
-        (Some(path), None) => Ok(RepositoryLocation::Directory { path: path.trim_end_matches('/').to_owned() }),
-        (None, Some(S3Body { url, region, credentials, ca })) => {
-            // Every viewer can read the location.
-            if ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")) {
-                let problem = Problem::new(Code::BadRequest, "the CA file contains a private key");
-                return Err(problem.action("give a file with certificates only"));
-            }
-            let (region, access_key_id) = (region.unwrap_or_else(|| "us-east-1".to_owned()), credentials.access_key_id);
-            Ok(RepositoryLocation::S3 { url: s3_url(&url)?, region, access_key_id, ca })
-        }
-        _ => Err(Problem::new(Code::BadRequest, "a repository needs either a directory or an S3 location")),
-    }
-}
-
-/// The error does not quote the text, which may contain a password.
-fn s3_url(text: &str) -> Result<String, Problem> {
-    let text = text.trim();
-    let url = Url::parse(text.strip_prefix("s3:").unwrap_or(text)).ok().filter(|url| {
-        let has_extras = !url.username().is_empty() || url.password().or(url.query()).or(url.fragment()).is_some();
-        matches!(url.scheme(), "http" | "https") && !url.path().trim_matches('/').is_empty() && !has_extras
-    });
-    url.map(|url| url.as_str().trim_end_matches('/').to_owned()).ok_or_else(|| {
-        Problem::new(Code::BadRequest, "invalid S3 URL")
-            .action("use https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, without credentials")
-    })
-}
-
-/// 160 bits, in groups that are easy to copy by hand.
-fn new_key() -> String {
-    in_groups(&BASE32_NOPAD.encode(&rand::random::<[u8; 20]>()))
-}
-
-fn in_groups(digits: &str) -> String {
-    digits.as_bytes().chunks(4).map(String::from_utf8_lossy).collect::<Vec<_>>().join("-")
-}
-
-/// A key in eight groups of four may be typed in lower case, with spaces, or with 0 and 1 for O and I, which Base32
-/// does not use. Any other text is taken as it is.
-fn recovery_key(entered: &SecretText) -> Result<String, Problem> {
-    let text = secret_text(entered)?;
-    let groups: Vec<_> = text.split([' ', '-']).filter(|group| !group.is_empty()).collect();
-    let digits = groups.concat().to_ascii_uppercase().replace('0', "O").replace('1', "I");
-    let is_ours = groups.len() == 8 && digits.len() == 32 && BASE32_NOPAD.decode(digits.as_bytes()).is_ok();
-    Ok(if is_ours { in_groups(&digits) } else { text })
-}
-
-fn secret_text(secret: &SecretText) -> Result<String, Problem> {
-    let text = secret.expose().trim();
-    match (1..=SECRET_MAX_BYTES).contains(&text.len()) {
-        true => Ok(text.to_owned()),
-        false => Err(Problem::new(Code::BadRequest, format!("a key must have 1 to {SECRET_MAX_BYTES} bytes"))),
-    }
-}
-
 async fn seal(writer: &Writer, kind: &str, name: &str, secret: String) -> Result<Sealed, Problem> {
     secrets::seal_named(&writer.host.member, kind, name, secret).await
 }
@@ -144,7 +86,11 @@ async fn seal(writer: &Writer, kind: &str, name: &str, secret: String) -> Result
 pub async fn change(writer: &Writer, repository: &str, body: RepositoryPatch) -> Result<WriteAnswer, Problem> {
     writer.require_site_admin()?;
     let (name, mut location) = writer.named(|state| location_of(state, repository)).await?;
-    let mut change = RepositoryChange { maintenance: body.maintenance, ..RepositoryChange::default() };
+    let mut change = RepositoryChange {
+        maintenance: body.maintenance,
+        site_backup: body.site_backup,
+        ..RepositoryChange::default()
+    };
     let (mut key, mut secret) = (body.key.as_ref().map(recovery_key).transpose()?, None);
     if let Some(key) = key.clone() {
         change.key = Some(seal(writer, REPOSITORY_KEY, &name, key).await?);
@@ -190,30 +136,5 @@ pub async fn key(requester: &Requester, repository: &str) -> Result<RecoveryKey,
         Problem::new(Code::Forbidden, why).action("if you have lost it, add a new repository and use that from now on")
     })?;
     let (key, _) = worker::secrets_of(&requester.host, &name).await?;
-    Ok(RecoveryKey { repository, key: SecretText::new(key) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_key_may_be_typed_from_paper() {
-        let entered = |text: &str| recovery_key(&SecretText::new(text)).unwrap();
-        let key = "ABCD-EFGH-IJKL-MNOP-QRST-UVWX-YZ23-4567";
-        assert_eq!(entered(" abcd efgh 1jkl mn0p  qrst-uvwx yz23 4567\r\n"), key);
-        assert_eq!(entered("a restic password"), "a restic password");
-        let generated = new_key();
-        assert_eq!((entered(&generated), generated.len()), (generated, key.len()));
-    }
-
-    #[test]
-    fn an_s3_url_names_a_bucket_and_has_no_credentials() {
-        assert_eq!(s3_url(" s3:https://S3.example.com/b/p/ ").unwrap(), "https://s3.example.com/b/p");
-        for url in
-            ["s3://bucket", "https://s3.example.com", "https://id:secret@s3.example.com/b", "https://h/b?x=secret"]
-        {
-            assert!(!s3_url(url).unwrap_err().sentence().contains("secret"), "{url}");
-        }
-    }
+    Ok(RecoveryKey { site: requester.host.member.site(), repository, key: SecretText::new(key) })
 }

@@ -130,6 +130,28 @@ pub async fn restore(
     let backup = info.id;
     let variant = if body.live { BackupCommand::RestoreLive } else { BackupCommand::Restore };
     let command = |vm, target| variant(Box::new(RestoreOrder { repository, backup, vm, target }));
+    if body.mode == RestoreMode::Lost {
+        let id = writer.vm(&name).await?;
+        let is_left = |id: DiskId| !fold.state.disks.contains(&id) && !vm.disks.contains_key(&id);
+        let disks = fold.state.vms.get(&id).into_iter().flat_map(|present| &present.spec.disks);
+        let left = disks.filter(|disk| DiskId::of_path(&disk.path).is_some_and(is_left));
+        let warning = |id| format!("disk {id} is not in the backup, and the VM starts only after it is detached");
+        let mut warnings: Vec<_> = left.map(|disk| warning(disk.id.clone())).collect();
+        let kept = vm.disks.keys().filter_map(|id| fold.state.disks.get(id));
+        warnings
+            .extend(kept.map(|disk| format!("disk {} has survived, and is newer than the restored ones", disk.name)));
+        if body.storage.is_none() && fold.state.domains.values().all(|domain| domain.place.only_host().is_some()) {
+            warnings.push("the site has no shared storage domain, so the disks are local to this host".to_owned());
+        }
+        if info.label.site != writer.host.member.site().to_string() {
+            warnings.push(format!("another site has made this backup: {}", info.label.site));
+        }
+        let on_domain = |domain| command(vm, RestoreTarget::LostDisks { vm: id, domain });
+        return Ok(RestoreAnswer {
+            write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?,
+            warnings,
+        });
+    }
     if body.mode == RestoreMode::Overwrite {
         let id = writer.vm(&name).await?;
         let present = fold.state.vms.get(&id).filter(|_| body.disks.is_empty());
@@ -167,7 +189,10 @@ fn check_options(body: &BackupRestore) -> Result<(), Problem> {
     let places_vm = body.cluster.is_some() || body.storage.is_some() || !body.networks.is_empty();
     let why = match body.mode {
         RestoreMode::Overwrite if places_vm => "overwriting keeps the VM's cluster, storage domains and networks",
-        RestoreMode::Recreate | RestoreMode::Copy if !body.disks.is_empty() => {
+        RestoreMode::Lost if body.cluster.is_some() || !body.networks.is_empty() => {
+            "restoring lost disks keeps the VM's cluster and networks"
+        }
+        RestoreMode::Recreate | RestoreMode::Copy | RestoreMode::Lost if !body.disks.is_empty() => {
             "only overwriting can restore single disks"
         }
         RestoreMode::Copy if body.name.is_none() => "a copy needs a name",

@@ -5,13 +5,13 @@ use std::time::Duration;
 use backup_protocol::{Access, FailureKind, Operation, Request, Response};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
-use storage::backup_worker::{self, Supervisor, WorkerError};
+use storage::backup_worker::WorkerError;
 use tokio::sync::Semaphore;
 
 use super::find_repository;
 use crate::host::Host;
 use crate::power::secrets;
-use crate::storage::apart;
+use crate::storage::backup::run_worker;
 
 /// The time without progress. It is shorter than a client's timeout, so that the client gets the cause.
 const TIMEOUT: Duration = Duration::from_secs(25);
@@ -22,12 +22,7 @@ pub(super) async fn call(access: &Access, operation: Operation) -> Result<Respon
     let busy = || Problem::new(Code::Busy, "this host is busy with other requests to backup repositories");
     let permit = tokio::time::timeout(TIMEOUT / 5, WORKERS.acquire()).await.map_err(|_| busy())?.map_err(|_| busy())?;
     let request = Request { access: access.clone(), operation };
-    let run = move || {
-        let _permit = permit;
-        let supervisor = Supervisor { idle_timeout: TIMEOUT, on_progress: &|_| Ok(()), on_read_complete: &|| Ok(()) };
-        Ok(backup_worker::run(&request, &supervisor))
-    };
-    apart(run).await.unwrap_or_else(|error| Err(error.into())).map_err(|error| {
+    run_worker(request, TIMEOUT, permit).await.map_err(|error| {
         let code = match &error {
             WorkerError::Failed(failure) if failure.kind == FailureKind::NotFound => Code::NotFound,
             WorkerError::Failed(failure) if failure.kind == FailureKind::WrongKey => Code::BadRequest,

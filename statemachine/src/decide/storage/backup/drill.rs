@@ -17,7 +17,9 @@ const DRILLS_MAX: usize = 16;
 
 fn check_condition(check: &DrillCheck) -> RuleResult {
     match &check.console_text {
-        _ if !(1..=2 * 3600).contains(&check.timeout_s) => Err(form::invalid("drill timeout", "must be between 1 second and 2 hours")),
+        _ if !(1..=2 * 3600).contains(&check.timeout_s) => {
+            Err(form::invalid("drill timeout", "must be between 1 second and 2 hours"))
+        }
         Some(text) if text.trim().is_empty() => Err(form::invalid("console text", "must not be empty")),
         Some(text) => form::text("console text", text, form::NOTE_MAX),
         None => Ok(()),
@@ -31,12 +33,19 @@ pub(super) fn check_schedule(schedule: &DrillSchedule) -> RuleResult {
     }
 }
 
-pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: Option<&String>, backup: Option<&String>, check: &DrillCheck) -> RuleResult {
+pub(super) fn create(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    repository: Option<&String>,
+    backup: Option<&String>,
+    check: &DrillCheck,
+) -> RuleResult {
     let (known, state) = (draft.vm(vm)?, draft.base.state);
     check_condition(check)?;
     repository.map(|name| repository::existing(draft, name)).transpose()?;
     if state.drills.contains(&vm) {
-        let why = format!("its restore drill is in progress; wait, or run `quorate backup drill {} --cancel`", known.name);
+        let why =
+            format!("its restore drill is in progress; wait, or run `quorate backup drill {} --cancel`", known.name);
         return Err(wrong_state(&known, why));
     }
     if state.drills.len() >= DRILLS_MAX {
@@ -44,6 +53,12 @@ pub(super) fn create(draft: &mut Draft<'_>, vm: VmId, repository: Option<&String
     }
     let (repository, backup) = match backup {
         Some(backup) => (repository.ok_or_else(|| form::invalid("backup id", "needs a repository"))?, backup),
+        // The backup that a standby VM would fail over with.
+        None if let Some(replica) = state.replicas.get(&vm)
+            && let Some(applied) = &replica.applied =>
+        {
+            (&replica.settings.repository, &applied.backup)
+        }
         None => {
             let chosen = state.protections_of(vm).filter(|(name, _)| repository.is_none_or(|it| it == *name));
             let last = chosen.filter_map(|(name, it)| Some((name, it.last.as_ref()?))).max_by_key(|(_, it)| it.at_ms);
@@ -179,7 +194,13 @@ pub(super) fn dismiss(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
     Ok(())
 }
 
-fn end(draft: &mut Draft<'_>, vm: VmId, drill: &Drill, failure: Option<String>, screenshot: Option<HostId>) -> RuleResult {
+fn end(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    drill: &Drill,
+    failure: Option<String>,
+    screenshot: Option<HostId>,
+) -> RuleResult {
     let Drill { id, repository, backup, ordered_ms, .. } = drill.clone();
     let duration_ms = draft.base.clock_ms().saturating_sub(ordered_ms);
     let result = DrillResult { id, repository, backup, ordered_ms, duration_ms, failure, screenshot };

@@ -31,7 +31,9 @@ pub(super) fn restore(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult
 fn check_dependable(state: &State, RestoreOrder { repository, backup, .. }: &RestoreOrder) -> RuleResult {
     let expires = |work: &BackupWork| matches!(work, BackupWork::Maintain(it) if it.expire);
     let why = if let Some((task, _)) = state.tasks_in(repository).find(|(_, task)| expires(&task.work)) {
-        format!("its maintenance may remove this backup; run `quorate backup wait {task}` or `quorate backup cancel {task}`")
+        format!(
+            "its maintenance may remove this backup; run `quorate backup wait {task}` or `quorate backup cancel {task}`"
+        )
     } else if state.repository_health.get(repository).is_some_and(|it| it.damaged_backups.contains(backup)) {
         "this backup is damaged, so its live restore could never complete; choose another one".to_owned()
     } else {
@@ -52,7 +54,8 @@ pub(super) fn start_on_overlays(draft: &mut Draft<'_>, order: &RestoreOrder) -> 
             let NewVolume { disk, domain, allocation, bytes, source } = new.clone();
             let (Source::Backup(source), DiskContent::Data) = (source, draft.disk(disk)?.content) else { continue };
             let volume = VolumeId(draft.new_id());
-            let definition = StoredVolume { domain, disk, parent: None, allocation, bytes, extents: Vec::new(), wipe: false };
+            let definition =
+                StoredVolume { domain, disk, parent: None, allocation, bytes, extents: Vec::new(), wipe: false };
             draft.emit(VolumeDefined { volume, definition });
             draft.emit(BackupVolumeDefined { volume, source: *source });
             (new.allocation, new.source) = (Allocation::Thin, Source::Over(volume));
@@ -145,7 +148,12 @@ pub(super) fn check_unread(state: &State, repository: &str, backup: Option<&str>
 }
 
 /// The repository may be imported later.
-pub(in crate::decide::storage) fn import(draft: &mut Draft<'_>, domain: DomainId, volume: VolumeId, source: BackupSource) -> RuleResult {
+pub(in crate::decide::storage) fn import(
+    draft: &mut Draft<'_>,
+    domain: DomainId,
+    volume: VolumeId,
+    source: BackupSource,
+) -> RuleResult {
     form::text("repository name", &source.repository, form::NOTE_MAX)?;
     super::check_backup_id(&source.backup)?;
     let known = draft.volume(volume)?;

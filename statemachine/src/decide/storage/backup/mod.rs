@@ -2,9 +2,12 @@
 
 pub(in crate::decide) mod drill;
 pub(in crate::decide) mod live;
+mod lost;
 mod repository;
 mod restore;
 mod schedule;
+pub(in crate::decide) mod site;
+pub(in crate::decide) mod standby;
 mod task;
 
 use super::RuleResult;
@@ -15,6 +18,8 @@ use crate::decide::{Context, Decided, form};
 pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &BackupCommand) -> RuleResult<Decided> {
     use BackupCommand::*;
     Draft::decide(context, |draft| match command {
+        Site(command) => site::dispatch(draft, command),
+        Standby(command) => standby::dispatch(draft, command),
         RepositoryAdd { name, definition } => repository::add(draft, name, definition),
         RepositoryChange { name, change } => repository::change(draft, name, change),
         RepositoryRemove { name } => repository::remove(draft, name),
@@ -29,7 +34,9 @@ pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &BackupCommand
         Restore(order) => restore::prepare(draft, order)?.submit(draft),
         RestoreLive(order) => live::restore(draft, order),
         RestoreResume { vm } => live::resume(draft, *vm),
-        DrillCreate { vm, repository, backup, check } => drill::create(draft, *vm, repository.as_ref(), backup.as_ref(), check),
+        DrillCreate { vm, repository, backup, check } => {
+            drill::create(draft, *vm, repository.as_ref(), backup.as_ref(), check)
+        }
         DrillAdvance { vm } => drill::advance(draft, *vm),
         DrillCancel { vm } => drill::cancel(draft, *vm),
         DrillDismiss { vm } => drill::dismiss(draft, *vm),

@@ -54,6 +54,7 @@ fn check(definition: &Repository) -> RuleResult {
 pub(super) fn change(draft: &mut Draft<'_>, name: &str, change: &RepositoryChange) -> RuleResult {
     let before = existing(draft, name)?;
     let mut definition = Repository { maintenance: change.maintenance.unwrap_or(before.maintenance), ..before.clone() };
+    definition.site_backup = change.site_backup.unwrap_or(before.site_backup);
     if let Some(key) = &change.key {
         (definition.key, definition.key_confirmed) = (key.clone(), true);
     }
@@ -75,6 +76,8 @@ pub(super) fn remove(draft: &mut Draft<'_>, name: &str) -> RuleResult {
     super::live::check_unread(state, name, None)?;
     let why = if let Some((schedule, _)) = state.backup_schedules.iter().find(|(_, it)| it.repository == name) {
         format!("a schedule uses it; run `quorate backup schedule delete {schedule}`")
+    } else if state.replicas_in(name).next().is_some() {
+        "VMs are replicated through it; see `quorate standby status`".to_owned()
     } else if let Some((task, _)) = state.tasks_in(name).next() {
         format!("backup task {task} uses it; run `quorate backup wait {task}` or `quorate backup cancel {task}`")
     } else if let Some((job, _)) =

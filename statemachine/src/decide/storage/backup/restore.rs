@@ -18,8 +18,7 @@ use crate::storage::{
     own_disks_of, places_of,
 };
 
-/// Defines the VM, if it is new, and returns the job that fills its disks.
-pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<Order> {
+pub(super) fn check_order(draft: &Draft<'_>, order: &RestoreOrder) -> RuleResult {
     repository::existing(draft, &order.repository)?;
     super::check_backup_id(&order.backup)?;
     let saved = &order.vm;
@@ -29,6 +28,13 @@ pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult
     if own.is_empty() || !sizes_are_valid || !own.iter().eq(saved.disks.keys()) {
         return Err(form::invalid("backup", "its disks do not match its definition"));
     }
+    Ok(())
+}
+
+/// Defines the VM, if it is new, and returns the job that fills its disks.
+pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult<Order> {
+    check_order(draft, order)?;
+    let saved = &order.vm;
     match &order.target {
         RestoreTarget::NewVm { name, is_copy, cluster, domain } => {
             let spec = if *is_copy { template::without_identity(&saved.spec) } else { saved.spec.clone() };
@@ -36,6 +42,7 @@ pub(super) fn prepare(draft: &mut Draft<'_>, order: &RestoreOrder) -> RuleResult
             restore_settings(draft, order, *is_copy).map(|()| job)
         }
         RestoreTarget::Disks { vm, devices } => replace_disks(draft, order, *vm, devices),
+        RestoreTarget::LostDisks { vm, domain } => super::lost::prepare(draft, order, *vm, *domain),
     }
 }
 
@@ -48,7 +55,7 @@ fn devices_of(spec: &VmSpec) -> BTreeMap<String, DiskId> {
 }
 
 /// The volume is raw, because the worker writes parts in any order.
-fn volume(draft: &Draft<'_>, order: &RestoreOrder, saved: DiskId, disk: DiskId) -> RuleResult<NewVolume> {
+pub(super) fn volume(draft: &Draft<'_>, order: &RestoreOrder, saved: DiskId, disk: DiskId) -> RuleResult<NewVolume> {
     let (known, SavedDisk { bytes, allocation, .. }) = (draft.disk(disk)?, order.vm.disks[&saved].clone());
     let is_sparse = known.content == DiskContent::Data && allocation != Allocation::Preallocated;
     let allocation = if is_sparse { Allocation::Sparse } else { Allocation::Preallocated };
@@ -118,6 +125,10 @@ fn replace_disks(draft: &mut Draft<'_>, order: &RestoreOrder, vm: VmId, wanted: 
              --as NAME"
         );
         let disk = *present.get(device).ok_or_else(|| wrong_state(&known, why))?;
+        if !draft.state.disks.contains(&disk) {
+            let why = format!("it has lost its disk {device}; run `quorate backup restore-lost {}`", known.name);
+            return Err(wrong_state(&known, why));
+        }
         if draft.state.split_disks().contains_key(&disk) {
             let why = "it has volumes on several storage domains; finish its move with `quorate disk move`";
             return Err(state_error(Noun::Disk, &draft.disk(disk)?.name, why));

@@ -41,9 +41,9 @@ pub enum RepositoryCommand {
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
-    /// Change the S3 credentials or the daily maintenance of a repository
+    /// Change the S3 credentials, the daily maintenance or the site backup of a repository
     #[command(after_help = "Example:\n  quorate repository set vault --maintenance true")]
-    #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["access_key_id", "maintenance"])))]
+    #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["access_key_id", "maintenance", "site_backup"])))]
     Set {
         repository: String,
         #[command(flatten)]
@@ -51,6 +51,9 @@ pub enum RepositoryCommand {
         /// Whether this site verifies and prunes the repository daily; only one site may
         #[arg(long, value_name = "BOOL")]
         maintenance: Option<bool>,
+        /// Whether the repository gets this site's configuration and secrets
+        #[arg(long, value_name = "BOOL")]
+        site_backup: Option<bool>,
     },
     /// Read and check all data of a repository
     #[command(after_help = "Example:\n  quorate repository verify vault")]
@@ -72,9 +75,15 @@ pub enum RepositoryCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("location").required(true).args(["directory", "s3"])))]
 pub struct RepositoryArgs {
     pub name: String,
+    #[command(flatten)]
+    pub location: LocationArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("location").required(true).args(["directory", "s3"])))]
+pub struct LocationArgs {
     /// Directory that every host has at this path, such as one on an NFS mount
     #[arg(long, value_name = "PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
     pub directory: Option<String>,
@@ -157,8 +166,10 @@ pub enum BackupCommand {
         follow: Follow,
     },
     /// Test a backup by booting it in isolation
-    #[command(after_help = "Examples:\n  quorate backup drill web1\n  quorate backup drill web1 --console-text login: \
-        --screenshot web1.png")]
+    #[command(
+        after_help = "Examples:\n  quorate backup drill web1\n  quorate backup drill web1 --console-text login: \
+        --screenshot web1.png"
+    )]
     Drill(DrillArgs),
     /// Delete a backup
     #[command(after_help = "Example:\n  quorate backup delete 3f9c01d2")]
@@ -166,6 +177,20 @@ pub enum BackupCommand {
         backup: String,
         #[command(flatten)]
         place: InRepository,
+    },
+    /// Restore the disks that VMs have lost with their storage domain
+    #[command(after_help = "Example:\n  quorate backup restore-lost --all --storage data")]
+    RestoreLost(super::RestoreLostArgs),
+    /// List a directory of the guest in a backup
+    #[command(after_help = "Example:\n  quorate backup files 3f9c01d2 /etc")]
+    Files(super::BackupFileArgs),
+    /// Save a file of the guest from a backup, or a directory as a tar archive
+    #[command(after_help = "Example:\n  quorate backup extract 3f9c01d2 /etc/fstab fstab.old")]
+    Extract {
+        #[command(flatten)]
+        source: super::BackupFileArgs,
+        /// File to create; `-` is standard output
+        file: PathBuf,
     },
     /// Manage backup schedules
     #[command(subcommand)]
@@ -230,7 +255,7 @@ pub enum BackupScheduleCommand {
     List,
     /// Create a backup schedule, or replace all settings of one
     #[command(after_help = "Example:\n  quorate backup schedule set nightly --all --daily 02:00 --keep 14d,8w,12m")]
-    Set(BackupScheduleArgs),
+    Set(Box<BackupScheduleArgs>),
     /// Delete a backup schedule; its backups stay, and no longer expire
     #[command(after_help = "Example:\n  quorate backup schedule delete nightly")]
     Delete { schedule: String },

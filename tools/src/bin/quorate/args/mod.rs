@@ -2,10 +2,11 @@
 
 mod auth;
 mod backup;
-mod drill;
 mod contexts;
 mod devices;
+mod disaster_recovery;
 mod disks;
+mod drill;
 mod first_boot;
 mod guest;
 mod host_network;
@@ -26,10 +27,11 @@ mod vm;
 
 pub use auth::*;
 pub use backup::*;
-pub use drill::*;
 pub use contexts::*;
 pub use devices::*;
+pub use disaster_recovery::*;
 pub use disks::*;
+pub use drill::*;
 pub use first_boot::*;
 pub use guest::*;
 pub use host_network::*;
@@ -198,6 +200,9 @@ pub enum Command {
     /// Manage backup repositories
     #[command(subcommand)]
     Repository(RepositoryCommand),
+    /// Keep standby VMs on a second site, and fail over to them
+    #[command(subcommand)]
+    Standby(StandbyCommand),
     /// Manage VM templates
     #[command(subcommand)]
     Template(TemplateCommand),
@@ -361,6 +366,18 @@ pub enum SiteCommand {
     /// Manage the TLS certificate of the portal and the API for a DNS name of your own
     #[command(subcommand)]
     Certificate(SiteCertificateCommand),
+    /// Verify the site's own backup in all repositories, and upload the latest changes now
+    #[command(after_help = "Example:\n  quorate site backup")]
+    Backup,
+    /// Rebuild a lost site on this host from a backup repository
+    #[command(
+        after_help = "Without --all-other-hosts-are-off it only shows what it would restore. --at chooses an earlier \
+        point in time.\n\nExample:\n  quorate site restore --directory /mnt/backup/quorate --key-file sheet.txt"
+    )]
+    Restore(SiteRestoreArgs),
+    /// Turn on the schedules, pools, webhooks and backups of a restored site
+    #[command(after_help = "Example:\n  quorate site resume")]
+    Resume,
     /// Run a rolling upgrade of the hosts while guests keep running
     #[command(after_help = "Examples:\n  \
          quorate site upgrade --wait\n  \
@@ -394,6 +411,9 @@ pub enum RehearseCommand {
     /// Simulate putting a host into maintenance
     #[command(after_help = "Example:\n  quorate simulate maintenance n2")]
     Maintenance { host: String },
+    /// Simulate an unplanned failover of all standby VMs to this site
+    #[command(alias = "site-loss", after_help = "Example:\n  quorate simulate site-failure")]
+    SiteFailure,
     /// Simulate starting a VM
     #[command(after_help = "Example:\n  quorate simulate start web1")]
     Start { vm: String },

@@ -57,11 +57,14 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
         BackupCommand::Schedule(BackupScheduleCommand::List) => {
             output::show(format, &client.get::<List<BackupScheduleView>>(&["v1", "backup-schedules"], &()).await?)
         }
-        BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, args).await,
+        BackupCommand::Schedule(BackupScheduleCommand::Set(args)) => set_schedule(context, *args).await,
         BackupCommand::Schedule(BackupScheduleCommand::Delete { schedule }) => {
             let response = client.delete(&["v1", "backup-schedules", &schedule]).await?;
             confirm(context, &response, &format!("backup schedule {schedule} deleted; its backups stay"))
         }
+        BackupCommand::RestoreLost(args) => super::site_backup::restore_lost(context, args).await,
+        BackupCommand::Files(args) => super::backup_guest_files::list(context, args).await,
+        BackupCommand::Extract { source, file } => super::backup_guest_files::extract(context, source, &file).await,
         BackupCommand::Tasks { all } => {
             let mut tasks: List<BackupTaskView> = client.get(&["v1", "backup-tasks"], &()).await?;
             tasks.items.retain(|task| all || !task.is_over());
@@ -94,7 +97,7 @@ async fn repository_names(context: &Context, chosen: Option<String>) -> Result<V
     }
 }
 
-async fn repository_of(context: &Context, place: InRepository) -> Result<String, Failure> {
+pub async fn repository_of(context: &Context, place: InRepository) -> Result<String, Failure> {
     match &repository_names(context, place.repository).await?[..] {
         [only] => Ok(only.clone()),
         several => Err(Failure::Usage(format!("choose one of {} with --repository", several.join(", ")))),
@@ -102,7 +105,7 @@ async fn repository_of(context: &Context, place: InRepository) -> Result<String,
 }
 
 /// Oldest first. A repository that fails does not hide the backups in the others, so its error is returned separately.
-async fn list(
+pub async fn list(
     context: &Context,
     vm: Option<String>,
     repository: Option<String>,
@@ -156,13 +159,8 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         output::advise(context.format, &printable(&format!("VM {name} starts now, while its data is copied")));
     }
     let state = if live { "it no longer depends on the repository" } else { "it is stopped" };
-    job::finish(
-        context,
-        &write,
-        follow,
-        &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")),
-    )
-    .await
+    job::finish(context, &write, follow, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")))
+        .await
 }
 
 async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {

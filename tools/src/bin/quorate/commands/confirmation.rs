@@ -9,11 +9,15 @@ use crate::exit::Failure;
 
 /// `context` is the saved context that the command goes to, which is easy to forget.
 pub fn prompt(command: &Command, context: Option<&str>) -> Result<(), Failure> {
-    let Some(effect) = effect(command).filter(|_| io::stdin().is_terminal() && io::stderr().is_terminal()) else {
+    effect(command).map_or(Ok(()), |effect| confirm(&effect, context))
+}
+
+pub fn confirm(effect: &str, context: Option<&str>) -> Result<(), Failure> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(());
-    };
+    }
     let place = context.map(|name| format!(", in context {name}")).unwrap_or_default();
-    eprint!("{}{place}? This cannot be undone. [y/N] ", printable(&effect));
+    eprint!("{}{place}? This cannot be undone. [y/N] ", printable(effect));
     let mut line = String::new();
     match io::stdin().read_line(&mut line).is_ok() && ["y", "yes"].contains(&line.trim().to_lowercase().as_str()) {
         true => Ok(()),

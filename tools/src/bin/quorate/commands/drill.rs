@@ -38,7 +38,11 @@ pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
         let body = DrillCreate { repository: args.repository, backup: args.backup, check };
         let response: WriteAnswer = client.post(&["v1", "drills", vm], &body).await?;
         if args.no_wait {
-            return confirm(context, &response, &format!("drill queued; follow it with `quorate backup drill {vm} --last`"));
+            return confirm(
+                context,
+                &response,
+                &format!("drill queued; follow it with `quorate backup drill {vm} --last`"),
+            );
         }
         ordered = Some(response.seq);
     }
@@ -51,7 +55,11 @@ pub async fn run(context: &Context, args: DrillArgs) -> Result<(), Failure> {
     let subject = format!("the drill of backup {} of VM {vm}", output::short_backup_id(&result.backup));
     match &result.failure {
         Some(why) => Err(Failure::OperationFailed(printable(&format!("{subject} failed: {why}")))),
-        None => output::done(context.format, &result, &format!("{subject} passed in {} s", result.duration_ms.div_ceil(1000))),
+        None => output::done(
+            context.format,
+            &result,
+            &format!("{subject} passed in {} s", result.duration_ms.div_ceil(1000)),
+        ),
     }
 }
 
@@ -76,5 +84,7 @@ async fn wait(context: &Context, vm: &str, min_seq: Option<Seq>) -> Result<Drill
 async fn save_screenshot(context: &Context, vm: &str, file: &Path) -> Result<(), Failure> {
     let Item::<DrillScreenshot> { item, .. } = context.client.get(&["v1", "drills", vm, "screenshot"], &()).await?;
     let saved = BASE64.decode(item.png_base64).map_err(std::io::Error::other).and_then(|png| std::fs::write(file, png));
-    saved.map_err(|error| Failure::Local(format!("cannot save the screenshot to {}: {error}", file.display())))
+    saved.map_err(|error| Failure::Local(format!("cannot save the screenshot to {}: {error}", file.display())))?;
+    output::advise(context.format, &format!("screenshot saved to {}", file.display()));
+    Ok(())
 }

@@ -5,6 +5,7 @@ mod affinity;
 mod backup;
 mod backup_choice;
 mod backup_file;
+mod backup_guest_files;
 mod capture;
 mod checksum;
 mod cluster;
@@ -50,9 +51,12 @@ mod role;
 mod screen;
 mod security_group;
 mod site;
+mod site_backup;
 mod site_certificate;
+mod site_restore;
 mod snapshot;
 mod ssh;
+mod standby;
 mod start_blockers;
 mod steps;
 mod storage;
@@ -90,6 +94,8 @@ pub struct Context {
     /// Whether the client uses the Unix socket, so that paths on its host can be checked directly.
     pub is_local: bool,
     pub is_dry_run: bool,
+    /// False with --yes.
+    pub prompts: bool,
 }
 
 pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
@@ -101,6 +107,12 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
     if let Command::Manual { directory } = &cli.command {
         let written = clap_mangen::generate_to(Cli::command(), directory);
         return written.map_err(|error| Failure::Local(format!("cannot write to {}: {error}", directory.display())));
+    }
+    if cli.connection.server.is_empty()
+        && let Command::Site(crate::args::SiteCommand::Restore(mut args)) = cli.command
+    {
+        args.all_other_hosts_are_off &= !cli.dry_run;
+        return site_restore::run(cli.output, args, cli.at).await;
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
         let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \
@@ -125,7 +137,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         if !cli.yes {
             confirmation::prompt(&cli.command, saved_context.as_deref())?;
         }
-        let context = Context { client, format: cli.output, is_local, is_dry_run: false };
+        let context = Context { client, format: cli.output, is_local, is_dry_run: false, prompts: !cli.yes };
         return match cli.command {
             Command::Web { port } => web::run(&context, &options, port).await,
             Command::Logout => login::logout(&context, saved_context.as_deref()).await,
@@ -138,7 +150,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
              affinity groups, networks, storage, tokens, users, fencing or the site";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let context = Context { client: client.trying(), format: cli.output, is_local, is_dry_run: true };
+    let context = Context { client: client.trying(), format: cli.output, is_local, is_dry_run: true, prompts: false };
     match dispatch(&context, cli.command).await {
         Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(&context, &response).await,
         other => other,
@@ -169,6 +181,7 @@ fn supports_dry_run(command: &Command) -> bool {
             | Command::SecurityGroup(_)
             | Command::Backup(_)
             | Command::Repository(_)
+            | Command::Standby(_)
     ) || matches!(
         command,
         Command::Storage(_) | Command::Snapshot(_) | Command::Template(_) | Command::Pool(_) | Command::Job(_)
@@ -232,6 +245,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<(), Failure> {
         Command::Snapshot(command) => snapshot::run(context, command).await,
         Command::Backup(command) => backup::run(context, command).await,
         Command::Repository(command) => repository::run(context, command).await,
+        Command::Standby(command) => standby::run(context, command).await,
         Command::Template(command) => template::run(context, command).await,
         Command::Pool(command) => template::pool(context, command).await,
         Command::Job(command) => job::run(context, command).await,

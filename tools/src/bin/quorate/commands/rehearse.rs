@@ -11,6 +11,7 @@ pub async fn run(context: &Context, command: RehearseCommand) -> Result<(), Fail
     let scenario = match command {
         RehearseCommand::HostLoss { hosts } => Suppose::HostLoss(hosts),
         RehearseCommand::Maintenance { host } => Suppose::Maintenance(host),
+        RehearseCommand::SiteFailure => return super::standby::rehearse(context).await,
         RehearseCommand::Start { vm } => Suppose::Start(vm),
     };
     let view = context.client.rehearse(&scenario).await?;

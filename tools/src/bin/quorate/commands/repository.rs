@@ -11,7 +11,7 @@ use hostd_api::vm::EmptyBody;
 
 use super::job::confirm;
 use super::{Context, backup};
-use crate::args::{RepositoryArgs, RepositoryCommand, S3CredentialArgs};
+use crate::args::{LocationArgs, RepositoryArgs, RepositoryCommand, S3CredentialArgs};
 use crate::exit::Failure;
 use crate::{output, password};
 
@@ -35,8 +35,9 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
             let response = client.patch(&["v1", "repositories", &repository], &body).await?;
             confirm(context, &response, &format!("the recovery key opens repository {repository}, and is confirmed"))
         }
-        RepositoryCommand::Set { repository, credentials, maintenance } => {
-            let body = RepositoryPatch { key: None, credentials: read_credentials(credentials)?, maintenance };
+        RepositoryCommand::Set { repository, credentials, maintenance, site_backup } => {
+            let body =
+                RepositoryPatch { key: None, credentials: read_credentials(credentials)?, maintenance, site_backup };
             let response = client.patch(&["v1", "repositories", &repository], &body).await?;
             confirm(context, &response, &format!("repository {repository} updated"))
         }
@@ -55,10 +56,15 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
     }
 }
 
-async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -> Result<(), Failure> {
-    let RepositoryArgs { name, directory, s3, credentials, region, s3_ca_file } = args;
+pub fn read_location(args: LocationArgs) -> Result<(Option<String>, Option<S3Body>), Failure> {
+    let LocationArgs { directory, s3, credentials, region, s3_ca_file } = args;
     let ca = s3_ca_file.map(|path| read_text("CA certificate", &path)).transpose()?;
     let s3 = s3.zip(read_credentials(credentials)?).map(|(url, credentials)| S3Body { url, region, credentials, ca });
+    Ok((directory, s3))
+}
+
+async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -> Result<(), Failure> {
+    let (name, (directory, s3)) = (args.name, read_location(args.location)?);
     let body = RepositoryAdd { name: name.clone(), directory, s3, key };
     let response = context.client.post(&["v1", "repositories"], &body).await?;
     if body.key.is_none() {
@@ -98,7 +104,7 @@ fn read_text(what: &str, path: &Path) -> Result<String, Failure> {
     textfile::decode(&bytes).and_then(textfile::Text::whole).map_err(|error| failed(error.to_string()))
 }
 
-fn read_or_prompt_key(file: Option<&Path>) -> Result<SecretText, Failure> {
+pub fn read_or_prompt_key(file: Option<&Path>) -> Result<SecretText, Failure> {
     let Some(path) = file else {
         return password::prompt_secret("Recovery key", "the prompt for the key needs a terminal; use --key-file");
     };

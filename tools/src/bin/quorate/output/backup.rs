@@ -1,7 +1,8 @@
 //! The tables of repositories, backups, schedules and backup tasks, and the recovery sheet.
 
 use hostd_api::backup::{
-    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, BackupView, DrillStatus, LiveRestoreStatus, RecoveryKey, RepositoryView,
+    BackupDetails, BackupScheduleView, BackupStatus, BackupTaskView, BackupView, DrillStatus, LiveRestoreStatus,
+    RecoveryKey, RepositoryView,
 };
 use hostd_api::read::{Item, List};
 use statemachine::backup::{BackupRetention, BackupTiming, BackupWork, RepositoryLocation};
@@ -68,8 +69,12 @@ impl Show for RecoveryKey {
 Location: {location}
 {KEY_LABEL} {key}
 
-Anyone with this key and access to the location can read every backup. Without the key, they cannot be restored after
-the site is lost. To restore VMs on a new site, save this sheet as a file and run:
+Anyone with this key and access to the location can read every backup, and every secret of the site. Without the key,
+nothing can be restored after the site is lost. To rebuild the site, save this sheet as a file on a new host and run:
+
+  quorate site restore {options} --site {site} --key-file SHEET_FILE
+
+To restore single VMs on another site:
 
   quorate repository import {name} {options} --key-file SHEET_FILE
   quorate backup list
@@ -80,6 +85,7 @@ The file /README in each backup has the commands that restore a disk.
 ",
             location = location.for_restic(),
             restic = shell_word(&location.for_restic()),
+            site = self.site,
             key = self.key.expose(),
         )
     }
@@ -175,8 +181,9 @@ fn last_drill(drill: &DrillStatus) -> String {
 
 impl Show for Item<BackupStatus> {
     fn table(&self) -> String {
-        let BackupStatus { vms, templates, other_disks } = &self.item;
-        let mut table = Table::with_header(&["VM", "COVERAGE", "SCHEDULES", "LAST BACKUP", "CONSISTENCY", "LAST DRILL", "DETAIL"]);
+        let BackupStatus { site, vms, templates, other_disks } = &self.item;
+        let mut table =
+            Table::with_header(&["VM", "COVERAGE", "SCHEDULES", "LAST BACKUP", "CONSISTENCY", "LAST DRILL", "DETAIL"]);
         for vm in vms {
             let excluded =
                 (!vm.excluded_disks.is_empty()).then(|| format!("not backed up: {}", joined(&vm.excluded_disks)));
@@ -192,10 +199,10 @@ impl Show for Item<BackupStatus> {
                 or_dash(vm.last.as_ref().map(|last| moment(last.at))),
                 or_dash(vm.last.as_ref().map(|last| name(&last.consistency))),
                 last_drill(&vm.drill),
- vm.error.iter().cloned().chain(restore).chain(drill).chain(excluded).collect::<Vec<_>>().join("; "),
+                vm.error.iter().cloned().chain(restore).chain(drill).chain(excluded).collect::<Vec<_>>().join("; "),
             ]);
         }
-        let mut text = table.render();
+        let mut text = format!("{}\n{}", table.render(), super::site_backup_table(site));
         for (what, names) in [("Templates", &Vec::from_iter(templates.clone())), ("Other disks", other_disks)] {
             if !names.is_empty() {
                 text += &format!("\n{what} that are in no backup: {}\n", printable(&joined(names)));

@@ -5,6 +5,7 @@
 mod affinity;
 mod backup;
 mod difference;
+mod disaster_recovery;
 mod events;
 mod fields;
 mod guest;
@@ -28,6 +29,7 @@ mod yaml;
 
 pub use affinity::AffinityStatus;
 pub use backup::{KEY_LABEL, backup_result, backup_timing, backup_work, short_backup_id};
+pub use disaster_recovery::{RestoredSite, site_backup_table, standby_detail};
 pub use events::{EventLines, Names};
 pub use fields::interval;
 pub use host_networks::describe_step;

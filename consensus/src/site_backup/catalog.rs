@@ -1,0 +1,166 @@
+//! A file's name identifies its last batch by seq and hash, so two writers never store different content under one name.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use statemachine::batch::Head;
+use statemachine::{Seq, SiteId};
+
+pub(super) const DAY_MS: u64 = 24 * 3_600_000;
+/// Retention counts states and not days, so that a clock that jumps deletes nothing.
+const STATES_KEPT: usize = 31;
+
+/// Ordered by age. The generation comes first, because an abandoned history may be dated ahead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileName {
+    pub generation: u32,
+    /// The log time of the last batch.
+    pub at_ms: u64,
+    pub last: Seq,
+    pub hash: u64,
+    pub site: SiteId,
+    pub history: SiteId,
+    pub kind: FileKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FileKind {
+    Log { first: Seq },
+    State { part: u16, parts: u16 },
+}
+
+pub(super) fn short_hash(head: Head) -> u64 {
+    head.hash.0.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+}
+
+impl fmt::Display for FileName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let FileName { generation, at_ms, last, hash, site, history, kind } = self;
+        write!(f, "{site}.{generation}.{history}.{at_ms}.{last}.{hash:016x}.")?;
+        match kind {
+            FileKind::Log { first } => write!(f, "log.{first}"),
+            FileKind::State { part, parts } => write!(f, "state.{part}.{parts}"),
+        }
+    }
+}
+
+impl FileName {
+    fn parse(name: &str) -> Option<FileName> {
+        let fields: Vec<_> = name.split('.').collect();
+        let ([site, generation, history, at_ms, last, hash], kind) = fields.split_first_chunk()?;
+        let kind = match kind {
+            ["log", first] => FileKind::Log { first: first.parse().ok()? },
+            ["state", part, parts] => FileKind::State { part: part.parse().ok()?, parts: parts.parse().ok()? },
+            _ => return None,
+        };
+        let (site, history) = (SiteId(site.parse().ok()?), SiteId(history.parse().ok()?));
+        let hash = u64::from_str_radix(hash, 16).ok()?;
+        Some(FileName {
+            generation: generation.parse().ok()?,
+            at_ms: at_ms.parse().ok()?,
+            last: last.parse().ok()?,
+            hash,
+            site,
+            history,
+            kind,
+        })
+    }
+
+    pub fn first(&self) -> Option<Seq> {
+        if let FileKind::Log { first } = self.kind { Some(first) } else { None }
+    }
+
+    /// All files of a state.
+    pub fn parts(self) -> impl Iterator<Item = FileName> {
+        let parts = if let FileKind::State { parts, .. } = self.kind { parts } else { 0 };
+        (0..parts).map(move |part| FileName { kind: FileKind::State { part, parts }, ..self })
+    }
+}
+
+/// The site backups in a repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Catalog(pub(super) Vec<FileName>);
+
+impl Catalog {
+    /// Ignores the names of other kinds of files.
+    pub fn of(names: &[String]) -> Catalog {
+        let mut files: Vec<_> = names.iter().filter_map(|name| FileName::parse(name)).collect();
+        files.sort_unstable();
+        Catalog(files)
+    }
+
+    /// The sites with a backup, and the first and the last time of each.
+    pub fn sites(&self) -> BTreeMap<SiteId, (u64, u64)> {
+        let mut sites = BTreeMap::new();
+        self.0.iter().for_each(|file| sites.entry(file.site).or_insert((file.at_ms, 0)).1 = file.at_ms);
+        sites
+    }
+
+    /// The files that restore the newest state of a history.
+    pub fn newest_files(&self, site: SiteId, history: SiteId) -> Vec<String> {
+        let files = self
+            .states(site)
+            .filter(|state| state.history == history)
+            .take(1)
+            .flat_map(|state| state.parts().chain(self.logs_after(state)));
+        files.map(|file| file.to_string()).collect()
+    }
+
+    /// The first parts of the site's complete states, newest first.
+    pub(super) fn states(&self, site: SiteId) -> impl Iterator<Item = FileName> {
+        self.0.iter().rev().copied().filter(move |file| {
+            file.site == site
+                && file.parts().next() == Some(*file)
+                && file.parts().all(|part| self.0.binary_search(&part).is_ok())
+        })
+    }
+
+    /// The log files that may continue a state, oldest first.
+    pub(super) fn logs_after(&self, state: FileName) -> impl Iterator<Item = FileName> {
+        self.0.iter().copied().filter(move |file| {
+            file.history == state.history && file.first().is_some() && file.last > state.last && *file > state
+        })
+    }
+
+    /// The last file that continues a state without a gap.
+    pub(super) fn end_of(&self, state: FileName) -> FileName {
+        let continues = |end: &FileName, file: &FileName| file.first() <= Some(end.last.next()) && file.last > end.last;
+        self.logs_after(state).fold(state, |end, file| if continues(&end, &file) { file } else { end })
+    }
+
+    /// Whether a log file may be deleted when a longer one replaces it. One per hour stays, which bounds the loss if the
+    /// newest is damaged, or is missed by a program that copies the repository.
+    pub(super) fn is_replaceable(&self, file: FileName) -> bool {
+        let is_recent = |it: &FileName| it.last < file.last && file.at_ms.saturating_sub(it.at_ms) < DAY_MS / 24;
+        self.0.iter().any(|it| (it.history, it.kind) == (file.history, file.kind) && is_recent(it))
+    }
+
+    /// What precedes the oldest state that is kept, except for what restores `current`.
+    pub(super) fn expired(&self, current: FileName) -> impl Iterator<Item = FileName> {
+        let oldest = self.states(current.site).nth(STATES_KEPT - 1).map(|oldest| oldest.min(current));
+        self.0.iter().copied().filter(move |file| file.site == current.site && Some(*file) < oldest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(site: u8, day: u64, kind: FileKind) -> FileName {
+        let site = SiteId(format!("{site:032}").parse().unwrap());
+        FileName { generation: 0, at_ms: day * DAY_MS, last: Seq(day * 10), hash: day, site, history: site, kind }
+    }
+
+    #[test]
+    fn retention_keeps_the_latest_complete_states_of_a_site_and_their_log() {
+        let state = |site, day| file(site, day, FileKind::State { part: 0, parts: 1 });
+        let log = |day| file(1, day, FileKind::Log { first: Seq(day * 10 - 9) });
+        let incomplete = file(1, 90, FileKind::State { part: 0, parts: 2 });
+        let files = (1..=33).flat_map(|day| [state(1, day), log(day + 1)]).chain([state(2, 1), incomplete]);
+        let catalog = Catalog::of(&files.map(|file| file.to_string()).collect::<Vec<_>>());
+        assert_eq!(Vec::from_iter(catalog.expired(state(1, 33))), [state(1, 1), log(2), state(1, 2), log(3)]);
+        assert_eq!(catalog.end_of(state(1, 3)), log(34));
+        // The other states are dated ahead, by the clock of a former leader.
+        assert_eq!(catalog.expired(state(1, 1)).count(), 0);
+    }
+}

@@ -1,0 +1,91 @@
+//! The location and the secrets of a backup repository as users enter them, for the API and for `quorate site restore`.
+
+use data_encoding::BASE32_NOPAD;
+use hostd_api::backup::S3Body;
+use hostd_api::problem::Code;
+use hostd_api::{Problem, SecretText};
+use reqwest::Url;
+use statemachine::backup::RepositoryLocation;
+
+const SECRET_MAX_BYTES: usize = 1024;
+
+pub fn location(directory: Option<String>, s3: Option<S3Body>) -> Result<RepositoryLocation, Problem> {
+    match (directory, s3) {
+        (Some(path), None) => Ok(RepositoryLocation::Directory { path: path.trim_end_matches('/').to_owned() }),
+        (None, Some(S3Body { url, region, credentials, ca })) => {
+            // Every viewer can read the location.
+            if ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")) {
+                let problem = Problem::new(Code::BadRequest, "the CA file contains a private key");
+                return Err(problem.action("give a file with certificates only"));
+            }
+            let (region, access_key_id) = (region.unwrap_or_else(|| "us-east-1".to_owned()), credentials.access_key_id);
+            Ok(RepositoryLocation::S3 { url: s3_url(&url)?, region, access_key_id, ca })
+        }
+        _ => Err(Problem::new(Code::BadRequest, "a repository needs either a directory or an S3 location")),
+    }
+}
+
+/// The error does not quote the text, which may contain a password.
+fn s3_url(text: &str) -> Result<String, Problem> {
+    let text = text.trim();
+    let url = Url::parse(text.strip_prefix("s3:").unwrap_or(text)).ok().filter(|url| {
+        let has_extras = !url.username().is_empty() || url.password().or(url.query()).or(url.fragment()).is_some();
+        matches!(url.scheme(), "http" | "https") && !url.path().trim_matches('/').is_empty() && !has_extras
+    });
+    url.map(|url| url.as_str().trim_end_matches('/').to_owned()).ok_or_else(|| {
+        Problem::new(Code::BadRequest, "invalid S3 URL")
+            .action("use https://HOST/BUCKET or https://HOST/BUCKET/PREFIX, without credentials")
+    })
+}
+
+/// 160 bits, in groups that are easy to copy by hand.
+pub fn new_key() -> String {
+    in_groups(&BASE32_NOPAD.encode(&rand::random::<[u8; 20]>()))
+}
+
+fn in_groups(digits: &str) -> String {
+    digits.as_bytes().chunks(4).map(String::from_utf8_lossy).collect::<Vec<_>>().join("-")
+}
+
+/// A key in eight groups of four may be typed in lower case, with spaces, or with 0 and 1 for O and I, which Base32
+/// does not use. Any other text is taken as it is.
+pub fn recovery_key(entered: &SecretText) -> Result<String, Problem> {
+    let text = secret_text(entered)?;
+    let groups: Vec<_> = text.split([' ', '-']).filter(|group| !group.is_empty()).collect();
+    let digits = groups.concat().to_ascii_uppercase().replace('0', "O").replace('1', "I");
+    let is_ours = groups.len() == 8 && digits.len() == 32 && BASE32_NOPAD.decode(digits.as_bytes()).is_ok();
+    Ok(if is_ours { in_groups(&digits) } else { text })
+}
+
+pub fn secret_text(secret: &SecretText) -> Result<String, Problem> {
+    let text = secret.expose().trim();
+    match (1..=SECRET_MAX_BYTES).contains(&text.len()) {
+        true => Ok(text.to_owned()),
+        false => Err(Problem::new(Code::BadRequest, format!("a key must have 1 to {SECRET_MAX_BYTES} bytes"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_may_be_typed_from_paper() {
+        let entered = |text: &str| recovery_key(&SecretText::new(text)).unwrap();
+        let key = "ABCD-EFGH-IJKL-MNOP-QRST-UVWX-YZ23-4567";
+        assert_eq!(entered(" abcd efgh 1jkl mn0p  qrst-uvwx yz23 4567\r\n"), key);
+        assert_eq!(entered("a restic password"), "a restic password");
+        let generated = new_key();
+        assert_eq!((entered(&generated), generated.len()), (generated, key.len()));
+    }
+
+    #[test]
+    fn an_s3_url_names_a_bucket_and_has_no_credentials() {
+        assert_eq!(s3_url(" s3:https://S3.example.com/b/p/ ").unwrap(), "https://s3.example.com/b/p");
+        for url in
+            ["s3://bucket", "https://s3.example.com", "https://id:secret@s3.example.com/b", "https://h/b?x=secret"]
+        {
+            assert!(!s3_url(url).unwrap_err().sentence().contains("secret"), "{url}");
+        }
+    }
+}

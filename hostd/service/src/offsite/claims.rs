@@ -1,0 +1,97 @@
+//! Keeps the failover claims of the log and of a repository in step (docs/design/standby.md).
+
+use std::collections::BTreeSet;
+
+use backup_protocol::Operation;
+use statemachine::State;
+use statemachine::backup::{ClaimFile, ObservedClaims, ReplicaRole};
+use statemachine::command::StandbyCommand;
+
+use super::{RepositoryLink, Result};
+
+pub(super) async fn run(link: RepositoryLink) {
+    let inputs = |state: &State| (state.claim_files(&link.name), state.boots(), state.is_on_hold());
+    let (mut authentic, mut is_finished) = (BTreeSet::new(), false);
+    loop {
+        let fold = link.member.fold();
+        let before = inputs(&fold.state);
+        // After the last replica, one more pass writes the end of its replication.
+        if !before.0.is_empty() || !is_finished && fold.state.claim_checks.contains(&link.name) {
+            let read = observe(&link, link.site_files(Operation::SiteList).await, &mut authentic).await;
+            let boots = read.is_ok().then(|| fold.state.boots());
+            let result = match read {
+                Ok(present) => publish(&link, &present, &mut authentic).await,
+                Err(why) => Err(why),
+            };
+            is_finished = before.0.is_empty() && result.is_ok();
+            let known = fold.state.claim_checks.get(&link.name).and_then(|check| check.error.clone());
+            // The first error stays, because a text that varies would add a batch at each attempt.
+            let error = result.err().map(|why| known.unwrap_or_else(|| link.detail(&why)));
+            let _ = link.propose(StandbyCommand::Checked { repository: link.name.clone(), boots, error }).await;
+        }
+        let is_waiting = fold.state.replicas_in(&link.name).any(|(_, it)| it.role == ReplicaRole::TakingOver);
+        link.wait(is_waiting, |state| inputs(state) != before).await;
+    }
+}
+
+/// The claims and requests in a repository, for a request of the API.
+pub(crate) async fn read(link: &RepositoryLink) -> Result<BTreeSet<ClaimFile>> {
+    authenticate(link, link.site_files(Operation::SiteList).await?, &mut BTreeSet::new()).await
+}
+
+/// Only a site with the repository's key can write a file that decrypts under its name. Other files are ignored, except
+/// for the highest claim of a VM, without which that could run twice.
+async fn authenticate(
+    link: &RepositoryLink,
+    listed: Vec<String>,
+    authentic: &mut BTreeSet<ClaimFile>,
+) -> Result<BTreeSet<ClaimFile>> {
+    let mut files: BTreeSet<_> = listed.iter().filter_map(|name| ClaimFile::parse(name)).collect();
+    let names: Vec<_> = files.difference(authentic).map(ToString::to_string).collect();
+    if !names.is_empty() {
+        let staging = link.staging()?;
+        let damaged = link.site_files(Operation::SiteRead { directory: staging.path().to_owned(), names }).await?;
+        let observed = ObservedClaims::of(&files);
+        for file in damaged.iter().filter_map(|name| ClaimFile::parse(name)) {
+            if matches!(&file, ClaimFile::Claim(vm, claim) if observed.get(vm).is_some_and(|it| it.highest.as_ref() == Some(claim)))
+            {
+                return Err(format!("site/{file} is damaged; delete it, and the sites that know it write it again"));
+            }
+            files.remove(&file);
+        }
+    }
+    authentic.clone_from(&files);
+    Ok(files)
+}
+
+async fn observe(
+    link: &RepositoryLink,
+    listed: Result<Vec<String>>,
+    authentic: &mut BTreeSet<ClaimFile>,
+) -> Result<BTreeSet<ClaimFile>> {
+    let files = authenticate(link, listed?, authentic).await?;
+    let mut observed = ObservedClaims::of(&files);
+    let vms: Vec<_> = link.member.fold().state.replicas_in(&link.name).map(|(vm, _)| vm).collect();
+    for vm in vms {
+        link.propose(StandbyCommand::Observe { vm, claims: observed.remove(&vm).unwrap_or_default() }).await?;
+    }
+    Ok(files)
+}
+
+async fn publish(
+    link: &RepositoryLink,
+    present: &BTreeSet<ClaimFile>,
+    authentic: &mut BTreeSet<ClaimFile>,
+) -> Result<()> {
+    let (missing, withdrawn) = link.member.fold().state.claim_changes(&link.name, present);
+    if missing.is_empty() && withdrawn.is_empty() {
+        return Ok(());
+    }
+    let [names, delete] = [&missing, &withdrawn].map(|files| files.iter().map(ToString::to_string).collect::<Vec<_>>());
+    let staging = link.staging()?;
+    let staged = names.iter().try_for_each(|name| std::fs::write(staging.path().join(name), ""));
+    staged.map_err(|error| format!("cannot write to {}: {error}", staging.path().display()))?;
+    authentic.extend(missing);
+    let listed = link.site_files(Operation::SiteWrite { directory: staging.path().to_owned(), names, delete }).await;
+    observe(link, listed, authentic).await.map(drop)
+}

@@ -1,0 +1,133 @@
+//! The leader's continuous work on each backup repository. Each kind has one task per repository, so that a stalled
+//! repository delays no other.
+//!
+//! - [`site_backup`]: uploads the log.
+//! - [`claims`]: reads and writes the failover claims. [`updates`]: orders the updates of standby VMs.
+
+pub(crate) mod claims;
+pub(crate) mod report;
+mod site_backup;
+mod updates;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup_protocol::{Access, Operation, Request, Response};
+use consensus::tasks;
+use statemachine::State;
+use statemachine::command::{self, Actor, Command};
+use statemachine::fold::Decision;
+use tempfile::TempDir;
+use tokio_util::sync::DropGuard;
+
+use crate::cluster::Cluster;
+use crate::member::Member;
+use crate::power::secrets;
+use crate::storage::Storage;
+use crate::storage::backup::run_worker;
+
+const STATE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often a repository is read for changes of other sites, and gets those of this site.
+const SYNC_INTERVAL: Duration = Duration::from_secs(20);
+const WORKER_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// In the data directory, for files on their way to and from a repository.
+const STAGING: &str = "backup-staging";
+const UNEXPECTED_RESPONSE: &str = "the backup worker's response does not fit the request; restart hostd";
+
+type Result<T> = std::result::Result<T, String>;
+
+/// Never returns.
+pub(crate) async fn run(member: Arc<Member>, storage: Arc<Storage>) {
+    // What a killed hostd has left.
+    let _ = tokio::fs::remove_dir_all(member.data_dir().join(STAGING)).await;
+    let mut running = BTreeMap::<String, DropGuard>::new();
+    loop {
+        let (fold, leads) = (member.fold(), Cluster::leadership(member.node()).borrow().ready_session().is_some());
+        let leads = leads && !fold.state.is_witness(member.own());
+        running.retain(|name, _| leads && fold.state.repositories.contains(name));
+        for (name, _) in fold.state.repositories.iter().filter(|_| leads) {
+            running.entry(name.clone()).or_insert_with(|| {
+                let stop = member.cancel().child_token();
+                let link = RepositoryLink { member: member.clone(), storage: storage.clone(), name: name.clone() };
+                tasks::spawn("site-backup", &stop, site_backup::run(link.clone()));
+                tasks::spawn("failover-claims", &stop, claims::run(link.clone()));
+                tasks::spawn("standby-updates", &stop, updates::run(link));
+                stop.drop_guard()
+            });
+        }
+        tokio::time::sleep(STATE_POLL_INTERVAL).await;
+    }
+}
+
+fn sync_interval() -> Duration {
+    let of_test = std::env::var("QUORATE_TEST_SYNC_MS").ok().filter(|_| cfg!(debug_assertions));
+    of_test.and_then(|ms| ms.parse().ok()).map_or(SYNC_INTERVAL, Duration::from_millis)
+}
+
+pub(crate) fn staging(data_dir: &std::path::Path) -> Result<TempDir> {
+    let parent = data_dir.join(STAGING);
+    let created = std::fs::create_dir_all(&parent).and_then(|()| tempfile::tempdir_in(&parent));
+    created.map_err(|error| format!("cannot create a directory in {}: {error}", parent.display()))
+}
+
+/// This host's access to the log and to one repository.
+#[derive(Clone)]
+pub(crate) struct RepositoryLink {
+    pub member: Arc<Member>,
+    pub storage: Arc<Storage>,
+    pub name: String,
+}
+
+impl RepositoryLink {
+    async fn access(&self) -> Result<Access> {
+        let (key, credentials) = secrets::of_repository(self.member.node(), &self.name).await?;
+        let fold = self.member.fold();
+        let repository = fold.state.repositories.get(&self.name).ok_or("the repository was removed")?;
+        Ok(self.storage.repository_access(&repository.location, key, credentials))
+    }
+
+    async fn call(&self, operation: Operation) -> Result<Response> {
+        let request = Request { access: self.access().await?, operation };
+        run_worker(request, WORKER_IDLE_TIMEOUT, ()).await.map_err(|error| error.to_string())
+    }
+
+    async fn site_files(&self, operation: Operation) -> Result<Vec<String>> {
+        match self.call(operation).await? {
+            Response::SiteFiles(names) => Ok(names),
+            _ => Err(UNEXPECTED_RESPONSE.to_owned()),
+        }
+    }
+
+    fn staging(&self) -> Result<TempDir> {
+        staging(self.member.data_dir())
+    }
+
+    /// Returns whether the command has changed anything.
+    async fn propose(&self, command: impl Into<Command>) -> Result<bool> {
+        let origin = self.member.own();
+        let request =
+            command::Request { actor: Actor::Duty(origin), origin, idempotency: None, command: command.into() };
+        if let Decision::Settled(_) = self.member.fold().decide(&request, self.member.now_ms()) {
+            return Ok(false);
+        }
+        self.member.propose(request.actor, None, request.command).await.map(|_| true).map_err(|it| it.sentence())
+    }
+
+    /// An error as the log records it.
+    fn detail(&self, why: &str) -> String {
+        crate::text::detail(&format!("on {}: {why}", self.member.configured().0))
+    }
+
+    /// Waits for the next sync, or until `is_due`.
+    async fn wait(&self, is_urgent: bool, is_due: impl Fn(&State) -> bool) {
+        let interval = sync_interval();
+        let due = async {
+            tokio::time::sleep(STATE_POLL_INTERVAL).await;
+            while !is_due(&self.member.fold().state) {
+                tokio::time::sleep(STATE_POLL_INTERVAL).await;
+            }
+        };
+        let _ = tokio::time::timeout(if is_urgent { interval.min(SYNC_INTERVAL / 10) } else { interval }, due).await;
+    }
+}

@@ -1,0 +1,88 @@
+//! Uploads the log to a repository, and checks once an hour that it can be restored from there.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use backup_protocol::Operation;
+use consensus::causes::in_full;
+use consensus::site_backup::{Catalog, Export};
+use statemachine::backup::SiteBackup;
+use statemachine::command::SiteBackupCommand;
+use statemachine::{Fold, State};
+
+use super::{RepositoryLink, Result};
+
+const VERIFY_INTERVAL: Duration = Duration::from_secs(3600);
+
+pub(super) async fn run(link: RepositoryLink) {
+    let status = |state: &State| state.site_backups.get(&link.name).cloned().unwrap_or_default();
+    let (mut catalog, mut is_intact, mut verified_at) = (None, None, None::<Instant>);
+    loop {
+        // Waiting first also lets a new repository be created, which happens after it has entered the log.
+        link.wait(false, |state| status(state).requested.is_some()).await;
+        let fold = link.member.fold();
+        if fold.state.is_on_hold() || fold.state.site_backup_repositories().all(|name| *name != link.name) {
+            verified_at = None;
+            continue;
+        }
+        let SiteBackup { requested, error: known_error, .. } = status(&fold.state);
+        let verifies = requested.is_some() || verified_at.is_none_or(|at| at.elapsed() >= VERIFY_INTERVAL);
+        if verifies {
+            (catalog, is_intact) = (None, None);
+        }
+        let result = upload(&link, fold.clone(), catalog.take(), &mut is_intact).await;
+        let error = result.as_ref().err().map(|why| link.detail(why));
+        catalog = result.ok();
+        if verifies || error.is_some() != known_error.is_some() {
+            let report = SiteBackupCommand::Report { repository: link.name.clone(), head: fold.head.seq, error };
+            verified_at = link.propose(report).await.ok().map(|_| Instant::now());
+        }
+    }
+}
+
+/// Reads what a restore would read.
+async fn verify(link: &RepositoryLink, catalog: &Catalog, state: &State) -> Result<bool> {
+    let (names, staging) = (catalog.newest_files(state.site_id(), state.history_id()), link.staging()?);
+    if names.is_empty() {
+        return Ok(false);
+    }
+    let damaged = link.site_files(Operation::SiteRead { directory: staging.path().to_owned(), names }).await?;
+    for name in &damaged {
+        tracing::warn!(repository = link.name, "site/{name} is damaged; storing the whole state again");
+    }
+    Ok(damaged.is_empty())
+}
+
+/// Lists the repository unless its files are `known`, and verifies them unless `is_intact` has a result.
+async fn upload(
+    link: &RepositoryLink,
+    fold: Arc<Fold>,
+    known: Option<Catalog>,
+    is_intact: &mut Option<bool>,
+) -> Result<Catalog> {
+    let catalog = match known {
+        Some(catalog) => catalog,
+        None => Catalog::of(&link.site_files(Operation::SiteList).await?),
+    };
+    if is_intact.is_none() {
+        *is_intact = Some(verify(link, &catalog, &fold.state).await?);
+    }
+    let ca = link.member.authority().load().map_err(|error| in_full(&error))?;
+    let (ca, staging) = (ca.ok_or("this host does not have the CA key yet")?, link.staging()?);
+    let directory = staging.path().to_owned();
+    let export = Export {
+        events: link.member.node().events(),
+        fold,
+        ca_key_file: ca.key_pem(),
+        repository: &link.name,
+        directory,
+    };
+    let upload = export.stage(&catalog, *is_intact == Some(true)).await.map_err(|error| in_full(&error))?;
+    if upload.names.is_empty() {
+        return Ok(catalog);
+    }
+    let write = Operation::SiteWrite { directory: export.directory, names: upload.names, delete: upload.obsolete };
+    let names = link.site_files(write).await?;
+    *is_intact = Some(true);
+    Ok(Catalog::of(&names))
+}

@@ -1,0 +1,101 @@
+//! Finds the newest backup of each standby VM, and orders its update.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use backup_protocol::{BackupInfo, Operation, Response};
+use statemachine::backup::{RecoveryPoint, Replica, is_plausible};
+use statemachine::command::{SavedVm, StandbyCommand};
+use statemachine::{State, VmId};
+
+use super::{RepositoryLink, Result, UNEXPECTED_RESPONSE};
+
+/// Updates from one repository at once, and likewise full copies, which may take hours. Handovers wait for neither.
+const UPDATES_MAX: usize = 4;
+const RETRY_DELAY: Duration = Duration::from_secs(120);
+
+/// The backup that was last tried for each VM, and when.
+type Attempts = BTreeMap<VmId, (String, Instant)>;
+
+pub(super) async fn run(link: RepositoryLink) {
+    // The standby VMs that can be updated now, the most urgent first.
+    let ready = |state: &State| {
+        let ready =
+            state.replicas_in(&link.name).filter(|(vm, _)| state.is_ready_for_update(*vm) && !state.is_on_hold());
+        let mut ready: Vec<_> = ready.map(|(vm, replica)| (vm, replica.clone())).collect();
+        ready
+            .sort_by_key(|(_, it)| (it.handover_to(state.site_id()).is_none(), it.applied.as_ref().map(|it| it.at_ms)));
+        ready
+    };
+    let (mut attempts, mut backups, mut listed_at) = (Attempts::new(), Ok(BTreeMap::new()), None::<Instant>);
+    loop {
+        let standbys = ready(&link.member.fold().state);
+        if !standbys.is_empty() {
+            let is_added = standbys.iter().any(|(_, it)| it.applied.is_none());
+            if is_added || listed_at.is_none_or(|at| at.elapsed() >= super::sync_interval()) {
+                (backups, listed_at) = (list(&link).await, Some(Instant::now()));
+            }
+            for (vm, replica) in &standbys {
+                if let Err(why) = update(&link, *vm, replica, &backups, &mut attempts).await {
+                    let _ =
+                        link.propose(StandbyCommand::UpdateFailed { vm: *vm, why: crate::text::detail(&why) }).await;
+                }
+            }
+        }
+        attempts.retain(|_, (_, at)| at.elapsed() < RETRY_DELAY);
+        // An error waits for the next sync, so that recording it does not cause another attempt.
+        let standbys: BTreeMap<_, _> = standbys.into_iter().collect();
+        let is_new = |(vm, it): &(VmId, Replica)| it.error.is_none() && standbys.get(vm) != Some(it);
+        link.wait(false, |state| ready(state).iter().any(is_new)).await;
+    }
+}
+
+/// The backups of each VM id, oldest first.
+async fn list(link: &RepositoryLink) -> Result<BTreeMap<String, Vec<BackupInfo>>> {
+    let Response::Backups(backups) = link.call(Operation::List).await? else { return Err(UNEXPECTED_RESPONSE.into()) };
+    let mut by_vm = BTreeMap::<_, Vec<_>>::new();
+    backups.into_iter().for_each(|backup| by_vm.entry(backup.label.vm_id.clone()).or_default().push(backup));
+    Ok(by_vm)
+}
+
+async fn update(
+    link: &RepositoryLink,
+    vm: VmId,
+    replica: &Replica,
+    backups: &Result<BTreeMap<String, Vec<BackupInfo>>>,
+    attempts: &mut Attempts,
+) -> Result<()> {
+    let (own, holder, now_ms) = (link.member.site(), replica.claim.site.to_string(), link.member.now_ms());
+    let backup = match (replica.handover_to(own), backups) {
+        (Some(handover), _) => Some(handover.backup.clone()),
+        _ if replica.claim.site == own => None,
+        // The alarm for the claims already reports a repository that cannot be reached.
+        (None, Err(_)) if replica.error.is_some() || !replica.is_overdue(now_ms) => None,
+        (None, Err(why)) => return Err(why.clone()),
+        (None, Ok(backups)) => {
+            let mut of_vm = backups.get(&vm.to_string()).into_iter().flatten();
+            of_vm.rfind(|it| it.label.site == holder && is_plausible(it.label.at_ms, now_ms)).map(|it| it.id.clone())
+        }
+    };
+    let Some(backup) = backup.filter(|backup| !replica.has_applied(backup)) else { return Ok(()) };
+    let fold = link.member.fold();
+    let is_rival = |it: &Replica| it.update.is_some() && it.applied.is_some() == replica.applied.is_some();
+    let running = fold.state.replicas_in(&link.name).filter(|(_, it)| is_rival(it)).count();
+    let is_busy = running >= UPDATES_MAX && replica.handover_to(own).is_none();
+    // A user who changes the settings or repeats a failover clears the error.
+    if is_busy || replica.error.is_some() && attempts.get(&vm).is_some_and(|(tried, _)| *tried == backup) {
+        return Ok(());
+    }
+    attempts.insert(vm, (backup.clone(), Instant::now()));
+    let Response::Manifest { manifest, .. } = link.call(Operation::Show { backup: backup.clone() }).await? else {
+        return Err(UNEXPECTED_RESPONSE.to_owned());
+    };
+    let saved: Box<SavedVm> = serde_json::from_value(manifest.definition).map_err(|error| {
+        format!(
+            "cannot read the VM definition of backup {backup}: {error}; if a newer release made it, upgrade this site"
+        )
+    })?;
+    let (label, claim) = (manifest.label, saved.replica.claim);
+    let point = RecoveryPoint { backup, claim, at_ms: label.at_ms, was_running: label.consistency != "stopped" };
+    link.propose(StandbyCommand::Update { vm, name: label.vm_name, point, saved }).await.map(drop)
+}

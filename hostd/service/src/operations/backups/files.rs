@@ -1,0 +1,76 @@
+//! Single files from a backup. They are guest data, so even listing them needs `admin` on the site.
+
+use backup_protocol::{DirectoryEntry, GuestPath, Operation, Response};
+use hostd_api::backup::{BackupDirectory, BackupFile, BackupFileQuery};
+use hostd_api::problem::Code;
+use hostd_api::{Problem, time};
+use tokio::sync::Semaphore;
+
+use super::worker;
+use crate::auth::Right;
+use crate::offsite;
+use crate::operations::Requester;
+
+const EXTRACTED_MAX_BYTES: u64 = 16 << 30;
+/// Each request starts a libguestfs appliance, whose memory the scheduler has not booked.
+static APPLIANCES: Semaphore = Semaphore::const_new(2);
+
+pub struct ExtractedFile {
+    pub content: tokio::fs::File,
+    pub bytes: u64,
+    pub is_archive: bool,
+}
+
+async fn call(requester: &Requester, repository: &str, operation: Operation) -> Result<Response, Problem> {
+    let (_, access) = worker::open(&requester.host, repository).await?;
+    let busy = |_| Problem::new(Code::Busy, "this host is busy with other requests for files in backups");
+    let _permit = APPLIANCES.try_acquire().map_err(busy)?;
+    worker::call(&access, operation).await
+}
+
+fn authorized(requester: &Requester, backup: String, query: BackupFileQuery) -> Result<GuestPath, Problem> {
+    requester.caller.require(Right::Administer)?;
+    Ok(GuestPath { backup, filesystem: query.filesystem, path: query.path })
+}
+
+pub async fn list(
+    requester: &Requester,
+    repository: &str,
+    backup: String,
+    query: BackupFileQuery,
+) -> Result<BackupDirectory, Problem> {
+    let operation = Operation::ListFiles(authorized(requester, backup, query)?);
+    let Response::Files(listing) = call(requester, repository, operation).await? else {
+        return Err(worker::unexpected_response());
+    };
+    let file = |DirectoryEntry { name, kind, size_bytes, modified_ms }| BackupFile {
+        name,
+        kind,
+        size_bytes,
+        modified: time::of_ms(modified_ms),
+    };
+    let entries = listing.entries.map(|entries| entries.into_iter().map(file).collect());
+    Ok(BackupDirectory { filesystems: listing.filesystems, entries })
+}
+
+/// The content is complete before the response begins, so that an error never looks like a shorter file. It waits in
+/// a temporary file, which leaves most of the free space to the log.
+pub async fn extract(
+    requester: &Requester,
+    repository: &str,
+    backup: String,
+    query: BackupFileQuery,
+) -> Result<ExtractedFile, Problem> {
+    let (source, directory) = (authorized(requester, backup, query)?, requester.host.member.data_dir());
+    let failed = |error: std::io::Error| {
+        Problem::new(Code::StorageFailed, format!("cannot use a temporary file in {}: {error}", directory.display()))
+    };
+    let staging = offsite::staging(directory).map_err(|why| Problem::new(Code::StorageFailed, why))?;
+    let target = staging.path().join("content");
+    let file = std::fs::File::create_new(&target).map_err(failed)?;
+    let space = rustix::fs::fstatvfs(&file).map_err(|error| failed(error.into()))?;
+    let max_bytes = EXTRACTED_MAX_BYTES.min(space.f_bavail.saturating_mul(space.f_frsize) / 4);
+    let response = call(requester, repository, Operation::Extract { source, target, max_bytes }).await?;
+    let Response::Extracted { is_archive } = response else { return Err(worker::unexpected_response()) };
+    Ok(ExtractedFile { bytes: file.metadata().map_err(failed)?.len(), content: file.into(), is_archive })
+}

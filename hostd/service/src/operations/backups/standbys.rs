@@ -1,0 +1,165 @@
+//! Standby VMs and their failover.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use backup_protocol::{Operation, Response};
+use hostd_api::Problem;
+use hostd_api::backup::{FailoverPrediction, StandbyAdd, StandbyFailover, StandbySelection, StandbyState, StandbyView};
+use hostd_api::problem::Code;
+use hostd_api::read::{List, ReadQuery};
+use hostd_api::write::WriteAnswer;
+use statemachine::backup::{ObservedClaims, StandbyChange};
+use statemachine::command::{Actor, Command, Request, StandbyCommand};
+use statemachine::fold::Decision;
+use statemachine::{Fold, VmId, names};
+
+use super::{find_repository, tasks, worker};
+use crate::offsite::{RepositoryLink, claims};
+use crate::operations::{Reader, Writer};
+use crate::placing::{self, Silent};
+
+pub async fn list(reader: &Reader, query: &ReadQuery) -> Result<List<StandbyView>, Problem> {
+    reader.list(query, |state| StandbyView::all(state, reader.host.member.now_ms())).await
+}
+
+/// `known` has the VMs that may be named, and whether `all` includes each. `missing` completes the error for any other.
+fn select(
+    selection: &StandbySelection,
+    known: &[(VmId, String, bool)],
+    missing: &str,
+) -> Result<BTreeSet<VmId>, Problem> {
+    let failed = |code, why: String| Problem::new(code, crate::text::one_line(&why, 1024));
+    let find = |text: &String| {
+        let (name, id) = (names::normal(text), text.parse().ok().map(VmId));
+        match known.iter().filter(|it| it.1 == name || Some(it.0) == id).collect::<Vec<_>>()[..] {
+            [only] => Ok(only.0),
+            [] => Err(failed(Code::NotFound, format!("no VM named {text} {missing}"))),
+            _ => Err(failed(Code::BadRequest, format!("several VMs have the name {text}; give the ID of one"))),
+        }
+    };
+    match (selection.all, selection.vms.is_empty()) {
+        (true, true) if known.is_empty() => Err(failed(Code::NotFound, format!("no VM {missing}"))),
+        (true, true) => Ok(known.iter().filter(|it| it.2).map(|it| it.0).collect()),
+        (false, false) => selection.vms.iter().map(find).collect(),
+        _ => Err(Problem::new(Code::BadRequest, "select either all VMs, or VMs by name")),
+    }
+}
+
+async fn replicated(
+    writer: &Writer,
+    selection: &StandbySelection,
+    is_in_all: impl Fn(&StandbyView) -> bool,
+) -> Result<BTreeSet<VmId>, Problem> {
+    writer.require_site_admin()?;
+    let views = StandbyView::all(&writer.host.member.read_linearizable().await?.state, writer.host.member.now_ms());
+    let known: Vec<_> = views.iter().map(|it| (it.id, it.name.clone(), is_in_all(it))).collect();
+    select(selection, &known, "is replicated; see `quorate standby status`")
+}
+
+/// The settings of a request, and the claims in its repository.
+async fn prepare(
+    writer: &Writer,
+    body: &StandbyAdd,
+) -> Result<(StandbyChange, BTreeMap<VmId, ObservedClaims>), Problem> {
+    writer.require_site_admin()?;
+    let repository = match &body.repository {
+        Some(name) => writer.named(|state| find_repository(state, name)).await?,
+        None => tasks::only_repository(writer).await?,
+    };
+    let cluster = match &body.cluster {
+        Some(name) => Some(writer.cluster(name).await?),
+        None => None,
+    };
+    let domain = writer.domain_if_named(body.storage.as_deref()).await?;
+    let (member, storage) = (writer.host.member.clone(), writer.host.storage.clone());
+    let files = claims::read(&RepositoryLink { member, storage, name: repository.clone() }).await;
+    let files = files.map_err(|why| Problem::new(Code::StorageFailed, crate::text::one_line(&why, 2048)))?;
+    let (networks, rpo_minutes) = (body.networks.clone(), body.rpo_minutes);
+    Ok((StandbyChange { repository, cluster, domain, networks, rpo_minutes }, ObservedClaims::of(&files)))
+}
+
+pub async fn enable(writer: &Writer, body: StandbyAdd) -> Result<WriteAnswer, Problem> {
+    let (change, mut claims) = prepare(writer, &body).await?;
+    let fold = writer.host.member.read_linearizable().await?;
+    let state = &fold.state;
+    let is_in_all =
+        |id: &VmId| state.may_run_here(*id) && !state.pool_members.contains(id) && !state.is_drill_guest(*id);
+    let known: Vec<_> = state.vms.iter().map(|(id, vm)| (*id, vm.name.clone(), is_in_all(id))).collect();
+    let vms = select(&body.selection, &known, "is in this site; see `quorate vm list`")?;
+    let vms = vms.into_iter().map(|vm| (vm, claims.remove(&vm).unwrap_or_default())).collect();
+    writer.write(StandbyCommand::Enable { vms, change }.into()).await
+}
+
+pub async fn add(writer: &Writer, body: StandbyAdd) -> Result<WriteAnswer, Problem> {
+    let (change, claims) = prepare(writer, &body).await?;
+    let (repository, access) = worker::open(&writer.host, &change.repository).await?;
+    let Response::Backups(backups) = worker::call(&access, Operation::List).await? else {
+        return Err(worker::unexpected_response());
+    };
+    // The newest backup comes last, and gives the name.
+    let names: BTreeMap<_, _> = backups.into_iter().map(|it| (it.label.vm_id, it.label.vm_name)).collect();
+    let offered = claims.into_iter().filter(|(_, it)| !it.has_ended);
+    let named = offered.filter_map(|(vm, it)| Some((vm, (names.get(&vm.to_string())?.clone(), it.highest?))));
+    let (mut vms, own) = (named.collect::<BTreeMap<_, _>>(), writer.host.member.site());
+    let known: Vec<_> = vms.iter().map(|(vm, (name, claim))| (*vm, name.clone(), claim.site != own)).collect();
+    let missing = format!(
+        "is offered in repository {repository}; on its site, run `quorate standby enable`, and wait for its first backup"
+    );
+    let selected = select(&body.selection, &known, &missing)?;
+    vms.retain(|vm, _| selected.contains(vm));
+    // A site without any domain gets its built-in one.
+    let on_domain = |domain| StandbyCommand::Add { vms, change: StandbyChange { domain, ..change } };
+    writer.write_on_domain(body.storage.as_deref(), on_domain).await
+}
+
+pub async fn disable(writer: &Writer, selection: StandbySelection) -> Result<WriteAnswer, Problem> {
+    let vms = replicated(writer, &selection, |it| it.state == StandbyState::Primary).await?;
+    writer.write(StandbyCommand::Disable { vms }.into()).await
+}
+
+pub async fn failover(writer: &Writer, body: StandbyFailover) -> Result<WriteAnswer, Problem> {
+    // One incomplete copy must not keep the others from failing over in a disaster.
+    let is_in_all = |it: &StandbyView| it.is_following() && it.has_copy && !it.has_ended;
+    let vms = replicated(writer, &body.selection, is_in_all).await?;
+    writer.write(StandbyCommand::Failover { vms, source_is_off: body.source_is_off }.into()).await
+}
+
+pub async fn cancel(writer: &Writer, selection: StandbySelection) -> Result<WriteAnswer, Problem> {
+    writer.write(StandbyCommand::Cancel { vms: replicated(writer, &selection, |_| true).await? }.into()).await
+}
+
+pub async fn unblock(writer: &Writer) -> Result<WriteAnswer, Problem> {
+    writer.write(StandbyCommand::Unblock.into()).await
+}
+
+/// Fails all standby VMs over in a copy of the state, with the real rules and the preflight checks of the hosts.
+pub async fn rehearse(reader: &Reader) -> Result<List<FailoverPrediction>, Problem> {
+    let member = &reader.host.member;
+    let (mut fold, origin) = (Fold::clone(&*member.read_linearizable().await?), member.own());
+    let apply = |fold: &mut Fold, actor, command| {
+        match fold.decide(&Request { actor, origin, idempotency: None, command }, member.now_ms()) {
+            Decision::Batch { batch, sealed, .. } => fold.append(&batch, &sealed),
+            Decision::Settled(_) => {}
+            Decision::Rejected(why) => return Some(Problem::from(&why).sentence()),
+        }
+        None
+    };
+    let mut standbys = StandbyView::all(&fold.state, member.now_ms());
+    standbys.retain(|it| it.is_following() && !it.has_ended);
+    standbys.sort_by_key(|it| std::cmp::Reverse(fold.state.priority(it.id)));
+    let (mut list, mut silent) = (List { applied_seq: fold.head.seq, items: Vec::new() }, Silent::new());
+    for standby in standbys {
+        let vm = standby.id;
+        let failover = StandbyCommand::Failover { vms: [vm].into(), source_is_off: true };
+        let mut error = apply(&mut fold, Actor::Root(origin), failover.into());
+        if error.is_none() {
+            // A merge only delays the start.
+            fold.state.jobs.retain(|_, job| job.vm != Some(vm));
+            let place = placing::considered_on(member.node(), &fold, Command::VmPlace { vm }, &mut silent).await;
+            error = apply(&mut fold, Actor::Duty(origin), place);
+        }
+        let host = fold.state.vms.get(&vm).and_then(|it| fold.state.hosts.get(&it.permit?.host));
+        list.items.push(FailoverPrediction { standby, host: host.map(|host| host.name.clone()), error });
+    }
+    Ok(list)
+}

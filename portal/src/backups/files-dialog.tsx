@@ -1,0 +1,116 @@
+// Browses the guest's files in a backup, and downloads them.
+
+import { Button } from "@patternfly/react-core/dist/esm/components/Button";
+import { useEffect, useState } from "react";
+import { ErrorText } from "../admin/error-text.tsx";
+import { ResultDialog } from "../admin/result-dialog.tsx";
+import { call } from "../api.ts";
+import { Entries } from "../components/entries.tsx";
+import { Choice, Field } from "../components/field.tsx";
+import { download } from "../download.ts";
+import { useFormat } from "../format.ts";
+import { useCatalog } from "../i18n/index.ts";
+import type { Schema } from "../schemas.ts";
+import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { type Backup, backupPath } from "./backups.ts";
+
+type Directory = Schema<"BackupDirectory">;
+
+/** Requests use a name as the guest has it. The page shows it without control and bidirectional characters. */
+const shown = (name: string) => name.replace(/[\p{Cc}\p{Cf}]/gu, "\uFFFD");
+
+export function FilesDialog({ backup, title, close }: DialogBaseProps & { backup: Backup }) {
+  const catalog = useCatalog();
+  const format = useFormat();
+  const texts = catalog.recovery;
+  const [{ path, filesystem }, setPlace] = useState({ path: "/", filesystem: "" });
+  const [typed, setTyped] = useState(path);
+  const [filesystems, setFilesystems] = useState<string[]>([]);
+  const [listing, setListing] = useState<{ url: string; directory?: Directory; error?: Error }>({ url: "" });
+  const [transfer, setTransfer] = useState<{ isRunning?: boolean; error?: Error }>({});
+  const urlOf = (resource: string, path: string) =>
+    `${backupPath(backup)}/${resource}?${new URLSearchParams({ path, ...(filesystem && { filesystem }) }).toString()}`;
+  const url = urlOf("files", path);
+  useEffect(() => {
+    const stop = new AbortController();
+    call(url, { signal: stop.signal, cache: "no-store" })
+      .then(async (response) => {
+        const directory = (await response.json()) as Directory;
+        setFilesystems(directory.filesystems);
+        setListing({ url, directory });
+      })
+      .catch((error: unknown) => stop.signal.aborted || setListing({ url, error: error as Error }));
+    return () => stop.abort();
+  }, [url]);
+
+  const open = (path: string, chosen = filesystem) => {
+    setPlace({ path, filesystem: chosen });
+    setTyped(path);
+  };
+  const child = (name: string) => `${path.replace(/\/+$/, "")}/${name}`;
+  const save = (name: string) => {
+    setTransfer({ isRunning: true });
+    call(urlOf("file-content", child(name)), { cache: "no-store" })
+      .then(async (response) => {
+        const blob = await response.blob();
+        download(blob, shown(name) + (blob.type === "application/x-tar" ? ".tar" : ""));
+        setTransfer({});
+      })
+      .catch((error: unknown) => setTransfer({ error: error as Error }));
+  };
+  const { directory, error } = listing.url === url ? listing : { directory: undefined, error: undefined };
+  return (
+    <ResultDialog title={title} close={close} isWide>
+      <form
+        className="file-path"
+        onSubmit={(event) => {
+          event.preventDefault();
+          open(typed);
+        }}
+      >
+        {filesystems.length > 1 && (
+          <Choice
+            label={texts.filesystem}
+            value={filesystem}
+            change={(chosen) => open("/", chosen)}
+            of={[["", texts.automatic], ...filesystems.map((it) => [it, shown(it)] as const)]}
+          />
+        )}
+        <Field label={texts.directory} value={typed} change={setTyped} />
+        <Button variant="secondary" type="submit">
+          {texts.open}
+        </Button>
+        <Button variant="secondary" isAriaDisabled={path === "/"} onClick={() => open(path.replace(/\/[^/]*\/*$/, "") || "/")}>
+          {texts.up}
+        </Button>
+      </form>
+      {(transfer.isRunning ?? (!directory && !error)) && <p role="status">{catalog.backups.reading}</p>}
+      {[error, transfer.error].map((it, index) => it && <ErrorText key={index} error={it} />)}
+      {directory?.entries === null && <p>{texts.chooseFilesystem}</p>}
+      {directory?.entries && (
+        <Entries of={{ value: directory.entries, error: null }} none={texts.emptyDirectory} text={({ name }) => name} isExpandable>
+          {({ name, kind, size_bytes, modified }) => (
+            <li key={name} className="guest-file">
+              {kind === "directory" ? (
+                <Button variant="link" isInline onClick={() => open(child(name))}>{`${shown(name)}/`}</Button>
+              ) : (
+                <span>{shown(name)}</span>
+              )}
+              <span className="aside">{kind === "file" && format.bytes(size_bytes)}</span>
+              <span className="aside">{format.exact(Date.parse(modified))}</span>
+              <Button
+                variant="link"
+                isInline
+                aria-label={`${texts.download}: ${shown(name)}`}
+                isAriaDisabled={kind === "other" || transfer.isRunning === true}
+                onClick={() => save(name)}
+              >
+                {texts.download}
+              </Button>
+            </li>
+          )}
+        </Entries>
+      )}
+    </ResultDialog>
+  );
+}

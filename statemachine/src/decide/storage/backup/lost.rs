@@ -1,0 +1,60 @@
+//! Restores the disks that a VM has lost with their storage domain. The VM and the disks keep their ids, so roles,
+//! addresses and schedules still apply, and a failed job leaves the definition as it was.
+
+use std::sync::Arc;
+
+use super::restore;
+use crate::command::RestoreOrder;
+use crate::decide::context::wrong_state;
+use crate::decide::storage::draft::{Draft, free_name};
+use crate::decide::storage::job::Order;
+use crate::decide::storage::{RuleResult, attach, disk, domain};
+use crate::event::{DiskDefined, SnapshotRemoved, VmSpecChanged};
+use crate::ids::{DomainId, VmId};
+use crate::storage::{DiskContent, DiskId, DiskOwner, JobKind, NewVolume, StoredDisk, Then};
+
+pub(super) fn prepare(
+    draft: &mut Draft<'_>,
+    order: &RestoreOrder,
+    vm: VmId,
+    domain: Option<DomainId>,
+) -> RuleResult<Order> {
+    let known = draft.vm(vm)?;
+    attach::check_down(&draft.state, vm, &known)?;
+    let job = Order::on_vm(draft, JobKind::Restore, vm)?;
+    let lost: Vec<_> = draft.state.lost_disks(&known).filter(|disk| order.vm.disks.contains_key(disk)).collect();
+    if lost.is_empty() {
+        return Err(wrong_state(&known, "it has lost none of the disks in this backup; see `quorate backup status`"));
+    }
+    let domain = domain::choose(draft, domain)?;
+    let volumes = lost.iter().map(|disk| define_disk(draft, order, (vm, &known.name), *disk, domain));
+    let volumes = volumes.collect::<RuleResult<_>>()?;
+    let spec = attach::without_lost_media(&draft.state, &known.spec);
+    if spec != *known.spec {
+        draft.emit(VmSpecChanged { vm, spec: Arc::new(spec) });
+    }
+    Ok(job.make(volumes, Then::RenewGeneration))
+}
+
+/// Defines a disk under the id that it has in the backup, and removes the snapshots of its lost volumes.
+pub(super) fn define_disk(
+    draft: &mut Draft<'_>,
+    order: &RestoreOrder,
+    (vm, vm_name): (VmId, &str),
+    disk: DiskId,
+    domain: DomainId,
+) -> RuleResult<NewVolume> {
+    disk::check_limit(draft)?;
+    let state = draft.state.clone();
+    for (snapshot, it) in state.snapshots_of(vm).into_iter().filter(|(_, it)| it.volumes.contains_key(&disk)) {
+        draft.emit(SnapshotRemoved { vm, snapshot, name: it.name.clone() });
+    }
+    let device = order.vm.spec.disks.iter().find(|it| it.path == disk.path());
+    let (device, content) =
+        device.map_or((attach::VARIABLES, DiskContent::Variables), |it| (it.id.as_str(), DiskContent::Data));
+    let name = order.vm.disks[&disk].name.clone().unwrap_or_else(|| format!("{vm_name}-{device}"));
+    let name = free_name(&name, |name| state.disk_names.get(name).is_some());
+    let definition = disk::without_volume(&name, content, domain, DiskOwner::Vm);
+    draft.emit(DiskDefined { disk, definition: StoredDisk { wipe: order.vm.disks[&disk].wipe, ..definition } });
+    restore::volume(draft, order, disk, disk)
+}

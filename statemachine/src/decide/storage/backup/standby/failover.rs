@@ -1,0 +1,217 @@
+//! The changes of a replica's role. A site enters each claim in its log before it writes that claim to the repository,
+//! so it has given up a VM before any other site can read that it has.
+
+use super::{existing, reject, save, unblock_without_primaries};
+use crate::backup::{
+    BackupOutcome, Claim, FailoverKind, Handover, ObservedClaims, RecoveryPoint, Replica, ReplicaRole,
+};
+use crate::decide::storage::backup::task;
+use crate::decide::storage::draft::Draft;
+use crate::decide::storage::{RuleResult, generation, job};
+use crate::decide::vm;
+use crate::event::{VmDesiredChanged, VmFailedOver, VmRebootRequested, VmRunStrategyChanged};
+use crate::ids::{Seq, SiteId, VmId};
+use crate::state::{Desired, RunStrategy, StopMode};
+
+const NO_COPY: &str = "this site has no complete copy of it yet; see `quorate standby status`";
+
+const DECLINED: &str = "the other site did not hand it over; see `quorate standby status` there";
+
+pub(super) fn request(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    let (replica, own) = (existing(draft, vm)?, draft.state.site_id());
+    let why = match replica.role {
+        ReplicaRole::Primary => return Ok(()),
+        ReplicaRole::HandingOver { .. } => {
+            Some("this site is handing it over; to keep it, run `quorate standby cancel`")
+        }
+        _ if draft.state.is_on_hold() => Some("the restored site is on hold; run `quorate site resume`"),
+        ReplicaRole::TakingOver => None,
+        _ if replica.has_unused_handover(own) => None,
+        _ if replica.claim.site == own || replica.has_ended => {
+            Some("no site would hand it over; if it runs nowhere, make an unplanned failover")
+        }
+        _ if !draft.state.has_copy_of(vm) => Some(NO_COPY),
+        _ => replica.error.as_ref().filter(|why| *why != DECLINED).and(Some(
+            "its last update has failed, so it would stop there and not start here; fix what `quorate standby status` \
+             shows, and retry the update with `quorate standby add`",
+        )),
+    };
+    why.map_or(Ok(()), |why| Err(reject(&draft.state, vm, why)))?;
+    save(draft, vm, Replica { role: ReplicaRole::TakingOver, error: None, ..replica });
+    Ok(())
+}
+
+/// Needs no repository, because that may have been lost with the other site.
+pub(super) fn force(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    let mut replica = existing(draft, vm)?;
+    if !replica.is_following() {
+        return cancel(draft, vm);
+    }
+    // The other site has finished its part, so the planned failover completes without loss.
+    if replica.handover_to(draft.state.site_id()).is_some() && replica.error.is_none() {
+        return Ok(());
+    }
+    if let Some(update) = replica.update.take() {
+        job::end(draft, update.job, Some("an unplanned failover has canceled it".to_owned()));
+    }
+    if !draft.state.has_copy_of(vm) {
+        return Err(reject(&draft.state, vm, NO_COPY));
+    }
+    // The time makes the latest decision win over claims that this site could not read.
+    let number = replica.claim.number.saturating_add(2).max(draft.base.clock_ms());
+    let claim = Claim { number, site: draft.state.site_id(), handover: None };
+    let was_running = replica.applied.as_ref().is_some_and(|it| it.was_running);
+    generation::renew(draft, vm);
+    unblock_without_primaries(draft, &replica.settings.repository);
+    record(draft, vm, &replica, FailoverKind::Unplanned);
+    become_primary(draft, vm, Replica { claim, is_published: false, error: None, ..replica }, was_running)
+}
+
+pub(super) fn cancel(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    let replica = existing(draft, vm)?;
+    match replica.role {
+        ReplicaRole::HandingOver { was_running, .. } => return decline(draft, vm, replica, was_running, None),
+        ReplicaRole::TakingOver => save(draft, vm, Replica { role: ReplicaRole::Standby, ..replica }),
+        ReplicaRole::Primary | ReplicaRole::Standby => {}
+    }
+    Ok(())
+}
+
+/// Keeps the VM under a new claim, which ends all requests for the old one.
+fn decline(draft: &mut Draft<'_>, vm: VmId, replica: Replica, starts: bool, why: Option<String>) -> RuleResult {
+    let claim = Claim { number: replica.claim.number.saturating_add(1), site: draft.state.site_id(), handover: None };
+    let error = why.map(|why| format!("its handover to another site failed: {why}"));
+    become_primary(draft, vm, Replica { claim, is_published: false, error, ..replica }, starts)
+}
+
+/// The leader then places the VMs in the order of their priority.
+fn become_primary(draft: &mut Draft<'_>, vm: VmId, replica: Replica, starts: bool) -> RuleResult {
+    save(
+        draft,
+        vm,
+        Replica { role: ReplicaRole::Primary, applied: None, has_ended: false, is_recovered: false, ..replica },
+    );
+    if starts {
+        if draft.vm(vm)?.run_strategy == RunStrategy::Halted {
+            draft.emit(VmRunStrategyChanged { vm, run_strategy: RunStrategy::Always });
+        }
+        match draft.vm(vm)?.permit {
+            // A guest cannot be kept from completing its shutdown.
+            Some(_) => draft.emit(VmRebootRequested { vm }),
+            None => draft.emit(VmDesiredChanged { vm, desired: Desired::Running }),
+        }
+    }
+    Ok(())
+}
+
+fn record(draft: &mut Draft<'_>, vm: VmId, replica: &Replica, kind: FailoverKind) {
+    let (repository, point) = (replica.settings.repository.clone(), replica.applied.clone());
+    draft.emit(VmFailedOver { vm, repository, kind, point });
+}
+
+pub(super) fn observe(draft: &mut Draft<'_>, id: VmId, claims: &ObservedClaims) -> RuleResult {
+    let Some(mut replica) = draft.state.replicas.get(&id).cloned() else { return Ok(()) };
+    if let Some(higher) = claims.highest.as_ref().filter(|it| **it > replica.claim) {
+        replica.claim = higher.clone();
+        if higher.site != draft.state.site_id() {
+            lose_claim(draft, id, &mut replica)?;
+        }
+    }
+    replica.is_published = claims.highest.as_ref() == Some(&replica.claim);
+    replica.has_ended = replica.is_published && claims.has_ended;
+    match (replica.role, claims.requests.first()) {
+        _ if !replica.is_published || draft.state.is_on_hold() => {}
+        // A restored log has brought the replica back.
+        (ReplicaRole::Primary, _) if replica.has_ended => return decline(draft, id, replica, false, None),
+        (ReplicaRole::TakingOver, _) if replica.has_ended => lose_claim(draft, id, &mut replica)?,
+        (_, Some(&site)) if replica.has_unused_handover(draft.state.site_id()) => {
+            replica.claim = Claim { number: replica.claim.number.saturating_add(1), site, ..replica.claim };
+            replica.is_published = false;
+        }
+        (ReplicaRole::Primary, Some(&to)) if draft.state.vms.contains(&id) => {
+            let was_running = draft.vm(id)?.desired == Desired::Running || draft.state.reboots.contains(&id);
+            let obstacle = draft.state.replication_obstacle(id);
+            let mut stop = || draft.apply_rule(|context| vm::stop(context, id, StopMode::Shutdown));
+            if let Some(why) = obstacle.or_else(|| stop().err().map(|why| why.job_error())) {
+                return decline(draft, id, replica, false, Some(why));
+            }
+            (replica.role, replica.error) = (ReplicaRole::HandingOver { to, was_running, task: None }, None);
+        }
+        (ReplicaRole::HandingOver { to, was_running, .. }, _) if !claims.requests.contains(&to) => {
+            return decline(draft, id, replica, was_running, None);
+        }
+        _ => {}
+    }
+    save(draft, id, replica);
+    Ok(())
+}
+
+fn lose_claim(draft: &mut Draft<'_>, id: VmId, replica: &mut Replica) -> RuleResult {
+    match std::mem::replace(&mut replica.role, ReplicaRole::Standby) {
+        ReplicaRole::Primary | ReplicaRole::HandingOver { .. } => {
+            // On a restored site, the VM may return only with the import of its domain.
+            if draft.state.vms.contains(&id) {
+                draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff))?;
+            }
+            replica.error = None;
+            record(draft, id, replica, FailoverKind::Superseded);
+        }
+        ReplicaRole::TakingOver => replica.error = Some(DECLINED.to_owned()),
+        ReplicaRole::Standby => {}
+    }
+    Ok(())
+}
+
+pub(super) fn advance(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    let ready = draft.state.replicas.get(&vm).filter(|it| draft.state.can_advance_replica(vm, it));
+    let Some(mut replica) = ready.cloned() else { return Ok(()) };
+    match (replica.role, replica.update.take()) {
+        (_, Some(failed)) => {
+            let why = draft.state.ended_jobs.get(&failed.job).and_then(|job| job.failure.clone());
+            replica.error = Some(format!("its update failed: {}", why.as_deref().unwrap_or("the job has ended")));
+        }
+        (ReplicaRole::HandingOver { to, was_running, task: None }, _) => {
+            let create = |nested: &mut Draft<'_>| task::create(nested, vm, &replica.settings.repository, None);
+            if let Err(why) = draft.apply_rule(|context| Draft::decide(context, create)) {
+                return decline(draft, vm, replica, was_running, Some(why.job_error()));
+            }
+            replica.role = ReplicaRole::HandingOver { to, was_running, task: Some(draft.base.seq) };
+        }
+        (ReplicaRole::HandingOver { to, was_running, task: Some(task) }, _) => {
+            return hand_over(draft, vm, replica, to, was_running, task);
+        }
+        _ => {
+            let was_running = replica.claim.handover.as_ref().is_some_and(|it| it.was_running);
+            record(draft, vm, &replica, FailoverKind::Planned);
+            return become_primary(draft, vm, Replica { error: None, ..replica }, was_running);
+        }
+    }
+    save(draft, vm, replica);
+    Ok(())
+}
+
+fn hand_over(
+    draft: &mut Draft<'_>,
+    vm: VmId,
+    replica: Replica,
+    to: SiteId,
+    was_running: bool,
+    task: Seq,
+) -> RuleResult {
+    let backup = match draft.state.ended_backup_tasks.get(&task).map(|it| it.outcome.clone()) {
+        Some(BackupOutcome::Stored(stored)) => stored.id,
+        Some(BackupOutcome::Failed(why)) => return decline(draft, vm, replica, was_running, Some(why)),
+        _ => return decline(draft, vm, replica, was_running, Some("its last backup has no result".to_owned())),
+    };
+    let (number, at_ms) = (replica.claim.number, draft.base.clock_ms());
+    let replica = Replica {
+        role: ReplicaRole::Standby,
+        applied: Some(RecoveryPoint { backup: backup.clone(), claim: number, at_ms, was_running }),
+        claim: Claim { number: number.saturating_add(1), site: to, handover: Some(Handover { backup, was_running }) },
+        is_published: false,
+        ..replica
+    };
+    record(draft, vm, &replica, FailoverKind::HandedOver);
+    save(draft, vm, replica);
+    Ok(())
+}

@@ -1,0 +1,250 @@
+//! Which VMs are replicated, and what users may not do to a standby VM. [`failover`] changes roles, and [`update`]
+//! applies backups.
+
+mod failover;
+pub(in crate::decide::storage) mod update;
+
+use super::repository;
+use crate::backup::{Claim, ClaimCheck, ObservedClaims, Replica, ReplicaRole, StandbyChange};
+use crate::command::{Actor, BackupCommand, Command, StandbyCommand};
+use crate::decide::context::wrong_state;
+use crate::decide::storage::draft::Draft;
+use crate::decide::storage::{RuleResult, attach, domain};
+use crate::decide::{Context, form, vm};
+use crate::event::{ClaimsChecked, Event, ReplicaChanged, ReplicaRemoved};
+use crate::ids::VmId;
+use crate::rejection::Rejection;
+use crate::state::{Desired, State, StopMode};
+use crate::storage::{Job, JobKind};
+
+const NETWORKS_MAX: usize = 64;
+
+pub(super) fn dispatch(draft: &mut Draft<'_>, command: &StandbyCommand) -> RuleResult {
+    use StandbyCommand::*;
+    match command {
+        Enable { vms, change } => vms.iter().try_for_each(|(vm, claim)| enable(draft, *vm, claim, change)),
+        Add { vms, change } => vms.iter().try_for_each(|(vm, (name, claim))| add(draft, *vm, name, claim, change)),
+        Disable { vms } => vms.iter().try_for_each(|vm| disable(draft, *vm)),
+        Failover { vms, source_is_off: false } => vms.iter().try_for_each(|vm| failover::request(draft, *vm)),
+        Failover { vms, source_is_off: true } => vms.iter().try_for_each(|vm| failover::force(draft, *vm)),
+        Cancel { vms } => vms.iter().try_for_each(|vm| failover::cancel(draft, *vm)),
+        Unblock => {
+            draft.base.state.replicas.values().for_each(|it| unblock(draft, &it.settings.repository));
+            Ok(())
+        }
+        Observe { vm, claims } => failover::observe(draft, *vm, claims),
+        Checked { repository, boots, error } => {
+            repository::existing(draft, repository)?;
+            error.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+            let current = draft.state.boots();
+            change_check(draft, repository, |check| {
+                check.boots.extend(boots.iter().flatten());
+                check.boots.retain(|boot| current.contains(boot));
+                check.error.clone_from(error);
+            });
+            Ok(())
+        }
+        Update { vm, name, point, saved } => update::order(draft, *vm, name, point, saved),
+        UpdateFailed { vm, why } => {
+            form::text("failure", why, form::DETAIL_MAX)?;
+            let replica = existing(draft, *vm)?;
+            if replica.is_following() {
+                save(draft, *vm, Replica { error: Some(why.clone()), ..replica });
+            }
+            Ok(())
+        }
+        Advance { vm } => failover::advance(draft, *vm),
+    }
+}
+
+fn reject(state: &State, vm: VmId, why: impl Into<String>) -> Rejection {
+    let name = state.vms.get(&vm).map(|it| &it.name).or(state.replicas.get(&vm).map(|it| &it.name));
+    Rejection::VmState { name: name.map_or_else(|| vm.to_string(), String::clone), why: why.into() }
+}
+
+fn existing(draft: &Draft<'_>, vm: VmId) -> RuleResult<Replica> {
+    let missing = || reject(&draft.state, vm, "it is not replicated; see `quorate standby status`");
+    draft.state.replicas.get(&vm).cloned().ok_or_else(missing)
+}
+
+fn save(draft: &mut Draft<'_>, vm: VmId, replica: Replica) {
+    if draft.state.replicas.get(&vm) != Some(&replica) {
+        draft.emit(ReplicaChanged { vm, replica: Box::new(replica) });
+    }
+}
+
+fn change_check(draft: &mut Draft<'_>, repository: &str, change: impl FnOnce(&mut ClaimCheck)) {
+    let mut check = draft.state.claim_checks.get(repository).cloned().unwrap_or_default();
+    change(&mut check);
+    if draft.state.claim_checks.get(repository) != Some(&check) {
+        draft.emit(ClaimsChecked { repository: repository.to_owned(), check });
+    }
+}
+
+fn unblock(draft: &mut Draft<'_>, repository: &str) {
+    let boots = draft.state.boots();
+    change_check(draft, repository, |check| check.boots = boots);
+}
+
+/// Lets hosts start a VM whose claim has just been decided, unless that would release other VMs too.
+fn unblock_without_primaries(draft: &mut Draft<'_>, repository: &str) {
+    if draft.state.replicas_in(repository).all(|(_, it)| it.is_following()) {
+        unblock(draft, repository);
+    }
+}
+
+/// Returns true if the VM was replicated already, and has only got new settings.
+fn change_settings(draft: &mut Draft<'_>, vm: VmId, change: &StandbyChange) -> RuleResult<bool> {
+    let settings = change.over(draft.state.replicas.get(&vm).map(|it| &it.settings));
+    repository::existing(draft, &settings.repository)?;
+    change.cluster.iter().try_for_each(|id| draft.context().cluster(*id).map(drop))?;
+    change.domain.iter().try_for_each(|id| draft.domain(*id).map(drop))?;
+    if settings.rpo_minutes < 5 {
+        return Err(form::invalid("RPO", "must be at least 5 minutes"));
+    }
+    if settings.networks.len() > NETWORKS_MAX {
+        return Err(form::invalid("networks", format!("at most {NETWORKS_MAX} can be mapped")));
+    }
+    for (old, new) in change.networks.iter().filter(|(old, new)| old != new) {
+        [old, new].into_iter().try_for_each(|name| form::text("network", name, form::NOTE_MAX))?;
+        if !draft.state.networks.contains(new) && !draft.state.physical_networks.contains(new) {
+            return Err(form::invalid(
+                "network",
+                format!("this site has no network {new}; see `quorate network list`"),
+            ));
+        }
+    }
+    match draft.state.replicas.get(&vm).cloned() {
+        Some(known) if known.settings.repository != settings.repository => {
+            let why =
+                format!("it is replicated through repository {}, and can use only one", known.settings.repository);
+            Err(reject(&draft.state, vm, why))
+        }
+        Some(known) => {
+            save(draft, vm, Replica { settings, error: None, ..known });
+            Ok(true)
+        }
+        None if draft.state.replicas.len() >= Replica::MAX => {
+            Err(form::invalid("VMs", format!("a site can replicate at most {}", Replica::MAX)))
+        }
+        None => Ok(false),
+    }
+}
+
+fn new_replica(name: String, change: &StandbyChange, role: ReplicaRole, claim: Claim) -> Replica {
+    let is_published = role == ReplicaRole::Standby;
+    Replica {
+        name,
+        settings: change.over(None),
+        role,
+        claim,
+        is_published,
+        has_ended: false,
+        is_recovered: false,
+        applied: None,
+        update: None,
+        error: None,
+    }
+}
+
+fn enable(draft: &mut Draft<'_>, vm: VmId, claims: &ObservedClaims, change: &StandbyChange) -> RuleResult {
+    let (known, site, highest) = (draft.vm(vm)?, draft.state.site_id(), claims.highest.as_ref());
+    check_primary(&draft.state, vm)?;
+    if change_settings(draft, vm, change)? {
+        return Ok(());
+    }
+    let why = match (draft.state.replication_obstacle(vm), highest) {
+        (Some(why), _) => why,
+        (_, Some(claim)) if claim.site != site && !claims.has_ended => {
+            format!("site {} has the claim to run it; stop it and run `quorate standby add {}`", claim.site, known.name)
+        }
+        _ => {
+            // A new number, so that no request from before a `standby disable` applies.
+            let claim = Claim { number: highest.map_or(0, |it| it.number).saturating_add(1), site, handover: None };
+            unblock_without_primaries(draft, &change.repository);
+            save(draft, vm, new_replica(known.name, change, ReplicaRole::Primary, claim));
+            return Ok(());
+        }
+    };
+    Err(wrong_state(&known, why))
+}
+
+fn add(draft: &mut Draft<'_>, id: VmId, name: &str, claim: &Claim, change: &StandbyChange) -> RuleResult {
+    let name = form::vm_name(draft.base, name)?;
+    if change_settings(draft, id, change)? {
+        return Ok(());
+    }
+    let failed = |why: &str| Err(Rejection::VmState { name: name.clone(), why: why.to_owned() });
+    if claim.site == draft.state.site_id() {
+        return failed("it belongs to this site; run `quorate standby add` on the second site");
+    }
+    match draft.vm(id) {
+        Ok(known) => {
+            attach::check_down(&draft.state, id, &known)?;
+            draft.apply_rule(|context| vm::stop(context, id, StopMode::PowerOff))?;
+        }
+        Err(_) if draft.state.vm_by_name(&name).is_some() => {
+            return failed("this site has another VM of that name; rename one of them");
+        }
+        Err(_) => {}
+    }
+    // The leader, which orders the copy, could not choose a local domain of the host that has got this request.
+    let change = StandbyChange { domain: Some(domain::choose(draft, change.domain)?), ..change.clone() };
+    save(draft, id, new_replica(name, &change, ReplicaRole::Standby, claim.clone()));
+    Ok(())
+}
+
+fn disable(draft: &mut Draft<'_>, vm: VmId) -> RuleResult {
+    let replica = existing(draft, vm)?;
+    if replica.role == ReplicaRole::Standby && draft.state.vms.contains(&vm) {
+        let why = "it is a standby VM, which could then run on two sites; remove it with `quorate vm delete`";
+        return Err(reject(&draft.state, vm, why));
+    }
+    check_no_failover(&draft.state, vm)?;
+    draft.emit(ReplicaRemoved { vm });
+    Ok(())
+}
+
+fn check_no_failover(state: &State, vm: VmId) -> RuleResult {
+    match state.replicas.get(&vm).map(|it| it.role) {
+        Some(ReplicaRole::HandingOver { .. } | ReplicaRole::TakingOver) => {
+            Err(reject(state, vm, "its planned failover has not ended; wait, or run `quorate standby cancel`"))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(in crate::decide) fn check_primary(state: &State, vm: VmId) -> RuleResult {
+    check_no_failover(state, vm)?;
+    let why = "it is a standby copy of another site's VM; change it there, or run `quorate standby failover`";
+    if state.may_run_here(vm) { Ok(()) } else { Err(reject(state, vm, why)) }
+}
+
+fn changes_content(job: &Job) -> bool {
+    matches!(job.kind, JobKind::Restore | JobKind::LiveRestore | JobKind::Resize) && !job.is_fetching()
+}
+
+/// Runs after every rule, because an update is correct only if the disks still equal the previous one.
+pub(in crate::decide) fn check_events(context: &Context<'_>, events: &[Event]) -> RuleResult {
+    let (state, request) = (context.state, context.request);
+    let is_own = matches!(&request.command, Command::Backup(it) if matches!(**it, BackupCommand::Standby(_)));
+    if state.replicas.is_empty() || is_own || matches!(request.actor, Actor::Host(_) | Actor::Duty(_)) {
+        return Ok(());
+    }
+    // No other site updates a standby whose claim this one holds, so a user may restore the disks that it has lost.
+    let check_change = |vm: VmId| match state.replicas.get(&vm) {
+        Some(it) if it.role == ReplicaRole::Standby && it.claim.site == state.site_id() && it.applied.is_none() => {
+            Ok(())
+        }
+        _ => check_primary(state, vm),
+    };
+    events.iter().try_for_each(|event| match event {
+        Event::VmSpecChanged(e) => check_change(e.vm),
+        Event::VmDesiredChanged(e) if e.desired == Desired::Running => check_primary(state, e.vm),
+        Event::JobOrdered(e) if changes_content(&e.definition) => {
+            e.definition.vm.into_iter().try_for_each(check_change)
+        }
+        Event::VmDeleted(e) => check_no_failover(state, e.vm),
+        _ => Ok(()),
+    })
+}

@@ -1,0 +1,178 @@
+//! Applies a backup to a standby VM. One storage job writes an overlay for each disk, and one batch switches to all of
+//! them, so the VM can fail over at any moment.
+
+use std::sync::Arc;
+
+use super::{existing, save};
+use crate::backup::{PendingUpdate, RecoveryPoint, Replica};
+use crate::command::{RestoreOrder, RestoreTarget, SavedVm, VmMetadataChange};
+use crate::decide::chosen_id::ChosenId;
+use crate::decide::storage::backup::{lost, restore};
+use crate::decide::storage::draft::{Draft, state_error};
+use crate::decide::storage::job::Order;
+use crate::decide::storage::{RuleResult, attach, domain};
+use crate::decide::{Context, changed_metadata, check_scheduling, form, vm};
+use crate::event::{
+    SnapshotDefined, VmMetadataChanged, VmRenamed, VmRunStrategyChanged, VmSchedulingChanged, VmSpecChanged,
+};
+use crate::ids::VmId;
+use crate::rejection::{Noun, Rejection};
+use crate::state::{Nic, RunStrategy, State, VmSpec};
+use crate::storage::{
+    Allocation, BackupChanges, Consistency, DiskContent, DiskId, JobId, JobKind, NewVolume, Snapshot, SnapshotId,
+    SnapshotKind, Source, Then, own_disks_of,
+};
+
+pub(super) fn order(draft: &mut Draft<'_>, id: VmId, name: &str, point: &RecoveryPoint, saved: &SavedVm) -> RuleResult {
+    let replica = existing(draft, id)?;
+    if !draft.state.is_ready_for_update(id) || !is_newer(&draft.state, id, &replica, point) {
+        return Ok(());
+    }
+    let order = RestoreOrder {
+        repository: replica.settings.repository.clone(),
+        backup: point.backup.clone(),
+        vm: saved.clone(),
+        target: RestoreTarget::LostDisks { vm: id, domain: replica.settings.domain },
+    };
+    restore::check_order(draft, &order)?;
+    if let Some(disk) = saved.spec.disks.iter().find(|disk| disk.read_only || disk.shareable) {
+        form::text("disk id", &disk.id, form::DISK_ID_MAX)?;
+        let why = format!("it lacks the shareable or read-only disk {}; detach that on the other site", disk.id);
+        return Err(form::invalid("backup", why));
+    }
+    let name = form::vm_name(draft.base, name)?;
+    let volumes = saved.disks.keys().map(|disk| volume(draft, &order, (id, &name), &replica, *disk));
+    let volumes = volumes.collect::<RuleResult<_>>()?;
+    let spec = apply_definition(draft, id, &name, &replica, saved)?;
+    Order::on_vm(draft, JobKind::Restore, id)?.make(volumes, Then::UpdateStandby).submit(draft)?;
+    let update = PendingUpdate { job: JobId(draft.base.seq.0), point: point.clone(), spec };
+    save(draft, id, Replica { update: Some(update), ..replica });
+    Ok(())
+}
+
+/// The holder's newest backup may be from an earlier time as the primary, so claims count before clocks.
+fn is_newer(state: &State, id: VmId, replica: &Replica, point: &RecoveryPoint) -> bool {
+    match (replica.handover_to(state.site_id()), &replica.applied) {
+        _ if replica.has_applied(&point.backup) => false,
+        (Some(handover), _) => handover.backup == point.backup,
+        (None, Some(applied)) => (point.claim, point.at_ms) > (applied.claim, applied.at_ms),
+        (None, None) => {
+            let has_data =
+                state.vms.get(&id).is_some_and(|vm| own_disks_of(&vm.spec).any(|it| state.disks.contains(&it)));
+            !has_data || point.claim >= replica.claim.number
+        }
+    }
+}
+
+fn volume(
+    draft: &mut Draft<'_>,
+    order: &RestoreOrder,
+    (id, name): (VmId, &str),
+    replica: &Replica,
+    disk: DiskId,
+) -> RuleResult<NewVolume> {
+    let own: Vec<_> = draft.state.vms.get(&id).map(|vm| own_disks_of(&vm.spec).collect()).unwrap_or_default();
+    let Ok(known) = draft.disk(disk) else {
+        let beside = own.iter().find_map(|it| draft.state.disks.get(it)).map(|it| it.domain);
+        let domain =
+            domain::choose(draft, replica.settings.domain.filter(|it| draft.state.domains.contains(it)).or(beside))?;
+        return lost::define_disk(draft, order, (id, name), disk, domain);
+    };
+    if !own.contains(&disk) {
+        let why = format!("it has the ID of a disk that VM {name} now has on the other site; delete it here");
+        return Err(state_error(Noun::Disk, &known.name, why));
+    }
+    let (whole, (over, top)) = (restore::volume(draft, order, disk, disk)?, draft.top(disk)?);
+    Ok(match (&replica.applied, &whole.source) {
+        (Some(base), Source::Backup(to)) if known.content == DiskContent::Data && whole.bytes >= top.bytes => {
+            let changes = BackupChanges { over, base: base.backup.clone(), to: (**to).clone() };
+            NewVolume { allocation: Allocation::Thin, source: Source::Changes(Box::new(changes)), ..whole }
+        }
+        _ => whole,
+    })
+}
+
+/// Returns the definition if it has to change together with the disks. The NICs change now, because the batch that ends
+/// the job cannot be rejected for a missing network or an address that is in use.
+fn apply_definition(
+    draft: &mut Draft<'_>,
+    id: VmId,
+    name: &str,
+    replica: &Replica,
+    saved: &SavedVm,
+) -> RuleResult<Option<Arc<VmSpec>>> {
+    let mut spec = attach::without_lost_media(&draft.state, &saved.spec);
+    attach::check_media(&draft.state, spec.cdroms.iter())?;
+    let local = draft.state.vms.get(&id).map(|vm| vm.spec.nics.clone()).unwrap_or_default();
+    spec.nics.iter_mut().for_each(|nic| map_network(nic, &local, replica, saved));
+    let run_strategy =
+        if saved.run_strategy == RunStrategy::Manual { RunStrategy::Manual } else { RunStrategy::Halted };
+    if !draft.state.vms.contains(&id) {
+        let namesake = draft.state.clusters.iter().find(|(_, it)| it.name == saved.cluster).map(|(id, _)| *id);
+        let (cluster, chosen_id) = (
+            replica.settings.cluster.filter(|it| draft.state.clusters.contains(it)).or(namesake),
+            Some(ChosenId::Vm(id)),
+        );
+        draft
+            .apply_rule(|context| vm::define(&Context { chosen_id, ..*context }, name, cluster, &spec, run_strategy))?;
+    }
+    let known = draft.vm(id)?;
+    let spec = form::vm_spec(&draft.context(), name, &spec, Some(&known.spec))?;
+    vm::check_macs(&draft.context(), id, &spec)?;
+    vm::check_smbios_uuid(&draft.context(), id, &spec)?;
+    if spec.nics != known.spec.nics {
+        let mut interim = VmSpec { nics: spec.nics.clone(), ..VmSpec::clone(&known.spec) };
+        interim.prune_boot_order();
+        draft.emit(VmSpecChanged { vm: id, spec: Arc::new(interim) });
+    }
+    if draft.state.vm_by_name(name).is_none() {
+        draft.emit(VmRenamed { vm: id, name: name.to_owned() });
+    }
+    if known.run_strategy != run_strategy {
+        draft.emit(VmRunStrategyChanged { vm: id, run_strategy });
+    }
+    let metadata = changed_metadata(&saved.metadata, &VmMetadataChange::default())?;
+    if draft.state.vm_metadata.get(&id).cloned().unwrap_or_default() != metadata {
+        draft.emit(VmMetadataChanged { vm: id, metadata });
+    }
+    check_scheduling(&saved.scheduling)?;
+    if draft.state.vm_scheduling.get(&id).cloned().unwrap_or_default() != saved.scheduling {
+        draft.emit(VmSchedulingChanged { vm: id, scheduling: saved.scheduling.clone() });
+    }
+    Ok((*draft.vm(id)?.spec != spec).then(|| Arc::new(spec)))
+}
+
+/// A NIC that the other site has mapped away from its network here gets that network back, with its fixed address.
+fn map_network(nic: &mut Nic, local: &[Nic], replica: &Replica, saved: &SavedVm) {
+    let network_of = |nic: &Nic| if nic.network.is_empty() { nic.bridge.clone() } else { nic.network.clone() };
+    let mapped = replica.settings.networks.get(&network_of(nic));
+    let is_original = |it: &&Nic| match mapped {
+        Some(network) => *network == it.network,
+        None => saved.replica.networks.get(&network_of(it)) == Some(&nic.network),
+    };
+    if let Some(it) = local.iter().filter(|it| it.id == nic.id).find(is_original).cloned() {
+        (nic.network, nic.bridge, nic.ip, nic.profile) = (it.network, it.bridge, it.ip, it.profile);
+    } else if let Some(network) = mapped {
+        (nic.bridge, nic.ip, nic.profile) = Default::default();
+        nic.network.clone_from(network);
+    }
+}
+
+/// The disks have their new top volumes. `before` describes the old ones.
+pub(in crate::decide::storage) fn completed(draft: &mut Draft<'_>, vm: VmId, mut before: Snapshot) -> RuleResult {
+    let mut replica = existing(draft, vm)?;
+    let PendingUpdate { job, point, spec } = replica.update.take().ok_or(Rejection::StaleReport)?;
+    if let Some(spec) = spec {
+        attach::disown_removed(&draft.state, &before.spec, &spec).into_iter().for_each(|event| draft.emit(event));
+        draft.emit(VmSpecChanged { vm, spec });
+    }
+    if replica.applied.is_none() && !before.volumes.is_empty() {
+        before.name = format!("before-failover-{job}");
+        "The data that this site had when another one took the VM over".clone_into(&mut before.note);
+        (before.kind, before.consistency) = (SnapshotKind::Manual, Consistency::Crash);
+        let snapshot = SnapshotId(draft.new_id());
+        draft.emit(SnapshotDefined { vm, snapshot, definition: before });
+    }
+    save(draft, vm, Replica { applied: Some(point), is_recovered: false, error: None, ..replica });
+    Ok(())
+}

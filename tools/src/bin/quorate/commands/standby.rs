@@ -1,0 +1,193 @@
+//! `quorate standby ...`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hostd_api::backup::{FailoverPrediction, StandbyAdd, StandbyFailover, StandbySelection, StandbyState, StandbyView};
+use hostd_api::read::{List, ReadQuery};
+use hostd_api::vm::EmptyBody;
+use hostd_api::words::{moment, printable};
+use hostd_api::write::WriteAnswer;
+use statemachine::{Seq, names};
+
+use super::job::confirm;
+use super::{Context, backup, confirmation};
+use crate::args::{StandbyAddArgs, StandbyCommand, unique_pairs};
+use crate::exit::Failure;
+use crate::output::{self, Show};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub async fn run(context: &Context, command: StandbyCommand) -> Result<(), Failure> {
+    let client = &context.client;
+    match command {
+        StandbyCommand::Status => output::show(context.format, &list(context, None).await?),
+        StandbyCommand::Add(args) => add(context, args).await,
+        StandbyCommand::Failover { selection, source_is_off, no_wait } => {
+            failover(context, StandbyFailover { selection: selection.into(), source_is_off }, no_wait).await
+        }
+        StandbyCommand::Unblock { .. } => {
+            let response = client.post(&["v1", "standbys", "unblock"], &EmptyBody {}).await?;
+            confirm(context, &response, "the replicated VMs of this site may start")
+        }
+        StandbyCommand::Disable(selection) => {
+            let response = client.post(&["v1", "standbys", "disable"], &StandbySelection::from(selection)).await?;
+            confirm(context, &response, "replication disabled; delete the standby VMs on the other site")
+        }
+        StandbyCommand::Enable { selection, place } => {
+            let body = StandbyAdd { selection: selection.into(), repository: place.repository, ..Default::default() };
+            let response = client.post(&["v1", "standbys", "enable"], &body).await?;
+            follow(context, &response, &body.selection, |it| Step::of(it, it.is_published || it.is_following())).await
+        }
+        StandbyCommand::Cancel(selection) => {
+            let selection = StandbySelection::from(selection);
+            let response = client.post(&["v1", "standbys", "cancel"], &selection).await?;
+            follow(context, &response, &selection, |_| Step::Done).await
+        }
+    }
+}
+
+async fn list(context: &Context, min_seq: Option<Seq>) -> Result<List<StandbyView>, Failure> {
+    Ok(context.client.get(&["v1", "standbys"], &ReadQuery { min_seq, ..ReadQuery::default() }).await?)
+}
+
+fn is_selected(selection: &StandbySelection, vm: &StandbyView) -> bool {
+    selection.all || selection.vms.iter().any(|text| names::normal(text) == vm.name || text.parse() == Ok(vm.id.0))
+}
+
+async fn add(context: &Context, args: StandbyAddArgs) -> Result<(), Failure> {
+    let StandbyAddArgs { selection, place, storage, cluster, network, rpo, no_wait } = args;
+    let body = StandbyAdd {
+        selection: selection.into(),
+        repository: place.repository,
+        cluster,
+        storage,
+        networks: unique_pairs("--network", network).map_err(Failure::Usage)?,
+        rpo_minutes: rpo.map(|rpo| u32::try_from(rpo.as_secs() / 60).unwrap_or(u32::MAX)),
+    };
+    let response = context.client.post(&["v1", "standbys"], &body).await?;
+    let step = |it: &StandbyView| {
+        Step::of(it, no_wait || !it.is_following() || it.state != StandbyState::Copying && it.error.is_none())
+    };
+    follow(context, &response, &body.selection, step).await?;
+    warn_if_all_are_primary(context, &body.selection).await
+}
+
+/// Not an error, because a script may repeat a failover that has succeeded.
+async fn warn_if_all_are_primary(context: &Context, selection: &StandbySelection) -> Result<(), Failure> {
+    let mut vms = list(context, None).await?.items;
+    vms.retain(|vm| is_selected(selection, vm));
+    if !vms.is_empty() && vms.iter().all(|vm| vm.state == StandbyState::Primary) {
+        output::warn("warning: this site is already the primary of these VMs; the command is for the other site");
+    }
+    Ok(())
+}
+
+async fn failover(context: &Context, body: StandbyFailover, no_wait: bool) -> Result<(), Failure> {
+    warn_if_all_are_primary(context, &body.selection).await?;
+    if body.source_is_off {
+        let mut rehearsal = rehearsal(context).await?;
+        rehearsal.items.retain(|it| is_selected(&body.selection, &it.standby));
+        if !rehearsal.items.is_empty() {
+            output::advise(context.format, &rehearsal.table());
+            // The repository may have been lost with the other site.
+            let _ = tokio::time::timeout(LIST_TIMEOUT, warn_of_newer_backups(context, &rehearsal.items)).await;
+            if context.prompts {
+                confirmation::confirm("Take these VMs over without their last changes", None)?;
+            }
+        }
+    }
+    let response = context.client.post(&["v1", "standbys", "failover"], &body).await?;
+    if !body.source_is_off && !no_wait {
+        output::advise(context.format, "the failover continues without this command; `quorate standby cancel` ends it");
+    }
+    let step = |it: &StandbyView| match it.state {
+        StandbyState::TakingOver => Step::of(it, no_wait),
+        _ if !it.is_following() || it.has_ended && body.selection.all => Step::Done,
+        _ => Step::Failed,
+    };
+    follow(context, &response, &body.selection, step).await
+}
+
+async fn warn_of_newer_backups(context: &Context, predictions: &[FailoverPrediction]) {
+    let Ok((backups, _)) = backup::list(context, None, None).await else { return };
+    for FailoverPrediction { standby, .. } in predictions {
+        let (id, holder) = (standby.id.to_string(), standby.holder.to_string());
+        let newest =
+            backups.items.iter().rfind(|it| it.vm_id == id && it.site == holder && it.repository == standby.repository);
+        if let Some(newer) = newest.filter(|it| Some(it.at) > standby.recovery_point) {
+            let (name, at) = (printable(&standby.name), moment(newer.at));
+            output::warn(&format!(
+                "warning: VM {name} has a newer backup, of {at}; to keep that data, first wait until it is applied"
+            ));
+        }
+    }
+}
+
+async fn rehearsal(context: &Context) -> Result<List<FailoverPrediction>, Failure> {
+    Ok(context.client.get(&["v1", "standbys", "rehearsal"], &()).await?)
+}
+
+/// `quorate simulate site-failure`.
+pub async fn rehearse(context: &Context) -> Result<(), Failure> {
+    let rehearsal = rehearsal(context).await?;
+    if rehearsal.items.is_empty() {
+        return Err(Failure::NotFound("this site has no standby VMs; run the command on the second site".to_owned()));
+    }
+    output::show(context.format, &rehearsal)
+}
+
+#[derive(PartialEq)]
+enum Step {
+    Done,
+    Waiting,
+    Failed,
+}
+
+impl Step {
+    fn of(vm: &StandbyView, is_done: bool) -> Step {
+        match (is_done, &vm.error) {
+            (true, _) => Step::Done,
+            (false, None) => Step::Waiting,
+            (false, Some(_)) => Step::Failed,
+        }
+    }
+}
+
+/// Reports the steps of the selected VMs until each is done or has failed, and then prints their rows.
+async fn follow(
+    context: &Context,
+    response: &WriteAnswer,
+    selection: &StandbySelection,
+    step: impl Fn(&StandbyView) -> Step,
+) -> Result<(), Failure> {
+    let mut reported = BTreeMap::new();
+    loop {
+        let mut vms = list(context, Some(response.seq)).await?;
+        vms.items.retain(|vm| is_selected(selection, vm));
+        let [failed, waiting] =
+            [Step::Failed, Step::Waiting].map(|it| Vec::from_iter(vms.items.iter().filter(|vm| step(vm) == it)));
+        if waiting.is_empty() {
+            output::show(context.format, &vms)?;
+            let Some(vm) = failed.first() else { return Ok(()) };
+            let why = vm.error.as_deref().unwrap_or(if vm.has_copy {
+                "its failover was canceled"
+            } else {
+                "it has no complete copy here"
+            });
+            let advice = match vm.state {
+                StandbyState::TakingOver => "; the failover continues when that is fixed, unless you cancel it",
+                _ => "",
+            };
+            return Err(Failure::OperationFailed(printable(&format!("VM {}: {why}{advice}", vm.name))));
+        }
+        for vm in waiting {
+            let step = output::standby_detail(vm);
+            if reported.insert(vm.id, step.clone()) != Some(step.clone()) {
+                output::advise(context.format, &printable(&format!("{}: {step}", vm.name)));
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

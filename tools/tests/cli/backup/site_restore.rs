@@ -1,0 +1,158 @@
+//! A site that is rebuilt from its repository and its recovery sheet alone.
+
+use std::net::TcpListener;
+
+use serde_json::Value;
+
+use super::{back_up, restic};
+use crate::site::{Host, TestDir, until};
+
+const RESTORE: &str = "site restore --directory ~/vault --key-file sheet";
+
+fn add_repository(dir: &TestDir, host: &Host) {
+    std::fs::write(dir.path("sheet"), host.ok("repository create vault --directory ~/vault")).unwrap();
+    host.ok("repository confirm vault --key-file sheet");
+}
+
+fn restored_host(dir: &TestDir, name: &str, options: &str) -> Host {
+    let mut host = dir.host(name);
+    let line = format!("{RESTORE} --config ~/{name}/hostd.toml --all-other-hosts-are-off{options}");
+    host.rejects(&line, "hostd is running");
+    host.kill();
+    let mut result = Ok(String::new());
+    until("the lock is free", || {
+        result = host.try_to(&line);
+        !result.as_ref().is_err_and(|why| why.contains("hostd is running"))
+    });
+    result.unwrap();
+    host.rejects(&line, "has the state of a site");
+    host.ok(&format!("store check --data-dir ~/{name}/data"));
+    host.restart();
+    until("the host is up", || host.json(&format!("host show {name}"))["item"]["status"] == "Up");
+    host
+}
+
+fn preview(host: &Host, options: &str) -> Value {
+    let output = host.command(&format!("-o json {RESTORE}{options}")).output().unwrap();
+    let first = serde_json::Deserializer::from_slice(&output.stdout).into_iter().next();
+    first.and_then(Result::ok).unwrap_or_else(|| panic!("{output:?}"))
+}
+
+#[test]
+fn with_restic_a_destroyed_site_returns_with_its_vms_users_and_secrets() {
+    let dir = TestDir::new();
+    let old = dir.site("n1");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    add_repository(&dir, &old);
+    dir.sh("echo correct-horse-battery >password; head -c 3M /dev/urandom >data.raw");
+    old.ok("storage create lost --shared ~/one");
+    old.ok("storage create kept --shared ~/two");
+    old.ok("vm create payroll --image data.raw --storage lost");
+    old.ok("vm create wiki --image writer.raw --storage kept --firmware bios");
+    old.ok("user create alice --password-file password");
+    old.ok("role grant operator --user alice --vm payroll");
+    old.ok(&format!("webhook set audit http://{}/ --kind SiteRestored", listener.local_addr().unwrap()));
+    old.when_idle("snapshot create payroll early");
+    back_up(&old, "payroll");
+    let disks = |host: &Host| ["payroll-root", "payroll-efivars", "wiki-root"].map(|disk| host.content(disk));
+    let facts =
+        |host: &Host| (host.json("role list")["items"].take(), host.json("vm show payroll")["item"]["spec"].take());
+    let (contents, before) = (disks(&old), facts(&old));
+    old.ok("site backup");
+    assert!(restic(&dir, "restic --no-lock check --read-data").contains("no errors were found"));
+    assert_eq!(dir.sh("grep -rl -e payroll -e alice -e Sealing-Key vault || true"), "");
+    drop(old);
+    dir.sh("rm -r n1 one; mkdir one");
+
+    let new = restored_host(&dir, "n1", "");
+    assert!(new.ok("status").contains("site resume"));
+    new.rejects("vm start payroll", "restore-lost");
+    new.rejects("site backup", "site resume");
+    new.ok("storage import kept --shared ~/two --force");
+    new.ok("storage create fresh --shared ~/one");
+    new.ok("backup restore-lost --all --storage fresh");
+    assert!(disks(&new) == contents);
+    assert_eq!((facts(&new), new.snapshots("payroll")), (before, Vec::new()));
+
+    // The address of a webhook is an encrypted secret.
+    assert!(listener.accept().is_err(), "a site on hold calls no webhook");
+    new.ok("site resume");
+    until("the webhook is called", || listener.accept().is_ok());
+    let second = dir.host("n2");
+    second.ok(&format!("join --wait {}", new.ok("token create")));
+    back_up(&second, "payroll");
+    second.ok("site backup");
+    assert_eq!(preview(&new, "")["hosts"], serde_json::json!(["n1", "n2"]));
+}
+
+/// The seq and the digest of the state, as the running site has them.
+fn position(host: &Host) -> (Value, Value) {
+    let mut own = host.json("state digest")["hosts"][0]["digest"].take();
+    (own["seq"].take(), own["digest"].take())
+}
+
+#[test]
+fn an_earlier_point_has_the_digest_of_its_seq_and_keeps_later_revocations() {
+    let dir = TestDir::new();
+    let old = dir.site("n1");
+    add_repository(&dir, &old);
+    dir.sh("echo correct-horse-battery >password");
+    old.ok("site backup");
+    old.ok("webhook set leaked http://127.0.0.1:1/ --kind HostFenced");
+    let mut positions = Vec::new();
+    for user in ["alice", "bob", "carol"] {
+        old.ok(&format!("user create {user} --password-file password"));
+        old.ok(&format!("role grant admin --user {user}"));
+        old.ok(&format!("vm create of-{user} --kernel /boot/vmlinuz"));
+        positions.push(position(&old));
+        old.ok("site backup");
+    }
+    old.ok("vm delete of-alice");
+    old.ok("webhook delete leaked");
+    old.ok("user delete bob");
+    old.ok("role grant viewer --user carol");
+    old.ok("site backup");
+    // The hour's first version and the newest one remain, and for a moment that one's replacement.
+    assert!(dir.sh("ls vault/site/*.log.*").lines().count() <= 3, "short uploads share a file");
+    for (seq, digest) in &positions {
+        assert_eq!(preview(&old, &format!(" --at {seq}"))["digest"], *digest);
+    }
+    old.rejects(&format!("{RESTORE} --at 100000"), "ends at seq");
+    old.rejects(&format!("{RESTORE} --at 1d"), "no intact backup");
+    let roles = old.json("role list")["items"].take();
+    drop(old);
+
+    let new = restored_host(&dir, "n2", &format!(" --at {}", positions[2].0));
+    assert!(new.names("webhook").is_empty());
+    assert_eq!(new.names("vm"), ["of-alice", "of-bob", "of-carol"]);
+    assert_eq!((new.json("role list")["items"].take(), new.names("user").len()), (roles, 2));
+}
+
+#[test]
+fn damage_is_never_restored_silently_and_the_site_repairs_it() {
+    let dir = TestDir::new();
+    let mut host = dir.fast_syncing_site("n1");
+    add_repository(&dir, &host);
+    host.ok("site backup");
+    host.ok("vm create web --kernel /boot/vmlinuz");
+    until("the change is uploaded by itself", || preview(&host, "")["vms"] == 1);
+    let damage =
+        |files: &str| dir.sh(&format!("printf xyzw | dd of=$(ls {files} | tail -n 1) bs=1 seek=40 conv=notrunc"));
+    host.ok("site backup");
+    damage("vault/site/*.state.*");
+    host.ok("site backup");
+    host.ok("vm create db --kernel /boot/vmlinuz");
+    host.ok("site backup");
+    assert_eq!(preview(&host, "")["vms"], 2);
+
+    dir.sh("mv vault unmounted");
+    host.rejects("site backup", "not backed up to vault");
+    assert!(host.ok("status").contains("the site cannot be backed up"));
+    dir.sh("mv unmounted vault");
+    until("the alarm ends", || !host.ok("status").contains("the site cannot be backed up"));
+
+    host.kill();
+    damage("vault/site/*.log.*");
+    host.rejects(RESTORE, "missing or damaged");
+}

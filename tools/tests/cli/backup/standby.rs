@@ -1,0 +1,137 @@
+//! Two sites that share a repository.
+
+use nix::sched::{CloneFlags, unshare};
+use serde_json::Value;
+
+use super::{add_repository, back_up, id_of};
+use crate::site::{Host, TestDir, until};
+use crate::storage::guests::{GUEST, boots, kill_vmm, last};
+
+fn sites(dir: &TestDir) -> [Host; 2] {
+    let sites = ["a", "b"].map(|name| dir.fast_syncing_site(name));
+    add_repository(dir, &sites[0]);
+    sites[1].ok("repository import vault --directory ~/vault --key-file sheet");
+    sites
+}
+
+fn status(site: &Host) -> Value {
+    site.json("standby status")["items"][0].take()
+}
+
+#[track_caller]
+fn replicate(from: &Host, to: &Host) {
+    let backup = back_up(from, "db");
+    until("the standby has the backup", || status(to)["backup"] == id_of(&backup));
+}
+
+fn spec(site: &Host) -> Value {
+    site.json("vm show db")["item"]["spec"].take()
+}
+
+#[test]
+fn with_tun_a_standby_follows_the_disks_and_the_definition_in_both_directions() {
+    unshare(CloneFlags::CLONE_NEWNET).unwrap();
+    let dir = TestDir::new();
+    dir.sh("ip link set lo up");
+    let [a, b] = sites(&dir);
+    dir.sh("head -c 9M /dev/urandom >data.raw");
+    a.ok("network create lan --subnet 10.8.0.0/24 --encrypt off");
+    a.ok("vm create db --image data.raw --nic id=eth,network=lan,ip=10.8.0.9");
+    b.rejects("standby add db", "standby enable");
+    a.ok("standby enable db");
+    back_up(&a, "db");
+    b.rejects("standby add --all", "lan");
+    b.ok("network create spare --subnet 10.9.0.0/24 --encrypt off");
+    b.ok("standby add --all --network lan=spare");
+    assert!(b.content("db-root") == std::fs::read(dir.path("data.raw")).unwrap());
+    for line in ["vm start db", "vm set db --vcpus 3", "disk resize db-root 1GiB", "backup restore db --overwrite"] {
+        b.rejects(line, "standby copy");
+    }
+
+    a.qemu_io("db-root", "write -z -u 4M 4M");
+    a.qemu_io("db-root", "write -P 7 1M 64k");
+    a.when_idle("disk resize db-root 12MiB");
+    a.ok("disk upload writer.raw --name db-log");
+    a.when_idle("disk attach db-log db");
+    a.ok("vm set db --vcpus 2");
+    replicate(&a, &b);
+    let disks = |site: &Host| ["db-root", "db-log", "db-efivars"].map(|disk| site.content(disk));
+    assert!(disks(&b) == disks(&a));
+    assert_eq!((&spec(&b)["vcpus"], &spec(&b)["nics"][0]["network"]), (&2.into(), &"spare".into()));
+
+    b.ok("standby failover db");
+    a.rejects("vm start db", "standby copy");
+    until("the updates are merged", || b.ok("disk paths db-root").lines().count() == 1);
+    b.qemu_io("db-root", "write -P 8 10M 1M");
+    a.ok("standby failover --all");
+    assert!(disks(&a) == disks(&b) && a.content("db-root")[10 << 20] == 8);
+    assert_eq!((&spec(&a)["nics"][0]["network"], &spec(&a)["nics"][0]["ip"]), (&"lan".into(), &"10.8.0.9".into()));
+
+    a.ok("standby disable db");
+    until("b has read that", || status(&b)["has_ended"] == true);
+    b.ok("standby failover --all --source-is-off");
+    assert_eq!(status(&b)["state"], "standby");
+    for (site, network) in [(&a, "lan"), (&b, "spare")] {
+        site.when_idle("vm delete db");
+        site.ok(&format!("network delete {network}"));
+    }
+    b.rejects("standby add db", "standby enable");
+}
+
+/// The guest verifies its disk, and ignores the power button.
+#[test]
+fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_has_announced() {
+    let dir = TestDir::new();
+    let [mut a, mut b] = sites(&dir);
+    let is_up = |site: &Host| site.json("vm show db")["item"]["status"] == "Up";
+    a.ok(&format!("vm create db --image writer.raw {GUEST} --run-strategy always --start --wait"));
+    a.ok("standby enable db");
+    back_up(&a, "db");
+    b.ok("standby add db");
+    assert_eq!(b.json("simulate site-failure")["items"][0]["host"], "b");
+
+    // Each site fails once during the planned failover.
+    b.ok("standby failover db --no-wait");
+    until("a hands the VM over", || status(&a)["state"] == "handing_over");
+    b.kill();
+    a.restart();
+    a.ok("vm stop db --power-off --wait");
+    until("a has given the VM up", || status(&a)["state"] == "standby");
+    let handed_over = a.content("db-root");
+    b.restart();
+    b.ok("standby failover db");
+    until("the guest runs on b", || is_up(&b));
+    until("the guest has continued", || {
+        replicate(&b, &a);
+        let disk = a.content("db-root");
+        assert!(last(&disk) >= last(&handed_over));
+        boots(&disk) > boots(&handed_over) && last(&disk) > last(&handed_over)
+    });
+
+    let announced = a.content("db-root");
+    b.kill();
+    assert!(kill_vmm(&dir, "b"));
+    dir.sh("mv vault unmounted");
+    assert!(a.warnings("standby failover db --source-is-off").contains("LOSES ALL WRITES AFTER"));
+    until("the guest runs on a", || is_up(&a));
+
+    // The old site boots while it cannot read the claims.
+    dir.sh("cat /proc/sys/kernel/random/uuid >b/boot_id; rm -r b/run/*");
+    b.restart();
+    until("the VM waits on b", || b.ok("why db").contains("failover claims"));
+    b.kill();
+    dir.sh("mv unmounted vault");
+    until("the claim is written", || status(&a)["is_published"] == true);
+    b.restart();
+    until("b has read the claim", || status(&b)["state"] != "primary");
+    let unreplicated = b.content("db-root");
+    assert!(boots(&unreplicated) == boots(&announced) && last(&unreplicated) >= last(&announced));
+    replicate(&a, &b);
+    assert!(last(&b.content("db-root")) >= last(&announced));
+    let kept = b.snapshots("db").into_iter().find(|name| name.starts_with("before-failover")).unwrap();
+    assert!(b.content(&format!("db-root --snapshot {kept}")) == unreplicated);
+
+    // A site that was only cut off stops its guest when it reads the claim.
+    b.ok("standby failover db --source-is-off");
+    until("the guest runs only on b", || is_up(&b) && a.json("vm show db")["item"]["status"] == "Down");
+}
