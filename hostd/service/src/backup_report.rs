@@ -5,12 +5,11 @@ use statemachine::State;
 use statemachine::backup::Coverage;
 
 use crate::metrics::Metrics;
-
-pub(crate) const NAMES_SHOWN: usize = 5;
+use crate::restore_report;
 
 pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
     let mut alarms = Vec::from_iter(overdue(state, now_ms));
-    alarms.extend(crate::restore_report::alarms(state));
+    alarms.extend(restore_report::alarms(state));
     for (name, repository) in state.repositories.iter() {
         let named = || ("repository", name.clone());
         if !repository.key_confirmed {
@@ -41,16 +40,13 @@ pub(crate) fn alarms(state: &State, now_ms: u64) -> Vec<Message> {
 fn overdue(state: &State, now_ms: u64) -> Option<Message> {
     let scheduled = state.vms.iter().take_while(|_| !state.backup_schedules.is_empty());
     let late = scheduled.filter(|(id, _)| state.coverage(**id, now_ms) == Coverage::Overdue);
-    let mut names: Vec<&str> = late.map(|(_, vm)| vm.name.as_str()).collect();
-    names.sort_unstable();
-    let count = names.len();
-    let vms = names[..count.min(NAMES_SHOWN)].join(", ") + if count > NAMES_SHOWN { ", ..." } else { "" };
+    let (count, vms) = restore_report::summary(late.map(|(_, vm)| vm.name.as_str()))?;
     let text = format!("VMs have missed their recovery point objective ({count}: {vms}); see `quorate backup status`");
-    (count > 0).then(|| Message::new("backups-overdue", [("count", count.to_string()), ("vms", vms)], text))
+    Some(Message::new("backups-overdue", [("count", count), ("vms", vms)], text))
 }
 
 pub(crate) fn set_metrics(metrics: &Metrics, state: &State, now_ms: u64) {
-    crate::restore_report::set_metrics(metrics, state);
+    restore_report::set_metrics(metrics, state);
     let mut counts = [0; 4];
     let permanent = state.vms.iter().filter(|(id, _)| !state.is_drill_guest(**id) && state.may_run_here(**id));
     permanent.for_each(|(id, _)| counts[state.coverage(*id, now_ms) as usize] += 1);

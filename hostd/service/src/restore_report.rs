@@ -4,8 +4,9 @@ use hostd_api::rows::Message;
 use statemachine::State;
 use statemachine::storage::DiskId;
 
-use crate::backup_report::NAMES_SHOWN;
 use crate::metrics::Metrics;
+
+const NAMES_SHOWN: usize = 5;
 
 /// A job keeps its last error during the next attempt, so only progress shows that the copy works again.
 fn is_stalled(state: &State, disk: DiskId) -> bool {
@@ -15,7 +16,7 @@ fn is_stalled(state: &State, disk: DiskId) -> bool {
 }
 
 /// The count and the first names. `None` if there are none.
-fn summary<'a>(names: impl Iterator<Item = &'a str>) -> Option<(String, String)> {
+pub(crate) fn summary<'a>(names: impl Iterator<Item = &'a str>) -> Option<(String, String)> {
     let mut names: Vec<_> = names.collect();
     names.sort_unstable();
     let count = names.len();

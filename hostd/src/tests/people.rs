@@ -42,7 +42,8 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
     for (path, item) in description["paths"].as_object().unwrap() {
         for method in item.as_object().unwrap().keys().filter(|_| !path.starts_with("/v1/session")) {
             let target = path.replace("{vm}", "theirs").replace("{host}", "h1").replace(['{', '}'], "");
-            let target = target.replace("/rows", "/rows?at=1");
+            let query = if path.contains("{backup}/file") { "?path=/" } else { "" };
+            let target = target.replace("/rows", "/rows?at=1") + query;
             let body = if path.ends_with("log-level") { r#"{"level":"info","seconds":1}"# } else { "{}" };
             let result = call_as_ann(&site, method.to_uppercase().parse().unwrap(), &target, body).await;
             if path.contains("{vm}") {
