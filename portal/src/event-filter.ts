@@ -23,6 +23,7 @@ export const WARNING_KINDS = [
   "ApiAddressFailed",
   "BackupFailed",
   "DrillFailed",
+  "VmFailedOver",
 ];
 /** The kinds that can be warnings or errors. */
 export const PROBLEM_KINDS = [

@@ -8,7 +8,10 @@ import { button, axeViolations, launch, rootOn, visit } from "./browser.ts";
 import { Site, until } from "./site.ts";
 
 test("the portal and SNMP traps give an event the same severity", () => {
-  const lines = readFileSync("../hostd/service/src/webhooks/notification.rs", "utf8").split("\n");
+  const source = readFileSync("../hostd/service/src/webhooks/notification.rs", "utf8");
+  // rustfmt wraps a long match arm before a `|`, or puts its value in a block.
+  const joined = source.replace(/\n\s*\|/g, " |").replace(/=> \{\s*(Severity::\w+)\s*\}/g, "=> $1,");
+  const lines = joined.split("\n");
   const kinds = (severity: string) =>
     lines.filter((line) => line.endsWith(`=> Severity::${severity},`)).flatMap((line) => line.match(/(?<=")[A-Z]\w+/g) ?? []);
   assert.deepEqual(new Set(kinds("Error")), new Set(ERROR_KINDS));
