@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 
@@ -11,6 +12,7 @@ use imago::file::File as ImageFile;
 use imago::qcow2::Qcow2;
 use imago::{DenyImplicitOpenGate, FormatAccess, FormatDriverBuilder, Storage, StorageExt};
 use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::io::Errno;
 use vmm_control::image::header::{self, HEADER_REGION_BYTES};
 
 /// An update writes whole MiB. The rest of a larger cluster would have to come from the backing image.
@@ -19,6 +21,7 @@ const MAX_CLUSTER_BYTES: u64 = 1 << 20;
 pub(crate) struct Overlay {
     image: Mutex<FormatAccess<ImageFile>>,
     disk_bytes: u64,
+    is_device: bool,
 }
 
 impl Overlay {
@@ -26,10 +29,11 @@ impl Overlay {
         let file = File::options().read(true).write(true).open(path)?;
         // The page cache does not see writes by other hosts. A file system without direct I/O is local to one host.
         let _ = fcntl_setfl(&file, OFlags::DIRECT);
+        let is_device = file.metadata()?.file_type().is_block_device();
         let file = ImageFile::try_from(file)?;
         validate(path, &file, disk_bytes)?;
         let image = Qcow2::<ImageFile>::builder(file).write(true).backing(None).open(DenyImplicitOpenGate::default())?;
-        Ok(Self { image: Mutex::new(FormatAccess::new(image)), disk_bytes })
+        Ok(Self { image: Mutex::new(FormatAccess::new(image)), disk_bytes, is_device })
     }
 
     fn image(&self) -> io::Result<MutexGuard<'_, FormatAccess<ImageFile>>> {
@@ -62,7 +66,11 @@ fn validate(path: &Path, file: &ImageFile, disk_bytes: u64) -> io::Result<()> {
 
 impl DiskTarget for Overlay {
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.image()?.write(data, offset)
+        // To zero the rest of a cluster past the end, `imago` calls `ftruncate`, which a device rejects with EINVAL.
+        self.image()?.write(data, offset).map_err(|error| match Errno::from_io_error(&error) {
+            Some(Errno::INVAL) if self.is_device => Errno::NOSPC.into(),
+            _ => error,
+        })
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -107,4 +107,11 @@ fn an_update_ignores_old_data_on_a_device_and_reports_a_full_one_with_loop() {
 
     let (device, _file) = attach("small", 2 * MIB);
     assert_fails(backups.update(&backups.old, &device), FailureKind::Disk, "No space left");
+
+    // The only data is a partial cluster, and the device has room only for the table that maps it.
+    fixture.shell("rm new");
+    fixture.write_random("new", 0, 1536);
+    let (device, _file) = attach("tiny", 5 << 16);
+    let backups = Backups { new: backups.fixture.backup(&["new"]), ..backups };
+    assert_fails(backups.update(&backups.old, &device), FailureKind::Disk, "No space left");
 }
