@@ -4,6 +4,7 @@
 //! them, a property fails, and [`run`] shows the shortest counterexample. The rules are implemented in
 //! `statemachine::decide` and `hostd_node::grants`.
 
+pub mod claims;
 pub mod migration;
 pub mod permits;
 pub mod storage;
@@ -15,6 +16,7 @@ use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
+use self::claims::ClaimRule;
 use self::migration::Migration;
 use self::permits::{Permits, World};
 use self::storage::Storage;
@@ -164,9 +166,9 @@ pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
     let header = ["hazard", "rule", "without it", "steps", "with it: states, all tried", "seconds"];
     table.load_preset(ASCII_MARKDOWN).set_header(header);
     let mut passed = true;
-    for rule in Rule::ALL {
+    let mut add_row = |hazard: &str, rule: &dyn std::fmt::Debug, check: &dyn Fn(bool) -> Tried| {
         let began = Instant::now();
-        let (with, without) = (rule.try_all(true), rule.try_all(false));
+        let (with, without) = (check(true), check(false));
         passed &= with.broken.is_none() && without.broken.is_some();
         let (what, steps) = without.broken.unwrap_or(("NOTHING BREAKS", Vec::new()));
         let holds = match &with.broken {
@@ -177,8 +179,10 @@ pub fn run(args: &ModelArgs) -> anyhow::Result<bool> {
             println!("{rule:?}: {what}: {}", steps.join(", "));
         }
         let (steps, seconds) = (steps.len().to_string(), format!("{:.1}", began.elapsed().as_secs_f64()));
-        table.add_row([rule.hazard(), &format!("{rule:?}"), what, &steps, &holds, &seconds]);
-    }
+        table.add_row([hazard, &format!("{rule:?}"), what, &steps, &holds, &seconds]);
+    };
+    Rule::ALL.iter().for_each(|rule| add_row(rule.hazard(), rule, &|holds| rule.try_all(holds)));
+    ClaimRule::ALL.iter().for_each(|rule| add_row("two sites", rule, &|holds| rule.check(holds)));
     println!("{table}");
     println!("model: {}", if passed { "ok" } else { "FAILED" });
     Ok(passed)

@@ -1,0 +1,228 @@
+//! Model of the failover claims of one VM (docs/design/standby.md): two sites, which lose power at any time, and a
+//! repository whose reads and writes are delayed. The clocks agree, and no site loses its log.
+
+use stateright::{Model, Property};
+
+use super::{Tried, check_model};
+
+/// Enough for a failover and a failback, with two cancellations or one unplanned failover.
+const MAX_CLAIM_NUMBER: u8 = 4;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClaimRule {
+    /// The holder gives the VM up in its log before it writes the claim of its successor.
+    GiveUpBeforeWriting,
+    /// The backup of a handover is made after the guest has stopped.
+    StopBeforeBackup,
+    /// The successor becomes the primary only after it has applied that backup.
+    ApplyLastBackup,
+    /// A site that has booted starts the VM only after it has read the claims.
+    ReadAfterBoot,
+    /// The claim of an unplanned failover is numbered by the time, so it wins over those that its site has not read.
+    UnplannedClaimWins,
+}
+
+impl ClaimRule {
+    pub const ALL: [ClaimRule; 5] = [
+        ClaimRule::GiveUpBeforeWriting,
+        ClaimRule::StopBeforeBackup,
+        ClaimRule::ApplyLastBackup,
+        ClaimRule::ReadAfterBoot,
+        ClaimRule::UnplannedClaimWins,
+    ];
+
+    /// Checks the model with or without the rule.
+    pub fn check(self, holds: bool) -> Tried {
+        check_model(Claims { without: (!holds).then_some(self) })
+    }
+}
+
+struct Claims {
+    without: Option<ClaimRule>,
+}
+
+/// Ordered like `statemachine::backup::Claim`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Claim {
+    number: u8,
+    is_handover: bool,
+    site: usize,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+enum Role {
+    Primary,
+    HandingOver,
+    #[default]
+    Standby,
+    TakingOver,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+struct Site {
+    role: Role,
+    claim: Claim,
+    is_off: bool,
+    has_read_since_boot: bool,
+    runs: bool,
+    /// Its disks have every write that no unplanned failover has given up.
+    is_current: bool,
+    /// A read that is not in the log yet: the highest claim, and whether the other site has requested it.
+    read: Option<(Claim, bool)>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+struct State {
+    sites: [Site; 2],
+    /// The repository's highest claim, and the claim number that each site has requested.
+    highest: Claim,
+    requests: [Option<u8>; 2],
+    /// A bit for the number of each handover whose backup has every write.
+    current_backups: u8,
+    /// The administrator keeps the other site off until the repository has the claim of this unplanned failover.
+    unwritten_failover: Option<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    /// The guest starts, or writes again.
+    Run,
+    Stop,
+    Read,
+    Observe,
+    Write,
+    Request,
+    Cancel,
+    HandOver,
+    TakeOver,
+    Force,
+    PowerOff,
+    Boot,
+}
+
+impl Site {
+    /// Keeps the VM under a new claim, which ends the requests for the old one.
+    fn decline(&mut self, own: usize) {
+        (self.role, self.claim) =
+            (Role::Primary, Claim { number: self.claim.number + 1, is_handover: false, site: own });
+    }
+
+    fn observe(&mut self, own: usize, (highest, is_requested): (Claim, bool), current_backups: &mut u8) {
+        self.has_read_since_boot = true;
+        if highest > self.claim {
+            self.claim = highest;
+            if highest.site != own {
+                (self.role, self.runs) = (Role::Standby, false);
+            }
+        }
+        match (self.role, is_requested) {
+            _ if highest != self.claim => {}
+            (Role::Primary, true) => self.role = Role::HandingOver,
+            (Role::HandingOver, false) => self.decline(own),
+            // A handover that was never used is passed back with its backup.
+            (Role::Standby, true) if self.has_handover(own) => {
+                *current_backups |= (*current_backups & 1 << highest.number) << 1;
+                self.claim = Claim { number: highest.number + 1, is_handover: true, site: 1 - own };
+            }
+            _ => {}
+        }
+    }
+
+    fn has_handover(&self, own: usize) -> bool {
+        self.claim.is_handover && self.claim.site == own
+    }
+}
+
+impl Claims {
+    fn omits(&self, rule: ClaimRule) -> bool {
+        self.without == Some(rule)
+    }
+}
+
+impl Model for Claims {
+    type State = State;
+    type Action = (Action, usize);
+
+    fn init_states(&self) -> Vec<State> {
+        let primary = Site { role: Role::Primary, is_current: true, ..Site::default() };
+        vec![State { sites: [primary, Site::default()], ..State::default() }]
+    }
+
+    fn actions(&self, _: &State, actions: &mut Vec<(Action, usize)>) {
+        use Action::*;
+        let all = [Run, Stop, Read, Observe, Write, Request, Cancel, HandOver, TakeOver, Force, PowerOff, Boot];
+        actions.extend(all.into_iter().flat_map(|action| [(action, 0), (action, 1)]));
+    }
+
+    fn next_state(&self, before: &State, (action, own): (Action, usize)) -> Option<State> {
+        let mut state = before.clone();
+        let [site, other] = state.sites.get_disjoint_mut([own, 1 - own]).ok()?;
+        let may_start = site.has_read_since_boot || self.omits(ClaimRule::ReadAfterBoot);
+        let next_number = site.claim.number + 1;
+        match (action, site.role) {
+            (Action::Boot, _) if state.unwritten_failover != Some(1 - own) => site.is_off = false,
+            _ if site.is_off => return None,
+            (Action::PowerOff, _) => {
+                *site = Site { is_off: true, has_read_since_boot: false, runs: false, read: None, ..*site };
+            }
+            (Action::Run, role) if site.runs || role == Role::Primary && may_start => {
+                (site.runs, other.is_current, state.current_backups) = (true, false, 0);
+            }
+            (Action::Stop, _) => site.runs = false,
+            (Action::Read, _) => {
+                site.read = Some((state.highest, state.requests[1 - own] == Some(state.highest.number)))
+            }
+            (Action::Observe, _) => {
+                let read = site.read.take()?;
+                site.observe(own, read, &mut state.current_backups);
+            }
+            (Action::Write, role) => {
+                state.highest = state.highest.max(site.claim);
+                state.requests[own] = (role == Role::TakingOver && site.claim.site != own).then_some(site.claim.number);
+                state.unwritten_failover = None;
+            }
+            (Action::Request, Role::Standby) => site.role = Role::TakingOver,
+            (Action::Cancel, Role::TakingOver) => site.role = Role::Standby,
+            (Action::Cancel, Role::HandingOver) => site.decline(own),
+            (Action::HandOver, Role::HandingOver) if !site.runs || self.omits(ClaimRule::StopBeforeBackup) => {
+                let claim = Claim { number: next_number, is_handover: true, site: 1 - own };
+                state.current_backups |= u8::from(site.is_current) << next_number;
+                match self.omits(ClaimRule::GiveUpBeforeWriting) {
+                    true => state.highest = state.highest.max(claim),
+                    false => (site.role, site.claim) = (Role::Standby, claim),
+                }
+            }
+            (Action::TakeOver, Role::TakingOver) if site.has_handover(own) => {
+                if !self.omits(ClaimRule::ApplyLastBackup) {
+                    site.is_current = state.current_backups & 1 << site.claim.number != 0;
+                }
+                site.role = Role::Primary;
+            }
+            (Action::Force, Role::Standby | Role::TakingOver) if other.is_off => {
+                let latest = next_number.max(other.claim.number.max(state.highest.number) + 2);
+                let number = if self.omits(ClaimRule::UnplannedClaimWins) { next_number } else { latest };
+                let claim = Claim { number, is_handover: false, site: own };
+                *site = Site { role: Role::Primary, claim, has_read_since_boot: true, is_current: true, ..*site };
+                (other.is_current, state.current_backups, state.unwritten_failover) = (false, 0, Some(own));
+            }
+            _ => return None,
+        }
+        (state != *before).then_some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Claims>> {
+        vec![
+            Property::<Claims>::always("one site runs the VM", |_, state| !state.sites.iter().all(|site| site.runs)),
+            Property::<Claims>::always("no write is lost", |_, state| {
+                state.sites.iter().all(|site| site.is_current || !site.runs)
+            }),
+            Property::<Claims>::sometimes("the VM fails back", |_, state| {
+                state.sites[0].runs && state.sites[0].has_handover(0)
+            }),
+        ]
+    }
+
+    fn within_boundary(&self, state: &State) -> bool {
+        state.sites.iter().all(|site| site.claim.number <= MAX_CLAIM_NUMBER)
+    }
+}
