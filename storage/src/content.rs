@@ -90,7 +90,7 @@ pub fn read_sparse(
 }
 
 /// Reads compressed clusters, which have no file offset. Adopted images and those imported from oVirt may contain them.
-pub(crate) struct Compressed {
+struct Compressed {
     node: Node,
     /// The end of the whole range being read.
     end: u64,
@@ -98,11 +98,11 @@ pub(crate) struct Compressed {
 }
 
 impl Compressed {
-    pub(crate) fn new(chain: &[Layer], end: u64) -> Compressed {
+    fn new(chain: &[Layer], end: u64) -> Compressed {
         Compressed { node: Node::chain(chain), end, window: None }
     }
 
-    pub(crate) fn read(&mut self, at: u64, buffer: &mut [u8]) -> Result {
+    fn read(&mut self, at: u64, buffer: &mut [u8]) -> Result {
         let len = buffer.len();
         let (window, file) = match self.window.take().filter(|(it, _)| it.start <= at && at + len as u64 <= it.end) {
             Some(held) => self.window.insert(held),

@@ -7,7 +7,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::content::{Compressed, WINDOW_BYTES};
+use statemachine::state::DiskFormat;
+use vmm_control::image::header::{self, HEADER_REGION_BYTES};
+
+use crate::content::WINDOW_BYTES;
 use crate::direct::{self, BLOCK, Direct};
 use crate::error::reject;
 use crate::qemu_img::{self, Mapped, Node};
@@ -16,8 +19,8 @@ use crate::{At, Result};
 
 /// Ranges are widened to this size, which bounds their number however fragmented the disk is.
 const RANGE_BYTES: u64 = 1 << 20;
-/// A qcow2 file may end inside its last cluster.
-const CLUSTER_MAX_BYTES: u64 = 2 << 20;
+/// The bits of a qcow2 L1 entry that hold the offset of an L2 table.
+const L1_OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 /// Readers move through the disk in order, so they need two maps only at the border between them.
 const WINDOWS_KEPT: usize = 2;
 
@@ -27,7 +30,6 @@ pub struct ChainReader {
     size_bytes: u64,
     files: Vec<Direct>,
     windows: Mutex<VecDeque<(u64, Arc<Vec<Mapped>>)>>,
-    compressed: Mutex<Compressed>,
     /// The ranges that may hold data other than zeros.
     pub data: Vec<Range<u64>>,
     /// The ranges that may be allocated in the newer layers.
@@ -42,14 +44,14 @@ impl ChainReader {
             size_bytes,
             files: chain.iter().map(|layer| Direct::open(&layer.path, false)).collect::<Result<_>>()?,
             windows: Mutex::default(),
-            compressed: Mutex::new(Compressed::new(chain, size_bytes)),
             data: Vec::new(),
             changed: Vec::new(),
         };
-        let file_bytes = reader.files.iter().map(Direct::bytes).collect::<Result<Vec<_>>>()?;
+        let limits = chain.iter().zip(&reader.files).map(|(layer, file)| data_limit(layer, file));
+        let limits = limits.collect::<Result<Vec<_>>>()?;
         for start in (0..size_bytes).step_by(WINDOW_BYTES as usize) {
             for extent in reader.window(start)?.iter() {
-                let limit = file_bytes.get(extent.depth).map(|bytes| bytes.next_multiple_of(CLUSTER_MAX_BYTES));
+                let limit = limits.get(extent.depth).copied();
                 if extent.data && extent.offset.zip(limit).is_some_and(|(at, limit)| at + extent.length > limit) {
                     let path = chain[extent.depth].path.display();
                     return reject(format!("{path} is truncated: it ends before the data at offset {}", extent.start));
@@ -90,17 +92,49 @@ impl ChainReader {
         while !buffer.is_empty() {
             let map = self.window(offset)?;
             let extent = map[map.partition_point(|extent| extent.start + extent.length <= offset)];
+            if !extent.zero && extent.offset.is_none() {
+                return self.read_compressed(offset, buffer);
+            }
             let skipped = offset - extent.start;
             let (piece, rest) = buffer.split_at_mut((extent.length - skipped).min(buffer.len() as u64) as usize);
             match self.files.get(extent.depth).zip(extent.offset) {
+                Some((file, at)) if !extent.zero => file.read_into(at + skipped, piece)?,
                 _ if extent.zero => piece.fill(0),
-                Some((file, at)) => file.read_into(at + skipped, piece)?,
-                None => self.compressed.lock().unwrap_or_else(PoisonError::into_inner).read(offset, piece)?,
+                _ => return reject(format!("the data at offset {offset} is in no layer of the disk")),
             }
             (offset, buffer) = (offset + piece.len() as u64, rest);
         }
         Ok(())
     }
+
+    /// Compressed clusters have no file offset. Each read runs its own qemu-img, because the threads read far apart.
+    fn read_compressed(&self, offset: u64, buffer: &mut [u8]) -> Result {
+        let start = offset - offset % 512;
+        let file = qemu_img::extract(&self.node, start..(offset + buffer.len() as u64).next_multiple_of(512))?;
+        file.read_exact_at(buffer, offset - start).at("read", Path::new("a decompressed image"))
+    }
+}
+
+/// The file offset after which a layer cannot have data. qemu-img reads the missing end of a file as zeros, so it
+/// reports neither lost clusters nor lost L2 tables.
+fn data_limit(layer: &Layer, file: &Direct) -> Result<u64> {
+    let bytes = file.bytes()?;
+    if layer.format == DiskFormat::Raw {
+        return Ok(bytes.next_multiple_of(BLOCK as u64));
+    }
+    let header = header::parse(&layer.path, &file.read(0, HEADER_REGION_BYTES)?, bytes);
+    let header = header.or_else(|why| reject(why.to_string()))?;
+    let table = file.read(header.l1_offset, header.l1_entries as usize * 8)?;
+    if table
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .any(|entry| (u64::from_be_bytes(*entry) & L1_OFFSET_MASK) + header.cluster_bytes() > bytes)
+    {
+        return reject(format!("{} is truncated: one of its L2 tables is incomplete", layer.path.display()));
+    }
+    // A qcow2 file may end inside its last data cluster.
+    Ok(bytes.next_multiple_of(header.cluster_bytes()))
 }
 
 fn add_range(ranges: &mut Vec<Range<u64>>, extent: &Mapped, size_bytes: u64) {
