@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use backup_protocol::{BackupInfo, FailureKind, Label, Manifest, Retention};
+use backup_protocol::{BackupInfo, FailureKind, Hold, Label, Manifest, Retention};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
@@ -17,7 +17,7 @@ use crate::error::{Error, Result, split_damage};
 use crate::library::Opened;
 use crate::parallel::{self, lock};
 use crate::repository::Repository;
-use crate::{check, retention};
+use crate::{check, retention, site};
 
 const MARKER_TAG: &str = "quorate-backup";
 /// Snapshot files are small, so reading them is limited by latency.
@@ -157,7 +157,7 @@ pub(crate) fn expire(
         Error::other(cause).next_step("correct the schedule's time zone, or install tzdata")
     })?;
     // A cached copy of a damaged file must not count as a backup that is kept.
-    let repository = &repository.without_cache();
+    let repository = &repository.with_fresh_cache();
     let catalog = load(repository)?;
     let mut by_vm: BTreeMap<&str, Vec<&Backup>> = BTreeMap::new();
     for backup in &catalog.backups {
@@ -176,10 +176,12 @@ pub(crate) fn expire(
     }
     let roots: Vec<Id> = by_vm.values().flatten().map(|backup| backup.tree).collect();
     let intact = check::find_intact(repository, &roots)?;
+    let site_files = site::list(repository)?;
+    let held: Vec<&str> = site_files.iter().filter_map(|name| Some(Hold::parse(name)?.backup)).collect();
     let mut removed = Vec::new();
     for mut backups in by_vm.into_values() {
         backups.retain(|backup| intact.contains(&backup.tree));
-        for position in expired(&backups) {
+        for position in expired(&backups).into_iter().filter(|it| !held.contains(&&*backups[*it].info.id)) {
             repository.store.remove(FileType::Snapshot, &backups[position].id)?;
             removed.push(backups[position].info.id.clone());
         }

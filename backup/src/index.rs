@@ -3,10 +3,11 @@
 //! A pack is *live* if an index file lists it under `packs`. Prune moves a pack to `packs_to_delete`, which *marks* it.
 //! A pack that is listed in both ways is live.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use jiff::Timestamp;
 use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, RepairIndexOptions};
 
@@ -100,6 +101,18 @@ pub(crate) fn read_pack_headers(repository: &Repository, mut packs: Vec<(Id, u32
 /// Makes packs live.
 pub(crate) fn add_packs(repository: &Repository, packs: &[IndexPack]) -> Result<()> {
     split_into_files(packs).try_for_each(|file| write(repository, &file))
+}
+
+/// Marks the packs that no index file lists, such as those of a backup that has failed.
+pub(crate) fn mark_unindexed(repository: &Repository) -> Result<()> {
+    let mut sizes: HashMap<Id, u32> = repository.store.list(FileType::Pack)?.into_iter().collect();
+    scan(repository, |_, file| {
+        file.packs.iter().chain(&file.packs_to_delete).for_each(|pack| _ = sizes.remove(&*pack.id));
+        Ok(())
+    })?;
+    let time = Some(Timestamp::now());
+    let mark = |(id, size): (Id, u32)| IndexPack { id: id.into(), blobs: Vec::new(), time, size: Some(size) };
+    write(repository, &IndexFile { packs_to_delete: sizes.into_iter().map(mark).collect(), ..IndexFile::default() })
 }
 
 /// Removes packs from all index files, so that the next backup stores their blobs again. The pack files remain.

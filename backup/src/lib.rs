@@ -8,7 +8,7 @@
 //! | operations | `backup`, `restore`, `update`, `catalog` (list, delete, expire), `retention`, `prune`, `verify` |
 //! | other access | `images` (random reads, for [`open_images`]), `site` (the files that hold the logs of sites) |
 //! | one backup | `layout` (names, manifest, README), `tree` (validated reading), `check` (are all blobs indexed?) |
-//! | the repository | `repository` (create, open), `blobs` (reading), `index`, `repair` (damaged and unindexed packs) |
+//! | the repository | `repository` (create, open), `key`, `blobs` (reading), `index`, `repair` (bad packs), `reserve` |
 //! | `rustic_core` | `library`: its backend traits on top of a store; `cipher`: the encryption that it does not export |
 //! | storage | `store`: a directory, S3, and the local cache; `progress` reports each access |
 //!
@@ -24,6 +24,7 @@ mod cipher;
 mod error;
 mod images;
 mod index;
+mod key;
 mod layout;
 mod library;
 mod parallel;
@@ -31,6 +32,7 @@ mod progress;
 mod prune;
 mod repair;
 mod repository;
+mod reserve;
 mod restore;
 mod retention;
 mod site;
@@ -43,7 +45,7 @@ mod verify;
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use backup_protocol::{DiskInput, Failure, Operation, Request, Response};
@@ -92,6 +94,9 @@ pub trait Environment: Send + Sync {
 
     fn open_overlay(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>>;
 
+    /// Returns the directory at which this process has the export from now on.
+    fn mount_nfs(&self, export: &str, version: Option<&str>) -> io::Result<PathBuf>;
+
     /// Called often, from any thread: also after each access to the repository, with the last figures or zeros.
     fn progress(&self, done_bytes: u64, total_bytes: u64);
 
@@ -125,7 +130,7 @@ pub fn open_images(request: &Request, backup: &str, environment: Arc<dyn Environ
 /// Returns the store, and the start of the request's failure messages.
 fn connect(request: &Request, environment: Arc<dyn Environment>) -> Result<(Arc<ProgressReporter>, String), Failure> {
     let action = describe(&request.operation);
-    let store = store::connect(&request.access.location, s3_limits(&request.operation))
+    let store = store::connect(&request.access.location, s3_limits(&request.operation), &*environment)
         .map_err(|error| error.into_failure(&format!("{action} the repository")))?;
     let context = format!("{action} repository {}", store.location());
     Ok((Arc::new(ProgressReporter::new(environment, store)), context))
@@ -166,8 +171,11 @@ fn run(repository: &Repository, operation: &Operation, environment: Arc<dyn Envi
             Response::Empty
         }
         Operation::Update { backup, disk, base, target } => {
-            update::run(repository, backup, disk, base, target, &*environment)?;
+            update::run(repository, backup, disk, base.as_ref(), target, &*environment)?;
             Response::Empty
+        }
+        Operation::Measure { backup, disk, base } => {
+            Response::Measured { data_bytes: update::measure(repository, backup, disk, base.as_ref())? }
         }
         Operation::SiteList => Response::SiteFiles(site::list(repository)?),
         Operation::SiteWrite { directory, names, delete } => {
@@ -200,7 +208,10 @@ fn describe(operation: &Operation) -> String {
         Operation::List => "cannot list the backups in".into(),
         Operation::Show { backup } => format!("cannot read backup {backup} in"),
         Operation::Backup(order) => format!("cannot back up VM {} to", order.manifest.label.vm_name),
-        Operation::Restore { backup, disk, .. } => format!("cannot restore disk {disk} of backup {backup} from"),
+        Operation::Restore { backup, disk, .. } | Operation::Update { backup, disk, base: None, .. } => {
+            format!("cannot restore disk {disk} of backup {backup} from")
+        }
+        Operation::Measure { backup, disk, .. } => format!("cannot read disk {disk} of backup {backup} in"),
         Operation::Delete { .. } => "cannot delete backups in".into(),
         Operation::Expire { schedule, .. } => format!("cannot expire the backups of schedule {schedule} in"),
         Operation::Prune => "cannot prune".into(),

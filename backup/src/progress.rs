@@ -4,7 +4,7 @@
 //! with a stalled store stays silent.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -56,6 +56,10 @@ impl Environment for ProgressReporter {
 
     fn open_overlay(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>> {
         self.environment.open_overlay(path, size_bytes)
+    }
+
+    fn mount_nfs(&self, export: &str, version: Option<&str>) -> io::Result<PathBuf> {
+        self.environment.mount_nfs(export, version)
     }
 
     fn progress(&self, done_bytes: u64, total_bytes: u64) {

@@ -12,7 +12,7 @@ use rustic_core::{ALL_FILE_TYPES, FileType, Id, LimitOption, PruneOptions};
 
 use crate::error::{Error, Result};
 use crate::repository::Repository;
-use crate::{catalog, check};
+use crate::{catalog, check, index, reserve};
 
 pub(crate) const KEEP_DELETE: SignedDuration = SignedDuration::from_hours(23);
 /// Repacking needs free space until the next prune, so one prune copies at most a tenth of the repository, or this.
@@ -50,7 +50,12 @@ pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response>
     let repack_limit_bytes = MIN_REPACK_LIMIT_BYTES.max(stored_bytes(repository)? / 10);
     let freed_bytes = match prune(repository, periods, repack_limit_bytes) {
         // Without repacking, a prune writes only index files.
-        Err(error) if error.kind == FailureKind::Full => prune(repository, periods, 0),
+        Err(error) if error.kind == FailureKind::Full => {
+            let result = prune(repository, periods, 0);
+            // If this fails, the next backup fills the reserve before it stores any data.
+            let _ = reserve::fill(repository, 0);
+            result
+        }
         result => result,
     }?;
 
@@ -67,7 +72,7 @@ pub(crate) fn run(repository: &Repository, periods: Periods) -> Result<Response>
     Ok(Response::Pruned { freed_bytes, stored_bytes: stored_bytes(repository)? })
 }
 
-/// Returns the size of the removed packs.
+/// Returns the size of the removed packs. With a limit of 0, it uses the reserve.
 fn prune(repository: &Repository, periods: Periods, repack_limit_bytes: u64) -> Result<u64> {
     let mut options = PruneOptions::default();
     let span = |period: SignedDuration| period.try_into().map_err(|_| Error::invalid("a prune period is out of range"));
@@ -99,11 +104,31 @@ fn prune(repository: &Repository, periods: Periods, repack_limit_bytes: u64) -> 
             extension = planning_time * 2;
             continue;
         }
-        view.prune(&options, plan).map_err(|error| backend.write_error().unwrap_or_else(|| error.into()))?;
-        return Ok(freed_bytes);
+        // As late as possible, because any other writer can take the space.
+        if repack_limit_bytes == 0 {
+            reserve::release(repository)?;
+        }
+        // The library stores its marks only if it also replaces an index file.
+        if plan.stats.packs_unref > 0 && plan.stats.index_files_rebuild == 0 {
+            return index::mark_unindexed(repository).map(|()| 0);
+        }
+        let result = view.prune(&options, plan).map_err(|error| backend.write_error().unwrap_or_else(|| error.into()));
+        if result.as_ref().is_err_and(|error| error.kind == FailureKind::Full) {
+            remove_unindexed(repository, backend.written_packs().into_iter().collect())?;
+        }
+        return result.map(|()| freed_bytes);
     }
     Err(Error::other("planning was repeated too often, because backups were deleted or the storage slowed down")
         .next_step("retry later"))
+}
+
+/// Frees the space that a failed repack has filled. All blobs of these packs are still in the packs that they came from.
+fn remove_unindexed(repository: &Repository, mut packs: HashSet<Id>) -> Result<()> {
+    index::scan(repository, |_, file| {
+        file.packs.iter().for_each(|pack| _ = packs.remove(&*pack.id));
+        Ok(())
+    })?;
+    packs.iter().try_for_each(|id| repository.store.remove(FileType::Pack, id))
 }
 
 fn any_removed(repository: &Repository, snapshots: &[(Id, u32)], index_files: &[(Id, u32)]) -> Result<bool> {

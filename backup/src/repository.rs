@@ -5,19 +5,16 @@ use std::sync::Arc;
 
 use backup_protocol::{FailureKind, Secret};
 use bytes::Bytes;
-use rustic_core::repofile::{Chunker, KeyFile};
+use rustic_core::repofile::Chunker;
 use rustic_core::{ConfigOptions, Credentials, FileType, Id, KeyOptions};
 
 use crate::cipher::Cipher;
 use crate::error::{Error, Result, split_damage};
+use crate::key;
 use crate::layout::CHUNK_BYTES;
 use crate::library::{self, Backend, Opened};
 use crate::store::cache::Cache;
-use crate::store::{Store, checksum, file_name};
-
-/// Key files are not authenticated, so their scrypt parameters need limits. Quorate's keys take 128 MiB and one pass.
-const MAX_SCRYPT_MEMORY_BYTES: u128 = 1 << 30;
-const MAX_SCRYPT_PASSES: u32 = 64;
+use crate::store::{Store, checksum};
 
 /// An unlocked repository. Holding the master key lets an operation open further views without running scrypt again.
 #[derive(Clone)]
@@ -45,8 +42,9 @@ impl Repository {
         options.set_datapack_size_limit = "64 MiB".parse().ok();
         options.set_treepack_size_limit = "4 MiB".parse().ok();
         store.create()?;
+        let master_key = key::create(&*store, key)?;
         library::attach(Arc::new(Backend::new(store, None)))?
-            .init(&Credentials::password(&key.0), &KeyOptions::default(), &options)
+            .init(&Credentials::Masterkey(master_key), &KeyOptions::default(), &options)
             .map_err(|error| Error::from_library(&error, FailureKind::Other))?;
         Ok(())
     }
@@ -60,7 +58,7 @@ impl Repository {
         let keys = store.list(FileType::Key)?;
         let mut key_damage = keys.is_empty().then(|| Error::damaged("the repository has no key file"));
         for (id, _) in keys {
-            match split_damage(read_key(&store, &id))? {
+            match split_damage(key::read(&store, &id))? {
                 Ok(data) => backend = backend.with_file(FileType::Key, id, data),
                 Err(error) => key_damage = Some(error),
             }
@@ -82,6 +80,11 @@ impl Repository {
 
     pub fn without_cache(&self) -> Self {
         Self { cache: None, ..self.clone() }
+    }
+
+    /// For judging the repository's own files: each is read from the store, but a tree pack once and not tree by tree.
+    pub fn with_fresh_cache(&self) -> Self {
+        Self { cache: self.cache.as_ref().map(Cache::fresh), ..self.clone() }
     }
 
     /// A view of all the repository's files, which the caller may narrow before passing it to [`Self::view`].
@@ -106,13 +109,4 @@ impl Repository {
         let result = split_damage(self.without_cache().backend().read_file(kind, id))?;
         Ok(result.is_err_and(|error| !error.is_missing_file))
     }
-}
-
-pub(crate) fn read_key(store: &Arc<dyn Store>, id: &Id) -> Result<Bytes> {
-    let data = Backend::new(store.clone(), None).read_file(FileType::Key, id)?;
-    let is_usable = serde_json::from_slice::<KeyFile>(&data).is_ok_and(|key| {
-        let memory_bytes = 128 * u128::from(key.n) * u128::from(key.r);
-        (1..=MAX_SCRYPT_MEMORY_BYTES).contains(&memory_bytes) && (1..=MAX_SCRYPT_PASSES).contains(&key.p)
-    });
-    if is_usable { Ok(data) } else { Err(Error::damaged(format!("{} is invalid", file_name(FileType::Key, id)))) }
 }

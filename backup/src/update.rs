@@ -35,28 +35,55 @@ impl Content {
     }
 }
 
+/// What an overlay on one backup needs in order to equal another.
+struct Difference {
+    size_bytes: u64,
+    changed: Vec<Chunk>,
+    holes: Vec<Range<u64>>,
+}
+
+impl Difference {
+    fn read(
+        repository: &Repository,
+        reader: &BlobReader,
+        backup: &str,
+        disk: &str,
+        base: Option<&BackupDisk>,
+    ) -> Result<Self> {
+        let new = Content::read(repository, reader, backup, disk)?;
+        let base = match base.map(|base| Content::read(repository, reader, &base.backup, &base.disk)) {
+            // An image without a backing image reads as zeros.
+            None => Content { size_bytes: new.size_bytes, chunks: Vec::new() },
+            Some(Err(error)) if error.is_damage() || error.is_newer_format || error.kind == FailureKind::NotFound => {
+                Content::default()
+            }
+            Some(result) => result?,
+        };
+        let (holes, mut changed) = (new_holes(&base, &new), new.chunks);
+        changed.retain(|chunk| base.chunk_at(chunk.offset) != Some(chunk));
+        Ok(Self { size_bytes: new.size_bytes, changed, holes })
+    }
+}
+
+fn size(chunks: &[Chunk]) -> u64 {
+    chunks.iter().map(|chunk| chunk.size_bytes).sum()
+}
+
+pub(crate) fn measure(repository: &Repository, backup: &str, disk: &str, base: Option<&BackupDisk>) -> Result<u64> {
+    Ok(size(&Difference::read(repository, &BlobReader::open(repository)?, backup, disk, base)?.changed))
+}
+
 pub(crate) fn run(
     repository: &Repository,
     backup: &str,
     disk: &str,
-    base: &BackupDisk,
+    base: Option<&BackupDisk>,
     path: &Path,
     environment: &dyn Environment,
 ) -> Result<()> {
     let reader = BlobReader::open(repository)?;
-    let new = Content::read(repository, &reader, backup, disk)?;
-    let base = match Content::read(repository, &reader, &base.backup, &base.disk) {
-        Err(error) if error.is_damage() || error.is_newer_format || error.kind == FailureKind::NotFound => {
-            Content::default()
-        }
-        result => result?,
-    };
-    let target = environment.open_overlay(path, new.size_bytes).map_err(target_error("open", path))?;
-
-    let holes = new_holes(&base, &new);
-    let mut changed = new.chunks;
-    changed.retain(|chunk| base.chunk_at(chunk.offset) != Some(chunk));
-    let size = |chunks: &[Chunk]| chunks.iter().map(|chunk| chunk.size_bytes).sum::<u64>();
+    let Difference { size_bytes, changed, holes } = Difference::read(repository, &reader, backup, disk, base)?;
+    let target = environment.open_overlay(path, size_bytes).map_err(target_error("open", path))?;
     let (done_bytes, total_bytes) = (AtomicU64::new(0), size(&changed));
     for range in holes {
         target.write_zeros(range).map_err(target_error("write", path))?;

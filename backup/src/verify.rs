@@ -13,10 +13,10 @@ use crate::catalog::{self, Backup};
 use crate::check::Checker;
 use crate::error::{Error, Result, split_damage};
 use crate::parallel::{self, lock};
-use crate::repository::{Repository, read_key};
+use crate::repository::Repository;
 use crate::store::eio::EioClassifier;
 use crate::store::file_name;
-use crate::{Environment, index, repair};
+use crate::{Environment, index, key, repair};
 
 /// Each thread holds one pack in memory.
 const READ_THREADS: usize = 4;
@@ -26,23 +26,26 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
         return Err(Error::invalid(format!("slice {} of {} does not exist", slice.index, slice.count)));
     }
     let store = Arc::new(EioClassifier::new(repository.store.clone()));
-    let mut repository = repository.without_cache();
-    repository.store = store.clone();
-    let repository = &repository;
-    let verifier = Verifier { repository, store: &store, problems: Mutex::default(), lost: Mutex::default() };
+    let mut cached = repository.with_fresh_cache();
+    cached.store = store.clone();
+    let repository = &cached.without_cache();
+    let verifier = Verifier { repository, cached, store: &store, problems: Mutex::default(), lost: Mutex::default() };
     for id in repository.list(FileType::Key)? {
-        if let Err(error) = split_damage(read_key(&repository.store, &id))? {
+        if let Err(error) = split_damage(key::read(&repository.store, &id))? {
             verifier.report(error.to_string());
         }
     }
     // Files are listed in the reverse order of writing, so a concurrent backup does not look incomplete.
     let catalog = catalog::load(repository)?;
-    let mut live = HashMap::new();
+    let (mut packs, mut live) = (HashMap::new(), HashSet::new());
     let scan = index::scan(repository, |_, file| {
-        live.extend(file.packs.into_iter().map(|pack| (*pack.id, pack)));
+        live.extend(file.packs.iter().map(|pack| *pack.id));
+        // A prune reads trees from marked packs too, and fails if one is damaged.
+        let marked_trees = file.packs_to_delete.into_iter().filter(|pack| pack.blob_type() == BlobType::Tree);
+        packs.extend(marked_trees.chain(file.packs).map(|pack| (*pack.id, pack)));
         Ok(())
     })?;
-    let read_bytes = verifier.check_packs(live, slice, environment)?;
+    let read_bytes = verifier.check_packs(packs, &live, slice, environment)?;
     verifier.replace_index_files(&scan.unreadable);
 
     let mut damaged_backups = verifier.check_backups(&catalog.backups)?;
@@ -58,6 +61,8 @@ pub(crate) fn run(repository: &Repository, slice: Slice, environment: &dyn Envir
 
 struct Verifier<'a> {
     repository: &'a Repository,
+    /// The same repository, for reading trees.
+    cached: Repository,
     store: &'a EioClassifier,
     problems: Mutex<Vec<String>>,
     /// Damaged blobs that are still in the index, because it could not be written.
@@ -80,7 +85,13 @@ impl Verifier<'_> {
     }
 
     /// Reads the packs of the slice, all tree packs, and those with a wrong size. Returns the number of bytes read.
-    fn check_packs(&self, live: HashMap<Id, IndexPack>, slice: Slice, environment: &dyn Environment) -> Result<u64> {
+    fn check_packs(
+        &self,
+        packs: HashMap<Id, IndexPack>,
+        live: &HashSet<Id>,
+        slice: Slice,
+        environment: &dyn Environment,
+    ) -> Result<u64> {
         let sizes: HashMap<Id, u32> = self.repository.store.list(FileType::Pack)?.into_iter().collect();
         let size = |pack: &IndexPack| sizes.get(&*pack.id).map_or(0, |size| u64::from(*size));
         let is_selected = |pack: &IndexPack| {
@@ -88,7 +99,7 @@ impl Verifier<'_> {
                 || pack.blob_type() == BlobType::Tree
                 || size(pack) != repair::expected_size(pack)
         };
-        let selected: Vec<IndexPack> = live.into_values().filter(is_selected).collect();
+        let selected: Vec<IndexPack> = packs.into_values().filter(is_selected).collect();
         let total_bytes = selected.iter().map(size).sum();
         let done_bytes = AtomicU64::new(0);
         let removable = Mutex::new(HashMap::new());
@@ -100,7 +111,10 @@ impl Verifier<'_> {
                 self.report(damage.problem.clone());
                 let salvage =
                     || index::add_packs(self.repository, damage.salvage(self.repository, |_| true)?.as_slice());
-                if self.try_repair(salvage) {
+                if !live.contains(&*pack.id) {
+                    // A live pack has the blobs that are still needed.
+                    lock(&removable).insert(*pack.id, Vec::new());
+                } else if self.try_repair(salvage) {
                     lock(&removable).insert(*pack.id, damage.lost);
                 } else {
                     lock(&self.lost).extend(damage.lost);
@@ -161,7 +175,7 @@ impl Verifier<'_> {
     }
 
     fn find_damaged<'b>(&self, backups: impl Iterator<Item = &'b Backup>) -> Result<Findings<'b>> {
-        let mut checker = Checker::open(self.repository)?;
+        let mut checker = Checker::open(&self.cached)?;
         checker.lost = lock(&self.lost).clone();
         let mut damaged = Vec::new();
         for backup in backups {

@@ -35,7 +35,10 @@ test("a new repository shows its recovery sheet until the key is confirmed", asy
   const [path, sheetFile] = [join(site.dir, "vault"), join(site.dir, "sheet.txt")];
   await admin.open("/backups/repositories");
   await admin.click("Add repository");
-  await admin.fill({ Name: "vault", Path: path });
+  await admin.fill({ Name: "vault", Type: ["NFS"], Path: "no-server", "NFS version": ["4.1"] });
+  await admin.expectError("Path", /SERVER:\/PATH/);
+  await admin.inspect("add NFS repository");
+  await admin.fill({ Type: ["Directory"], Path: path });
   await admin.inspect("add repository");
   await admin.submitButton.click();
   const [file] = await Promise.all([page.waitForEvent("download"), admin.click("Download")]);

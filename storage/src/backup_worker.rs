@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-use backup_protocol::{COMMIT, Failure, Message, Request, Response};
+use backup_protocol::{COMMIT, Failure, Location, Message, Operation, Request, Response};
 use statemachine::storage::Progress;
 
 use crate::program::Program;
@@ -46,7 +46,7 @@ pub struct Supervisor<'a> {
     pub on_read_complete: &'a dyn Fn() -> Result,
 }
 
-/// The process has exited when this returns.
+/// The process no longer writes to any volume when this returns.
 pub fn run(request: &Request, supervisor: &Supervisor<'_>) -> std::result::Result<Response, WorkerError> {
     let program = Program { name: PATH.as_str(), package: "quorate" };
     let guestfs_settings = std::env::vars_os().filter(|(name, _)| {
@@ -68,6 +68,15 @@ pub fn run(request: &Request, supervisor: &Supervisor<'_>) -> std::result::Resul
     });
     let result = supervise(&mut child, request, supervisor);
     let _ = child.kill();
+    // The exit unmounts the export, which can block for as long as the server hangs.
+    let writes_volume = matches!(request.operation, Operation::Restore { .. } | Operation::Update { .. });
+    let result = match (result, &request.access.location) {
+        (Err(error), Location::Nfs { .. }) if !writes_volume => {
+            std::thread::spawn(move || child.wait());
+            return Err(error);
+        }
+        (result, _) => result,
+    };
     let status = child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
     result?.ok_or_else(|| {
         let output = stderr.and_then(|thread| thread.join().ok()).filter(|text| !text.is_empty());

@@ -52,6 +52,7 @@ pub mod volume_group;
 pub mod volumes;
 pub mod work;
 
+pub use self::nfs::mount_repository;
 pub use self::repository::repository_location;
 pub use error::{At, Error, Result};
 

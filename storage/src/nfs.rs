@@ -45,11 +45,19 @@ pub fn mount(export: &str, version: Option<&str>, mounts: &Path, access: Access)
     }
     if !is_mounted(&point)? {
         fs::create_dir_all(&point).at("create", &point)?;
-        let version = version.map(|version| format!(",vers={version}")).unwrap_or_default();
-        let options = format!("{},{OPTIONS}{version}", if access == Access::Look { "ro" } else { "rw" });
-        MOUNT.run(&[export, &point.to_string_lossy(), "-n", "-o", &options])?;
+        run_mount(export, version, &point, if access == Access::Look { "ro" } else { "rw" })?;
     }
     Ok(point)
+}
+
+/// Mounts the export of a backup repository. Its worker syncs every file that it writes, and takes no locks.
+pub fn mount_repository(export: &str, version: Option<&str>, point: &Path) -> Result {
+    run_mount(export, version, point, "rw")
+}
+
+fn run_mount(export: &str, version: Option<&str>, point: &Path, mode: &str) -> Result {
+    let version = version.map(|version| format!(",vers={version}")).unwrap_or_default();
+    MOUNT.run(&[export, &point.to_string_lossy(), "-n", "-o", &format!("{mode},{OPTIONS}{version}")]).map(drop)
 }
 
 pub fn unmount(export: &str, version: Option<&str>, mounts: &Path, access: Access) -> Result {

@@ -7,6 +7,7 @@ use statemachine::backup::RepositoryLocation;
 pub fn repository_location(location: &RepositoryLocation, credentials: Option<String>) -> Location {
     match location.clone() {
         RepositoryLocation::Directory { path } => Location::Directory(path.into()),
+        RepositoryLocation::Nfs { export, version } => Location::Nfs { export, version },
         RepositoryLocation::S3 { url, region, access_key_id, ca } => {
             let secret_access_key = Secret(credentials.unwrap_or_default());
             Location::S3(S3Location { url, region, access_key_id, secret_access_key, ca })

@@ -96,6 +96,11 @@ impl Work<'_> {
         self.reserve(domain)?.check(needed.sum::<Result<u64>>()?)
     }
 
+    /// Fails if `bytes` more do not fit on `domain`.
+    pub fn check_space(&self, domain: DomainId, bytes: u64) -> Result {
+        self.reserve(domain)?.check(bytes)
+    }
+
     fn is_block(&self, volume: &StoredVolume) -> Result<bool> {
         Ok(self.volumes.store(volume.domain)?.root().is_none())
     }
@@ -131,16 +136,23 @@ impl Work<'_> {
         direct::sync(&self.create(id, self.volume(id)?.bytes, 0)?.path)
     }
 
-    /// Creates an empty raw volume or overlay, and lets `write` fill it. `write` must call its second argument often,
-    /// and stop when that fails.
-    pub fn fill_with(&self, id: VolumeId, write: impl FnOnce(&Path, &dyn Fn(Progress) -> Result) -> Result) -> Result {
+    /// Creates an empty volume, and lets `write` fill it. `write` must call its second argument often, and stop when
+    /// that fails. On LUNs, `measure` first returns how much data it will write, because it cannot wait for extents.
+    pub fn fill_with(
+        &self,
+        id: VolumeId,
+        measure: impl FnOnce() -> Result<u64>,
+        write: impl FnOnce(&Layer, &dyn Fn(Progress) -> Result) -> Result,
+    ) -> Result {
         let volume = self.volume(id)?;
-        // The writer cannot wait for an extension, so an overlay on LUNs gets the space for all clusters and tables.
-        let (bytes, needs_extents) = (volume.bytes, volume.allocation == Allocation::Thin && self.is_block(&volume)?);
-        let layer = self.create(id, bytes, if needs_extents { bytes + bytes / 1024 + 4 * MIB } else { 0 })?;
+        // A raw volume is measured too, so that it is not zeroed for a source that is unreachable.
+        let (bytes, data_bytes) = (volume.bytes, self.is_block(&volume)?.then(measure).transpose()?);
+        let table_bytes = bytes / 1024 + 4 * MIB;
+        let image_bytes = data_bytes.filter(|_| volume.allocation == Allocation::Thin).map(|data| data + table_bytes);
+        let layer = self.create(id, bytes, image_bytes.unwrap_or(0))?;
         // How much of the disk is data becomes known only while it is written.
         let check_space = self.watch_space(id, 0, bytes, || Ok(1))?;
-        write(&layer.path, &|progress| check_space(0.0).and_then(|()| self.permit.go_on(progress)))?;
+        write(&layer, &|progress| check_space(0.0).and_then(|()| self.permit.go_on(progress)))?;
         direct::sync(&layer.path)
     }
 

@@ -42,6 +42,11 @@ pub struct Access {
 pub enum Location {
     Directory(PathBuf),
     S3(S3Location),
+    /// `export` is `SERVER:/PATH`. The worker mounts it.
+    Nfs {
+        export: String,
+        version: Option<String>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +66,7 @@ pub enum Operation {
     /// Checks whether the location has a repository, without using the key. A location without one must be empty and
     /// writable. Responds with [`Response::Probed`].
     Probe,
-    /// Creates a repository. Fails if there is one.
+    /// Creates a repository. Fails if there is one. The key must be random, because it is derived at a low cost.
     Create,
     /// Responds with [`Response::Backups`], oldest first.
     List,
@@ -73,12 +78,14 @@ pub enum Operation {
     Restore { backup: String, disk: String, target: PathBuf },
     /// Writes the chunks in which a disk of `backup` differs from `base` to `target`, an empty qcow2 overlay in a file
     /// or device. Its backing image holds `base`, is no larger, and is not opened. If `base` is missing or unreadable,
-    /// the overlay gets the whole disk, holes as zero clusters.
-    Update { backup: String, disk: String, base: BackupDisk, target: PathBuf },
+    /// the overlay gets the whole disk, holes as zero clusters. Without `base`, the target has no backing image.
+    Update { backup: String, disk: String, base: Option<BackupDisk>, target: PathBuf },
+    /// Responds with [`Response::Measured`]: the size of the chunks that [`Operation::Update`] would write.
+    Measure { backup: String, disk: String, base: Option<BackupDisk> },
     /// Removes backups. [`Operation::Prune`] frees their space.
     Delete { backups: Vec<String> },
-    /// Removes the backups of a schedule that its retention does not keep, judging each VM separately. Responds with
-    /// [`Response::Expired`].
+    /// Removes the backups of a schedule that its retention does not keep, judging each VM separately. Skips those
+    /// with a [`Hold`]. Responds with [`Response::Expired`].
     Expire { site: String, schedule: String, retention: Retention },
     /// Responds with [`Response::Pruned`].
     Prune,
@@ -103,6 +110,25 @@ pub enum Operation {
     /// Writes a file of the guest, or a directory as a tar archive, to the existing file `target`. Fails if that takes
     /// more than `max_bytes`. Responds with [`Response::Extracted`].
     Extract { source: GuestPath, target: PathBuf, max_bytes: u64 },
+}
+
+/// An empty site file whose name says that a guest of `site` depends on `backup`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hold<'a> {
+    pub backup: &'a str,
+    pub site: &'a str,
+}
+
+impl Hold<'_> {
+    pub fn parse(name: &str) -> Option<Hold<'_>> {
+        name.strip_prefix("hold.")?.split_once('.').map(|(backup, site)| Hold { backup, site })
+    }
+}
+
+impl fmt::Display for Hold<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "hold.{}.{}", self.backup, self.site)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,7 +163,7 @@ pub struct DirectoryEntry {
     pub modified_ms: u64,
 }
 
-/// One of `count` disjoint parts of a repository's packs. `index` counts from 0.
+/// One of `count` disjoint subsets of a repository's packs, or of a disk's parts. `index` counts from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slice {
     pub index: u32,
@@ -164,6 +190,8 @@ pub struct BackupOrder {
     pub sources: Vec<DiskInput>,
     /// The id of the backup to which [`DiskInput::changed_layers`] refers.
     pub parent: Option<String>,
+    /// The unchanged parts to compare with the parent. If one differs, the whole disk is read.
+    pub recheck: Option<Slice>,
 }
 
 /// The backing chain of a disk at the checkpoint.
@@ -244,6 +272,7 @@ pub enum Response {
     SiteFiles(Vec<String>),
     Files(DirectoryListing),
     Extracted { is_archive: bool },
+    Measured { data_bytes: u64 },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

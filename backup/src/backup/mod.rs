@@ -6,6 +6,7 @@
 
 mod commit;
 mod plan;
+mod recheck;
 mod source;
 
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::blobs::BlobReader;
 use crate::error::{Error, Result};
 use crate::layout::CHUNK_BYTES;
 use crate::repository::Repository;
-use crate::{Environment, catalog, index};
+use crate::{Environment, catalog, index, reserve};
 
 pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc<dyn Environment>) -> Result<Stored> {
     let (indexed, backend) = index::load(repository)?;
@@ -38,6 +39,7 @@ pub(crate) fn run(repository: &Repository, order: &BackupOrder, environment: Arc
     // Without `force`, the library would choose a parent itself.
     options.parent_opts.force = plan.parent.is_none();
     let source = Source::new(plan.clone(), backend.clone(), environment.clone());
+    reserve::fill(repository, source.changed_bytes())?;
     let snapshot = catalog::new_snapshot(&order.manifest, plan.time, plan.mtime);
     let archived = reader.into_index().archive(&options, &source, snapshot, &["/".into()]);
     if let Some(error) = source.error() {

@@ -7,11 +7,12 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use backup_protocol::{BackupOrder, FailureKind, ManifestDisk};
+use backup_protocol::{BackupOrder, FailureKind, ManifestDisk, Slice};
 use bytes::Bytes;
 use jiff::{SignedDuration, Timestamp};
 use rustic_core::Id;
 
+use super::recheck::find_difference;
 use crate::blobs::BlobReader;
 use crate::catalog::{self, Backup};
 use crate::error::{Error, Result};
@@ -70,7 +71,7 @@ impl Plan {
             })?;
             let unchanged = match &parent {
                 None => Ok(HashMap::new()),
-                Some(Ok((_, tree))) => unchanged_parts(reader, tree, disk, &*source)?,
+                Some(Ok((_, tree))) => unchanged_parts(reader, tree, disk, &*source, order.recheck, environment)?,
                 Some(Err(reason)) => Err(reason.clone()),
             };
             let unchanged = unchanged.unwrap_or_else(|reason| {
@@ -127,6 +128,8 @@ fn unchanged_parts(
     parent: &BackupTree,
     disk: &ManifestDisk,
     source: &dyn DiskSource,
+    recheck: Option<Slice>,
+    environment: &dyn Environment,
 ) -> FromParent<HashMap<u32, Timestamp>> {
     let Some(tree) = parent.disk(&disk.id) else { return Ok(Err("the parent backup does not have it".into())) };
     if tree.disk.size_bytes != disk.size_bytes {
@@ -136,17 +139,24 @@ fn unchanged_parts(
         return Ok(Err("its changes since the parent backup are unknown".into()));
     };
     let changed = overlapping_parts(changed, disk.size_bytes);
-    let collect = || {
+    let mut rechecked = Vec::new();
+    let mut collect = || {
         let mut unchanged = HashMap::new();
         for part in tree.parts(reader)? {
             let part = part?;
             if let (Some(mtime), Err(_)) = (part.mtime, changed.binary_search(&part.number)) {
                 unchanged.insert(part.number, mtime);
+                if recheck.is_some_and(|slice| part.number.checked_rem(slice.count) == Some(slice.index)) {
+                    rechecked.push(part);
+                }
             }
         }
         Ok(unchanged)
     };
-    tolerate_bad_parent(collect())
+    let unchanged = tolerate_bad_parent(collect())?;
+    Ok(find_difference(disk, source, &rechecked, environment)?.map_or(unchanged, |offset| {
+        Err(format!("its data at offset {offset} changed without a write of the guest; check its storage domain"))
+    }))
 }
 
 /// The ascending numbers of the parts that overlap one of the ranges.

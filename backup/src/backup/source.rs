@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use backup_protocol::FailureKind;
+use backup_protocol::{FailureKind, ManifestDisk};
 use bytes::Bytes;
 use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustic_core::{ErrorKind, ReadSource, ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult};
 
 use super::plan::{PartPlan, Plan};
-use crate::Environment;
 use crate::error::{Error, Result, catch_panic};
 use crate::layout::{self, PARTS_PER_GROUP};
 use crate::library::Backend;
+use crate::{DiskSource, Environment};
 
 /// restic stores modes as Go's `os.FileMode`, whose top bit marks a directory.
 const DIRECTORY_MODE: u32 = 1 << 31 | 0o700;
@@ -69,6 +69,10 @@ impl Source {
         }
     }
 
+    pub fn changed_bytes(&self) -> u64 {
+        self.0.changed_bytes
+    }
+
     pub fn read_bytes(&self) -> u64 {
         self.0.read_bytes.load(Ordering::Relaxed)
     }
@@ -76,11 +80,8 @@ impl Source {
     fn read_part(&self, disk: usize, part: PartPlan) -> Result<Bytes> {
         let state = &*self.0;
         let plan = &state.plan.disks[disk];
-        let (offset, size) = (layout::part_offset(part.number), layout::part_size(part.number, plan.disk.size_bytes));
-        let mut data = vec![0; size as usize];
-        plan.source.read_at(offset, &mut data).map_err(|error| {
-            Error::new(FailureKind::Disk, format!("failed to read disk {} at offset {offset}: {error}", plan.disk.name))
-        })?;
+        let data = read_part(&plan.disk, &*plan.source, part.number)?;
+        let size = data.len() as u64;
         state.read_bytes.fetch_add(size, Ordering::Relaxed);
         let changed = if part.parent_mtime.is_none() { size } else { 0 };
         let done_bytes = state.changed_bytes_read.fetch_add(changed, Ordering::Relaxed) + changed;
@@ -108,6 +109,15 @@ impl Source {
         });
         once(directory).chain(parts)
     }
+}
+
+pub(super) fn read_part(disk: &ManifestDisk, source: &dyn DiskSource, number: u32) -> Result<Vec<u8>> {
+    let (offset, mut data) =
+        (layout::part_offset(number), vec![0; layout::part_size(number, disk.size_bytes) as usize]);
+    source.read_at(offset, &mut data).map_err(|error| {
+        Error::new(FailureKind::Disk, format!("failed to read disk {} at offset {offset}: {error}", disk.name))
+    })?;
+    Ok(data)
 }
 
 /// A file, or a directory if there is no content.

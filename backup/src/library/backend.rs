@@ -25,11 +25,12 @@ pub(crate) struct Backend {
     tree_packs: Mutex<VecDeque<(Id, Option<Bytes>)>>,
     read_error: OnceLock<Error>,
     write_error: OnceLock<Error>,
+    written_packs: Mutex<Vec<Id>>,
 }
 
 impl Backend {
     pub fn new(store: Arc<dyn Store>, cache: Option<Cache>) -> Self {
-        let (memory, tree_packs, read_error, write_error) = Default::default();
+        let (memory, tree_packs, read_error, write_error, written_packs) = Default::default();
         Self {
             store,
             cache,
@@ -39,6 +40,7 @@ impl Backend {
             tree_packs,
             read_error,
             write_error,
+            written_packs,
         }
     }
 
@@ -72,6 +74,11 @@ impl Backend {
     /// The first failed write. The library's packer often replaces that error with one about a closed channel.
     pub fn write_error(&self) -> Option<Error> {
         self.write_error.get().cloned()
+    }
+
+    /// The packs that the library has written, or tried to write.
+    pub fn written_packs(&self) -> Vec<Id> {
+        lock(&self.written_packs).clone()
     }
 
     pub fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
@@ -187,6 +194,7 @@ impl WriteBackend for Backend {
         if let Some(error) = self.write_error() {
             return Err(wrap(error));
         }
+        lock(&self.written_packs).extend((kind == FileType::Pack).then_some(*id));
         self.store
             .write(kind, id, content.into_vec())
             .map_err(|error| wrap(self.write_error.get_or_init(|| error).clone()))

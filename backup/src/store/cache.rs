@@ -8,25 +8,37 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use rustic_core::{FileType, Id};
 use tempfile::NamedTempFile;
 
 use super::checksum;
+use crate::parallel::lock;
 
 #[derive(Clone)]
 pub(crate) struct Cache {
     root: PathBuf,
+    /// If set, only these files are served: those that were inserted through this value or its clones.
+    fresh: Option<Arc<Mutex<HashSet<Id>>>>,
 }
 
 impl Cache {
     /// Several repositories may share one cache directory.
     pub fn new(directory: &Path, repository: &Id) -> Self {
-        Self { root: directory.join(repository.to_hex()) }
+        Self { root: directory.join(repository.to_hex()), fresh: None }
+    }
+
+    /// The same cache, as if it were empty.
+    pub fn fresh(&self) -> Self {
+        Self { root: self.root.clone(), fresh: Some(Arc::default()) }
     }
 
     pub fn get(&self, kind: FileType, id: &Id) -> Option<Bytes> {
+        if self.fresh.as_ref().is_some_and(|fresh| !lock(fresh).contains(id)) {
+            return None;
+        }
         let data = fs::read(self.root.join(kind.dirname()).join(id.to_hex())).ok()?;
         (checksum(&data) == *id).then(|| data.into())
     }
@@ -41,6 +53,7 @@ impl Cache {
             Ok(())
         };
         let _ = write();
+        self.fresh.iter().for_each(|fresh| lock(fresh).extend([*id]));
     }
 
     /// Evicts the files that are not in the repository's listing.

@@ -16,16 +16,20 @@ use crate::error::{Error, Result};
 
 /// restic ignores files whose name is not an id.
 const TEMPORARY_PREFIX: &str = ".quorate-tmp-";
+/// File systems and NAS appliances create these in an empty share.
+const SYSTEM_ENTRIES: [&str; 7] = ["lost+found", ".snapshot", ".zfs", "#recycle", "#snapshot", "@eaDir", "@Recycle"];
 /// `ErrorKind` has no variant for this error number.
 const EIO: i32 = 5;
 
 pub(crate) struct DirectoryStore {
     root: PathBuf,
+    /// The path or the NFS export, for messages.
+    location: String,
 }
 
 impl DirectoryStore {
-    pub fn new(root: &Path) -> Self {
-        Self { root: root.to_owned() }
+    pub fn new(root: &Path, location: String) -> Self {
+        Self { root: root.to_owned(), location }
     }
 
     fn has_config(&self) -> Result<bool> {
@@ -111,7 +115,7 @@ impl DirectoryStore {
 
 impl Store for DirectoryStore {
     fn location(&self) -> String {
-        self.root.display().to_string()
+        self.location.clone()
     }
 
     fn site_files(&self) -> &dyn SiteStore {
@@ -126,13 +130,13 @@ impl Store for DirectoryStore {
         for entry in read_dir_if_exists(&self.root).map_err(list_error)? {
             let name = entry.map_err(list_error)?.file_name();
             let name = name.to_string_lossy();
-            if name != "lost+found" && !name.starts_with(TEMPORARY_PREFIX) {
+            if !SYSTEM_ENTRIES.contains(&&*name) && !name.starts_with(TEMPORARY_PREFIX) {
                 return Err(not_empty(&name));
             }
         }
         let directory = if self.root.exists() { &self.root } else { parent(&self.root) };
         write_temporary(directory, &[Bytes::from_static(b"probe")])
-            .map_err(|error| io_error("write to", &directory.display().to_string(), &error))?;
+            .map_err(|error| io_error("write to", &self.location, &error))?;
         Ok(false)
     }
 
@@ -279,9 +283,8 @@ pub(crate) fn io_error(action: &str, name: &str, error: &io::Error) -> Error {
     let cause = format!("failed to {action} {name}: {error}");
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Error::new(FailureKind::Full, cause),
-        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-            Error::unreachable(cause).next_step("check the directory's permissions and the mount options")
-        }
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Error::unreachable(cause)
+            .next_step("check the directory's permissions and the mount options; on NFS, map root to its owner"),
         _ if error.raw_os_error() == Some(EIO) => Error::eio(cause),
         _ => Error::unreachable(cause),
     }

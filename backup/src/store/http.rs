@@ -83,7 +83,8 @@ impl Transport {
 
     fn stalled(&self) -> HttpError {
         let cause = format!("timeout: the S3 server transferred no data for {:?}", self.inactivity_timeout);
-        HttpError::new(HttpErrorKind::Timeout, Error::unreachable(cause).next_step("check the server and the network"))
+        // With the kind `Timeout`, `object_store` would not retry a DELETE.
+        HttpError::new(HttpErrorKind::Request, Error::unreachable(cause).next_step("check the server and the network"))
     }
 }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use ring::digest::{SHA256, digest};
 use rustic_core::{FileType, Id};
 
+use crate::Environment;
 use crate::error::{Error, Result};
 
 /// The largest file that is read into memory. restic's packs have at most 128 MiB, and Quorate's about 64 MiB.
@@ -73,9 +74,20 @@ fn site_file_name(name: &str) -> String {
     format!("{SITE_DIRECTORY}/{name}")
 }
 
-pub(crate) fn connect(location: &Location, limits: s3::Limits) -> Result<Arc<dyn Store>> {
+pub(crate) fn connect(
+    location: &Location,
+    limits: s3::Limits,
+    environment: &dyn Environment,
+) -> Result<Arc<dyn Store>> {
     Ok(match location {
-        Location::Directory(root) => Arc::new(directory::DirectoryStore::new(root)),
+        Location::Directory(root) => Arc::new(directory::DirectoryStore::new(root, root.display().to_string())),
+        Location::Nfs { export, version } => {
+            let root = environment.mount_nfs(export, version.as_deref()).map_err(|error| {
+                Error::unreachable(format!("failed to mount {export}: {error}"))
+                    .next_step("check that the server exports this directory to every host")
+            })?;
+            Arc::new(directory::DirectoryStore::new(&root, export.clone()))
+        }
         Location::S3(location) => Arc::new(s3::S3Store::connect(location, limits)?),
     })
 }

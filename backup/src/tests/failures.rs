@@ -47,19 +47,72 @@ fn a_failed_write_of_any_file_fails_the_backup() {
     fixture.assert_healthy();
 }
 
-/// Runs itself again in a mount namespace that has a small file system.
-#[test]
-fn a_full_file_system_is_reported_and_keeps_older_backups_with_tmpfs() {
+/// Runs the calling test again in a mount namespace, in which this returns a repository on a small file system.
+fn on_small_file_system(mib: u32) -> Option<(Fixture, std::ffi::OsString)> {
     const MOUNT_POINT: &str = "QUORATE_TEST_SMALL_FILE_SYSTEM";
     let directory = tempfile::tempdir().unwrap();
     let Some(mount_point) = std::env::var_os(MOUNT_POINT) else {
-        let script = format!("mount -t tmpfs -o size=4m none \"${MOUNT_POINT}\"; exec \"$0\" with_tmpfs");
+        let script = format!("mount -t tmpfs -o size={mib}m none \"${MOUNT_POINT}\"; exec \"$0\" \"$1\"");
         let mut command = std::process::Command::new("unshare");
         command.args(["--mount", "sh", "-ec", &script]).arg(std::env::current_exe().unwrap());
+        command.arg(std::thread::current().name().unwrap());
         let output = command.env(MOUNT_POINT, directory.path()).output().unwrap();
-        return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        return None;
     };
-    let fixture = Fixture::create(Location::Directory(mount_point.clone().into()), directory);
+    Some((Fixture::create(Location::Directory(mount_point.clone().into()), directory), mount_point))
+}
+
+#[test]
+fn prune_frees_a_file_system_that_has_no_space_left_with_tmpfs() {
+    let Some((fixture, mount_point)) = on_small_file_system(16) else { return };
+    let mut disk = Disk::random(4 * MIB, 1);
+    let shared = fixture.backup(&mut disk, None);
+    disk.write_random(0..2 * MIB, 2);
+    let kept = fixture.backup(&mut disk, Some(&shared));
+    for unused in [shared, fixture.backup(&mut Disk::random(4 * MIB, 3), None)] {
+        fixture.delete(&unused.info.id).unwrap();
+    }
+    let fill_and_prune = |_| {
+        fixture.shell(&format!("! cat /dev/zero >>{}/other-data", mount_point.display()));
+        fixture.prune_a_day_later().unwrap() / MIB
+    };
+    assert_eq!([0, 1].map(fill_and_prune), [0, 4]);
+    fixture.assert_healthy();
+    fixture.assert_restores(&kept, &disk);
+}
+
+#[test]
+fn a_recheck_finds_a_change_that_no_layer_has_recorded() {
+    let fixture = Fixture::new();
+    let mut disk = Disk::random(9 * MIB, 1);
+    let parent = fixture.backup(&mut disk, None);
+    disk.write(5 * MIB, b"unrecorded");
+    disk.checkpoint();
+    let [missed, found] = [0, 1].map(|index| {
+        let host = Host::with(&[&disk]);
+        let order = BackupOrder { recheck: Some(Slice { index, count: 2 }), ..host.order(Some(&parent)) };
+        fixture.submit(order, host).unwrap()
+    });
+    assert_eq!((missed.read_bytes, missed.full_read_reason), (0, None));
+    fixture.assert_restores(&found, &disk);
+    assert!(found.full_read_reason.unwrap().contains("offset 4194304 changed"));
+}
+
+#[test]
+fn an_export_may_have_the_entries_of_a_nas_and_its_errors_name_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let export = format!("nas:{}/share", directory.path().display());
+    let run = |operation| request(&access(Location::Nfs { export: export.clone(), version: None }), operation);
+    assert_fails(run(Operation::Probe), FailureKind::Unreachable, &format!("failed to mount {export}"));
+    fs::create_dir_all(directory.path().join("share/#recycle")).unwrap();
+    assert_fails(run(Operation::List), FailureKind::Unreachable, &format!("repository {export}"));
+    assert_eq!(run(Operation::Create), Ok(Response::Empty));
+}
+
+#[test]
+fn a_full_file_system_is_reported_and_keeps_older_backups_with_tmpfs() {
+    let Some((fixture, mount_point)) = on_small_file_system(4) else { return };
     let mut small = Disk::random(MIB, 1);
     let first = fixture.backup(&mut small, None);
     let result = fixture.try_backup(Host::with(&[&Disk::random(8 * MIB, 2)]), None);

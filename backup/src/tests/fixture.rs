@@ -191,6 +191,7 @@ impl Host {
             manifest: Manifest { label, disks: self.disks.iter().map(disk).collect(), definition },
             sources: self.disks.iter().map(input).collect(),
             parent: parent.map(|parent| parent.info.id.clone()),
+            recheck: None,
         }
     }
 }
@@ -211,6 +212,11 @@ impl Environment for Host {
         unreachable!("the worker's tests cover updates, with real images")
     }
 
+    /// The path of the export stands for its mount.
+    fn mount_nfs(&self, export: &str, _version: Option<&str>) -> io::Result<PathBuf> {
+        Path::new(export.split_once(':').unwrap().1).canonicalize()
+    }
+
     fn progress(&self, done_bytes: u64, total_bytes: u64) {
         assert!(done_bytes <= total_bytes);
         self.progress.lock().unwrap().push((done_bytes, total_bytes));
@@ -221,7 +227,7 @@ impl Environment for Host {
     }
 }
 
-/// A repository that stays open, which saves a run of scrypt for each operation.
+/// A repository that stays open, so that tests can intercept its store.
 #[derive(Clone)]
 pub struct Fixture {
     pub directory: Arc<TempDir>,
@@ -246,7 +252,7 @@ impl Fixture {
     pub fn create(location: Location, directory: TempDir) -> Self {
         let access = Access { cache: Some(directory.path().join("cache")), ..access(location) };
         assert_eq!(request(&access, Operation::Create), Ok(Response::Empty));
-        let store = store::connect(&access.location, store::s3::Limits::DEFAULT).unwrap();
+        let store = store::connect(&access.location, store::s3::Limits::DEFAULT, &Host::default()).unwrap();
         let repository = Repository::open(store, &access.key, access.cache.as_deref()).unwrap();
         Self { directory: Arc::new(directory), access, repository }
     }

@@ -11,4 +11,5 @@ mod restic;
 mod retention;
 mod round_trip;
 mod s3;
+mod seaweedfs;
 mod site;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Once};
 use backup_protocol::*;
 use jiff::{SignedDuration, Timestamp};
 use rustic_core::FileType;
-use rustic_core::repofile::IndexFile;
+use rustic_core::repofile::{BlobType, IndexFile};
 
 use super::fixture::*;
 use crate::error::Error;
@@ -56,7 +56,9 @@ fn prune_frees_space_only_after_the_grace_period() {
     assert!(!leftover.exists());
 
     let Response::Pruned { stored_bytes, .. } = prune(&fixture) else { panic!() };
-    let files = walk(&fixture.root()).into_iter().filter(|path| path.is_file() && !path.ends_with("config"));
+    let files = walk(&fixture.root())
+        .into_iter()
+        .filter(|path| path.is_file() && !path.ends_with("config") && !path.ends_with(".reserve-0"));
     assert_eq!(stored_bytes, files.map(|path| path.metadata().unwrap().len()).sum::<u64>());
     assert!((8 * MIB..9 * MIB).contains(&stored_bytes));
     fixture.assert_restores(&second, &disk);
@@ -192,6 +194,10 @@ fn expire_judges_each_vm_of_one_site_and_schedule() {
         fixture.run(Operation::Expire { site: "here".into(), schedule: "nightly".into(), retention }, Host::default())
     };
     assert_fails(expire("Mars/Olympus"), FailureKind::Other, "time zone");
+    let hold = fixture.root().join(format!("site/hold.{old}.there"));
+    std::fs::write(&hold, "").unwrap();
+    assert_eq!(expire("UTC"), Ok(Response::Expired { backups: vec![] }));
+    std::fs::remove_file(hold).unwrap();
     assert_eq!(expire("UTC"), Ok(Response::Expired { backups: vec![old] }));
     assert_eq!(fixture.list(), kept);
 }
@@ -272,4 +278,67 @@ fn expire_neither_counts_nor_removes_damaged_backups() {
         });
         assert_eq!(snapshots_only.run(expire.clone(), Host::default()), Ok(Response::Expired { backups: vec![] }));
     }
+}
+
+#[test]
+fn verification_finds_a_damaged_marked_tree_pack_which_prune_would_read() {
+    let (fixture, _) = with_unused_data();
+    let trees = fixture.live_packs().into_iter().find(|pack| pack.blob_type() == BlobType::Tree).unwrap();
+    prune(&fixture);
+    let name = crate::store::file_name(FileType::Pack, &trees.id);
+    std::fs::remove_file(fixture.root().join(&name)).unwrap();
+    assert_eq!(fixture.verify().problems, [format!("{name} is missing")]);
+    fixture.assert_healthy();
+    assert_eq!(fixture.prune_a_day_later().unwrap() / MIB, 2);
+}
+
+#[test]
+fn the_requests_of_retention_do_not_grow_with_the_number_of_trees() {
+    let count_reads = |ids: &[&'static str]| {
+        let fixture = Fixture::new();
+        for round in 0..2 {
+            let mut disks: Vec<_> = (0..ids.len() as u64).map(|seed| Disk::random(4096, 2 * seed + round)).collect();
+            disks.iter_mut().zip(ids).for_each(|(disk, id)| disk.id = id);
+            fixture.try_backup(Host { disks, ..Host::default() }, None).unwrap();
+        }
+        let (sender, calls) = std::sync::mpsc::channel();
+        let observed = fixture.with_hook(move |call, kind| {
+            sender.send((call, kind)).unwrap();
+            Ok(())
+        });
+        let retention = Retention { last: 1, daily: 0, weekly: 0, monthly: 0, yearly: 0, zone: "UTC".into() };
+        let expire = Operation::Expire { site: "site-1".into(), schedule: "nightly".into(), retention };
+        observed.run(expire, Host::default()).unwrap();
+        calls.try_iter().filter(|call| *call == (Call::Read, FileType::Pack)).count()
+    };
+    // One tree pack and one manifest for each backup.
+    assert_eq!([count_reads(&["a"]), count_reads(&["a", "b", "c", "d"])], [4, 4]);
+}
+
+fn without_space_for_index_files(fixture: &Fixture) -> Fixture {
+    fixture.with_hook(|call, kind| match (call, kind) {
+        (Call::Write, FileType::Index) => Err(Error::new(FailureKind::Full, "no space")),
+        _ => Ok(()),
+    })
+}
+
+#[test]
+fn prune_frees_the_packs_of_a_backup_that_wrote_no_index() {
+    let (fixture, mut disk) = (Fixture::new(), Disk::random(MIB, 1));
+    let kept = fixture.backup(&mut disk, None);
+    let failed = without_space_for_index_files(&fixture).try_backup(Host::with(&[&Disk::random(3 * MIB, 2)]), None);
+    assert_fails(failed, FailureKind::Full, "no space");
+    assert_eq!([0, 1].map(|_| fixture.prune_a_day_later().unwrap() / MIB), [0, 3]);
+    fixture.assert_restores(&kept, &disk);
+}
+
+#[test]
+fn a_lost_marked_pack_damages_no_backup_even_if_the_index_cannot_be_repaired() {
+    let (fixture, mut disk) = with_unused_data();
+    let trees = fixture.live_packs().into_iter().find(|pack| pack.blob_type() == BlobType::Tree).unwrap();
+    prune(&fixture);
+    fixture.backup(&mut disk, None);
+    fixture.repository.store.remove(FileType::Pack, &trees.id).unwrap();
+    let found = without_space_for_index_files(&fixture).verify();
+    assert_eq!((found.problems.len(), found.damaged_backups), (2, Vec::new()));
 }

@@ -18,6 +18,7 @@ impl Fixture {
         command.env("RESTIC_CACHE_DIR", cache.path());
         match &self.access.location {
             Location::Directory(root) => command.env("RESTIC_REPOSITORY", root),
+            Location::Nfs { export, .. } => command.env("RESTIC_REPOSITORY", export.split_once(':').unwrap().1),
             Location::S3(s3) => command
                 .env("RESTIC_REPOSITORY", format!("s3:{}", s3.url))
                 .env("AWS_DEFAULT_REGION", &s3.region)

@@ -1,10 +1,7 @@
 //! S3: the round trip on SeaweedFS, and errors from small servers on the loopback interface.
 
-use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
-use std::process::{Child, Command};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -16,91 +13,32 @@ use tempfile::TempDir;
 
 use super::fixture::*;
 use super::round_trip::random_series;
+use super::seaweedfs::SeaweedFs;
 use crate::store::Store;
 use crate::store::s3::{Limits, S3Store};
-
-/// `make test` installs it (.ci/tools.sh).
-const WEED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/bin/weed");
 
 fn location(url: String) -> S3Location {
     let secret_access_key = Secret(KEY.into());
     S3Location { url, region: "us-east-1".into(), access_key_id: "tester".into(), secret_access_key, ca: None }
 }
 
-struct SeaweedFs {
-    process: Child,
-    port: u16,
-    directory: TempDir,
-}
-
-impl SeaweedFs {
-    /// Starts a server that has the bucket `vault`.
-    fn start() -> Self {
-        let directory = TempDir::new().unwrap();
-        let identity = serde_json::json!({
-            "name": "tester",
-            "credentials": [{ "accessKey": "tester", "secretKey": KEY }],
-            "actions": ["Admin", "Read", "Write", "List"],
-        });
-        fs::write(directory.path().join("s3.json"), serde_json::json!({ "identities": [identity] }).to_string())
-            .unwrap();
-        let listeners = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let ports = listeners.map(|listener| listener.local_addr().unwrap().port());
-        let mut command = Command::new(WEED);
-        command.args(["-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
-        command.args(["-master.telemetry=false", "-master.volumeSizeLimitMB=128", "-master.peers=none"]);
-        command.args(["-volume.max=32", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"]);
-        command.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock"]);
-        for (service, ports) in ["s3", "master", "volume", "filer"].iter().zip(ports.chunks(2)) {
-            command.args([format!("-{service}.port={}", ports[0]), format!("-{service}.port.grpc={}", ports[1])]);
-        }
-        let log = File::create(directory.path().join("log")).unwrap();
-        command.current_dir(directory.path()).stdout(log.try_clone().unwrap()).stderr(log);
-        let mut server = Self { process: command.spawn().unwrap(), port: ports[0], directory };
-
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while !server.create_bucket() {
-            let is_starting = server.process.try_wait().unwrap().is_none() && Instant::now() < deadline;
-            assert!(is_starting, "{}", fs::read_to_string(server.directory.path().join("log")).unwrap());
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        server
-    }
-
-    fn create_bucket(&self) -> bool {
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "30", "-X", "PUT"]);
-        curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("tester:{KEY}")]);
-        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", &self.location("vault").url]);
-        curl.output().unwrap().status.success()
-    }
-
-    fn location(&self, path: &str) -> S3Location {
-        location(format!("http://127.0.0.1:{}/{path}", self.port))
-    }
-}
-
-impl Drop for SeaweedFs {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 /// One test, because the server takes seconds to start.
 #[test]
 fn all_operations_work_with_s3_and_with_restic() {
-    assert!(Path::new(WEED).exists(), "{WEED} is missing: run `make test`");
-    let server = SeaweedFs::start();
+    let server = SeaweedFs::start(KEY);
     let run = |location, operation| request(&access(Location::S3(location)), operation);
-    let vault = server.location("vault/site one/a");
+    let vault = location(server.url("vault/site one/a"));
     assert_eq!(run(vault.clone(), Operation::Probe), Ok(Response::Probed { exists: false }));
     assert_fails(run(vault.clone(), Operation::List), FailureKind::Unreachable, "no repository");
-    let fixture = Fixture::create(Location::S3(server.location("vault/site/a")), TempDir::new().unwrap());
-    let vault = server.location("vault/site/a/");
+    let fixture = Fixture::create(Location::S3(location(server.url("vault/site/a"))), TempDir::new().unwrap());
+    let vault = location(server.url("vault/site/a/"));
     assert_eq!(run(vault.clone(), Operation::Probe), Ok(Response::Probed { exists: true }));
-    assert_fails(run(server.location("vault"), Operation::Probe), FailureKind::Other, "contains \"site\"");
-    assert_fails(run(server.location("absent"), Operation::Probe), FailureKind::Unreachable, "bucket does not exist");
+    assert_fails(run(location(server.url("vault")), Operation::Probe), FailureKind::Other, "contains \"site\"");
+    assert_fails(
+        run(location(server.url("absent")), Operation::Probe),
+        FailureKind::Unreachable,
+        "bucket does not exist",
+    );
     let wrong_secret = S3Location { secret_access_key: Secret(format!("{KEY}x")), ..vault.clone() };
     for wrong in [wrong_secret, S3Location { access_key_id: "stranger".into(), ..vault }] {
         assert_fails(run(wrong, Operation::List), FailureKind::Unreachable, "rejected the credentials");
@@ -186,6 +124,15 @@ fn a_stalled_server_causes_a_timeout() {
             assert_fails(result.map_err(|error| error.into_failure("test")), FailureKind::Unreachable, "timeout");
         }
     }
+}
+
+#[test]
+fn a_stalled_delete_is_retried() {
+    let (port, _) = serve(|number, mut stream| match number {
+        0 => drop(stream.read_to_end(&mut Vec::new())),
+        _ => respond(&mut stream, "204 No Content", ""),
+    });
+    connect(&local(port), Duration::from_secs(3)).remove(FileType::Pack, &Id::default()).unwrap();
 }
 
 #[test]

@@ -3,11 +3,12 @@
 mod files;
 mod fuse;
 mod mount;
+mod nfs;
 mod overlay;
 
 use std::io::{self, Write};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -115,6 +116,10 @@ impl Environment for Host {
 
     fn open_overlay(&self, path: &Path, size_bytes: u64) -> io::Result<Box<dyn OverlayTarget>> {
         Ok(Box::new(overlay::Overlay::open(path, size_bytes)?))
+    }
+
+    fn mount_nfs(&self, export: &str, version: Option<&str>) -> io::Result<PathBuf> {
+        nfs::mount_privately(export, version)
     }
 
     fn progress(&self, done_bytes: u64, total_bytes: u64) {

@@ -13,7 +13,7 @@ use backup_protocol::{Failure, FailureKind, Response};
 use nix::mount::{MntFlags, umount2};
 use rustix::io::Errno;
 
-use crate::fuse;
+use crate::{fuse, nfs};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -40,6 +40,10 @@ fn serve(images: Arc<Images>, path: &Path, on_mounted: impl FnOnce() -> io::Resu
     thread::spawn(move || {
         for failure in failures {
             let _ = writeln!(io::stderr(), "quorate-backup: {}", failure.message);
+            if nfs::is_stale() {
+                // hostd starts another worker, and reopens the guest's disks.
+                std::process::exit(1);
+            }
             thread::sleep(LOG_INTERVAL);
         }
     });

@@ -1,7 +1,7 @@
 //! The location and the secrets of a backup repository as users enter them, for the API and for `quorate site restore`.
 
 use data_encoding::BASE32_NOPAD;
-use hostd_api::backup::S3Body;
+use hostd_api::backup::{NfsBody, S3Body};
 use hostd_api::problem::Code;
 use hostd_api::{Problem, SecretText};
 use reqwest::Url;
@@ -9,10 +9,20 @@ use statemachine::backup::RepositoryLocation;
 
 const SECRET_MAX_BYTES: usize = 1024;
 
-pub fn location(directory: Option<String>, s3: Option<S3Body>) -> Result<RepositoryLocation, Problem> {
-    match (directory, s3) {
-        (Some(path), None) => Ok(RepositoryLocation::Directory { path: path.trim_end_matches('/').to_owned() }),
-        (None, Some(S3Body { url, region, credentials, ca })) => {
+pub fn location(
+    directory: Option<String>,
+    nfs: Option<NfsBody>,
+    s3: Option<S3Body>,
+) -> Result<RepositoryLocation, Problem> {
+    match (directory, nfs, s3) {
+        (Some(path), None, None) => Ok(RepositoryLocation::Directory { path: path.trim_end_matches('/').to_owned() }),
+        (None, Some(NfsBody { export, version }), None) => {
+            let parts = export.trim().split_once(":/").filter(|(_, path)| !path.starts_with('/'));
+            let malformed = || Problem::new(Code::BadRequest, "invalid NFS export").action("use the form SERVER:/PATH");
+            let (server, path) = parts.ok_or_else(malformed)?;
+            Ok(RepositoryLocation::Nfs { export: format!("{server}:/{}", path.trim_end_matches('/')), version })
+        }
+        (None, None, Some(S3Body { url, region, credentials, ca })) => {
             // Every viewer can read the location.
             if ca.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")) {
                 let problem = Problem::new(Code::BadRequest, "the CA file contains a private key");
@@ -21,7 +31,10 @@ pub fn location(directory: Option<String>, s3: Option<S3Body>) -> Result<Reposit
             let (region, access_key_id) = (region.unwrap_or_else(|| "us-east-1".to_owned()), credentials.access_key_id);
             Ok(RepositoryLocation::S3 { url: s3_url(&url)?, region, access_key_id, ca })
         }
-        _ => Err(Problem::new(Code::BadRequest, "a repository needs either a directory or an S3 location")),
+        _ => Err(Problem::new(
+            Code::BadRequest,
+            "a repository needs exactly one of a directory, an NFS export and an S3 location",
+        )),
     }
 }
 
@@ -77,6 +90,15 @@ mod tests {
         assert_eq!(entered("a restic password"), "a restic password");
         let generated = new_key();
         assert_eq!((entered(&generated), generated.len()), (generated, key.len()));
+    }
+
+    #[test]
+    fn an_nfs_export_has_one_spelling() {
+        let parse = |text: &str| location(None, Some(NfsBody { export: text.into(), version: None }), None);
+        for (entered, stored) in [(" nas:/a/b/ ", "nas:/a/b"), ("nas:/", "nas:/"), ("[fd00::1]:/a", "[fd00::1]:/a")] {
+            assert_eq!(parse(entered).unwrap().to_string(), stored);
+        }
+        assert!(["nas", "nas:a", "/a", "nfs://nas/a"].iter().all(|text| parse(text).is_err()));
     }
 
     #[test]

@@ -49,7 +49,7 @@ pub enum Part {
     Spm,
     /// Snapshots and merges under a busy guest.
     Snapshots,
-    /// Backups of guests on NFS and on a LUN to a repository on NFS, and their restores.
+    /// Backups of guests on NFS and on a LUN to a repository on NFS, with restores and a drill.
     Backup,
     /// Destroy the site, then import its domains and two oVirt domains into a new one.
     Import,
@@ -77,7 +77,7 @@ pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()
             Part::Spm => spm::run(stage).await?,
             Part::Snapshots => script(stage, CLIENT_HOST, &format!("load {snapshots}")).await?,
             Part::Multipath => multipath::run(stage).await?,
-            Part::Backup => backup(stage).await?,
+            Part::Backup => backup(stage, snapshots).await?,
             Part::Import => import(stage).await?,
         }
     }
@@ -93,11 +93,9 @@ pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId,
     script_within(stage, runner, &line, SMOKE_TIMEOUT_S).await
 }
 
-async fn backup(stage: &Stage) -> Result<()> {
-    let mount = format!("mount --mkdir -t nfs {}:/srv/nas/backup /mnt/backup", SERVER.address());
-    try_join_all(stage.hosts().map(|host| stage.sh(host, &mount))).await?;
-    script(stage, CLIENT_HOST, "backup nfs4").await?;
-    script(stage, CLIENT_HOST, "backup san").await
+async fn backup(stage: &Stage, count: u32) -> Result<()> {
+    script(stage, CLIENT_HOST, "restore").await?;
+    script(stage, CLIENT_HOST, &format!("backup {count}")).await
 }
 
 async fn import(stage: &Stage) -> Result<()> {

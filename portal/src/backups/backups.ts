@@ -21,8 +21,11 @@ export const useRepositories = () => useItem<Repository[]>("/v1/repositories");
 /** As restic shortens it. */
 export const shortId = (id: string) => id.slice(0, 8);
 
-/** The location as `restic --repo` takes it. */
-export const locationOf = ({ location }: Repository) => ("s3" in location ? `s3:${location.s3.url}` : location.directory.path);
+/** As `restic --repo` takes it, except for NFS, which restic cannot mount. */
+export function locationOf({ location }: Repository): string {
+  if ("nfs" in location) return location.nfs.export;
+  return "s3" in location ? `s3:${location.s3.url}` : location.directory.path;
+}
 
 /** Counts the backups that this page has deleted. `BackupDeleted` precedes the deletion, so a read that it starts can be too early. */
 export const completedDeletions = new Signal(0);

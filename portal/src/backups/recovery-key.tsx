@@ -22,15 +22,22 @@ interface Props {
   close: () => void;
 }
 
+function locationOptions(location: Schema<"RepositoryLocation">): string {
+  if ("directory" in location) return `--directory ${shellQuote(location.directory.path)}`;
+  if ("nfs" in location) {
+    const { export: path, version } = location.nfs;
+    return `--nfs ${shellQuote(path)}${version ? ` --nfs-version ${version}` : ""}`;
+  }
+  const { url, region, access_key_id, ca } = location.s3;
+  const credentials = `--access-key-id ${shellQuote(access_key_id)} --secret-key-file SECRET_FILE`;
+  return `--s3 ${shellQuote(url)} --region ${shellQuote(region)} ${credentials}${ca ? " --s3-ca-file CA_FILE" : ""}`;
+}
+
 /** The text of `quorate repository key`. It is not translated, because `--key-file` looks for the line `Recovery key:`. */
 function sheetText({ site, repository, key }: RecoveryKey): string {
   const { name, location } = repository;
-  const options =
-    "s3" in location
-      ? `--s3 ${shellQuote(location.s3.url)} --region ${shellQuote(location.s3.region)} ` +
-        `--access-key-id ${shellQuote(location.s3.access_key_id)} --secret-key-file SECRET_FILE` +
-        (location.s3.ca ? " --s3-ca-file CA_FILE" : "")
-      : `--directory ${shellQuote(location.directory.path)}`;
+  const options = locationOptions(location);
+  const restic = "nfs" in location ? "MOUNT_POINT" : shellQuote(locationOf(repository));
   return `Recovery sheet of the backup repository ${name}
 
 Location: ${locationOf(repository)}
@@ -47,7 +54,7 @@ To restore single VMs on another site:
   quorate backup list
   quorate backup restore VM
 
-Without Quorate, the key is the password for \`restic --repo ${shellQuote(locationOf(repository))}\`.
+Without Quorate, the key is the password for \`restic --repo ${restic}\`.
 The file /README in each backup has the commands that restore a disk.
 `;
 }

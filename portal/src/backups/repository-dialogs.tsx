@@ -9,12 +9,13 @@ import { STAY_OPEN } from "../components/dialog.tsx";
 import { Checkbox, Choice, Field } from "../components/field.tsx";
 import { useCatalog } from "../i18n/index.ts";
 import type { DialogBaseProps } from "../storage/dialogs.tsx";
+import { NfsVersion } from "../storage/nfs-version.tsx";
 import { repositoryPath } from "./backups.ts";
 import { RecoverySheetDialog } from "./recovery-key.tsx";
 
 const FIELDS = {
   name: /^(repository name|name|name-taken):/,
-  location: /^(directory|location|S3 URL):|invalid S3 URL|has (a|no) repository/,
+  location: /^(directory|location|S3 URL|NFS server|NFS path):|invalid (S3 URL|NFS export)|has (a|no) repository/,
   region: /^region:/,
   ca: /^CA certificate:|CA file/,
 };
@@ -25,7 +26,8 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
   const [draft, bind] = useDraft({
     name: "",
     kind: "directory",
-    directory: "",
+    path: "",
+    version: "",
     url: "",
     region: "",
     id: "",
@@ -37,11 +39,12 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
   const [created, setCreated] = useState<string | null>(null);
   if (created !== null) return <RecoverySheetDialog name={created} close={dialogProps.close} />;
 
-  const [name, isS3] = [draft.name.trim(), draft.kind === "s3"];
+  const [name, path, isS3, isNfs] = [draft.name.trim(), draft.path.trim(), draft.kind === "s3", draft.kind === "nfs"];
+  const files = isNfs ? { nfs: { export: path, version: draft.version || null } } : { directory: path };
   const credentials = { access_key_id: draft.id.trim(), secret_access_key: draft.secret };
   const s3 = { url: draft.url.trim(), region: draft.region.trim() || null, credentials, ca: draft.ca.trim() || null };
-  const body = { name, ...(isS3 ? { s3 } : { directory: draft.directory.trim() }), ...(draft.exists && { key: draft.key }) };
-  const required = [name, ...(isS3 ? [draft.url, draft.id, draft.secret] : [draft.directory]), ...(draft.exists ? [draft.key] : [])];
+  const body = { name, ...(isS3 ? { s3 } : files), ...(draft.exists && { key: draft.key }) };
+  const required = [name, ...(isS3 ? [draft.url, draft.id, draft.secret] : [path]), ...(draft.exists ? [draft.key] : [])];
   const send = async (request: WriteRequest) => {
     await write(request);
     if (draft.exists) return undefined;
@@ -70,12 +73,13 @@ export function AddRepositoryDialog(dialogProps: DialogBaseProps) {
           ) : (
             <Field
               label={catalog.storage.path}
-              {...bind("directory")}
-              means={texts.pathHelp}
+              {...bind("path")}
+              means={isNfs ? texts.nfsHelp : texts.pathHelp}
               syntaxError={errorOf("location")}
               isRequired
             />
           )}
+          {isNfs && <NfsVersion {...bind("version")} />}
           <Checkbox label={texts.existing} {...bind("exists")} means={texts.existingHelp} />
           {draft.exists && <Field label={texts.recoveryKey} {...bind("key")} isRequired />}
         </>

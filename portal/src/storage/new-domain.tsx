@@ -15,9 +15,9 @@ import { useSignal } from "../signal.ts";
 import { site, streamState } from "../stream.ts";
 import type { DialogBaseProps } from "./dialogs.tsx";
 import { parsePortals, PortalsField, TargetField } from "./iscsi.tsx";
+import { NfsVersion } from "./nfs-version.tsx";
 
 type Kind = "local" | "shared" | "nfs" | "iscsi" | "block";
-const NFS_VERSIONS = ["4.2", "4.1", "4.0", "3"];
 const NAMES_SHOWN = 20;
 
 const FIELDS = {
@@ -94,13 +94,7 @@ function useDomainForm(isImport: boolean) {
       ) : (
         <Field label={catalog.storage.path} {...bind("path")} means={texts.pathHelp[kind]} syntaxError={errorOf("path")} isRequired />
       )}
-      {kind === "nfs" && (
-        <Choice
-          label={texts.nfsVersion}
-          {...bind("version")}
-          of={[["", catalog.actions.clusterChooses], ...NFS_VERSIONS.map((it) => [it, it] as const)]}
-        />
-      )}
+      {kind === "nfs" && <NfsVersion {...bind("version")} />}
     </>
   );
   return { domain: isComplete ? { name, place, ...(isIscsi && user && { password }) } : null, fields };

@@ -35,6 +35,11 @@ impl State {
         })
     }
 
+    /// Whether a storage domain that has yet to be imported may bring back an unfinished live restore.
+    pub fn may_have_lost_live_restores(&self) -> bool {
+        self.is_on_hold() || self.vms.values().any(|vm| self.lost_disks(vm).next().is_some())
+    }
+
     /// Whether retention could remove a backup that is being read. It never removes the last backup of a VM, so
     /// scheduled drills do not delay it.
     pub fn is_retention_suspended(&self, repository: &str) -> bool {

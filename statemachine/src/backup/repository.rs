@@ -1,6 +1,7 @@
 //! Backup repositories, and the results of their maintenance.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -30,6 +31,8 @@ pub enum RepositoryLocation {
     Directory { path: String },
     /// `ca` holds the PEM certificates that hosts trust in place of their own CAs.
     S3 { url: String, region: String, access_key_id: String, ca: Option<String> },
+    /// `export` is `SERVER:/PATH`. Without `version`, hosts use the newest that the server has.
+    Nfs { export: String, version: Option<String> },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,12 +65,12 @@ impl RepositoryHealth {
     pub const PROBLEMS_MAX: usize = 16;
 }
 
-impl RepositoryLocation {
-    /// The location as `restic --repo` takes it.
-    pub fn for_restic(&self) -> String {
+/// As `restic --repo` takes it, except for NFS, which restic cannot mount.
+impl fmt::Display for RepositoryLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RepositoryLocation::Directory { path } => path.clone(),
-            RepositoryLocation::S3 { url, .. } => format!("s3:{url}"),
+            RepositoryLocation::Directory { path } | RepositoryLocation::Nfs { export: path, .. } => f.write_str(path),
+            RepositoryLocation::S3 { url, .. } => write!(f, "s3:{url}"),
         }
     }
 }

@@ -285,3 +285,29 @@ fn scheduled_drills_run_one_at_a_time_and_a_failed_one_is_repeated_with_the_next
     let days = |vm| drilled.iter().filter(|(it, _)| *it == vm).map(|(_, day)| *day).collect::<Vec<_>>();
     assert_eq!((days(web), days(db)), (vec![0, 7], vec![0, 1, 8]));
 }
+
+#[test]
+fn a_thin_disk_is_restored_to_luns_that_are_smaller_than_the_disk() {
+    use statemachine::storage::{BlockLayout, DomainPlace, Lun};
+
+    for command in [BackupCommand::Restore, BackupCommand::RestoreLive] {
+        let (mut site, domain, luns) = (site(), crate::escalation::site::SAN, vec!["/dev/mapper/a".to_owned()]);
+        let place = DomainPlace::Block { luns: luns.clone(), iscsi: None };
+        let add = StorageCommand::DomainAdd { domain, name: "san".to_owned(), place, secret: None, generation: 1 };
+        let layout =
+            BlockLayout { luns: vec![Lun { id: "a".to_owned(), start: 0, extents: 800 }], reserved: Vec::new() };
+        site.cluster.root(add.into()).unwrap();
+        site.cluster.root(StorageCommand::DomainLayOut { domain, luns, layout }.into()).unwrap();
+        site.set_up(StorageCommand::DomainStock { domain, items: Vec::new() }.into());
+
+        let mut vm = saved(&site, site.cluster.vm("db"));
+        vm.disks.values_mut().for_each(|disk| disk.bytes = 1 << 40);
+        let target =
+            RestoreTarget::NewVm { name: "big".to_owned(), is_copy: true, cluster: None, domain: Some(domain) };
+        let order = RestoreOrder { repository: "vault".to_owned(), backup: stored(1).id, vm, target };
+        site.set_up(command(Box::new(order)).into());
+        let (state, layers) = (site.state(), chain(&site, site.cluster.vm("big")));
+        let base = state.volumes.get(layers.last().unwrap()).unwrap();
+        assert_eq!((base.allocation, base.bytes, base.domain), (Allocation::Thin, 1 << 40, domain));
+    }
+}

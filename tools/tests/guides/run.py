@@ -578,6 +578,7 @@ def backup(g: Guide) -> None:
     g.site("web1", "db1")
     g.replacements["/mnt/backup/quorate"] = f"{g.dir}/vault"
     g.run("repository create vault")
+    g.parse("repository create nas", NFS)
     g.parse("repository create offsite", S3)
     g.run("repository confirm")
     g.run("backup create", "is complete")

@@ -80,19 +80,28 @@ impl Fixture {
 
     /// Backs up raw images, whose names become the ids of the disks.
     pub fn backup(&self, images: &[&str]) -> String {
+        match self.try_backup(images, None) {
+            Ok(Response::Stored(stored)) => stored.info.id,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// With `qcow2_bytes`, the images are qcow2 images of that virtual size.
+    pub fn try_backup(&self, images: &[&str], qcow2_bytes: Option<u64>) -> Result<Response, Failure> {
         let (site, vm_id, vm_name, consistency) = ("s".into(), "v".into(), "v".into(), "stopped".into());
         let label = Label { site, vm_id, vm_name, at_ms: 1_700_000_000_000, consistency, schedule: None };
         let (mut disks, mut sources) = (Vec::new(), Vec::new());
         for &name in images {
             let path = self.path(name);
-            disks.push(ManifestDisk { id: name.into(), name: name.into(), size_bytes: path.metadata().unwrap().len() });
-            sources.push(DiskInput { chain: vec![InputLayer { path, qcow2: false }], changed_layers: None });
+            let size_bytes = qcow2_bytes.unwrap_or(path.metadata().unwrap().len());
+            disks.push(ManifestDisk { id: name.into(), name: name.into(), size_bytes });
+            sources.push(DiskInput {
+                chain: vec![InputLayer { path, qcow2: qcow2_bytes.is_some() }],
+                changed_layers: None,
+            });
         }
         let manifest = Manifest { label, disks, definition: serde_json::json!({}) };
-        match self.run(Operation::Backup(Box::new(BackupOrder { manifest, sources, parent: None }))) {
-            Ok(Response::Stored(stored)) => stored.info.id,
-            other => panic!("{other:?}"),
-        }
+        self.run(Operation::Backup(Box::new(BackupOrder { manifest, sources, parent: None, recheck: None })))
     }
 }
 

@@ -4,4 +4,5 @@ mod files;
 mod fixture;
 mod mount;
 mod requests;
+mod sources;
 mod update;

@@ -25,7 +25,7 @@ impl Backups {
 
     fn update(&self, base: &str, target: &str) -> Result<Response, Failure> {
         let (base, target) = (BackupDisk { backup: base.into(), disk: "old".into() }, self.fixture.path(target));
-        self.fixture.run(Operation::Update { backup: self.new.clone(), disk: "new".into(), base, target })
+        self.fixture.run(Operation::Update { backup: self.new.clone(), disk: "new".into(), base: Some(base), target })
     }
 
     fn create_overlay(&self) {
@@ -72,6 +72,20 @@ fn an_update_writes_the_difference_or_without_a_base_the_whole_disk() {
         backups.fixture.shell(&format!("qemu-img create {options}"));
         assert_fails(backups.update(&backups.old, "top"), FailureKind::Disk, text);
     }
+}
+
+#[test]
+fn an_image_without_a_backing_image_gets_only_the_measured_data() {
+    let backups = Backups::create();
+    let (fixture, backup, disk) = (&backups.fixture, || backups.new.clone(), || "new".to_owned());
+    let old = BackupDisk { backup: backups.old.clone(), disk: "old".into() };
+    for (base, data_bytes) in [(None, 5 * MIB + 1536), (Some(old), 2 * MIB + 1536)] {
+        let measured = fixture.run(Operation::Measure { backup: backup(), disk: disk(), base });
+        assert_eq!(measured, Ok(Response::Measured { data_bytes }));
+    }
+    fixture.shell("qemu-img create -f qcow2 top $(stat -c %s new)");
+    fixture.run(Operation::Update { backup: backup(), disk: disk(), base: None, target: fixture.path("top") }).unwrap();
+    backups.assert_updated("top", &[0, 1, 2, 8, 9, 600]);
 }
 
 #[test]

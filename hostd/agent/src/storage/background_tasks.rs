@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use consensus::tasks;
 use statemachine::codec;
 use statemachine::command::{Actor, Command, Request, StorageCommand};
-use statemachine::storage::{JobId, background_tasks};
+use statemachine::storage::{EndedJob, JobId, background_tasks};
 
 use crate::cluster::Cluster;
 
@@ -34,6 +34,12 @@ pub(super) async fn run(cluster: Arc<dyn Cluster>) {
         let due = tokio::task::spawn_blocking(plan).await.unwrap_or_default();
         delay = POLL_INTERVAL.max(started.elapsed() * 50);
         proposed.retain(|_, Proposed(at, _)| at.elapsed() < MERGE_RETRY_DELAY);
+        // Each update of a standby VM adds an overlay, which is not left over from the last merge.
+        let is_standby_done =
+            |job: &EndedJob| job.failure.is_none() && job.vm.is_some_and(|vm| !fold.state.may_run_here(vm));
+        proposed.retain(|_, Proposed(_, job)| {
+            !job.and_then(|id| fold.state.ended_jobs.get(&id)).is_some_and(is_standby_done)
+        });
         for command in due {
             let key = codec::encode(&command);
             let is_merge = matches!(&command, Command::Storage(it) if matches!(**it, StorageCommand::DiskMerge { .. }));

@@ -152,6 +152,9 @@ impl Run<'_> {
         {
             work.check_move(*disk, *domain)?;
         }
+        if let Some(job) = self.state().jobs.get(&attempt.job) {
+            backup::mounts::check_copies_fit(self.storage, &work, job)?;
+        }
         let (mut sizes, mut frozen) = (BTreeMap::new(), false);
         for task in &attempt.tasks {
             check(self.storage, self.token)?;
@@ -202,13 +205,9 @@ impl Run<'_> {
             Source::Copy(from) => work.copy(*from, volume).map(Some),
             Source::Path(disk) if self.is_new_variables(volume, disk) => work.empty(volume).map(|()| None),
             Source::Path(disk) => self.adopt(work, disk, volume).map(Some),
-            Source::Changes(it) => work
-                .fill_with(volume, |path, go_on| backup::restore(self.storage, &it.to, Some(&it.base), path, go_on))
-                .map(|()| None),
+            Source::Changes(it) => backup::restore(self.storage, work, volume, &it.to, Some(&it.base)).map(|()| None),
             Source::Memory => self.guest()?.save(&work.unwritten(volume)?.path, self).map(Some),
-            Source::Backup(source) => work
-                .fill_with(volume, |path, go_on| backup::restore(self.storage, source, None, path, go_on))
-                .map(|()| None),
+            Source::Backup(source) => backup::restore(self.storage, work, volume, source, None).map(|()| None),
         }
     }
 

@@ -8,17 +8,27 @@ use utoipa::ToSchema;
 
 use crate::{SecretText, time};
 
-/// `POST /v1/repositories`. Exactly one of `directory` and `s3` is required.
+/// `POST /v1/repositories`. Exactly one of `directory`, `nfs` and `s3` is required.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RepositoryAdd {
     pub name: String,
-    /// A directory that every host has at this path, such as an NFS mount.
+    /// A directory that every host has at this path, such as a mounted share.
     pub directory: Option<String>,
+    pub nfs: Option<NfsBody>,
     pub s3: Option<S3Body>,
     /// The recovery key of an existing repository. Without it, a new repository is created.
     #[schema(value_type = Option<String>)]
     pub key: Option<SecretText>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NfsBody {
+    /// `SERVER:/PATH`.
+    pub export: String,
+    /// Default: the newest that both sides support.
+    pub version: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -88,10 +88,6 @@ async fn publish(
         return Ok(());
     }
     let [names, delete] = [&missing, &withdrawn].map(|files| files.iter().map(ToString::to_string).collect::<Vec<_>>());
-    let staging = link.staging()?;
-    let staged = names.iter().try_for_each(|name| std::fs::write(staging.path().join(name), ""));
-    staged.map_err(|error| format!("cannot write to {}: {error}", staging.path().display()))?;
     authentic.extend(missing);
-    let listed = link.site_files(Operation::SiteWrite { directory: staging.path().to_owned(), names, delete }).await;
-    observe(link, listed, authentic).await.map(drop)
+    observe(link, link.write_empty_files(names, delete).await, authentic).await.map(drop)
 }

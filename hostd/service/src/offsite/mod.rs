@@ -3,8 +3,10 @@
 //!
 //! - [`site_backup`]: uploads the log.
 //! - [`claims`]: reads and writes the failover claims. [`updates`]: orders the updates of standby VMs.
+//! - [`holds`]: keeps other sites from removing the backups of live restores.
 
 pub(crate) mod claims;
+mod holds;
 pub(crate) mod report;
 mod site_backup;
 mod updates;
@@ -52,6 +54,7 @@ pub(crate) async fn run(member: Arc<Member>, storage: Arc<Storage>) {
                 let link = RepositoryLink { member: member.clone(), storage: storage.clone(), name: name.clone() };
                 tasks::spawn("site-backup", &stop, site_backup::run(link.clone()));
                 tasks::spawn("failover-claims", &stop, claims::run(link.clone()));
+                tasks::spawn("backup-holds", &stop, holds::run(link.clone()));
                 tasks::spawn("standby-updates", &stop, updates::run(link));
                 stop.drop_guard()
             });
@@ -97,6 +100,14 @@ impl RepositoryLink {
             Response::SiteFiles(names) => Ok(names),
             _ => Err(UNEXPECTED_RESPONSE.to_owned()),
         }
+    }
+
+    /// For files whose name is their whole content. Returns the new listing.
+    async fn write_empty_files(&self, names: Vec<String>, delete: Vec<String>) -> Result<Vec<String>> {
+        let staging = self.staging()?;
+        let staged = names.iter().try_for_each(|name| std::fs::write(staging.path().join(name), ""));
+        staged.map_err(|error| format!("cannot write to {}: {error}", staging.path().display()))?;
+        self.site_files(Operation::SiteWrite { directory: staging.path().to_owned(), names, delete }).await
     }
 
     fn staging(&self) -> Result<TempDir> {

@@ -66,15 +66,6 @@ pub(super) fn add(
 
 /// Validates a domain's location. These values reach the command lines of mount, iscsiadm and LVM.
 fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleResult {
-    let check_argument = |field: &str, text: &str| {
-        let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || ".-_:[]@".contains(character));
-        match is_plain && (1..=255).contains(&text.len()) && !text.starts_with('-') {
-            true => Ok(()),
-            false => {
-                Err(form::invalid(field, "must be 1 to 255 letters, digits and . - _ : @, and must not start with -"))
-            }
-        }
-    };
     if draft.state.is_witness(draft.base.request.origin) {
         return Err(form::invalid("host", "a witness uses no storage; run the command on another host"));
     }
@@ -83,17 +74,7 @@ fn check_location(draft: &Draft<'_>, id: DomainId, place: &DomainPlace) -> RuleR
             return Err(form::invalid("host", "a local domain must be created on the host that has the directory"));
         }
         DomainPlace::Local { path, .. } | DomainPlace::Shared { path } => form::path("directory", path)?,
-        DomainPlace::Nfs { export, version } => {
-            let at = export.find(":/").filter(|_| !export.starts_with("nfs://"));
-            let at = at.ok_or_else(|| form::invalid("nfs", "must have the form SERVER:/PATH"))?;
-            check_argument("NFS server", &export[..at])?;
-            if &export[at..] != ":/" {
-                form::path("NFS path", &export[at + 1..])?;
-            }
-            if version.as_deref().is_some_and(|version| !["3", "4", "4.0", "4.1", "4.2"].contains(&version)) {
-                return Err(form::invalid("NFS version", "must be 3, 4, 4.0, 4.1 or 4.2"));
-            }
-        }
+        DomainPlace::Nfs { export, version } => check_nfs(export, version.as_deref())?,
         DomainPlace::Block { luns, iscsi } => {
             if !(1..=LUNS_MAX).contains(&luns.len()) {
                 return Err(form::invalid("lun", format!("a domain must have 1 to {LUNS_MAX} LUNs")));
@@ -375,4 +356,25 @@ pub(super) fn record_stale_write(draft: &mut Draft<'_>, host: HostId, domain: Do
     draft.domain(domain)?;
     draft.emit(StaleWriteRefused { domain, host, token: generation, job: None });
     Ok(())
+}
+
+pub(super) fn check_nfs(export: &str, version: Option<&str>) -> RuleResult {
+    let at = export.find(":/").filter(|_| !export.starts_with("nfs://"));
+    let at = at.ok_or_else(|| form::invalid("nfs", "must have the form SERVER:/PATH"))?;
+    check_argument("NFS server", &export[..at])?;
+    if &export[at..] != ":/" {
+        form::path("NFS path", &export[at + 1..])?;
+    }
+    if version.is_some_and(|version| !["3", "4", "4.0", "4.1", "4.2"].contains(&version)) {
+        return Err(form::invalid("NFS version", "must be 3, 4, 4.0, 4.1 or 4.2"));
+    }
+    Ok(())
+}
+
+fn check_argument(field: &str, text: &str) -> RuleResult {
+    let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || ".-_:[]@".contains(character));
+    match is_plain && (1..=255).contains(&text.len()) && !text.starts_with('-') {
+        true => Ok(()),
+        false => Err(form::invalid(field, "must be 1 to 255 letters, digits and . - _ : @, and must not start with -")),
+    }
 }

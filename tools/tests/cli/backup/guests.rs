@@ -1,14 +1,29 @@
 //! Backups of a guest that continuously writes and verifies its disk (`lab/domains/writer.s`).
 
-use super::{add_repository, id_of, read_with_restic};
+use super::seaweedfs::SeaweedFs;
+use super::{S3_SECRET, add_repository_at, id_of, read_with_restic};
 use crate::site::{TestDir, until};
 use crate::storage::guests::{GUEST, last};
 
-/// `QUORATE_BACKUPS` sets the number of backups. Each is disturbed by a migration, a resize or a killed hostd.
 #[test]
 fn with_kvm_with_restic_each_backup_of_a_running_guest_equals_its_checkpoint() {
+    back_up_running_guest(TestDir::new(), "--directory ~/vault");
+}
+
+#[test]
+#[ignore = "repeats the test above; the crate `backup` tests S3 in every run"]
+fn with_kvm_with_restic_with_s3_each_backup_of_a_running_guest_equals_its_checkpoint() {
+    let (dir, server) = (TestDir::new(), SeaweedFs::start(S3_SECRET));
+    std::fs::write(dir.path("secret"), S3_SECRET).unwrap();
+    back_up_running_guest(
+        dir,
+        &format!("--s3 {} --access-key-id tester --secret-key-file secret", server.url("vault")),
+    );
+}
+
+/// `QUORATE_BACKUPS` sets the number of backups. Each is disturbed by a migration, a resize or a killed hostd.
+fn back_up_running_guest(dir: TestDir, location: &str) {
     let count: usize = std::env::var("QUORATE_BACKUPS").map_or(4, |count| count.parse().unwrap());
-    let dir = TestDir::new();
     let leader = dir.site("n0");
     let mut hosts = ["n1", "n2"].map(|name| {
         let host = dir.host_without_cgroups(name);
@@ -16,7 +31,7 @@ fn with_kvm_with_restic_each_backup_of_a_running_guest_equals_its_checkpoint() {
         host
     });
     leader.ok("storage add one --shared ~/one");
-    add_repository(&dir, &hosts[0]);
+    add_repository_at(&dir, &hosts[0], location);
     leader.ok(&format!("vm create web --image writer.raw --size 16MiB --storage one {GUEST}"));
     leader.ok("vm start web --host n1 --wait");
     let mut counter = 0;

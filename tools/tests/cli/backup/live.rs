@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use super::{add_repository, back_up, id_of};
+use super::{add_repository, back_up, id_of, listed};
 use crate::site::{Host, TestDir, until};
 use crate::storage::guests::{GUEST, kill_vmm};
 
@@ -134,6 +134,8 @@ fn with_kvm_with_fuse_another_site_completes_the_live_restore_of_a_lost_host() {
     let _mounts = Mounts(&dir);
     let (mut lost, _, pack) = stalled_restore(&dir);
     write(&dir, &lost, 1, || {});
+    let holds = || dir.sh("ls vault/site").lines().filter(|name| name.starts_with("hold.")).count();
+    until("the backup is held", || holds() == 1);
     lost.kill();
     assert!(kill_vmm(&dir, "n1"));
 
@@ -141,6 +143,8 @@ fn with_kvm_with_fuse_another_site_completes_the_live_restore_of_a_lost_host() {
     host.ok("storage import one --shared ~/one --force");
     host.rejects("backup resume live", "vault");
     host.ok("repository import vault --directory ~/vault --key-file sheet");
+    host.rejects(&format!("backup delete {}", id_of(&listed(&host)[1])), "a live restore on site");
+    until("both sites hold the backup", || holds() == 2);
     let job = host.json("backup resume live --no-wait")["seq"].take();
     host.ok("vm start live --wait");
     wait_for_console(&dir, "n2", "booted");
@@ -149,6 +153,7 @@ fn with_kvm_with_fuse_another_site_completes_the_live_restore_of_a_lost_host() {
     dir.sh(&format!("qemu-img convert -U -q --salvage -O raw {top} saved.raw; cmp -n 126M saved.raw model.raw"));
     dir.sh(&format!("mv hidden {pack}"));
     host.ok(&format!("job wait {job}"));
+    until("only the hold of the lost site remains", || holds() == 1);
     host.ok("vm stop live --power-off --wait");
     dir.sh("mv vault away");
     assert_equals_model(&dir, &host);
@@ -183,4 +188,20 @@ fn with_kvm_with_fuse_a_wiped_boot_loader_fails_its_drill_and_the_intact_backup_
     host.rejects(drill, "cannot read the backup in repository vault");
     assert_eq!([host.names("vm"), host.names("disk")].concat(), ["web", "root"]);
     until("only the disk and its checkpoint remain", || dir.volumes().len() == 2 && mounts.list().is_empty());
+}
+
+#[test]
+fn with_kvm_with_fuse_a_second_site_drills_its_recovery_point_while_the_original_runs() {
+    let dir = TestDir::new();
+    let _mounts = Mounts(&dir);
+    let (first, second) = (site_with_web(&dir, ""), dir.fast_syncing_site("n2"));
+    first.ok("vm start web --wait");
+    first.ok("standby enable web");
+    let backup = back_up(&first, "web");
+    second.ok("repository import vault --directory ~/vault --key-file sheet");
+    second.ok("standby add web");
+    let drill = second.json("backup drill web --console-text booted");
+    assert_eq!((&drill["backup"], &drill["failure"]), (&backup["id"], &json!(null)));
+    assert_eq!(first.json("vm show web")["item"]["status"], "Up");
+    assert!(second.content("root") == fs::read(dir.path("model.raw")).unwrap());
 }

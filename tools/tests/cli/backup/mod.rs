@@ -5,6 +5,8 @@ mod files;
 mod guests;
 mod live;
 mod round_trip;
+#[path = "../../../../backup/src/tests/seaweedfs.rs"]
+mod seaweedfs;
 mod site_restore;
 mod standby;
 
@@ -12,10 +14,16 @@ use serde_json::Value;
 
 use crate::site::{Host, TestDir};
 
+const S3_SECRET: &str = "secret-of-the-test";
+
 /// Creates the repository `vault` in the directory of that name, and its recovery sheet in `sheet`. It gets no site
 /// backup, whose workers and alarms would disturb the tests that kill a worker or remove the repository.
 pub fn add_repository(dir: &TestDir, host: &Host) {
-    std::fs::write(dir.path("sheet"), host.ok("repository create vault --directory ~/vault")).unwrap();
+    add_repository_at(dir, host, "--directory ~/vault");
+}
+
+fn add_repository_at(dir: &TestDir, host: &Host, location: &str) {
+    std::fs::write(dir.path("sheet"), host.ok(&format!("repository create vault {location}"))).unwrap();
     host.ok("repository set vault --site-backup false");
     host.ok("repository confirm vault --key-file sheet");
 }
@@ -36,7 +44,8 @@ fn listed(host: &Host) -> Vec<Value> {
 
 pub fn restic(dir: &TestDir, script: &str) -> String {
     dir.sh(&format!(
-        "export RESTIC_REPOSITORY=$PWD/vault RESTIC_CACHE_DIR=$PWD/restic-cache
+        "export RESTIC_REPOSITORY=$(sed -n 's/^Location: //p' sheet) RESTIC_CACHE_DIR=$PWD/restic-cache
+         export AWS_DEFAULT_REGION=us-east-1 AWS_ACCESS_KEY_ID=tester AWS_SECRET_ACCESS_KEY={S3_SECRET}
          export RESTIC_PASSWORD=$(sed -n 's/^Recovery key: //p' sheet); {script}"
     ))
 }

@@ -156,3 +156,23 @@ fn a_deleted_vm_is_restored_from_its_newest_backup_by_any_of_its_names() {
     assert!(host.warnings("backup restore old").contains("has the name new in this backup"));
     assert!(host.content("old-root") == [7; MIB]);
 }
+
+/// The commands are those of docs/guides/backup.md.
+#[test]
+fn with_restic_a_copy_that_restic_has_pulled_outlives_the_repository() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    add_repository(&dir, &host);
+    host.ok("vm create db --image writer.raw --firmware bios");
+    back_up(&host, "db");
+    restic(
+        &dir,
+        "echo $RESTIC_PASSWORD >key.txt
+         restic -r copy init
+         restic -r copy copy --no-lock --from-repo vault --from-password-file key.txt
+         restic -r copy forget --keep-within 30d --prune; rm -r vault",
+    );
+    host.ok("repository import copy --directory ~/copy --key-file sheet");
+    host.ok("backup restore db --repository copy --as restored");
+    assert!(host.content("restored-root") == fs::read(dir.path("writer.raw")).unwrap());
+}

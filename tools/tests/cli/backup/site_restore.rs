@@ -69,6 +69,8 @@ fn with_restic_a_destroyed_site_returns_with_its_vms_users_and_secrets() {
     assert!(new.ok("status").contains("site resume"));
     new.rejects("vm start payroll", "restore-lost");
     new.rejects("site backup", "site resume");
+    let output = new.try_to("backup restore-lost wiki payroll --dry-run").unwrap_err();
+    assert!(output.contains("wiki: it has no backup") && output.contains("payroll-root"), "{output}");
     new.ok("storage import kept --shared ~/two --force");
     new.ok("storage create fresh --shared ~/one");
     new.ok("backup restore-lost --all --storage fresh");

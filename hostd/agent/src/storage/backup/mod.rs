@@ -11,13 +11,14 @@ mod order;
 pub(super) mod planner;
 pub(super) mod task;
 
-use std::path::Path;
 use std::time::Duration;
 
-use backup_protocol::{Access, Operation, Request, Secret};
+use backup_protocol::{Access, BackupDisk, Operation, Request, Response, Secret};
 use statemachine::backup::RepositoryLocation;
-use statemachine::storage::{BackupSource, Progress};
+use statemachine::state::DiskFormat;
+use statemachine::storage::{BackupSource, Progress, VolumeId};
 use storage::backup_worker::{self, Supervisor, WorkerError};
+use storage::work::Work;
 use storage::{Error, Result};
 
 use super::Storage;
@@ -43,7 +44,7 @@ pub async fn run_worker(
     request: Request,
     idle_timeout: Duration,
     held: impl Send + 'static,
-) -> std::result::Result<backup_protocol::Response, WorkerError> {
+) -> std::result::Result<Response, WorkerError> {
     let dropped = tokio_util::sync::CancellationToken::new();
     let _guard = dropped.clone().drop_guard();
     let run = move || {
@@ -74,24 +75,35 @@ fn access(storage: &Storage, name: &str) -> Result<Access> {
     }
 }
 
-/// With `base`, the target is an overlay on that backup of the same disk.
+/// Fills a new volume. With `base`, it is an overlay on that backup of the same disk.
 pub(super) fn restore(
     storage: &Storage,
+    work: &Work<'_>,
+    volume: VolumeId,
     source: &BackupSource,
     base: Option<&String>,
-    target: &Path,
-    on_progress: &dyn Fn(Progress) -> Result,
 ) -> Result {
-    let (backup, disk, target) = (source.backup.clone(), source.disk.to_string(), target.to_owned());
-    let operation = match base.map(|base| backup_protocol::BackupDisk { backup: base.clone(), disk: disk.clone() }) {
-        Some(base) => Operation::Update { backup, disk, base, target },
-        None => Operation::Restore { backup, disk, target },
+    let access = access(storage, &source.repository)?;
+    let failed = |why: String| Error::Refused(format!("cannot restore from repository {}: {why}", source.repository));
+    let call = |operation, on_progress: &dyn Fn(Progress) -> Result| {
+        let supervisor = Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress, on_read_complete: &|| Ok(()) };
+        backup_worker::run(&Request { access: access.clone(), operation }, &supervisor).map_err(|error| match error {
+            WorkerError::Stopped(error) => error,
+            error => failed(error.to_string()),
+        })
     };
-    let request = Request { access: access(storage, &source.repository)?, operation };
-    let supervisor = Supervisor { idle_timeout: IDLE_TIMEOUT, on_progress, on_read_complete: &|| Ok(()) };
-    match backup_worker::run(&request, &supervisor) {
-        Ok(_) => Ok(()),
-        Err(WorkerError::Stopped(error)) => Err(error),
-        Err(error) => Err(Error::Refused(format!("cannot restore from repository {}: {error}", source.repository))),
-    }
+    let (backup, disk) = (source.backup.clone(), source.disk.to_string());
+    let base = base.map(|base| BackupDisk { backup: base.clone(), disk: disk.clone() });
+    let measure = Operation::Measure { backup: backup.clone(), disk: disk.clone(), base: base.clone() };
+    let measure = || match call(measure, &|progress| work.permit.go_on(progress))? {
+        Response::Measured { data_bytes } => Ok(data_bytes),
+        _ => Err(failed("the backup worker's response does not fit the request; restart hostd".to_owned())),
+    };
+    work.fill_with(volume, measure, |layer, on_progress| {
+        let operation = match layer.format {
+            DiskFormat::Qcow2 => Operation::Update { backup, disk, base, target: layer.path.clone() },
+            DiskFormat::Raw => Operation::Restore { backup, disk, target: layer.path.clone() },
+        };
+        call(operation, on_progress).map(drop)
+    })
 }

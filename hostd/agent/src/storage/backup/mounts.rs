@@ -1,12 +1,15 @@
 //! Keeps the backups mounted that guests run from, and unmounts the others.
 
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use statemachine::storage::{BackupSource, DiskId, disks_of};
+use statemachine::storage::{Allocation, BackupSource, DiskId, Job, Source, Step, disks_of};
 use statemachine::{Epoch, State, VmId};
 use storage::backup_mounts::has_stale_image;
-use storage::{Error, Result};
+use storage::work::Work;
+use storage::{At, Error, Result};
 use vmm_control::{Call, Hello};
 
 use crate::storage::guest::{self, Guest};
@@ -34,6 +37,21 @@ pub(in crate::storage) fn mount(storage: &Storage, source: &BackupSource) -> Res
 pub(in crate::storage) fn mount_under(storage: &Storage, disks: &[DiskId]) -> Result {
     let fold = storage.log.fold();
     disks.iter().filter_map(|disk| fold.state.backup_under(*disk)).try_for_each(|(_, source)| mount(storage, source))
+}
+
+/// Fails a live restore before its guest starts if the thin copies do not fit. The log does not have their size.
+pub(in crate::storage) fn check_copies_fit(storage: &Storage, work: &Work<'_>, job: &Job) -> Result {
+    let [Step::Make { .. }, later @ ..] = &job.steps[..] else { return Ok(()) };
+    let mut needs = BTreeMap::<_, u64>::new();
+    for step in later {
+        if let Step::Fetch { copy, .. } = step
+            && let (Source::Backup(source), Allocation::Thin) = (&copy.source, copy.allocation)
+        {
+            let image = mount(storage, source).and_then(|()| storage.volumes.backups.image(source))?;
+            *needs.entry(copy.domain).or_default() += image.metadata().at("read", &image)?.blocks() * 512;
+        }
+    }
+    needs.into_iter().try_for_each(|(domain, bytes)| work.check_space(domain, bytes))
 }
 
 fn watch(storage: &Arc<Storage>, vm: VmId, epoch: Epoch) {

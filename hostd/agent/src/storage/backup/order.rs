@@ -1,6 +1,7 @@
 //! Describes the backup of a checkpoint to the worker.
 
-use backup_protocol::{BackupOrder, DiskInput, InputLayer, Label, Manifest, ManifestDisk};
+use backup_protocol::{BackupOrder, DiskInput, InputLayer, Label, Manifest, ManifestDisk, Slice};
+use statemachine::backup::Repository;
 use statemachine::command::{SavedDisk, SavedReplica, SavedVm};
 use statemachine::state::{DiskFormat, VmSpec};
 use statemachine::storage::{Consistency, DiskId, Snapshot, VolumeId};
@@ -34,6 +35,7 @@ pub(super) fn of(
         Consistency::Frozen => "frozen",
         Consistency::Crash => "crash",
     };
+    let recheck = last.filter(|_| schedule.is_some()).and_then(|last| daily_recheck(last.at_ms, checkpoint.at_ms));
     let label = Label {
         site: site_id(state),
         vm_id: vm.to_string(),
@@ -43,7 +45,18 @@ pub(super) fn of(
         schedule,
     };
     let definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
-    Ok(BackupOrder { manifest: Manifest { label, disks, definition }, sources, parent: last.map(|it| it.id.clone()) })
+    Ok(BackupOrder {
+        manifest: Manifest { label, disks, definition },
+        sources,
+        parent: last.map(|it| it.id.clone()),
+        recheck,
+    })
+}
+
+/// The first backup of a day compares that day's slice of the unchanged parts with the disk.
+fn daily_recheck(last_ms: u64, now_ms: u64) -> Option<Slice> {
+    let ([last_day, day], count) = ([last_ms, now_ms].map(|ms| (ms / 86_400_000) as u32), Repository::SLICES);
+    (day != last_day).then_some(Slice { index: day % count, count })
 }
 
 /// qemu-img reports the missing end of a truncated base image as zeros, which would be stored as a good backup.

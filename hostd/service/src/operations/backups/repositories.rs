@@ -31,7 +31,7 @@ pub async fn add(writer: &Writer, body: RepositoryAdd) -> Result<WriteAnswer, Pr
     let entered_key = body.key.as_ref().map(recovery_key).transpose()?;
     let is_new = entered_key.is_none();
     let mut definition = Repository {
-        location: location(body.directory, body.s3)?,
+        location: location(body.directory, body.nfs, body.s3)?,
         key: Sealed::default(),
         secret_access_key: credentials.as_ref().map(|_| Sealed::default()),
         key_confirmed: !is_new,
@@ -68,7 +68,6 @@ async fn check_location(access: &Access, location: &RepositoryLocation, is_new: 
     let Response::Probed { exists } = worker::call(access, Operation::Probe).await? else {
         return Err(worker::unexpected_response());
     };
-    let location = location.for_restic();
     match (exists, is_new) {
         (true, true) => Err(Problem::new(Code::BadRequest, format!("{location} already has a repository"))
             .action("use `quorate repository import` with its recovery key, or choose an empty location")),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup_protocol::{Access, BackupInfo, Manifest, ManifestDisk, Operation, Response};
+use backup_protocol::{Access, BackupInfo, Hold, Manifest, ManifestDisk, Operation, Response};
 use hostd_api::backup::{
     BackupDetails, BackupDisk, BackupQuery, BackupRestore, BackupView, RestoreAnswer, RestoreMode,
 };
@@ -108,12 +108,27 @@ pub async fn remove(writer: &Writer, repository: &str, backup: &str) -> Result<W
             return Err(Problem::new(Code::NotFound, why).action("see `quorate backup list`"));
         }
     };
+    check_not_held(&access, &id, &fold.state).await?;
     let response = writer.write(BackupCommand::Delete { repository, backup: id.clone() }.into()).await?;
     if !writer.dry_run {
         let deleted = worker::call(&access, Operation::Delete { backups: vec![id] }).await;
         deleted.map(drop).or_else(|problem| if problem.status == 404 { Ok(()) } else { Err(problem) })?;
     }
     Ok(response)
+}
+
+/// The log protects the backups of this site's own live restores.
+async fn check_not_held(access: &Access, backup: &str, state: &State) -> Result<(), Problem> {
+    let Response::SiteFiles(names) = worker::call(access, Operation::SiteList).await? else {
+        return Err(worker::unexpected_response());
+    };
+    let own_site = (!state.may_have_lost_live_restores()).then(|| state.site_id().to_string());
+    let mut holds = names.iter().filter_map(|name| Hold::parse(name));
+    holds.find(|it| it.backup == backup && Some(it.site) != own_site.as_deref()).map_or(Ok(()), |hold| {
+        let why = format!("cannot delete the backup: a live restore on site {} uses it", hold.site);
+        let action = format!("wait for its end; if that VM no longer exists, delete site/{hold} in the repository");
+        Err(Problem::new(Code::BadRequest, why).action(action))
+    })
 }
 
 pub async fn restore(

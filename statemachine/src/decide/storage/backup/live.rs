@@ -54,6 +54,8 @@ pub(super) fn start_on_overlays(draft: &mut Draft<'_>, order: &RestoreOrder) -> 
             let NewVolume { disk, domain, allocation, bytes, source } = new.clone();
             let (Source::Backup(source), DiskContent::Data) = (source, draft.disk(disk)?.content) else { continue };
             let volume = VolumeId(draft.new_id());
+            // A mounted backup is a raw image.
+            let allocation = if allocation == Allocation::Thin { Allocation::Sparse } else { allocation };
             let definition =
                 StoredVolume { domain, disk, parent: None, allocation, bytes, extents: Vec::new(), wipe: false };
             draft.emit(VolumeDefined { volume, definition });
@@ -71,6 +73,7 @@ fn fetch(draft: &mut Draft<'_>, mut job: Order, bases: &[VolumeId]) -> RuleResul
     for (base, source) in bases.iter().filter_map(|id| Some((*id, draft.state.backup_volumes.get(id)?))) {
         repository::existing(draft, &source.repository)?;
         let StoredVolume { disk, domain, allocation, bytes, .. } = draft.volume(base)?;
+        let allocation = restore::allocation_on(draft, domain, allocation)?;
         let copy = NewVolume { disk, domain, allocation, bytes, source: Source::Backup(Box::new(source.clone())) };
         job = job.step(Step::Fetch { base, copy });
         disks.push(disk);

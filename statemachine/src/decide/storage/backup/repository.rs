@@ -4,8 +4,8 @@ use crate::backup::{Repository, RepositoryLocation};
 use crate::command::RepositoryChange;
 use crate::decide::context::found;
 use crate::decide::form;
-use crate::decide::storage::RuleResult;
 use crate::decide::storage::draft::{Draft, new_name, state_error};
+use crate::decide::storage::{RuleResult, domain};
 use crate::event::{BackupDeleted, RepositoryDefined, RepositoryRemoved};
 use crate::rejection::Noun;
 
@@ -24,8 +24,8 @@ pub(super) fn add(draft: &mut Draft<'_>, name: &str, definition: &Repository) ->
         return Err(form::invalid("repository", format!("a site can have at most {}", Repository::MAX)));
     }
     check(definition)?;
-    let location = definition.location.for_restic();
-    if let Some((other, _)) = repositories.iter().find(|(_, it)| it.location.for_restic() == location) {
+    let location = definition.location.to_string();
+    if let Some((other, _)) = repositories.iter().find(|(_, it)| it.location.to_string() == location) {
         return Err(form::invalid("location", format!("{location} is already the repository {other}")));
     }
     draft.emit(RepositoryDefined { name, definition: definition.clone() });
@@ -34,10 +34,13 @@ pub(super) fn add(draft: &mut Draft<'_>, name: &str, definition: &Repository) ->
 
 fn check(definition: &Repository) -> RuleResult {
     match &definition.location {
-        RepositoryLocation::Directory { .. } if definition.secret_access_key.is_some() => {
+        RepositoryLocation::Directory { .. } | RepositoryLocation::Nfs { .. }
+            if definition.secret_access_key.is_some() =>
+        {
             Err(form::invalid("credentials", "only an S3 repository has an access key"))
         }
         RepositoryLocation::Directory { path } => form::path("directory", path),
+        RepositoryLocation::Nfs { export, version } => domain::check_nfs(export, version.as_deref()),
         RepositoryLocation::S3 { url, region, access_key_id, ca } => {
             form::text("S3 URL", url, URL_MAX)?;
             form::text("region", region, form::NOTE_MAX)?;

@@ -54,11 +54,19 @@ fn devices_of(spec: &VmSpec) -> BTreeMap<String, DiskId> {
     stored.filter(|(_, disk)| own_disks_of(spec).any(|own| own == *disk)).collect()
 }
 
-/// The volume is raw, because the worker writes parts in any order.
+/// A restored volume is raw, which the worker writes fastest. On LUNs, only qcow2 can leave out the holes.
+pub(super) fn allocation_on(draft: &Draft<'_>, domain: DomainId, original: Allocation) -> RuleResult<Allocation> {
+    Ok(match original {
+        Allocation::Preallocated => Allocation::Preallocated,
+        _ if draft.domain(domain)?.place.is_block() => Allocation::Thin,
+        _ => Allocation::Sparse,
+    })
+}
+
 pub(super) fn volume(draft: &Draft<'_>, order: &RestoreOrder, saved: DiskId, disk: DiskId) -> RuleResult<NewVolume> {
     let (known, SavedDisk { bytes, allocation, .. }) = (draft.disk(disk)?, order.vm.disks[&saved].clone());
-    let is_sparse = known.content == DiskContent::Data && allocation != Allocation::Preallocated;
-    let allocation = if is_sparse { Allocation::Sparse } else { Allocation::Preallocated };
+    let original = if known.content == DiskContent::Data { allocation } else { Allocation::Preallocated };
+    let allocation = allocation_on(draft, known.domain, original)?;
     let source = BackupSource { repository: order.repository.clone(), backup: order.backup.clone(), disk: saved };
     Ok(NewVolume { disk, domain: known.domain, allocation, bytes, source: Source::Backup(Box::new(source)) })
 }

@@ -16,7 +16,7 @@ pub enum RepositoryCommand {
     #[command(after_help = "Example:\n  quorate repository list")]
     List,
     /// Create a repository, and print its recovery sheet
-    #[command(after_help = "Examples:\n  quorate repository create vault --directory /mnt/backup/quorate\n  quorate \
+    #[command(after_help = "Examples:\n  quorate repository create vault --nfs nas2:/export/backup\n  quorate \
         repository create offsite --s3 https://s3.example.com/backups --access-key-id ID --secret-key-file secret.txt")]
     Create(RepositoryArgs),
     /// Add an existing repository to the site
@@ -82,11 +82,17 @@ pub struct RepositoryArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("location").required(true).args(["directory", "s3"])))]
+#[command(group(ArgGroup::new("location").required(true).args(["directory", "nfs", "s3"])))]
 pub struct LocationArgs {
-    /// Directory that every host has at this path, such as one on an NFS mount
+    /// Directory that every host has at this path, such as one on a mounted share
     #[arg(long, value_name = "PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
     pub directory: Option<String>,
+    /// NFS export, which the hosts mount themselves
+    #[arg(long, value_name = "SERVER:/PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
+    pub nfs: Option<String>,
+    /// NFS version: 3, 4.0, 4.1 or 4.2 [default: the newest that both sides support]
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["directory", "s3"])]
+    pub nfs_version: Option<String>,
     /// Bucket on an S3 server: https://HOST/BUCKET or https://HOST/BUCKET/PREFIX
     #[arg(long, value_name = "URL", requires = "access_key_id")]
     pub s3: Option<String>,

@@ -374,7 +374,7 @@ pub enum SiteCommand {
         after_help = "Without --all-other-hosts-are-off it only shows what it would restore. --at chooses an earlier \
         point in time.\n\nExample:\n  quorate site restore --directory /mnt/backup/quorate --key-file sheet.txt"
     )]
-    Restore(SiteRestoreArgs),
+    Restore(Box<SiteRestoreArgs>),
     /// Turn on the schedules, pools, webhooks and backups of a restored site
     #[command(after_help = "Example:\n  quorate site resume")]
     Resume,

@@ -112,7 +112,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         && let Command::Site(crate::args::SiteCommand::Restore(mut args)) = cli.command
     {
         args.all_other_hosts_are_off &= !cli.dry_run;
-        return site_restore::run(cli.output, args, cli.at).await;
+        return site_restore::run(cli.output, *args, cli.at).await;
     }
     if cli.at.is_some() && !supports_at(&cli.command) {
         let why = "--at works only with `why`, `spm`, and commands that list or show hosts, VMs, clusters, affinity \

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use hostd_api::SecretText;
-use hostd_api::backup::{RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView, S3Body, S3Credentials};
+use hostd_api::backup::{NfsBody, RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView, S3Body, S3Credentials};
 use hostd_api::read::List;
 use hostd_api::vm::EmptyBody;
 
@@ -56,16 +56,18 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
     }
 }
 
-pub fn read_location(args: LocationArgs) -> Result<(Option<String>, Option<S3Body>), Failure> {
-    let LocationArgs { directory, s3, credentials, region, s3_ca_file } = args;
+/// Returns a request without a name and a key.
+pub fn read_location(args: LocationArgs) -> Result<RepositoryAdd, Failure> {
+    let LocationArgs { directory, nfs, nfs_version, s3, credentials, region, s3_ca_file } = args;
     let ca = s3_ca_file.map(|path| read_text("CA certificate", &path)).transpose()?;
     let s3 = s3.zip(read_credentials(credentials)?).map(|(url, credentials)| S3Body { url, region, credentials, ca });
-    Ok((directory, s3))
+    let nfs = nfs.map(|export| NfsBody { export, version: nfs_version });
+    Ok(RepositoryAdd { directory, nfs, s3, ..RepositoryAdd::default() })
 }
 
 async fn add(context: &Context, args: RepositoryArgs, key: Option<SecretText>) -> Result<(), Failure> {
-    let (name, (directory, s3)) = (args.name, read_location(args.location)?);
-    let body = RepositoryAdd { name: name.clone(), directory, s3, key };
+    let name = args.name;
+    let body = RepositoryAdd { name: name.clone(), key, ..read_location(args.location)? };
     let response = context.client.post(&["v1", "repositories"], &body).await?;
     if body.key.is_none() {
         output::advise(context.format, &format!("repository {name} created"));

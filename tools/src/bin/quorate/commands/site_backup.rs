@@ -9,8 +9,9 @@ use hostd_api::read::{Item, ReadQuery};
 use hostd_api::vm::{EmptyBody, VmView};
 use hostd_api::words::{moment, printable};
 use hostd_api::write::WriteAnswer;
+use tools::client::ClientError;
 
-use super::{Context, backup, job};
+use super::{Context, backup, events, job};
 use crate::args::{Follow, RestoreLostArgs};
 use crate::exit::Failure;
 use crate::output;
@@ -63,7 +64,7 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
     for (id, name) in named {
         let newest = backups.items.iter().rfind(|it| it.vm_id == id && args.before.is_none_or(|time| it.at <= time));
         match restore_one(context, &name, newest, &args).await {
-            Err(failure) if context.is_dry_run => return Err(failure),
+            Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await?,
             Err(failure) => {
                 output::warn(&printable(&format!("cannot restore VM {name}: {failure}")));
                 failed.push(name);

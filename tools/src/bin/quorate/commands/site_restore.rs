@@ -8,6 +8,7 @@ use backup_protocol::{Access, Operation, Request, Response, Secret};
 use consensus::causes::in_full;
 use consensus::recover::IDENTITY_NEXT;
 use consensus::site_backup::{Catalog, NewSite, Replay, RestorePoint};
+use hostd_api::backup::RepositoryAdd;
 use hostd_api::read::At;
 use hostd_api::words::moment;
 use hostd_api::{Problem, time};
@@ -41,12 +42,13 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let target = args.all_other_hosts_are_off.then(|| lock_empty_host(&args.config)).transpose()?;
     let invalid = |problem: Problem| failed(problem.sentence());
-    let (directory, s3) = repository::read_location(args.location)?;
+    let RepositoryAdd { directory, nfs, s3, .. } = repository::read_location(args.location)?;
     let credentials =
         s3.as_ref().map(|s3| repository_input::secret_text(&s3.credentials.secret_access_key).map_err(invalid));
     let credentials = credentials.transpose()?;
     let directory = directory.map(std::path::absolute).transpose().map_err(caused_by)?;
-    let location = repository_input::location(directory.map(|it| it.display().to_string()), s3).map_err(invalid)?;
+    let location =
+        repository_input::location(directory.map(|it| it.display().to_string()), nfs, s3).map_err(invalid)?;
     let key =
         repository_input::recovery_key(&repository::read_or_prompt_key(args.key_file.as_deref())?).map_err(invalid)?;
     let access = Access {
@@ -57,16 +59,16 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     let parent = target.as_ref().map_or_else(std::env::temp_dir, |(config, _)| config.data_dir.clone());
     let staging = tempfile::TempDir::with_prefix_in("site-restore-", parent).map_err(caused_by)?;
 
-    output::advise(format, &format!("reading the log from {}", location.for_restic()));
+    output::advise(format, &format!("reading the log from {location}"));
     let (mut replay, later, oldest_ms) = read(&access, args.site.as_deref(), at, staging.path())?;
     let newest = later.as_ref().unwrap_or(&replay);
     let summary = RestoredSite::of(&replay.fold, oldest_ms, newest.fold.stamp.at_ms);
     if later.is_some() {
         output::advise(format, "users, roles and tokens that were removed after the restore point stay removed");
     }
-    let former = newest.fold.state.repositories.get(&replay.repository).map(|it| it.location.for_restic());
+    let former = newest.fold.state.repositories.get(&replay.repository).map(|it| it.location.to_string());
     let has_replicas = newest.fold.state.replicas_in(&replay.repository).next().is_some();
-    if let Some(former) = former.filter(|former| has_replicas && *former != location.for_restic()) {
+    if let Some(former) = former.filter(|former| has_replicas && *former != location.to_string()) {
         output::warn(&format!(
             "warning: the site shares {former} with a second site. If this location is only a copy of that, the restored \
              site notices no failover, and can start VMs that run there"

@@ -31,7 +31,7 @@ impl Show for List<RepositoryView> {
         for it in &self.items {
             table.row(vec![
                 it.name.clone(),
-                it.location.for_restic(),
+                it.location.to_string(),
                 yes_no(it.key_confirmed).to_owned(),
                 if it.maintenance { "daily" } else { "off" }.to_owned(),
                 or_dash(it.stored_bytes.map(size_in_words)),
@@ -57,6 +57,10 @@ impl Show for RecoveryKey {
         let RepositoryView { name, location, .. } = &self.repository;
         let options = match location {
             RepositoryLocation::Directory { path } => format!("--directory {}", shell_word(path)),
+            RepositoryLocation::Nfs { export, version } => {
+                let version = version.as_ref().map(|it| format!(" --nfs-version {it}")).unwrap_or_default();
+                format!("--nfs {}{version}", shell_word(export))
+            }
             RepositoryLocation::S3 { url, region, access_key_id, ca } => {
                 let [url, region, id] = [url, region, access_key_id].map(|it| shell_word(it));
                 let ca = if ca.is_some() { " --s3-ca-file CA_FILE" } else { "" };
@@ -83,8 +87,10 @@ To restore single VMs on another site:
 Without Quorate, the key is the password for `restic --repo {restic}`.
 The file /README in each backup has the commands that restore a disk.
 ",
-            location = location.for_restic(),
-            restic = shell_word(&location.for_restic()),
+            restic = match location {
+                RepositoryLocation::Nfs { .. } => "MOUNT_POINT".to_owned(),
+                _ => shell_word(&location.to_string()),
+            },
             site = self.site,
             key = self.key.expose(),
         )
