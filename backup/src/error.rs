@@ -27,7 +27,7 @@ impl Error {
         let next_step = match kind {
             FailureKind::Unreachable => "check that the storage is mounted or reachable, and retry",
             FailureKind::WrongKey => "use the recovery key that was printed when the repository was created",
-            FailureKind::Full => "add capacity, or delete backups and prune the repository",
+            FailureKind::Full => "add capacity; deleting backups frees their space only after one to three days",
             FailureKind::Damaged => "verify the repository to find the damaged backups",
             FailureKind::NotFound => "list the backups and check the id",
             FailureKind::Disk => "check the disk's storage domain, and retry",

@@ -109,7 +109,8 @@ pub(crate) fn readme(file: &ManifestFile) -> String {
         "This snapshot is a Quorate backup of the VM {:?}. /{MANIFEST} has the VM's definition.\n\n\
          Each disk is a directory of 4 MiB parts, named by their number. A missing part is a hole.\n\
          To restore a disk as a raw image with restic 0.14 or later, GNU tar and dd, set RESTIC_REPOSITORY,\n\
-         set RESTIC_PASSWORD to the recovery key, set SNAPSHOT to the id of this snapshot, and run in bash:\n\n    \
+         set RESTIC_PASSWORD to the recovery key, set SNAPSHOT to the id of this snapshot, for S3 also\n\
+         AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and run in bash:\n\n    \
          set -o pipefail\n",
         file.manifest.label.vm_name
     );
@@ -123,6 +124,6 @@ pub(crate) fn readme(file: &ManifestFile) -> String {
              tar -x --to-command='dd of=./{id}.raw bs=4M seek=${{TAR_FILENAME##*/}} conv=notrunc status=none'\n"
         );
     }
-    text.push_str("\nNever run `restic prune` or `restic forget --prune` while Quorate writes to this repository.\n");
+    text.push_str("\nNever run `restic prune` or `restic forget --prune` on a repository that Quorate writes to.\n");
     text
 }

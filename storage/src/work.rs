@@ -137,21 +137,21 @@ impl Work<'_> {
     }
 
     /// Creates an empty volume, and lets `write` fill it. `write` must call its second argument often, and stop when
-    /// that fails. On LUNs, `measure` first returns how much data it will write, because it cannot wait for extents.
+    /// that fails. `measure` returns how much data it will write. LUNs always need that, because the writer cannot
+    /// wait for extents.
     pub fn fill_with(
         &self,
         id: VolumeId,
-        measure: impl FnOnce() -> Result<u64>,
+        measure: impl Fn() -> Result<u64>,
         write: impl FnOnce(&Layer, &dyn Fn(Progress) -> Result) -> Result,
     ) -> Result {
         let volume = self.volume(id)?;
         // A raw volume is measured too, so that it is not zeroed for a source that is unreachable.
-        let (bytes, data_bytes) = (volume.bytes, self.is_block(&volume)?.then(measure).transpose()?);
+        let (bytes, data_bytes) = (volume.bytes, self.is_block(&volume)?.then(&measure).transpose()?);
         let table_bytes = bytes / 1024 + 4 * MIB;
         let image_bytes = data_bytes.filter(|_| volume.allocation == Allocation::Thin).map(|data| data + table_bytes);
         let layer = self.create(id, bytes, image_bytes.unwrap_or(0))?;
-        // How much of the disk is data becomes known only while it is written.
-        let check_space = self.watch_space(id, 0, bytes, || Ok(1))?;
+        let check_space = self.watch_space(id, 0, bytes, measure)?;
         write(&layer, &|progress| check_space(0.0).and_then(|()| self.permit.go_on(progress)))?;
         direct::sync(&layer.path)
     }

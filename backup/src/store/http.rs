@@ -147,6 +147,11 @@ fn transport_error(error: reqwest::Error) -> HttpError {
         let error = Error::unreachable(format!("the S3 server's TLS certificate is not trusted: {cause}"));
         return permanent(error.next_step("check the host name, or configure the server's CA for the repository"));
     }
+    if cause.contains("InvalidContentType") {
+        return permanent(
+            Error::unreachable("the S3 server does not use TLS on this port").next_step("correct the URL"),
+        );
+    }
     // All requests of a store are idempotent, and `object_store` retries this kind for every method.
     let error = Error::unreachable(format!("the connection to the S3 server failed: {cause}"));
     HttpError::new(HttpErrorKind::Request, error.next_step("check the URL, the server and the network"))

@@ -174,6 +174,15 @@ fn only_a_trusted_certificate_is_accepted() {
     for ca in [None, Some(other.cert.pem())] {
         assert_fails(read_config(&trusting(ca)), FailureKind::Unreachable, "certificate is not trusted");
     }
+    let (plain, _) = serve(|_, mut stream| {
+        stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
+        let _ = stream.read_to_end(&mut Vec::new());
+    });
+    assert_fails(
+        read_config(&location(format!("https://127.0.0.1:{plain}/vault"))),
+        FailureKind::Unreachable,
+        "not use TLS",
+    );
     let invalid = access(Location::S3(trusting(Some("no certificate".into()))));
     assert_fails(request(&invalid, Operation::Probe), FailureKind::Other, "PEM");
 }

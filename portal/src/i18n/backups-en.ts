@@ -127,7 +127,7 @@ export const backupsInEnglish = {
   verify: "Verify",
   verifyHelp: "Reads and checks all data in the repository. This can take hours, and an S3 provider may charge for the download.",
   prune: "Prune",
-  pruneHelp: "Permanently deletes the backups that their schedules no longer keep, and frees unused space.",
+  pruneHelp: "Permanently deletes the backups that their schedules no longer keep. Their space is freed one to three days later.",
   remove: "Remove",
   removeHelp: "The site deletes its copy of the recovery key. The repository’s data is kept, but you need the key to add it again.",
 

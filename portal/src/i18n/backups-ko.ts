@@ -128,7 +128,7 @@ export const backupsInKorean: typeof backupsInEnglish = {
   verify: "검증",
   verifyHelp: "저장소의 모든 데이터를 읽고 검사합니다. 몇 시간이 걸릴 수 있으며 S3 제공업체가 다운로드 요금을 청구할 수 있습니다.",
   prune: "정리",
-  pruneHelp: "일정의 보존 기간이 지난 백업을 영구적으로 삭제하고 사용하지 않는 공간을 확보합니다.",
+  pruneHelp: "일정의 보존 기간이 지난 백업을 영구적으로 삭제합니다. 해당 공간은 1~3일 후에 확보됩니다.",
   remove: "제거",
   removeHelp: "사이트에 저장된 복구 키가 삭제됩니다. 저장소의 데이터는 유지되지만 다시 추가하려면 복구 키가 필요합니다.",
 

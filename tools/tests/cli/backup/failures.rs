@@ -87,6 +87,7 @@ fn a_backup_survives_a_killed_worker_and_a_killed_hostd() {
     until("a new worker runs", || workers(&dir, &host).iter().any(|worker| *worker != previous));
     dir.sh(&format!("mv config vault/config; kill -KILL {}", workers(&dir, &host)[0]));
     host.ok(&format!("backup wait {task}"));
+    assert!(host.ok(&format!("backup cancel {task}")).contains("had already ended"));
     assert_eq!(listed(&host).len(), 1);
     host.ok("backup restore db --as copy");
     assert!(host.content("copy-root") == data);
@@ -106,4 +107,21 @@ fn a_truncated_source_fails_the_backup() {
         host.rejects(&format!("backup create {vm}"), error);
     }
     assert_eq!(listed(&host).len(), 0);
+}
+
+#[test]
+fn with_tmpfs_with_fuse_a_restore_that_does_not_fit_fails_before_it_writes_or_starts_a_guest() {
+    let dir = TestDir::new();
+    let (_small, _mounts) = (Tmpfs::mount(&dir, "one", 10), super::live::Mounts(&dir));
+    let (host, _) = site_with_data(&dir, 12);
+    host.ok("vm create sparse --image writer.raw --firmware bios");
+    host.ok("storage create small --shared ~/one");
+    back_up(&host, "db");
+    for option in ["", " --live"] {
+        host.rejects(&format!("backup restore db --as copy --storage small{option}"), "12 MiB");
+    }
+    assert_eq!(host.names("vm"), ["db", "sparse"]);
+    back_up(&host, "sparse");
+    host.ok("backup restore sparse --as copy --storage small");
+    assert!(host.content("copy-root") == fs::read(dir.path("writer.raw")).unwrap());
 }

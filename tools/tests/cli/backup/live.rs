@@ -12,7 +12,7 @@ use crate::site::{Host, TestDir, until};
 use crate::storage::guests::{GUEST, kill_vmm};
 
 /// Ends the workers of a failed test, which outlive hostd.
-struct Mounts<'a>(&'a TestDir);
+pub(super) struct Mounts<'a>(pub &'a TestDir);
 
 impl Mounts<'_> {
     fn list(&self) -> Vec<String> {

@@ -95,7 +95,7 @@ pub(super) fn restore(
     let (backup, disk) = (source.backup.clone(), source.disk.to_string());
     let base = base.map(|base| BackupDisk { backup: base.clone(), disk: disk.clone() });
     let measure = Operation::Measure { backup: backup.clone(), disk: disk.clone(), base: base.clone() };
-    let measure = || match call(measure, &|progress| work.permit.go_on(progress))? {
+    let measure = || match call(measure.clone(), &|progress| work.permit.go_on(progress))? {
         Response::Measured { data_bytes } => Ok(data_bytes),
         _ => Err(failed("the backup worker's response does not fit the request; restart hostd".to_owned())),
     };

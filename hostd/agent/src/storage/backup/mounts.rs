@@ -39,13 +39,13 @@ pub(in crate::storage) fn mount_under(storage: &Storage, disks: &[DiskId]) -> Re
     disks.iter().filter_map(|disk| fold.state.backup_under(*disk)).try_for_each(|(_, source)| mount(storage, source))
 }
 
-/// Fails a live restore before its guest starts if the thin copies do not fit. The log does not have their size.
+/// Fails a live restore before its guest starts if the copies do not fit. The log has only their virtual size.
 pub(in crate::storage) fn check_copies_fit(storage: &Storage, work: &Work<'_>, job: &Job) -> Result {
     let [Step::Make { .. }, later @ ..] = &job.steps[..] else { return Ok(()) };
     let mut needs = BTreeMap::<_, u64>::new();
     for step in later {
         if let Step::Fetch { copy, .. } = step
-            && let (Source::Backup(source), Allocation::Thin) = (&copy.source, copy.allocation)
+            && let (Source::Backup(source), Allocation::Thin | Allocation::Sparse) = (&copy.source, copy.allocation)
         {
             let image = mount(storage, source).and_then(|()| storage.volumes.backups.image(source))?;
             *needs.entry(copy.domain).or_default() += image.metadata().at("read", &image)?.blocks() * 512;

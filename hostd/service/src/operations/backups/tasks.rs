@@ -63,7 +63,7 @@ pub(super) async fn only_repository(writer: &Writer) -> Result<String, Problem> 
     match fold.state.repositories.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>()[..] {
         [only] => Ok(only.to_owned()),
         [] => Err(Problem::new(Code::BadRequest, "the site has no backup repository")
-            .action("run `quorate repository create`")),
+            .action("run `quorate repository create`, or `quorate repository import` for that of another site")),
         ref several => Err(Problem::new(Code::BadRequest, "the site has several backup repositories")
             .action(format!("choose one of {} with --repository", several.join(", ")))),
     }

@@ -72,8 +72,10 @@ pub async fn run(context: &Context, command: BackupCommand) -> Result<(), Failur
         }
         BackupCommand::Wait { task } => follow(context, task, None).await,
         BackupCommand::Cancel { task } => {
+            let before: Item<BackupTaskView> = client.get(&["v1", "backup-tasks", &task.to_string()], &()).await?;
+            let result = if before.item.is_over() { "had already ended" } else { "is canceled" };
             let response = client.post(&["v1", "backup-tasks", &task.to_string(), "cancel"], &EmptyBody {}).await?;
-            confirm(context, &response, &format!("backup task {task} has ended"))
+            confirm(context, &response, &format!("backup task {task} {result}"))
         }
     }
 }

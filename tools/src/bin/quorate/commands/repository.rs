@@ -39,6 +39,11 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
             let body =
                 RepositoryPatch { key: None, credentials: read_credentials(credentials)?, maintenance, site_backup };
             let response = client.patch(&["v1", "repositories", &repository], &body).await?;
+            if maintenance == Some(true) {
+                output::warn(
+                    "warning: turn its maintenance off on every other site, because two prunes can destroy backups",
+                );
+            }
             confirm(context, &response, &format!("repository {repository} updated"))
         }
         RepositoryCommand::Verify { repository, follow } => {
@@ -47,6 +52,9 @@ pub async fn run(context: &Context, command: RepositoryCommand) -> Result<(), Fa
         }
         RepositoryCommand::Prune { repository, follow } => {
             let response = client.post(&["v1", "repositories", &repository, "prune"], &EmptyBody {}).await?;
+            let advice =
+                "unused data is freed by a prune one to three days later, because a running backup may need it";
+            output::advise(context.format, advice);
             backup::finish(context, &response, follow).await
         }
         RepositoryCommand::Delete { repository } => {

@@ -71,21 +71,22 @@ async fn add(context: &Context, args: StandbyAddArgs) -> Result<(), Failure> {
         Step::of(it, no_wait || !it.is_following() || it.state != StandbyState::Copying && it.error.is_none())
     };
     follow(context, &response, &body.selection, step).await?;
-    warn_if_all_are_primary(context, &body.selection).await
+    warn_if_all_are_primary(context, &body.selection).await.map(drop)
 }
 
-/// Not an error, because a script may repeat a failover that has succeeded.
-async fn warn_if_all_are_primary(context: &Context, selection: &StandbySelection) -> Result<(), Failure> {
+/// Returns whether they are. That is no error, because a script may repeat a failover that has succeeded.
+async fn warn_if_all_are_primary(context: &Context, selection: &StandbySelection) -> Result<bool, Failure> {
     let mut vms = list(context, None).await?.items;
     vms.retain(|vm| is_selected(selection, vm));
-    if !vms.is_empty() && vms.iter().all(|vm| vm.state == StandbyState::Primary) {
+    let are_primary = !vms.is_empty() && vms.iter().all(|vm| vm.state == StandbyState::Primary);
+    if are_primary {
         output::warn("warning: this site is already the primary of these VMs; the command is for the other site");
     }
-    Ok(())
+    Ok(are_primary)
 }
 
 async fn failover(context: &Context, body: StandbyFailover, no_wait: bool) -> Result<(), Failure> {
-    warn_if_all_are_primary(context, &body.selection).await?;
+    let are_primary = warn_if_all_are_primary(context, &body.selection).await?;
     if body.source_is_off {
         let mut rehearsal = rehearsal(context).await?;
         rehearsal.items.retain(|it| is_selected(&body.selection, &it.standby));
@@ -99,7 +100,7 @@ async fn failover(context: &Context, body: StandbyFailover, no_wait: bool) -> Re
         }
     }
     let response = context.client.post(&["v1", "standbys", "failover"], &body).await?;
-    if !body.source_is_off && !no_wait {
+    if !are_primary && !body.source_is_off && !no_wait {
         output::advise(context.format, "the failover continues without this command; `quorate standby cancel` ends it");
     }
     let step = |it: &StandbyView| match it.state {
