@@ -112,7 +112,7 @@ pub enum Operation {
     Extract { source: GuestPath, target: PathBuf, max_bytes: u64 },
 }
 
-/// An empty site file whose name says that a guest of `site` depends on `backup`.
+/// An empty site file whose name records that a guest of `site` depends on `backup`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hold<'a> {
     pub backup: &'a str,
