@@ -3,7 +3,7 @@
 use super::seaweedfs::SeaweedFs;
 use super::{S3_SECRET, add_repository_at, id_of, read_with_restic};
 use crate::site::{TestDir, until};
-use crate::storage::guests::{GUEST, last};
+use crate::storage::guests::{GUEST, last, wait_for_progress};
 
 #[test]
 fn with_kvm_with_restic_each_backup_of_a_running_guest_equals_its_checkpoint() {
@@ -34,7 +34,9 @@ fn back_up_running_guest(dir: TestDir, location: &str) {
     add_repository_at(&dir, &hosts[0], location);
     leader.ok(&format!("vm create web --image writer.raw --size 16MiB --storage one {GUEST}"));
     leader.ok("vm start web --host n1 --wait");
-    let mut counter = 0;
+    // On a busy machine the firmware can take longer than all backups together.
+    let first = last(&wait_for_progress(&leader, "web", "web-root"));
+    let mut counter = first;
     for round in 0..count {
         let task = leader.json("backup create web --no-wait")["seq"].take();
         let checkpoint = format!("backup-{task}");
@@ -55,6 +57,6 @@ fn back_up_running_guest(dir: TestDir, location: &str) {
         assert!(leader.content("copy-root") == expected, "round {round}");
         leader.when_idle("vm delete copy");
     }
-    assert!(counter > 0, "the guest has written");
+    assert!(counter > first, "the guest has written between the backups");
     leader.ok("vm stop web --power-off --wait");
 }
