@@ -64,7 +64,7 @@ MOCK = f"https://127.0.0.1:{MOCK_PORT}"
 # The test guest is a BIOS boot sector, and some nested KVMs cannot run UEFI firmware.
 BIOS = {"--image": "--firmware bios --image"}
 # Errors that clear when a background job, such as the cleanup after a deletion, has finished.
-BUSY = ("is in progress; run", "a job is writing", "the disk has changed;")
+BUSY = ("is in progress; run", "a job is writing", "the disk has changed;", "uses it; run `quorate backup wait")
 
 # The shell stays PID 1 to reap orphans. When it exits, the kernel kills whatever is left in the namespace.
 NAMESPACES = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-ec"]

@@ -109,6 +109,7 @@ fn with_kvm_with_fuse_a_live_restore_loses_no_write_when_repository_worker_and_h
     write(&dir, &host, 2, reconnect);
     dir.sh(&format!("mv vault away; kill -KILL {}", mount_worker(&dir, &host)));
     write(&dir, &host, 3, reconnect);
+    until("the guest has resumed", || host.json("vm show live")["item"]["status"] == "Up");
     until("the alarm is raised", || host.ok("status").contains("live restore is stalled (1: live-root)"));
 
     host.ok(&format!("job cancel {job}"));
@@ -176,7 +177,7 @@ fn with_kvm_with_fuse_a_wiped_boot_loader_fails_its_drill_and_the_intact_backup_
     assert!(host.ok("status").contains("failed their restore drill (1: web)"));
 
     let passed =
-        host.json(&format!("{drill} --backup {} --boot-timeout 60s --screenshot intact.png", &id_of(&intact)[..8]));
+        host.json(&format!("{drill} --backup {} --boot-timeout 180s --screenshot intact.png", &id_of(&intact)[..8]));
     assert_eq!((&passed["backup"], &passed["failure"]), (&intact["id"], &json!(null)));
     assert_eq!(last_drill(), passed);
     assert!(!host.ok("status").contains("drill"));

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{add_repository, back_up, id_of};
 use crate::site::{Host, TestDir, until};
-use crate::storage::guests::{GUEST, boots, kill_vmm, last};
+use crate::storage::guests::{GUEST, boots, kill_vmm, last, wait_for_progress};
 
 fn sites(dir: &TestDir) -> [Host; 2] {
     let sites = ["a", "b"].map(|name| dir.fast_syncing_site(name));
@@ -85,6 +85,7 @@ fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_h
     let [mut a, mut b] = sites(&dir);
     let is_up = |site: &Host| site.json("vm show db")["item"]["status"] == "Up";
     a.ok(&format!("vm create db --image writer.raw {GUEST} --run-strategy always --start --wait"));
+    wait_for_progress(&a, "db", "db-root");
     a.ok("standby enable db");
     back_up(&a, "db");
     b.ok("standby add db");
