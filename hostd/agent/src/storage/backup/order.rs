@@ -56,7 +56,8 @@ pub(super) fn of(
 /// The first backup of a day compares that day's slice of the unchanged parts with the disk.
 fn daily_recheck(last_ms: u64, now_ms: u64) -> Option<Slice> {
     let ([last_day, day], count) = ([last_ms, now_ms].map(|ms| (ms / 86_400_000) as u32), Repository::SLICES);
-    (day != last_day).then_some(Slice { index: day % count, count })
+    // The order shifts with each round, or a backup on every second day would never check half of the slices.
+    (day != last_day).then_some(Slice { index: (day + day / count) % count, count })
 }
 
 /// qemu-img reports the missing end of a truncated base image as zeros, which would be stored as a good backup.
@@ -105,4 +106,19 @@ fn saved_vm(state: &State, id: VmId, checkpoint: &Snapshot) -> Option<SavedVm> {
         scheduling: state.vm_scheduling.get(&id).cloned().unwrap_or_default(),
         disks: checkpoint.volumes.iter().map(disk).collect::<Option<_>>()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_schedule_up_to_two_weeks_rechecks_all_slices() {
+        for days in 1..=14 {
+            let slices = (1..=90).filter_map(|run| super::daily_recheck(0, (20_000 + run * days) * 86_400_000));
+            assert_eq!(
+                slices.map(|it| it.index).collect::<std::collections::BTreeSet<_>>().len(),
+                30,
+                "every {days} days"
+            );
+        }
+    }
 }
