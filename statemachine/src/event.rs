@@ -36,9 +36,9 @@ use crate::network::{
 };
 use crate::scheduler::Explanation;
 use crate::state::{
-    AbortReason, Account, AffinityGroup, ClusterOptions, Desired, DeviceReport, Devices, Directory, DirectoryEntry,
-    DiskFault, ExitReason, FenceDevice, Fingerprint, GuestFacts, GuestStatus, HostMachine, HostProcessor,
-    MigrationPolicy, MigrationProgress, PowerAction, PowerOutcome, Principal, ReleaseClass, RunStrategy,
+    AbortReason, Account, AffinityGroup, AnnotatedObject, ClusterOptions, Desired, DeviceReport, Devices, Directory,
+    DirectoryEntry, DiskFault, ExitReason, FenceDevice, Fingerprint, GuestFacts, GuestStatus, HostMachine,
+    HostProcessor, MigrationPolicy, MigrationProgress, PowerAction, PowerOutcome, Principal, ReleaseClass, RunStrategy,
     SchedulingPolicy, Scope, Sealed, SignedInBy, TokenPurpose, User, UserRole, VmScheduling, VmSpec, Webhook,
 };
 use crate::storage::{
@@ -538,6 +538,8 @@ events! {
     /// A VM has failed over to this site, or away from it. `point` is the backup that the disks here equal.
     306 VmFailedOver level 12
         { vm: VmId, repository: String, kind: crate::backup::FailoverKind, point: Option<crate::backup::RecoveryPoint> }
+    /// An empty value removes its key.
+    307 AnnotationsChanged level 12 { object: AnnotatedObject, values: std::collections::BTreeMap<String, String> }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -771,6 +773,11 @@ impl Event {
             Event::VmClusterChanged(e) => vec![vm(&e.vm), cluster(&e.from), cluster(&e.to)],
             Event::VmMetadataChanged(e) => vec![vm(&e.vm)],
             Event::VmRebootRequested(e) => vec![vm(&e.vm)],
+            Event::AnnotationsChanged(e) => match e.object {
+                AnnotatedObject::Site => Vec::new(),
+                AnnotatedObject::Vm(id) => vec![vm(&id)],
+                AnnotatedObject::Disk(id) => vec![format!("disk/{id}")],
+            },
             Event::DiskClusterAssigned(e) => vec![format!("disk/{}", e.disk), cluster(&e.cluster)],
             Event::DataCenterChanged(e) => vec![format!("data_center/{}", e.data_center)],
             Event::DataCenterRemoved(e) => vec![format!("data_center/{}", e.data_center)],

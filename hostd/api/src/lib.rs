@@ -25,6 +25,7 @@
 
 pub mod action;
 pub mod affinity;
+pub mod annotations;
 pub mod backup;
 pub mod chart;
 pub mod cluster;

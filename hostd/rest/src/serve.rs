@@ -88,7 +88,7 @@ pub async fn unix(listener: UnixListener, router: Router, cancel: CancellationTo
         tokio::spawn(async move {
             let _slot = slot;
             match uid_of(&stream) {
-                Ok(uid) => connection(stream, Peer::Local { uid }, router, cancel).await,
+                Ok(uid) => connection(stream, Peer::Local { uid }, router, cancel, CONNECTION_TIMEOUT).await,
                 Err(error) => tracing::warn!(%error, "a connection without credentials was rejected"),
             }
         });
@@ -107,6 +107,18 @@ pub async fn tls(
     router: Router,
     cancel: CancellationToken,
 ) {
+    tls_with_idle_timeout(listener, config, site, router, cancel, CONNECTION_TIMEOUT).await;
+}
+
+/// Like [`tls`]. An HTTP/1.1 connection is closed after `idle_timeout` without the headers of a request.
+pub async fn tls_with_idle_timeout(
+    listener: TcpListener,
+    config: Arc<rustls::ServerConfig>,
+    site: SiteId,
+    router: Router,
+    cancel: CancellationToken,
+    idle_timeout: Duration,
+) {
     let acceptor = TlsAcceptor::from(config);
     let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let foreign_log = Arc::new(ForeignCertificateLog::default());
@@ -123,7 +135,7 @@ pub async fn tls(
                 Ok(Ok((stream, peer))) if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) => {
                     http2_connection(stream, peer, router, cancel).await;
                 }
-                Ok(Ok((stream, peer))) => connection(stream, peer, router, cancel).await,
+                Ok(Ok((stream, peer))) => connection(stream, peer, router, cancel, idle_timeout).await,
                 Ok(Err(error)) if is_foreign_certificate(&error) => foreign_log.log(address),
                 Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
                 Err(_) => tracing::debug!(%address, "TLS handshake timed out"),
@@ -203,7 +215,7 @@ async fn handshake(
 }
 
 /// Serves the requests of one connection, which may end as an upgraded one (consoles).
-async fn connection<I>(stream: I, peer: Peer, router: Router, cancel: CancellationToken)
+async fn connection<I>(stream: I, peer: Peer, router: Router, cancel: CancellationToken, idle_timeout: Duration)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -213,7 +225,7 @@ where
     });
     let serving = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(CONNECTION_TIMEOUT)
+        .header_read_timeout(idle_timeout)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     tokio::pin!(serving);

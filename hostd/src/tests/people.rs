@@ -55,6 +55,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
     }
     let open = [
         "get /healthz",
+        "get /v1/annotations",
         "post /v1/clones",
         "get /v1/clusters",
         "post /v1/clusters/{cluster}/clones",
@@ -65,6 +66,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "post /v1/disks/{disk}/resize",
         "post /v1/hosts/join",
         "get /v1/instance-types",
+        "post /v1/iso-images",
         "get /v1/jobs",
         "get /v1/jobs/{job}",
         "post /v1/jobs/{job}/cancel",
@@ -75,6 +77,7 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "get /v1/storage",
         "get /v1/storage/{domain}",
         "get /v1/templates",
+        "get /v1/templates/{template}/devices",
         "get /v1/vms",
         "post /v1/vms",
     ];
@@ -82,7 +85,11 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
     let job = format!("/v1/jobs/{}", site.0.post("/v1/disks", r#"{"name":"theirs","bytes":1048576}"#).await.1["seq"]);
     assert_eq!(site.0.get(&job).await.0, StatusCode::OK);
     assert_eq!(call_as_ann(&site, Method::GET, &job, "").await.0, StatusCode::NOT_FOUND);
+    for path in ["/v1/annotations", "/v1/vms/theirs/annotations", "/v1/disks/theirs/annotations"] {
+        assert_eq!(site.0.request(root(), Method::PATCH, path, &[], r#"{"values":{"a":"b"}}"#).await.0, StatusCode::OK);
+    }
     let lists = [
+        "annotations",
         "clusters",
         "data-centers",
         "disks",

@@ -176,6 +176,7 @@ export type EventKind =
   | "VmMetadataChanged"
   | "VmRebootRequested"
   | "DiskClusterAssigned"
+  | "AnnotationsChanged"
   | "DataCenterChanged"
   | "DataCenterRemoved"
   | "InstanceTypeDefined"

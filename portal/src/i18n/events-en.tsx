@@ -388,6 +388,7 @@ export const eventsInEnglish = sentences({
   ),
   VmMetadataChanged: ({ vm }) => <>Notes, tags or delete protection of VM {vm} updated</>,
   VmRebootRequested: ({ vm }) => <>Reboot of VM {vm} requested</>,
+  AnnotationsChanged: () => "Annotations changed",
   DiskClusterAssigned: ({ cluster }) => `Disk assigned to cluster ${cluster}`,
   DataCenterChanged: ({ text }) => `Data center ${text("name")} updated`,
   DataCenterRemoved: ({ text }) => `Data center ${text("name")} deleted`,

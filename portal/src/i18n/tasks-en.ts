@@ -14,6 +14,7 @@ const kinds: Record<TaskKind, string> = {
   merge: "Merge disk layers",
   checkpoint_merge: "Merge backup checkpoint",
   live_restore: "Live restore",
+  overwrite: "Overwrite",
   template: "Create template",
   clone: "Clone VM",
   cleanup: "Delete unused volumes",

@@ -29,6 +29,7 @@ export const tasksInKorean: typeof tasksInEnglish = {
     merge: "디스크 레이어 병합",
     checkpoint_merge: "백업 체크포인트 병합",
     live_restore: "라이브 복원",
+    overwrite: "덮어쓰기",
     template: "템플릿 생성",
     clone: "가상 머신 복제",
     cleanup: "미사용 볼륨 삭제",

@@ -9,7 +9,10 @@ use uuid::Uuid;
 use super::{Command, DiskOrigin, NewDisk, Original, VmSchedulingChange, VmSpecChange};
 use crate::ids::{ClusterId, DataCenterId, DomainId, HostId, VmId};
 use crate::quota::Quota;
-use crate::state::{ClusterSettings, CpuModel, INVENTORY_LEVEL, Permission, Principal, RunStrategy, Scope, VmSpec};
+use crate::state::{
+    AnnotatedObject, Annotations, ClusterSettings, CpuModel, INVENTORY_LEVEL, Permission, Principal, RunStrategy,
+    Scope, VmSpec,
+};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum InventoryCommand {
@@ -116,6 +119,11 @@ pub enum InventoryCommand {
     CreateWithId {
         id: Uuid,
         object: NewObject,
+    },
+    /// An empty value removes its key.
+    Annotate {
+        object: AnnotatedObject,
+        values: Annotations,
     },
 }
 

@@ -7,7 +7,8 @@ use crate::ids::{HostId, Seq, VmId};
 use crate::state::Sealed;
 use crate::storage::{
     Allocation, BlockLayout, Described, DiskId, DomainId, DomainPhase, DomainPlace, FEATURE_LEVEL, Image, JobId,
-    MULTIPATH_LEVEL, Outcome, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
+    MULTIPATH_LEVEL, OVERWRITE_LEVEL, Outcome, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool,
+    VolumeId,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -155,6 +156,14 @@ pub enum StorageCommand {
         domain: DomainId,
         extents: Vec<u32>,
     },
+    /// Orders a job that takes writes for an existing disk. Level 12.
+    DiskOverwrite {
+        disk: DiskId,
+    },
+    /// Makes the writes of that job the content of its disk. Level 12.
+    DiskOverwriteCommit {
+        job: JobId,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -235,6 +244,8 @@ pub enum DiskOrigin {
     Blank,
     Upload(Image),
     Copy(DiskId),
+    /// An ISO image of zeros, for an overwrite to fill. Level 12.
+    BlankIso,
 }
 
 /// The source of a template or a clone.
@@ -253,6 +264,9 @@ impl StorageCommand {
                 items.iter().map(Described::feature_level).fold(FEATURE_LEVEL, u32::max)
             }
             StorageCommand::VmClone { change, .. } => change.feature_level().max(FEATURE_LEVEL),
+            StorageCommand::DiskCreate { from: DiskOrigin::BlankIso, .. }
+            | StorageCommand::DiskOverwrite { .. }
+            | StorageCommand::DiskOverwriteCommit { .. } => OVERWRITE_LEVEL,
             StorageCommand::DomainSetPortals { .. } | StorageCommand::DomainGrow { .. } => MULTIPATH_LEVEL,
             StorageCommand::DomainAdd { .. }
             | StorageCommand::DomainLayOut { .. }

@@ -5,6 +5,7 @@
 //! authorization, and [`form`] validates names, paths and sizes.
 
 mod affinity;
+mod annotations;
 mod audit;
 mod auth;
 mod chosen_id;
@@ -295,6 +296,7 @@ fn dispatch_inventory(context: &Context<'_>, command: &InventoryCommand) -> Resu
         }
         HostClusterSet { host, cluster } => cluster::move_host(context, *host, *cluster),
         VmClusterSet { vm, cluster } => cluster::move_vm(context, *vm, *cluster),
+        Annotate { object, values } => annotations::set(context, *object, values),
         VmMetadataSet { vm, change } => metadata::set(context, *vm, change),
         VmReboot { vm } => reboot::request(context, *vm),
         VmClone { cluster, name, from, full, domain, change } => {

@@ -67,6 +67,15 @@ pub(super) fn metadata_changed(state: &mut State, e: &event::VmMetadataChanged) 
     }
 }
 
+pub(super) fn annotations_changed(state: &mut State, e: &event::AnnotationsChanged) {
+    let mut all = state.annotations.remove(&e.object).unwrap_or_default();
+    all.extend(e.values.clone());
+    all.retain(|_, value| !value.is_empty());
+    if !all.is_empty() {
+        state.annotations.insert(e.object, all);
+    }
+}
+
 pub(super) fn record_creation(state: &mut State, vm: VmId, at: At) {
     if state.feature_level() >= INVENTORY_LEVEL {
         state.vm_times.insert(vm, VmTimes { created_ms: Some(at.at_ms), started_ms: None });

@@ -221,6 +221,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmClusterChanged(e) => inventory::vm_moved(state, e),
         Event::VmMetadataChanged(e) => inventory::metadata_changed(state, e),
         Event::VmRebootRequested(e) => state.reboots.insert(e.vm, ()),
+        Event::AnnotationsChanged(e) => inventory::annotations_changed(state, e),
         Event::DiskClusterAssigned(e) => state.disk_clusters.insert(e.disk, e.cluster),
         Event::DataCenterChanged(e) => state.data_centers.update(&e.data_center, |it| it.name = e.name.clone()),
         Event::DataCenterRemoved(e) => inventory::data_center_removed(state, e),

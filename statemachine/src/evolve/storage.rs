@@ -3,7 +3,7 @@
 use super::At;
 use crate::event;
 use crate::ids::{DomainId, Seq};
-use crate::state::{Saved, Scope, State, Suspension, SuspensionPhase, TemplateKey};
+use crate::state::{AnnotatedObject, Saved, Scope, State, Suspension, SuspensionPhase, TemplateKey};
 use crate::storage::{DomainFacts, EndedJob, Job, Progress};
 
 pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
@@ -26,6 +26,7 @@ pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.disks.retain(|id, disk| state.domains.contains(&disk.domain) || left.contains(id));
     state.disk_names.retain(|_, disk| state.disks.contains(disk));
     state.disk_clusters.retain(|disk, _| state.disks.contains(disk));
+    state.annotations.retain(|object, _| !matches!(object, AnnotatedObject::Disk(id) if !state.disks.contains(id)));
     super::backup::forget_lost_recovery_points(state);
 }
 
@@ -63,6 +64,7 @@ pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
     if let Some(disk) = state.disks.remove(&e.disk) {
         state.disk_names.remove(&disk.name);
         state.disk_clusters.remove(&e.disk);
+        state.annotations.remove(&AnnotatedObject::Disk(e.disk));
     }
 }
 

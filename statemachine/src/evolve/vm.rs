@@ -109,6 +109,7 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
         state.snapshot_schedules.remove(&e.vm);
         state.pool_members.remove(&e.vm);
         state.vm_metadata.remove(&e.vm);
+        state.annotations.remove(&crate::state::AnnotatedObject::Vm(e.vm));
         state.vm_times.remove(&e.vm);
         state.retain_roles(|_, scope| scope != Scope::Vm(e.vm));
         affinity::forget_vm(state, e.vm);

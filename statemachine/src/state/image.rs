@@ -296,4 +296,5 @@ maps! {
     Replica: replicas as "replica", VmId => crate::backup::Replica;
     /// By repository.
     ClaimCheck: claim_checks as "claim_check", String => crate::backup::ClaimCheck;
+    Annotations: annotations as "annotations", super::AnnotatedObject => super::Annotations;
 }

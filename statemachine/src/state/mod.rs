@@ -5,6 +5,7 @@
 //! [`crate::invariants`].
 
 mod affinity;
+mod annotations;
 mod custom_role;
 mod directory;
 mod former_image;
@@ -40,6 +41,7 @@ mod volumes;
 mod webhook;
 
 pub use affinity::*;
+pub use annotations::*;
 pub use custom_role::*;
 pub use directory::*;
 pub use former_image::*;

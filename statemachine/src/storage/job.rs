@@ -64,6 +64,8 @@ pub enum JobKind {
     CheckpointMerge,
     /// Copies the data of a backup underneath a guest that already runs from it. Level 12.
     LiveRestore,
+    /// Takes writes for an existing disk. Level 12.
+    Overwrite,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -125,6 +127,11 @@ pub enum Step {
     Fetch {
         base: VolumeId,
         copy: NewVolume,
+    },
+    /// A client writes to `staged`, a raw copy of the disk, until it commits the job. Level 12.
+    Overwrite {
+        disk: DiskId,
+        staged: VolumeId,
     },
 }
 
@@ -230,6 +237,8 @@ pub enum Then {
     Start,
     /// The pending update of a standby VM takes effect. Level 12.
     UpdateStandby,
+    /// The volume does not become a top, but takes the writes of [`Step::Overwrite`]. Level 12.
+    Stage,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -317,6 +326,7 @@ impl Job {
     pub fn sources(&self) -> Vec<VolumeId> {
         let of = |step: &Step| match step {
             Step::Make { volumes, .. } => volumes.iter().filter_map(|new| new.source.volume()).collect(),
+            Step::Overwrite { staged, .. } => vec![*staged],
             Step::Replace { by, .. } => by.iter().flat_map(|(old, new)| [*old, *new]).collect(),
             Step::Mirror { copies, .. } => copies.iter().flat_map(|copy| [copy.from, copy.to]).collect(),
             _ => Vec::new(),
@@ -327,13 +337,14 @@ impl Job {
     pub(crate) fn feature_level(&self) -> u32 {
         match self.kind {
             JobKind::CheckpointMerge | JobKind::LiveRestore => crate::backup::FEATURE_LEVEL,
+            JobKind::Overwrite => super::OVERWRITE_LEVEL,
             _ if self.mirror().is_some() => MIRROR_LEVEL,
             _ => super::FEATURE_LEVEL,
         }
     }
 
     pub fn waits_for_client(&self) -> bool {
-        matches!(self.steps.first(), Some(Step::Receive { .. }))
+        matches!(self.steps.first(), Some(Step::Receive { .. } | Step::Overwrite { .. }))
     }
 
     pub fn must_finish(&self) -> bool {

@@ -405,6 +405,8 @@ fn samples() -> Vec<Event> {
         ClusterMemoryPolicyChanged { cluster: ClusterId(2), policy: MemoryPolicy { ballooning: true, ksm: false } }
             .into(),
         DiskClusterAssigned { disk: DiskId(Uuid::from_u128(2)), cluster: ClusterId(2) }.into(),
+        AnnotationsChanged { object: statemachine::state::AnnotatedObject::Vm(vm), values: [(text(), text())].into() }
+            .into(),
         DataCenterChanged { data_center: DataCenterId(2), name: text() }.into(),
         DataCenterRemoved { data_center: DataCenterId(2), name: text() }.into(),
         InstanceTypeDefined {

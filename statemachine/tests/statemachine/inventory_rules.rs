@@ -280,6 +280,23 @@ fn metadata_is_normalized_and_survives_a_restore_and_an_import() {
 }
 
 #[test]
+fn annotations_are_merged_bounded_and_deleted_with_their_object() {
+    let mut site = Site::new();
+    let vm = site.cluster.vm("web");
+    let object = statemachine::state::AnnotatedObject::Vm(vm);
+    let values = |pairs: &[(&str, &str)]| pairs.iter().map(|(key, it)| (key.to_string(), it.to_string())).collect();
+    let annotate = |pairs: &[(&str, &str)]| InventoryCommand::Annotate { object, values: values(pairs) };
+    site.set_up(annotate(&[("a", "1"), ("b", "2")]).into());
+    site.set_up(annotate(&[("a", ""), ("c", "3")]).into());
+    assert_eq!(site.state().annotations.get(&object), Some(&values(&[("b", "2"), ("c", "3")])));
+    let long = "x".repeat(4096);
+    assert_rejected(&mut site.cluster, annotate(&["d", "e", "f", "g"].map(|key| (key, &*long))), "16384 bytes");
+    assert_rejected(&mut site.cluster, annotate(&[("d", "\u{1b}[2J")]), "control characters");
+    site.set_up(Command::VmDelete { vm });
+    assert!(site.state().annotations.is_empty());
+}
+
+#[test]
 fn invalid_metadata_is_rejected() {
     let mut cluster = running_vm(RunStrategy::Manual);
     let (vm, none) = (cluster.vm("web"), VmMetadataChange::default);

@@ -196,6 +196,7 @@ fn random_sequences_reach_permits_exits_and_reboots() {
         "HostClusterChanged",
         "VmClusterChanged",
         "VmMetadataChanged",
+        "AnnotationsChanged",
         "VmRebootRequested",
         "DiskClusterAssigned",
         "DataCenterChanged",

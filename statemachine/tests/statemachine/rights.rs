@@ -210,6 +210,8 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
         InventoryCommand::MemoryPolicySet { cluster: ClusterId(1), ballooning: Some(true), ksm: None }.into(),
         InventoryCommand::HostClusterSet { host, cluster: ClusterId(1) }.into(),
         InventoryCommand::VmClusterSet { vm, cluster: ClusterId(1) }.into(),
+        InventoryCommand::Annotate { object: statemachine::state::AnnotatedObject::Vm(vm), values: Default::default() }
+            .into(),
         InventoryCommand::VmMetadataSet { vm, change: VmMetadataChange::default() }.into(),
         InventoryCommand::VmReboot { vm }.into(),
         InventoryCommand::VmClone {

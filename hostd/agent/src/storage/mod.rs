@@ -23,6 +23,7 @@ mod log;
 mod metadata_owner;
 pub mod mirror;
 mod monitor;
+pub mod overwrite;
 mod rollback;
 pub mod upload;
 mod worker;

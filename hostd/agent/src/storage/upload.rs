@@ -21,9 +21,9 @@ use super::{Storage, Subject, apart, worker};
 /// Progress is synced and committed after this many bytes are written.
 const SYNC_INTERVAL_BYTES: u64 = 256 * MIB;
 /// Zeroed between two checks of the token.
-const ZERO_STEP_BYTES: u64 = 64 * MIB;
+pub(super) const ZERO_STEP_BYTES: u64 = 64 * MIB;
 /// The idle timeout in seconds. There is no limit on a slow client's total time.
-const IDLE_TIMEOUT_S: u32 = 60;
+pub(super) const IDLE_TIMEOUT_S: u32 = 60;
 
 /// An empty batch makes the writer check whether another request has replaced this one.
 type Batch = std::result::Result<Vec<Frame>, FrameError>;

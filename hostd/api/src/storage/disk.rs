@@ -223,3 +223,15 @@ impl DiskView {
         })
     }
 }
+
+/// One write of an overwrite.
+#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct OverwriteRange {
+    pub start: u64,
+    pub length: u64,
+    /// Write zeros. The request has no body.
+    #[serde(default)]
+    pub zero: bool,
+}

@@ -38,6 +38,9 @@ pub struct JobView {
 }
 
 impl JobView {
+    /// The `detail` of an overwrite between its first copy and its commit.
+    pub const ACCEPTS_WRITES: &str = "accepting writes; canceling the job leaves the disk unchanged";
+
     pub fn of(state: &State, id: JobId) -> Option<JobView> {
         if let Some(job) = state.jobs.get(&id) {
             return Some(JobView::in_progress(state, id, job));
@@ -61,6 +64,7 @@ impl JobView {
     fn in_progress(state: &State, id: JobId, job: &Job) -> JobView {
         let running_on = job.attempt.and_then(|token| state.attempts.get(&token)).map(|attempt| attempt.host);
         let detail = match running_on.or_else(|| state.worker(job)) {
+            _ if job.waits_for_client() && job.kind == JobKind::Overwrite => Some(JobView::ACCEPTS_WRITES.to_owned()),
             _ if job.waits_for_client() && running_on.is_none() => {
                 Some(format!("waiting for the rest of the file; run `quorate disk upload FILE --name {}`", job.subject))
             }

@@ -127,3 +127,10 @@ impl PoolView {
         all.collect()
     }
 }
+
+/// The disks and NICs that the clones of a template get.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct TemplateDevices {
+    pub disks: Vec<statemachine::state::Disk>,
+    pub nics: Vec<statemachine::state::Nic>,
+}

@@ -83,7 +83,7 @@ pub async fn upload_checksum(
 }
 
 /// The offset, and the body up to its first error.
-fn upload_body(request: Request) -> Result<(u64, impl Stream<Item = Bytes> + Send + Unpin), Failure> {
+pub(super) fn upload_body(request: Request) -> Result<(u64, impl Stream<Item = Bytes> + Send + Unpin), Failure> {
     let first = |range: &str| range.strip_prefix("bytes ")?.split_once('-')?.0.parse::<u64>().ok();
     let offset = text(&request, header::CONTENT_RANGE).map_or(Some(0), first);
     let offset = offset
@@ -180,6 +180,6 @@ pub async fn extents(
     Ok(Json(disk.extents(&query).await?).into_response())
 }
 
-async fn forward(remote: RemoteDisk, request: Request) -> Result<Response, Failure> {
+pub(super) async fn forward(remote: RemoteDisk, request: Request) -> Result<Response, Failure> {
     Ok(remote.peers().forward(&remote.fold, remote.host, request).await?)
 }

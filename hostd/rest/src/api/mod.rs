@@ -6,6 +6,7 @@
 //! [`router`].
 
 mod affinity;
+mod annotations;
 mod audit;
 mod backup_files;
 mod backups;
@@ -35,6 +36,7 @@ mod migrations;
 mod networks;
 mod observe;
 pub mod openapi;
+mod overwrites;
 mod people;
 mod permissions;
 mod portal;
@@ -176,6 +178,8 @@ fn operations() -> OpenApiRouter<Api> {
         .merge(domains::router())
         .merge(disks::router())
         .merge(content::router())
+        .merge(overwrites::router())
+        .merge(annotations::router())
         .merge(snapshots::router())
         .merge(templates::router())
         .merge(storage_roles::router())

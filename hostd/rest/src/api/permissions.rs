@@ -10,14 +10,15 @@ pub(super) fn of_route(method: &Method, route: &str) -> &'static [Permission] {
     }
     match (method.as_str(), route.strip_prefix("/v1").unwrap_or_default()) {
         ("POST", "/vms" | "/clones" | "/clusters/{cluster}/clones") => &[VmCreate],
-        ("POST", "/disks" | "/disks/{disk}/resize" | "/jobs/{job}/cancel") | ("DELETE", "/disks/{disk}") => {
-            &[DiskManage]
-        }
+        ("POST", "/disks" | "/disks/{disk}/resize" | "/jobs/{job}/cancel")
+        | ("DELETE", "/disks/{disk}")
+        | ("PATCH", "/disks/{disk}/annotations") => &[DiskManage],
         // These lists are filtered by role, and have what a definition can refer to.
-        ("GET", "/disks" | "/disks/{disk}" | "/storage" | "/storage/{domain}" | "/jobs" | "/jobs/{job}") => {
-            &[VmCreate, VmEdit, DiskManage]
-        }
-        ("GET", "/templates") => &[VmCreate],
+        (
+            "GET",
+            "/annotations" | "/disks" | "/disks/{disk}" | "/storage" | "/storage/{domain}" | "/jobs" | "/jobs/{job}",
+        ) => &[VmCreate, VmEdit, DiskManage],
+        ("GET", "/templates" | "/templates/{template}/devices") => &[VmCreate],
         ("GET", "/networks" | "/security-groups") => &[VmCreate, VmEdit],
         ("POST", "/templates") | ("DELETE", "/templates/{template}") => &[TemplateManage],
         ("POST", "/security-groups") | ("PATCH" | "DELETE", "/security-groups/{group}") => &[SecurityGroupManage],
@@ -41,7 +42,7 @@ fn of_vm_route(method: &str, route: &str) -> &'static [Permission] {
         ("POST", "/snapshots" | "/snapshots/{snapshot}/restore")
         | ("DELETE", "/snapshots/{snapshot}")
         | ("PUT" | "DELETE", "/snapshot-schedule") => &[VmSnapshot],
-        ("PATCH", "" | "/metadata" | "/nics/{nic}")
+        ("PATCH", "" | "/metadata" | "/annotations" | "/nics/{nic}")
         | ("POST", "/run-once" | "/memory")
         | ("PUT", "/nics/{nic}/link") => &[VmEdit],
         ("DELETE", "") => &[VmDelete],

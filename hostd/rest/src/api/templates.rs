@@ -3,8 +3,8 @@
 use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
-use hostd_api::read::{List, ReadQuery};
-use hostd_api::storage::{PoolBody, PoolView, TemplateCreate, TemplateView, VmClone};
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::storage::{PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone};
 use hostd_api::vm::EmptyBody;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
@@ -19,6 +19,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
         .routes(routes!(list, create))
         .routes(routes!(remove))
+        .routes(routes!(devices))
         .routes(routes!(clone))
         .routes(routes!(clone_into))
         .routes(routes!(pools))
@@ -110,4 +111,16 @@ pub async fn take(
     Take(Write { writer, .. }): Take<EmptyBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
     Ok(Json(templates::take(&writer, &name).await?))
+}
+
+/// The disks and NICs of a template.
+#[utoipa::path(get, path = "/v1/templates/{template}/devices", tag = "templates",
+    params(("template" = String, Path, description = "NAME, NAME@VERSION or id"), ReadQuery),
+    responses((status = 200, body = Item<TemplateDevices>), (status = "default", body = Problem)))]
+pub async fn devices(
+    reader: FilteredReader,
+    Path(name): Path<String>,
+    Params(query): Params<ReadQuery>,
+) -> Result<Json<Item<TemplateDevices>>, Failure> {
+    Ok(Json(templates::devices(&reader, &name, &query).await?))
 }

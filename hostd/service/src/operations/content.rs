@@ -10,9 +10,11 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use hostd_api::Problem;
 use hostd_api::problem::Code;
 use hostd_api::storage::frames::{BufferPool, DATA_MAX_BYTES, Decoder, Frame};
-use hostd_api::storage::{ContentQuery, DiskExtents, ExtentView, UploadChecksum, UploadRange, UploadView, find};
+use hostd_api::storage::{
+    ContentQuery, DiskExtents, ExtentView, OverwriteRange, UploadChecksum, UploadRange, UploadView, find,
+};
 use statemachine::rejection::Noun;
-use statemachine::storage::{DiskContent, DiskId, VolumeId};
+use statemachine::storage::{DiskContent, DiskId, JobKind, VolumeId};
 use statemachine::{Fold, HostId, Rejection, State, codec};
 use storage::volumes::Layer;
 use storage::{content, staged};
@@ -116,6 +118,21 @@ impl LocalDisk {
         })?;
         let received_bytes = uploads::receive_with(&host.storage, job, offset, decoder, body).await.map_err(problem)?;
         Ok(UploadView { image, received_bytes })
+    }
+
+    /// Writes one range of the overwrite `job`.
+    pub async fn overwrite(
+        self,
+        job: &str,
+        range: OverwriteRange,
+        body: impl Stream<Item = Bytes> + Send + Unpin + 'static,
+    ) -> Result<(), Problem> {
+        let LocalDisk { host, fold, disk } = self;
+        let found =
+            fold.state.job_of_disk(disk).filter(|(id, it)| it.kind == JobKind::Overwrite && id.to_string() == job);
+        let why = "it has no such overwrite in progress; see `quorate job list --all`";
+        let (job, _) = found.ok_or_else(|| rejection(&fold.state, disk, why))?;
+        crate::storage::overwrite::write(&host.storage, job, range, body).await.map_err(problem)
     }
 
     /// Reads a range of an unfinished upload back from the storage, so that a client can verify what it resumes.

@@ -22,7 +22,7 @@ use crate::storage::apart;
 
 /// What a user without a role on the site sees: the disks on domains that they have a role on, and as a cluster admin the
 /// disks that they manage and the ISO images. It is computed once per request, so that no check scans the VMs.
-struct DiskFilter {
+pub(super) struct DiskFilter {
     roles: Roles,
     /// The domains whose ISO images the user may insert as a cluster admin.
     domains: BTreeSet<DomainId>,
@@ -31,7 +31,7 @@ struct DiskFilter {
 
 impl DiskFilter {
     /// `None` for a reader who sees all disks.
-    fn of(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
+    pub(super) fn of(reader: &FilteredReader, state: &State) -> Option<DiskFilter> {
         Some(DiskFilter::for_roles(reader.caller.narrow_roles(state)?, state))
     }
 
@@ -40,7 +40,7 @@ impl DiskFilter {
         DiskFilter { managed: roles.managed_disks(state), domains, roles }
     }
 
-    fn shows(&self, state: &State, id: DiskId) -> bool {
+    pub(super) fn shows(&self, state: &State, id: DiskId) -> bool {
         let is_usable_iso = |disk: &StoredDisk| disk.content == DiskContent::Iso && self.domains.contains(&disk.domain);
         state.disks.get(&id).is_some_and(is_usable_iso)
             || self.managed.contains(&id)
@@ -63,7 +63,7 @@ impl DiskFilter {
 }
 
 impl Writer {
-    async fn disk(&self, name: &str) -> Result<DiskId, Problem> {
+    pub(super) async fn disk(&self, name: &str) -> Result<DiskId, Problem> {
         let sees = |roles: &Roles, state: &State, id| DiskFilter::for_roles(roles.clone(), state).shows(state, id);
         self.visible(|state| find::disk(state, name), sees, || find::missing(Noun::Disk, name)).await
     }
@@ -117,13 +117,31 @@ pub async fn show(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Res
 }
 
 pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
+    create_from(writer, body, id, DiskOrigin::Blank).await
+}
+
+pub async fn create_iso(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> Result<WriteAnswer, Problem> {
+    writer.require_site_admin()?;
+    if body.upload.is_some() || body.copy_of.is_some() {
+        return Err(Problem::new(Code::BadRequest, "an empty ISO image has no source").action("use `POST /v1/disks`"));
+    }
+    create_from(writer, body, id, DiskOrigin::BlankIso).await
+}
+
+/// `blank` is the origin of a disk that is neither uploaded nor copied.
+async fn create_from(
+    writer: &Writer,
+    body: DiskCreate,
+    id: Option<ChosenId>,
+    blank: DiskOrigin,
+) -> Result<WriteAnswer, Problem> {
     if body.upload.is_some() || body.copy_of.is_some() {
         writer.reject_without_admin_cluster()?;
     }
     writer.reject_without_role(UserRole::Operator, "the storage domain", Roles::highest_on_domains)?;
     let DiskCreate { name, storage, bytes, allocation, shareable, wipe, with_vm, upload, copy_of } = body;
     let from = match (upload, copy_of) {
-        (None, None) => DiskOrigin::Blank,
+        (None, None) => blank,
         (Some(image), None) => DiskOrigin::Upload(image),
         (None, Some(original)) => DiskOrigin::Copy(writer.disk(&original).await?),
         (Some(_), Some(_)) => return Err(Problem::new(Code::BadRequest, "a disk is uploaded or copied, not both")),
@@ -147,6 +165,11 @@ pub async fn create(writer: &Writer, body: DiskCreate, id: Option<ChosenId>) -> 
 pub async fn change(writer: &Writer, name: &str, body: DiskPatch) -> Result<WriteAnswer, Problem> {
     let disk = writer.disk(name).await?;
     writer.write(StorageCommand::DiskChange { disk, name: body.name, wipe: body.wipe }.into()).await
+}
+
+pub async fn overwrite(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    let disk = writer.disk(name).await?;
+    writer.write(StorageCommand::DiskOverwrite { disk }.into()).await
 }
 
 pub async fn resize(writer: &Writer, name: &str, body: DiskResize) -> Result<WriteAnswer, Problem> {

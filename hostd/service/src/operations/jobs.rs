@@ -62,3 +62,8 @@ pub async fn cancel(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem>
     let job = name.parse().map_err(|_| find::missing(Noun::Job, name))?;
     writer.write(StorageCommand::JobCancel { job }.into()).await
 }
+
+pub async fn commit_overwrite(writer: &Writer, name: &str) -> Result<WriteAnswer, Problem> {
+    let job = name.parse().map_err(|_| find::missing(Noun::Job, name))?;
+    writer.write(StorageCommand::DiskOverwriteCommit { job }.into()).await
+}

@@ -16,6 +16,7 @@
 pub mod access;
 pub mod actions;
 pub mod affinity;
+pub mod annotations;
 pub mod audit;
 pub mod backups;
 pub mod boot;

@@ -3,8 +3,10 @@
 use hostd_api::Problem;
 use hostd_api::inventory::ChosenId;
 use hostd_api::problem::Code;
-use hostd_api::read::{List, ReadQuery};
-use hostd_api::storage::{OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateView, VmClone, find};
+use hostd_api::read::{Item, List, ReadQuery};
+use hostd_api::storage::{
+    OriginalBody, PoolBody, PoolView, TemplateCreate, TemplateDevices, TemplateView, VmClone, find,
+};
 use hostd_api::write::WriteAnswer;
 use statemachine::command::{InventoryCommand, NewObject, Original, StorageCommand};
 use statemachine::rejection::Noun;
@@ -40,6 +42,18 @@ pub async fn list(reader: &FilteredReader, query: &ReadQuery) -> Result<List<Tem
         items.retain(|template| roles.sees_template(&fold.state, &template.name));
     }
     Ok(List { applied_seq: fold.head.seq, items })
+}
+
+pub async fn devices(reader: &FilteredReader, name: &str, query: &ReadQuery) -> Result<Item<TemplateDevices>, Problem> {
+    let fold = reader.host.member.read(query).await?;
+    let (state, roles) = (&fold.state, reader.caller.narrow_roles(&fold.state));
+    let template = state.templates.get(&find::template(state, name)?);
+    let template = template.filter(|it| roles.is_none_or(|roles| roles.sees_template(state, &it.name)));
+    let spec = &template.ok_or_else(|| find::missing(Noun::Template, name))?.spec;
+    Ok(Item {
+        applied_seq: fold.head.seq,
+        item: TemplateDevices { disks: spec.disks.clone(), nics: spec.nics.clone() },
+    })
 }
 
 pub async fn create(writer: &Writer, body: TemplateCreate) -> Result<WriteAnswer, Problem> {

@@ -1,7 +1,7 @@
 //! The named permission that allows a command, for custom roles.
 
 use crate::command::{Command, DiskOrigin, InventoryCommand, Placing, StorageCommand, TrafficCommand, VmSubject};
-use crate::state::{Permission, State};
+use crate::state::{AnnotatedObject, Permission, State};
 use crate::storage::JobKind;
 
 /// `None` if only a built-in role allows the command.
@@ -31,7 +31,9 @@ pub(in crate::decide) fn of_command(state: &State, command: &Command) -> Option<
         Command::HostPower { .. } => Permission::HostPower,
         Command::Inventory(command) => match **command {
             InventoryCommand::VmReboot { .. } => Permission::VmPower,
-            InventoryCommand::VmMetadataSet { .. } => Permission::VmEdit,
+            InventoryCommand::Annotate { object: AnnotatedObject::Disk(_), .. } => Permission::DiskManage,
+            InventoryCommand::VmMetadataSet { .. }
+            | InventoryCommand::Annotate { object: AnnotatedObject::Vm(_), .. } => Permission::VmEdit,
             InventoryCommand::VmClone { .. } => Permission::VmCreate,
             _ => return None,
         },

@@ -6,7 +6,7 @@ use crate::command::{
 };
 use crate::decide::Context;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
-use crate::state::{PoolKey, Roles, Scope, State, VmSpec};
+use crate::state::{AnnotatedObject, PoolKey, Roles, Scope, State, VmSpec};
 use crate::storage::{DISK_PREFIX, DiskContent, JobKind, Product};
 
 /// The site is the scope of every command without a narrower one, and of commands whose object does not exist.
@@ -62,7 +62,9 @@ impl ScopeRules<'_> {
     fn inventory(&self, command: &InventoryCommand) -> Option<Scope> {
         match command {
             InventoryCommand::VmReboot { vm } => Some(Scope::Vm(*vm)),
-            InventoryCommand::VmMetadataSet { vm, .. } => self.lasting_change(*vm),
+            InventoryCommand::Annotate { object: AnnotatedObject::Disk(disk), .. } => self.disk(*disk),
+            InventoryCommand::VmMetadataSet { vm, .. }
+            | InventoryCommand::Annotate { object: AnnotatedObject::Vm(vm), .. } => self.lasting_change(*vm),
             InventoryCommand::VmClusterSet { vm, cluster } => {
                 let source = self.state.vms.get(vm)?.cluster;
                 Some(Scope::Cluster(if self.roles.is_cluster_admin(self.state, source) { *cluster } else { source }))

@@ -1,17 +1,22 @@
 //! What roles on storage domains and templates allow. These roles only add to those on the site and on clusters, and
 //! none of them reads or attaches a disk, or names a path or an address that hosts would open.
 
-use crate::command::{Command, DiskOrigin, DomainChange, Original, StorageCommand, VmChange};
+use crate::command::{Command, DiskOrigin, DomainChange, InventoryCommand, Original, StorageCommand, VmChange};
 use crate::ids::{ClusterId, DiskId, DomainId, TemplateId};
-use crate::state::{Roles, Scope, State, TemplateKey, UserRole};
+use crate::state::{AnnotatedObject, Roles, Scope, State, TemplateKey, UserRole};
 use crate::storage::{DiskContent, DomainPhase};
 
 /// The roles that together permit `command`. `None` if no role on a domain or a template does.
 pub(super) fn required(state: &State, command: &Command) -> Option<Vec<(Scope, UserRole)>> {
-    let Command::Storage(command) = command else { return None };
     let operator = |domain: DomainId| (Scope::Domain(domain), UserRole::Operator);
     let admin = |domain: DomainId| (Scope::Domain(domain), UserRole::Admin);
     let template = |id: &TemplateId| state.templates.get(id).map(|it| Scope::Template(TemplateKey::of(&it.name)));
+    if let Command::Inventory(command) = command
+        && let InventoryCommand::Annotate { object: AnnotatedObject::Disk(disk), .. } = **command
+    {
+        return Some(domains_of(state, disk)?.map(admin).collect());
+    }
+    let Command::Storage(command) = command else { return None };
     match &**command {
         StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank } => Some(vec![operator(disk.domain?)]),
         StorageCommand::DiskResize { disk, .. } | StorageCommand::DiskRemove { disk } => {

@@ -20,7 +20,8 @@ pub(super) fn take(draft: &mut Draft<'_>, host: HostId, id: JobId) -> RuleResult
     // A client that reconnects has abandoned its previous request, which would only write the same bytes.
     let is_its_turn = job.waits_for_client() || job.attempt.is_none() && draft.state.worker(&job) == Some(host);
     let is_reachable = draft.context().host(host)?.liveness != Liveness::Unreachable;
-    let waits = draft.state.is_held_up(&job) || draft.state.is_queued(&job);
+    let is_written = |step: &Step| matches!(step, Step::Overwrite { staged, .. } if super::overwrite::is_being_written(&draft.state, id, *staged));
+    let waits = job.steps.iter().any(is_written) || draft.state.is_held_up(&job) || draft.state.is_queued(&job);
     if !(is_its_turn || mutant::is_on(Mutant::TakeoverBeforeEvidence)) || !is_reachable || waits {
         return Err(Rejection::StaleReport);
     }
@@ -52,6 +53,7 @@ fn tasks(draft: &mut Draft<'_>, job: &Job) -> RuleResult<Vec<Task>> {
     Ok(match job.steps.first().ok_or(Rejection::StaleReport)? {
         Step::Make { volumes, then } => make(draft, job, volumes, then)?,
         Step::Fetch { copy, .. } => make(draft, job, std::slice::from_ref(copy), &Then::Nothing)?,
+        Step::Overwrite { staged, .. } => vec![Task::Receive(*staged)],
         Step::Receive { disk } => vec![Task::Receive(draft.top(*disk)?.0)],
         Step::Move { disk, domain } => relocate(draft, *disk, *domain)?,
         Step::Merge { disk, .. } => merge(state, job, *disk),

@@ -20,7 +20,7 @@ use crate::storage::{
 pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) -> RuleResult {
     let name = new_name(Noun::Disk, &new.name, |name| draft.state.disk_names.get(name).is_some())?;
     let (content, beside) = match from {
-        DiskOrigin::Upload(Image { format: ImageFormat::Iso, .. }) => (DiskContent::Iso, None),
+        DiskOrigin::Upload(Image { format: ImageFormat::Iso, .. }) | DiskOrigin::BlankIso => (DiskContent::Iso, None),
         DiskOrigin::Copy(original) => draft.disk(*original).map(|disk| (disk.content, Some(disk.domain)))?,
         DiskOrigin::Blank | DiskOrigin::Upload(_) => (DiskContent::Data, None),
     };
@@ -43,13 +43,19 @@ pub(super) fn create(draft: &mut Draft<'_>, new: &NewDisk, from: &DiskOrigin) ->
     if let Some(cluster) = creator.and_then(|roles| roles.cluster_for_disk(&draft.state, domain)) {
         draft.emit(DiskClusterAssigned { disk, cluster });
     }
-    let bytes = new.bytes.map(size).transpose()?.unwrap_or(0);
+    let bytes = match new.bytes {
+        // Padding would change the checksum of the image.
+        Some(bytes @ 1..=StoredDisk::MAX_BYTES) if *from == DiskOrigin::BlankIso => bytes.next_multiple_of(512),
+        bytes => bytes.map(size).transpose()?.unwrap_or(0),
+    };
     let volume = NewVolume { disk, domain, allocation, bytes, source: Source::Zeros };
     let mut order = match from {
-        DiskOrigin::Blank if bytes == 0 => {
+        DiskOrigin::Blank | DiskOrigin::BlankIso if bytes == 0 => {
             return Err(form::invalid("size", "an empty disk requires a size, such as `--size 20GiB`"));
         }
-        DiskOrigin::Blank => Order::new(JobKind::Create, &name).make(vec![volume], Then::Nothing),
+        DiskOrigin::Blank | DiskOrigin::BlankIso => {
+            Order::new(JobKind::Create, &name).make(vec![volume], Then::Nothing)
+        }
         DiskOrigin::Upload(image) => upload(&name, volume, image)?,
         DiskOrigin::Copy(original) => copy(draft, volume, *original)?,
     };

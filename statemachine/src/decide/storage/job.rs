@@ -119,6 +119,12 @@ impl Order {
     }
 }
 
+/// Checks that the domains can take these volumes now.
+pub(super) fn check_space(draft: &Draft<'_>, volumes: Vec<NewVolume>) -> RuleResult {
+    let Order(job) = Order::new(JobKind::Create, "").make(volumes, Then::Nothing);
+    needs(&draft.state, &job).into_iter().try_for_each(|(domain, bytes)| check_domain(draft, domain, None, Some(bytes)))
+}
+
 /// The space that a job is known to need on each domain on which it creates volumes.
 fn needs(state: &State, job: &Job) -> BTreeMap<DomainId, u64> {
     let allocated = |new: &NewVolume| {

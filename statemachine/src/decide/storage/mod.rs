@@ -15,6 +15,7 @@ mod generation;
 mod job;
 pub(super) mod mirror;
 mod outcome;
+mod overwrite;
 mod pool;
 mod snapshot;
 mod stock;
@@ -50,6 +51,8 @@ pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleR
         DiskResize { disk, bytes } => disk::resize(draft, *disk, *bytes),
         DiskMove { disk, domain } => disk::relocate(draft, *disk, *domain),
         DiskRemove { disk } => disk::remove(draft, *disk),
+        DiskOverwrite { disk } => overwrite::begin(draft, *disk),
+        DiskOverwriteCommit { job } => overwrite::commit(draft, *job),
         DiskMerge { disk } => disk::merge(draft, *disk),
         DiskAdopt { vm, domain } => disk::adopt(draft, *vm, *domain),
         SnapshotCreate { vm, name, note, memory } => snapshot::create(draft, *vm, name.as_deref(), note, *memory),

@@ -89,6 +89,10 @@ impl CompletedAttempt<'_> {
             change_volume(draft, volume, |known| known.bytes = bytes.min(StoredDisk::MAX_BYTES))?;
         }
         match (step, tasks.last()) {
+            (Step::Make { then: Then::Stage, .. }, Some(Task::Fill { volume, .. })) => {
+                return Ok(vec![Step::Overwrite { disk: draft.volume(*volume)?.disk, staged: *volume }]);
+            }
+            (Step::Overwrite { .. }, _) => return Ok(vec![step.clone()]),
             (Step::Make { volumes, then }, _) => self.made(draft, volumes, then)?,
             (Step::Fetch { base, copy }, _) => {
                 let by = tasks.iter().filter_map(Task::made).map(|made| (*base, made)).collect();
@@ -179,7 +183,7 @@ impl CompletedAttempt<'_> {
                 draft.apply_rule(|context| crate::decide::vm::want_running(context, vm))?;
             }
             Then::UpdateStandby => super::backup::standby::update::completed(draft, vm, before)?,
-            Then::Nothing | Then::Seal => {}
+            Then::Nothing | Then::Seal | Then::Stage => {}
         }
         Ok(())
     }

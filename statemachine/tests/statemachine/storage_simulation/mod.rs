@@ -9,6 +9,7 @@ mod medium;
 mod migration;
 mod moves;
 mod oracle;
+mod overwrite;
 mod rules;
 mod site;
 

@@ -177,5 +177,7 @@ pub fn commands(host: HostId, vm: VmId) -> Vec<StorageCommand> {
         C::Report { host, report: StorageReport::Keep { domain } },
         C::DomainSetPortals { domain, portals: Vec::new() },
         C::DomainGrow { domain, extents: Vec::new() },
+        C::DiskOverwrite { disk },
+        C::DiskOverwriteCommit { job: JobId(1) },
     ]
 }

@@ -221,7 +221,8 @@ pub(in crate::decide) fn check_primary(state: &State, vm: VmId) -> RuleResult {
 }
 
 fn changes_content(job: &Job) -> bool {
-    matches!(job.kind, JobKind::Restore | JobKind::LiveRestore | JobKind::Resize) && !job.is_fetching()
+    matches!(job.kind, JobKind::Restore | JobKind::LiveRestore | JobKind::Resize | JobKind::Overwrite)
+        && !job.is_fetching()
 }
 
 /// Runs after every rule, because an update is correct only if the disks still equal the previous one.

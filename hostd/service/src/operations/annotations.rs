@@ -1,0 +1,60 @@
+//! Annotations. They are as visible as their object.
+
+use hostd_api::Problem;
+use hostd_api::annotations::{AnnotationsPatch, AnnotationsQuery, AnnotationsView};
+use hostd_api::problem::Code;
+use hostd_api::read::List;
+use hostd_api::write::WriteAnswer;
+use statemachine::command::InventoryCommand;
+use statemachine::state::{AnnotatedObject, Annotations, Roles, UserRole};
+
+use super::disks::DiskFilter;
+use super::{FilteredReader, Writer};
+
+pub fn list(reader: &FilteredReader, query: &AnnotationsQuery) -> Result<List<AnnotationsView>, Problem> {
+    let (fold, wanted) = (reader.host.member.fold(), query.object.as_deref().unwrap_or_default());
+    let state = &fold.state;
+    let roles = reader.caller.narrow_roles(state);
+    let disks = std::cell::LazyCell::new(|| DiskFilter::of(reader, state));
+    let view = |(object, values): (&AnnotatedObject, &Annotations)| {
+        let (object, is_visible) = match *object {
+            AnnotatedObject::Site => ("site".to_owned(), roles.is_none()),
+            AnnotatedObject::Vm(id) => (format!("vm/{id}"), roles.as_ref().is_none_or(|it| it.sees(state, id))),
+            AnnotatedObject::Disk(id) => (format!("disk/{id}"), disks.as_ref().is_none_or(|it| it.shows(state, id))),
+        };
+        is_visible.then(|| AnnotationsView { object, values: values.clone() })
+    };
+    let items = if ["", "vm", "disk"].contains(&wanted) {
+        state.annotations.iter().filter_map(view).filter(|it| it.object.starts_with(wanted)).collect()
+    } else {
+        let why = "`object` must be `site`, `vm`, `disk`, `vm/ID` or `disk/ID`";
+        let object = parse(wanted).ok_or_else(|| Problem::new(Code::BadRequest, why))?;
+        state.annotations.get(&object).and_then(|values| view((&object, values))).into_iter().collect()
+    };
+    Ok(List { applied_seq: fold.head.seq, items })
+}
+
+fn parse(text: &str) -> Option<AnnotatedObject> {
+    match text.split_once('/') {
+        Some(("vm", id)) => id.parse().ok().map(AnnotatedObject::Vm),
+        Some(("disk", id)) => id.parse().ok().map(AnnotatedObject::Disk),
+        _ => (text == "site").then_some(AnnotatedObject::Site),
+    }
+}
+
+pub async fn set_on_site(writer: &Writer, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+    set(writer, AnnotatedObject::Site, patch).await
+}
+
+pub async fn set_on_vm(writer: &Writer, name: &str, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+    set(writer, AnnotatedObject::Vm(writer.vm(name).await?), patch).await
+}
+
+pub async fn set_on_disk(writer: &Writer, name: &str, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+    writer.reject_without_role(UserRole::Admin, "the storage domain", Roles::highest_on_domains)?;
+    set(writer, AnnotatedObject::Disk(writer.disk(name).await?), patch).await
+}
+
+async fn set(writer: &Writer, object: AnnotatedObject, patch: AnnotationsPatch) -> Result<WriteAnswer, Problem> {
+    writer.write(InventoryCommand::Annotate { object, values: patch.values }.into()).await
+}

@@ -1,0 +1,42 @@
+//! Sets and removes annotations.
+
+use super::{Context, Decided, form};
+use crate::event::AnnotationsChanged;
+use crate::rejection::{Noun, Rejection};
+use crate::state::{AnnotatedObject, Annotations};
+
+const KEY_MAX: usize = 256;
+const VALUE_MAX: usize = 4096;
+/// Of all keys and values of one object. Every host keeps them in memory.
+const OBJECT_BYTES_MAX: usize = 16 << 10;
+const SITE_BYTES_MAX: usize = 512 << 10;
+
+pub(super) fn set(context: &Context<'_>, object: AnnotatedObject, values: &Annotations) -> Result<Decided, Rejection> {
+    let limit = match object {
+        AnnotatedObject::Site => SITE_BYTES_MAX,
+        AnnotatedObject::Vm(vm) => context.vm(vm).map(|_| OBJECT_BYTES_MAX)?,
+        AnnotatedObject::Disk(disk) if context.state.disks.contains(&disk) => OBJECT_BYTES_MAX,
+        AnnotatedObject::Disk(disk) => return Err(Rejection::NotFound { noun: Noun::Disk, name: disk.to_string() }),
+    };
+    let mut all = context.state.annotations.get(&object).cloned().unwrap_or_default();
+    let mut changed = Annotations::new();
+    for (key, value) in values {
+        form::text("annotation key", key, KEY_MAX)?;
+        if key.is_empty() {
+            return Err(form::invalid("annotation key", "must not be empty"));
+        }
+        form::text(&format!("annotation {key}"), &value.replace(['\n', '\t'], " "), VALUE_MAX)?;
+        let before = if value.is_empty() { all.remove(key) } else { all.insert(key.clone(), value.clone()) };
+        if before.unwrap_or_default() != *value {
+            changed.insert(key.clone(), value.clone());
+        }
+    }
+    if all.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > limit {
+        return Err(form::invalid("annotations", format!("those of this object may total {limit} bytes; remove some")));
+    }
+    Ok(if changed.is_empty() {
+        Decided::nothing()
+    } else {
+        Decided::one(AnnotationsChanged { object, values: changed })
+    })
+}
