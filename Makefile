@@ -25,7 +25,7 @@ NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run
 # hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo s3-server test test-lab test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
+.PHONY: help setup build package demo s3-server test test-lab test-ovirt test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -63,6 +63,9 @@ test: setup s3-server ## Clippy and the tests of each commit; two run in emulate
 test-lab: setup ## The other lab tests: the package, import, migration, hot plug, suspend, networks
 	$(PORTAL)
 	$(NEXTEST) --run-ignored only -E '$(SCENARIOS)'
+
+test-ovirt: build ## All tests with oVirt's clients, of which `make test` runs a part
+	$(SUDO) tools/tests/ovirt/run target/debug
 
 test-fast: setup s3-server ## Tests that need no emulator
 	$(PORTAL)

@@ -38,6 +38,14 @@ from_debian() {
     (cd "$3" && apt-get download -qq "$1" && dpkg-deb --extract ./*.deb . && ln -s usr/bin bin)
 }
 
+# Of the package `ansible`, only the collection ovirt.ovirt is unpacked: the others have tens of thousands of files.
+ovirt_clients() {
+    from_pypi ovirt-engine-sdk-python "$2" "$3"
+    "$3/bin/pip" install --quiet --disable-pip-version-check ovirt-imageio==2.5.1 ansible-core==2.19.15
+    "$3/bin/pip" download --quiet --disable-pip-version-check --no-deps --dest "$3" ansible==12.3.0
+    unzip -q -d "$3" "$3"/ansible-*.whl 'ansible_collections/ovirt/*'
+}
+
 from_conda_or_cargo() { from_conda "$@" || from_cargo "$@"; }
 from_conda_or_debian() { from_conda "$@" || from_debian "$@"; }
 
@@ -45,6 +53,7 @@ need_cargo_deny() { install_once cargo-deny 0.19.0 from_conda_or_cargo; }
 need_cargo_semver_checks() { install_once cargo-semver-checks 0.51.0 from_cargo; }
 need_mypy() { install_once mypy 2.5.0 from_pypi; }
 need_openapi_spec_validator() { install_once openapi-spec-validator 0.9.0 from_pypi; }
+need_ovirt_clients() { install_once ovirt-clients 4.6.3 ovirt_clients ovirt-img; }
 need_ruff() { install_once ruff 0.17.8 from_pypi; }
 need_seaweedfs() { install_once seaweedfs 4.18 from_conda weed; }
 need_shellcheck() { install_once shellcheck 0.11.0 from_conda_or_debian; }

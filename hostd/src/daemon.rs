@@ -333,6 +333,13 @@ impl Daemon {
             &cancel,
             listeners::serve_api_address(config.clone(), &host, tls.clone(), self.router()),
         );
+        if let Some(settings) = config.ovirt.clone() {
+            tasks::spawn(
+                "ovirt-api",
+                &cancel,
+                crate::ovirt_api::serve(settings, host.clone(), tls.clone(), self.router()),
+            );
+        }
         let server = serve::tls(listener, tls, member.site(), self.router(), cancel.clone());
         tasks::spawn_graceful("tls-listener", &cancel, server);
         if is_new_site {

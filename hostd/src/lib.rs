@@ -12,8 +12,8 @@
 //! - [`hostd_agent`]: guests, with their storage, NICs and migrations.
 //! - [`hostd_service`]: the running host, its operations, event streams and alarms.
 //! - [`hostd_rest`]: the HTTP server.
-//! - This crate: [`bootstrap`] (`init` and `join`), [`daemon`] (the process), [`notify`] and [`systemd_status`], and
-//!   the embedded portal.
+//! - This crate: [`bootstrap`] (`init` and `join`), [`daemon`] (the process), [`notify`] and [`systemd_status`],
+//!   the embedded portal, and the listener for oVirt's API.
 //!
 //! Start reading at [`daemon::run`].
 
@@ -24,6 +24,7 @@ pub mod bootstrap;
 pub mod daemon;
 mod listeners;
 pub mod notify;
+mod ovirt_api;
 mod portal;
 pub mod systemd_status;
 #[cfg(test)]

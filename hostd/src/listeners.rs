@@ -72,7 +72,7 @@ pub(crate) fn serve_api_address(
 }
 
 /// Listens before the host has the address, so that no client is refused in between.
-fn bind_early(address: SocketAddr) -> io::Result<TcpListener> {
+pub(crate) fn bind_early(address: SocketAddr) -> io::Result<TcpListener> {
     const BACKLOG: u32 = 1024;
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;

@@ -94,6 +94,19 @@ pub struct Config {
     /// Seconds between two checks of the LDAP accounts that have sessions or tokens. The leader's value applies.
     #[serde(default = "default_ldap_recheck_s")]
     pub ldap_recheck_s: u64,
+    /// Without it, the host does not serve oVirt's REST API.
+    #[serde(default)]
+    pub ovirt: Option<Ovirt>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Ovirt {
+    /// The address need not be on this host yet, so it can be the site's floating address.
+    pub listen: SocketAddr,
+    /// The port on the same address that accepts console tickets. VNC is not encrypted, so there is no default.
+    pub vnc_port: Option<std::num::NonZeroU16>,
 }
 
 fn default_ldap_recheck_s() -> u64 {
@@ -492,6 +505,17 @@ impl Config {
         const LONGEST_BELOW: usize = "/vm/00000000-0000-0000-0000-000000000000/vmm/control.sock".len();
         if self.run_dir.as_os_str().len() + LONGEST_BELOW > 107 {
             return Err(("run_dir", format!("use a path of at most {} bytes", 107 - LONGEST_BELOW)));
+        }
+        if let Some(Ovirt { listen, vnc_port }) = self.ovirt {
+            if [0, self.listen().port()].contains(&listen.port()) {
+                return Err(("ovirt.listen", "use a port that hostd does not use otherwise, usually 443".to_owned()));
+            }
+            if vnc_port.is_some_and(|port| [listen.port(), self.listen().port()].contains(&port.get())) {
+                return Err((
+                    "ovirt.vnc_port",
+                    "use a port that hostd does not use otherwise, usually 5900".to_owned(),
+                ));
+            }
         }
         if !(1..=86_400).contains(&self.ldap_recheck_s) {
             return Err(("ldap_recheck_s", "write 1 to 86400".to_owned()));

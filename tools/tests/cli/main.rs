@@ -24,6 +24,7 @@ mod memory;
 mod messages;
 mod networks;
 mod openapi;
+mod ovirt;
 mod portal;
 mod recovery;
 mod site;

@@ -1,0 +1,152 @@
+//! Sends `/v1` requests for a client of oVirt's API. They pass the same router as any other, so they are authorized
+//! and audited in the same way.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::request::{Builder, Parts};
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, header};
+use axum::response::Response;
+use futures::future::BoxFuture;
+use hostd_api::{IDEMPOTENCY_KEY_HEADER, SecretText};
+use ovirt::{Backend, Environment, Fault, Site};
+use serde_json::Value;
+use tower::ServiceExt;
+use uuid::Uuid;
+
+use super::{Server, images, text, vnc};
+use crate::auth::Peer;
+
+const FORWARDED_FOR: &str = "x-forwarded-for";
+/// As in oVirt.
+const CORRELATION_ID_MAX: usize = 50;
+/// Longer than an election, and shorter than the five seconds that `fence_rhevm` waits.
+const READ_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
+/// A write fails without a leader, so it waits longer.
+const WRITE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
+const CATCH_UP_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) server: Arc<Server>,
+    /// The name and port by which the client reaches this server.
+    pub(super) authority: Authority,
+    pub(super) correlation_id: Option<String>,
+    pub(super) token: SecretText,
+    /// Set by [`Client::catch_up`].
+    pub(super) is_current: bool,
+    catch_up_timeout: Duration,
+    peer: Peer,
+    forwarded_for: Vec<HeaderValue>,
+}
+
+impl Client {
+    pub(super) fn anonymous(server: &Arc<Server>, parts: &Parts) -> Result<Client, Fault> {
+        let Some(&peer @ Peer::Remote { host: None, .. }) = parts.extensions.get() else {
+            return Err(Fault::new(500, "the connection has no anonymous peer"));
+        };
+        let in_query =
+            ovirt::parse_form(parts.uri.query().unwrap_or_default()).find(|(name, _)| name == "correlation_id");
+        let id = in_query.map_or(text(parts, "correlation-id").to_owned(), |(_, id)| id);
+        if id.len() > CORRELATION_ID_MAX || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(Fault::new(
+                400,
+                format!("a correlation id has at most {CORRELATION_ID_MAX} ASCII characters, and no space"),
+            ));
+        }
+        Ok(Client {
+            server: server.clone(),
+            authority: text(parts, "host")
+                .parse()
+                .map_err(|_| Fault::new(400, "the header `Host` is missing or invalid"))?,
+            correlation_id: (!id.is_empty()).then_some(id),
+            token: SecretText::new(String::new()),
+            is_current: false,
+            catch_up_timeout: if parts.method.is_safe() { READ_CATCH_UP_TIMEOUT } else { WRITE_CATCH_UP_TIMEOUT },
+            peer,
+            forwarded_for: parts.headers.get_all(FORWARDED_FOR).iter().cloned().collect(),
+        })
+    }
+
+    pub(super) fn with_token(&self, token: &str) -> Client {
+        Client { token: SecretText::new(token.to_owned()), ..self.clone() }
+    }
+
+    /// Makes the reads of this request linearizable, if there is a leader.
+    pub(super) async fn catch_up(&mut self) {
+        let confirmed = async {
+            while self.server.host.member.read_linearizable().await.is_err() {
+                tokio::time::sleep(CATCH_UP_RETRY_DELAY).await;
+            }
+        };
+        self.is_current = tokio::time::timeout(self.catch_up_timeout, confirmed).await.is_ok();
+    }
+
+    pub(super) fn request(&self, method: &str, path: &str) -> Builder {
+        let request = Builder::new().method(method).uri(format!("/v1/{path}")).extension(self.peer);
+        let request = self.forwarded_for.iter().fold(request, |request, line| request.header(FORWARDED_FOR, line));
+        request.header(header::AUTHORIZATION, format!("Bearer {}", self.token.expose()))
+    }
+
+    pub(super) async fn execute(&self, request: Builder, body: Body) -> Result<Response, Fault> {
+        let request =
+            request.body(body).map_err(|error| Fault::new(400, format!("the request is invalid: {error}")))?;
+        // Most requests complete without waiting, and a long list makes thousands of them.
+        tokio::task::coop::consume_budget().await;
+        let Ok(response) = self.server.v1.clone().oneshot(request).await;
+        Ok(response)
+    }
+
+    pub(super) fn into_site(self) -> Arc<Site> {
+        let (member, name) = (&self.server.host.member, self.authority.host().trim_matches(['[', ']']));
+        let environment = Environment {
+            site: member.site(),
+            host: member.own(),
+            now: hostd_api::time::of_ms(member.now_ms()),
+            is_current: self.is_current,
+            vnc: self.server.settings.vnc_port.map(|port| (name.to_owned(), port.get())),
+        };
+        Site::new(Box::new(self), environment)
+    }
+}
+
+impl Backend for Client {
+    fn send<'a>(
+        &'a self,
+        method: &'a str,
+        path: &'a str,
+        body: Option<Value>,
+    ) -> BoxFuture<'a, Result<(u16, Vec<u8>), Fault>> {
+        Box::pin(async move {
+            let mut request = self.request(method, path);
+            // Events record the key, from which the crate `ovirt` reads the id back.
+            if let Some(id) = &self.correlation_id {
+                request = request.header(IDEMPOTENCY_KEY_HEADER, format!("ovirt:{}:{id}", self.new_id()));
+            }
+            let response = self.execute(request, body.map_or_else(Body::empty, |json| json.to_string().into())).await?;
+            let status = response.status().as_u16();
+            let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
+            Ok((status, body.map_err(|error| Fault::new(502, format!("a response is incomplete: {error}")))?.into()))
+        })
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn new_id(&self) -> Uuid {
+        Uuid::new_v4()
+    }
+
+    fn transfer_url(&self, transfer: &str) -> Result<String, Fault> {
+        let ticket = self.server.tickets.for_transfer(&self.token, transfer);
+        Ok(format!("https://{}{}{ticket}", self.authority, images::PREFIX))
+    }
+
+    fn console_ticket(&self, vm: &str, lasts: Duration) -> Result<String, Fault> {
+        crate::operations::console::authorize(&vnc::requester(&self.server.host, self.peer, &self.token, vm)?)?;
+        self.server.tickets.for_console(&self.token, vm, lasts)
+    }
+}

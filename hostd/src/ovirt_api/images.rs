@@ -1,0 +1,60 @@
+//! `/images/TICKET`: streams the data of an image transfer to or from `/v1`.
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use hostd_api::Problem;
+use ovirt::Fault;
+use ovirt::imageio::{self, Step};
+
+use super::backend::Client;
+use super::{read_body, status_code, text};
+
+pub(super) const PREFIX: &str = "/images/";
+
+/// imageio's errors are plain text.
+pub(super) async fn respond(client: Client, parts: &Parts, body: Body) -> Response {
+    transfer(client, parts, body).await.unwrap_or_else(|it| (status_code(it.status), it.detail).into_response())
+}
+
+async fn transfer(client: Client, parts: &Parts, mut body: Body) -> Result<Response, Fault> {
+    let path = parts.uri.path().trim_start_matches(PREFIX);
+    let (secret, resource) = path.split_once('/').unwrap_or((path, ""));
+    let unknown = || Fault::new(403, "this host has no such ticket; read the image transfer again for its current URL");
+    let ticket = client.server.tickets.transfer(secret).ok_or_else(unknown)?;
+    let mut client = client.with_token(ticket.token.expose());
+    client.catch_up().await;
+    let request = imageio::Request {
+        transfer: ticket.object,
+        method: parts.method.to_string(),
+        resource: resource.to_owned(),
+        query: parts.uri.query().unwrap_or_default().to_owned(),
+        content_range: parts
+            .headers
+            .contains_key(header::CONTENT_RANGE)
+            .then(|| text(parts, "content-range").to_owned()),
+        content_length: text(parts, "content-length").parse().ok(),
+        body: if parts.method == Method::PATCH { read_body(std::mem::take(&mut body)).await? } else { Vec::new() },
+    };
+    let response = match imageio::translate(client.clone().into_site(), request).await? {
+        Step::Respond(json) if json.is_null() => return Ok(StatusCode::OK.into_response()),
+        Step::Respond(json) => return Ok(Json(json).into_response()),
+        Step::Read { path, etag } => {
+            let request = client.request("GET", &path).header(header::IF_MATCH, etag);
+            let ranges = parts.headers.get_all(header::RANGE).iter();
+            let request = ranges.fold(request, |request, range| request.header(header::RANGE, range));
+            client.execute(request, Body::empty()).await?
+        }
+        Step::Write { path } => client.execute(client.request("PUT", &path), body).await?,
+    };
+    match response.status() {
+        StatusCode::NO_CONTENT => Ok(StatusCode::OK.into_response()),
+        status if status.is_success() => Ok(response),
+        status => {
+            let problem = serde_json::from_slice::<Problem>(&read_body(response.into_body()).await?);
+            Err(problem.map_or_else(|error| Fault::new(status.as_u16(), error.to_string()), Fault::from))
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The listener for oVirt's REST API (ADR 53). The crate `ovirt` translates each request, and [`backend`] passes the
+//! resulting ones to the `/v1` router within this process. Start at [`serve`].
+
+mod backend;
+mod images;
+mod sign_in;
+mod tickets;
+mod vnc;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures::{StreamExt, TryStreamExt};
+use ovirt::{Fault, Format, ROOT};
+use tokio::net::TcpListener;
+
+use self::backend::Client;
+use self::tickets::Tickets;
+use crate::config::Ovirt;
+use crate::host::Host;
+
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// imageio clients do not reconnect, and leave connections idle while they inspect an image.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+struct Server {
+    host: Arc<Host>,
+    v1: Router,
+    settings: Ovirt,
+    tickets: Tickets,
+    passwords: sign_in::PasswordCache,
+    /// By a hash of [`ovirt::Request::lock_name`].
+    locks: [tokio::sync::Mutex<()>; 256],
+}
+
+/// Never returns. `own_tls` provides the certificates.
+pub(crate) async fn serve(settings: Ovirt, host: Arc<Host>, own_tls: Arc<rustls::ServerConfig>, v1: Router) {
+    let (member, listen, vnc_port) = (host.member.clone(), settings.listen, settings.vnc_port);
+    let locks = std::array::from_fn(|_| Default::default());
+    let server = Arc::new(Server { host, v1, settings, tickets: Tickets::new(), passwords: Default::default(), locks });
+    // With TLS 1.2, for clients on older distributions. A host's certificate means nothing here.
+    let builder = rustls::ServerConfig::builder_with_provider(own_tls.crypto_provider().clone());
+    let builder = builder.with_safe_default_protocol_versions().expect("the provider supports the default versions");
+    let tls = Arc::new(builder.with_no_client_auth().with_cert_resolver(own_tls.cert_resolver.clone()));
+    let https = async {
+        let (listener, router) = (bind(listen).await, Router::new().fallback(respond).with_state(server.clone()));
+        crate::serve::tls_with_idle_timeout(
+            listener,
+            tls,
+            member.site(),
+            router,
+            member.cancel().clone(),
+            IDLE_TIMEOUT,
+        )
+        .await;
+    };
+    let consoles = async {
+        if let Some(port) = vnc_port {
+            vnc::serve(bind(SocketAddr::new(listen.ip(), port.get())).await, &server).await;
+        }
+    };
+    tokio::join!(https, consoles, std::future::pending::<()>());
+}
+
+/// A port that is in use must not keep the host from running guests.
+async fn bind(address: SocketAddr) -> TcpListener {
+    let mut is_reported = false;
+    loop {
+        match crate::listeners::bind_early(address) {
+            Ok(listener) => {
+                tracing::info!(%address, "listening for oVirt's clients");
+                return listener;
+            }
+            Err(error) if !std::mem::replace(&mut is_reported, true) => {
+                tracing::error!(
+                    "cannot listen on {address} for oVirt's clients: {error}; check `[ovirt]` in hostd.toml"
+                );
+            }
+            Err(_) => tokio::time::sleep(BIND_RETRY_DELAY).await,
+        }
+    }
+}
+
+fn text<'a>(parts: &'a Parts, name: &str) -> &'a str {
+    parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+fn status_code(status: u16) -> StatusCode {
+    StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}
+
+async fn read_body(body: Body) -> Result<Vec<u8>, Fault> {
+    match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, ovirt::BODY_BYTES_MAX)).await {
+        Ok(Ok(bytes)) => Ok(bytes.into()),
+        Ok(Err(_)) => Err(Fault::new(413, format!("the request body has more than {} bytes", ovirt::BODY_BYTES_MAX))),
+        Err(_) => Err(Fault::new(408, "the request body is incomplete")),
+    }
+}
+
+/// The part of a metric's label after [`ROOT`].
+#[derive(Clone)]
+struct MatchedRoute(&'static str);
+
+async fn respond(State(server): State<Arc<Server>>, request: Request) -> Response {
+    let ((parts, body), started) = (request.into_parts(), Instant::now());
+    let mut response = route(&server, &parts, body).await.unwrap_or_else(|fault| {
+        let format = Format::accepted(text(&parts, "accept"));
+        let challenge = (fault.status == 401).then_some([(header::WWW_AUTHENTICATE, "Basic realm=\"RESTAPI\"")]);
+        (status_code(fault.status), challenge, [(header::CONTENT_TYPE, format.media_type())], fault.render(format))
+            .into_response()
+    });
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    let route =
+        response.extensions().get().map_or("/ovirt-engine".to_owned(), |MatchedRoute(it)| format!("{ROOT}/{it}"));
+    let method =
+        ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|it| parts.method == *it).unwrap_or("other");
+    let metrics = &server.host.member.metrics;
+    metrics.http_requests.with_label_values(&[method, &route, response.status().as_str()]).inc();
+    metrics.http_seconds.with_label_values(&[method, &route]).inc_by(started.elapsed().as_secs_f64());
+    response
+}
+
+async fn route(server: &Arc<Server>, parts: &Parts, body: Body) -> Result<Response, Fault> {
+    // A browser would add its cookie or a remembered password to the request of any page.
+    if parts.headers.contains_key(header::ORIGIN) || !["", "none"].contains(&text(parts, "sec-fetch-site")) {
+        return Err(Fault::new(403, "this API does not accept requests from web pages; use the portal"));
+    }
+    let (client, path) = (Client::anonymous(server, parts)?, parts.uri.path());
+    match path {
+        "/ovirt-engine/sso/oauth/token" => Ok(sign_in::token(client, parts, body).await),
+        "/ovirt-engine/sso/oauth/revoke" | "/ovirt-engine/services/sso-logout" => {
+            Ok(sign_in::logout(client, parts, body).await)
+        }
+        "/ca.crt" | "/ovirt-engine/services/pki-resource" => ca_certificate(&client, parts),
+        _ if path.starts_with(images::PREFIX) => Ok(images::respond(client, parts, body).await),
+        _ if path.strip_prefix(ROOT).is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ';'])) => {
+            api(client, parts, body).await
+        }
+        _ => Err(Fault::new(404, format!("this port serves only {ROOT}"))),
+    }
+}
+
+/// The issuer of the certificate that the client's name for this server selects.
+fn ca_certificate(client: &Client, parts: &Parts) -> Result<Response, Fault> {
+    let is_known =
+        |(_, value): (String, String)| ["ca-certificate", "X509-PEM-CA", "X509-PEM"].contains(&value.as_str());
+    if !ovirt::parse_form(parts.uri.query().unwrap_or_default()).all(is_known) {
+        return Err(Fault::new(400, "Quorate has only `resource=ca-certificate&format=X509-PEM-CA`"));
+    }
+    let (member, name) = (&client.server.host.member, client.authority.host().to_lowercase());
+    let wildcard = name.split_once('.').map(|(_, domain)| format!("*.{domain}"));
+    let fold = member.fold();
+    let site = fold
+        .state
+        .site_certificate()
+        .filter(|it| it.names.iter().any(|it| *it == name || Some(it) == wildcard.as_ref()));
+    let last = site.and_then(|it| it.chain.get(it.chain.rfind("-----BEGIN CERTIFICATE-----")?..));
+    let pem = last.unwrap_or(member.identity().ca_pem()).to_owned();
+    Ok(([(header::CONTENT_TYPE, "application/x-x509-ca-cert")], pem).into_response())
+}
+
+async fn api(client: Client, parts: &Parts, body: Body) -> Result<Response, Fault> {
+    let client = sign_in::authenticate(client, parts).await?;
+    // After a 401, libgovirt repeats a GET with the length of a body that it never sends.
+    let body = if parts.method.is_safe() { Vec::new() } else { read_body(body).await? };
+    if !["", "4"].contains(&text(parts, "version")) {
+        return Err(Fault::new(400, "Quorate supports only version 4 of the API"));
+    }
+    let close = (parts.method.is_safe() && !["", "0"].contains(&text(parts, "content-length")))
+        .then_some([(header::CONNECTION, "close")]);
+    let wants_cookie = text(parts, "prefer").contains("persistent-auth");
+    let cookie = wants_cookie.then(|| [(header::SET_COOKIE, sign_in::cookie(&client))]);
+    let correlation_id = client.correlation_id.clone().map(|id| [("correlation-id", id)]);
+    let target = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+    let request =
+        ovirt::Request { method: parts.method.to_string(), target, accept: text(parts, "accept").to_owned(), body };
+    let handling = async move {
+        let server = client.server.clone();
+        let lock = request.lock_name().map(|name| server.locks[usize::from(server.tickets.hash("", &name)[0])].lock());
+        let _guard = futures::future::OptionFuture::from(lock).await;
+        ovirt::handle(client.into_site(), request).await
+    };
+    let reply = match parts.method.is_safe() {
+        true => handling.await,
+        // In a separate task, so that a client that disconnects does not leave a change half done.
+        false => tokio::spawn(handling).await.map_err(|error| Fault::new(500, error.to_string()))?,
+    };
+    let body = match reply.rest {
+        Some(rest) => {
+            let all = futures::stream::iter([Ok(reply.body)]).chain(rest);
+            Body::from_stream(all.map_err(|fault| std::io::Error::other(fault.detail)))
+        }
+        None => Body::from(reply.body),
+    };
+    let (media_type, route) = ([(header::CONTENT_TYPE, reply.media_type)], axum::Extension(MatchedRoute(reply.route)));
+    Ok((status_code(reply.status), close, cookie, correlation_id, media_type, route, body).into_response())
+}

@@ -1,0 +1,169 @@
+//! oVirt's ways to authenticate: OAuth tokens, Basic authentication and the session cookie. All of them end in one of
+//! Quorate's bearer tokens.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hostd_api::problem::Code;
+use hostd_api::{ApiToken, Problem, SecretText};
+use ovirt::{Backend, Fault};
+use serde_json::{Value, json};
+
+use super::backend::Client;
+use super::{read_body, status_code, text};
+
+const COOKIE: &str = "JSESSIONID";
+/// How long a checked password is accepted without a new check, which takes a slow hash and a log entry.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// go-ovirt-client signs in again only after exactly this text.
+const EXPIRED: &str = "invalid_grant: The provided authorization grant for the auth code has expired.";
+const PASSWORDS_MAX: usize = 1024;
+
+/// The sessions of clients that send their password with every request, and when it was checked. By a keyed hash of
+/// the credentials.
+#[derive(Default)]
+pub(super) struct PasswordCache(Mutex<HashMap<[u8; 32], (SecretText, Instant)>>);
+
+impl PasswordCache {
+    fn lock(&self) -> MutexGuard<'_, HashMap<[u8; 32], (SecretText, Instant)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn call(client: &Client, method: &str, path: &str, body: Option<Value>) -> Result<Value, Fault> {
+    let (status, body) = client.send(method, path, body).await?;
+    match serde_json::from_slice::<Problem>(&body) {
+        _ if status < 300 => Ok(serde_json::from_slice(&body).unwrap_or_default()),
+        Ok(problem) if problem.is(Code::CodeRequired) => {
+            Err(Fault::new(401, "the user has two-factor authentication; use one of their API tokens as the password"))
+        }
+        Ok(problem) if status < 429 => Err(Fault::new(401, problem.sentence())),
+        Ok(problem) => Err(problem.into()),
+        Err(error) => Err(Fault::new(500, error.to_string())),
+    }
+}
+
+async fn session(client: &Client) -> Result<Value, Fault> {
+    call(client, "GET", "session", None).await
+}
+
+/// A password that is a token of this site stands for itself.
+async fn login(client: &Client, name: &str, password: &str) -> Result<Client, Fault> {
+    if ApiToken::of_site(password.trim(), client.server.host.member.site()).is_ok() {
+        return Ok(client.with_token(password.trim()));
+    }
+    let (user, directory) = ovirt::split_user_name(name);
+    let body = json!({"user": user, "directory": directory, "password": password});
+    Ok(client
+        .with_token(call(client, "POST", "session/login", Some(body)).await?["token"].as_str().unwrap_or_default()))
+}
+
+async fn basic(client: &Client, encoded: &str) -> Result<Client, Fault> {
+    // libsoup and Python's requests send Latin-1.
+    let text =
+        |bytes| String::from_utf8(bytes).unwrap_or_else(|it| it.as_bytes().iter().copied().map(char::from).collect());
+    let decoded = BASE64_STANDARD.decode(encoded).ok().map(text);
+    let credentials = decoded.as_deref().and_then(|text| text.split_once(':'));
+    let (name, password) =
+        credentials.ok_or_else(|| Fault::new(401, "the Basic credentials are not USER:PASSWORD in Base64"))?;
+    let (cache, key) = (&client.server.passwords, client.server.tickets.hash(name, password));
+    let mut known = cache.lock().get(&key).map(|(token, checked)| (client.with_token(token.expose()), *checked));
+    match &known {
+        Some((known_client, _)) if session(known_client).await.is_err() => known = None,
+        // Without a leader no password can be checked, and monitoring matters most then.
+        Some((known, checked)) if checked.elapsed() < RECHECK_INTERVAL || !client.is_current => {
+            return Ok(known.clone());
+        }
+        _ => {}
+    }
+    let new = login(client, name, password).await.inspect_err(|fault| {
+        if fault.status == 401 {
+            cache.lock().remove(&key);
+        }
+    })?;
+    if new.token.expose() == password.trim() {
+        return Ok(new);
+    }
+    // A user has at most 16 sessions, so one more each minute would end those of running scripts.
+    let kept = match known {
+        Some((known, _)) => call(&new, "DELETE", "session", None).await.map(|_| known)?,
+        None => new,
+    };
+    let mut cache = cache.lock();
+    if cache.len() >= PASSWORDS_MAX {
+        cache.clear();
+    }
+    cache.insert(key, (kept.token.clone(), Instant::now()));
+    Ok(kept)
+}
+
+pub(super) async fn authenticate(mut client: Client, parts: &Parts) -> Result<Client, Fault> {
+    let cookies = text(parts, "cookie").split(';').filter_map(|pair| pair.trim().split_once('='));
+    let cookie = cookies.filter(|(name, _)| *name == COOKIE).map(|(_, token)| ("bearer", token)).next();
+    let credentials = text(parts, "authorization").split_once(' ').or(cookie);
+    let (scheme, value) = credentials.ok_or_else(|| Fault::new(401, "authentication is required"))?;
+    // The session may have been created through another host a moment ago.
+    client.catch_up().await;
+    let client = match scheme.to_ascii_lowercase().as_str() {
+        "bearer" => client.with_token(value.trim()),
+        "basic" => basic(&client, value.trim()).await?,
+        _ => return Err(Fault::new(401, "Quorate supports only Basic and Bearer authentication")),
+    };
+    session(&client).await.map(|_| client).map_err(|it| Fault { detail: format!("{EXPIRED} {}", it.detail), ..it })
+}
+
+pub(super) fn cookie(client: &Client) -> String {
+    format!("{COOKIE}={}; Path={}; Secure; HttpOnly; SameSite=Strict", client.token.expose(), ovirt::ROOT)
+}
+
+async fn form(parts: &Parts, body: Body) -> Result<impl Fn(&str) -> String, Fault> {
+    let both =
+        format!("{}&{}", parts.uri.query().unwrap_or_default(), String::from_utf8_lossy(&read_body(body).await?));
+    let fields: HashMap<_, _> = ovirt::parse_form(&both).collect();
+    Ok(move |name: &str| fields.get(name).cloned().unwrap_or_default())
+}
+
+/// The SDKs expect JSON whatever has gone wrong.
+fn sso_response(result: Result<Value, Fault>) -> Response {
+    result.map(|body| Json(body).into_response()).unwrap_or_else(|Fault { status, detail }| {
+        let (status, code) = if status < 429 { (400, "access_denied") } else { (status, "temporarily_unavailable") };
+        (status_code(status), Json(json!({"error_code": code, "error": detail}))).into_response()
+    })
+}
+
+pub(super) async fn token(mut client: Client, parts: &Parts, body: Body) -> Response {
+    let granted = async {
+        let field = form(parts, body).await?;
+        if field("grant_type") != "password" {
+            return Err(Fault::new(400, "Quorate supports only `grant_type=password`"));
+        }
+        client.catch_up().await;
+        let client = login(&client, &field("username"), &field("password")).await?;
+        let expires = session(&client).await?["expires"].as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
+        let expires = expires.map(|at| at.as_millisecond().to_string());
+        Ok(
+            json!({"access_token": client.token.expose(), "token_type": "bearer", "scope": "ovirt-app-api", "exp": expires}),
+        )
+    };
+    sso_response(granted.await)
+}
+
+/// Succeeds also for a token that is not a session, which stays valid, and for none at all.
+pub(super) async fn logout(mut client: Client, parts: &Parts, body: Body) -> Response {
+    let ended = async {
+        let token = form(parts, body).await?("token");
+        client.catch_up().await;
+        let client = client.with_token(&token);
+        if session(&client).await.is_ok_and(|session| session["can_sign_out"] == true) {
+            call(&client, "DELETE", "session", None).await?;
+        }
+        Ok(json!({}))
+    };
+    sso_response(ended.await)
+}

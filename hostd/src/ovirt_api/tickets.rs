@@ -1,0 +1,90 @@
+//! Tickets for image transfers and consoles, whose clients send no credentials.
+//!
+//! A ticket stands for its creator's token, limited to one object, so it ends with that token or its roles. Tickets are
+//! secrets, and exist only in the memory of the host that issued them.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use hostd_api::SecretText;
+use ovirt::Fault;
+use rand::distr::{Alphanumeric, SampleString};
+use uuid::Uuid;
+
+/// Beyond this many, the least recently used ticket is dropped.
+const TRANSFERS_MAX: usize = 4096;
+/// Each is tried for each VNC connection.
+const CONSOLES_MAX: usize = 1024;
+/// VNC ignores further characters.
+const PASSWORD_CHARACTERS: usize = 8;
+
+#[derive(Clone)]
+pub(super) struct Ticket {
+    pub(super) token: SecretText,
+    /// The id of a transfer or a VM.
+    pub(super) object: String,
+}
+
+/// By the ticket's secret, with the time of its last use or of its expiry.
+type Table = Mutex<HashMap<String, (Ticket, Instant)>>;
+
+pub(super) struct Tickets {
+    key: [u8; 32],
+    transfers: Table,
+    consoles: Table,
+}
+
+fn lock<T>(table: &Mutex<T>) -> MutexGuard<'_, T> {
+    table.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Tickets {
+    pub(super) fn new() -> Tickets {
+        Tickets { key: rand::random(), transfers: Table::default(), consoles: Table::default() }
+    }
+
+    /// Keyed with a secret of this process.
+    pub(super) fn hash(&self, first: &str, second: &str) -> [u8; 32] {
+        blake3::keyed_hash(&self.key, format!("{}:{first}{second}", first.len()).as_bytes()).into()
+    }
+
+    /// The same for each request, because clients poll a transfer.
+    pub(super) fn for_transfer(&self, token: &SecretText, transfer: &str) -> String {
+        let hash = self.hash(token.expose(), transfer);
+        let (secret, mut all) =
+            (Uuid::from_bytes(std::array::from_fn(|at| hash[at])).to_string(), lock(&self.transfers));
+        all.insert(secret.clone(), (Ticket { token: token.clone(), object: transfer.to_owned() }, Instant::now()));
+        if all.len() > TRANSFERS_MAX {
+            let oldest = all.iter().min_by_key(|(_, (_, used))| *used).map(|(secret, _)| secret.clone());
+            all.remove(&oldest.unwrap_or_default());
+        }
+        secret
+    }
+
+    pub(super) fn transfer(&self, secret: &str) -> Option<Ticket> {
+        let mut all = lock(&self.transfers);
+        let (ticket, used) = all.get_mut(secret)?;
+        *used = Instant::now();
+        Some(ticket.clone())
+    }
+
+    /// As in oVirt, a new ticket for a VM replaces the previous one.
+    pub(super) fn for_console(&self, token: &SecretText, vm: &str, lasts: Duration) -> Result<String, Fault> {
+        let (mut all, now) = (lock(&self.consoles), Instant::now());
+        all.retain(|_, (ticket, expires)| *expires > now && ticket.object != vm);
+        if all.len() >= CONSOLES_MAX {
+            return Err(Fault::new(503, format!("{CONSOLES_MAX} console tickets are unused; wait until some expire")));
+        }
+        let password = Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_CHARACTERS);
+        all.insert(password.clone(), (Ticket { token: token.clone(), object: vm.to_owned() }, now + lasts));
+        Ok(password)
+    }
+
+    /// A ticket works once, because its password can be recovered from an unencrypted handshake.
+    pub(super) fn take_console(&self, is_password: impl Fn(&str) -> bool) -> Option<Ticket> {
+        let mut all = lock(&self.consoles);
+        let password = all.keys().find(|password| is_password(password))?.clone();
+        all.remove(&password).filter(|(_, expires)| *expires > Instant::now()).map(|(ticket, _)| ticket)
+    }
+}

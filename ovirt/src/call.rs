@@ -1,0 +1,277 @@
+//! What a handler gets: the site, the objects that the path names, and the input.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hostd_api::write::WriteAnswer;
+use serde_json::{Value, json};
+use statemachine::Seq;
+use statemachine::state::Annotations;
+
+use crate::collection::Collection;
+use crate::fault::shortened;
+use crate::input::Input;
+use crate::listing::Query;
+use crate::site::decode;
+use crate::wire::Tree;
+use crate::{Fault, ROOT, Result, Site};
+
+/// How long a request waits for a job whose object shows that it is locked. Most failures come early.
+pub(crate) const SHORT_WAIT: Duration = Duration::from_secs(10);
+/// The same for a job whose progress clients cannot poll.
+const LONG_WAIT: Duration = Duration::from_secs(6 * 3600);
+
+#[derive(Clone)]
+pub(crate) struct Call {
+    site: Arc<Site>,
+    pub(crate) collection: &'static Collection,
+    /// The item that the collection is below, or `null`.
+    pub(crate) parent: Arc<Value>,
+    /// The item that the path names, or `null`. For `get` it has only its id.
+    pub(crate) item: Arc<Value>,
+    pub(crate) input: Input,
+    /// What the unread part of the input may repeat.
+    pub(crate) expected: Arc<Value>,
+    pub(crate) query: Arc<Query>,
+}
+
+impl Deref for Call {
+    type Target = Arc<Site>;
+
+    fn deref(&self) -> &Arc<Site> {
+        &self.site
+    }
+}
+
+/// The key of the site's annotation with an element of the object `id`.
+pub(crate) fn annotation_key(id: &str, path: &str) -> String {
+    format!("ovirt/{id}/{path}")
+}
+
+/// The annotations whose keys start with `prefix`, by the rest of their keys.
+pub(crate) fn with_prefix<'a>(all: &'a Annotations, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    all.range(prefix.to_owned()..).map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
+}
+
+impl Call {
+    pub(crate) fn new(site: &Arc<Site>, path: &str, parent: Arc<Value>) -> Result<Call> {
+        let why = || format!("Quorate does not support {ROOT}/{}; the manual lists the routes", shortened(path));
+        let collection = Collection::find(path).ok_or_else(|| Fault::new(404, why()))?;
+        let (item, input, expected, query) = Default::default();
+        Ok(Call { site: site.clone(), collection, parent, item, input, expected, query })
+    }
+
+    /// The collection `name` below `item`.
+    pub(crate) fn child(&self, item: Arc<Value>, name: &str) -> Result<Call> {
+        Call::new(self, &format!("{}/*/{name}", self.collection.path), item)
+    }
+
+    pub(crate) fn with_item(&self, item: Value) -> Call {
+        Call { item: Arc::new(item), ..self.clone() }
+    }
+
+    /// For the handler of another collection, which gets one element of the input. That may repeat `item`.
+    pub(crate) fn part(&self, path: &str, item: Value) -> Call {
+        let item = Arc::new(item);
+        Call { input: self.input.part(path), expected: item.clone(), item, ..self.clone() }
+    }
+
+    async fn completed(&self, mut items: Vec<Value>) -> Result<Vec<Value>> {
+        let name = self.collection.path.rsplit('/').next().unwrap_or_default();
+        let base = format!("{}/{name}", self.parent["href"].as_str().unwrap_or(ROOT));
+        let paths = self.collection.annotated;
+        let annotations = if paths.is_empty() { Arc::default() } else { self.site_annotations().await? };
+        for item in items.iter_mut().filter(|item| item["_stub"].is_null()) {
+            *item = self.collection.complete(&base, item.take());
+            for path in paths {
+                match annotations.get(&annotation_key(item.id(), path)) {
+                    Some(value) => item.set(path, value.as_str()),
+                    None if ["description", "comment"].contains(path) && item[path].is_null() => item.set(path, ""),
+                    None => {}
+                }
+            }
+        }
+        Ok(items)
+    }
+
+    pub(crate) async fn items(&self) -> Result<Vec<Value>> {
+        self.completed((self.collection.list)(self.clone()).await?).await
+    }
+
+    pub(crate) async fn find_item(&self, id: &str) -> Result<Value> {
+        let found = match &self.collection.get {
+            Some(get) => self.completed(vec![get(self.with_item(json!({"id": id}))).await?]).await?,
+            None if self.parent.is_null() => {
+                self.all(&self.collection.path).await?.get(id).cloned().into_iter().collect()
+            }
+            None => self.items().await?,
+        };
+        // `/v1` also accepts names, and prefers them.
+        found.into_iter().find(|item| item.id() == id).ok_or_else(|| Fault::not_found(self.collection.singular, id))
+    }
+
+    /// The items of a top-level collection by id.
+    pub(crate) async fn all(&self, path: &str) -> Result<Arc<BTreeMap<String, Value>>> {
+        let load = async {
+            let items = Call::new(self, path, Arc::default())?.items().await?;
+            Ok(items.into_iter().map(|item| (item.id().to_owned(), item)).collect())
+        };
+        self.cached(&format!("all {path}"), load).await
+    }
+
+    pub(crate) async fn all_where(&self, path: &str, keep: impl Fn(&Value) -> bool) -> Result<Vec<Value>> {
+        Ok(self.all(path).await?.values().filter(|item| keep(item)).cloned().collect())
+    }
+
+    /// An item of a top-level collection.
+    pub(crate) async fn lookup(&self, path: &str, id: &str) -> Result<Value> {
+        Call::new(self, path, Arc::default())?.find_item(id).await
+    }
+
+    /// Consumes the element `path`, which refers to an item of `collection` by id or name.
+    pub(crate) async fn referenced(&self, path: &str, collection: &str) -> Result<Option<Value>> {
+        let reference = self.input.take(path);
+        if reference.is_null() || reference == "" || reference == json!({}) {
+            return Ok(None);
+        }
+        let found = self.resolve(&reference, collection).await.map_err(|fault| match fault.status {
+            400 | 404 => self.input.invalid(path, &format!("is invalid: {}", fault.detail)),
+            _ => fault,
+        });
+        found.map(Some)
+    }
+
+    pub(crate) async fn required_reference(&self, path: &str, collection: &str) -> Result<Value> {
+        self.referenced(path, collection).await?.ok_or_else(|| self.input.missing(path))
+    }
+
+    /// Consumes a reference that an update cannot change.
+    pub(crate) async fn require_unchanged(&self, path: &str, collection: &str) -> Result {
+        match self.referenced(path, collection).await?.is_none_or(|it| it.id() == self.item[path].id()) {
+            true => Ok(()),
+            false => Err(self.input.invalid(path, "cannot be changed")),
+        }
+    }
+
+    /// For a body that is itself a reference, as when a tag is assigned.
+    pub(crate) async fn body_as_reference(&self, collection: &str) -> Result<Value> {
+        let reference = json!({"id": self.input.word("id")?, "name": self.input.word("name")?});
+        let found = self.resolve(&reference, collection).await?;
+        self.input.drop_unchanged(&found);
+        Ok(found)
+    }
+
+    async fn resolve(&self, reference: &Value, collection: &str) -> Result<Value> {
+        let name = reference.text("name").trim();
+        if !reference.id().is_empty() {
+            return self.lookup(collection, &reference.id().to_lowercase()).await;
+        }
+        if name.is_empty() {
+            return Err(Fault::bad_request("a reference needs one id or name"));
+        }
+        if collection == "vms" {
+            let vm: Value = self.read_item(&format!("vms/{}", crate::site::encoded(name))).await?;
+            return self.lookup(collection, vm.id()).await;
+        }
+        let mut found = self.all_where(collection, |it| it["name"] == name || it.key() == name).await?;
+        // Further elements narrow the choice. Without them, the name of a template means its first version.
+        let rest = Input::new(reference.clone().merged(json!({"name": null})));
+        found.retain(|it| rest.finish(it).is_ok() && (rest.has("version") || it["_is_later_version"] != true));
+        match found.pop() {
+            Some(item) if found.is_empty() => Ok(item),
+            Some(_) => Err(Fault::bad_request(format!("several {collection} have that name; use the id"))),
+            None => {
+                Err(Fault::new(404, format!("none of the {collection} matches the reference to {}", shortened(name))))
+            }
+        }
+    }
+
+    pub(crate) fn finish_input(&self) -> Result {
+        self.input.finish(&self.expected)
+    }
+
+    /// Before a [`Call::part`] writes, which checks only its own element.
+    pub(crate) fn finish_input_except(&self, name: &str) -> Result {
+        let mut expected = Value::clone(&self.expected);
+        expected[name] = self.input.peek(name);
+        self.input.finish(&expected)
+    }
+
+    /// Every write goes through here, so a request with an unsupported element changes nothing.
+    pub(crate) async fn write_raw(&self, method: &str, path: &str, body: Value) -> Result<Vec<u8>> {
+        self.finish_input()?;
+        self.send(method, path, Some(without_nulls(body))).await
+    }
+
+    pub(crate) async fn write(&self, method: &str, path: &str, body: Value) -> Result<WriteAnswer> {
+        decode(&self.write_raw(method, path, body).await?)
+    }
+
+    pub(crate) async fn post(&self, path: &str, body: Value) -> Result {
+        self.write_raw("POST", path, body).await.map(drop)
+    }
+
+    pub(crate) async fn delete(&self, path: &str) -> Result {
+        self.write_raw("DELETE", path, json!({})).await.map(drop)
+    }
+
+    /// Sends nothing for an empty change, which could need a higher role than the rest of the request.
+    pub(crate) async fn patch(&self, path: &str, body: Value) -> Result {
+        match is_blank(&body) {
+            true => self.finish_input(),
+            false => self.write_raw("PATCH", path, body).await.map(drop),
+        }
+    }
+
+    /// Writes, and waits for the end of the resulting job.
+    pub(crate) async fn run_job(&self, method: &str, path: &str, body: Value) -> Result<WriteAnswer> {
+        let written = self.write(method, path, body).await?;
+        self.finish_job(written.seq).await.map(|()| written)
+    }
+
+    pub(crate) async fn finish_job(&self, job: Seq) -> Result {
+        match self.wait_for_job(job, LONG_WAIT).await? {
+            true => Ok(()),
+            false => Err(Fault::new(504, format!("job {job} is still running; run `quorate job wait {job}`"))),
+        }
+    }
+
+    /// Deletes what this request has created, after a later step has failed with `fault`.
+    pub(crate) async fn undo_creation(&self, path: &str, fault: Fault) -> Fault {
+        match self.send("DELETE", path, None).await {
+            Ok(_) | Err(Fault { status: 404, .. }) => fault,
+            Err(_) => Fault { detail: format!("{}; {path} was created and still exists", fault.detail), ..fault },
+        }
+    }
+
+    /// Writes, and waits for the resulting job if that is short. Returns the id of what was created.
+    pub(crate) async fn start_job(&self, path: &str, body: Value) -> Result<String> {
+        let written = self.write("POST", path, body).await?;
+        self.wait_for_job(written.seq, SHORT_WAIT).await?;
+        Ok(written.id.unwrap_or_default())
+    }
+
+    /// An empty value removes its key.
+    pub(crate) async fn annotate_site(&self, values: Value) -> Result {
+        self.patch("annotations", json!({"values": values})).await
+    }
+}
+
+/// Whether a body has only absent values.
+pub(crate) fn is_blank(body: &Value) -> bool {
+    body.as_object().map_or(body.is_null(), |members| members.values().all(is_blank))
+}
+
+/// An object that has only absent values is absent too.
+fn without_nulls(body: Value) -> Value {
+    match body {
+        Value::Object(members) => {
+            let present = members.into_iter().filter(|(_, value)| !is_blank(value));
+            present.map(|(name, value)| (name, without_nulls(value))).collect()
+        }
+        Value::Array(items) => items.into_iter().map(without_nulls).collect(),
+        scalar => scalar,
+    }
+}

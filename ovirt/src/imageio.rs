@@ -1,0 +1,119 @@
+//! The data path of an image transfer, by the protocol of ovirt-imageio. hostd streams the bodies.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use hostd_api::storage::DiskExtents;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::resources::transfers::{Direction, Transfer};
+use crate::{Fault, Result, Site, parse_form};
+
+pub struct Request {
+    pub transfer: String,
+    pub method: String,
+    /// What follows the ticket in the path.
+    pub resource: String,
+    pub query: String,
+    pub content_range: Option<String>,
+    pub content_length: Option<u64>,
+    /// Only that of a `PATCH`.
+    pub body: Vec<u8>,
+}
+
+pub enum Step {
+    /// Respond with this JSON, or without a body if it is `null`.
+    Respond(Value),
+    /// Send the request's `Range` to this path below `/v1`, and return the response.
+    Read { path: String, etag: String },
+    /// Send the request's body to this path below `/v1`.
+    Write { path: String },
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "op", rename_all = "lowercase")]
+enum Operation {
+    Zero {
+        #[serde(default)]
+        offset: u64,
+        size: u64,
+    },
+    Flush,
+}
+
+pub fn translate(site: Arc<Site>, request: Request) -> BoxFuture<'static, Result<Step>> {
+    Box::pin(async move {
+        let transfer = Transfer::load(&site, &request.transfer).await.map_err(|it| Fault::new(403, it.detail))?;
+        match transfer.phase(&site).await? {
+            "transferring" => step(&site, &transfer, &request).await,
+            phase => Err(Fault::new(403, format!("the transfer is in the phase {phase}"))),
+        }
+    })
+}
+
+async fn step(site: &Site, transfer: &Transfer, request: &Request) -> Result<Step> {
+    let disk = format!("disks/{}", transfer.disk);
+    match (request.method.as_str(), request.resource.as_str(), &transfer.direction) {
+        // Writes are applied one at a time, so more writers would gain nothing.
+        ("OPTIONS", "", Direction::Upload { .. }) => {
+            Ok(Step::Respond(json!({"features": ["extents", "zero", "flush"], "max_readers": 1, "max_writers": 1})))
+        }
+        ("OPTIONS", "", _) => Ok(Step::Respond(json!({"features": ["extents"], "max_readers": 8, "max_writers": 1}))),
+        ("GET", "extents", _) => extents(site, transfer, &request.query).await.map(Step::Respond),
+        ("GET" | "HEAD", "", Direction::Download { source, etag }) => {
+            Ok(Step::Read { path: format!("{disk}/content?{}", source.query(false)), etag: etag.clone() })
+        }
+        ("PUT", "", Direction::Upload { job }) => {
+            let length = request.content_length.ok_or_else(|| Fault::bad_request("Content-Length is required"))?;
+            let first = |range: &str| range.strip_prefix("bytes ")?.split_once('-')?.0.parse::<u64>().ok();
+            let start = request.content_range.as_deref().map_or(Some(0), first);
+            let start =
+                start.ok_or_else(|| Fault::bad_request("Content-Range must have the form `bytes FIRST-LAST/*`"))?;
+            check_range(transfer, start, length)?;
+            Ok(Step::Write { path: format!("{disk}/overwrites/{job}?start={start}&length={length}") })
+        }
+        ("PATCH", "", Direction::Upload { job }) => {
+            let invalid = |error| Fault::bad_request(format!("cannot read the request body: {error}"));
+            // A flush has nothing to do: each write was durable before its response.
+            if let Operation::Zero { offset, size } = serde_json::from_slice(&request.body).map_err(invalid)? {
+                check_range(transfer, offset, size)?;
+                site.send("PUT", &format!("{disk}/overwrites/{job}?start={offset}&length={size}&zero=true"), None)
+                    .await?;
+            }
+            Ok(Step::Respond(Value::Null))
+        }
+        (_, "", _) => Err(Fault::new(403, "the direction of the transfer does not allow this method")),
+        _ => Err(Fault::new(404, "Quorate supports only the image and its `extents`")),
+    }
+}
+
+fn check_range(transfer: &Transfer, start: u64, length: u64) -> Result {
+    match start.saturating_add(length) <= transfer.bytes {
+        true => Ok(()),
+        false => Err(Fault::new(416, format!("the range exceeds the disk's {} bytes", transfer.bytes))),
+    }
+}
+
+async fn extents(site: &Site, transfer: &Transfer, query: &str) -> Result<Value> {
+    let is_dirty = match parse_form(query).find(|(name, _)| name == "context").map(|(_, it)| it).as_deref() {
+        None | Some("zero") => false,
+        Some("dirty") => true,
+        Some(_) => return Err(Fault::bad_request("`context` must be `zero` or `dirty`")),
+    };
+    let (source, etag) = match &transfer.direction {
+        Direction::Download { source, etag } if !is_dirty || source.since.is_some() => (source, etag),
+        _ if is_dirty => return Err(Fault::new(404, "only an incremental backup has dirty extents")),
+        // Clients learn the size from this. `zero: false` promises nothing.
+        _ => return Ok(json!([{"start": 0, "length": transfer.bytes, "zero": false, "hole": false}])),
+    };
+    let found: DiskExtents = site.read(&format!("disks/{}/extents?{}", transfer.disk, source.query(is_dirty))).await?;
+    if found.etag != *etag {
+        return Err(Fault::conflict("the disk has changed since the transfer began; start a new transfer"));
+    }
+    let extents = found.extents.iter().map(|it| match is_dirty {
+        true => json!({"start": it.start, "length": it.length, "zero": it.zero, "dirty": it.dirty}),
+        false => json!({"start": it.start, "length": it.length, "zero": it.zero, "hole": false}),
+    });
+    Ok(extents.collect())
+}

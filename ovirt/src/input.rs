@@ -1,0 +1,189 @@
+//! The body and the parameters of a write. Reading an element consumes it, and what is left over is a fault, so that no
+//! part of a request is ignored. A parameter has the path `?name`.
+
+use std::str::FromStr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde_json::Value;
+
+use crate::fault::shortened;
+use crate::wire::Tree;
+use crate::{Fault, Result};
+
+/// Clients send these back with an object that they have read.
+const LINKS: [&str; 3] = ["href", "link", "actions"];
+
+#[derive(Clone, Default)]
+pub(crate) struct Input {
+    tree: Arc<Mutex<Value>>,
+    /// The JSON pointer of the part that this value reads.
+    prefix: String,
+}
+
+impl Input {
+    pub(crate) fn new(tree: Value) -> Input {
+        Input { tree: Arc::new(Mutex::new(tree)), prefix: String::new() }
+    }
+
+    pub(crate) fn part(&self, path: &str) -> Input {
+        Input { tree: self.tree.clone(), prefix: format!("{}/{path}", self.prefix) }
+    }
+
+    fn with<T>(&self, read: impl FnOnce(&mut Value) -> T) -> T {
+        let mut tree = self.tree.lock().unwrap_or_else(PoisonError::into_inner);
+        read(tree.pointer_mut(&self.prefix).unwrap_or(&mut Value::Null))
+    }
+
+    pub(crate) fn peek(&self, path: &str) -> Value {
+        self.part(path).with(|node| node.clone())
+    }
+
+    pub(crate) fn has(&self, path: &str) -> bool {
+        self.part(path).with(|node| !node.is_null())
+    }
+
+    /// Consumes an element with all that it contains.
+    pub(crate) fn take(&self, path: &str) -> Value {
+        self.part(path).with(Value::take)
+    }
+
+    /// Consumes elements that cannot change the result. docs/reference/ovirt-api.md lists them.
+    pub(crate) fn accept_hints(&self, paths: &[&str]) {
+        paths.iter().for_each(|path| drop(self.take(path)));
+    }
+
+    pub(crate) fn invalid(&self, path: &str, why: &str) -> Fault {
+        Fault::bad_request(format!("{} {why}", name_of(&self.part(path).prefix)))
+    }
+
+    pub(crate) fn missing(&self, path: &str) -> Fault {
+        self.invalid(path, "is required")
+    }
+
+    pub(crate) fn text(&self, path: &str) -> Result<Option<String>> {
+        match self.take(path) {
+            Value::Null => Ok(None),
+            value => value.scalar().map(Some).ok_or_else(|| self.invalid(path, "must be text, and appear once")),
+        }
+    }
+
+    /// Text without surrounding white space. An empty element counts as absent.
+    pub(crate) fn word(&self, path: &str) -> Result<Option<String>> {
+        Ok(self.text(path)?.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()))
+    }
+
+    pub(crate) fn required(&self, path: &str) -> Result<String> {
+        self.word(path)?.ok_or_else(|| self.missing(path))
+    }
+
+    /// `what` completes "must be".
+    pub(crate) fn parsed<T: FromStr>(&self, path: &str, what: &str) -> Result<Option<T>> {
+        let parse = |text: String| text.trim().parse().map_err(|_| self.invalid(path, &format!("must be {what}")));
+        self.text(path)?.map(parse).transpose()
+    }
+
+    pub(crate) fn number<T: FromStr>(&self, path: &str) -> Result<Option<T>> {
+        self.parsed(path, "a number within its range, without a unit")
+    }
+
+    pub(crate) fn uuid(&self, path: &str) -> Result<Option<uuid::Uuid>> {
+        self.parsed(path, "a UUID")
+    }
+
+    pub(crate) fn flag(&self, path: &str) -> Result<Option<bool>> {
+        self.choice(path, &[("true", true), ("false", false), ("1", true), ("0", false)])
+    }
+
+    pub(crate) fn is_set(&self, path: &str) -> Result<bool> {
+        Ok(self.flag(path)?.unwrap_or(false))
+    }
+
+    pub(crate) fn choice<T: Copy>(&self, path: &str, options: &[(&str, T)]) -> Result<Option<T>> {
+        let Some(text) = self.text(path)? else { return Ok(None) };
+        let found = options.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
+        found.map(|(_, value)| Some(*value)).ok_or_else(|| {
+            let names: Vec<_> = options.iter().map(|(name, _)| *name).collect();
+            self.invalid(path, &format!("cannot be {:?}; use one of: {}", shortened(&text), names.join(", ")))
+        })
+    }
+
+    /// The path of each occurrence of an element.
+    pub(crate) fn each(&self, path: &str) -> Vec<String> {
+        self.part(path).with(|node| match node {
+            Value::Array(items) => (0..items.len()).map(|index| format!("{path}/{index}")).collect(),
+            Value::Null => Vec::new(),
+            _ => vec![path.to_owned()],
+        })
+    }
+
+    /// Consumes the elements that `current` already has, so that an object can be read, edited and sent back.
+    pub(crate) fn drop_unchanged(&self, current: &Value) {
+        self.with(|tree| {
+            for (name, value) in tree.as_object_mut().into_iter().flatten() {
+                if current.get(name).is_some_and(|known| difference(value, known, true).is_none()) {
+                    value.take();
+                }
+            }
+        });
+    }
+
+    /// Fails for an unread element, unless it requests what `current` has anyway.
+    pub(crate) fn finish(&self, current: &Value) -> Result {
+        let Some(path) = self.with(|tree| difference(tree, current, false)) else { return Ok(()) };
+        let next = match current.pointer(&path).and_then(Tree::scalar) {
+            Some(value) => format!("; omit it, or use {:?}", shortened(&value)),
+            None => "; omit it".to_owned(),
+        };
+        let name = name_of(&(self.prefix.clone() + &path));
+        if let Some(members) = current.pointer(&path).and_then(Value::as_object) {
+            let names: Vec<_> = members.keys().map(String::as_str).filter(|it| !it.starts_with('_')).collect();
+            return Err(Fault::bad_request(format!(
+                "{name} must appear once, and contain one of: {}",
+                names.join(", ")
+            )));
+        }
+        Err(Fault::bad_request(format!("Quorate does not support {name} in this request{next}")))
+    }
+}
+
+fn name_of(pointer: &str) -> String {
+    let path: Vec<_> = pointer.split('/').skip(1).filter(|name| name.parse::<usize>().is_err()).collect();
+    match shortened(&path.join("/")) {
+        path if path.starts_with('?') => format!("the parameter `{}`", &path[1..]),
+        path => format!("the element `{path}`"),
+    }
+}
+
+/// The pointer to the first part of `wanted` that `current` lacks. With `whole_lists`, a shorter list differs too.
+fn difference(wanted: &Value, current: &Value, whole_lists: bool) -> Option<String> {
+    let unless = |is_same: bool| (!is_same).then(String::new);
+    match (wanted, current) {
+        (Value::Null, _) => None,
+        // Times are read-only, and clients reformat them.
+        _ if current.time_ms().is_some() => None,
+        (Value::Array(_), _) | (_, Value::Array(_)) => {
+            let (wanted, current) = (wanted.elements(), current.elements());
+            let mut pairs = wanted.iter().zip(current.iter().chain(std::iter::repeat(&Value::Null)));
+            let first = pairs.find_map(|(wanted, current)| difference(wanted, current, whole_lists));
+            first.or_else(|| unless(!whole_lists || wanted.len() == current.len()))
+        }
+        (Value::Object(members), _) if members.is_empty() => unless(!whole_lists || is_empty(current)),
+        (Value::Object(members), _) => {
+            let mut members = members.iter().filter(|(name, _)| !LINKS.contains(&name.as_str()));
+            members.find_map(|(name, it)| Some(format!("/{name}{}", difference(it, &current[name], whole_lists)?)))
+        }
+        _ => {
+            let text = wanted.scalar().unwrap_or_default();
+            unless(match current.scalar() {
+                Some(known) => known == text || !whole_lists && known.eq_ignore_ascii_case(text.trim()),
+                None if text.trim().is_empty() => !whole_lists || is_empty(current),
+                // A feature that Quorate lacks is off.
+                None => !whole_lists && text == "false",
+            })
+        }
+    }
+}
+
+fn is_empty(tree: &Value) -> bool {
+    tree.as_object().map_or(tree.elements().is_empty(), |members| members.values().all(is_empty))
+}

@@ -1,0 +1,112 @@
+//! Searches, sorts, pages and streams a list.
+
+use futures::StreamExt;
+use serde_json::Value;
+
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::follow::{self, Follow};
+use crate::input::Input;
+use crate::request::Url;
+use crate::search::{Field, Search};
+use crate::site::if_visible;
+use crate::wire::Tree;
+use crate::{Fault, Format, Reply, Result};
+
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// The parameters of a read.
+#[derive(Default)]
+pub(crate) struct Query {
+    pub(crate) search: Search,
+    pub(crate) is_case_sensitive: bool,
+    pub(crate) max: Option<usize>,
+    /// For events: the last index that the client has.
+    pub(crate) from: Option<u64>,
+    pub(crate) follow: Follow,
+}
+
+impl Query {
+    pub(crate) fn parse(url: &Url, collection: &Collection) -> Result<Query> {
+        let given = url.parameters.iter().filter_map(|(name, value)| match (name.as_str(), value.as_str()) {
+            ("search" | "max" | "follow" | "from", "") => None,
+            (_, value) => Some((format!("?{name}"), if value.is_empty() { "true" } else { value })),
+        });
+        let input = Input::new(given.collect());
+        input.accept_hints(&["?all_content", "?filter", "?next_run", "?current", "?correlation_id"]);
+        let query = Query {
+            search: Search::parse(&input.text("?search")?.unwrap_or_default(), collection.fields)?,
+            is_case_sensitive: input.is_set("?case_sensitive")?,
+            // A negative limit is none.
+            max: input.number::<i64>("?max")?.and_then(|max| max.try_into().ok()),
+            from: if collection.path == "events" { input.number("?from")? } else { None },
+            follow: Follow::parse(&input.text("?follow")?.unwrap_or_default())?,
+        };
+        input.finish(&Value::Null).map(|()| query)
+    }
+}
+
+pub(crate) fn stale() -> Fault {
+    Fault::new(503, "this host cannot reach the leader, so it cannot tell that the object does not exist; try again")
+}
+
+/// `None` if the item was deleted after the list was read.
+async fn whole(call: &Call, item: Value) -> Result<Option<Value>> {
+    if item["_stub"].is_null() { Ok(Some(item)) } else { if_visible(call.find_item(item.id()).await) }
+}
+
+async fn selected(call: &Call) -> Result<Vec<Value>> {
+    let (mut items, Query { search, is_case_sensitive, max, .. }) = (call.items().await?, &*call.query);
+    if search.needs_items() {
+        let (field, is_descending) = search.order.unwrap_or((Field::Text("name"), false));
+        let mut found = Vec::new();
+        for listed in items {
+            let item = whole(call, listed.clone()).await?;
+            let Some(item) = item.filter(|item| search.matches(item, *is_case_sensitive)) else { continue };
+            // Clients take the first result, and both `web` and `Web` may exist.
+            let differs_in_case = search.order.is_none() && !search.matches(&item, true);
+            found.push(((differs_in_case, field.sort_key(&item)), listed));
+        }
+        if found.is_empty() && !call.environment.is_current {
+            return Err(stale());
+        }
+        found.sort_by(|(a, _), (b, _)| if is_descending { b.cmp(a) } else { a.cmp(b) });
+        items = found.into_iter().map(|(_, item)| item).collect();
+    }
+    let size = max.unwrap_or(usize::MAX);
+    Ok(items.into_iter().skip(size.saturating_mul(search.page.unwrap_or(1) - 1)).take(size).collect())
+}
+
+struct Writer {
+    call: Call,
+    format: Format,
+    items: std::vec::IntoIter<Value>,
+    is_first: bool,
+    /// `None` once it is written.
+    end: Option<String>,
+}
+
+impl Writer {
+    async fn chunk(&mut self) -> Result<String> {
+        let mut out = String::new();
+        while out.len() < CHUNK_BYTES {
+            let Some(item) = self.items.next() else { return Ok(out + &self.end.take().unwrap_or_default()) };
+            let Some(item) = whole(&self.call, item).await? else { continue };
+            let item = follow::expand(item, &self.call, &self.call.query.follow).await?;
+            self.format.list_item(&mut out, self.call.collection.singular, &item, std::mem::take(&mut self.is_first));
+        }
+        Ok(out)
+    }
+}
+
+/// The first chunk is complete before the status is sent, so that an error in it is still a fault.
+pub(crate) async fn reply(call: Call, format: Format) -> Result<Reply> {
+    let (start, end) = format.list_frame(&call.collection.plural(), call.collection.singular);
+    let items = selected(&call).await?.into_iter();
+    let mut writer = Writer { call, format, items, is_first: true, end: Some(end) };
+    let reply = Reply::new(200, format, start + &writer.chunk().await?);
+    let next = |mut writer: Writer| async {
+        Ok(if writer.end.is_some() { Some((writer.chunk().await?, writer)) } else { None })
+    };
+    Ok(Reply { rest: writer.end.is_some().then(|| futures::stream::try_unfold(writer, next).boxed()), ..reply })
+}

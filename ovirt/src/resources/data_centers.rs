@@ -1,0 +1,66 @@
+//! Data centers.
+
+use hostd_api::data_center::DataCenterView;
+use serde_json::{Value, json};
+use statemachine::DataCenterId;
+
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::search::Field::{Choice, Text};
+use crate::site::encoded;
+use crate::wire::Tree;
+use crate::{Result, Site};
+
+const STATUSES: &str = "up uninitialized maintenance not_operational problematic contend";
+
+pub(super) fn collections() -> Vec<Collection> {
+    let data_centers = Collection::new("datacenters", "data_center", list)
+        .searched_by(&[
+            ("cluster", Text("_clusters")),
+            ("storage", Text("_storage")),
+            ("status", Choice("status", STATUSES)),
+        ])
+        .constants(json!({
+            "local": false, "quota_mode": "enabled", "storage_format": "v5", "version": version(),
+            "supported_versions": {"version": [version()]},
+        }))
+        .annotated(&["description", "comment", "version/major", "version/minor"])
+        .on_add(add)
+        .on_update(
+            |call: Call| async move { call.patch(&path(&call), json!({"name": call.input.word("name")?})).await },
+        )
+        .on_remove(|call: Call| async move { call.delete(&path(&call)).await });
+    vec![data_centers]
+}
+
+/// The compatibility version of oVirt 4.5.
+pub(super) fn version() -> Value {
+    json!({"major": 4, "minor": 7})
+}
+
+pub(super) async fn views(site: &Site) -> Result<std::sync::Arc<Vec<DataCenterView>>> {
+    site.read_list("data-centers").await
+}
+
+pub(super) async fn of_cluster(site: &Site, cluster: &str) -> Result<Option<DataCenterView>> {
+    Ok(views(site).await?.iter().find(|it| it.clusters.iter().any(|name| name == cluster)).cloned())
+}
+
+fn path(call: &Call) -> String {
+    format!("data-centers/{}", encoded(call.item.key()))
+}
+
+async fn list(call: Call) -> Result<Vec<Value>> {
+    let render = |it: &DataCenterView| {
+        call.data_center_reference(it.id).merged(json!({
+            "name": it.name, "_key": it.name, "status": if it.hosts == 0 { "uninitialized" } else { "up" },
+            "_clusters": it.clusters, "_storage": it.storage,
+        }))
+    };
+    Ok(views(&call).await?.iter().map(render).collect())
+}
+
+async fn add(call: Call) -> Result<String> {
+    let written = call.write("POST", "data-centers", json!({"name": call.input.required("name")?})).await?;
+    Ok(call.data_center_reference(DataCenterId(written.seq.0)).id().to_owned())
+}

@@ -1,0 +1,226 @@
+//! Disks on storage domains.
+
+use std::collections::BTreeMap;
+
+use hostd_api::annotations::AnnotationsView;
+use hostd_api::storage::{DiskStatus, DiskView};
+use serde_json::{Value, json};
+use statemachine::state::Annotations;
+use statemachine::storage::{Allocation, DiskContent};
+use statemachine::view::VmStatus;
+
+use super::vm::Vm;
+use super::{MIB, ZERO_ID, annotation};
+use crate::call::{Call, is_blank, with_prefix};
+use crate::collection::Collection;
+use crate::search::Field::{Choice, Number, Text};
+use crate::site::{encoded, if_visible};
+use crate::wire::{Tree, reference};
+use crate::{Fault, Result};
+
+/// oVirt's alias, which need not be unique. It applies while the disk has the name in [`ALIAS_OF`].
+const ALIAS: &str = "ovirt/alias";
+const ALIAS_OF: &str = "ovirt/alias_of";
+const DESCRIPTION: &str = "ovirt/description";
+/// The requested size. It applies while it rounds up to the disk's, or Terraform would replace the disk.
+const SIZE: &str = "ovirt/size";
+/// Followed by the id of a VM to which the disk has an inactive attachment.
+pub(super) const INACTIVE_IN: &str = "ovirt/inactive_in/";
+pub(super) const FORMATS: &[(&str, bool)] = &[("cow", true), ("raw", false)];
+
+pub(super) fn collections() -> Vec<Collection> {
+    let disks = Collection::new("disks", "disk", list)
+        .on_get(get)
+        .searched_by(&[
+            ("alias", Text("alias")),
+            ("storage", Text("_storage")),
+            ("datacenter", Text("_data_center")),
+            ("vm_names", Text("_all_vms")),
+            ("number_of_vms", Number("_vm_count")),
+            ("provisioned_size", Number("provisioned_size")),
+            ("disk_type", Choice("storage_type", "image lun cinder managed_block_storage")),
+            ("disk_content_type", Choice("content_type", "data iso ovf_store")),
+            ("status", Choice("status", "ok locked illegal")),
+            ("format", Choice("format", "cow raw")),
+            ("shareable", Choice("shareable", "true false")),
+        ])
+        .constants(constants())
+        .on_add(add)
+        .on_update(update)
+        .on_remove(remove)
+        .action("copy", copy)
+        .action("move", relocate);
+    let of_domain =
+        |call: Call| async move { call.all_where("disks", |it| it["_storage"] == call.parent["name"]).await };
+    vec![disks, Collection::new("storagedomains/*/disks", "disk", of_domain).on_remove(remove)]
+}
+
+pub(super) fn constants() -> Value {
+    json!({"storage_type": "image", "backup": "incremental", "propagate_errors": false})
+}
+
+async fn render(call: &Call, disk: &DiskView, annotations: &Annotations) -> Result<Value> {
+    let name = annotations.get(ALIAS).filter(|_| annotations.get(ALIAS_OF) == Some(&disk.name)).unwrap_or(&disk.name);
+    let domains = call.all("storagedomains").await?;
+    let domain = domains.values().find(|it| it["name"] == disk.storage);
+    let allocation = disk.layers.first().map_or(Allocation::Thin, |top| top.allocation);
+    let status = match disk.status {
+        DiskStatus::Ok => "ok",
+        DiskStatus::Locked => "locked",
+        DiskStatus::Illegal => "illegal",
+    };
+    // The log has the allocation only on LUNs. Clients require the element, and size their targets by it.
+    let allocated = disk.layers.iter().map(|it| it.allocated_bytes).sum::<Option<u64>>().unwrap_or(disk.bytes);
+    let requested = annotations.get(SIZE).and_then(|text| text.parse::<u64>().ok());
+    let size = requested.filter(|bytes| disk.bytes.checked_sub(*bytes).is_some_and(|padding| padding < MIB));
+    let mut all_vms = disk.vms.clone();
+    for (vm, _) in with_prefix(annotations, INACTIVE_IN).collect::<Vec<_>>() {
+        all_vms.extend(if_visible(Vm::load(call, vm).await)?.map(|vm| vm.name.clone()));
+    }
+    Ok(json!({
+        "id": disk.id, "name": name, "alias": name, "_name": disk.name, "status": status, "content_type": disk.content,
+        "description": annotations.get(DESCRIPTION).map_or("", String::as_str),
+        "provisioned_size": size.unwrap_or(disk.bytes), "actual_size": allocated, "total_size": allocated,
+        "format": super::name_in(FORMATS, allocation == Allocation::Thin), "sparse": allocation != Allocation::Preallocated,
+        "shareable": disk.shareable, "wipe_after_delete": disk.wipe, "image_id": disk.layers.first().map(|top| top.id),
+        "storage_domains": {"storage_domain": domain.map(|it| [reference("storagedomains", it.id())])},
+        "_storage": disk.storage, "_data_center": domain.map(|it| &it["_data_center"]),
+        "_vms": disk.vms, "_all_vms": all_vms, "_vm_count": all_vms.len(),
+        "_bytes": disk.bytes, "_template": disk.template,
+    }))
+}
+
+async fn list(call: Call) -> Result<Vec<Value>> {
+    let annotations = call.read_list::<AnnotationsView>("annotations?object=disk").await?;
+    let annotations: BTreeMap<_, _> = annotations.iter().map(|it| (&it.object, &it.values)).collect();
+    let (mut all, none) = (Vec::new(), Annotations::new());
+    for disk in call.read_list::<DiskView>("disks").await?.iter() {
+        if disk.content != DiskContent::Variables {
+            all.push(render(&call, disk, annotations.get(&format!("disk/{}", disk.id)).unwrap_or(&&none)).await?);
+        }
+    }
+    Ok(all)
+}
+
+async fn get(call: Call) -> Result<Value> {
+    let disk: DiskView = call.read_item(&format!("disks/{}", encoded(call.item.id()))).await?;
+    if disk.content == DiskContent::Variables {
+        return Err(Fault::not_found("disk", call.item.id()));
+    }
+    render(&call, &disk, &call.annotations(&format!("disk/{}", disk.id)).await?).await
+}
+
+/// The disks with these names in Quorate.
+pub(super) async fn named(call: &Call, names: &Value) -> Result<Vec<Value>> {
+    call.all_where("disks", |disk| names.elements().contains(&disk["_name"])).await
+}
+
+/// Consumes the alias. Returns a free name for the disk, and the annotations that keep the alias if it differs.
+async fn read_name(call: &Call, default: Option<&str>) -> Result<(Option<String>, Value)> {
+    let given = [annotation(&call.input, "alias")?, annotation(&call.input, "name")?, default.map(str::to_owned)];
+    let Some(alias) = given.into_iter().flatten().find(|it| !it.is_empty()) else { return Ok((None, json!({}))) };
+    let is_free = || async { if_visible(call.read::<Value>(&format!("disks/{}", encoded(&alias))).await) };
+    if statemachine::names::vm(&alias).is_ok() && alias.parse::<uuid::Uuid>().is_err() && is_free().await?.is_none() {
+        return Ok((Some(alias), json!({})));
+    }
+    let name = format!("{:.50}_{:.8}", super::dns_label(&alias), call.backend.new_id().to_string());
+    Ok((Some(name.clone()), json!({ALIAS: alias, ALIAS_OF: name})))
+}
+
+async fn annotate(call: &Call, id: &str, values: Value) -> Result {
+    call.patch(&format!("disks/{id}/annotations"), json!({"values": values})).await
+}
+
+/// Consumes `storage_domains`, of which a disk has one.
+pub(super) async fn read_domain(call: &Call, disk: &str) -> Result<Option<String>> {
+    let path = match &call.input.each(&format!("{disk}storage_domains/storage_domain"))[..] {
+        [first, ..] => first.clone(),
+        [] => format!("{disk}storage_domain"),
+    };
+    Ok(call.referenced(&path, "storagedomains").await?.map(|domain| domain.id().to_owned()))
+}
+
+pub(super) async fn add(call: Call) -> Result<String> {
+    let input = &call.input;
+    input.accept_hints(&["initial_size", "backup", "qcow_version"]);
+    if input.has("lun_storage") {
+        return Err(input.invalid("lun_storage", "is not supported; attach the device with `quorate vm hotplug`"));
+    }
+    let is_iso = input.choice("content_type", &[("data", false), ("iso", true)])?.unwrap_or(false);
+    let allocation = match (input.choice("format", FORMATS)?, input.flag("sparse")?) {
+        (Some(true), Some(false)) => {
+            return Err(input.invalid("sparse", "must be true for `cow`; use `raw` to preallocate"));
+        }
+        (Some(true), _) => Some(Allocation::Thin),
+        (_, Some(false)) => Some(Allocation::Preallocated),
+        (Some(false), _) => Some(Allocation::Sparse),
+        (None, _) => None,
+    };
+    let default = call.parent["name"].as_str().map_or("disk".to_owned(), |vm| format!("{vm}_Disk"));
+    let ((name, annotations), domain) = (read_name(&call, Some(&default)).await?, read_domain(&call, "").await?);
+    let description = annotation(input, "description")?.filter(|text| !text.is_empty());
+    let bytes = input.number::<u64>("provisioned_size")?.ok_or_else(|| input.missing("provisioned_size"))?;
+    let size = (!bytes.is_multiple_of(MIB)).then(|| bytes.to_string());
+    let body = json!({
+        "id": input.uuid("id")?, "name": name, "storage": domain, "allocation": allocation,
+        "bytes": bytes, "shareable": input.flag("shareable")?, "wipe": input.flag("wipe_after_delete")?,
+    });
+    let annotations = annotations.merged(json!({DESCRIPTION: description, SIZE: size}));
+    // The operator of a domain may create a disk, but neither annotate nor delete it.
+    if !is_blank(&annotations)
+        && let Err(Fault { status: 403, detail }) =
+            call.patch(&format!("disks/{ZERO_ID}/annotations"), json!({"dry_run": true})).await
+    {
+        let what = "a description, an alias that is not a free name, or a size that is not whole MiB";
+        return Err(Fault::new(403, format!("cannot store {what}: {detail}")));
+    }
+    let id = call.start_job(if is_iso { "iso-images" } else { "disks" }, body).await?;
+    match annotate(&call, &id, annotations).await {
+        Ok(()) => Ok(id),
+        Err(fault) => Err(call.undo_creation(&format!("disks/{id}"), fault).await),
+    }
+}
+
+pub(super) async fn update(call: Call) -> Result {
+    let (input, path) = (&call.input, format!("disks/{}", call.item.id()));
+    // Ansible sends its defaults for these with every change, and then moves the disk with a separate request.
+    input.accept_hints(&["initial_size", "backup", "qcow_version", "format", "sparse", "storage_domains"]);
+    let (name, annotations) = read_name(&call, None).await?;
+    let mut annotations = annotations.merged(json!({DESCRIPTION: annotation(input, "description")?}));
+    let change = json!({"name": name, "wipe": input.flag("wipe_after_delete")?});
+    if let Some(bytes) = input.number::<u64>("provisioned_size")? {
+        call.run_job("POST", &format!("{path}/resize"), json!({"bytes": bytes})).await?;
+        annotations[SIZE] = bytes.to_string().into();
+    }
+    call.patch(&path, change).await?;
+    annotate(&call, call.item.id(), annotations).await
+}
+
+/// As in oVirt, a disk can be removed while it is attached to a stopped VM.
+async fn remove(call: Call) -> Result {
+    let id = call.item.id();
+    if let [Value::String(name)] = call.item["_vms"].elements() {
+        let vm = Vm::load(&call, name).await?;
+        if vm.status == VmStatus::Down && vm.device_of(id).is_some() {
+            return super::vm::attachments::delete_disk(&call, &vm, id).await;
+        }
+    }
+    call.delete(&format!("disks/{id}")).await
+}
+
+async fn copy(call: Call) -> Result {
+    if !call.item["_template"].is_null() {
+        return Err(Fault::bad_request(
+            "a template's disk is on one domain; name the other domain when you create a VM",
+        ));
+    }
+    let domain = call.required_reference("storage_domain", "storagedomains").await?;
+    let (name, annotations) = read_name(&call.part("disk", json!({})), Some(call.item.text("name"))).await?;
+    let id = call.start_job("disks", json!({"name": name, "copy_of": call.item.id(), "storage": domain.id()})).await?;
+    annotate(&call, &id, annotations).await
+}
+
+async fn relocate(call: Call) -> Result {
+    let domain = call.required_reference("storage_domain", "storagedomains").await?;
+    call.start_job(&format!("disks/{}/move", call.item.id()), json!({"storage": domain.id()})).await.map(drop)
+}

@@ -1,0 +1,167 @@
+//! Events, with the codes of oVirt's audit log. Events without a counterpart are not shown.
+
+use hostd_api::Problem;
+use hostd_api::event::{EventView, SSE_CLOSED, SSE_EVENT};
+use hostd_api::read::List;
+use serde_json::{Value, json};
+use statemachine::HostId;
+
+use super::users;
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::search::Field::{Choice, Number, Text};
+use crate::site::{decode, if_visible};
+use crate::wire::{Tree, reference, time};
+use crate::{Fault, Result, Site};
+
+/// An index is `seq * PER_BATCH + position`, so that it works as a cursor.
+const PER_BATCH: u64 = 65_536;
+const DEFAULT_MAX: usize = 1000;
+/// How many batches before the newest one a request reads at most.
+const WINDOW_MAX: u64 = 1 << 17;
+
+/// Kind, a condition on the event's data as `member=value`, code, severity, text. The first match applies.
+const CODES: &[(&str, &str, u16, &str, &str)] = &[
+    ("VmDefined", "", 34, "normal", "VM {vm} was created."),
+    ("VmSpecChanged", "", 35, "normal", "The configuration of VM {vm} was updated."),
+    ("VmMetadataChanged", "", 35, "normal", "The configuration of VM {vm} was updated."),
+    ("VmDeleted", "", 113, "normal", "VM {vm} was removed."),
+    ("VmPermitGranted", "", 153, "normal", "VM {vm} is starting on host {host}."),
+    ("VmObservedStatus", "status=up", 32, "normal", "VM {vm} is up on host {host}."),
+    ("VmDesiredChanged", "desired/Stopped=shutdown", 73, "normal", "A shutdown of VM {vm} was requested."),
+    ("VmDesiredChanged", "desired/Stopped=power_off", 33, "normal", "A power-off of VM {vm} was requested."),
+    ("VmObservedExit", "reason=powered_off", 61, "normal", "VM {vm} is down."),
+    ("VmObservedExit", "reason=guest_powered_off", 61, "normal", "VM {vm} is down."),
+    ("VmObservedExit", "", 119, "error", "VM {vm} is down with an error."),
+    ("MigrationStarted", "", 62, "normal", "The migration of VM {vm} to host {host} has started."),
+    ("MigrationCommitted", "", 63, "normal", "VM {vm} has migrated to host {host}."),
+    ("MigrationAborted", "reason=cancelled", 161, "normal", "The migration of VM {vm} was canceled."),
+    ("MigrationAborted", "", 65, "error", "The migration of VM {vm} has failed."),
+    ("SuspensionStarted", "", 501, "normal", "VM {vm} is being suspended."),
+    ("SuspensionCompleted", "", 503, "normal", "VM {vm} is suspended."),
+    ("VmObservedDiskFault", "fault/no_space=true", 138, "error", "VM {vm} is paused because its storage is full."),
+    ("VmObservedDiskFault", "fault/no_space=false", 145, "error", "VM {vm} is paused because of an I/O error."),
+    ("VmObservedDiskFault", "", 196, "normal", "The disk error of VM {vm} has cleared."),
+    ("HostJoined", "", 42, "normal", "Host {host} was added."),
+    ("HostRemoved", "", 44, "normal", "Host {host} was removed."),
+    ("HostSuspected", "", 9008, "warning", "Host {host} is not responding."),
+    ("HostUnreachable", "", 12, "error", "Host {host} is unreachable."),
+    ("HostRecovered", "", 13, "normal", "Host {host} responds again."),
+    ("HostMaintenanceRequested", "", 600, "normal", "Host {host} was switched to maintenance."),
+    ("HostActivated", "", 16, "normal", "Host {host} was activated."),
+    ("SpmGranted", "", 204, "normal", "Host {host} is the SPM."),
+    ("SignedIn", "", 30, "normal", "A user has signed in."),
+];
+
+pub(super) fn collections() -> Vec<Collection> {
+    let events = Collection::new("events", "event", list).on_get(get).searched_by(&[
+        ("type", Number("code")),
+        ("severity", Choice("severity", "normal warning error alert")),
+        ("time", Number("time/_time")),
+        ("message", Text("description")),
+        ("vm", Text("vm/name")),
+        ("vm.id", Text("vm/id")),
+        ("host", Text("host/name")),
+        ("host.id", Text("host/id")),
+        ("correlation_id", Text("correlation_id")),
+    ]);
+    vec![events]
+}
+
+/// The events of these comma-separated kinds after the batch `after`, oldest first.
+pub(super) async fn read(site: &Site, kinds: &str, after: u64) -> Result<Vec<EventView>> {
+    let stream = site.send("GET", &format!("events?follow=false&after_seq={after}&kind={kinds}"), None).await?;
+    let (mut events, mut frame) = (Vec::new(), "");
+    let stream = String::from_utf8_lossy(&stream);
+    for line in stream.lines() {
+        match (line.split_once(": "), frame) {
+            (Some(("event", name)), _) => frame = name,
+            (Some(("data", data)), SSE_EVENT) => {
+                let mut event: EventView = decode(data.as_bytes())?;
+                // A definition is most of an event's size.
+                event.data.as_object_mut().and_then(|data| data.remove("spec"));
+                events.push(event);
+            }
+            (Some(("data", data)), SSE_CLOSED) => {
+                return Err(Fault::new(503, decode::<Problem>(data.as_bytes())?.detail));
+            }
+            _ => {}
+        }
+    }
+    Ok(events)
+}
+
+/// hostd makes the `Correlation-Id` of a request part of its idempotency keys.
+pub(super) fn correlation_id(event: &EventView) -> Option<&str> {
+    Some(event.request.as_ref()?.strip_prefix("ovirt:")?.split_once(':')?.1)
+}
+
+fn index(event: &EventView) -> u64 {
+    event.seq.0 * PER_BATCH + u64::from(event.position)
+}
+
+async fn newest_seq(site: &Site) -> Result<u64> {
+    Ok(site.read::<List<Value>>("spm").await?.applied_seq.0)
+}
+
+async fn shown_after(site: &Site, seq: u64) -> Result<Vec<EventView>> {
+    let mut kinds: Vec<_> = CODES.iter().map(|(kind, ..)| *kind).collect();
+    kinds.dedup();
+    read(site, &kinds.join(","), seq).await
+}
+
+async fn render(call: &Call, event: &EventView) -> Result<Option<Value>> {
+    let data = &event.data;
+    let holds =
+        |it: &str| it.split_once('=').is_none_or(|(path, value)| data.at(path).scalar().as_deref() == Some(value));
+    let found = CODES.iter().find(|(kind, condition, ..)| *kind == event.kind && holds(condition));
+    let Some((_, _, code, severity, text)) = found else { return Ok(None) };
+    let (mut vm, mut host) = (Value::Null, Value::Null);
+    if let Some(id) = data["vm"].as_str() {
+        let path = format!("vms/{id}");
+        let load = async { Ok(if_visible(call.read_item::<Value>(&path).await)?.and_then(|vm| vm["name"].scalar())) };
+        let name = Option::clone(&*call.cached(&path, load).await?).or(data["name"].scalar());
+        vm = reference("vms", id).merged(json!({"name": name.as_deref().unwrap_or(id)}));
+    }
+    if let Some(number) = data["host"].as_u64().or(data["to"].as_u64()) {
+        host = call.host_reference(HostId(number));
+        host["name"] = call.all("hosts").await?.get(host.id()).map_or(&host["id"], |it| &it["name"]).clone();
+    }
+    let text = text.replace("{vm}", vm.text("name")).replace("{host}", host.text("name"));
+    Ok(Some(json!({
+        "id": index(event).to_string(), "index": index(event), "code": code, "severity": severity, "origin": "oVirt",
+        "description": format!("{text} {}", data.text("detail")).trim(), "time": time(event.at), "vm": vm, "host": host,
+        "correlation_id": correlation_id(event),
+        "user": event.actor.strip_prefix("user/").map(|name| reference("users", users::user_id(name))),
+    })))
+}
+
+/// Newest first. The log can only be read forward, so the window grows until it has enough events.
+async fn list(call: Call) -> Result<Vec<Value>> {
+    let (query, newest) = (&call.query, newest_seq(&call).await?);
+    let from = query.from.unwrap_or(0);
+    let oldest = (from / PER_BATCH).saturating_sub(1).max(newest.saturating_sub(WINDOW_MAX));
+    let is_newest_first = matches!(query.search.order, None | Some((Number("time/_time"), true)));
+    let size = query.max.or(query.from.is_none().then_some(DEFAULT_MAX)).filter(|_| is_newest_first);
+    let wanted = size.unwrap_or(usize::MAX).saturating_mul(query.search.page.unwrap_or(1));
+    let (mut found, mut window, mut before) = (Vec::new(), 256, u64::MAX);
+    while found.len() < wanted && before > oldest {
+        let after = newest.saturating_sub(window).max(oldest);
+        for event in shown_after(&call, after).await?.into_iter().rev() {
+            if event.seq.0 <= before && index(&event) > from && found.len() < wanted {
+                let item = render(&call, &event).await?;
+                found.extend(item.filter(|item| query.search.matches(item, query.is_case_sensitive)));
+            }
+        }
+        (window, before) = (window * 8, after);
+    }
+    Ok(found)
+}
+
+async fn get(call: Call) -> Result<Value> {
+    let (id, oldest) = (call.item.id(), newest_seq(&call).await?.saturating_sub(WINDOW_MAX));
+    let missing = || Fault::not_found("event", id);
+    let wanted = id.parse::<u64>().ok().filter(|index| index / PER_BATCH > oldest).ok_or_else(missing)?;
+    let events = shown_after(&call, wanted / PER_BATCH - 1).await?;
+    render(&call, events.iter().find(|it| index(it) == wanted).ok_or_else(missing)?).await?.ok_or_else(missing)
+}

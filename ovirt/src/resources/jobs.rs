@@ -1,0 +1,44 @@
+//! Storage jobs. Every other operation has ended when its request returns, or shows in the status of its object.
+
+use std::collections::BTreeMap;
+
+use hostd_api::storage::{JobStatus, JobView};
+use serde_json::{Value, json};
+
+use super::events;
+use crate::Result;
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::search::Field::{Choice, Text};
+use crate::site::id_of;
+use crate::wire::time;
+
+pub(super) fn collections() -> Vec<Collection> {
+    vec![Collection::new("jobs", "job", list).searched_by(&[
+        ("correlation_id", Text("_correlation_id")),
+        ("status", Choice("status", "started finished failed aborted unknown")),
+    ])]
+}
+
+async fn list(call: Call) -> Result<Vec<Value>> {
+    let jobs = call.read_list::<JobView>("jobs").await?;
+    let oldest = jobs.iter().map(|job| job.id.0).min();
+    let orders = match oldest.filter(|_| !call.query.search.values_of("correlation_id").is_empty()) {
+        Some(seq) => events::read(&call, "JobOrdered", seq - 1).await?,
+        None => Vec::new(),
+    };
+    let correlation_ids: BTreeMap<_, _> = orders.iter().map(|it| (it.seq.0, events::correlation_id(it))).collect();
+    let render = |job: &JobView| {
+        let status = match job.status {
+            JobStatus::Waiting | JobStatus::Running => "started",
+            JobStatus::Done => "finished",
+            JobStatus::Failed => "failed",
+        };
+        json!({
+            "id": id_of(format!("job/{}", job.id)), "status": status, "start_time": time(job.ordered),
+            "description": format!("Job {}: {} {}", job.id, job.kind.name(), job.subject),
+            "auto_cleared": true, "external": false, "_correlation_id": correlation_ids.get(&job.id.0),
+        })
+    };
+    Ok(jobs.iter().map(render).collect())
+}

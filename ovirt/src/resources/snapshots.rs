@@ -1,0 +1,117 @@
+//! Snapshots and their previews.
+
+use hostd_api::storage::{SnapshotView, VmSnapshots};
+use serde_json::{Value, json};
+use statemachine::storage::{Snapshot, SnapshotKind};
+
+use super::vm::{self, Vm};
+use super::{backups, disks};
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::site::id_of;
+use crate::wire::{Tree, reference, time};
+use crate::{Fault, Result, Site};
+
+/// The id of the previewed snapshot. It applies while the snapshot `before-preview` exists.
+const PREVIEWED: &str = "ovirt/previewed";
+
+pub(super) fn collections() -> Vec<Collection> {
+    let snapshots =
+        Collection::new("vms/*/snapshots", "snapshot", list).on_add(add).on_remove(remove).action("restore", restore);
+    let disks = |call: Call| async move { disks::named(&call, &call.parent["_disks"]).await };
+    vec![snapshots, Collection::new("vms/*/snapshots/*/disks", "disk", disks)]
+}
+
+/// Oldest first.
+pub(super) async fn views(site: &Site, vm: &str) -> Result<Vec<SnapshotView>> {
+    Ok(site.read_item::<VmSnapshots>(&format!("vms/{vm}/snapshots")).await?.snapshots)
+}
+
+async fn list(call: Call) -> Result<Vec<Value>> {
+    let vm = call.parent.id();
+    let (views, annotations) = (views(&call, vm).await?, call.annotations(&format!("vm/{vm}")).await?);
+    let previewed =
+        annotations.get(PREVIEWED).filter(|_| views.iter().any(|it| it.kind == SnapshotKind::BeforePreview));
+    // Ansible's `keep_days_old` deletes every snapshot that has the element `vm`.
+    let active = json!({
+        "id": id_of(format!("vm/{vm}/snapshot/active")), "description": "Active VM", "snapshot_type": "active",
+        "snapshot_status": "ok", "date": call.parent["creation_time"], "persist_memorystate": false,
+    });
+    let shown = views.iter().filter(|it| it.kind != SnapshotKind::Checkpoint && backups::id_of_snapshot(it).is_none());
+    let shown = shown.map(|it| {
+        json!({
+            "id": it.id, "description": if it.note.is_empty() { &it.name } else { &it.note }, "date": time(it.at),
+            "snapshot_type": if it.kind == SnapshotKind::BeforePreview { "preview" } else { "regular" },
+            "snapshot_status": if previewed == Some(&it.id.to_string()) { "in_preview" } else { "ok" },
+            "persist_memorystate": it.memory, "_disks": it.disks,
+            "vm": reference("vms", vm).merged(json!({"name": call.parent["name"]})),
+        })
+    });
+    Ok(std::iter::once(active).chain(shown).collect())
+}
+
+/// A snapshot gets its id only when its job ends.
+pub(super) async fn take(call: &Call, vm: &str, body: Value) -> Result<SnapshotView> {
+    let name = body["name"].clone();
+    call.run_job("POST", &format!("vms/{vm}/snapshots"), body).await?;
+    let found = views(call, vm).await?.into_iter().find(|it| name == it.name);
+    found.ok_or_else(|| Fault::conflict("the snapshot was deleted right after it was taken"))
+}
+
+async fn add(call: Call) -> Result<String> {
+    let (input, vm) = (&call.input, Vm::load(&call, call.parent.id()).await?);
+    let chosen: Vec<_> = input.each("disk_attachments/disk_attachment").iter().map(|path| input.take(path)).collect();
+    if !chosen.is_empty() && !vm.own_disks().all(|id| chosen.iter().any(|it| it["disk"].id() == id)) {
+        return Err(input.invalid("disk_attachments", "must have all disks of the VM, or be omitted"));
+    }
+    // As in oVirt, the memory of a running guest is saved by default.
+    let memory = input.flag("persist_memorystate")?.unwrap_or(true) && vm.host.is_some();
+    let name = format!("snapshot-{:.8}", call.backend.new_id().to_string());
+    let body = json!({"name": name, "note": input.required("description")?, "memory": memory});
+    Ok(take(&call, call.parent.id(), body).await?.id.to_string())
+}
+
+/// Deleting `before-preview` would commit the preview.
+fn require_regular(snapshot: &Value) -> Result<&str> {
+    match snapshot.text("snapshot_type") {
+        "regular" => Ok(snapshot.id()),
+        kind => Err(Fault::conflict(format!("the snapshot has the type {kind}; choose a regular one"))),
+    }
+}
+
+/// Returns after the merge: the snapshot is gone at once, so a client could not poll for the end.
+pub(super) async fn delete(call: &Call, vm: &str, snapshot: &str) -> Result {
+    call.run_job("DELETE", &format!("vms/{vm}/snapshots/{snapshot}"), json!({})).await.map(drop)
+}
+
+async fn remove(call: Call) -> Result {
+    delete(&call, call.parent.id(), require_regular(&call.item)?).await
+}
+
+async fn revert(call: &Call, vm: &str, snapshot: &str, preview: bool) -> Result {
+    let body = json!({"preview": preview, "without_memory": call.input.flag("restore_memory")? == Some(false)});
+    call.run_job("POST", &format!("vms/{vm}/snapshots/{snapshot}/restore"), body).await.map(drop)
+}
+
+async fn restore(call: Call) -> Result {
+    revert(&call, call.parent.id(), require_regular(&call.item)?, false).await
+}
+
+pub(super) async fn preview(call: Call) -> Result {
+    let given = call.input.take("snapshot");
+    let snapshot = call.child(call.item.clone(), "snapshots")?.find_item(given.id()).await?;
+    revert(&call, call.item.id(), require_regular(&snapshot)?, true).await?;
+    vm::annotate(&call, call.item.id(), json!({PREVIEWED: snapshot.id()})).await
+}
+
+pub(super) async fn end_preview(call: Call, is_committed: bool) -> Result {
+    let vm = call.item.id();
+    if views(&call, vm).await?.iter().all(|it| it.kind != SnapshotKind::BeforePreview) {
+        return Err(Fault::conflict("no snapshot of the VM is in preview"));
+    }
+    match is_committed {
+        true => delete(&call, vm, Snapshot::BEFORE_PREVIEW).await?,
+        false => revert(&call, vm, Snapshot::BEFORE_PREVIEW, false).await?,
+    }
+    vm::annotate(&call, vm, json!({PREVIEWED: ""})).await
+}

@@ -1,0 +1,74 @@
+//! The boot order. oVirt orders kinds of devices and marks one disk as bootable, whereas Quorate orders devices.
+
+use serde_json::json;
+use statemachine::state::Disk;
+
+use super::Vm;
+use crate::Result;
+use crate::call::Call;
+use crate::input::Input;
+
+/// The requested kinds, separated by commas. It applies while it yields the VM's boot order.
+pub(super) const KINDS: &str = "ovirt/boot";
+const ALL: [&str; 3] = ["hd", "cdrom", "network"];
+
+/// The annotation with `true` or `false`.
+pub(super) fn bootable_key(device: &str) -> String {
+    format!("ovirt/bootable/{device}")
+}
+
+pub(super) fn bootable_disk(vm: &Vm) -> Option<&Disk> {
+    let (disks, flag) = (&vm.spec.disks, |disk: &Disk| vm.annotation(&bootable_key(&disk.id)));
+    let first = vm.spec.boot_order.iter().find_map(|id| disks.iter().find(|disk| disk.id == *id)).or(disks.first());
+    disks.iter().find(|disk| flag(disk) == Some("true")).or(first.filter(|disk| flag(disk).is_none()))
+}
+
+pub(super) fn read(input: &Input, path: &str) -> Result<Option<Vec<&'static str>>> {
+    let mut kinds = Vec::new();
+    for path in input.each(&format!("{path}/devices/device")) {
+        kinds.extend(input.choice(&path, &ALL.map(|kind| (kind, kind)))?.filter(|kind| !kinds.contains(kind)));
+    }
+    Ok((!kinds.is_empty()).then_some(kinds))
+}
+
+fn devices(vm: &Vm, kind: &str) -> Vec<String> {
+    match kind {
+        "cdrom" => vm.spec.drives().map(|(id, _)| id).collect(),
+        "network" => vm.spec.nics.iter().map(|nic| nic.id.clone()).collect(),
+        // All disks, because the boot loader may not see one that is not listed.
+        _ => {
+            let mut ids: Vec<_> = vm.spec.disks.iter().map(|disk| disk.id.clone()).collect();
+            ids.sort_by_key(|id| bootable_disk(vm).is_none_or(|disk| disk.id != *id));
+            ids
+        }
+    }
+}
+
+pub(super) fn order(vm: &Vm, kinds: &[&str]) -> Vec<String> {
+    kinds.iter().flat_map(|kind| devices(vm, kind)).collect()
+}
+
+fn requested(vm: &Vm) -> Option<Vec<&str>> {
+    let kinds: Vec<_> = vm.annotation(KINDS)?.split(',').filter(|kind| ALL.contains(kind)).collect();
+    (order(vm, &kinds) == vm.spec.boot_order).then_some(kinds)
+}
+
+pub(super) fn shown(vm: &Vm) -> Vec<&str> {
+    requested(vm).unwrap_or_else(|| {
+        let position = |kind: &&str| vm.spec.boot_order.iter().position(|id| devices(vm, kind).contains(id));
+        let mut kinds: Vec<_> = ALL.into_iter().filter(|kind| position(kind).is_some()).collect();
+        kinds.sort_by_key(position);
+        if kinds.is_empty() { vec!["hd", "cdrom"] } else { kinds }
+    })
+}
+
+/// Updates the boot order after the devices of `before` have changed. An order that was set in Quorate stays, unless
+/// another disk has become bootable.
+pub(super) async fn follow_devices(call: &Call, before: &Vm) -> Result {
+    let vm = Vm::load(call, &before.id.to_string()).await?;
+    let (bootable, former) = (bootable_disk(&vm).map(|it| &it.id), bootable_disk(before).map(|it| &it.id));
+    let boots_anyway = vm.spec.boot_order.is_empty() && bootable == vm.spec.disks.first().map(|it| &it.id);
+    let is_due = requested(before).is_some() || bootable.is_some() && bootable != former && !boots_anyway;
+    let wanted = Some(order(&vm, &shown(before))).filter(|it| is_due && *it != vm.spec.boot_order);
+    call.patch(&vm.path(), json!({"spec": {"boot_order": wanted.filter(|_| vm.spec.machine.has_firmware())}})).await
+}

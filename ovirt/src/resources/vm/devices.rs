@@ -1,0 +1,97 @@
+//! The CD-ROM drive, the watchdog, the NUMA nodes and the interfaces that the guest reports.
+
+use serde_json::{Value, json};
+use statemachine::state::OnWatchdog;
+use statemachine::storage::DISK_PREFIX;
+
+use super::Vm;
+use crate::Result;
+use crate::call::Call;
+use crate::collection::Collection;
+use crate::resources::{ZERO_ID, name_in};
+use crate::site::id_of;
+use crate::wire::{Tree, reference};
+
+const WATCHDOG_ACTIONS: &[(&str, OnWatchdog)] = &[
+    ("reset", OnWatchdog::Reset),
+    ("poweroff", OnWatchdog::PowerOff),
+    ("pause", OnWatchdog::Pause),
+    ("none", OnWatchdog::None),
+];
+
+pub(super) fn collections() -> Vec<Collection> {
+    let insert = |call| async { change_medium(call).await.map(|()| ZERO_ID.to_owned()) };
+    let of_vm = |call: Call| async move { reported(&call, call.parent.id()).await };
+    let of_nic = |call: Call| async move {
+        let all = reported(&call, call.parent["vm"].id()).await?;
+        Ok(all.into_iter().filter(|it| it["mac"] == call.parent["mac"]).collect())
+    };
+    vec![
+        Collection::new("vms/*/cdroms", "cdrom", cdroms).always_read(&["file"]).on_add(insert).on_update(change_medium),
+        Collection::new("vms/*/watchdogs", "watchdog", watchdogs).on_update(change_watchdog),
+        Collection::new("vms/*/numanodes", "vm_numa_node", numa_nodes),
+        Collection::new("vms/*/reporteddevices", "reported_device", of_vm),
+        Collection::new("vms/*/nics/*/reporteddevices", "reported_device", of_nic),
+    ]
+}
+
+/// oVirt's VMs have exactly one drive.
+async fn cdroms(call: Call) -> Result<Vec<Value>> {
+    let vm = Vm::load(&call, call.parent.id()).await?;
+    let medium = vm.spec.cdroms.first().filter(|path| !path.is_empty());
+    let file = medium.map(|path| json!({"id": path.trim_start_matches(DISK_PREFIX)}));
+    Ok(vec![json!({"id": ZERO_ID, "file": file, "vm": reference("vms", vm.id)})])
+}
+
+/// Consumes a `file`, whose id is that of a disk, or its name as on an ISO domain. An empty path means no medium.
+pub(super) async fn read_medium(call: &Call, path: &str) -> Result<Option<String>> {
+    let Some(file) = call.input.word(&format!("{path}/id"))? else { return Ok(call.input.has(path).then(String::new)) };
+    let by_alias = call.all_where("disks", |it| it["name"] == file && it["content_type"] == "iso").await?;
+    Ok(Some(format!("{DISK_PREFIX}{}", if let [disk] = &by_alias[..] { disk.id() } else { &file })))
+}
+
+async fn change_medium(call: Call) -> Result {
+    let (vm, is_current) = (Vm::load(&call, call.parent.id()).await?, call.input.is_set("?current")?);
+    let Some(medium) = read_medium(&call, "file").await? else { return Ok(()) };
+    let has_own_media = vm.run_once.as_ref().is_some_and(|it| it.cdroms.is_some());
+    if is_current && (vm.spec.cdroms.is_empty() && !medium.is_empty() || has_own_media) {
+        vm.require_stopped("the CD-ROM of a VM that has no drive, or a medium for this run only,")?;
+    }
+    let cdroms: Vec<_> = [&medium].into_iter().chain(vm.spec.cdroms.iter().skip(1)).collect();
+    vm.change_device(&call, "", json!({"spec": {"cdroms": cdroms}}), Value::Null).await
+}
+
+async fn watchdogs(call: Call) -> Result<Vec<Value>> {
+    let action = name_in(WATCHDOG_ACTIONS, Vm::load(&call, call.parent.id()).await?.spec.on_watchdog);
+    Ok(vec![json!({"id": ZERO_ID, "model": "i6300esb", "action": action.unwrap_or("dump")})])
+}
+
+async fn change_watchdog(call: Call) -> Result {
+    let action = call.input.choice("action", WATCHDOG_ACTIONS)?;
+    call.patch(&format!("vms/{}", call.parent.id()), json!({"spec": {"on_watchdog": action}})).await
+}
+
+async fn numa_nodes(call: Call) -> Result<Vec<Value>> {
+    let vm = Vm::load(&call, call.parent.id()).await?;
+    let nodes = (0..vm.spec.numa_nodes).map(|index| {
+        let (vcpus, memory) = (vm.spec.vcpus / vm.spec.numa_nodes, vm.spec.memory_mib / u64::from(vm.spec.numa_nodes));
+        let cores: Vec<_> = (0..vcpus).map(|core| json!({"index": index * vcpus + core})).collect();
+        let id = id_of(format!("vm/{}/numa/{index}", vm.id));
+        json!({"id": id, "index": index, "memory": memory, "cpu": {"cores": {"core": cores}}})
+    });
+    Ok(nodes.collect())
+}
+
+async fn reported(call: &Call, vm: &str) -> Result<Vec<Value>> {
+    let guest = Vm::load(call, vm).await?.guest.clone().unwrap_or_default();
+    let devices = guest.interfaces.iter().map(|interface| {
+        let ip =
+            |it: &ipnet::IpNet| json!({"address": it.addr(), "version": if it.addr().is_ipv4() { "v4" } else { "v6" }});
+        json!({
+            "id": id_of(format!("vm/{vm}/reported/{}", interface.name)), "name": interface.name, "type": "network",
+            "description": "guest reported data", "mac": {"address": interface.mac}, "vm": reference("vms", vm),
+            "ips": {"ip": interface.addresses.iter().map(ip).collect::<Vec<_>>()},
+        })
+    });
+    Ok(devices.collect())
+}

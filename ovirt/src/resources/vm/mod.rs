@@ -1,0 +1,175 @@
+//! VMs. `view` renders one, `settings` reads its elements, `create` and `power` have the handlers, and the other
+//! modules its devices.
+
+pub(super) mod attachments;
+mod boot;
+pub(super) mod create;
+mod devices;
+mod initialization;
+pub(super) mod nics;
+mod power;
+mod settings;
+mod view;
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use hostd_api::read::List;
+use hostd_api::vm::VmView;
+use serde_json::{Value, json};
+use statemachine::state::{Annotations, Disk};
+use statemachine::storage::DISK_PREFIX;
+
+pub(super) use self::view::constants;
+use super::{consoles, snapshots};
+use crate::call::Call;
+use crate::collection::{Collection, stub};
+use crate::search::Field::{Choice, Number, Text};
+use crate::site::encoded;
+use crate::wire::Tree;
+use crate::{Fault, Result, Site};
+
+/// That of oVirt's template `Blank`.
+pub(super) const DEFAULT_MEMORY_MIB: u64 = 1024;
+/// How long a guest gets to accept or release a device.
+const PLUG_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn collections() -> Vec<Collection> {
+    let vms = Collection::new("vms", "vm", list)
+        .on_get(|call: Call| async move { view::render(&call, &Vm::load(&call, call.item.id()).await?).await })
+        .searched_by(&[
+            ("status", Choice("status", view::STATUSES)),
+            ("cluster", Text("_cluster")),
+            ("datacenter", Text("_data_center")),
+            ("host", Text("_host")),
+            ("template", Text("_template")),
+            ("tag", Text("_tags")),
+            ("ip", Text("_addresses")),
+            ("fqdn", Text("fqdn")),
+            ("os", Text("os/type")),
+            ("type", Choice("type", "server desktop high_performance")),
+            ("memory", Number("_memory_mib")),
+        ])
+        .constants(constants())
+        .always_read(&["memory", "cpu"])
+        .on_add(create::add)
+        .on_update(settings::update)
+        .on_remove(create::remove)
+        .action("clone", create::clone)
+        .action("previewsnapshot", snapshots::preview)
+        .action("commitsnapshot", |call| snapshots::end_preview(call, true))
+        .action("undosnapshot", |call| snapshots::end_preview(call, false))
+        .action_with_result("ticket", |call: Call| async move { consoles::ticket(&call, &call.item) });
+    [power::with_actions(vms), attachments::collection(), nics::collection()]
+        .into_iter()
+        .chain(devices::collections())
+        .collect()
+}
+
+pub(super) struct Vm {
+    view: VmView,
+    /// The VM's admin can write any value, so they grant nothing and are validated when read.
+    pub(super) annotations: Annotations,
+}
+
+impl Deref for Vm {
+    type Target = VmView;
+
+    fn deref(&self) -> &VmView {
+        &self.view
+    }
+}
+
+impl Vm {
+    pub(super) async fn load(site: &Site, id_or_name: &str) -> Result<Vm> {
+        let view: VmView = site.read_item(&format!("vms/{}", encoded(id_or_name))).await?;
+        Ok(Vm { annotations: site.annotations(&format!("vm/{}", view.id)).await?, view })
+    }
+
+    fn annotation(&self, key: &str) -> Option<&str> {
+        self.annotations.get(key).map(String::as_str)
+    }
+
+    fn path(&self) -> String {
+        format!("vms/{}", self.id)
+    }
+
+    pub(super) fn device_of(&self, disk: &str) -> Option<&Disk> {
+        self.spec.disks.iter().find(|device| device.path.strip_prefix(DISK_PREFIX) == Some(disk))
+    }
+
+    /// The ids of the stored disks that only this VM writes.
+    pub(super) fn own_disks(&self) -> impl Iterator<Item = &str> {
+        let own = self.spec.disks.iter().filter(|disk| !disk.read_only && !disk.shareable);
+        own.filter_map(|disk| disk.path.strip_prefix(DISK_PREFIX))
+    }
+
+    /// `wanted`, or with a number if a device has that id.
+    fn free_device_id(&self, wanted: &str) -> String {
+        let is_free = |id: &String| !self.spec.has_device(id) && self.devices.iter().all(|it| it.id != *id);
+        std::iter::once(wanted.to_owned())
+            .chain((2..).map(|it| format!("{wanted}-{it}")))
+            .find(is_free)
+            .unwrap_or_default()
+    }
+
+    /// Quorate would apply a changed device only at the next start, whereas the client expects it at once.
+    fn require_stopped(&self, what: &str) -> Result {
+        match self.host.is_none() && self.suspension.is_none() {
+            true => Ok(()),
+            false => Err(Fault::conflict(format!("{what} cannot change while VM {} runs; stop it first", self.name))),
+        }
+    }
+
+    /// Adds, removes or changes the device `id`, and waits until a running guest has followed.
+    async fn change_device(&self, call: &Call, id: &str, patch: Value, annotations: Value) -> Result {
+        let job =
+            if crate::call::is_blank(&patch) { None } else { Some(call.write("PATCH", &self.path(), patch).await?) };
+        annotate(call, &self.id.to_string(), annotations).await?;
+        if let Some(written) = job {
+            call.finish_job(written.seq).await?;
+        }
+        let mut limit = PLUG_TIMEOUT;
+        boot::follow_devices(call, self).await?;
+        loop {
+            let devices = call.read_item::<VmView>(&self.path()).await?.devices;
+            let Some(device) = devices.into_iter().find(|it| it.id == id && it.state != "plugged") else {
+                return Ok(());
+            };
+            if device.why.is_some() || !call.wait(&mut limit).await {
+                let why = device.why.unwrap_or("the guest has not responded".to_owned());
+                let next = "the definition is changed, and applies at the next start at the latest";
+                return Err(Fault::conflict(format!("the hot plug or unplug of {id} is incomplete: {why}; {next}")));
+            }
+        }
+    }
+}
+
+/// `search` is in Quorate's language.
+pub(super) async fn ids(site: &Site, search: &str) -> Result<Vec<String>> {
+    Ok(site.read::<List<String>>(&format!("search/vms?search={}", encoded(search))).await?.items)
+}
+
+/// Searches ignore case, so a repeated removal of `web` would find and remove `Web`.
+async fn require_distinct_name(call: &Call, name: &str, own_id: &str) -> Result {
+    let name = statemachine::names::vm(name).map_err(|why| call.input.invalid("name", &why))?;
+    match ids(call, &format!("name=\"{name}\"")).await?.iter().all(|id| id == own_id) {
+        true => Ok(()),
+        false => {
+            Err(Fault::conflict(format!("a VM named {name} exists, perhaps in another case; choose another name")))
+        }
+    }
+}
+
+pub(super) async fn annotate(call: &Call, vm: &str, values: Value) -> Result {
+    call.patch(&format!("vms/{vm}/annotations"), json!({"values": values})).await
+}
+
+/// `/v1` narrows the list where its search is at least as wide, so that a search by name renders one VM.
+async fn list(call: Call) -> Result<Vec<Value>> {
+    let is_native =
+        |(field, value): &(&str, &str)| ["name", "id", "tag", "host", "cluster"].contains(field) && !value.is_empty();
+    let native = call.query.search.required().filter(is_native).take(8);
+    let terms: Vec<_> = native.map(|(field, value)| format!("{field}=\"{value}\"")).collect();
+    Ok(ids(&call, &terms.join(" and ")).await?.iter().map(|id| stub(id)).collect())
+}

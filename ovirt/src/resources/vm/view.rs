@@ -1,0 +1,124 @@
+//! The elements of a VM.
+
+use hostd_api::storage::{JobStatus, JobView};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use statemachine::state::{CpuModel, OsKind, VmSpec};
+use statemachine::storage::JobKind;
+use statemachine::view::VmStatus;
+
+use super::settings::{CPU_POLICIES, FIRMWARE, INSTANCE_TYPE, MAX_MEMORY, OS_TYPE, TEMPLATE, TIME_ZONE, TYPE, TYPES};
+use super::{Vm, boot, initialization};
+use crate::Result;
+use crate::call::Call;
+use crate::resources::{MIB, ZERO_ID, data_centers, name_in, quotas};
+use crate::wire::{Tree, reference, time};
+
+pub(super) const STATUSES: &str = "up down paused suspended migrating unknown powering_up powering_down wait_for_launch \
+                                   saving_state restoring_state image_locked reboot_in_progress not_responding unassigned";
+
+pub(in crate::resources) fn constants() -> Value {
+    json!({
+        "stateless": false, "start_paused": false, "soundcard_enabled": false, "multi_queues_enabled": true,
+        "use_latest_template_version": false, "origin": "ovirt", "cpu_shares": 0, "cpu": {"architecture": "x86_64"},
+        "bios": {"boot_menu": {"enabled": false}}, "console": {"enabled": true}, "usb": {"enabled": false},
+        "display": {"type": "vnc", "monitors": 1, "smartcard_enabled": false, "allow_override": true},
+        "io": {"threads": 1}, "memory_policy": {"ballooning": true}, "placement_policy": {"affinity": "migratable"},
+        "rng_device": {"source": "urandom"}, "sso": {"methods": {}}, "virtio_scsi": {"enabled": true},
+    })
+}
+
+async fn status(call: &Call, vm: &Vm) -> Result<&'static str> {
+    Ok(match vm.status {
+        // Fence agents take `down` as proof. A host without a leader may have missed the start.
+        VmStatus::Down if !call.environment.is_current => "unknown",
+        VmStatus::Unknown => "unknown",
+        _ if vm.rebooting => "reboot_in_progress",
+        VmStatus::Down => {
+            let locks = |job: &JobView| {
+                matches!(job.status, JobStatus::Waiting | JobStatus::Running)
+                    && matches!(job.kind, JobKind::Clone | JobKind::Template | JobKind::Restore)
+                    && (job.vm == Some(vm.id) || job.kind == JobKind::Clone && job.subject == vm.name)
+            };
+            if call.read_list("jobs").await?.iter().any(locks) { "image_locked" } else { "down" }
+        }
+        VmStatus::WaitForLaunch => "wait_for_launch",
+        VmStatus::PoweringUp => "powering_up",
+        VmStatus::Up => "up",
+        VmStatus::Paused => "paused",
+        VmStatus::PoweringDown => "powering_down",
+        VmStatus::MigratingFrom | VmStatus::MigratingTo => "migrating",
+        VmStatus::SavingState => "saving_state",
+        VmStatus::Suspended => "suspended",
+        VmStatus::RestoringState => "restoring_state",
+    })
+}
+
+fn definition(vm: &Vm) -> Value {
+    let spec: &VmSpec = &vm.spec;
+    let (memory, is_windows) = (spec.memory_mib * MIB, spec.os == OsKind::Windows);
+    let os = vm.annotation(OS_TYPE).filter(|name| name.starts_with("windows") == is_windows);
+    let max = vm.annotation(MAX_MEMORY).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0).max(memory as i64);
+    let guaranteed = if spec.guaranteed_memory_mib == 0 { memory } else { spec.guaranteed_memory_mib * MIB };
+    let is_passthrough = matches!(spec.cpu.model, CpuModel::Host | CpuModel::HostNested);
+    let serial = &spec.smbios.serial;
+    json!({
+        "type": vm.annotation(TYPE).and_then(|name| name_in(TYPES, name)).unwrap_or("server"),
+        "memory": memory, "_memory_mib": spec.memory_mib, "memory_policy": {"guaranteed": guaranteed, "max": max},
+        "cpu": {"topology": spec.topology(), "mode": is_passthrough.then_some("host_passthrough")},
+        "cpu_pinning_policy": name_in(CPU_POLICIES, spec.cpu_policy),
+        "os": {
+            "type": os.unwrap_or(if is_windows { "windows_2022" } else { "other" }),
+            "boot": {"devices": {"device": boot::shown(vm)}},
+        },
+        "bios": {"type": name_in(FIRMWARE, (spec.machine.has_variables(), spec.secure_boot))}, "tpm_enabled": spec.tpm,
+        "high_availability": {"enabled": spec.highly_available, "priority": vm.scheduling.priority},
+        "time_zone": {"name": (spec.clock_offset_minutes == 0).then(|| vm.annotation(TIME_ZONE).unwrap_or("Etc/GMT"))},
+        "serial_number": if serial.is_empty() { json!({"policy": "vm"}) } else { json!({"policy": "custom", "value": serial}) },
+        "initialization": spec.first_boot.as_ref().map(initialization::render),
+    })
+}
+
+fn runtime(call: &Call, vm: &Vm) -> Value {
+    let guest = vm.guest.clone().unwrap_or_default();
+    let reported = guest.interfaces.iter().flat_map(|it| &it.addresses).map(|it| it.addr());
+    let addresses: Vec<_> = reported.chain(vm.addresses.iter().map(|it| it.ip.into())).collect();
+    let has_screen = vm.spec.machine.has_firmware();
+    let vnc = call.environment.vnc.as_ref().filter(|_| has_screen && vm.host.is_some());
+    let pause = vm.disk_fault.as_ref().map_or("noerr", |fault| if fault.no_space { "enospc" } else { "eio" });
+    let system = guest.os.as_ref().map(|os| {
+        json!({
+            "distribution": os.pretty_name, "version": {"full_version": os.version_id},
+            "family": if os.id.as_deref() == Some("mswindows") { "Windows" } else { "Linux" },
+            "kernel": {"version": {"full_version": os.kernel}},
+        })
+    });
+    json!({
+        "status_detail": (vm.status == VmStatus::Paused).then_some(pause), "run_once": vm.run_once.is_some(),
+        "host": vm.host.map(|id| call.host_reference(id)), "_host": vm.host_name,
+        "start_time": vm.started.filter(|_| vm.host.is_some()).map(time), "next_run_configuration_exists": vm.spec_pending,
+        "display": {"address": vnc.map(|it| &it.0), "port": vnc.map(|it| it.1)}, "_has_screen": has_screen,
+        "fqdn": guest.hostname, "guest_operating_system": system, "_addresses": addresses,
+    })
+}
+
+pub(super) async fn render(call: &Call, vm: &Vm) -> Result<Value> {
+    let (status, templates) = (status(call, vm).await?, call.all("templates").await?);
+    let template = vm.annotation(TEMPLATE).and_then(|id| templates.get(id)).or(templates.get(ZERO_ID));
+    let instance_type = match vm.annotation(INSTANCE_TYPE) {
+        Some(id) => call.all("instancetypes").await?.contains_key(id).then(|| reference("instancetypes", id)),
+        None => None,
+    };
+    let data_center = data_centers::of_cluster(call, &vm.cluster_name).await?.map(|it| it.name);
+    let identity = json!({
+        "id": vm.id, "name": vm.name, "status": status, "description": vm.metadata.description,
+        "comment": vm.metadata.comment, "delete_protected": vm.metadata.delete_protected,
+        // Inventories fail without it, and VMs from before feature level 12 have none.
+        "creation_time": time(vm.created.unwrap_or(Timestamp::UNIX_EPOCH)),
+        "cluster": call.cluster_reference(vm.cluster), "_cluster": vm.cluster_name, "_data_center": data_center,
+        "template": template.map(|it| reference("templates", it.id())), "_template": template.map(|it| &it["name"]),
+        "quota": {"id": quotas::id_of_cluster(call.cluster_reference(vm.cluster).id())},
+        "instance_type": instance_type, "_tags": vm.metadata.tags, "_labels": vm.scheduling.labels,
+    });
+    Ok(identity.merged(definition(vm)).merged(runtime(call, vm)))
+}

@@ -1,0 +1,88 @@
+//! Parses a request body.
+
+use serde_json::{Map, Value};
+
+use crate::fault::shortened;
+use crate::{BODY_BYTES_MAX, Fault, Result};
+
+const DEPTH_MAX: usize = 32;
+const NODES_MAX: u32 = 20_000;
+/// roxmltree compares each attribute of an element with all earlier ones. Each has an equals sign.
+const EQUALS_SIGNS_MAX: usize = 4096;
+
+/// The content of the element `root`. The body itself tells the format, because many clients send a wrong type.
+pub(crate) fn parse(body: &[u8], root: &str) -> Result<Value> {
+    if body.len() > BODY_BYTES_MAX {
+        return Err(Fault::new(413, format!("the request body has more than {BODY_BYTES_MAX} bytes")));
+    }
+    let text = textfile::decode(body).and_then(textfile::Text::whole).map_err(invalid)?;
+    let text = text.trim();
+    let mut tree = match text.chars().next() {
+        None => Ok(Map::new().into()),
+        Some('{') => serde_json::from_str(text).map_err(invalid),
+        Some(_) => xml(text, root),
+    }?;
+    add_ids(&mut tree);
+    Ok(tree)
+}
+
+/// Links are not read, so a reference that has only its `href` would be ignored.
+fn add_ids(tree: &mut Value) {
+    let id = tree["href"]
+        .as_str()
+        .and_then(|href| href.trim_end_matches('/').rsplit('/').next()?.parse::<uuid::Uuid>().ok());
+    match tree {
+        Value::Array(items) => items.iter_mut().for_each(add_ids),
+        Value::Object(members) => {
+            members.values_mut().for_each(add_ids);
+            if let Some(id) = id {
+                members.entry("id").or_insert(id.to_string().into());
+            }
+        }
+        _ => {}
+    }
+}
+
+fn invalid(why: impl ToString) -> Fault {
+    Fault::bad_request(format!("cannot read the request body: {}", why.to_string()))
+}
+
+fn xml(text: &str, root: &str) -> Result<Value> {
+    if text.matches('=').count() > EQUALS_SIGNS_MAX {
+        return Err(invalid(format!("it has more than {EQUALS_SIGNS_MAX} attributes or equals signs")));
+    }
+    // Without a DTD there are no entities to expand.
+    let options = roxmltree::ParsingOptions { allow_dtd: false, nodes_limit: NODES_MAX, ..Default::default() };
+    let document = roxmltree::Document::parse_with_options(text, options).map_err(invalid)?;
+    let found = document.root_element().tag_name().name();
+    if found != root {
+        return Err(invalid(format!("expected the element <{root}>, but found <{}>", shortened(found))));
+    }
+    match element(document.root_element(), 0)? {
+        Value::String(text) if text.trim().is_empty() => Ok(Map::new().into()),
+        Value::String(_) => Err(invalid(format!("<{root}> must contain elements, not text"))),
+        members => Ok(members),
+    }
+}
+
+fn element(node: roxmltree::Node<'_, '_>, depth: usize) -> Result<Value> {
+    if depth > DEPTH_MAX {
+        return Err(invalid(format!("it has more than {DEPTH_MAX} levels")));
+    }
+    let attributes = node.attributes().filter(|it| it.namespace().is_none());
+    let mut members: Map<_, _> = attributes.map(|it| (it.name().to_owned(), it.value().into())).collect();
+    for child in node.children().filter(|child| child.is_element()) {
+        let value = element(child, depth + 1)?;
+        match members.entry(child.tag_name().name()).or_insert(Value::Null) {
+            first @ Value::Null => *first = value,
+            Value::Array(items) => items.push(value),
+            one => *one = Value::Array(vec![one.take(), value]),
+        }
+    }
+    let text: String = node.children().filter(|child| child.is_text()).filter_map(|child| child.text()).collect();
+    match (members.is_empty(), text.trim().is_empty()) {
+        (true, _) => Ok(text.into()),
+        (false, true) => Ok(members.into()),
+        (false, false) => Err(invalid(format!("<{}> has both text and elements", shortened(node.tag_name().name())))),
+    }
+}
