@@ -66,7 +66,8 @@ fn a_pattern_matches_the_whole_text() {
 #[test]
 fn both_formats_follow_ovirts_rules() {
     let at = wire::time("2026-11-20T10:00:00.123456789Z".parse().unwrap());
-    let tree = json!({"id": "1", "cpu": {"name": "a"}, "name": "<&\"", "memory": 2, "comment": "", "time": at, "_key": 1, "host": null});
+    let tree = json!({"id": "1", "cpu": {"name": "a"}, "name": "<&\"", "memory": 2, "comment": "",
+                      "time": at, "_key": 1, "host": null});
     let xml = "<vm id=\"1\">\n  <comment></comment>\n  <memory>2</memory>\n  <name>&lt;&amp;&quot;</name>\n  <cpu>\n    \
                <name>a</name>\n  </cpu>\n  <time>2026-11-20T10:00:00.123Z</time>\n</vm>\n";
     assert_eq!(Format::Xml.document("vm", &tree).split_once('\n').unwrap().1, xml);

@@ -147,9 +147,8 @@ pub(super) async fn token(mut client: Client, parts: &Parts, body: Body) -> Resp
         let client = login(&client, &field("username"), &field("password")).await?;
         let expires = session(&client).await?["expires"].as_str().and_then(|text| text.parse::<jiff::Timestamp>().ok());
         let expires = expires.map(|at| at.as_millisecond().to_string());
-        Ok(
-            json!({"access_token": client.token.expose(), "token_type": "bearer", "scope": "ovirt-app-api", "exp": expires}),
-        )
+        let token = client.token.expose();
+        Ok(json!({"access_token": token, "token_type": "bearer", "scope": "ovirt-app-api", "exp": expires}))
     };
     sso_response(granted.await)
 }

@@ -66,7 +66,6 @@ async fn no_operation_exposes_other_objects_to_the_owner_of_one_vm() {
         "post /v1/disks/{disk}/resize",
         "post /v1/hosts/join",
         "get /v1/instance-types",
-        "post /v1/iso-images",
         "get /v1/jobs",
         "get /v1/jobs/{job}",
         "post /v1/jobs/{job}/cancel",

@@ -59,7 +59,8 @@ async fn list(call: Call) -> Result<Vec<Value>> {
         let hosts = hosts.values().filter(|host| it.hosts.iter().any(|name| name == host.key()));
         let vms_rule = rule(it.among_vms);
         json!({
-            "id": group_id(it.id), "name": it.name, "_key": it.name, "priority": it.priority, "broken": !it.broken.is_empty(),
+            "id": group_id(it.id), "name": it.name, "_key": it.name, "priority": it.priority,
+            "broken": !it.broken.is_empty(),
             "positive": (it.among_vms != Affinity::None).then_some(&vms_rule["positive"]),
             "enforcing": vms_rule["enforcing"], "vms_rule": vms_rule, "hosts_rule": rule(it.with_hosts),
             // Ansible reads the inline hosts, which a link would replace in the Python SDK.

@@ -78,7 +78,8 @@ async fn mac_pools(call: Call) -> Result<Vec<Value>> {
 async fn vm_pools(call: Call) -> Result<Vec<Value>> {
     let render = |it: &PoolView| {
         named("vmpools", &it.name).merged(json!({
-            "name": it.name, "_key": it.name, "size": it.size, "prestarted_vms": it.prestarted, "stateful": !it.stateless,
+            "name": it.name, "_key": it.name, "size": it.size, "prestarted_vms": it.prestarted,
+            "stateful": !it.stateless,
         }))
     };
     Ok(call.read_list("pools").await?.iter().map(render).collect())

@@ -45,9 +45,8 @@ pub(super) fn ticket(call: &Call, vm: &Value) -> Result<Value> {
     if vm["display"]["port"].is_null() {
         return Err(Fault::conflict("the VM is not running, or has no graphical console"));
     }
-    Ok(
-        json!({"ticket": {"value": call.backend.console_ticket(vm.id(), Duration::from_secs(expiry))?, "expiry": expiry}}),
-    )
+    let value = call.backend.console_ticket(vm.id(), Duration::from_secs(expiry))?;
+    Ok(json!({"ticket": {"value": value, "expiry": expiry}}))
 }
 
 /// A `.vv` file for remote-viewer.

@@ -87,7 +87,8 @@ async fn list(call: Call, scope: ScopeKind) -> Result<Vec<Value>> {
         let chosen = annotations.get(&annotation_key(&id, "role"));
         let shown = fitting.clone().find(|(name, ..)| chosen.is_some_and(|it| it == name)).or(fitting.next());
         let mut permission = json!({
-            "id": id, "role": shown.map_or(named("roles", role), |(_, id, ..)| reference("roles", id)), "_assignment": it,
+            "id": id, "role": shown.map_or(named("roles", role), |(_, id, ..)| reference("roles", id)),
+            "_assignment": it,
             "user": it.user.as_ref().map(|name| reference("users", users::user_id(name))),
             "group": it.group.as_ref().map(|name| reference("groups", users::group_id(name))),
         });

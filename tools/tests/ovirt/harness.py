@@ -62,7 +62,7 @@ class Site:
         for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
             del os.environ[name]
         Path("password").write_text(PASSWORD)
-        sh(f"""mkdir -p one two three /run/netns; mount -t tmpfs none /run/netns; ip link set lo up
+        sh(f"""mkdir -p one two three remote /run/netns; mount -t tmpfs none /run/netns; ip link set lo up
             ip link add lan address 02:00:00:00:00:99 up type bridge; ip address add 10.0.0.254/24 dev lan
             touch hosts; mount --bind hosts /etc/hosts
             as --32 -o writer.o {REPOSITORY}/lab/domains/writer.s; objcopy -O binary writer.o writer.raw
@@ -211,9 +211,9 @@ class Case(unittest.TestCase):
         self.assertEqual(raised.exception.code, code)
 
 
-def new_disk(name, **elements):
+def new_disk(name, domain="one", **elements):
     defaults = {"format": types.DiskFormat.COW, "provisioned_size": 8 * MIB}
-    return types.Disk(name=name, storage_domains=[types.StorageDomain(name="one")], **(defaults | elements))
+    return types.Disk(name=name, storage_domains=[types.StorageDomain(name=domain)], **(defaults | elements))
 
 
 def names(items):

@@ -38,7 +38,9 @@ class Images(Case):
         self.assertEqual(self.site.show("vm show drive")["spec"]["cdroms"], [f"disk:{disk}"])
 
     def test_random_writes_apply_together_or_not_at_all(self):
-        disk, rng, expected = self.disks.add(new_disk("random")).id, random.Random(1), bytes(8 * MIB)
+        # On another host's own domain, so each write is forwarded.
+        self.site.cli(f"storage add remote --path {self.site.dir}/remote", "n3")
+        disk, rng, expected = self.disks.add(new_disk("random", "remote")).id, random.Random(1), bytes(8 * MIB)
         self.reach(self.disks.disk_service(disk), "ok")
         for ending in ["finalize", "cancel", "finalize"]:
             (service, url), model = self.transfer(disk, "upload"), bytearray(expected)

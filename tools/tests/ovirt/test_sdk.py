@@ -285,7 +285,7 @@ class Administering(Case):
         self.reach(service, "unattached")
         self.fails(400, "`format`", service.remove, host="n1", format=True)
         service.remove(host="n1", format=False)
-        self.assertEqual(sorted(names(domains.list())), ["one", "two"])
+        self.assertNotIn("three", names(domains.list()))
 
     def test_users_permissions_and_affinity(self):
         site, vm, hosts = self.site, self.blank("owned"), self.system.hosts_service()

@@ -110,7 +110,8 @@ impl Attachment {
         }
         // Another device may have the slot by the time the disk is activated.
         device.slot = None;
-        let mut annotations = json!({format!("{INACTIVE_PREFIX}{id}"): if is_active { String::new() } else { json!(device).to_string() }});
+        let record = if is_active { String::new() } else { json!(device).to_string() };
+        let mut annotations = json!({format!("{INACTIVE_PREFIX}{id}"): record});
         if let Some(former) = boot::bootable_disk(vm).filter(|_| is_bootable && is_active) {
             annotations[boot::bootable_key(&former.id)] = "false".into();
         }

@@ -137,7 +137,8 @@ impl Initialization {
         for interface in &mut first_boot.interfaces {
             let by_name = nics.iter().find(|nic| nics::name(vm, nic) == interface.nic);
             let position = interface.nic.strip_prefix("eth").and_then(|it| it.parse().ok()).or(is_single.then_some(0));
-            let why = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or eth0 for the first";
+            let why = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or \
+                       eth0 for the first";
             interface.nic = by_name.or_else(|| nics.get(position?)).ok_or_else(|| Fault::bad_request(why))?.id.clone();
         }
         if let Some(current) = vm.spec.first_boot.as_ref().filter(|_| self.keeps_interfaces) {

@@ -15,7 +15,8 @@ use crate::resources::{MIB, ZERO_ID, data_centers, name_in, quotas};
 use crate::wire::{Tree, reference, time};
 
 pub(super) const STATUSES: &str = "up down paused suspended migrating unknown powering_up powering_down wait_for_launch \
-                                   saving_state restoring_state image_locked reboot_in_progress not_responding unassigned";
+                                   saving_state restoring_state image_locked reboot_in_progress \
+                                   not_responding unassigned";
 
 pub(in crate::resources) fn constants() -> Value {
     json!({
@@ -61,7 +62,7 @@ fn definition(vm: &Vm) -> Value {
     let max = vm.annotation(MAX_MEMORY).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0).max(memory as i64);
     let guaranteed = if spec.guaranteed_memory_mib == 0 { memory } else { spec.guaranteed_memory_mib * MIB };
     let is_passthrough = matches!(spec.cpu.model, CpuModel::Host | CpuModel::HostNested);
-    let serial = &spec.smbios.serial;
+    let serial = Some(&spec.smbios.serial).filter(|serial| !serial.is_empty());
     json!({
         "type": vm.annotation(TYPE).and_then(|name| name_in(TYPES, name)).unwrap_or("server"),
         "memory": memory, "_memory_mib": spec.memory_mib, "memory_policy": {"guaranteed": guaranteed, "max": max},
@@ -74,7 +75,7 @@ fn definition(vm: &Vm) -> Value {
         "bios": {"type": name_in(FIRMWARE, (spec.machine.has_variables(), spec.secure_boot))}, "tpm_enabled": spec.tpm,
         "high_availability": {"enabled": spec.highly_available, "priority": vm.scheduling.priority},
         "time_zone": {"name": (spec.clock_offset_minutes == 0).then(|| vm.annotation(TIME_ZONE).unwrap_or("Etc/GMT"))},
-        "serial_number": if serial.is_empty() { json!({"policy": "vm"}) } else { json!({"policy": "custom", "value": serial}) },
+        "serial_number": {"policy": serial.map_or("vm", |_| "custom"), "value": serial},
         "initialization": spec.first_boot.as_ref().map(initialization::render),
     })
 }
@@ -96,7 +97,8 @@ fn runtime(call: &Call, vm: &Vm) -> Value {
     json!({
         "status_detail": (vm.status == VmStatus::Paused).then_some(pause), "run_once": vm.run_once.is_some(),
         "host": vm.host.map(|id| call.host_reference(id)), "_host": vm.host_name,
-        "start_time": vm.started.filter(|_| vm.host.is_some()).map(time), "next_run_configuration_exists": vm.spec_pending,
+        "start_time": vm.started.filter(|_| vm.host.is_some()).map(time),
+        "next_run_configuration_exists": vm.spec_pending,
         "display": {"address": vnc.map(|it| &it.0), "port": vnc.map(|it| it.1)}, "_has_screen": has_screen,
         "fqdn": guest.hostname, "guest_operating_system": system, "_addresses": addresses,
     })
