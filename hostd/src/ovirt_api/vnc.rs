@@ -1,4 +1,4 @@
-//! The VNC port for console tickets (RFC 6143). One port serves all VMs: the password tells which one is meant.
+//! The VNC port for console tickets (RFC 6143). One port serves all VMs: the password identifies the VM.
 
 use std::io;
 use std::net::SocketAddr;

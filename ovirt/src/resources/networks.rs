@@ -51,8 +51,8 @@ pub(super) fn profile_reference(network: &str, profile: &str) -> Value {
 async fn list(call: Call) -> Result<Vec<Value>> {
     let data_centers = data_centers::views(&call).await?;
     let names: Vec<_> = data_centers.iter().map(|it| &it.name).collect();
-    let asked = call.parent["_data_center"].as_str().unwrap_or(call.parent.text("name"));
-    let data_center = data_centers.iter().find(|it| it.name == asked).or(data_centers.first());
+    let requested = call.parent["_data_center"].as_str().unwrap_or(call.parent.text("name"));
+    let data_center = data_centers.iter().find(|it| it.name == requested).or(data_centers.first());
     let render = |it: &NetworkView| {
         let physical = if let NetworkKind::Physical(physical) = &it.kind { Some(physical) } else { None };
         // An overlay has no profiles, but a NIC needs one.

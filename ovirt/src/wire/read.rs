@@ -10,7 +10,7 @@ const NODES_MAX: u32 = 20_000;
 /// roxmltree compares each attribute of an element with all earlier ones. Each has an equals sign.
 const EQUALS_SIGNS_MAX: usize = 4096;
 
-/// The content of the element `root`. The body itself tells the format, because many clients send a wrong type.
+/// The content of the element `root`. The format is detected from the body, as many clients send a wrong type.
 pub(crate) fn parse(body: &[u8], root: &str) -> Result<Value> {
     if body.len() > BODY_BYTES_MAX {
         return Err(Fault::new(413, format!("the request body has more than {BODY_BYTES_MAX} bytes")));

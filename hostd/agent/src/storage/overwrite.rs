@@ -43,11 +43,14 @@ pub async fn write(
             return Err(Error::Refused(format!("job {job} accepts no writes now; see `quorate job list --all`")));
         }
         let token = storage.log.report_blocking(StorageReport::Take { job }).map_err(|error| {
-match storage.log.fold().state.attempts.values().any(|attempt| attempt.job == job) {
-true => Error::Refused(format!("a write through another host has not ended; try again, or if that host has failed, cancel job {job}")),
-false => error,
-}
-})?;
+            match storage.log.fold().state.attempts.values().any(|attempt| attempt.job == job) {
+                true => Error::Refused(format!(
+                    "a write through another host has not ended; try again, or if that host has failed, \
+                     cancel job {job}"
+                )),
+                false => error,
+            }
+        })?;
         let timeout = Duration::from_secs(IDLE_TIMEOUT_S.into());
         let mut next = || runtime.block_on(async { tokio::time::timeout(timeout, body.next()).await }).ok().flatten();
         let written = attempt(storage, token, range, &mut next);

@@ -11,7 +11,7 @@ use crate::site::{encoded, if_visible};
 use crate::wire::Tree;
 use crate::{Fault, Result};
 
-/// Consumes the `disk_attachments` that say where the copies of a template's or VM's disks go.
+/// Consumes the `disk_attachments` that specify where the copies of a template's or VM's disks go.
 pub(in crate::resources) async fn read_target_domain(call: &Call) -> Result<Option<String>> {
     let mut domains = Vec::new();
     for path in call.input.each("disk_attachments/disk_attachment") {
