@@ -121,11 +121,8 @@ async fn respond(State(server): State<Arc<Server>>, request: Request) -> Respons
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let route =
         response.extensions().get().map_or("/ovirt-engine".to_owned(), |MatchedRoute(it)| format!("{ROOT}/{it}"));
-    let method =
-        ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|it| parts.method == *it).unwrap_or("other");
     let metrics = &server.host.member.metrics;
-    metrics.http_requests.with_label_values(&[method, &route, response.status().as_str()]).inc();
-    metrics.http_seconds.with_label_values(&[method, &route]).inc_by(started.elapsed().as_secs_f64());
+    metrics.record_http_request(parts.method.as_str(), &route, response.status().as_str(), started.elapsed());
     response
 }
 

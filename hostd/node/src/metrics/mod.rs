@@ -6,6 +6,8 @@
 
 pub mod vms;
 
+use std::time::Duration;
+
 use prometheus::core::Collector;
 use prometheus::{CounterVec, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
@@ -162,6 +164,15 @@ metrics! {
 }
 
 impl Metrics {
+    /// Records an API request. A series is never removed, so `route` must be a pattern of the router and not the
+    /// client's path, and all extension methods share the label `other`.
+    pub fn record_http_request(&self, method: &str, route: &str, status: &str, duration: Duration) {
+        const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "CONNECT", "TRACE"];
+        let method = if METHODS.contains(&method) { method } else { "other" };
+        self.http_requests.with_label_values(&[method, route, status]).inc();
+        self.http_seconds.with_label_values(&[method, route]).inc_by(duration.as_secs_f64());
+    }
+
     /// The text of `/metrics`: all registered series and the process metrics, sorted by name.
     pub fn text(&self) -> Result<String, prometheus::Error> {
         let mut families = self.registry.gather();

@@ -243,9 +243,8 @@ async fn account(State(api): State<Api>, mut request: Request, next: Next) -> Re
     let Some(host) = api.process.host() else { return response };
     let member = &host.member;
     response.headers_mut().insert(APPLIED_SEQ_HEADER, HeaderValue::from(member.fold().head.seq.0));
-    let (method, route) = (method.as_str(), route.as_ref().map_or("other", MatchedPath::as_str));
-    member.metrics.http_requests.with_label_values(&[method, route, response.status().as_str()]).inc();
-    member.metrics.http_seconds.with_label_values(&[method, route]).inc_by(started.elapsed().as_secs_f64());
+    let route = route.as_ref().map_or("other", MatchedPath::as_str);
+    member.metrics.record_http_request(method.as_str(), route, response.status().as_str(), started.elapsed());
     response
 }
 
