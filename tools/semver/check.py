@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Compares the public Rust API of the working tree with each release, using cargo-semver-checks.
 
-Exits 1 on a breaking change that accepted-breaks.txt does not list. `make semver` installs the tool and runs this.
+Exits 1 on a breaking change that no release has shipped and accepted-breaks.txt does not list. `make semver` installs
+the tool and runs this.
 """
 
 import argparse
@@ -50,7 +51,8 @@ def export_release(release: str, tree: Path) -> None:
     shutil.copytree(REPOSITORY / "workspace-hack", tree / "workspace-hack", dirs_exist_ok=True)
     manifest = (tree / "Cargo.toml").read_text().partition("\n[profile.")[0]
     manifest += "".join((REPOSITORY / "Cargo.toml").read_text().partition("\n[profile.")[1:])
-    manifest = manifest.replace("members = [", 'members = ["workspace-hack",', 1)
+    if '"workspace-hack",' not in manifest:
+        manifest = manifest.replace("members = [", 'members = ["workspace-hack",', 1)
     # With today's version, cargo would take today's artifacts in the shared target directory for the release's.
     manifest = re.sub(r'(?m)^version = ".*"', f'version = "0.0.0-r{release}"', manifest, count=1)
     (tree / "Cargo.toml").write_text(manifest)
@@ -86,10 +88,11 @@ def parse_findings(report: str) -> set[str]:
 
 
 def compare(old: Path, new: Path) -> set[str]:
+    # The explicit release type overrides the version numbers, by which 0.4 could break the API of 0.3.
     command = ["cargo-semver-checks", "semver-checks", "--color", "never", "--release-type", "minor"]
     command += ["--baseline-rustdoc", str(old), "--current-rustdoc", str(new)]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
-    old.with_suffix(".log").write_text(result.stdout + result.stderr)
+    (WORK / f"{old.stem}-to-{new.stem}.log").write_text(result.stdout + result.stderr)
     findings = parse_findings(result.stdout)
     if result.returncode != (FINDINGS_STATUS if findings else 0):
         sys.exit(f"{result.stderr}semver: cargo-semver-checks exited with {result.returncode} on {old}")
@@ -104,9 +107,13 @@ def main() -> int:
     # A break against a newer release is usually one against the older releases too; it is listed and reported once.
     known: set[str] = set()
     failed = False
-    for release, accepted in read_accepted().items():
+    releases = read_accepted()
+    newest = next(iter(releases))
+    for release, accepted in releases.items():
         findings = compare(baseline(release), current)
-        new = findings - accepted - known
+        # Undoing a break that the newest release shipped would break the code that was written for that release.
+        shipped = compare(baseline(release), baseline(newest)) if release != newest else set()
+        new = findings - shipped - accepted - known
         known |= accepted | findings
         print(f"semver: {release}: {len(findings)} breaking changes, {len(new)} of them new")
         for finding in sorted(new):
