@@ -102,10 +102,50 @@ test("a bulk action shows each distinct rejection once", async () => {
   const { page, context } = await on("/vms?q=many");
   await page.getByRole("checkbox", { name: "Select all shown" }).check();
   await page.getByRole("group", { name: "2 selected" }).getByRole("button", { name: "Suspend" }).click();
+  await page.getByRole("dialog", { name: "Suspend 2 VMs?" }).getByRole("button", { name: "Suspend" }).click();
   await page.getByRole("main").getByText("Suspend: 0 of 2").waitFor();
   assert.equal(await page.getByText("Only a running VM can be suspended").count(), 1);
   await sheet.take(page, "many");
   assert.deepEqual(await axeViolations(page), []);
+  await context.close();
+});
+
+test("a bulk action reaches only the listed VMs that its confirmation names, and clears the selection", async () => {
+  for (const name of ["db2", "test-a", "test-b"]) site.first.quorate("vm", "create", name, "--kernel", site.image("kernel"));
+  const { page, context } = await on("/vms");
+  const written: string[] = [];
+  page.on("request", (request) => {
+    const id = /\/v1\/vms\/([^/]+)\//.exec(request.url())?.[1];
+    if (id && request.method() === "POST") written.push(id);
+  });
+  const checkbox = (name: string) => page.getByRole("checkbox", { name: `Select ${name}` });
+  const [search, dialog] = [page.locator(".search input"), page.getByRole("dialog")];
+  const toolbar = page.getByRole("group", { name: /selected/ });
+  await checkbox("db2").check();
+  await search.fill("test");
+  await checkbox("db2").waitFor({ state: "detached" });
+  await page.getByRole("checkbox", { name: "Select all shown" }).check();
+  assert.equal(await toolbar.getAttribute("aria-label"), "2 selected");
+
+  await toolbar.getByRole("button", { name: "Reboot" }).click();
+  await dialog.waitFor();
+  assert.deepEqual(await dialog.getByRole("listitem").allInnerTexts(), ["test-a", "test-b"]);
+  assert.deepEqual(await axeViolations(page), []);
+  await sheet.take(page, "bulk confirmation");
+  await button(page, "Cancel").click();
+
+  // A row can also leave the results while the search stays the same. It comes back deselected.
+  site.first.quorate("vm", "set", "test-b", "--rename", "db3");
+  await page.getByRole("group", { name: "1 selected" }).waitFor();
+  await search.fill("");
+  assert.deepEqual([await checkbox("db2").isChecked(), await checkbox("db3").isChecked()], [false, false]);
+
+  await toolbar.getByRole("button", { name: "Shut down" }).click();
+  await page.getByRole("dialog", { name: "Shut down 1 VM?" }).getByRole("button", { name: "Shut down" }).click();
+  await page.getByRole("main").getByText("Shut down: 1 of 1").waitFor();
+  const { item } = JSON.parse(site.first.quorate("-o", "json", "vm", "show", "test-a")) as { item: { id: string } };
+  assert.deepEqual(written, [item.id]);
+  assert.deepEqual([await toolbar.count(), await checkbox("test-a").isChecked()], [0, false]);
   await context.close();
 });
 
@@ -372,5 +412,17 @@ test("inventory: a cluster is created, gets a host, a VM, policies and a quota t
   first.quorate("host", "set", "n2", "--cluster", "Default");
   await submitDialog(page);
   await card.waitFor({ state: "detached" });
+  await context.close();
+});
+
+// This test deletes n2, so it comes last.
+test("a deleted host leaves the selection of a simulation", async () => {
+  const { page, context } = await on("/rehearse");
+  const checkbox = page.getByRole("checkbox", { name: "n2" });
+  await checkbox.check();
+  site.first.quorate("host", "maintenance", "n2", "--wait");
+  site.first.quorate("host", "delete", "n2");
+  await checkbox.waitFor({ state: "detached" });
+  assert.equal(await page.locator(".panel[aria-live] button").getAttribute("aria-disabled"), "true");
   await context.close();
 });

@@ -1,9 +1,10 @@
-// Bulk actions on VMs. Requests are sent a few at a time, and errors are grouped by reason.
+// Bulk actions on VMs. A confirmation names the VMs, requests are sent a few at a time, and errors are grouped by reason.
 
 import { Button } from "@patternfly/react-core/dist/esm/components/Button";
 import { useState } from "react";
 import { write } from "../api.ts";
 import { capitalize } from "../components/command.tsx";
+import { Dialog } from "../components/dialog.tsx";
 import type { VmRow } from "../rows.ts";
 import { useCatalog } from "../i18n/index.ts";
 import { type VmAction, vmRequest } from "./actions.ts";
@@ -12,8 +13,14 @@ import { reasonOf } from "./reason.ts";
 
 const BULK_ACTIONS: readonly VmAction[] = ["start", "shut_down", "reboot", "migrate", "suspend"];
 const CONCURRENCY = 4;
-/** The maximum number of VM names to list. */
+/** The maximum number of VM names to list for a rejection. */
 const NAMES_SHOWN = 5;
+
+/** The targets are fixed when the confirmation opens, so the action reaches exactly the VMs that it names. */
+interface BulkRequest {
+  action: VmAction;
+  targets: readonly VmRow[];
+}
 
 interface Outcome {
   action: VmAction;
@@ -26,12 +33,13 @@ interface Outcome {
 export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => void }) {
   const catalog = useCatalog();
   const [outcome, setOutcome] = useState<Outcome | null>(null);
+  const [unconfirmed, setUnconfirmed] = useState<BulkRequest | null>(null);
   const isBusy = outcome !== null && outcome.answered < outcome.requested;
-  const run = async (action: VmAction) => {
-    const waiting = [...rows];
+  const run = async ({ action, targets }: BulkRequest) => {
+    const waiting = [...targets];
     const refused = new Map<string, string[]>();
     let answered = 0;
-    const reportProgress = () => setOutcome({ action, requested: rows.length, answered, refused: new Map(refused) });
+    const reportProgress = () => setOutcome({ action, requested: targets.length, answered, refused: new Map(refused) });
     reportProgress();
     const worker = async () => {
       for (let row = waiting.shift(); row; row = waiting.shift()) {
@@ -47,14 +55,20 @@ export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => voi
     await Promise.all(Array.from({ length: CONCURRENCY }, worker));
     lastCompletedAction.set(catalog.actions.bulkDone(catalog.actions.vm[action], answered - [...refused.values()].flat().length, answered));
   };
-  if (rows.length === 0 && !outcome) return null;
+  if (rows.length === 0 && !outcome && !unconfirmed) return null;
   return (
     <div className="bulk">
       {rows.length > 0 && (
         <div role="group" aria-label={catalog.actions.chosen(rows.length)}>
           <strong>{catalog.actions.chosen(rows.length)}</strong>
           {BULK_ACTIONS.map((action) => (
-            <Button key={action} variant="secondary" size="sm" isAriaDisabled={isBusy} onClick={() => void run(action)}>
+            <Button
+              key={action}
+              variant="secondary"
+              size="sm"
+              isAriaDisabled={isBusy}
+              onClick={() => setUnconfirmed({ action, targets: rows })}
+            >
               {catalog.actions.vm[action]}
             </Button>
           ))}
@@ -62,6 +76,25 @@ export function Bulk({ rows, clear }: { rows: readonly VmRow[]; clear: () => voi
             {catalog.clear}
           </Button>
         </div>
+      )}
+      {unconfirmed && (
+        <Dialog
+          title={catalog.actions.bulkTitle(catalog.actions.vm[unconfirmed.action], unconfirmed.targets.length)}
+          does={catalog.actions.vm[unconfirmed.action]}
+          submit={() => {
+            clear();
+            // The dialog closes at once, because the page shows the progress and the rejections.
+            void run(unconfirmed);
+            return Promise.resolve();
+          }}
+          close={() => setUnconfirmed(null)}
+        >
+          <ul className="bulk-targets">
+            {unconfirmed.targets.map(({ id, name }) => (
+              <li key={id}>{name}</li>
+            ))}
+          </ul>
+        </Dialog>
       )}
       {outcome && (
         <div role="status">

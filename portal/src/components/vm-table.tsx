@@ -70,7 +70,7 @@ export function VmTable({ rows, label, question, sorting, sort, without = NONE, 
                 <input
                   type="checkbox"
                   aria-label={catalog.actions.chooseAll}
-                  checked={ids.length > 0 && ids.every((id) => chosen?.has(id))}
+                  checked={rows.length > 0 && rows.every(({ id }) => chosen?.has(id))}
                   onChange={(event) => choose(ids, event.target.checked)}
                 />
               </Th>

@@ -61,6 +61,7 @@ export const actionsInEnglish = {
   choose: (name: string) => `Select ${name}`,
   chooseAll: "Select all shown",
   chosen: (count: number) => `${count.toLocaleString("en")} selected`,
+  bulkTitle: (what: string, count: number) => `${what} ${count.toLocaleString("en")} ${count === 1 ? "VM" : "VMs"}?`,
   bulkDone: (what: string, done: number, all: number) => `${what}: ${done.toLocaleString("en")} of ${all.toLocaleString("en")} accepted`,
   expectedResult: "Expected result:",
 

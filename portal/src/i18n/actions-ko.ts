@@ -52,6 +52,7 @@ export const actionsInKorean: ActionCatalog = {
   choose: (name) => `${name} 선택`,
   chooseAll: "표시된 항목 모두 선택",
   chosen: (count) => `${count.toLocaleString("ko")}개 선택됨`,
+  bulkTitle: (what, count) => `가상 머신 ${count.toLocaleString("ko")}개를 ${what}하시겠습니까?`,
   bulkDone: (what, done, all) => `${what}: ${all.toLocaleString("ko")}개 중 ${done.toLocaleString("ko")}개 접수됨`,
   expectedResult: "예상 결과:",
 

@@ -5,6 +5,7 @@ import { useState } from "react";
 import { postJson } from "../api.ts";
 import { Page } from "../components/page.tsx";
 import { RequestError } from "../components/request-error.tsx";
+import { useSelection } from "../components/selection.ts";
 import { SimulationResult } from "../components/simulation.tsx";
 import { HostState } from "../components/status.tsx";
 import type { HostRow } from "../rows.ts";
@@ -17,12 +18,11 @@ import { domainsOf } from "./hosts.tsx";
 export function SimulatePage() {
   const catalog = useCatalog();
   const hosts = useSignal(site, (it) => it.hosts);
-  const [lost, setLost] = useState<ReadonlySet<string>>(new Set());
+  const { selected: lost, select } = useSelection([...hosts.values()].map((host) => host.name));
   const [answer, setAnswer] = useState<SimulationView | null>(null);
   const [error, setError] = useState<Error | null>(null);
   const choose = (names: readonly string[], isLost: boolean) => {
-    const others = [...lost].filter((name) => !names.includes(name));
-    setLost(new Set(isLost ? [...others, ...names] : others));
+    select(names, isLost);
     setAnswer(null);
   };
   const rehearse = () => {

@@ -1,7 +1,7 @@
 // The searchable VM list: the first 100 matches and the number of remaining ones.
 
 import { SearchInput } from "@patternfly/react-core/dist/esm/components/SearchInput";
-import { type ReactNode, useCallback, useMemo, useState, useSyncExternalStore } from "react";
+import { type ReactNode, useMemo, useSyncExternalStore } from "react";
 import { Link, useLocation, useSearchParams } from "wouter";
 import { Bulk } from "../actions/bulk.tsx";
 import { ActionButton } from "../actions/action-button.tsx";
@@ -13,6 +13,7 @@ import { Empty } from "../components/empty.tsx";
 import { NoVms } from "../components/no-vms.tsx";
 import { Page } from "../components/page.tsx";
 import { SearchError } from "../components/search-error.tsx";
+import { useSelection } from "../components/selection.ts";
 import { VmTable } from "../components/vm-table.tsx";
 import { VM_STATUSES, type VmStatus } from "../rows.ts";
 import { COLUMNS, firstOf, orderOf, rowsOf, type Sorting, splitStatus } from "../search.ts";
@@ -25,7 +26,6 @@ import { ImportVmButton } from "../transfer/import-dialog.tsx";
 import { useCatalog } from "../i18n/index.ts";
 
 const SHOWN = 100;
-const NONE: ReadonlySet<string> = new Set();
 
 /** The columns that do not fit, by window width. Up to 900 px, the cells of a row wrap instead. */
 const LAYOUTS = [
@@ -76,17 +76,8 @@ export function VmsPage({ children }: { children?: ReactNode }) {
       <ImportVmButton />
     </>
   );
-  const [chosen, setChosen] = useState<ReadonlySet<string>>(NONE);
-  const choose = useCallback((ids: readonly string[], isChosen: boolean) => {
-    setChosen((before) => {
-      const after = new Set(before);
-      for (const id of ids) {
-        if (isChosen) after.add(id);
-        else after.delete(id);
-      }
-      return after;
-    });
-  }, []);
+  const listed = found?.rows ?? [];
+  const { selected, select, clear } = useSelection(listed.map((row) => row.id));
   if (vms.size === 0) {
     return (
       <Page title={catalog.vms} actions={create}>
@@ -115,7 +106,7 @@ export function VmsPage({ children }: { children?: ReactNode }) {
           {found && <p className="aside">{catalog.previousResults}</p>}
         </div>
       )}
-      <Bulk rows={[...chosen].flatMap((id) => vms.get(id) ?? [])} clear={() => setChosen(NONE)} />
+      <Bulk rows={listed.filter((row) => selected.has(row.id))} clear={clear} />
       {found?.count === 0 && <Empty title={catalog.nothingFound} text={catalog.searchHelp} />}
       {matches && found && found.count > 0 && (
         <VmTable
@@ -124,7 +115,7 @@ export function VmsPage({ children }: { children?: ReactNode }) {
           question={matches.query}
           without={clusters.size > 1 ? layout.several : layout.oneCluster}
           sorting={sorting}
-          {...(pointInTime === null && { chosen, choose })}
+          {...(pointInTime === null && { chosen: selected, choose: select })}
           sort={({ by, down }) => change("sort", `${down ? "-" : ""}${by}`)}
         />
       )}

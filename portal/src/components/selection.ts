@@ -1,0 +1,17 @@
+// The selected rows of a list.
+
+import { useCallback, useState } from "react";
+
+const NONE: ReadonlySet<string> = new Set();
+
+/** A row that leaves `listed` is deselected, so that no action reaches a row that the user cannot see. */
+export function useSelection(listed: readonly string[]) {
+  const [stored, setStored] = useState(NONE);
+  const remaining = new Set(listed.filter((key) => stored.has(key)));
+  const selected: ReadonlySet<string> = remaining.size === stored.size ? stored : remaining;
+  if (selected !== stored) setStored(selected);
+  const select = useCallback((keys: readonly string[], isSelected: boolean) => {
+    setStored((before) => new Set(isSelected ? [...before, ...keys] : [...before].filter((key) => !keys.includes(key))));
+  }, []);
+  return { selected, select, clear: () => setStored(NONE) };
+}
