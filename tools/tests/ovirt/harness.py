@@ -22,12 +22,19 @@ REPOSITORY = Path(__file__).resolve().parents[3]
 BINARIES = Path(os.environ["QUORATE_BINARIES"])
 HOSTS = {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "10.0.0.3"}
 ENGINE = "engine.example.test"
+PROXY = "10.0.0.200"
 API = "/ovirt-engine/api"
 USER, PASSWORD = "admin@internal", "p&ss word+%1:ü-long"
 MIB = 1 << 20
 # `make test` leaves out the slow tests, and most roles.
 IS_SHORT = "QUORATE_SHORT" in os.environ
 slow = unittest.skipIf(IS_SHORT, "only in `make test-ovirt`")
+HAS_KVM = os.access("/dev/kvm", os.R_OK | os.W_OK)
+with_kvm = unittest.skipUnless(HAS_KVM, "it runs a guest, and /dev/kvm cannot be opened")
+# Without KVM, each host's mount namespace has an empty file in its place. A start is then accepted, and its VMM fails.
+KVM_PLACEHOLDER = """mount --rbind /dev /media; mount -t tmpfs none /dev
+    ln -s /media/* /dev; rm -f /dev/kvm; touch /dev/kvm
+"""
 
 
 def sh(lines, **options):
@@ -80,6 +87,7 @@ class Site:
             home = self.dir / name
             (home / "hostd.toml").write_text(
                 f"name = '{name}'\naddress = '{address}'\ndata_dir = '{home}/data'\nrun_dir = '{home}/run'\n"
+                f"trusted_proxies = ['{PROXY}']\n"
                 f"vmm = '{BINARIES}/vmm'\nreserved_memory_mib = 256\n[ovirt]\nlisten = '0.0.0.0:443'\nvnc_port = 5900\n"
             )
             self.start(name)
@@ -109,7 +117,7 @@ class Site:
         script = f"""[ ! -d /run/systemd ] || mount -t tmpfs none /run/systemd; flock {name}/data/hostd.lock true || :
             QUORATE_TEST_MEMORY_DIR=$PWD/{name}/memory exec {BINARIES}/hostd --config {name}/hostd.toml"""
         with open(f"{name}/log", "a") as log:
-            command = ["ip", "netns", "exec", name, "sh", "-ec", script]
+            command = ["ip", "netns", "exec", name, "sh", "-ec", script if HAS_KVM else KVM_PLACEHOLDER + script]
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
         until(f"{name} responds", lambda: succeeds(lambda: self.cli("status", name)))
 
@@ -134,9 +142,10 @@ class Site:
         os.remove("downloaded")
         return content
 
-    def request(self, method, path, body=None, token=None, **headers):
-        """Returns the status, the body and the headers. A path below /v1 goes to Quorate's own port."""
-        connection = http.client.HTTPSConnection(ENGINE, 7443 if path.startswith("/v1") else 443, context=self.tls)
+    def request(self, method, path, body=None, token=None, source="", **headers):
+        """Returns the status, the body and the headers. /v1 and /metrics go to Quorate's own port."""
+        port = 7443 if path.startswith(("/v1", "/metrics")) else 443
+        connection = http.client.HTTPSConnection(ENGINE, port, context=self.tls, source_address=(source, 0))
         headers = {"Authorization": f"Bearer {token or self.token}", **headers}
         headers = {name.replace("_", "-"): value for name, value in headers.items() if value}
         try:

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlparse
 
-from harness import ENGINE, MIB, USER, Case, new_disk, sh, until
+from harness import ENGINE, MIB, USER, Case, new_disk, sh, until, with_kvm
 from ovirt_imageio import client
 from ovirtsdk4 import types as t
 
@@ -83,6 +83,7 @@ class Images(Case):
         sh(f"qemu-img compare -F raw {checkpoint} expected")
         return checkpoint
 
+    @with_kvm
     def test_full_and_incremental_backups_equal_the_disk(self):
         vm = self.guest("saved")
         disk = vm.disk_attachments_service().list()[0].id

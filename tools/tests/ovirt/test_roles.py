@@ -5,7 +5,7 @@ import json
 import re
 from collections import Counter
 
-from harness import API, IS_SHORT, MIB, REPOSITORY, Case
+from harness import API, IS_SHORT, MIB, REPOSITORY, Case, with_kvm
 
 # Every name and text of the objects below has this form, so a response shows which of them it reveals.
 MARKER = re.compile("zz[a-z]+")
@@ -159,6 +159,7 @@ class Roles(Case):
         yield from ((f"{it} token", site.cli(f"token create --purpose {it}")) for it in ["viewer", "operator"])
         yield "wrong token", "wrong"
 
+    @with_kvm
     def test_no_route_gives_more_than_v1(self):
         site, bodies, counts = self.site, self.create_objects(), Counter()
         requests = [(method, pattern, f"{API}/{self.resolve(pattern)}") for method, pattern in routes()]

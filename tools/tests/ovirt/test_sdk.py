@@ -2,7 +2,7 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import API, MIB, Case, by_name, names, new_disk, until
+from harness import API, MIB, Case, by_name, names, new_disk, until, with_kvm
 from ovirtsdk4 import types as t
 
 
@@ -41,6 +41,7 @@ class Reading(Case):
         self.assertEqual([event.vm.name for event in events], ["s-c", "s-a", "S-a", "s-b"])
         self.assertEqual(self.connection.follow_link(events[0].user).user_name, "admin@internal-authz")
 
+    @with_kvm
     def test_life_cycle_of_a_vm_and_a_host(self):
         site, vm, hosts = self.site, self.guest("life"), self.system.hosts_service()
         vm.start(vm=t.Vm(placement_policy=t.VmPlacementPolicy(hosts=[t.Host(name="n3")])))

@@ -7,7 +7,7 @@ import socket
 import subprocess
 from pathlib import Path
 
-from harness import API, ENGINE, HOSTS, PASSWORD, USER, Case, sh, slow, until
+from harness import API, ENGINE, HOSTS, PASSWORD, USER, Case, sh, slow, until, with_kvm
 
 GOVIRT = Path(__file__).resolve().with_name("govirt.py")
 
@@ -36,6 +36,7 @@ class Tools(Case):
         options = f"--ip {ENGINE} --ssl-insecure -l {USER} -p {self.site.token} --shell-timeout 60 --power-timeout 120"
         return sh(f"fence_rhevm {options} -o {action} -n {plug} 2>&1 || true")
 
+    @with_kvm
     def test_fence_rhevm_and_libgovirt(self):
         vm = self.guest("node")
         self.assertEqual(
@@ -56,6 +57,7 @@ class Tools(Case):
         self.assertEqual(self.site.show("vm show node")["status"], "Down")
 
     @slow
+    @with_kvm
     def test_a_vm_is_never_down_without_proof(self):
         site, vm = self.site, self.guest("silent")
         site.cli("site address set 10.0.0.100")
