@@ -337,7 +337,13 @@ impl Daemon {
             tasks::spawn(
                 "ovirt-api",
                 &cancel,
-                crate::ovirt_api::serve(settings, host.clone(), tls.clone(), self.router()),
+                crate::ovirt_api::serve(
+                    settings,
+                    config.trusted_proxies.clone(),
+                    host.clone(),
+                    tls.clone(),
+                    self.router(),
+                ),
             );
         }
         let server = serve::tls(listener, tls, member.site(), self.router(), cancel.clone());

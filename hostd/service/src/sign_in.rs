@@ -45,6 +45,14 @@ struct Tries {
     refunds: u32,
 }
 
+impl Tries {
+    /// How long the address must wait, if it has reached a limit.
+    fn wait(&self, now: Instant) -> Option<Duration> {
+        let left = RATE_WINDOW.saturating_sub(now.duration_since(self.since));
+        (!left.is_zero() && (self.count >= TRIES_MAX || self.refunds >= REFUNDS_MAX)).then_some(left)
+    }
+}
+
 impl SignIns {
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
@@ -75,11 +83,16 @@ impl SignIns {
         if now.duration_since(tries.since) >= RATE_WINDOW {
             *tries = Tries { since: now, count: 0, refunds: 0 };
         }
-        if tries.count >= TRIES_MAX || tries.refunds >= REFUNDS_MAX {
-            return Err(RATE_WINDOW.saturating_sub(now.duration_since(tries.since)));
+        if let Some(wait) = tries.wait(now) {
+            return Err(wait);
         }
         tries.count += 1;
         Ok(())
+    }
+
+    /// Whether [`Self::try_once`] would reject the address. Counts nothing.
+    pub fn is_blocked(&self, address: IpAddr, now: Instant) -> bool {
+        self.known().tries.get(&network(address)).is_some_and(|tries| tries.wait(now).is_some())
     }
 
     /// Takes back one count of [`Self::try_once`]. An attempt counts before its result, or parallel guesses would be free.
@@ -134,6 +147,7 @@ mod tests {
         assert_eq!(tries("192.0.2.1", now), 10);
         let wait = sign_ins.try_once(address("::ffff:192.0.2.1"), now + Duration::from_secs(20)).unwrap_err();
         assert_eq!(wait, Duration::from_secs(40));
+        assert_eq!([now, now + RATE_WINDOW].map(|at| sign_ins.is_blocked(address("192.0.2.1"), at)), [true, false]);
         assert_eq!(tries("192.0.2.2", now), 10);
         assert_eq!(tries("2001:db8::1", now), 10);
         assert_eq!(
@@ -150,6 +164,7 @@ mod tests {
         let [guesser, proxy] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
         let succeeds = |address| sign_ins.try_once(address, now).map(|()| sign_ins.refund(address)).is_ok();
         assert_eq!((0..1000).filter(|_| succeeds(proxy)).count(), 300);
+        assert_eq!([proxy, guesser].map(|address| sign_ins.is_blocked(address, now)), [true, false]);
         let guesses = (0..100).filter(|_| succeeds(guesser) && sign_ins.try_once(guesser, now).is_ok());
         assert_eq!(guesses.count(), 10);
     }

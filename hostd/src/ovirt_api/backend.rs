@@ -1,6 +1,7 @@
 //! Sends `/v1` requests for a client of oVirt's API. They pass the same router as any other, so they are authorized
 //! and audited in the same way.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tower::ServiceExt;
 use uuid::Uuid;
 
 use super::{Server, images, text, vnc};
-use crate::auth::Peer;
+use crate::auth::{Peer, client_address};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 /// As in oVirt.
@@ -31,6 +32,8 @@ const CATCH_UP_RETRY_DELAY: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) server: Arc<Server>,
+    /// The address to which `/v1` attributes the requests.
+    pub(super) address: IpAddr,
     /// The name and port by which the client reaches this server.
     pub(super) authority: Authority,
     pub(super) correlation_id: Option<String>,
@@ -44,7 +47,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn anonymous(server: &Arc<Server>, parts: &Parts) -> Result<Client, Fault> {
-        let Some(&peer @ Peer::Remote { host: None, .. }) = parts.extensions.get() else {
+        let Some(&peer @ Peer::Remote { host: None, address }) = parts.extensions.get() else {
             return Err(Fault::new(500, "the connection has no anonymous peer"));
         };
         let in_query =
@@ -56,8 +59,12 @@ impl Client {
                 format!("a correlation id has at most {CORRELATION_ID_MAX} ASCII characters, and no space"),
             ));
         }
+        let forwarded_for: Vec<_> = parts.headers.get_all(FORWARDED_FOR).iter().cloned().collect();
+        let hops =
+            forwarded_for.iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect::<Vec<_>>().join(",");
         Ok(Client {
             server: server.clone(),
+            address: client_address(address.ip(), &hops, &server.trusted_proxies),
             authority: text(parts, "host")
                 .parse()
                 .map_err(|_| Fault::new(400, "the header `Host` is missing or invalid"))?,
@@ -66,7 +73,7 @@ impl Client {
             is_current: false,
             catch_up_timeout: if parts.method.is_safe() { READ_CATCH_UP_TIMEOUT } else { WRITE_CATCH_UP_TIMEOUT },
             peer,
-            forwarded_for: parts.headers.get_all(FORWARDED_FOR).iter().cloned().collect(),
+            forwarded_for,
         })
     }
 

@@ -7,7 +7,7 @@ mod sign_in;
 mod tickets;
 mod vnc;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -35,6 +35,7 @@ struct Server {
     host: Arc<Host>,
     v1: Router,
     settings: Ovirt,
+    trusted_proxies: Vec<IpAddr>,
     tickets: Tickets,
     passwords: sign_in::PasswordCache,
     /// By a hash of [`ovirt::Request::lock_name`].
@@ -42,10 +43,17 @@ struct Server {
 }
 
 /// Never returns. `own_tls` provides the certificates.
-pub(crate) async fn serve(settings: Ovirt, host: Arc<Host>, own_tls: Arc<rustls::ServerConfig>, v1: Router) {
+pub(crate) async fn serve(
+    settings: Ovirt,
+    trusted_proxies: Vec<IpAddr>,
+    host: Arc<Host>,
+    own_tls: Arc<rustls::ServerConfig>,
+    v1: Router,
+) {
     let (member, listen, vnc_port) = (host.member.clone(), settings.listen, settings.vnc_port);
     let locks = std::array::from_fn(|_| Default::default());
-    let server = Arc::new(Server { host, v1, settings, tickets: Tickets::new(), passwords: Default::default(), locks });
+    let (tickets, passwords) = (Tickets::new(), Default::default());
+    let server = Arc::new(Server { host, v1, settings, trusted_proxies, tickets, passwords, locks });
     // With TLS 1.2, for clients on older distributions. A host's certificate means nothing here.
     let builder = rustls::ServerConfig::builder_with_provider(own_tls.crypto_provider().clone());
     let builder = builder.with_safe_default_protocol_versions().expect("the provider supports the default versions");

@@ -2,6 +2,7 @@
 //! Quorate's bearer tokens.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,14 +26,43 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 const EXPIRED: &str = "invalid_grant: The provided authorization grant for the auth code has expired.";
 const PASSWORDS_MAX: usize = 1024;
 
-/// The sessions of clients that send their password with every request, and when it was checked. By a keyed hash of
-/// the credentials.
+/// For clients that send their password with every request.
 #[derive(Default)]
-pub(super) struct PasswordCache(Mutex<HashMap<[u8; 32], (SecretText, Instant)>>);
+pub(super) struct PasswordCache(Mutex<CheckedPasswords>);
+
+/// By a keyed hash of the credentials.
+#[derive(Default)]
+struct CheckedPasswords {
+    sessions: HashMap<[u8; 32], SecretText>,
+    /// The last check for each address, so that every address has its own audited sign-in.
+    checks: HashMap<([u8; 32], IpAddr), Instant>,
+}
 
 impl PasswordCache {
-    fn lock(&self) -> MutexGuard<'_, HashMap<[u8; 32], (SecretText, Instant)>> {
+    fn lock(&self) -> MutexGuard<'_, CheckedPasswords> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The client with the session of these credentials, and whether it may skip the password check.
+    fn get(&self, client: &Client, key: [u8; 32]) -> Option<(Client, bool)> {
+        // The guesses of a blocked address are not counted, so the right one must fail like the others.
+        if client.server.host.sign_ins.is_blocked(client.address, Instant::now()) {
+            return None;
+        }
+        let cache = self.lock();
+        // Without a leader no password can be checked, and monitoring matters most then.
+        let is_valid = |checked: &Instant| checked.elapsed() < RECHECK_INTERVAL || !client.is_current;
+        let is_checked = cache.checks.get(&(key, client.address)).is_some_and(is_valid);
+        cache.sessions.get(&key).map(|token| (client.with_token(token.expose()), is_checked))
+    }
+
+    fn insert(&self, client: &Client, key: [u8; 32]) {
+        let mut cache = self.lock();
+        if cache.checks.len() >= PASSWORDS_MAX {
+            *cache = CheckedPasswords::default();
+        }
+        cache.sessions.insert(key, client.token.clone());
+        cache.checks.insert((key, client.address), Instant::now());
     }
 }
 
@@ -73,18 +103,15 @@ async fn basic(client: &Client, encoded: &str) -> Result<Client, Fault> {
     let (name, password) =
         credentials.ok_or_else(|| Fault::new(401, "the Basic credentials are not USER:PASSWORD in Base64"))?;
     let (cache, key) = (&client.server.passwords, client.server.tickets.hash(name, password));
-    let mut known = cache.lock().get(&key).map(|(token, checked)| (client.with_token(token.expose()), *checked));
+    let mut known = cache.get(client, key);
     match &known {
         Some((known_client, _)) if session(known_client).await.is_err() => known = None,
-        // Without a leader no password can be checked, and monitoring matters most then.
-        Some((known, checked)) if checked.elapsed() < RECHECK_INTERVAL || !client.is_current => {
-            return Ok(known.clone());
-        }
+        Some((known, true)) => return Ok(known.clone()),
         _ => {}
     }
     let new = login(client, name, password).await.inspect_err(|fault| {
         if fault.status == 401 {
-            cache.lock().remove(&key);
+            cache.lock().sessions.remove(&key);
         }
     })?;
     if new.token.expose() == password.trim() {
@@ -95,11 +122,7 @@ async fn basic(client: &Client, encoded: &str) -> Result<Client, Fault> {
         Some((known, _)) => call(&new, "DELETE", "session", None).await.map(|_| known)?,
         None => new,
     };
-    let mut cache = cache.lock();
-    if cache.len() >= PASSWORDS_MAX {
-        cache.clear();
-    }
-    cache.insert(key, (kept.token.clone(), Instant::now()));
+    cache.insert(&kept, key);
     Ok(kept)
 }
 
