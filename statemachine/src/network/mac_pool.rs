@@ -1,12 +1,14 @@
 //! The ranges from which the new NICs of a cluster get their MAC addresses.
 
 use std::collections::BTreeSet;
-use std::fmt;
+use std::ops::Range;
+use std::{fmt, iter};
 
 use pnet_base::MacAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::reserved_macs::{exclusive_ranges, is_forbidden_mac};
 use crate::state::{State, VmSpec};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -49,13 +51,26 @@ impl MacPool {
         specs.flat_map(|spec| &spec.nics).filter_map(|nic| nic.mac).filter(|mac| self.contains(*mac)).collect()
     }
 
-    /// All addresses, starting after the last assignment, so that a released one is reused as late as possible.
+    /// All addresses, starting after the last assignment, so that a released one is reused as late as possible. A pool
+    /// of an earlier release may have forbidden addresses. They come last, because only NICs on bridges can use them.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = MacAddr> {
         let next = self.last_assigned.map_or(0, |mac| to_number(mac) + 1);
         let bounds = || self.ranges.iter().map(|range| (to_number(range.first), to_number(range.last) + 1));
-        let after = bounds().flat_map(move |(start, end)| start.max(next)..end);
-        after.chain(bounds().flat_map(move |(start, end)| start..end.min(next))).map(from_number)
+        let after = bounds().map(|(start, end)| start.max(next)..end);
+        let ranges: Vec<Range<u64>> = after.chain(bounds().map(|(start, end)| start..end.min(next))).collect();
+        let allowed = ranges.clone().into_iter().flat_map(without_forbidden).map(from_number);
+        allowed.chain(ranges.into_iter().flatten().map(from_number).filter(|mac| is_forbidden_mac(*mac)))
     }
+}
+
+/// Skips each forbidden range in one step, because it can have billions of addresses.
+fn without_forbidden(Range { start, end }: Range<u64>) -> impl Iterator<Item = u64> {
+    let first_allowed = |from: u64| {
+        let forbidden = exclusive_ranges().map(|range| to_number(range.first)..to_number(range.last) + 1);
+        forbidden.fold(from, |number, range| if range.contains(&number) { range.end } else { number })
+    };
+    iter::successors(Some(first_allowed(start)), move |number| Some(first_allowed(*number + 1)))
+        .take_while(move |number| *number < end)
 }
 
 fn to_number(MacAddr(a, b, c, d, e, f): MacAddr) -> u64 {

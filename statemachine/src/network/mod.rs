@@ -15,6 +15,7 @@ mod infrastructure;
 mod mac_pool;
 mod physical;
 mod plan;
+mod reserved_macs;
 mod roles;
 mod security_group;
 
@@ -29,6 +30,7 @@ pub use infrastructure::Infrastructure;
 pub use mac_pool::{MacPool, MacRange};
 pub use physical::{NicFilter, NicProfile, PhysicalNetwork, VlanRange};
 pub use plan::{Change, Entry, HostPlan};
+pub(crate) use reserved_macs::{RESERVED_MACS, is_forbidden_mac, substitute_mac};
 pub use roles::NetworkRole;
 pub use security_group::{IpProtocol, PortRange, Rule, SecurityGroup, TrafficDirection};
 
@@ -105,11 +107,6 @@ impl Network {
 pub fn gateway_mac(index: u16) -> MacAddr {
     let [high, low] = index.to_be_bytes();
     MacAddr(0x0e, 0x71, 0, 0, high, low)
-}
-
-/// Whether a gateway or a floating IP address can have this MAC address.
-pub(crate) fn is_gateway_mac(mac: MacAddr) -> bool {
-    mac == gateway_mac(u16::from_be_bytes([mac.4, mac.5])) || mac == floating_mac([mac.2, mac.3, mac.4, mac.5].into())
 }
 
 pub fn overlaps(one: Ipv4Net, other: Ipv4Net) -> bool {

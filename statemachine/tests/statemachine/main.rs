@@ -23,6 +23,7 @@ mod identity_rules;
 mod inbound_rules;
 mod inventory_rules;
 mod live_restore_rules;
+mod mac_rules;
 mod machine_rules;
 mod map_changes;
 mod memory_rules;

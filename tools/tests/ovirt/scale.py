@@ -15,8 +15,7 @@ class Scale(Case):
         connection = http.client.HTTPSConnection(ENGINE, 7443, context=self.site.tls)
         for number in numbers:
             disk = {"id": "root", "path": f"/var/lib/quorate/images/{number}"}
-            # The MAC address is explicit because one derived address in 16,384 is reserved, and is rejected.
-            nic = {"id": "nic1", "network": "ovirtmgmt", "mac": "56:6f:" + number.to_bytes(4, "big").hex(":")}
+            nic = {"id": "nic1", "network": "ovirtmgmt"}
             body = {"name": f"vm{number}", "spec": {"machine": "q-bios-2", "disks": [disk], "nics": [nic]}}
             connection.request("POST", "/v1/vms", json.dumps(body), {"Authorization": f"Bearer {self.site.token}"})
             response = connection.getresponse()

@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use super::{inbound, profiles, state_error};
+use super::{inbound, macs, profiles, state_error};
 use crate::command::{Actor, Command, StorageCommand};
 use crate::decide::{Context, form};
 use crate::event::{AddressAssigned, AddressReleased, Event};
 use crate::evolve::{At, evolve};
 use crate::ids::VmId;
 use crate::mutant::{self, Mutant};
-use crate::network::{Network, is_gateway_mac};
+use crate::network::Network;
 use crate::rejection::{Noun, Rejection};
 use crate::state::{Nic, State, VmSpec};
 
@@ -44,11 +44,8 @@ pub(in crate::decide) fn reconcile(context: &Context<'_>, events: &mut Vec<Event
         }
         for nic in nics {
             let is_required = is_required(context, &state, vm, &nic);
-            if is_required && is_gateway_mac(nic.mac_of(vm)) {
-                let why = format!("{} is reserved for the gateways of networks; choose another", nic.mac_of(vm));
-                return Err(form::invalid("MAC address", why));
-            }
             if is_required {
+                macs::check_allowed(&state, vm, &nic)?;
                 profiles::check_nic(&state, &nic)?;
             }
             if state.address_of(vm, &nic).is_some() || state.is_on_physical_network(&nic) {

@@ -1,14 +1,11 @@
-//! MAC pools, and the assignment of their addresses to new NICs.
+//! MAC pools, and the MAC addresses of new NICs.
 
 use crate::decide::{Context, Decided, form};
 use crate::event::{Event, MacAssigned, MacPoolChanged};
 use crate::ids::{ClusterId, VmId};
-use crate::network::{MacPool, MacRange, gateway_mac};
+use crate::network::{MacPool, MacRange, RESERVED_MACS, is_forbidden_mac, substitute_mac};
 use crate::rejection::Rejection;
-use crate::state::{Nic, VmSpec};
-
-/// The first byte of the addresses of taps and veth pairs on the bridges of hosts.
-const HOST_PORTS_BYTE: u8 = 0xfe;
+use crate::state::{Nic, State, VmSpec};
 
 pub(in crate::decide) fn set_pool(
     context: &Context<'_>,
@@ -32,14 +29,12 @@ pub(in crate::decide) fn set_pool(
                 "{range} contains addresses that no NIC can have; start both ends with the same even byte, such as 56"
             ));
         }
-        if first.is_zero() || first.0 == HOST_PORTS_BYTE {
-            return reject(format!(
-                "{range} has the zero address, or starts with fe like the hosts' ports; choose another"
-            ));
+        if first.is_zero() {
+            return reject(format!("{range} has the zero address; choose another"));
         }
-        let reserved = MacRange { first: gateway_mac(0), last: gateway_mac(u16::MAX) };
-        if *first <= reserved.last && reserved.first <= *last {
-            return reject(format!("{range} overlaps {reserved}, which is reserved for gateways; choose another"));
+        if let Some(found) = RESERVED_MACS.iter().find(|it| *first <= it.range.last && it.range.first <= *last) {
+            let (reserved, purpose) = (found.range, found.purpose);
+            return reject(format!("{range} overlaps {reserved}, which is reserved for {purpose}; choose another"));
         }
     }
     if let Some(pair) = ranges.windows(2).find(|pair| pair[1].first <= pair[0].last) {
@@ -51,8 +46,23 @@ pub(in crate::decide) fn set_pool(
     })
 }
 
-/// Gives the NICs of `spec` that specify no MAC address one from the cluster's pool, if it has one. A NIC that is among
-/// the VM's `previous` ones keeps its default address, or the one that it has from the pool.
+/// Rejects a NIC on a network that would receive the frames of a gateway or of a floating address.
+pub(super) fn check_allowed(state: &State, vm: VmId, nic: &Nic) -> Result<(), Rejection> {
+    let mac = nic.mac_of(vm);
+    let Some(known) = state.vms.get(&vm).filter(|_| is_forbidden_mac(mac)) else { return Ok(()) };
+    let is_from_pool = state.mac_pools.get(&known.cluster).is_some_and(|pool| pool.contains(mac));
+    let alternative = if is_from_pool { ", or replace its range with `quorate mac-pool set`" } else { "" };
+    let why = format!(
+        "{mac} of NIC {} of VM {} is reserved for the gateways and floating addresses of networks; specify another \
+         with mac={alternative}",
+        nic.id, known.name
+    );
+    Err(form::invalid("MAC address", why))
+}
+
+/// Gives the NICs of `spec` that specify no MAC address one from the cluster's pool, or, without a pool, a substitute
+/// for a forbidden default address. A NIC that is among the VM's `previous` ones keeps its default address, its
+/// substitute, or the address that it has from the pool.
 pub(in crate::decide) fn assign(
     context: &Context<'_>,
     vm: VmId,
@@ -61,20 +71,25 @@ pub(in crate::decide) fn assign(
     spec: &mut VmSpec,
 ) -> Result<Vec<Event>, Rejection> {
     // A definition with too many NICs is rejected later.
-    let pool = context.state.mac_pools.get(&cluster).filter(|_| spec.nics.len() <= VmSpec::MAX_NICS);
-    let Some(pool) = pool else { return Ok(Vec::new()) };
+    if spec.nics.len() > VmSpec::MAX_NICS {
+        return Ok(Vec::new());
+    }
+    let pool = context.state.mac_pools.get(&cluster);
     let specified: Vec<_> = spec.nics.iter().filter_map(|nic| nic.mac).collect();
     let mut new = Vec::new();
     for nic in spec.nics.iter_mut().filter(|nic| nic.mac.is_none()) {
+        let substitute = substitute_mac(vm, &nic.id);
+        let was_assigned = |mac| Some(mac) == substitute || pool.is_some_and(|pool| pool.contains(mac));
         match previous.iter().find(|old| old.id == nic.id).map(|old| old.mac) {
             Some(None) => {}
-            Some(Some(mac)) if pool.contains(mac) && !specified.contains(&mac) => nic.mac = Some(mac),
-            _ => new.push(nic),
+            Some(Some(mac)) if was_assigned(mac) && !specified.contains(&mac) => nic.mac = Some(mac),
+            _ if pool.is_some() => new.push(nic),
+            // A restored NIC has its default address as an explicit one.
+            Some(Some(mac)) if mac == nic.mac_of(vm) => {}
+            _ => nic.mac = substitute,
         }
     }
-    if new.is_empty() {
-        return Ok(Vec::new());
-    }
+    let Some(pool) = pool.filter(|_| !new.is_empty()) else { return Ok(Vec::new()) };
     let used = pool.used(context.state);
     let mut free = pool.candidates().filter(|mac| !used.contains(mac) && !specified.contains(mac));
     let exhausted = || {

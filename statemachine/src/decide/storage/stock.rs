@@ -12,6 +12,7 @@ use crate::decide::form;
 use crate::decide::vm::{check_can_define, check_macs, other_vm_with_uuid};
 use crate::event::{DiskDefined, DomainDefined, TemplateDefined, VmDefined, VolumeDefined};
 use crate::ids::{self, VmId};
+use crate::network::substitute_mac;
 use crate::rejection::Noun;
 use crate::state::{Nic, RunStrategy, VmSpec};
 use crate::storage::{
@@ -124,7 +125,8 @@ fn without_used_identifiers(draft: &Draft<'_>, vm: VmId, spec: &VmSpec) -> VmSpe
     }
     for (index, nic) in spec.nics.iter().enumerate() {
         accepted.nics.push(nic.clone());
-        for replacement in [None, Some(Nic::new(&nic.id, &nic.bridge).mac_of(substitute))] {
+        let derived = Nic { mac: substitute_mac(substitute, &nic.id), ..nic.clone() }.mac_of(substitute);
+        for replacement in [substitute_mac(vm, &nic.id), Some(derived)] {
             if index >= VmSpec::MAX_NICS || check_macs(&draft.context(), vm, &accepted).is_ok() {
                 break;
             }
