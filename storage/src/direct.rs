@@ -80,6 +80,15 @@ pub fn aligned(allocation: &mut Vec<u8>, len: usize) -> &mut [u8] {
     &mut allocation[start..start + len]
 }
 
+/// Shortens a file to `bytes`, durably, if it is longer.
+pub(crate) fn truncate(path: &Path, bytes: u64) -> Result {
+    let opened = Direct::open(path, true)?;
+    if opened.bytes()? <= bytes {
+        return Ok(());
+    }
+    opened.file.set_len(bytes).and_then(|()| opened.file.sync_all()).at("truncate", path)
+}
+
 /// Calls `fsync` on a file, device or directory.
 pub fn sync(path: &Path) -> Result {
     File::open(path).and_then(|file| file.sync_all()).at("sync", path)

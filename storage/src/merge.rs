@@ -68,12 +68,15 @@ impl<'a> Merge<'a> {
     /// `watch` is called with the progress, from 0 to 1. Its error interrupts the merge.
     pub fn run(&self, watch: &dyn Fn(f64) -> Result) -> Result {
         let (parent, mut node) = (&self.chain[1], Node::chain(self.chain));
+        let ends_within_block = |layer: &Layer| layer.virtual_bytes().map(|bytes| !bytes.is_multiple_of(BLOCK as u64));
         match parent.format {
             // An interrupted merge would leave the image dirty: the VMM rejects that, and a repair drops the pins.
             DiskFormat::Qcow2 => node.set_parent_option("lazy-refcounts", false.into()),
-            // With O_DIRECT, qemu-img rejects a raw file that ends within a block. It assumes blocks of 4 KiB if the
-            // file starts with a hole.
-            DiskFormat::Raw if !Direct::open(&parent.path, false)?.bytes()?.is_multiple_of(BLOCK as u64) => {
+            // With O_DIRECT, qemu-img rejects a raw file that ends within a block, and pads one that it extends to such
+            // a size. It assumes blocks of 4 KiB if the file starts with a hole.
+            DiskFormat::Raw
+                if ends_within_block(parent)? || parent.path.is_file() && ends_within_block(&self.chain[0])? =>
+            {
                 node.set_parent_option("cache", json!({ "direct": false }))
             }
             DiskFormat::Raw => {}
@@ -83,6 +86,17 @@ impl<'a> Merge<'a> {
         }
         qemu_img::commit(&node, watch)?;
         direct::sync(&parent.path)
+    }
+
+    /// Removes padding that a move by release 0.3 or earlier has added to a raw parent. The overlay has hidden it, and the
+    /// guest would see it once the parent is the top. No guest may have the chain open.
+    pub(crate) fn trim_padding(&self) -> Result {
+        let (bytes, parent) = (self.chain[0].virtual_bytes()?, &self.chain[1]);
+        let is_raw_file = parent.format == DiskFormat::Raw && parent.path.is_file();
+        if is_raw_file && parent.virtual_bytes()? == bytes.next_multiple_of(BLOCK as u64) {
+            direct::truncate(&parent.path, bytes)?;
+        }
+        Ok(())
     }
 
     /// Frees what this and earlier merges have pinned in the parent. No guest may have the chain open.
@@ -207,6 +221,22 @@ mod tests {
             increment(&mut bytes);
             assert_eq!(u16::from_be_bytes(bytes), count.saturating_add(1));
         }
+    }
+
+    #[test]
+    fn a_raw_parent_grows_to_exactly_the_size_of_its_overlay() {
+        let dir = tempfile::tempdir().unwrap();
+        let sh = |script: &str| {
+            let output = Command::new("sh").args(["-ec", script]).current_dir(dir.path()).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        };
+        sh("truncate -s 4M parent; qemu-img create -f qcow2 -b parent -F raw child 8000000
+            qemu-io -c 'write 7999488 512' child; qemu-img convert child expected");
+        let chain = [("child", DiskFormat::Qcow2), ("parent", DiskFormat::Raw)]
+            .map(|(name, format)| Layer { path: dir.path().join(name), format });
+        Merge::plan(&chain).unwrap().run(&|_| Ok(())).unwrap();
+        assert_eq!(chain[1].path.metadata().unwrap().len(), 8_000_000);
+        sh("cmp parent expected");
     }
 
     #[test]

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use statemachine::state::DiskFormat;
 use statemachine::storage::VolumeId;
 
-use crate::direct::Direct;
+use crate::direct::{self, Direct};
 use crate::program::Program;
 use crate::volumes::Layer;
 use crate::{At, Result};
@@ -224,8 +224,10 @@ pub fn create(path: &Path, bytes: u64, parent: Option<(VolumeId, DiskFormat)>, w
     run_with_progress(command.arg(path).arg(bytes.to_string()), watch).map(drop)
 }
 
-/// Converts into an existing image.
+/// Converts into an existing image, which keeps its size.
 pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: Watch<'_>) -> Result {
+    let raw_file = to.files.first().filter(|path| to.options["driver"] == "raw" && path.is_file());
+    let raw_bytes = raw_file.map(|path| Direct::open(path, false)?.bytes()).transpose()?;
     let mut command = sandboxed_command(&from.files, &to.files)?;
     command.args([
         "convert",
@@ -238,8 +240,9 @@ pub fn convert(from: &Node, to: &Node, is_zero: bool, watch: Watch<'_>) -> Resul
         "-O",
         to.options["driver"].as_str().unwrap_or("raw"),
     ]);
-    run_with_progress(command.args(is_zero.then_some("--target-is-zero")).args([from.name(), to.name()]), watch)
-        .map(drop)
+    run_with_progress(command.args(is_zero.then_some("--target-is-zero")).args([from.name(), to.name()]), watch)?;
+    // With O_DIRECT, qemu-img pads its last write to a whole block, and the length of a raw file is its disk's size.
+    raw_file.zip(raw_bytes).map_or(Ok(()), |(path, bytes)| direct::truncate(path, bytes))
 }
 
 /// Extracts whole sectors of guest-visible data into a memfd.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,17 +12,35 @@ use statemachine::state::DiskFormat;
 use statemachine::storage::{Allocation, DomainId, StoredVolume, VolumeId, extents};
 
 use crate::backup_mounts::BackupMounts;
+use crate::direct::Direct;
 use crate::error::ignore_kind;
 use crate::mapper::Mapper;
 use crate::recorded::Recorded;
 use crate::store::{self, Store};
 use crate::{At, Error, Result, records};
 
+/// The offset of the big-endian virtual size in a qcow2 header.
+const QCOW2_SIZE_OFFSET: u64 = 24;
+
 /// A volume's path and format on this host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layer {
     pub path: PathBuf,
     pub format: DiskFormat,
+}
+
+impl Layer {
+    /// The size that a guest sees if this layer is the top.
+    pub(crate) fn virtual_bytes(&self) -> Result<u64> {
+        let file = Direct::open(&self.path, false)?;
+        match self.format {
+            // The header's other fields may change under a running guest.
+            DiskFormat::Qcow2 => {
+                Ok(file.read(QCOW2_SIZE_OFFSET, 8)?.iter().fold(0, |size, byte| size << 8 | u64::from(*byte)))
+            }
+            DiskFormat::Raw => file.bytes(),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -91,15 +109,19 @@ impl Volumes {
         }
         let all = store.pieces(&volume.extents, extents::bytes(&volume.extents))?;
         let pieces = match all.first().filter(|_| volume.allocation != Allocation::Thin) {
-            Some(first) => {
-                let sector = File::open(first.device)
-                    .and_then(|lun| Ok(rustix::fs::ioctl_blksszget(lun)?))
-                    .at("open", first.device)?;
-                store.pieces(&volume.extents, volume.bytes.next_multiple_of(sector.into()))?
-            }
+            Some(first) => store.pieces(&volume.extents, volume.bytes.next_multiple_of(sector_bytes(first.device)?))?,
             None => all,
         };
         Ok(Layer { path: locked(&self.mapper(volume.domain)).map(id, &pieces)?, format })
+    }
+
+    /// The size of the file or device of a raw volume. Creates no device.
+    pub fn raw_bytes(&self, id: VolumeId, volume: &StoredVolume) -> Result<u64> {
+        let store = self.store(volume.domain)?;
+        match store.pieces(&volume.extents, 1)?.first() {
+            Some(first) => Ok(volume.bytes.next_multiple_of(sector_bytes(first.device)?)),
+            None => self.layer(id, volume)?.virtual_bytes(),
+        }
     }
 
     /// Like [`Volumes::layer`], for a volume that may be a backup volume.
@@ -180,6 +202,10 @@ impl Volumes {
             }
         }
     }
+}
+
+pub(crate) fn sector_bytes(device: &Path) -> Result<u64> {
+    File::open(device).and_then(|lun| Ok(rustix::fs::ioctl_blksszget(lun)?)).at("open", device).map(u64::from)
 }
 
 pub(crate) fn full_chain(state: &State, top: VolumeId) -> Result<Vec<(VolumeId, &StoredVolume)>> {

@@ -1,5 +1,7 @@
 //! Executes the tasks of a storage job attempt that need no running guest: create, copy, merge, seal and delete.
 
+#[cfg(test)]
+mod tests;
 mod upload;
 
 use std::fs::File;
@@ -17,18 +19,17 @@ use vmm_control::image::header;
 
 use crate::direct::{self, BLOCK, Direct};
 use crate::error::reject;
+use crate::medium::Medium;
 use crate::merge::Merge;
 use crate::program::Program;
 use crate::qemu_img::{self, Node};
 use crate::reserve::{Monitor, Reserve};
-use crate::volumes::{Layer, Volumes, full_chain};
+use crate::volumes::{Layer, Volumes, full_chain, sector_bytes};
 use crate::{At, Error, Result, footprint, store};
 
 const SYSPREP: Program = Program { name: "virt-sysprep", package: "guestfs-tools" };
 /// The bytes written between two permit checks.
 const CHUNK_BYTES: u64 = 8 * MIB;
-/// The offset of the big-endian virtual size in a qcow2 header.
-const QCOW2_SIZE_OFFSET: u64 = 24;
 
 /// An attempt's interface to the log.
 pub trait Permit {
@@ -86,6 +87,7 @@ impl Work<'_> {
 
     /// Fails if the layers that a move has to copy do not fit on `domain`.
     pub fn check_move(&self, disk: DiskId, domain: DomainId) -> Result {
+        self.check_sectors(disk, domain)?;
         let (state, to_block) = (self.permit.state(), self.volumes.store(domain)?.root().is_none());
         let chain = state.chain_of_disk(disk).into_iter().flatten().filter(|(_, volume)| volume.domain != domain);
         let needed = chain.map(|(id, volume)| match volume.allocation {
@@ -94,6 +96,29 @@ impl Work<'_> {
             Allocation::Sparse | Allocation::Thin => footprint::allocated(&self.volumes.layer(id, volume)?),
         });
         self.reserve(domain)?.check(needed.sum::<Result<u64>>()?)
+    }
+
+    /// Fails if a move to `domain` would enlarge a raw disk, because a device consists of whole sectors of its LUN.
+    fn check_sectors(&self, disk: DiskId, domain: DomainId) -> Result {
+        let (state, store) = (self.permit.state(), self.volumes.store(domain)?);
+        let Medium::Devices(devices) = &store.medium else { return Ok(()) };
+        let Some(known) = state.disks.get(&disk).filter(|known| known.is_resizable()) else { return Ok(()) };
+        let chain = state.chain_of_disk(disk).unwrap_or_default();
+        let (Some((_, top)), Some((_, base))) = (chain.first(), chain.last()) else { return Ok(()) };
+        if base.allocation == Allocation::Thin || base.domain == domain {
+            return Ok(());
+        }
+        for device in devices {
+            let (name, bytes, sector) = (&known.name, top.bytes, sector_bytes(device)?);
+            if !bytes.is_multiple_of(sector) {
+                return reject(format!(
+                    "disk {name} has {bytes} bytes, which is not a multiple of the domain's {sector}-byte sectors; \
+                     enlarge it first with `quorate disk resize {name} {}MiB`",
+                    bytes.div_ceil(MIB)
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if `bytes` more do not fit on `domain`.
@@ -160,15 +185,8 @@ impl Work<'_> {
     /// the size.
     pub fn overlay(&self, id: VolumeId, parent: VolumeId) -> Result<u64> {
         let layer = self.volumes.backing_layer(&self.permit.state(), parent, &self.volume(parent)?)?;
-        let file = Direct::open(&layer.path, false)?;
-        let parent_bytes = match layer.format {
-            // The header's other fields may change under a running guest.
-            DiskFormat::Qcow2 => {
-                file.read(QCOW2_SIZE_OFFSET, 8)?.iter().fold(0, |size, byte| size << 8 | u64::from(*byte))
-            }
-            DiskFormat::Raw if layer.path.is_file() => file.bytes()?,
-            DiskFormat::Raw => 0,
-        };
+        let is_raw_device = layer.format == DiskFormat::Raw && !layer.path.is_file();
+        let parent_bytes = if is_raw_device { 0 } else { layer.virtual_bytes()? };
         let bytes = self.volume(id)?.bytes.max(parent_bytes.min(StoredDisk::MAX_BYTES).next_multiple_of(512));
         direct::sync(&self.create(id, bytes, 0)?.path).map(|()| bytes)
     }
@@ -263,6 +281,7 @@ impl Work<'_> {
 
     pub fn copy_layer(&self, from: VolumeId, to: VolumeId) -> Result {
         let (source, volume) = (self.volumes.layer(from, &self.volume(from)?)?, self.volume(to)?);
+        self.check_sectors(volume.disk, volume.domain)?;
         let used = used_bytes(&source)?.next_multiple_of(512);
         let allocated = footprint::allocated(&source)?;
         let watch = self.watch_space(to, used, allocated, || Ok(allocated))?;
@@ -311,9 +330,13 @@ impl Work<'_> {
             other => other,
         })?;
         merge.run(&watch)?;
-        // A guest has its disk closed while the top is merged, so nothing has the parent's old tables.
+        // A guest has its disk closed while the top is merged, so nothing has the parent's old tables or size.
         let is_top = self.permit.state().disks.get(&upper.disk).is_some_and(|disk| disk.top == Some(child));
-        if is_top { merge.release_pinned(&self.watch(added)) } else { Ok(()) }
+        if !is_top {
+            return Ok(());
+        }
+        merge.trim_padding()?;
+        merge.release_pinned(&self.watch(added))
     }
 
     /// Extends a raw parent before a larger child is committed into it. The new range of a device is zeroed through a

@@ -203,7 +203,8 @@ pub enum StorageReport {
         token: Seq,
         outcome: Outcome,
     },
-    /// A volume that the host or its guest writes must be extended to `bytes` in total.
+    /// A volume that the host or its guest writes must be extended to `bytes` in total. From the metadata owner of
+    /// its domain: a raw top has been padded to `bytes` (`State::paddable_top`).
     Grow {
         volume: VolumeId,
         bytes: u64,

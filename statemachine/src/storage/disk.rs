@@ -92,6 +92,11 @@ impl StoredDisk {
     pub const MAX: usize = 100_000;
     pub const MAX_BYTES: u64 = 64 << 40;
     pub const VARIABLES_BYTES: u64 = 2 * MIB;
+
+    /// False for ISO images, UEFI variables and the disks of templates.
+    pub fn is_resizable(&self) -> bool {
+        self.content == DiskContent::Data && !matches!(self.owner, DiskOwner::Template(_))
+    }
 }
 
 impl DiskId {
@@ -155,6 +160,17 @@ impl State {
 
     pub fn chain_of_disk(&self, disk: DiskId) -> Option<Vec<(VolumeId, &StoredVolume)>> {
         self.chain(self.disks.get(&disk)?.top?)
+    }
+
+    /// The raw top of an idle disk that ends within a 4 KiB block, and the size that it has if it was padded to a whole
+    /// block: by a job of release 0.3 or earlier, or for a LUN with such sectors. A guest can write to that padding, so
+    /// it is part of the disk.
+    pub fn paddable_top(&self, disk: DiskId) -> Option<(VolumeId, u64)> {
+        let known = self.disks.get(&disk).filter(|known| known.is_resizable())?;
+        let top = known.top?;
+        let volume = self.volumes.get(&top).filter(|volume| volume.allocation != Allocation::Thin)?;
+        let padded_bytes = volume.bytes.next_multiple_of(4096);
+        (padded_bytes != volume.bytes && self.job_of_disk(disk).is_none()).then_some((top, padded_bytes))
     }
 
     /// The domains that a host must reach to use these disks.

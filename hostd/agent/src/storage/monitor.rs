@@ -96,6 +96,7 @@ pub(super) fn watch(storage: &Storage, id: DomainId) {
             log_login_errors(domain, &mut logged_errors);
             if let Ok(space) = found {
                 space.into_iter().for_each(|space| report_space(storage, &fold.state, id, domain, space));
+                report_padding(storage, &fold.state, id);
                 tidy(storage, &fold.state, id);
                 if started >= queueing_due {
                     // A multipathd that does not respond leaves the alarm as it is.
@@ -221,6 +222,20 @@ fn report_space(storage: &Storage, state: &State, id: DomainId, domain: &Domain,
     };
     if state.keeper(id) == Some(storage.log.host()) && !state.facts_of_domain(id).space.is_some_and(is_similar) {
         storage.log.runtime.spawn(storage.log.clone().report(StorageReport::Space { domain: id, space }));
+    }
+}
+
+/// The metadata owner reports raw disks that are larger than the log has them, so that downloads and backups include
+/// all that a guest can write. What fails is repeated after the next probe.
+fn report_padding(storage: &Storage, state: &State, id: DomainId) {
+    if state.keeper(id) != Some(storage.log.host()) {
+        return;
+    }
+    let disks = state.disks.iter().filter(|(_, disk)| disk.domain == id);
+    for (volume, bytes) in disks.filter_map(|(disk, _)| state.paddable_top(*disk)) {
+        if state.volumes.get(&volume).and_then(|known| storage.volumes.raw_bytes(volume, known).ok()) == Some(bytes) {
+            storage.log.runtime.spawn(storage.log.clone().report(StorageReport::Grow { volume, bytes }));
+        }
     }
 }
 

@@ -229,6 +229,10 @@ pub(super) fn progress(draft: &mut Draft<'_>, host: HostId, token: Seq, progress
 pub(super) fn grow(draft: &mut Draft<'_>, host: HostId, volume: VolumeId, bytes: u64) -> RuleResult {
     let state = draft.base.state;
     let before = state.volumes.get(&volume).ok_or(Rejection::StaleReport)?;
+    if state.paddable_top(before.disk) == Some((volume, bytes)) && state.keeper(before.domain) == Some(host) {
+        draft.emit(VolumeDefined { volume, definition: StoredVolume { bytes, ..before.clone() } });
+        return Ok(());
+    }
     let mut attempts = state.attempts.iter().filter_map(|(token, _)| state.current_attempt(*token));
     let is_attempts = attempts.any(|(attempt, _)| attempt.host == host && attempt.written().any(|id| id == volume));
     let is_guests = || {

@@ -152,7 +152,7 @@ pub(super) fn resize(draft: &mut Draft<'_>, disk: DiskId, bytes: u64) -> RuleRes
     let (known, order) = (draft.disk(disk)?, Order::on_disk(draft, JobKind::Resize, disk)?);
     let (layer, bytes) = (job::layer_on(draft, disk)?, size(bytes)?);
     let reject = |why: String| Err(state_error(Noun::Disk, &known.name, why));
-    if known.content != DiskContent::Data || matches!(known.owner, DiskOwner::Template(_)) {
+    if !known.is_resizable() {
         return reject("ISO images, UEFI variables and template disks cannot be resized".to_owned());
     }
     if bytes < layer.bytes {

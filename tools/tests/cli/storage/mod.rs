@@ -18,6 +18,7 @@ mod model;
 mod ovirt;
 mod records;
 mod reserve;
+mod sizes;
 mod transfers;
 mod uploads;
 mod urls;

@@ -1,0 +1,54 @@
+use std::process::Command;
+
+use statemachine::storage::{DiskContent, DiskOwner};
+use uuid::Uuid;
+
+use super::*;
+use crate::store::Store;
+
+impl Permit for State {
+    fn state(&self) -> State {
+        self.clone()
+    }
+
+    fn go_on(&self, _: Progress) -> Result {
+        Ok(())
+    }
+
+    fn grow(&self, _: VolumeId, _: u64) -> Result {
+        Err(Error::Interrupted)
+    }
+}
+
+#[test]
+fn with_loop_a_raw_disk_is_not_moved_onto_sectors_that_would_enlarge_it() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(MIB).unwrap();
+    let attached = Command::new("losetup").args(["--find", "--show", "--sector-size=4096"]).arg(file.path()).output();
+    let device = String::from_utf8(attached.unwrap().stdout).unwrap().trim().to_owned();
+    // The kernel defers the detach until the device is closed, so a failed test leaves nothing behind.
+    let _open = File::open(&device).unwrap();
+    assert!(Command::new("losetup").args(["--detach", &device]).status().unwrap().success());
+
+    let [domain, san] = [1, 2].map(|id| DomainId(Uuid::from_u128(id)));
+    let (disk, top, volumes) = (DiskId(Uuid::nil()), VolumeId(Uuid::nil()), Volumes::new("links".into()));
+    volumes.admit(Store { id: san, medium: Medium::Devices(vec![device.into()]), layout: Default::default() });
+    let state_with = |content, allocation, bytes| {
+        let (mut state, name, owner, wipe) = (State::default(), "db".to_owned(), DiskOwner::Nobody, false);
+        state.disks.insert(disk, StoredDisk { name, content, domain, top: Some(top), shareable: false, wipe, owner });
+        state
+            .volumes
+            .insert(top, StoredVolume { domain, disk, parent: None, allocation, bytes, extents: vec![], wipe });
+        state
+    };
+    let unaligned = state_with(DiskContent::Data, Allocation::Sparse, 8_000_000);
+    let error = Work { volumes: &volumes, permit: &unaligned }.check_move(disk, san).unwrap_err().to_string();
+    assert!(error.contains("`quorate disk resize db 8MiB`"), "{error}");
+    for state in [
+        state_with(DiskContent::Data, Allocation::Sparse, 8 * MIB),
+        state_with(DiskContent::Data, Allocation::Thin, 8_000_000),
+        state_with(DiskContent::Iso, Allocation::Sparse, 8_000_000),
+    ] {
+        Work { volumes: &volumes, permit: &state }.check_sectors(disk, san).unwrap();
+    }
+}
