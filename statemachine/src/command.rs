@@ -632,6 +632,14 @@ pub enum Command {
         topology: crate::state::HostTopology,
     },
     Backup(Box<BackupCommand>),
+    /// As [`Command::VmRunOnce`], also with an initialization for this run only.
+    VmRunOnceInitialize {
+        vm: VmId,
+        host: Option<HostId>,
+        settings: crate::state::RunOnce,
+        initialization: Box<crate::state::RunInitialization>,
+        objections: Vec<Objection>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -737,6 +745,7 @@ impl Command {
             Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
             Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,
             Command::VmRunOnce { .. } => crate::state::RunOnce::FEATURE_LEVEL,
+            Command::VmRunOnceInitialize { .. } => crate::state::RunInitialization::FEATURE_LEVEL,
             Command::NetworkCreate { .. }
             | Command::NetworkChange { .. }
             | Command::NetworkRemove { .. }

@@ -540,6 +540,10 @@ events! {
         { vm: VmId, repository: String, kind: crate::backup::FailoverKind, point: Option<crate::backup::RecoveryPoint> }
     /// An empty value removes its key.
     307 AnnotationsChanged level 12 { object: AnnotatedObject, values: std::collections::BTreeMap<String, String> }
+    /// The guest has these cloud-init settings and this unattend file until it stops, whatever its definition has.
+    /// `names_nics` selects the seed format that names the NICs.
+    310 VmRunOnceInitialized level 13
+        { vm: VmId, first_boot: Option<Box<crate::state::FirstBoot>>, names_nics: bool, unattend: String }
 }
 
 /// The evidence that the guest of an epoch has stopped (invariant R2).
@@ -651,6 +655,7 @@ impl Event {
             Event::VmRenamed(e) => vec![vm(&e.vm)],
             Event::VmSpecChanged(e) => vec![vm(&e.vm)],
             Event::VmRunOnceChanged(e) => vec![vm(&e.vm)],
+            Event::VmRunOnceInitialized(e) => vec![vm(&e.vm)],
             Event::VmRunStrategyChanged(e) => vec![vm(&e.vm)],
             Event::VmDeleted(e) => vec![vm(&e.vm)],
             Event::VmDesiredChanged(e) => vec![vm(&e.vm)],

@@ -188,6 +188,7 @@ pub(crate) fn event(mut event: Event) -> Event {
         | Event::VmRunStrategyChanged(_)
         | Event::VmGenerationChanged(_)
         | Event::VmRunOnceChanged(_)
+        | Event::VmRunOnceInitialized(_)
         | Event::VmDeleted(_)
         | Event::VmDesiredChanged(_)
         | Event::VmDesiredReset(_)

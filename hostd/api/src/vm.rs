@@ -10,8 +10,8 @@ use statemachine::ids::{JobId, MigrationId};
 use statemachine::network::NicAddress;
 use statemachine::scheduler::Explanation;
 use statemachine::state::{
-    Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, GuestFacts, GuestStatus, Migration,
-    MigrationProgress, Nic, Pinning, Plugs, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode, Suspension,
+    Desired, DeviceReport, Devices, Disk, DiskFault, Eviction, ExitReason, FirstBoot, GuestFacts, GuestStatus,
+    Migration, MigrationProgress, Nic, Pinning, Plugs, Probe, ReleaseClass, RunOnce, RunStrategy, StopMode, Suspension,
     SuspensionPhase, Vm, VmMetadata, VmScheduling, VmSpec,
 };
 use statemachine::view::{VmStatus, vm_status};
@@ -120,7 +120,7 @@ pub struct VmStart {
     pub host: Option<String>,
 }
 
-/// `POST /v1/vms/{id}/run-once`. At least one of `boot_order` and `cdroms` is required.
+/// A [`VmRunOnceBody`] without an initialization.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct VmRunOnce {
@@ -140,6 +140,36 @@ impl VmRunOnce {
     pub fn into_settings(self) -> RunOnce {
         let cdroms = self.cdroms.map(|images| images.iter().map(|path| normalize_path(path)).collect());
         RunOnce { boot_order: self.boot_order, cdroms }
+    }
+}
+
+/// `POST /v1/vms/{id}/run-once`. At least one field besides `host` is required.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(as = VmRunOnce)]
+#[non_exhaustive]
+pub struct VmRunOnceBody {
+    /// Name or id of the host to run on. By default, the scheduler chooses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The only devices that the firmware boots, in order: IDs of disks and NICs, and `CD1` to `CD4`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot_order: Option<Vec<String>>,
+    /// The ISO images for the drives from `CD1` on, each a path on the hosts, `disk:NAME`, or an empty string for no
+    /// medium. Missing drives are added, and further drives keep their media.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cdroms: Option<Vec<String>>,
+    /// Replaces all cloud-init settings; `{}` for none. Needs feature level 13.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_boot: Option<FirstBoot>,
+    /// Replaces the Windows unattend file; an empty string for none. Needs feature level 13.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unattend: Option<String>,
+}
+
+impl From<VmRunOnce> for VmRunOnceBody {
+    fn from(VmRunOnce { host, boot_order, cdroms }: VmRunOnce) -> VmRunOnceBody {
+        VmRunOnceBody { host, boot_order, cdroms, first_boot: None, unattend: None }
     }
 }
 

@@ -52,11 +52,10 @@ impl AttachedDisk {
 
 /// The VM's spec without the differences that `State::has_pending_changes` ignores.
 fn comparable_spec(view: &VmView, running: &VmSpec) -> VmSpec {
-    let run_once = view.run_once.clone().unwrap_or_default();
-    let mut spec = run_once.over(&view.spec);
-    if run_once.boot_order.is_some() {
-        spec.boot_order.clone_from(&running.boot_order);
-    }
+    let mut spec = match &view.run_once {
+        Some(settings) => settings.comparable(&view.spec, running),
+        None => VmSpec::clone(&view.spec),
+    };
     if spec.cpu.model.can_settle_to(running.cpu.model) {
         spec.cpu.model = running.cpu.model;
     }

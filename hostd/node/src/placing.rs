@@ -48,15 +48,17 @@ pub async fn considered(cluster: &dyn Cluster, command: Command, silent: &mut Si
 }
 
 /// Like [`considered`], on the given state.
-pub async fn considered_on(cluster: &dyn Cluster, fold: &Fold, command: Command, silent: &mut Silent) -> Command {
-    if let Command::VmRunOnce { vm, host, settings, .. } = command {
-        let objections = match fold.state.vms.get(&vm) {
+pub async fn considered_on(cluster: &dyn Cluster, fold: &Fold, mut command: Command, silent: &mut Silent) -> Command {
+    if let Command::VmRunOnce { vm, host, ref settings, objections: ref mut found }
+    | Command::VmRunOnceInitialize { vm, host, ref settings, objections: ref mut found, .. } = command
+    {
+        *found = match fold.state.vms.get(&vm) {
             Some(known) if is_due(fold, Placing::Start { vm, host }, known) => {
-                objections(cluster, fold, (vm, &fold.state.vm_for_run_once(known, &settings)), host, silent).await
+                objections(cluster, fold, (vm, &fold.state.vm_for_run_once(known, settings)), host, silent).await
             }
             _ => Vec::new(),
         };
-        return Command::VmRunOnce { vm, host, settings, objections };
+        return command;
     }
     let Some(placing) = Placing::of(&command) else { return command };
     let objections = match fold.state.vms.get(&placing.vm()) {

@@ -259,7 +259,7 @@ export const en = {
   id: "ID",
   atNextStart: (value: string) => `${value} at next start`,
   fromNextStart: "at next start",
-  runOnce: "Run once: the boot order or the CD-ROM media differ from the definition until the VM stops.",
+  runOnce: "Run once: the boot order, media or initialization differ from the definition until the VM stops.",
   pending: "Pending changes take effect at the next start.",
   metadata: {
     title: "Notes and tags",

@@ -100,6 +100,7 @@ export type EventKind =
   | "VmRunStrategyChanged"
   | "VmGenerationChanged"
   | "VmRunOnceChanged"
+  | "VmRunOnceInitialized"
   | "VmDeleted"
   | "VmDesiredChanged"
   | "VmDesiredReset"

@@ -182,6 +182,7 @@ export const eventsInEnglish = sentences({
     </>
   ),
   VmRunOnceChanged: ({ vm }) => <>Run-once settings of VM {vm} updated</>,
+  VmRunOnceInitialized: ({ vm }) => <>Initialization of VM {vm} set for this run only</>,
   VmPermitChanged: ({ vm }) => <>Release class of running VM {vm} updated</>,
   VmPermitGranted: ({ vm, host }) => (
     <>

@@ -201,6 +201,7 @@ export const eventsInKorean = sentences({
     </>
   ),
   VmRunOnceChanged: ({ vm }) => <>{vm} 가상 머신의 한 번 실행 설정 변경</>,
+  VmRunOnceInitialized: ({ vm }) => <>{vm} 가상 머신의 초기화 설정을 이번 실행에만 적용</>,
   VmPermitChanged: ({ vm }) => <>실행 중인 {vm} 가상 머신의 해제 방식 변경</>,
   VmPermitGranted: ({ vm, host }) => (
     <>

@@ -241,7 +241,7 @@ export const ko: Catalog = {
   id: "ID",
   atNextStart: (value) => `다음 시작 시 ${value}`,
   fromNextStart: "다음 시작 시 적용",
-  runOnce: "한 번 실행: 가상 머신이 중지될 때까지 부팅 순서 또는 CD-ROM 미디어가 정의와 다릅니다.",
+  runOnce: "한 번 실행: 가상 머신이 중지될 때까지 부팅 순서, 미디어 또는 초기화 설정이 정의와 다릅니다.",
   pending: "보류 중인 변경 사항은 다음 시작 시 적용됩니다.",
   metadata: {
     title: "메모 및 태그",

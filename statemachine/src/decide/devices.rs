@@ -72,7 +72,9 @@ fn assign_slots(granted: &VmSpec, wanted: &mut VmSpec) -> Result<(), Rejection> 
     let leaving = seen.devices_of(|id| !wanted.has_device(id));
     // A pending change of the machine type does not raise the limits of the running guest.
     let machine = granted.machine;
-    let all = VmSpec { machine, ..wanted.clone() }.with(&leaving).with_slots();
+    // The guest's seed disk occupies its slot even if the definition has none.
+    let first_boot = granted.first_boot.clone().or_else(|| wanted.first_boot.clone());
+    let all = VmSpec { machine, first_boot, ..wanted.clone() }.with(&leaving).with_slots();
     let is_too_large = wanted.disks.len() > machine.max_disks()
         || all.is_none()
         || wanted.named_slots().any(|slot| slot > machine.slots());

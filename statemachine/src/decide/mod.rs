@@ -199,7 +199,11 @@ fn dispatch(context: &Context<'_>) -> Result<Decided, Rejection> {
         Command::VmStart { vm, host } => vm::start(context, *vm, *host),
         Command::VmRunOnce { vm, host, settings, objections } => {
             check_objections(objections)?;
-            run_once::start(&Context { objections, ..*context }, *vm, *host, settings)
+            run_once::start(&Context { objections, ..*context }, *vm, *host, settings, &Default::default())
+        }
+        Command::VmRunOnceInitialize { vm, host, settings, initialization, objections } => {
+            check_objections(objections)?;
+            run_once::start(&Context { objections, ..*context }, *vm, *host, settings, initialization)
         }
         Command::VmStop { vm, mode } => vm::stop(context, *vm, *mode),
         Command::VmReset { vm } => vm::reset(context, *vm),

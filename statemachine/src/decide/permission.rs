@@ -222,6 +222,7 @@ impl Role {
             | Command::VmDefine { .. }
             | Command::VmChange { .. }
             | Command::VmRunOnce { .. }
+            | Command::VmRunOnceInitialize { .. }
             | Command::VmDelete { .. }
             | Command::VmMemory { .. }
             | Command::ClusterMigrationPolicy { .. } => self == Role::Administrator,

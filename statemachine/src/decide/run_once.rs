@@ -1,24 +1,28 @@
-//! Run once: starts a stopped VM with a boot order or CD-ROM media that do not enter its definition.
+//! Run once: starts a stopped VM with a boot order, media or an initialization that do not enter its definition.
+
+use std::sync::Arc;
 
 use super::context::wrong_state;
 use super::storage::attach;
 use super::{Context, Decided, form, vm};
-use crate::event::VmRunOnceChanged;
+use crate::event::{Event, VmRunOnceChanged, VmRunOnceInitialized};
 use crate::ids::{HostId, VmId};
 use crate::rejection::Rejection;
-use crate::state::{Desired, RunOnce, Vm, VmSpec};
+use crate::state::{Desired, RunInitialization, RunOnce, Vm, VmSpec};
 
 pub(super) fn start(
     context: &Context<'_>,
     id: VmId,
     pinned: Option<HostId>,
     settings: &RunOnce,
+    initialization: &RunInitialization,
 ) -> Result<Decided, Rejection> {
     let (state, known) = (context.state, context.vm(id)?);
     if let Some(host) = pinned {
         context.host(host)?;
     }
-    if settings.is_empty() || [&settings.boot_order, &settings.cdroms].into_iter().flatten().any(Vec::is_empty) {
+    let is_empty = settings.is_empty() && initialization.is_empty();
+    if is_empty || [&settings.boot_order, &settings.cdroms].into_iter().flatten().any(Vec::is_empty) {
         return Err(form::invalid("run once", "specify a boot order, a CD-ROM image or both; neither may be empty"));
     }
     if state.held_spec(&id, known).is_some() || known.desired == Desired::Running {
@@ -27,8 +31,9 @@ pub(super) fn start(
         return Err(wrong_state(known, why));
     }
     attach::check_media(state, settings.cdroms.iter().flatten())?;
-    let once = state.vm_for_run_once(known, settings);
-    form::vm_spec(context, &known.name, &once.spec, Some(&known.spec))?;
+    let mut once = state.vm_for_run_once(known, settings);
+    initialization.apply_to(Arc::make_mut(&mut once.spec));
+    let normalized = form::vm_spec(context, &known.name, &once.spec, Some(&known.spec))?;
     if let Some(order) = settings.boot_order.as_deref().filter(|_| known.spec.machine.has_variables()) {
         check_uefi_order(known, order)?;
     }
@@ -40,8 +45,18 @@ pub(super) fn start(
     let mut decided = vm::want_running(context, id)?;
     decided.events.extend(vm::permit(context, id, &once, pinned)?);
     let cdroms = settings.cdroms.as_ref().map(|_| once.spec.cdroms.clone());
-    decided.events.push(VmRunOnceChanged { vm: id, settings: RunOnce { cdroms, ..settings.clone() } }.into());
+    if !settings.is_empty() {
+        decided.events.push(VmRunOnceChanged { vm: id, settings: RunOnce { cdroms, ..settings.clone() } }.into());
+    }
+    if !initialization.is_empty() {
+        decided.events.push(initialized(id, &normalized));
+    }
     Ok(decided)
+}
+
+fn initialized(vm: VmId, spec: &VmSpec) -> Event {
+    let first_boot = spec.first_boot.clone().map(Box::new);
+    VmRunOnceInitialized { vm, first_boot, names_nics: spec.names_cards, unattend: spec.unattend.clone() }.into()
 }
 
 /// OVMF stores an explicit order in its variables, and deletes the boot entries of unlisted devices. This rejects the
@@ -82,8 +97,15 @@ fn check_uefi_order(known: &Vm, order: &[String]) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// The event that makes the drives follow the definition again. `None` if they already do.
-pub(super) fn end_media(context: &Context<'_>, vm: VmId) -> Option<VmRunOnceChanged> {
+/// The events that make the drives follow the definition again. `None` if they already do.
+pub(super) fn end_media(context: &Context<'_>, vm: VmId) -> Option<Vec<Event>> {
     let settings = context.state.run_once.get(&vm).filter(|settings| settings.cdroms.is_some())?;
-    Some(VmRunOnceChanged { vm, settings: RunOnce { cdroms: None, ..settings.clone() } })
+    let mut events = vec![VmRunOnceChanged { vm, settings: RunOnce { cdroms: None, ..settings.clone() } }.into()];
+    // Empty settings end run once, but a guest with its own initialization must stay out of memory snapshots.
+    let known = context.state.vms.get(&vm)?;
+    let current = initialized(vm, context.state.held_spec(&vm, known)?);
+    if context.level() >= RunInitialization::FEATURE_LEVEL && current != initialized(vm, &known.spec) {
+        events.push(current);
+    }
+    Some(events)
 }

@@ -31,12 +31,13 @@ use crate::state::{
 ///   moves; several iSCSI portals, LUNs named by WWID, and LUNs that grow; roles on pools; token creators, directory
 ///   entries and audit records; run once; unattend files; SMBIOS data, boot order and disk serials; versions 5 to 7
 ///   of the CPU models; networks; guaranteed memory and memory policies; CPU pinning and NUMA nodes.
+/// - 13: cloud-init settings and unattend files for one run.
 ///
 /// A tagged field of a VM, a disk or a NIC with a higher level raises it.
 pub const FEATURE_LEVEL: u32 =
     if guest::TAGGED_FIELDS_LEVEL > LISTED_LEVEL { guest::TAGGED_FIELDS_LEVEL } else { LISTED_LEVEL };
 /// The last level in the list above.
-const LISTED_LEVEL: u32 = 12;
+const LISTED_LEVEL: u32 = 13;
 /// The most valid tokens at one time. Expired, used and revoked tokens do not count.
 const TOKENS_MAX: usize = 1000;
 /// User tokens are counted separately, so that many sign-ins cannot prevent a host from joining.

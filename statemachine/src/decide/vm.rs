@@ -114,7 +114,7 @@ pub(super) fn change(context: &Context<'_>, vm: VmId, change: &VmChange) -> Resu
     } else if wants_media_again {
         events.push(VmSpecChanged { vm, spec: known.spec.clone() }.into());
     }
-    events.extend(media_ended.map(Event::from));
+    events.extend(media_ended.into_iter().flatten());
     if let Some(run_strategy) = change.run_strategy.filter(|strategy| *strategy != known.run_strategy) {
         events.push(VmRunStrategyChanged { vm, run_strategy }.into());
         let desired = match run_strategy {

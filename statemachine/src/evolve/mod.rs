@@ -141,6 +141,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VmRenamed(e) => vm::renamed(state, e),
         Event::VmSpecChanged(e) => vm::spec_changed(state, e),
         Event::VmRunOnceChanged(e) => vm::run_once_changed(state, e),
+        Event::VmRunOnceInitialized(e) => vm::run_once_initialized(state, e),
         Event::VmRunStrategyChanged(e) => state.vms.update(&e.vm, |vm| vm.run_strategy = e.run_strategy),
         Event::VmGenerationChanged(e) => state.vm_generations.insert(e.vm, e.generation),
         Event::VmDeleted(e) => vm::deleted(state, e),

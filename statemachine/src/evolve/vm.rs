@@ -87,6 +87,22 @@ pub(super) fn run_once_changed(state: &mut State, e: &event::VmRunOnceChanged) {
     change_media(state, e.vm);
 }
 
+pub(super) fn run_once_initialized(state: &mut State, e: &event::VmRunOnceInitialized) {
+    if state.vms.get(&e.vm).is_none_or(|vm| state.held_spec(&e.vm, vm).is_none()) {
+        return;
+    }
+    if !state.run_once.contains(&e.vm) {
+        state.run_once.insert(e.vm, crate::state::RunOnce::default());
+    }
+    state.vms.update(&e.vm, |vm| {
+        if let Some(spec) = vm.granted_spec.as_mut().map(Arc::make_mut) {
+            spec.first_boot = e.first_boot.as_deref().cloned();
+            spec.names_cards = e.names_nics;
+            spec.unattend.clone_from(&e.unattend);
+        }
+    });
+}
+
 /// Ends the run-once settings of a guest that is neither running nor suspended any more.
 pub(super) fn end_run_once(state: &mut State, vm: VmId) {
     if state.vms.get(&vm).is_none_or(|known| state.held_spec(&vm, known).is_none()) {

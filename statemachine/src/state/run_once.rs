@@ -1,11 +1,12 @@
-//! Run once: a boot order and CD-ROM media that replace those of the definition until the guest stops.
+//! Run once: a boot order, CD-ROM media and an initialization that replace those of the definition until the guest
+//! stops.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{State, Vm, VmSpec};
+use super::{FirstBoot, State, Vm, VmSpec};
 use crate::ids::VmId;
 use crate::storage::DISK_PREFIX;
 
@@ -36,6 +37,44 @@ impl RunOnce {
         }
         spec
     }
+
+    /// Returns `defined` without the differences from `running` that run once causes.
+    pub fn comparable(&self, defined: &VmSpec, running: &VmSpec) -> VmSpec {
+        let mut spec = self.over(defined);
+        // A hot-unplugged device has left the guest's boot order.
+        if self.boot_order.is_some() {
+            spec.boot_order.clone_from(&running.boot_order);
+        }
+        let (first_boot, unattend) = (running.first_boot.clone(), running.unattend.clone());
+        VmSpec { first_boot, names_cards: running.names_cards, unattend, ..spec }
+    }
+}
+
+/// The cloud-init settings and the unattend file of one run. `None`: as in the definition. An empty value: none.
+///
+/// The state has them only in the spec of the running or suspended guest. The VM's entry in `State::run_once`, which
+/// may be empty, keeps that spec out of snapshots.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunInitialization {
+    pub first_boot: Option<FirstBoot>,
+    pub unattend: Option<String>,
+}
+
+impl RunInitialization {
+    pub(crate) const FEATURE_LEVEL: u32 = 13;
+
+    pub fn is_empty(&self) -> bool {
+        *self == RunInitialization::default()
+    }
+
+    pub(crate) fn apply_to(&self, spec: &mut VmSpec) {
+        if let Some(first_boot) = &self.first_boot {
+            spec.first_boot = (!first_boot.is_nothing()).then(|| first_boot.clone());
+        }
+        if let Some(unattend) = &self.unattend {
+            spec.unattend.clone_from(unattend);
+        }
+    }
 }
 
 impl State {
@@ -56,12 +95,7 @@ impl State {
         let Some((settings, granted)) = self.run_once.get(&id).zip(vm.granted_spec.as_ref()) else {
             return vm.runs_with_another_spec();
         };
-        let mut spec = settings.over(&vm.spec);
-        // A hot-unplugged device has left the guest's boot order.
-        if settings.boot_order.is_some() {
-            spec.boot_order.clone_from(&granted.boot_order);
-        }
-        Vm { spec: Arc::new(spec), ..vm.clone() }.runs_with_another_spec()
+        Vm { spec: Arc::new(settings.comparable(&vm.spec, granted)), ..vm.clone() }.runs_with_another_spec()
     }
 
     /// Whether the guest's CD-ROM drives hold run-once media, and so do not follow the definition.

@@ -436,6 +436,7 @@ fn samples() -> Vec<Event> {
         JobOwnerRecorded { job: JobId(9), user: Account::user("ann").unwrap() }.into(),
         VmRunOnceChanged { vm, settings: RunOnce { boot_order: Some(vec![text()]), cdroms: Some(vec![text()]) } }
             .into(),
+        VmRunOnceInitialized { vm, first_boot: Some(Box::default()), names_nics: true, unattend: text() }.into(),
         VmPermitChanged { vm, epoch: Epoch(42), host, counter: 14, release: ReleaseClass::Lease }.into(),
         VmObservedDiskFault { vm, epoch: Epoch(42), host, counter: 13, fault: Some(disk_fault()) }.into(),
         MigrationStarted {

@@ -136,6 +136,13 @@ fn samples(cluster: &mut Cluster, host: HostId) -> Vec<Command> {
             settings: RunOnce { boot_order: None, cdroms: Some(vec![text()]) },
             objections: Vec::new(),
         },
+        Command::VmRunOnceInitialize {
+            vm,
+            host: None,
+            settings: RunOnce::default(),
+            initialization: Box::default(),
+            objections: Vec::new(),
+        },
         Command::VmPlace { vm },
         considered(Placing::Place { vm }),
         Command::VmMigrate { vm, host: None },

@@ -5,7 +5,8 @@ use statemachine::command::{
 };
 use statemachine::ids::VmId;
 use statemachine::state::{
-    Disk, ExitReason, GuestStatus, MachineType, Nic, RunOnce, RunStrategy, Scope, StopMode, UserRole, VmSpec,
+    Disk, ExitReason, FirstBoot, GuestStatus, MachineType, Nic, RunInitialization, RunOnce, RunStrategy, Scope,
+    StopMode, UserRole, VmSpec,
 };
 use statemachine::storage::{DiskContent, StoredDisk};
 use statemachine::{Rejection, invariants};
@@ -230,4 +231,84 @@ fn the_image_cannot_be_deleted_or_enter_a_snapshot_during_the_run() {
     assert!(site.state().snapshots_of(web).iter().all(|(_, snapshot)| snapshot.spec.cdroms.is_empty()));
     site.set_up(Command::VmStop { vm: web, mode: StopMode::PowerOff });
     site.set_up(StorageCommand::DiskRemove { disk }.into());
+}
+
+const ONE_TIME_DATA: &str = "#cloud-config\nssh_authorized_keys: [one-time-key]\n";
+
+fn initialize_with(vm: VmId, cdroms: &[&str], initialization: RunInitialization) -> Command {
+    let settings = RunOnce { boot_order: None, cdroms: (!cdroms.is_empty()).then(|| strings(cdroms)) };
+    let initialization = Box::new(initialization);
+    Command::VmRunOnceInitialize { vm, host: None, settings, initialization, objections: Vec::new() }
+}
+
+fn initialize(vm: VmId, cdroms: &[&str]) -> Command {
+    let first_boot = Some(FirstBoot { user_data: Some(ONE_TIME_DATA.to_owned()), ..FirstBoot::default() });
+    initialize_with(vm, cdroms, RunInitialization { first_boot, unattend: None })
+}
+
+fn running_spec(cluster: &Cluster, vm: VmId) -> &VmSpec {
+    cluster.fold.state.vms.get(&vm).unwrap().granted_spec.as_deref().unwrap()
+}
+
+fn state_has_key(cluster: &Cluster) -> bool {
+    cluster.fold.state.entries().any(|entry| format!("{entry:?}").contains("one-time-key"))
+}
+
+#[test]
+fn an_initialization_survives_suspend_but_not_an_ha_restart() {
+    let defined = VmSpec { highly_available: true, ..bios(&[]) };
+    let (mut cluster, vm) = with_vm(defined.clone());
+    cluster.root(initialize(vm, &[])).unwrap();
+    suspend(&mut cluster, vm);
+    cluster.start("web").unwrap();
+    report_up(&mut cluster, vm);
+    let running = running_spec(&cluster, vm);
+    let seed = running.first_boot.as_ref().unwrap();
+    assert_eq!((&*seed.host_name, seed.user_data.as_deref(), running.names_cards), ("web", Some(ONE_TIME_DATA), true));
+    assert_eq!(*cluster.fold.state.vms.get(&vm).unwrap().spec, defined);
+    assert!(!has_pending_changes(&cluster));
+    cluster.exit("web", ExitReason::GuestFault);
+    cluster.duty(Command::VmPlace { vm }).unwrap();
+    assert_guest(&cluster, &[], &[], false);
+    assert!(!state_has_key(&cluster));
+}
+
+#[test]
+fn an_initialization_enters_no_snapshot_even_after_the_media_have_changed() {
+    for cdroms in [&[][..], &["disk:rescue.iso"]] {
+        let (mut site, web) = site_with_iso();
+        site.set_up(initialize(web, cdroms));
+        site.set_up(change(web, set_media(&[""])));
+        let snapshot = |memory| StorageCommand::SnapshotCreate { vm: web, name: None, note: String::new(), memory };
+        assert_rejected(site.root(snapshot(true).into()), "without memory");
+        site.set_up(snapshot(false).into());
+        assert!(state_has_key(&site.cluster));
+        site.set_up(Command::VmStop { vm: web, mode: StopMode::PowerOff });
+        assert!(!state_has_key(&site.cluster));
+    }
+}
+
+#[test]
+fn a_hot_plugged_nic_does_not_get_the_slot_of_the_seed_disk() {
+    let nics = |count: u8| (0..count).map(|number| Nic::new(&format!("lan{number}"), "br0")).collect::<Vec<_>>();
+    let (mut cluster, vm) = with_vm(VmSpec { nics: nics(7), ..bios(&[]) });
+    cluster.root(initialize(vm, &[])).unwrap();
+    cluster.root(change(vm, VmSpecChange { nics: Some(nics(8)), ..VmSpecChange::default() })).unwrap();
+    assert_eq!(running_spec(&cluster, vm).nics[7].slot, Some(15), "the other NICs have 23 to 17, and the seed 16");
+}
+
+#[test]
+fn an_initialization_is_validated_and_needs_an_admin_and_feature_level_13() {
+    let (mut site, web) = site_with_iso();
+    let operator = site.user("otto", UserRole::Operator, Scope::Site);
+    let vm_admin = site.user("ann", UserRole::Admin, Scope::Vm(web));
+    assert_rejected(site.submit(&operator, initialize(web, &[])), "the role admin");
+    assert_rejected(site.submit(&vm_admin, initialize(web, &["disk:rescue.iso"])), "admin on the cluster");
+    let invalid = RunInitialization { first_boot: None, unattend: Some("<".to_owned()) };
+    assert_rejected(site.root(initialize_with(web, &[], invalid)), "unattend file");
+    site.submit(&vm_admin, initialize(web, &[])).unwrap();
+
+    let (mut cluster, vm) = with_vm(bios(&[]));
+    cluster.fold.state.site.as_mut().unwrap().feature_level = 12;
+    assert_rejected(cluster.root(initialize(vm, &[])), "needs feature level 13");
 }

@@ -8,7 +8,9 @@ use hostd_api::action::VmActions;
 use hostd_api::inventory::VmMetadataPatch;
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
-use hostd_api::vm::{EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnce, VmStart, VmStop, VmView, WhyView};
+use hostd_api::vm::{
+    EmptyBody, VmCreate, VmMemory, VmMigrate, VmPatch, VmRunOnceBody, VmStart, VmStop, VmView, WhyView,
+};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteAnswer;
 use utoipa_axum::router::OpenApiRouter;
@@ -111,16 +113,16 @@ pub async fn start(
     Ok(Json(vms::start(&writer, &name, body.host.as_deref()).await?))
 }
 
-/// Starts a stopped VM with a boot order or CD-ROM images for this run only.
+/// Starts a stopped VM with a boot order, CD-ROM images, cloud-init settings or an unattend file for this run only.
 ///
 /// The definition does not change. The caller needs the same role as for setting these values in the definition.
 #[utoipa::path(post, path = "/v1/vms/{vm}/run-once", tag = "vms", params(("vm" = String, Path, description = "Name or id")),
-    request_body = VmRunOnce, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
+    request_body = VmRunOnceBody, responses((status = 200, body = WriteAnswer), (status = "default", body = Problem)))]
 pub async fn run_once(
     Path(name): Path<String>,
-    Write { writer, body }: Write<VmRunOnce>,
+    Write { writer, body }: Write<VmRunOnceBody>,
 ) -> Result<Json<WriteAnswer>, Failure> {
-    Ok(Json(vms::run_once(&writer, &name, body).await?))
+    Ok(Json(vms::run_once_with(&writer, &name, body).await?))
 }
 
 /// Stops a VM, by ACPI shutdown or by immediate power-off.

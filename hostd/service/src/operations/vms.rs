@@ -7,13 +7,13 @@ use hostd_api::inventory::{ChosenId, VmMetadataPatch};
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::search::SearchQuery;
 use hostd_api::spec::VmSpecBody;
-use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmStop, VmView, WhyView};
+use hostd_api::vm::{VmCreate, VmMemory, VmPatch, VmRunOnce, VmRunOnceBody, VmStop, VmView, WhyView};
 use hostd_api::vm_details::VmDetails;
 use hostd_api::write::WriteAnswer;
 use hostd_api::{Problem, find};
 use statemachine::command::{Command, InventoryCommand, NewObject, VmSubject};
 use statemachine::rejection::Noun;
-use statemachine::state::Roles;
+use statemachine::state::{Roles, RunInitialization};
 use statemachine::{Fold, HostId, Seq, State, VmId};
 
 use super::{FilteredReader, Reader, Writer, built_in_domain, image_check};
@@ -71,9 +71,19 @@ pub async fn start(writer: &Writer, name: &str, host: Option<&str>) -> Result<Wr
 
 /// Starts a stopped VM with a boot order or CD-ROM images for this run only.
 pub async fn run_once(writer: &Writer, name: &str, body: VmRunOnce) -> Result<WriteAnswer, Problem> {
+    run_once_with(writer, name, body.into()).await
+}
+
+/// Like [`run_once`], also with cloud-init settings or an unattend file.
+pub async fn run_once_with(writer: &Writer, name: &str, body: VmRunOnceBody) -> Result<WriteAnswer, Problem> {
     let (vm, host) = vm_and_host(writer, name, body.host.as_deref()).await?;
     let paths = body.cdroms.clone().unwrap_or_default();
-    let command = Command::VmRunOnce { vm, host, settings: body.into_settings(), objections: Vec::new() };
+    let settings = VmRunOnce { host: None, boot_order: body.boot_order, cdroms: body.cdroms }.into_settings();
+    let initialization = Box::new(RunInitialization { first_boot: body.first_boot, unattend: body.unattend });
+    let command = match initialization.is_empty() {
+        true => Command::VmRunOnce { vm, host, settings, objections: Vec::new() },
+        false => Command::VmRunOnceInitialize { vm, host, settings, initialization, objections: Vec::new() },
+    };
     writer.hiding_disks(paths, writer.write(command)).await
 }
 

@@ -28,7 +28,9 @@ pub(super) fn check(context: &Context<'_>, roles: &Roles) -> Checked {
             let before = context.state.vm_scheduling.get(vm).map_or(&[][..], |it| &it.probes);
             rules.probes(context.state.vms.get(vm).map(|vm| vm.cluster), before, scheduling)
         }
-        Command::VmRunOnce { vm, settings, .. } => rules.change(*vm, |spec| settings.over(spec)),
+        Command::VmRunOnce { vm, settings, .. } | Command::VmRunOnceInitialize { vm, settings, .. } => {
+            rules.change(*vm, |spec| settings.over(spec))
+        }
         Command::Traffic(command) => match &**command {
             TrafficCommand::NicChange { vm, nic, change } => {
                 let Some(known) = context.state.vms.get(vm) else { return Ok(()) };

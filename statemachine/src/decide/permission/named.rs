@@ -19,6 +19,7 @@ pub(in crate::decide) fn of_command(state: &State, command: &Command) -> Option<
         Command::VmChange { .. }
         | Command::VmSchedule { subject: VmSubject::Change { .. }, .. }
         | Command::VmRunOnce { .. }
+        | Command::VmRunOnceInitialize { .. }
         | Command::VmMemory { .. }
         | Command::VmLink { .. } => Permission::VmEdit,
         Command::VmDefine { .. } | Command::VmSchedule { subject: VmSubject::Define { .. }, .. } => {

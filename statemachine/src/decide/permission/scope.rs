@@ -45,8 +45,12 @@ impl ScopeRules<'_> {
                 _ => None,
             },
             // Run once needs the same role as setting its values in the definition.
-            Command::VmRunOnce { vm, settings, .. } if settings.cdroms.is_none() => self.lasting_change(*vm),
-            Command::VmRunOnce { vm, settings, .. } => {
+            Command::VmRunOnce { vm, settings, .. } | Command::VmRunOnceInitialize { vm, settings, .. }
+                if settings.cdroms.is_none() =>
+            {
+                self.lasting_change(*vm)
+            }
+            Command::VmRunOnce { vm, settings, .. } | Command::VmRunOnceInitialize { vm, settings, .. } => {
                 let vm = self.state.vms.get(vm)?;
                 self.attach(vm.cluster, &vm.spec, &settings.over(&vm.spec))
             }

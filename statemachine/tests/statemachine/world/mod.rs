@@ -286,6 +286,13 @@ impl World {
                     statemachine::state::RunOnce { boot_order: None, cdroms: Some(vec!["/srv/rescue.iso".to_owned()]) };
                 (root, leader, Command::VmRunOnce { vm, host: None, settings, objections: Vec::new() })
             }
+            28 if b % 4 == 2 => {
+                let first_boot =
+                    Some(statemachine::state::FirstBoot { host_name: "once".to_owned(), ..Default::default() });
+                let initialization = Box::new(statemachine::state::RunInitialization { first_boot, unattend: None });
+                let (settings, objections) = Default::default();
+                (root, leader, Command::VmRunOnceInitialize { vm, host: None, settings, initialization, objections })
+            }
             26..=28 => {
                 let host = b.is_multiple_of(4).then_some(any_host);
                 (root, leader, Command::VmStart { vm, host })

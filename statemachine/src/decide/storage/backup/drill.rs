@@ -154,6 +154,7 @@ pub(in crate::decide) fn check_isolation(context: &Context<'_>, events: &[Event]
     let mut changed = events.iter().filter_map(|event| match event {
         Event::VmSpecChanged(e) => Some(e.vm),
         Event::VmRunOnceChanged(e) => Some(e.vm),
+        Event::VmRunOnceInitialized(e) => Some(e.vm),
         Event::VmRunStrategyChanged(e) => Some(e.vm),
         Event::VmMetadataChanged(e) => Some(e.vm),
         Event::VmSchedulingChanged(e) => Some(e.vm),

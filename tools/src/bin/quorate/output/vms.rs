@@ -419,6 +419,9 @@ fn disk_line(disk: &Disk) -> String {
 
 /// `boot order CD1, root; CD1 /srv/rescue.iso; until the VM stops`.
 fn run_once_line(settings: &statemachine::state::RunOnce) -> String {
+    if settings.boot_order.is_none() && settings.cdroms.is_none() {
+        return "cloud-init settings or unattend file; until the VM stops".to_owned();
+    }
     let order = settings.boot_order.iter().map(|order| format!("boot order {}", order.join(", ")));
     let images = settings.cdroms.iter().flatten().zip(1..);
     let drives = images.map(|(image, number): (_, u32)| format!("CD{number} {}", drive_line(image, None)));
