@@ -22,7 +22,7 @@ pub(crate) struct Url {
 }
 
 impl Request {
-    /// Requests with the same name must not overlap, because they read a list and write it back. Power actions have
+    /// Requests with the same name must not overlap, because they read a value and write it back. Power actions have
     /// none, so that fencing never waits.
     pub fn lock_name(&self) -> Option<String> {
         let segments = Url::parse(&self.target).ok().filter(|_| !["GET", "HEAD"].contains(&&*self.method))?.segments;
@@ -30,6 +30,7 @@ impl Request {
             [_, id, part, ..] if ["diskattachments", "nics", "cdroms", "backups", "quotas"].contains(&&**part) => {
                 Some(id.clone())
             }
+            [collection, id] if collection == "vms" && self.method == "PUT" => Some(id.clone()),
             _ => segments.into_iter().find(|segment| segment == "affinitylabels"),
         }
     }

@@ -4,8 +4,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde_json::{Value, json};
-use statemachine::state::{FirstBoot, FirstUser, Interface};
+use statemachine::state::{FirstBoot, Interface};
 
+use super::user_data::UserData;
 use super::{Vm, nics};
 use crate::call::Call;
 use crate::input::Input;
@@ -14,19 +15,30 @@ use crate::{Fault, Result};
 /// The annotation with the interfaces that wait for their NICs. Terraform sends them with the new VM.
 pub(super) const DEFERRED: &str = "ovirt/deferred_interfaces";
 
+/// A change of a VM's settings. As in ovirt-engine's `InitializationMapper`, an absent element (`None`) keeps its value,
+/// and an empty one clears it.
+#[derive(Default)]
 pub(super) struct Initialization {
-    /// Its interfaces have the guest's names.
-    first_boot: FirstBoot,
+    /// The element has no children, which clears all cloud-init settings.
+    pub(super) is_reset: bool,
+    /// With the guest's names.
+    pub(super) interfaces: Option<Vec<Interface>>,
+    host_name: Option<String>,
+    dns: Option<Vec<String>>,
+    user_name: Option<String>,
+    ssh_keys: Option<Vec<String>>,
+    timezone: Option<String>,
+    regenerates_keys: Option<bool>,
+    script: Option<String>,
     unattend: Option<String>,
-    /// An update without `nic_configurations`, which responses do not have.
-    pub(super) keeps_interfaces: bool,
 }
 
 pub(super) fn render(settings: &FirstBoot) -> Value {
+    let (data, present) = (UserData::of(settings), |text: String| (!text.is_empty()).then_some(text));
     json!({
-        "host_name": settings.host_name, "dns_servers": settings.dns.join(" "), "custom_script": settings.user_data,
-        "user_name": settings.user.as_ref().map(|user| &user.name),
-        "authorized_ssh_keys": settings.user.as_ref().map(|user| user.ssh_keys.join("\n")),
+        "host_name": settings.host_name, "dns_servers": settings.dns.join(" "), "custom_script": present(data.script),
+        "user_name": present(data.user_name), "authorized_ssh_keys": present(data.ssh_keys.join("\n")),
+        "timezone": present(data.timezone), "regenerate_ssh_keys": data.regenerates_keys.then_some(true),
     })
 }
 
@@ -62,64 +74,56 @@ fn interfaces(configuration: &Input) -> Result<Vec<Interface>> {
 
 impl Initialization {
     pub(super) fn read(parent: &Input, path: &str) -> Result<Option<Initialization>> {
-        let (input, mut first_boot) = (parent.part(path), FirstBoot::default());
-        if !parent.has(path) {
+        let (input, given) = (parent.part(path), parent.peek(path));
+        if given.is_null() {
             return Ok(None);
+        }
+        let has_no_children = given.as_object().is_some_and(|children| children.values().all(Value::is_null));
+        if has_no_children || given.as_str().is_some_and(|text| text.trim().is_empty()) {
+            return Ok(Some(Initialization { is_reset: true, interfaces: Some(Vec::new()), ..Default::default() }));
         }
         if input.word("root_password")?.is_some() {
             let why = "is not supported, because every viewer of the VM could read it; use `authorized_ssh_keys`";
             return Err(input.invalid("root_password", why));
         }
-        let script = input.text("custom_script")?.filter(|text| !text.trim().is_empty());
+        let script = input.text("custom_script")?.map(|text| if text.trim().is_empty() { String::new() } else { text });
         if script.as_ref().is_some_and(|text| text.trim_start().starts_with('<')) {
-            return Ok(Some(Initialization { first_boot, unattend: script, keeps_interfaces: false }));
+            return Ok(Some(Initialization { unattend: script, ..Default::default() }));
         }
         input.accept_hints(&["cloud_init_network_protocol"]);
-        let keys = input.word("authorized_ssh_keys")?.unwrap_or_default();
-        let ssh_keys: Vec<_> = keys.lines().map(str::trim).filter(|key| !key.is_empty()).map(str::to_owned).collect();
-        let regenerates_keys = input.is_set("regenerate_ssh_keys")?.then_some(true);
-        let mut config = json!({"timezone": input.word("timezone")?, "ssh_deletekeys": regenerates_keys});
-        match input.word("user_name")? {
-            Some(name) if name != "root" && !ssh_keys.is_empty() => {
-                first_boot.user = Some(FirstUser { name, ssh_keys })
-            }
-            name => {
-                config["disable_root"] = json!((name.as_deref() == Some("root")).then_some(false));
-                config["ssh_authorized_keys"] = json!((!ssh_keys.is_empty()).then_some(ssh_keys));
-                config["user"] = json!(name.map(|name| json!({"name": name})));
-            }
-        }
-        // JSON values are valid YAML. As in oVirt, the script continues that document.
-        let members = config.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
-        let lines: String = members.map(|(name, value)| format!("{name}: {value}\n")).collect();
-        first_boot.user_data = match script {
-            Some(script) if lines.is_empty() && (script.starts_with("#!") || script.starts_with("#cloud-config")) => {
-                Some(script)
-            }
-            None if lines.is_empty() => None,
-            script => Some(format!("#cloud-config\n{lines}{}", script.unwrap_or_default())),
-        };
-        first_boot.host_name = input.word("host_name")?.unwrap_or_default();
-        let servers = input.word("dns_servers")?.unwrap_or_default().replace(',', " ");
-        first_boot.dns = servers.split_whitespace().map(str::to_owned).collect();
+        let mut configured = input.has("nic_configurations").then(Vec::new);
         for path in input.each("nic_configurations/nic_configuration") {
-            first_boot.interfaces.extend(interfaces(&input.part(&path))?);
+            configured.get_or_insert_default().extend(interfaces(&input.part(&path))?);
         }
-        Ok(Some(Initialization { first_boot, unattend: None, keeps_interfaces: false }))
+        let trimmed = |name: &str| input.text(name).map(|text| text.map(|text| text.trim().to_owned()));
+        let split = |text: String, separators: &[char]| -> Vec<String> {
+            text.split(separators).map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+        };
+        Ok(Some(Initialization {
+            interfaces: configured,
+            host_name: trimmed("host_name")?,
+            dns: input.text("dns_servers")?.map(|text| split(text, &[',', ' ', '\t', '\n'])),
+            user_name: trimmed("user_name")?,
+            ssh_keys: input.text("authorized_ssh_keys")?.map(|text| split(text, &['\n'])),
+            timezone: trimmed("timezone")?,
+            regenerates_keys: input.flag("regenerate_ssh_keys")?,
+            script,
+            ..Default::default()
+        }))
     }
 
     /// Takes out the interfaces of a VM without NICs. Returns the value of [`DEFERRED`].
     pub(super) fn defer(&mut self, vm: &Vm) -> Option<String> {
-        match vm.spec.nics.is_empty() && !self.first_boot.interfaces.is_empty() {
-            true => Some(json!(std::mem::take(&mut self.first_boot.interfaces)).to_string()),
-            false => (!self.keeps_interfaces).then(String::new),
+        let interfaces = self.interfaces.as_mut()?;
+        match vm.spec.nics.is_empty() && !interfaces.is_empty() {
+            true => Some(json!(std::mem::take(interfaces)).to_string()),
+            false => Some(String::new()),
         }
     }
 
     pub(super) fn deferred(vm: &Vm) -> Option<Initialization> {
         let interfaces = serde_json::from_str(vm.annotation(DEFERRED)?).ok()?;
-        let first_boot = FirstBoot { interfaces, ..vm.spec.first_boot.clone().unwrap_or_default() };
-        Some(Initialization { first_boot, unattend: None, keeps_interfaces: false })
+        Some(Initialization { interfaces: Some(interfaces), ..Default::default() })
     }
 
     pub(super) async fn apply(&self, call: &Call, vm: &Vm) -> Result {
@@ -127,23 +131,38 @@ impl Initialization {
         super::annotate(call, &vm.id.to_string(), json!({DEFERRED: vm.annotation(DEFERRED).map(|_| "")})).await
     }
 
-    /// The fields of the VM's spec.
+    /// The fields of the VM's spec that change.
     pub(super) fn spec(&self, vm: &Vm) -> Result<Value> {
-        if let Some(unattend) = &self.unattend {
-            return Ok(json!({"unattend": unattend}));
+        let current = vm.spec.first_boot.clone().unwrap_or_default();
+        let mut merged = if self.is_reset { FirstBoot::default() } else { current.clone() };
+        let data = UserData::of(&merged);
+        let data = UserData {
+            user_name: self.user_name.clone().unwrap_or(data.user_name),
+            ssh_keys: self.ssh_keys.clone().unwrap_or(data.ssh_keys),
+            timezone: self.timezone.clone().unwrap_or(data.timezone),
+            regenerates_keys: self.regenerates_keys.unwrap_or(data.regenerates_keys),
+            script: self.script.clone().unwrap_or(data.script),
+        };
+        data.write(&mut merged)?;
+        merged.host_name = self.host_name.clone().unwrap_or(merged.host_name);
+        merged.dns = self.dns.clone().unwrap_or(merged.dns);
+        if let Some(interfaces) = &self.interfaces {
+            merged.interfaces = with_nic_ids(vm, interfaces.clone())?;
         }
-        let (mut first_boot, nics) = (self.first_boot.clone(), &vm.spec.nics);
-        let is_single = nics.len() == 1 && first_boot.interfaces.windows(2).all(|pair| pair[0].nic == pair[1].nic);
-        for interface in &mut first_boot.interfaces {
-            let by_name = nics.iter().find(|nic| nics::name(vm, nic) == interface.nic);
-            let position = interface.nic.strip_prefix("eth").and_then(|it| it.parse().ok()).or(is_single.then_some(0));
-            let why = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or \
-                       eth0 for the first";
-            interface.nic = by_name.or_else(|| nics.get(position?)).ok_or_else(|| Fault::bad_request(why))?.id.clone();
-        }
-        if let Some(current) = vm.spec.first_boot.as_ref().filter(|_| self.keeps_interfaces) {
-            first_boot.interfaces.clone_from(&current.interfaces);
-        }
-        Ok(json!({"first_boot": first_boot}))
+        let unattend = self.unattend.as_ref().filter(|text| **text != vm.spec.unattend);
+        Ok(json!({"first_boot": (merged != current).then_some(merged), "unattend": unattend}))
     }
+}
+
+fn with_nic_ids(vm: &Vm, mut interfaces: Vec<Interface>) -> Result<Vec<Interface>> {
+    let nics = &vm.spec.nics;
+    let is_single = nics.len() == 1 && interfaces.windows(2).all(|pair| pair[0].nic == pair[1].nic);
+    for interface in &mut interfaces {
+        let by_name = nics.iter().find(|nic| nics::name(vm, nic) == interface.nic);
+        let position = interface.nic.strip_prefix("eth").and_then(|it| it.parse().ok()).or(is_single.then_some(0));
+        let why = "the element `nic_configuration/name` matches no NIC of the VM; use the NIC's name, or eth0 for \
+                   the first";
+        interface.nic = by_name.or_else(|| nics.get(position?)).ok_or_else(|| Fault::bad_request(why))?.id.clone();
+    }
+    Ok(interfaces)
 }

@@ -9,6 +9,7 @@ mod initialization;
 pub(super) mod nics;
 mod power;
 mod settings;
+mod user_data;
 mod view;
 
 use std::ops::Deref;
@@ -51,7 +52,7 @@ pub(super) fn collections() -> Vec<Collection> {
             ("memory", Number("_memory_mib")),
         ])
         .constants(constants())
-        .always_read(&["memory", "cpu"])
+        .always_read(&["memory", "cpu", "initialization"])
         .on_add(create::add)
         .on_update(settings::update)
         .on_remove(create::remove)

@@ -9,7 +9,7 @@ use statemachine::view::VmStatus;
 
 use super::initialization::Initialization;
 use super::{Vm, boot, devices};
-use crate::call::Call;
+use crate::call::{Call, is_blank};
 use crate::collection::Collection;
 use crate::resources::hosts;
 use crate::wire::Tree;
@@ -43,7 +43,7 @@ async fn send(call: &Call, route: &str, body: Value) -> Result {
 
 async fn start(mut call: Call) -> Result {
     call.expected = json!({"vm": *call.item}).into();
-    let (input, vm) = (&call.input, Vm::load(&call, call.item.id()).await?);
+    let (input, mut vm) = (&call.input, Vm::load(&call, call.item.id()).await?);
     let uses = [input.flag("use_cloud_init")?, input.flag("use_sysprep")?, input.flag("use_initialization")?];
     if uses.into_iter().flatten().max() == Some(false) && (vm.spec.first_boot.is_some() || !vm.spec.unattend.is_empty())
     {
@@ -75,12 +75,21 @@ async fn start(mut call: Call) -> Result {
             |kind| if kind == "cdrom" && has_new_drive { vec!["CD1".to_owned()] } else { boot::order(&vm, &[kind]) };
         boot_order = Some(kinds.into_iter().flat_map(devices).collect::<Vec<_>>());
     }
-    if let Some(initialization) = Initialization::read(input, "vm/initialization")?.or(Initialization::deferred(&vm)) {
+    // As in oVirt, an empty element leaves the run with the initialization of the definition.
+    let initialization = Initialization::read(input, "vm/initialization")?.filter(|it| !it.is_reset);
+    let has_interfaces = initialization.as_ref().is_some_and(|it| it.interfaces.is_some());
+    if let Some(deferred) = Initialization::deferred(&vm).filter(|_| !has_interfaces) {
         vm.require_stopped("the initialization")?;
-        initialization.apply(&call, &vm).await?;
+        deferred.apply(&call, &vm).await?;
+        vm = Vm::load(&call, call.item.id()).await?;
     }
-    let route = if boot_order.is_some() || medium.is_some() { "run-once" } else { "start" };
-    send(&call, route, json!({"host": host, "boot_order": boot_order, "cdroms": medium.map(|path| [path])})).await
+    let mut once = json!({"boot_order": boot_order, "cdroms": medium.map(|path| [path])});
+    if let Some(initialization) = initialization {
+        vm.require_stopped("the initialization")?;
+        once = once.merged(initialization.spec(&vm)?);
+    }
+    let route = if is_blank(&once) { "start" } else { "run-once" };
+    send(&call, route, once.merged(json!({"host": host}))).await
 }
 
 async fn stop(call: Call, mode: &str, mut limit: Duration) -> Result {

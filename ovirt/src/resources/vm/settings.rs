@@ -87,10 +87,7 @@ impl Settings {
             OS_TYPE: os, TYPE: input.choice("type", TYPES)?, TIME_ZONE: time_zone, INSTANCE_TYPE: size["id"],
             MAX_MEMORY: input.number::<u64>("memory_policy/max")?.map(|bytes| bytes.to_string()),
         });
-        let mut initialization = Initialization::read(input, "initialization")?;
-        if let Some(it) = &mut initialization {
-            it.keeps_interfaces = !call.item.is_null() && !input.has("initialization/nic_configurations");
-        }
+        let initialization = Initialization::read(input, "initialization")?;
         Ok(Settings {
             topology: [count("sockets")?, count("cores")?, count("threads")?],
             cpu_model: input.choice("cpu/mode", CPU_MODES)?,
