@@ -74,6 +74,16 @@ test("standbys: a VM of another site is copied, rehearsed and taken over", async
   );
 });
 
+test("standbys: the restore dialog warns of a backup of the site that has lost the VM", async () => {
+  onOther("backup create db");
+  const id = admin.json<Schema<"BackupView">[]>("backup list db").at(-1)?.id.slice(0, 8) ?? "";
+  await admin.open("/backups/list");
+  await row(id).getByText("from another site").waitFor();
+  await admin.choose(`db (${id})`, "Restore");
+  await admin.dialog.getByText(/may have stale data/).waitFor();
+  await admin.dismiss("Cancel");
+});
+
 // tools/tests/cli/backup/files.rs runs libguestfs; here the host's responses are mocked.
 test("standbys: the names of a guest's files reach the host unchanged", async () => {
   const { page } = admin;

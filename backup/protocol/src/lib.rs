@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// The line with which hostd responds to [`Message::ReadComplete`] if the backup may be committed.
 pub const COMMIT: &str = "commit";
 
+/// The key in [`Manifest::definition`] under which a restored or recovered site records the id of its history.
+pub const HISTORY_KEY: &str = "history";
+
 /// A text that `Debug` does not print.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]

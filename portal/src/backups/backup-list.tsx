@@ -63,8 +63,8 @@ function Row({ backup, pageVm }: { backup: Backup; pageVm: string | undefined })
   const vmExists = useSignal(site, (it) => it.vms.has(backup.vm_id));
   const isOfThisSite = useSignal(site, (it) => it.site.id === backup.site);
   const isOnVmPage = pageVm !== undefined;
-  const absence = !vmExists && (isOfThisSite ? texts.deletedVm : texts.otherSite);
-  const origin = isOnVmPage && pageVm !== backup.vm_id ? texts.otherVm : absence;
+  const source = isOfThisSite ? !vmExists && texts.deletedVm : texts.otherSite;
+  const origin = isOnVmPage && pageVm !== backup.vm_id ? texts.otherVm : source;
   const details: RowAction = { text: texts.showDetails, dialog: (props) => <DetailsDialog {...props} backup={backup} /> };
   const changes: RowAction[] = [
     { text: catalog.storage.restore, dialog: (props) => <RestoreDialog {...props} backup={backup} /> },

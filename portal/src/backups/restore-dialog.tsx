@@ -64,11 +64,27 @@ function useDetails(path: string): { details?: BackupDetails; error?: Error } {
   return result;
 }
 
+/** True unless the host confirms that the backup has the VM's real state of its time; `null` until it responds. */
+function useMayBeStale({ id, vm_id, repository, at }: Backup): boolean | null {
+  const [mayBeStale, setMayBeStale] = useState<boolean | null>(null);
+  useEffect(() => {
+    const stop = new AbortController();
+    const query = new URLSearchParams({ vm_id, repository, before: at }).toString();
+    item<Backup[]>(`/v1/newest-backup?${query}`, stop.signal).then(
+      ([newest]) => setMayBeStale(newest?.id !== id),
+      () => stop.signal.aborted || setMayBeStale(true),
+    );
+    return () => stop.abort();
+  }, [id, vm_id, repository, at]);
+  return mayBeStale;
+}
+
 export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { backup: Backup }) {
   const catalog = useCatalog();
   const format = useFormat();
   const texts = catalog.backups;
   const { details, error } = useDetails(backupPath(backup));
+  const mayBeStale = useMayBeStale(backup);
   const [domains, siteNetworks] = [useActiveDomains() ?? [], useNetworkChoices() ?? []];
   const [initial] = useState(() => initialDraft(backup));
   const [draft, bind, update] = useDraft(initial);
@@ -92,7 +108,8 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
           networks: Object.fromEntries(Object.entries(draft.networks).filter(([, network]) => network !== "")),
         };
   const request: WriteRequest = { method: "POST", path: `${backupPath(backup)}/restore`, body: { mode, name, live, ...options } };
-  const isComplete = details !== undefined && name !== "" && (!isOverwrite || draft.allDisks || draft.disks.length > 0);
+  const isLoaded = details !== undefined && mayBeStale !== null;
+  const isComplete = isLoaded && name !== "" && (!isOverwrite || draft.allDisks || draft.disks.length > 0);
   const send = async (request: WriteRequest) => {
     setWarnings((await write<Schema<"RestoreAnswer">>(request)).warnings);
     return STAY_OPEN;
@@ -112,6 +129,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
         <>
           <p>{texts.backupOf(backup.vm, format.exact(Date.parse(backup.at)))}</p>
           {backup.damaged && <p className="refused">{texts.damagedHelp}</p>}
+          {mayBeStale && <p className="refused">{texts.staleHelp}</p>}
           <Choice label={texts.mode} {...bind("mode")} of={MODES.map((it) => [it, texts.modes[it]])} />
           <p className={isOverwrite ? "refused" : "aside"}>{texts.modeHelp[mode]}</p>
           <Field
@@ -123,7 +141,7 @@ export function RestoreDialog({ backup, ...dialogProps }: DialogBaseProps & { ba
           />
           <Checkbox label={catalog.drills.live} {...bind("live")} means={catalog.drills.liveHelp} />
           {error && <ErrorText error={error} />}
-          {!details && !error && <p role="status">{texts.reading}</p>}
+          {!isLoaded && !error && <p role="status">{texts.reading}</p>}
           {details && isOverwrite && (
             <>
               <Checkbox label={texts.allDisks} {...bind("allDisks")} />

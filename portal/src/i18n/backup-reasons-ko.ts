@@ -28,6 +28,7 @@ export const BACKUP_REASONS: readonly (readonly [english: RegExp, korean: string
     "사이트에 ISO 이미지가 없어 CD-ROM 드라이브가 비어 있습니다",
   ],
   [/\bthe site has no cluster (\S+), so the VM is in the default cluster/g, "$1 클러스터가 없어 가상 머신이 기본 클러스터에 생성됩니다"],
+  [/\banother site has made this backup/g, "다른 사이트에서 만든 백업입니다"],
   [/\bno backup schedule selects the restored VM/g, "복원된 가상 머신을 선택하는 백업 일정이 없습니다"],
   [/\bthe device (\S+) has another disk than in the backup/g, "$1 장치의 디스크가 백업의 디스크와 다릅니다"],
   [

@@ -30,6 +30,7 @@ export const backupsInEnglish = {
   otherSite: "from another site",
   damaged: "Damaged",
   damagedHelp: "The last verification found that this backup cannot be restored completely.",
+  staleHelp: "This backup may have stale data: the site that made it is not known to have been the primary of the VM at that time.",
   manual: "manual",
   sizes: (size: string, added: string) => `${size}, ${added} added`,
   showDetails: "Show details",

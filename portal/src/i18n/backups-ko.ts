@@ -30,6 +30,7 @@ export const backupsInKorean: typeof backupsInEnglish = {
   otherSite: "다른 사이트의 백업",
   damaged: "손상됨",
   damagedHelp: "마지막 검증 결과 이 백업은 완전히 복원할 수 없습니다.",
+  staleHelp: "오래된 데이터일 수 있습니다. 백업한 사이트가 당시 이 가상 머신의 주 사이트였는지 확인되지 않았습니다.",
   manual: "수동",
   sizes: (size, added) => `${size}, ${added} 추가됨`,
   showDetails: "세부 정보 보기",

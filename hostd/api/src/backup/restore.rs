@@ -16,6 +16,20 @@ pub struct BackupQuery {
     pub vm: Option<String>,
 }
 
+/// `GET /v1/newest-backup`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct NewestBackupQuery {
+    /// The id of the VM, which need not exist in the site.
+    pub vm_id: String,
+    /// Default: all repositories.
+    pub repository: Option<String>,
+    /// Only the backups up to this time.
+    #[param(value_type = Option<String>, format = DateTime)]
+    pub before: Option<Timestamp>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BackupView {
     /// The id of the restic snapshot. Requests accept a unique prefix.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use hostd_api::DRY_RUN;
-use hostd_api::backup::{BackupDirectory, BackupFileQuery, BackupQuery, BackupView, TAR};
+use hostd_api::backup::{BackupDirectory, BackupFileQuery, BackupQuery, BackupView, NewestBackupQuery, TAR};
 use hostd_api::read::List;
 use hostd_api::storage::{
     ContentQuery, DiskExtents, DomainFound, DomainImport, DomainRemove, UploadChecksum, UploadRange, UploadView,
@@ -35,6 +35,14 @@ impl Client {
     /// Reads all labels of a repository, which takes minutes on a host that has not cached them.
     pub async fn backups(&self, repository: &str, query: &BackupQuery) -> Result<List<BackupView>, ClientError> {
         let path = ["v1", "repositories", repository, "backups"];
+        let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
+        let (endpoint, response) = self.send(request).await?;
+        body_of(endpoint, response).await
+    }
+
+    /// The backup with the last state of a VM, if it has any. May take as long as [`Self::backups`].
+    pub async fn newest_backup(&self, query: &NewestBackupQuery) -> Result<List<BackupView>, ClientError> {
+        let path = ["v1", "newest-backup"];
         let request = |it: &Endpoint| it.request(Method::GET, &path).query(query).timeout(STORAGE_ANSWERS_WITHIN);
         let (endpoint, response) = self.send(request).await?;
         body_of(endpoint, response).await

@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::Path;
 use hostd_api::Problem;
 use hostd_api::backup::{
-    BackupDetails, BackupQuery, BackupRestore, BackupView, RecoveryKey, RepositoryAdd, RepositoryPatch, RepositoryView,
-    RestoreAnswer,
+    BackupDetails, BackupQuery, BackupRestore, BackupView, NewestBackupQuery, RecoveryKey, RepositoryAdd,
+    RepositoryPatch, RepositoryView, RestoreAnswer,
 };
 use hostd_api::read::{Item, List, ReadQuery};
 use hostd_api::vm::EmptyBody;
@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 use super::Api;
 use super::extract::{Params, Write};
 use super::failure::Failure;
-use crate::operations::backups::{repositories, restore, tasks};
+use crate::operations::backups::{newest, repositories, restore, tasks};
 use crate::operations::{Reader, Requester};
 
 pub(super) fn router() -> OpenApiRouter<Api> {
@@ -27,6 +27,7 @@ pub(super) fn router() -> OpenApiRouter<Api> {
         .routes(routes!(verify))
         .routes(routes!(prune))
         .routes(routes!(list_backups))
+        .routes(routes!(newest_backup))
         .routes(routes!(show_backup, remove_backup))
         .routes(routes!(restore_backup))
 }
@@ -111,6 +112,19 @@ pub async fn list_backups(
     Params(query): Params<BackupQuery>,
 ) -> Result<Json<List<BackupView>>, Failure> {
     Ok(Json(restore::list(&reader, &repository, &query).await?))
+}
+
+/// The backup with the last state of a VM, as a list of at most one.
+///
+/// Skips the backups of a standby, and of a site that had lost the VM in a failover. Fails if the choice is ambiguous.
+#[utoipa::path(get, path = "/v1/newest-backup", tag = "backups",
+    params(NewestBackupQuery),
+    responses((status = 200, body = List<BackupView>), (status = "default", body = Problem)))]
+pub async fn newest_backup(
+    reader: Reader,
+    Params(query): Params<NewestBackupQuery>,
+) -> Result<Json<List<BackupView>>, Failure> {
+    Ok(Json(newest::find(&reader, &query).await?))
 }
 
 /// A backup with its disks.

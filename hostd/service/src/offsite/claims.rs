@@ -41,7 +41,7 @@ pub(crate) async fn read(link: &RepositoryLink) -> Result<BTreeSet<ClaimFile>> {
 
 /// Only a site with the repository's key can write a file that decrypts under its name. Other files are ignored, except
 /// for the highest claim of a VM, without which that could run twice.
-async fn authenticate(
+pub(crate) async fn authenticate(
     link: &RepositoryLink,
     listed: Vec<String>,
     authentic: &mut BTreeSet<ClaimFile>,

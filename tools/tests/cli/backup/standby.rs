@@ -78,6 +78,44 @@ fn with_tun_a_standby_follows_the_disks_and_the_definition_in_both_directions() 
     b.rejects("standby add db", "standby enable");
 }
 
+#[test]
+fn a_restore_skips_the_backups_of_a_standby_and_of_the_site_that_has_lost_the_vm() {
+    let dir = TestDir::new();
+    let [a, b] = sites(&dir);
+    let write_and_back_up = |site: &Host, byte: u8| {
+        until("no job uses the disk", || site.json("job list")["items"][0].is_null());
+        site.qemu_io("db-root", &format!("write -P {byte} 0 64k"));
+        site.ok("backup create db --repository vault");
+    };
+    a.ok("vm create db --size 1MiB --firmware bios");
+    a.ok("standby enable db");
+    write_and_back_up(&a, 1);
+    b.ok("storage create data --shared ~/one");
+    b.ok("standby add db");
+    let of_standby = back_up(&b, "db");
+    let restored = a.ok("backup restore db --as copy");
+    assert!(!restored.contains(&id_of(&of_standby)[..8]), "{restored}");
+
+    // A damaged claim keeps a from reading any, while its backups reach the repository.
+    let blocker = format!("vault/site/claim.{0}.1.{0}", "00000000-0000-0000-0000-000000000001");
+    dir.sh(&format!("head -c 100 /dev/zero >{blocker}"));
+    b.ok("standby failover db --source-is-off");
+    write_and_back_up(&b, 2);
+    a.ok("backup create db");
+    assert_eq!(status(&a)["state"], "primary");
+    b.when_idle("backup restore db --overwrite");
+    assert_eq!(b.content("db-root")[0], 2);
+
+    dir.sh(&format!("rm {blocker}"));
+    until("a has read the claim", || status(&a)["state"] != "primary");
+    assert!(a.warnings("backup restore db --as winner").contains("is skipped"));
+    assert_eq!(a.content("winner-root")[0], 2);
+    b.when_idle("storage delete data --force");
+    b.ok("storage create fresh --shared ~/two");
+    b.ok("backup restore-lost db");
+    assert_eq!(b.content("db-root")[0], 2);
+}
+
 /// The guest verifies its disk, and ignores the power button.
 #[test]
 fn with_kvm_a_planned_failover_loses_nothing_and_an_unplanned_one_only_what_it_has_announced() {

@@ -1,6 +1,6 @@
 //! Describes the backup of a checkpoint to the worker.
 
-use backup_protocol::{BackupOrder, DiskInput, InputLayer, Label, Manifest, ManifestDisk, Slice};
+use backup_protocol::{BackupOrder, DiskInput, HISTORY_KEY, InputLayer, Label, Manifest, ManifestDisk, Slice};
 use statemachine::backup::Repository;
 use statemachine::command::{SavedDisk, SavedReplica, SavedVm};
 use statemachine::state::{DiskFormat, VmSpec};
@@ -44,7 +44,10 @@ pub(super) fn of(
         consistency: consistency.to_owned(),
         schedule,
     };
-    let definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
+    let mut definition = serde_json::to_value(saved).map_err(|error| Error::Refused(error.to_string()))?;
+    if let Some(history) = state.histories.values().next_back() {
+        definition[HISTORY_KEY] = history.to_string().into();
+    }
     Ok(BackupOrder {
         manifest: Manifest { label, disks, definition },
         sources,

@@ -5,6 +5,7 @@
 
 pub mod drills;
 pub mod files;
+pub mod newest;
 pub mod repositories;
 pub mod restore;
 pub mod schedules;

@@ -143,6 +143,8 @@ pub async fn restore(
     let (info, _, mut vm) = read(&access, backup).await?;
     let (name, fold) = (body.name.unwrap_or(info.label.vm_name), writer.host.member.fold());
     let backup = info.id;
+    let is_foreign = info.label.site != writer.host.member.site().to_string();
+    let foreign = is_foreign.then(|| format!("another site has made this backup: {}", info.label.site));
     let variant = if body.live { BackupCommand::RestoreLive } else { BackupCommand::Restore };
     let command = |vm, target| variant(Box::new(RestoreOrder { repository, backup, vm, target }));
     if body.mode == RestoreMode::Lost {
@@ -158,9 +160,7 @@ pub async fn restore(
         if body.storage.is_none() && fold.state.domains.values().all(|domain| domain.place.only_host().is_some()) {
             warnings.push("the site has no shared storage domain, so the disks are local to this host".to_owned());
         }
-        if info.label.site != writer.host.member.site().to_string() {
-            warnings.push(format!("another site has made this backup: {}", info.label.site));
-        }
+        warnings.extend(foreign);
         let on_domain = |domain| command(vm, RestoreTarget::LostDisks { vm: id, domain });
         return Ok(RestoreAnswer {
             write: writer.write_on_domain(body.storage.as_deref(), on_domain).await?,
@@ -173,12 +173,14 @@ pub async fn restore(
         if let Some(present) = present.filter(|_| info.label.vm_id == id.to_string()) {
             check_same_disks(&present.spec, &vm.spec)?;
         }
-        let warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
+        let mut warnings = present.map(|present| newer_disks(&present.spec, &vm.spec)).unwrap_or_default();
+        warnings.extend(foreign);
         let target = RestoreTarget::Disks { vm: id, devices: body.disks };
         return Ok(RestoreAnswer { write: writer.write(command(vm, target).into()).await?, warnings });
     }
     let is_copy = body.mode == RestoreMode::Copy;
     let mut warnings = remove_missing_disks(&fold.state, &mut vm.spec, is_copy);
+    warnings.extend(foreign);
     map_networks(&mut vm.spec, &body.networks)?;
     let cluster = match &body.cluster {
         Some(cluster) => Some(writer.cluster(cluster).await?),

@@ -20,6 +20,9 @@ pub struct SiteRestoreArgs {
     /// ID of the site; needed only if several use the repository
     #[arg(long, value_name = "ID")]
     pub site: Option<String>,
+    /// ID of the history to restore; needed only if the site and a restored copy have both written to the repository
+    #[arg(long, value_name = "ID")]
+    pub history: Option<String>,
     /// Configuration file of hostd
     #[arg(long, value_name = "FILE", default_value = hostd_node::config::DEFAULT_PATH, env = "QUORATE_HOSTD_CONFIG")]
     pub config: PathBuf,
@@ -47,6 +50,9 @@ impl From<VmSelection> for StandbySelection {
 pub struct RestoreLostArgs {
     #[command(flatten)]
     pub selection: VmSelection,
+    /// ID of the backup, for a single VM [default: the newest]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "before"])]
+    pub backup: Option<String>,
     /// Use the newest backups up to this time, or this long ago
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     pub before: Option<Timestamp>,

@@ -142,7 +142,10 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
         let why = "restore a copy with --as NAME, or replace its disk contents with --overwrite";
         return Err(Failure::OperationFailed(format!("VM {} exists; {why}", args.vm)));
     }
-    let (backup, notes) = backup_choice::choose(backups.items, existing.as_deref(), &args)?;
+    let (mut backup, notes) = backup_choice::choose(backups.items.clone(), existing.as_deref(), &args)?;
+    if args.backup.is_none() {
+        backup = backup_choice::newest(context, &backups.items, &backup, args.repository.clone()).await?;
+    }
     notes.iter().for_each(|note| output::warn(&format!("warning: {}", printable(note))));
     let BackupRestoreArgs { vm, copy, overwrite, disk, storage, cluster, network, live, follow, .. } = args;
     let (mode, name) = match copy {

@@ -1,15 +1,17 @@
 //! Chooses the backup that `quorate backup restore` uses. A VM can have had several names, and a name can have belonged
 //! to several VMs: earlier ones, and those of other sites.
 
-use hostd_api::backup::BackupView;
-use hostd_api::words::moment;
+use hostd_api::backup::{BackupView, NewestBackupQuery};
+use hostd_api::words::{moment, printable};
 use statemachine::names;
 
+use super::Context;
 use crate::args::BackupRestoreArgs;
 use crate::exit::Failure;
+use crate::output;
 
 /// `backups` are those of all VMs that had the name, oldest first. `existing` is the id of the VM that has it now.
-/// Returns warnings too. Never falls back to an older backup by itself, because that would silently lose more data.
+/// Returns warnings too. Without `--backup`, the result is the VM's last backup by time, which [`newest`] must confirm.
 pub fn choose(
     mut backups: Vec<BackupView>,
     existing: Option<&str>,
@@ -23,12 +25,7 @@ pub fn choose(
         return Err(Failure::NotFound(why));
     }
     if let Some(prefix) = &args.backup {
-        backups.retain(|it| it.id.starts_with(&prefix.to_lowercase()));
-        return match (backups.pop(), backups.is_empty()) {
-            (Some(chosen), true) => Ok((chosen, warnings)),
-            (Some(_), false) => Err(Failure::Usage(format!("several backups have this prefix; {see}"))),
-            (None, _) => Err(Failure::NotFound(format!("VM {vm} has no backup {prefix}; {see}"))),
-        };
+        return Ok((by_prefix(backups, &vm, prefix)?, warnings));
     }
     let own = existing.filter(|id| backups.iter().any(|it| it.vm_id == *id));
     let last_named = backups.iter().rfind(|it| it.vm == vm || it.vm_id == vm).map(|it| it.vm_id.as_str());
@@ -46,14 +43,51 @@ pub fn choose(
     backups.retain(|it| it.vm_id == id && args.before.is_none_or(|time| it.at <= time));
     let too_new = || format!("VM {vm} has no backup up to {}; {see}", args.before.map(moment).unwrap_or_default());
     let chosen = backups.pop().ok_or_else(|| Failure::NotFound(too_new()))?;
-    if chosen.damaged {
-        let why = format!("the newest backup of VM {vm} is damaged; choose one with --backup, {see}");
-        return Err(Failure::OperationFailed(why));
-    }
     if existing.is_none() && chosen.vm != vm && chosen.vm_id != vm {
         warnings.push(format!("the VM was renamed, and has the name {} in this backup", chosen.vm));
     }
     Ok((chosen, warnings))
+}
+
+pub fn by_prefix(mut backups: Vec<BackupView>, vm: &str, prefix: &str) -> Result<BackupView, Failure> {
+    let see = format!("see `quorate backup list {vm}`");
+    backups.retain(|it| it.id.starts_with(&prefix.to_lowercase()));
+    match (backups.pop(), backups.is_empty()) {
+        (Some(chosen), true) => Ok(chosen),
+        (Some(_), false) => Err(Failure::Usage(format!("several backups have this prefix; {see}"))),
+        (None, _) => Err(Failure::NotFound(format!("VM {vm} has no backup {prefix}; {see}"))),
+    }
+}
+
+/// The backup with the VM's real state at the time of `last`, which is one of `listed`. Never falls back from a damaged
+/// backup to an older one, because that would silently lose more data.
+pub async fn newest(
+    context: &Context,
+    listed: &[BackupView],
+    last: &BackupView,
+    repository: Option<String>,
+) -> Result<BackupView, Failure> {
+    let query = NewestBackupQuery { vm_id: last.vm_id.clone(), repository, before: Some(last.at) };
+    let has_one_site = listed.iter().all(|it| it.vm_id != last.vm_id || it.site == last.site);
+    let chosen = match context.client.newest_backup(&query).await {
+        // A hostd of release 0.3 lacks the route.
+        Err(error) if error.is_not_found() && has_one_site => Some(last.clone()),
+        response => response?.items.pop(),
+    };
+    let vm = printable(&last.vm);
+    let see = format!("see `quorate backup list {vm}`");
+    let chosen = chosen.ok_or_else(|| Failure::NotFound(format!("the backup of VM {vm} was just removed; {see}")))?;
+    if chosen.damaged {
+        let why = format!("the newest backup of VM {vm} is damaged; choose one with --backup, {see}");
+        return Err(Failure::OperationFailed(why));
+    }
+    if chosen.id != last.id {
+        let (id, site) = (output::short_backup_id(&last.id), printable(&last.site));
+        output::warn(&format!(
+            "warning: the later backup {id} is skipped, because site {site} was not the primary of VM {vm}; {see}"
+        ));
+    }
+    Ok(chosen)
 }
 
 #[cfg(test)]

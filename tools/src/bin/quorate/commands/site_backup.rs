@@ -11,7 +11,7 @@ use hostd_api::words::{moment, printable};
 use hostd_api::write::WriteAnswer;
 use tools::client::ClientError;
 
-use super::{Context, backup, events, job};
+use super::{Context, backup, backup_choice, events, job};
 use crate::args::{Follow, RestoreLostArgs};
 use crate::exit::Failure;
 use crate::output;
@@ -62,8 +62,8 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
     failure.map_or(Ok(()), Err)?;
     let mut failed = Vec::new();
     for (id, name) in named {
-        let newest = backups.items.iter().rfind(|it| it.vm_id == id && args.before.is_none_or(|time| it.at <= time));
-        match restore_one(context, &name, newest, &args).await {
+        let of_vm = backups.items.iter().filter(|it| it.vm_id == id).cloned().collect();
+        match restore_one(context, &name, of_vm, &args).await {
             Err(Failure::Client(ClientError::Tried(response))) => events::print_dry_run(context, &response).await?,
             Err(failure) => {
                 output::warn(&printable(&format!("cannot restore VM {name}: {failure}")));
@@ -81,15 +81,18 @@ pub async fn restore_lost(context: &Context, args: RestoreLostArgs) -> Result<()
 async fn restore_one(
     context: &Context,
     name: &str,
-    backup: Option<&BackupView>,
+    backups: Vec<BackupView>,
     args: &RestoreLostArgs,
 ) -> Result<(), Failure> {
-    let until = args.before.map(|time| format!(" up to {}", moment(time))).unwrap_or_default();
-    let backup = backup.ok_or_else(|| Failure::NotFound(format!("it has no backup{until}")))?;
-    if backup.damaged {
-        let why = format!("its backup of {} is damaged; choose an older one with --before", moment(backup.at));
-        return Err(Failure::OperationFailed(why));
-    }
+    let backup = match &args.backup {
+        Some(prefix) => backup_choice::by_prefix(backups, name, prefix)?,
+        None => {
+            let until = args.before.map(|time| format!(" up to {}", moment(time))).unwrap_or_default();
+            let last = backups.iter().rfind(|it| args.before.is_none_or(|time| it.at <= time));
+            let last = last.ok_or_else(|| Failure::NotFound(format!("it has no backup{until}")))?;
+            backup_choice::newest(context, &backups, last, args.repository.clone()).await?
+        }
+    };
     let (mode, storage) = (RestoreMode::Lost, args.storage.clone());
     let body = BackupRestore { mode, name: Some(backup.vm_id.clone()), storage, ..BackupRestore::default() };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];

@@ -99,13 +99,15 @@ The file /README in each backup has the commands that restore a disk.
 
 impl Show for List<BackupView> {
     fn table(&self) -> String {
-        let header = ["ID", "VM", "VM ID", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS"];
+        let header =
+            ["ID", "VM", "VM ID", "SITE", "TIME", "REPOSITORY", "SCHEDULE", "CONSISTENCY", "SIZE", "ADDED", "STATUS"];
         let mut table = Table::with_header(&header);
         for it in &self.items {
             table.row(vec![
                 short_backup_id(&it.id).to_owned(),
                 it.vm.clone(),
                 it.vm_id.clone(),
+                it.site.chars().take(8).collect(),
                 moment(it.at),
                 it.repository.clone(),
                 or_dash(it.schedule.as_ref()),
@@ -126,6 +128,7 @@ impl Show for Item<BackupDetails> {
         fields.field("ID", &backup.id);
         fields.field("Repository", &backup.repository);
         fields.field("VM", format!("{} ({})", backup.vm, backup.vm_id));
+        fields.field("Site", &backup.site);
         fields.field("Time", moment(backup.at));
         fields.field("Consistency", &backup.consistency);
         fields.field("Schedule", or_dash(backup.schedule.as_ref()));
