@@ -6,6 +6,8 @@ use std::fmt;
 use statemachine::batch::Head;
 use statemachine::{Seq, SiteId};
 
+use super::history::StartMarker;
+
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 /// Retention counts states and not days, so that a clock that jumps deletes nothing.
 const STATES_KEPT: usize = 31;
@@ -79,14 +81,14 @@ impl FileName {
 
 /// The site backups in a repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Catalog(pub(super) Vec<FileName>);
+pub struct Catalog(pub(super) Vec<FileName>, pub(super) Vec<StartMarker>);
 
 impl Catalog {
     /// Ignores the names of other kinds of files.
     pub fn of(names: &[String]) -> Catalog {
         let mut files: Vec<_> = names.iter().filter_map(|name| FileName::parse(name)).collect();
         files.sort_unstable();
-        Catalog(files)
+        Catalog(files, names.iter().filter_map(|name| StartMarker::parse(name)).collect())
     }
 
     /// The sites with a backup, and the first and the last time of each.
@@ -135,10 +137,14 @@ impl Catalog {
         self.0.iter().any(|it| (it.history, it.kind) == (file.history, file.kind) && is_recent(it))
     }
 
-    /// What precedes the oldest state that is kept, except for what restores `current`.
+    /// What precedes the oldest state that is kept, except for what restores `current`. While histories conflict,
+    /// each counts and deletes only its own files.
     pub(super) fn expired(&self, current: FileName) -> impl Iterator<Item = FileName> {
-        let oldest = self.states(current.site).nth(STATES_KEPT - 1).map(|oldest| oldest.min(current));
-        self.0.iter().copied().filter(move |file| file.site == current.site && Some(*file) < oldest)
+        let has_conflict = self.open_histories(current.site).iter().any(|it| it.id != current.history);
+        let is_own =
+            move |file: &FileName| file.site == current.site && (!has_conflict || file.history == current.history);
+        let oldest = self.states(current.site).filter(is_own).nth(STATES_KEPT - 1).map(|oldest| oldest.min(current));
+        self.0.iter().copied().filter(move |file| is_own(file) && Some(*file) < oldest)
     }
 }
 
@@ -162,5 +168,17 @@ mod tests {
         assert_eq!(catalog.end_of(state(1, 3)), log(34));
         // The other states are dated ahead, by the clock of a former leader.
         assert_eq!(catalog.expired(state(1, 1)).count(), 0);
+    }
+
+    #[test]
+    fn a_restored_copy_expires_the_log_of_the_original_only_if_that_has_ended() {
+        let original = |day| file(1, day, FileKind::State { part: 0, parts: 1 });
+        let copy = |day| FileName { generation: 1, history: SiteId::default(), ..original(day) };
+        for (last_day, expired) in [(2, vec![original(1), original(2), copy(3)]), (4, vec![copy(3)])] {
+            let files = (1..=last_day).map(original).chain((3..=34).map(copy));
+            let catalog = Catalog::of(&files.map(|file| file.to_string()).collect::<Vec<_>>());
+            assert_eq!(Vec::from_iter(catalog.expired(copy(34))), expired);
+            assert_eq!(catalog.expired(original(last_day)).count(), 0);
+        }
     }
 }

@@ -8,6 +8,7 @@ use statemachine::{Fold, Seq, codec};
 
 use super::catalog::{Catalog, DAY_MS, FileKind, FileName, short_hash};
 use super::content::{self, Header};
+use super::history::StartMarker;
 use super::{Result, at, invalid};
 use crate::pki::sealing;
 use crate::store::event_store::EventStore;
@@ -41,6 +42,9 @@ impl Export<'_> {
     /// intact.
     pub async fn stage(&self, catalog: &Catalog, is_intact: bool) -> Result<Upload> {
         let (mut upload, own) = (Upload::default(), self.name(self.fold.head, self.fold.stamp.at_ms, Seq::ZERO));
+        if own.generation > 0 && catalog.start_ms(own.history).is_none() {
+            upload.names.extend(self.stage_start_marker().await?);
+        }
         let mut current = catalog.states(own.site).find(|state| state.history == own.history);
         if let Some(state) = current {
             let is_continued = self.stage_log(catalog, catalog.end_of(state), &mut upload).await?;
@@ -53,6 +57,20 @@ impl Export<'_> {
             None => upload.names.extend(self.stage_state().await?),
         }
         Ok(upload)
+    }
+
+    /// Writes nothing if the log does not have the first batch of the history.
+    async fn stage_start_marker(&self) -> Result<Option<String>> {
+        let first = self.fold.state.site.as_ref().map_or(Seq::ZERO, |site| site.recovered_at);
+        if !(self.events.oldest()..=self.events.head()).contains(&first) {
+            return Ok(None);
+        }
+        let Some(batch) = self.events.read(Seq(first.0.saturating_sub(1)), 1, 1).await?.pop() else { return Ok(None) };
+        let at_ms = batch.sealed.open().map_err(invalid)?.stamp.at_ms;
+        let name = StartMarker { history: self.fold.state.history_id(), at_ms }.to_string();
+        let path = self.directory.join(&name);
+        tokio::fs::write(&path, "").await.map_err(at(&path))?;
+        Ok(Some(name))
     }
 
     /// Writes a state, with which a restore depends on no earlier file. Returns the names of its files.

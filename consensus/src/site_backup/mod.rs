@@ -1,6 +1,7 @@
 //! The log as files for a backup repository (ADR 49). The caller encrypts and transfers them.
 //!
 //! - [`catalog`]: the names of the files, and what a list of them can restore.
+//! - [`history`]: the logs of a site and of its restored copies, and which of them conflict.
 //! - [`content`]: the bytes of a state file and of a log file.
 //! - [`export`]: the files that a repository lacks.
 //! - [`replay`]: the state at a point in time, from those files.
@@ -9,6 +10,7 @@
 mod catalog;
 mod content;
 mod export;
+mod history;
 mod install;
 mod replay;
 
@@ -19,6 +21,7 @@ use thiserror::Error;
 
 pub use self::catalog::Catalog;
 pub use self::export::{Export, Upload};
+pub use self::history::History;
 pub use self::install::NewSite;
 pub use self::replay::{Fetch, Replay, RestorePoint};
 use crate::pki::PkiError;

@@ -3,14 +3,14 @@
 
 use super::storage::backup::site::remove_all_storage;
 use super::{Context, Decided, FEATURE_LEVEL, host, network, recover, vm};
-use crate::backup::{Replica, ReplicaRole, Repository};
+use crate::backup::{BackupRetention, BackupSchedule, Replica, ReplicaRole, Repository};
 use crate::batch::{Batch, SealedBatch};
 use crate::command::{Actor, Command, HostCandidate, Request};
 use crate::event::{
-    BackupScheduleRemoved, CustomRoleDefined, CustomRoleRevoked, DirectoryDefined, DirectoryFiltersChanged,
-    DirectoryRemoved, Event, FeatureLevelActivated, HostJoined, ReplicaChanged, ReplicaRemoved, RepositoryDefined,
-    RepositoryRemoved, RoleGranted, RoleRevoked, SiteRecovered, SiteRestored, TokenRevoked, TotpDisabled, TotpEnabled,
-    UserDefined, UserRemoved, WebhookDefined, WebhookRemoved,
+    BackupScheduleDefined, BackupScheduleRemoved, CustomRoleDefined, CustomRoleRevoked, DirectoryDefined,
+    DirectoryFiltersChanged, DirectoryRemoved, Event, FeatureLevelActivated, HostJoined, ReplicaChanged,
+    ReplicaRemoved, RepositoryDefined, RepositoryRemoved, RoleGranted, RoleRevoked, SiteRecovered, SiteRestored,
+    TokenRevoked, TotpDisabled, TotpEnabled, UserDefined, UserRemoved, WebhookDefined, WebhookRemoved,
 };
 use crate::evolve::{At, evolve};
 use crate::fold::Fold;
@@ -89,6 +89,7 @@ impl SiteRestore<'_> {
         }
         let (name, definition) = &self.repository;
         run(&|_| Ok(Decided::one(RepositoryDefined { name: name.clone(), definition: definition.clone() })))?;
+        run(&|context| Ok(Decided::many(backup_schedules(context.state, self.newest))))?;
         Ok(all)
     }
 }
@@ -180,13 +181,40 @@ fn external_services(state: &State, newest: &State) -> Vec<Event> {
             None => WebhookRemoved { name }.into(),
         });
     }
-    let orphaned = state.backup_schedules.iter().filter(|(_, it)| !newest.repositories.contains(&it.repository));
-    events.extend(orphaned.map(|(name, _)| Event::from(BackupScheduleRemoved { name: name.clone() })));
     for name in state.repositories.changed(&newest.repositories).cloned() {
         events.push(match newest.repositories.get(&name).cloned() {
             Some(definition) => RepositoryDefined { name, definition }.into(),
             None => RepositoryRemoved { name }.into(),
         });
+    }
+    events
+}
+
+/// The repositories do not go back in time, so a former schedule would expire backups that the newest one keeps. A former
+/// count that is higher stays, because the restore may be meant to undo its reduction.
+fn backup_schedules(state: &State, newest: &State) -> Vec<Event> {
+    let mut events: Vec<Event> = Vec::new();
+    for (name, known) in state.backup_schedules.iter() {
+        let Some(later) = newest.backup_schedules.get(name) else {
+            events.push(BackupScheduleRemoved { name: name.clone() }.into());
+            continue;
+        };
+        let keep = BackupRetention {
+            last: known.keep.last.max(later.keep.last),
+            daily: known.keep.daily.max(later.keep.daily),
+            weekly: known.keep.weekly.max(later.keep.weekly),
+            monthly: known.keep.monthly.max(later.keep.monthly),
+            yearly: known.keep.yearly.max(later.keep.yearly),
+        };
+        let mut definition = BackupSchedule { keep, ..later.clone() };
+        // A VM that was deleted later returns to its schedules.
+        definition.vms.extend(known.vms.iter().filter(|vm| !later.all && !newest.vms.contains(vm)));
+        definition.excluded.extend(known.excluded.iter().filter(|vm| !newest.vms.contains(vm)));
+        definition.vms.retain(|vm| state.vms.contains(vm));
+        definition.excluded.retain(|vm| state.vms.contains(vm));
+        if definition != *known {
+            events.push(BackupScheduleDefined { name: name.clone(), definition }.into());
+        }
     }
     events
 }

@@ -13,13 +13,16 @@ use statemachine::{Fold, State};
 use super::{RepositoryLink, Result};
 
 const VERIFY_INTERVAL: Duration = Duration::from_secs(3600);
+/// An idle site lists the repository once in this many syncs, to detect a restored copy of itself.
+const SYNCS_PER_LISTING: u64 = 3;
 
 pub(super) async fn run(link: RepositoryLink) {
     let status = |state: &State| state.site_backups.get(&link.name).cloned().unwrap_or_default();
     let (mut catalog, mut is_intact, mut verified_at) = (None, None, None::<Instant>);
-    loop {
+    for sync in 0_u64.. {
+        let was_on_hold = link.member.fold().state.is_on_hold();
         // Waiting first also lets a new repository be created, which happens after it has entered the log.
-        link.wait(false, |state| status(state).requested.is_some()).await;
+        link.wait(false, |state| status(state).requested.is_some() || (was_on_hold && !state.is_on_hold())).await;
         let fold = link.member.fold();
         if fold.state.is_on_hold() || fold.state.site_backup_repositories().all(|name| *name != link.name) {
             verified_at = None;
@@ -30,14 +33,30 @@ pub(super) async fn run(link: RepositoryLink) {
         if verifies {
             (catalog, is_intact) = (None, None);
         }
-        let result = upload(&link, fold.clone(), catalog.take(), &mut is_intact).await;
-        let error = result.as_ref().err().map(|why| link.detail(why));
+        let known = catalog.take().filter(|_| !sync.is_multiple_of(SYNCS_PER_LISTING));
+        let result = upload(&link, fold.clone(), known, &mut is_intact).await;
+        let error = match &result {
+            Ok(catalog) => conflict(catalog, &fold.state),
+            Err(why) => Some(link.detail(why)),
+        };
+        // The report of each new conflict is a batch, whose upload shows a restore that this site was still running.
+        let has_changed = if result.is_ok() { error != known_error } else { known_error.is_none() };
         catalog = result.ok();
-        if verifies || error.is_some() != known_error.is_some() {
+        if verifies || has_changed {
             let report = SiteBackupCommand::Report { repository: link.name.clone(), head: fold.head.seq, error };
             verified_at = link.propose(report).await.ok().map(|_| Instant::now());
         }
     }
+}
+
+fn conflict(catalog: &Catalog, state: &State) -> Option<String> {
+    let other = catalog.conflicts_with(state).pop()?;
+    let (id, generation) = (other.id, other.generation);
+    Some(format!(
+        "its log is stored, but conflicts with history {id} (generation {generation}) of another copy of this site, so \
+         retention is suspended; if this is the real site, power that copy off and move site/*.{generation}.{id}.* out \
+         of the repository"
+    ))
 }
 
 /// Reads what a restore would read.

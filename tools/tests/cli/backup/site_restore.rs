@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use serde_json::Value;
 
-use super::{back_up, restic};
+use super::{back_up, id_of, listed, restic};
 use crate::site::{Host, TestDir, until};
 
 const RESTORE: &str = "site restore --directory ~/vault --key-file sheet";
@@ -157,4 +157,124 @@ fn damage_is_never_restored_silently_and_the_site_repairs_it() {
     host.kill();
     damage("vault/site/*.log.*");
     host.rejects(RESTORE, "missing or damaged");
+}
+
+fn site_with_vm(dir: &TestDir) -> Host {
+    let host = dir.site("n1");
+    add_repository(dir, &host);
+    host.ok("vm create db --size 1MiB --firmware bios");
+    host.ok("site backup");
+    host
+}
+
+fn set_schedule(host: &Host, name: &str, keep: u32) {
+    host.ok(&format!("backup schedule set {name} --vm db --interval 1h --keep {keep}"));
+}
+
+/// A schedule that is created again runs at once.
+fn run_schedule(host: &Host, name: &str, keep: u32) {
+    let last = || host.json("backup status")["item"]["vms"][0]["last"].take();
+    let before = last();
+    let _ = host.try_to(&format!("backup schedule delete {name}"));
+    set_schedule(host, name, keep);
+    until("the schedule has run", || last() != before);
+}
+
+fn count_after_prune(host: &Host) -> usize {
+    host.when_idle("repository prune vault");
+    listed(host).len()
+}
+
+#[test]
+fn an_earlier_point_expires_no_backup_that_the_newest_schedules_keep() {
+    let dir = TestDir::new();
+    let old = site_with_vm(&dir);
+    run_schedule(&old, "extended", 1);
+    run_schedule(&old, "deleted", 1);
+    let (seq, _) = position(&old);
+    run_schedule(&old, "extended", 30);
+    run_schedule(&old, "deleted", 30);
+    old.ok("backup schedule delete deleted");
+    old.ok("site backup");
+    drop(old);
+
+    let new = restored_host(&dir, "n2", &format!(" --at {seq}"));
+    new.ok("site resume");
+    new.ok("site backup");
+    assert_eq!(count_after_prune(&new), 4);
+    assert_eq!(new.json("backup schedule list")["items"][0]["keep"]["last"], 30);
+    set_schedule(&new, "extended", 1);
+    assert_eq!(count_after_prune(&new), 3);
+}
+
+#[test]
+fn a_log_that_ends_before_the_backups_expires_none_of_them() {
+    let dir = TestDir::new();
+    let old = site_with_vm(&dir);
+    run_schedule(&old, "hourly", 1);
+    old.ok("site backup");
+    old.ok("repository set vault --site-backup false");
+    run_schedule(&old, "hourly", 30);
+    drop(old);
+
+    let new = restored_host(&dir, "n2", "");
+    assert_eq!(count_after_prune(&new), 2);
+    new.ok("site resume");
+    new.ok("site backup");
+    assert_eq!(count_after_prune(&new), 2);
+}
+
+#[test]
+fn a_rehearsal_neither_expires_nor_replaces_the_backups_of_the_live_site() {
+    let dir = TestDir::new();
+    let live = site_with_vm(&dir);
+    run_schedule(&live, "hourly", 1);
+    live.ok("site backup");
+    let spare = restored_host(&dir, "spare", "");
+    run_schedule(&live, "hourly", 30);
+    live.ok("site backup");
+    assert_eq!(count_after_prune(&spare), 2, "on hold");
+    spare.ok("site resume");
+    spare.rejects("site backup", "conflicts with history");
+    assert_eq!(count_after_prune(&spare), 2, "resumed");
+
+    spare.ok(&format!("backup restore-lost db --backup {}", id_of(&listed(&live)[0])));
+    spare.when_idle("backup create db");
+    drop(spare);
+    live.rejects("backup restore db --overwrite", "another restored copy");
+    dir.sh("mv vault/site/????????-????-????-????-????????????.1.* two");
+    live.ok("site backup");
+}
+
+#[test]
+fn a_rehearsal_raises_an_alarm_and_leaves_the_live_log_reachable() {
+    let dir = TestDir::new();
+    let live = dir.fast_syncing_site("n1");
+    add_repository(&dir, &live);
+    live.ok("site backup");
+    let history = format!(" --history {}", preview(&live, "")["site"].as_str().unwrap());
+    let spare = restored_host(&dir, "spare", "");
+    spare.ok("site resume");
+    // This reports the conflict if the live site has already reacted.
+    let _ = spare.try_to("site backup");
+    drop(spare);
+    until("the idle site raises an alarm", || live.ok("status").contains("conflicts with history"));
+    live.ok("vm create important --kernel /boot/vmlinuz");
+    let ((seq, digest), time) = (position(&live), jiff::Timestamp::now());
+    live.rejects("site backup", "its log is stored");
+    for at in [String::new(), format!(" --at {time}"), format!(" --at {seq}")] {
+        live.rejects(&format!("{RESTORE}{at}"), "choose one with --history");
+        assert_eq!(preview(&live, &format!("{history}{at}"))["vms"], 1);
+    }
+    assert_eq!(preview(&live, &format!("{history} --at {seq}"))["digest"], digest);
+    live.rejects(&format!("{RESTORE} --history x"), "exactly one");
+    drop(live);
+
+    // The restore supersedes both histories.
+    let new = restored_host(&dir, "n2", &history);
+    new.ok("site resume");
+    new.ok("site backup");
+    assert_eq!(new.names("vm"), ["important"]);
+    assert_eq!(preview(&new, "")["hosts"], serde_json::json!(["n2"]));
+    new.rejects(&format!("{RESTORE} --at {time}"), "abandoned");
 }

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use backup_protocol::{Access, Operation, Request, Response, Retention, Slice};
+use consensus::site_backup::Catalog;
 use statemachine::backup::{
     BackupOutcome, BackupRetention, BackupTask, BackupWork, Maintenance, MaintenanceResult, Repository,
     RepositoryHealth, StoredBackup, VerifyScope,
@@ -160,6 +161,20 @@ impl Attempt<'_> {
         Ok(result)
     }
 
+    /// A restored copy of a site labels its backups like the original, so each would expire those of the other. The site
+    /// backup raises the alarm for that.
+    fn is_only_writer(&self, state: &State, access: &Access, name: &str) -> Result<bool> {
+        // The histories can be compared only after the first upload of a restored site.
+        let awaits_upload = state.site_backup_repositories().any(|it| it == name && !state.site_backups.contains(it));
+        if state.is_on_hold() || (awaits_upload && !state.histories.is_empty()) {
+            return Ok(false);
+        }
+        let Response::SiteFiles(names) = self.call(access, Operation::SiteList)? else {
+            return Err(unexpected_response());
+        };
+        Ok(Catalog::of(&names).conflicts_with(state).is_empty())
+    }
+
     fn free_space(
         &self,
         state: &State,
@@ -170,6 +185,7 @@ impl Attempt<'_> {
     ) -> Result<()> {
         // A restore opens its backup once for each disk. The next maintenance applies the retention.
         let expire = work.expire && !self.storage.log.fold().state.is_retention_suspended(name);
+        let expire = expire && self.is_only_writer(state, access, name)?;
         for (schedule, definition) in state.backup_schedules.iter().filter(|(_, it)| expire && it.repository == name) {
             let (BackupRetention { last, daily, weekly, monthly, yearly }, zone) =
                 (definition.keep, definition.zone.clone());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use backup_protocol::{Access, Operation, Request, Response, Secret};
 use consensus::causes::in_full;
 use consensus::recover::IDENTITY_NEXT;
-use consensus::site_backup::{Catalog, NewSite, Replay, RestorePoint};
+use consensus::site_backup::{Catalog, History, NewSite, Replay, RestorePoint};
 use hostd_api::backup::RepositoryAdd;
 use hostd_api::read::At;
 use hostd_api::words::moment;
@@ -16,10 +16,10 @@ use hostd_node::config::Config;
 use hostd_node::power::secrets::{REPOSITORY_CREDENTIALS, REPOSITORY_KEY, Seal};
 use hostd_node::{facts, repository_input};
 use rustix::fs::Mode;
-use statemachine::SiteId;
 use statemachine::backup::Repository;
 use statemachine::command::HostCandidate;
 use statemachine::decide::SiteRestore;
+use statemachine::{Fold, SiteId, State};
 use storage::backup_worker::{self, Supervisor};
 
 use super::repository;
@@ -28,6 +28,21 @@ use crate::exit::Failure;
 use crate::output::{self, RestoredSite};
 
 const WORKER_IDLE_TIMEOUT: Duration = Duration::from_secs(900);
+/// A retention count that no VM reaches.
+const KEEP_ALL: u32 = 1_000_000;
+
+/// What a repository has of the site.
+struct StoredLog {
+    /// The site at the restore point.
+    replay: Replay,
+    /// Its newest state, unless that is the same.
+    later: Option<Replay>,
+    oldest_ms: u64,
+    /// The highest of all histories, which the restored site must exceed to supersede them.
+    generation: u32,
+    /// The newest state lacks changes that are in damaged files or in another history.
+    is_partial: bool,
+}
 
 fn failed(why: impl std::fmt::Display) -> Failure {
     Failure::Local(format!("cannot restore the site: {why}"))
@@ -60,7 +75,8 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     let staging = tempfile::TempDir::with_prefix_in("site-restore-", parent).map_err(caused_by)?;
 
     output::advise(format, &format!("reading the log from {location}"));
-    let (mut replay, later, oldest_ms) = read(&access, args.site.as_deref(), at, staging.path())?;
+    let StoredLog { mut replay, later, oldest_ms, generation, is_partial } =
+        read(&access, args.site.as_deref(), args.history.as_deref(), at, staging.path())?;
     let newest = later.as_ref().unwrap_or(&replay);
     let summary = RestoredSite::of(&replay.fold, oldest_ms, newest.fold.stamp.at_ms);
     if later.is_some() {
@@ -84,7 +100,16 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     };
 
     let now_ms = jiff::Timestamp::now().as_millisecond().max(0) as u64;
-    let (site, newest) = (NewSite::new([&replay, newest], now_ms).map_err(caused_by)?, newest.fold.state.clone());
+    let before = replay.fold.state.clone();
+    let keeps_all =
+        !before.backup_schedules.is_empty() && (is_partial || may_have_later_backups(&access, &newest.fold));
+    let (site, mut newest) = (NewSite::new([&replay, newest], now_ms).map_err(caused_by)?, newest.fold.state.clone());
+    if let Some(site) = &mut newest.site {
+        site.generation = site.generation.max(generation);
+    }
+    for (name, _) in before.backup_schedules.iter().filter(|_| keeps_all) {
+        newest.backup_schedules.update(name, |schedule| schedule.keep.last = KEEP_ALL);
+    }
     let (seal, name) = (Seal::of_authority(&site.ca_key_file), replay.repository.clone());
     let definition = Repository {
         location,
@@ -102,6 +127,7 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     };
     let restore = SiteRestore { newest: &newest, host, ca: site.ca(), repository: (name, definition), now_ms };
     let (host, added) = restore.apply(&mut replay.fold).map_err(failed)?;
+    warn_of_changed_schedules(&before, &replay.fold.state, keeps_all);
     site.install((replay, added), (host, config.address), staging.path(), &config.data_dir).await.map_err(caused_by)?;
     output::show(format, &summary)?;
     output::advise(
@@ -113,6 +139,26 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
   4. quorate site resume",
     );
     Ok(())
+}
+
+/// A backup from after the end of the log may have been made under a longer retention than the log has.
+fn may_have_later_backups(access: &Access, newest: &Fold) -> bool {
+    let Ok(Response::Backups(backups)) = call(access, Operation::List) else { return true };
+    let site = newest.state.site_id().to_string();
+    backups.iter().any(|it| it.label.site == site && it.label.at_ms > newest.stamp.at_ms)
+}
+
+fn warn_of_changed_schedules(before: &State, restored: &State, keeps_all: bool) {
+    for name in before.backup_schedules.changed(&restored.backup_schedules) {
+        let change = match restored.backup_schedules.contains(name) {
+            false => "was deleted after the restore point, and stays deleted so that its backups are kept",
+            true if keeps_all => {
+                "keeps all backups until you set --keep again, because the log may lack its latest retention"
+            }
+            true => "has its latest settings, so that its former retention removes no newer backup",
+        };
+        output::warn(&format!("warning: backup schedule {name} {change}; see `quorate backup schedule list`"));
+    }
 }
 
 /// Holds hostd's lock, so that it cannot start meanwhile.
@@ -136,23 +182,26 @@ fn lock_empty_host(path: &Path) -> Result<(Config, File), Failure> {
     Ok((config, lock))
 }
 
-fn site_files(access: &Access, operation: Operation) -> Result<Vec<String>, String> {
+fn call(access: &Access, operation: Operation) -> Result<Response, String> {
     let supervisor =
         Supervisor { idle_timeout: WORKER_IDLE_TIMEOUT, on_progress: &|_| Ok(()), on_read_complete: &|| Ok(()) };
-    match backup_worker::run(&Request { access: access.clone(), operation }, &supervisor) {
-        Ok(Response::SiteFiles(names)) => Ok(names),
-        Ok(_) => Err("the backup worker is of another release; reinstall the package".to_owned()),
-        Err(error) => Err(error.to_string()),
+    backup_worker::run(&Request { access: access.clone(), operation }, &supervisor).map_err(|error| error.to_string())
+}
+
+fn site_files(access: &Access, operation: Operation) -> Result<Vec<String>, String> {
+    match call(access, operation)? {
+        Response::SiteFiles(names) => Ok(names),
+        _ => Err("the backup worker is of another release; reinstall the package".to_owned()),
     }
 }
 
-/// Returns the site at `at`, its newest state unless that is the same, and the time of its oldest one.
 fn read(
     access: &Access,
     site: Option<&str>,
+    history: Option<&str>,
     at: Option<At>,
     staging: &Path,
-) -> Result<(Replay, Option<Replay>, u64), Failure> {
+) -> Result<StoredLog, Failure> {
     let list = || site_files(access, Operation::SiteList).map(|names| Catalog::of(&names)).map_err(failed);
     let fetch =
         |directory: &Path, names| site_files(access, Operation::SiteRead { directory: directory.into(), names });
@@ -163,8 +212,11 @@ fn read(
     };
     let (mut catalog, mut retries) = (list()?, 0..3);
     let (site, oldest_ms) = choose_site(&catalog, site)?;
+    let (histories, open) = (catalog.histories(site), catalog.open_histories(site));
+    let chosen = choose_history(&histories, &open, history)?;
     let replay_to = |catalog: &Catalog, point| {
-        Replay::of(catalog, site, point, staging, &fetch).map_err(|error| {
+        let catalog = chosen.map_or_else(|| catalog.clone(), |id| catalog.clone().only(id));
+        Replay::of(&catalog, site, point, staging, &fetch).map_err(|error| {
             failed(format!("{}; its files begin at {}", in_full(&error), moment(time::of_ms(oldest_ms))))
         })
     };
@@ -177,11 +229,47 @@ fn read(
         }
     };
     let later = at.map(|_| replay_to(&catalog, RestorePoint::Newest)).transpose()?;
+    let (restored, newest) = (&replay.fold.state, &later.as_ref().unwrap_or(&replay).fold.state);
+    if restored.histories.iter().any(|(first, id)| newest.histories.get(first) != Some(id)) {
+        return Err(failed(
+            "the restore point is in a history that a later restore has abandoned; choose one with --history",
+        ));
+    }
+    let mut is_partial = chosen.is_some_and(|id| open.iter().any(|it| it.id != id));
+    if is_partial {
+        output::warn("warning: the other histories are ignored; revoke again what was revoked only there");
+    }
     if let Some(later) = later.as_ref().filter(|it| it.check_complete(RestorePoint::Newest).is_err()) {
+        is_partial = true;
         let end = moment(time::of_ms(later.fold.stamp.at_ms));
         output::warn(&format!("warning: the log after {end} cannot be read; revoke again what was revoked since then"));
     }
-    Ok((replay, later, oldest_ms))
+    let generation = histories.last().map_or(0, |it| it.generation);
+    Ok(StoredLog { replay, later, oldest_ms, generation, is_partial })
+}
+
+/// Returns `None` for the newest history with its predecessors.
+fn choose_history(all: &[History], open: &[History], prefix: Option<&str>) -> Result<Option<SiteId>, Failure> {
+    if all.len() > 1 || prefix.is_some() {
+        output::warn("the repository has these histories of the site, of which --history selects one:");
+        for it in all {
+            let [start, end] = [it.start_ms, it.end_ms].map(|ms| moment(time::of_ms(ms)));
+            let note = if open.contains(it) { "" } else { ", superseded" };
+            output::warn(&format!(
+                "  {}: generation {}, {start} to {end}, up to seq {}{note}",
+                it.id, it.generation, it.last
+            ));
+        }
+    }
+    let Some(prefix) = prefix.map(|it| it.trim().to_lowercase()) else {
+        let why =
+            "it kept running after a copy of it was restored, so their histories conflict; choose one with --history";
+        return if open.len() > 1 { Err(failed(why)) } else { Ok(None) };
+    };
+    match all.iter().filter(|it| it.id.to_string().starts_with(&prefix)).collect::<Vec<_>>()[..] {
+        [only] => Ok(Some(only.id)),
+        _ => Err(failed("--history must match exactly one history; give one of the listed IDs")),
+    }
 }
 
 fn choose_site(catalog: &Catalog, prefix: Option<&str>) -> Result<(SiteId, u64), Failure> {
