@@ -33,7 +33,7 @@ def main() -> None:
     current = next(path for path in snapshots.glob("*.state") if bytes.fromhex(path.stem) in manifest)
     counts = Counter(variants(current.read_bytes()))
     source = (Path(__file__).parent / "../statemachine/src/state/image.rs").read_text()
-    for number, name in enumerate(["Site", *re.findall(r"^    (\w+): \w+, .* => ", source, re.MULTILINE)]):
+    for number, name in enumerate(["Site", *re.findall(r"^    (\w+): \w+ as ", source, re.MULTILINE)]):
         print(number, name, counts[number])
 
 

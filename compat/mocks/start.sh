@@ -11,7 +11,7 @@ secret() { cat "$mocks/$1.secret"; }
 make_mock_secrets() {
     local name
     mkdir -p "$mocks"
-    for name in fence-h2 fence-h3 signed snmp oidc ldap-reader ldap-bob alice; do
+    for name in fence-h1 fence-h2 fence-h3 signed snmp oidc ldap-reader ldap-bob alice; do
         openssl rand -hex 16 >"$mocks/$name.secret"
     done
     local request=(openssl req -x509 -newkey rsa:2048 -nodes -days 36500)

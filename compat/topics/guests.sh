@@ -41,12 +41,27 @@ console() { # VM INPUT TEXT
 }
 
 start() { q vm start "$@" --wait --timeout 60s; }
-power_off() { q vm stop "$1" --power-off --wait --timeout 60s; }
-boot_writer() { start "$@" && console "$1" "" "ready;"; }
+has_kvm() { [ "${kvm:?}" = yes ]; }
+
+# A pack that was made without KVM has no saved memory, and no UEFI variables that a guest wrote.
+pack_had_guests() { [ -e "${pack:?}/answers/machine.txt" ]; }
+
+# Makes the guest's write in the top volume of a stopped VM. Unlike an overwrite, that keeps the backing chain.
+write_offline() { # VM LETTER
+    local disk format paths code
+    code=$(printf %d "'$2")
+    within 60 no_jobs && disk=$(first_disk_of "$1") && paths=$(q disk paths "$disk") || return
+    format=$(q disk show "$disk" -o json | json '"qcow2" if a["item"]["layers"][0]["allocation"] == "thin" else "raw"')
+    qemu-io -f "$format" -c "write -q -P $code $(((code - 96) * 136 * 512)) 4096" "${paths%%$'\n'*}"
+}
+
+# Without KVM, the VM stays stopped in these three functions.
+power_off() { if has_kvm; then q vm stop "$1" --power-off --wait --timeout 60s; fi; }
+boot_writer() { if has_kvm; then start "$@" && console "$1" "" "ready;"; fi; }
 
 # The guest writes the last of LETTERS, and remembers the others.
 write_letter() { # VM LETTERS
-    console "$1" "${2: -1}" "written:$2;"
+    if has_kvm; then console "$1" "${2: -1}" "written:$2;"; else write_offline "$1" "${2: -1}"; fi
 }
 
 # Boots the stand-in for OVMF, which adds one mark to its variables and prints all of them.

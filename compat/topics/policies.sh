@@ -79,11 +79,20 @@ runs_elsewhere() { # VM HOST
 
 # State that exists only while a guest runs or an operator works, so that the Raft snapshot has those variants too.
 make_transient_state() {
+    if has_kvm; then make_transient_guests; fi
+    q host power h2 on --wait
+    q fence-device create h1 failing --agent fence_compat --option plug=h1 --password-file "$mocks/fence-h1.secret"
+    q fence-device test h1
+    echo changed >"$mocks/fence-h1.secret"
+    is_rejected failing q fence-device test h1
+    q fencing disarm
+}
+
+make_transient_guests() {
     q vm create evacuated --kernel "$images/kernel" --memory 16MiB
     start evacuated --host h3
     q host maintenance h3 --wait
     q host activate h3 --wait
-    q host power h2 on --wait
     truncate -s 1M "$images/busy.raw"
     q vm create busy --kernel "$images/kernel" --memory 128MiB --disk "id=root,path=$images/busy.raw"
     start busy --host h1
@@ -91,5 +100,4 @@ make_transient_state() {
     # This guest never releases a device, so the unplug stays pending.
     q vm unplug busy root
     q vm pause busy
-    q fencing disarm
 }

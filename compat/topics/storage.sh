@@ -4,7 +4,7 @@
 
 : "${site:?}" "${images:?}"
 domains=$site/domains
-bios=(--firmware bios --memory 32MiB)
+bios=(--firmware bios --memory 64MiB)
 
 first_disk_of() { # VM
     q disk list -o json | json "[d['name'] for d in a['items'] if '$1' in d['vms'] and d['content'] == 'data'][0]"
@@ -49,6 +49,17 @@ make_domains() {
     q vm delete traveller
 }
 
+make_overwritten_disk() {
+    local job
+    q disk upload "$images/writer.raw" --name overwritten --storage data
+    job=$(rest /disks/overwritten/overwrites -X POST | json 'a["seq"]')
+    within 60 rest "/disks/overwritten/overwrites/$job?start=$((136 * 512))&length=4096" -X PUT \
+        --data-binary "$(head -c 4096 /dev/zero | tr '\0' a)"
+    rest "/jobs/$job/commit" -X POST
+    q job wait "$job"
+    expect overwritten - "$(checksum_after a)"
+}
+
 make_disks() {
     local base
     base=$(checksum_after "")
@@ -68,6 +79,7 @@ make_disks() {
     expect medium.iso - "$base"
     q disk create former --size 1MiB --storage data --wipe
     q disk delete former
+    make_overwritten_disk
 
     cp "$images/writer.raw" "$images/adopted.raw"
     q vm create adopted "${bios[@]}" --disk "id=root,path=$images/adopted.raw" --virtio-transitional
@@ -90,7 +102,7 @@ make_snapshots() {
     write_letter chain a
     q snapshot create chain one --note "während er läuft"
     write_letter chain ab
-    q snapshot create chain two --memory
+    if has_kvm; then q snapshot create chain two --memory; else q snapshot create chain two; fi
     q snapshot create chain merged
     write_letter chain abc
     q snapshot delete chain merged
@@ -136,7 +148,8 @@ make_templates() {
     local taken
     within 120 pool_has lab 2
     within 120 pool_has kiosk 1
-    taken=$(q pool take lab)
+    # Taking a VM starts it.
+    if has_kvm; then taken=$(q pool take lab); else taken=lab-1; fi
     boot_writer "$taken"
     write_letter "$taken" l
     power_off "$taken"
@@ -166,10 +179,10 @@ make_storage() { # ANSWERS_DIRECTORY
     make_disks
     make_snapshots
     make_templates
-    make_firmware_guests
-    contents_match "$site/checksums.txt"
-    cp "$site/checksums.txt" "$1/"
-    machine_fingerprint >"$1/machine.txt"
+    if has_kvm; then
+        make_firmware_guests
+        machine_fingerprint >"$1/machine.txt"
+    fi
 }
 
 domains_are_active() {
@@ -204,13 +217,16 @@ domain_is_imported() {
 check_firmware_guests() {
     if has_seabios; then
         is "a guest boots from an old snapshot chain and writes it" chain_is_writable
+    else
+        echo "skip the BIOS guests: seabios is not installed"
+    fi
+    pack_had_guests || return 0
+    if has_seabios; then
         is_on_same_machine "a suspended BIOS guest resumes with its memory and writes its disk" suspended_guest_resumes
         is_on_same_machine "a snapshot with memory resumes" memory_snapshot_resumes
         # A guest that failed to resume may still run, or keep trying.
         power_off chain >/dev/null 2>&1
         power_off dormant >/dev/null 2>&1
-    else
-        echo "skip the BIOS guests: seabios is not installed"
     fi
     if has_ovmf; then
         is "UEFI variables on a domain are kept" boot_shows_marks uefi '###'
@@ -223,7 +239,7 @@ check_firmware_guests() {
 
 check_storage() {
     is "disks, snapshots and templates have their checksums" contents_match "${pack:?}/answers/checksums.txt"
-    if [ "${kvm:?}" = yes ]; then check_firmware_guests; else echo "skip the firmware guests: no /dev/kvm"; fi
+    if has_kvm; then check_firmware_guests; else echo "skip the firmware guests: no /dev/kvm"; fi
     is "an old preview is undone" preview_is_undone
     is "an old template is cloned" template_is_cloned
     is "a snapshot on another branch is restored" branch_is_restored

@@ -126,8 +126,10 @@ CHECKS: Checks = {
 def make(answers: Path) -> None:
     DATABASE.parent.mkdir()
     run("dwhd", "catchup")
-    # The period ends before the last event, so that no report depends on when it is run.
+    # The period ends before the last event, and before the last sample of each of the three hosts, so that no report
+    # depends on when it is run: the time after a host's last sample later counts as unknown.
     first_ms, last_ms = query(DATABASE, "SELECT min(at_ms), max(at_ms) FROM v1_events")[0]
+    last_ms = min(last_ms, query(DATABASE, "SELECT at_ms FROM last_sample ORDER BY at_ms DESC")[2][0])
     start, end = (f"{datetime.fromtimestamp(ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}" for ms in (first_ms, last_ms))
     commands = [f"report {report} --from {start} --to {end} -o json" for report in REPORTS]
     reports = {command: json.loads(run("quorate", *command.split())) for command in commands}
