@@ -2,17 +2,47 @@
 //!
 //! Needs root to create namespaces; `make test` skips it where that is not possible.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// One test for each pack, so that they can run in parallel.
+macro_rules! pack_tests {
+    ($($test:ident: $pack:literal,)*) => {
+        const PACKS: &[&str] = &[$($pack),*];
+        $(
+            #[test]
+            fn $test() {
+                check_pack($pack);
+            }
+        )*
+    };
+}
+
+pack_tests! {
+    data_and_clients_of_release_0_1_still_work: "1ef92bf",
+    data_and_clients_of_release_0_2_still_work: "6b0a5d2",
+    data_and_clients_of_release_0_3_still_work: "c2c3de69",
+}
+
+fn compat_directory() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat")
+}
+
 #[test]
-fn data_and_clients_of_earlier_releases_still_work() {
+fn every_pack_has_a_test() {
+    let paths = compat_directory().read_dir().unwrap().map(|entry| entry.unwrap().path());
+    for pack in paths.filter(|path| path.join("answers").exists()) {
+        assert!(PACKS.iter().any(|name| pack.ends_with(name)), "add {} to `pack_tests!`", pack.display());
+    }
+}
+
+fn check_pack(pack: &str) {
     let binaries = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().expect("a binary has a parent directory");
-    for binary in ["hostd", "vmm", "dwhd"] {
+    for binary in ["hostd", "vmm", "dwhd", "quorate-backup"] {
         assert!(binaries.join(binary).exists(), "{binary} is not built; run `make test`");
     }
-    let check = Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/check");
-    let checked = Command::new(check).arg(binaries).output().expect("compat/check starts");
+    let [check, pack] = ["check", pack].map(|name| compat_directory().join(name));
+    let checked = Command::new(check).arg(binaries).arg(pack).output().expect("compat/check starts");
     let stdout = String::from_utf8_lossy(&checked.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&checked.stderr));
     assert!(checked.status.success(), "compatibility with an earlier release is broken: fix the code, not the pack");
