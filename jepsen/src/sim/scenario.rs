@@ -10,7 +10,7 @@ use statemachine::state::{ReleaseClass, RunStrategy};
 use super::equipment::Equipment;
 use super::random::Dice;
 
-pub(crate) const DIRECTED_SEEDS: u64 = 11;
+pub(crate) const DIRECTED_SEEDS: u64 = 12;
 /// All VMs have one size, so that the scheduler's choice between equal hosts does not change how many fit.
 pub(crate) const VM_MEMORY_MIB: u64 = 170;
 /// How many of them fit into the 1024 MiB of a host.
@@ -35,6 +35,8 @@ pub(crate) enum Failure {
     Isolation,
     /// A power loss after the single voter has entered maintenance.
     PowerLossInMaintenance,
+    /// A power loss while the last host is powered off for maintenance.
+    PowerLossBesideMaintenance,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -123,7 +125,10 @@ impl Scenario {
             8 => basic(2, true, 0).with_device(Device::Correct).with_equipment(no_watchdog),
             9 => Scenario { is_armed: false, ..basic(3, false, 2).with_device(Device::Correct) },
             10 => basic(2, false, 1).with_vms(0, &[PLAIN; VMS_PER_HOST - 1]),
-            DIRECTED_SEEDS => basic(3, false, 1).with_device(Device::Failing).with_equipment(stoppable_clock),
+            11 => basic(3, false, 1).with_device(Device::Failing).with_equipment(stoppable_clock),
+            DIRECTED_SEEDS => {
+                Scenario { failure: Failure::PowerLossBesideMaintenance, ..basic(4, false, 2).with_vms(3, &[]) }
+            }
             _ => return None,
         })
     }

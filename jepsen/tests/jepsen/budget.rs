@@ -43,11 +43,11 @@ fn mutants_that_are_caught_soon_are_caught() {
     }
 }
 
-/// The first 11 sites are hand-written and reach every outcome. `make failover-sim` adds 200 random ones.
+/// The first 12 sites are hand-written and reach every outcome. `make failover-sim` adds 200 random ones.
 #[test]
 fn failover_happens_as_predicted_for_each_vm() {
     let random_sites = std::env::var("QUORATE_FAILOVER_SITES").map_or(5, |it| it.parse::<u64>().expect("a number"));
-    assert_ends_with(&["failover", "--seeds", &(11 + random_sites).to_string()], "failover: ok");
+    assert_ends_with(&["failover", "--seeds", &(12 + random_sites).to_string()], "failover: ok");
 }
 
 /// Each seed passes without its mutant in a test above. A change of the simulation's timing can move a seed;

@@ -2,10 +2,12 @@
 //! `decide`, `planner`, the leader's timers, and user-facing status messages.
 
 pub mod kdump;
+mod partition;
 pub mod protection;
 mod target;
 mod verification;
 
+use self::partition::suspected_partition;
 pub(crate) use self::target::Target;
 pub use self::verification::is_failing;
 pub(crate) use self::verification::working_devices;
@@ -17,16 +19,11 @@ use crate::network::ChangeStep;
 use crate::state::{FenceDevice, Host, Liveness, Loss, PowerAction, PowerOrder, PowerOutcome, ReleaseClass, State};
 use crate::view::is_up;
 
-/// Why lease expiry cannot fence this host. `None` if it can: guests with a lease stop themselves, and the watchdog
-/// resets the host if one does not.
+/// Why lease expiry cannot fence this host once it is lost. `None` if it can: guests with a lease stop themselves, and
+/// the watchdog resets the host if one does not.
 pub fn lease_obstacle(state: &State, host: HostId) -> Option<String> {
     let obstacle = state.hosts.get(&host).and_then(hardware_obstacle).or_else(|| disarmed(state));
-    obstacle.or_else(|| suspended_watchdog(state, host)).or_else(|| suspected_partition(state, None))
-}
-
-/// [`lease_obstacle`] as it would be once this host is lost too.
-fn obstacle_after_loss(state: &State, host: HostId) -> Option<String> {
-    lease_obstacle(state, host).or_else(|| suspected_partition(state, Some(host)))
+    obstacle.or_else(|| suspended_watchdog(state, host)).or_else(|| suspected_partition(state, host))
 }
 
 /// The hardware requirement for lease expiry that the host lacks.
@@ -64,17 +61,6 @@ pub fn enforcing_hosts(state: &State) -> Vec<&str> {
 /// A host that is cut off does not learn that fencing was armed again.
 fn suspended_watchdog(state: &State, host: HostId) -> Option<String> {
     state.suspended_watchdogs.contains(&host).then(|| "its watchdog is suspended since fencing was disarmed".to_owned())
-}
-
-/// If half of the hosts are unreachable, a network failure is more likely than host failures, and guests that paused
-/// without a leader resume when it returns. `also_lost` counts as unreachable too.
-fn suspected_partition(state: &State, also_lost: Option<HostId>) -> Option<String> {
-    let lost =
-        state.hosts.iter().filter(|(id, host)| host.liveness == Liveness::Unreachable || Some(**id) == also_lost);
-    let lost = lost.count();
-    let all = state.hosts.len();
-    (lost > 1 && 2 * lost >= all)
-        .then(|| format!("{lost} of {all} hosts are unreachable, which suggests a network failure"))
 }
 
 /// The number of permits on this host that this kind of evidence would release.
@@ -149,7 +135,7 @@ fn is_fenced_repeatedly(state: &State, host: HostId) -> bool {
 fn is_left_to_lease(state: &State, host: HostId) -> bool {
     let classes = || state.permits_on(host).map(|(.., permit)| permit.release);
     let is_harmful = state.stopped_services.contains(&host) || classes().any(|class| class != ReleaseClass::Lease);
-    is_harmful && classes().all(|class| class != ReleaseClass::Power) && obstacle_after_loss(state, host).is_none()
+    is_harmful && classes().all(|class| class != ReleaseClass::Power) && lease_obstacle(state, host).is_none()
 }
 
 /// Cancelling its network change is how an administrator gives up on a host.
@@ -218,7 +204,7 @@ fn general_outlook(state: &State, id: HostId) -> String {
     let Some(host) = state.hosts.get(&id) else { return String::new() };
     let verified = verified_devices(state, id);
     // Disarmed fencing comes first: with a verified device, `fencing arm` alone recovers the guests.
-    let obstacle = match (disarmed(state), obstacle_after_loss(state, id)) {
+    let obstacle = match (disarmed(state), lease_obstacle(state, id)) {
         (Some(first), Some(second)) if verified.is_empty() && first != second => Some(format!("{first}; {second}")),
         (first, second) => first.or(second),
     };

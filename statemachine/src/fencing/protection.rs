@@ -207,7 +207,7 @@ impl<'a> Protection<'a> {
         }
         gaps.extend(disarmed(state).map(|_| Gap::Disarmed));
         let no_lease = match has_lease {
-            true => hardware_obstacle(host).or_else(|| super::suspected_partition(state, Some(id))),
+            true => hardware_obstacle(host).or_else(|| super::suspected_partition(state, id)),
             false => Some("release class `power` requires a fence device".to_owned()),
         };
         let has_device = !working_devices(state, id).is_empty() && proxies(state, id).next().is_some();

@@ -2,6 +2,7 @@
 
 mod definitions;
 mod disarm;
+mod partition;
 mod protection;
 
 use statemachine::command::{Actor, Command};

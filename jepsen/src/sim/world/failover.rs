@@ -2,7 +2,7 @@
 //! prediction with the simulated processes. The checker watches the usual invariants throughout.
 
 use statemachine::command::{Command, HostChange, VmChange};
-use statemachine::state::{FenceDevice, RunStrategy, VmSpec};
+use statemachine::state::{Administrative, FenceDevice, RunStrategy, VmSpec};
 use statemachine::{HostId, VmId, fencing};
 
 use super::World;
@@ -53,16 +53,31 @@ impl World {
             let has_moved = |world: &World| matches!(world.voters()[..], [voter] if voter != victim);
             self.until("the vote leaves the host in maintenance", has_moved);
         }
+        if scenario.failure == Failure::PowerLossBesideMaintenance {
+            let host = ids.len() - 1;
+            self.submit([Command::HostMaintenance { host: ids[host] }]);
+            self.inject(&Fault::PowerCut { host, for_ms: OBSERVATION_MS, seed: self.seed });
+            self.until("the host in maintenance is unreachable", |world| {
+                world.checker.fold.state.losses.contains(&ids[host])
+            });
+        }
         self.watch(SETTLE_MS, victim)?;
 
         let predictions = predict(&self.checker.fold, &self.voters(), victim);
         let predictions = predictions.map_err(|what| self.violation("prediction", what))?;
+        // A prediction and an outcome that share a wrong rule agree with each other.
+        let restarts = predictions.iter().any(|prediction| prediction.outcome == Predicted::Restarts);
+        if scenario.failure == Failure::PowerLossBesideMaintenance && !restarts {
+            return Err(self.violation("prediction", "a host in maintenance prevents the failover".to_owned()));
+        }
         // The run never calls `end_due`, so the failure does not end.
         let (host, for_ms) = (scenario.victim, OBSERVATION_MS);
         self.trace.note(self.now_ms, format_args!("{:?} of host {victim}", scenario.failure));
         self.inject(&match scenario.failure {
             Failure::Isolation => Fault::Isolate { host, for_ms },
-            Failure::PowerLoss | Failure::PowerLossInMaintenance => Fault::PowerCut { host, for_ms, seed: self.seed },
+            Failure::PowerLoss | Failure::PowerLossInMaintenance | Failure::PowerLossBesideMaintenance => {
+                Fault::PowerCut { host, for_ms, seed: self.seed }
+            }
         });
         for duration_ms in [RECOVERY_MS, OBSERVATION_MS - RECOVERY_MS] {
             self.watch(duration_ms, victim)?;
@@ -169,7 +184,11 @@ impl World {
         let end_ms = self.now_ms + duration_ms;
         while self.now_ms < end_ms && !self.broke() {
             self.step();
-            if let Some(host) = self.hosts.values().find(|host| host.id != victim && !host.is_powered) {
+            let known = &self.checker.fold.state.hosts;
+            let is_active = |id| known.get(&id).is_some_and(|host| host.administrative == Administrative::Active);
+            if let Some(host) =
+                self.hosts.values().find(|host| host.id != victim && !host.is_powered && is_active(host.id))
+            {
                 return Err(self.violation("power", format!("a fence device powered off the healthy host {}", host.id)));
             }
             self.check_witness()?;
@@ -190,7 +209,7 @@ impl World {
     }
 
     fn compare(&self, predictions: &[Prediction], victim: HostId) -> Result<(), Violation> {
-        let survivors: Vec<&Host> = self.hosts.values().filter(|host| host.id != victim).collect();
+        let survivors: Vec<&Host> = self.hosts.values().filter(|host| host.id != victim && host.is_powered).collect();
         let mut servers = survivors.iter().filter(|host| !host.hardware.equipment.is_witness);
         let has_room = servers.any(|host| host.hardware.machine().vmms.len() < VMS_PER_HOST);
         let mut mismatches = Vec::new();

@@ -1,0 +1,41 @@
+//! Distinguishes a network failure from host failures (docs/design/hazards.md, *storm*).
+
+use crate::event::ReleaseEvidence;
+use crate::ids::{HostId, Seq};
+use crate::state::{Administrative, Host, Liveness, PowerAction, PowerOutcome, State};
+
+/// If half of a cluster's hosts are unreachable, a network failure is more likely than host failures, and guests that
+/// paused without a leader resume when it returns. `failed` counts as unreachable, so that the prediction for a running
+/// host equals the outcome. Hosts whose absence has another known cause are left out of both numbers.
+pub(super) fn suspected_partition(state: &State, failed: HostId) -> Option<String> {
+    let cluster = state.hosts.get(&failed)?.cluster;
+    let lost_at = state.losses.get(&failed).map(|loss| loss.at);
+    let (mut lost, mut responding) = (0, 0);
+    for (id, host) in state.hosts.iter().filter(|(_, host)| host.cluster == cluster) {
+        if *id != failed && host.liveness != Liveness::Unreachable {
+            responding += 1;
+        } else if !is_off_on_purpose(state, *id, host) && !is_fenced_separately(state, *id, lost_at) {
+            lost += 1;
+        }
+    }
+    let all = lost + responding;
+    (lost > 1 && lost >= responding)
+        .then(|| format!("{lost} of {all} hosts are unreachable, which suggests a network failure"))
+}
+
+fn is_off_on_purpose(state: &State, id: HostId, host: &Host) -> bool {
+    let is_evacuated = host.administrative == Administrative::Maintenance && host.usage.vms == 0;
+    let is_powered_off = state.power_orders.get(&id).is_some_and(|order| {
+        order.asked && order.action == PowerAction::Off && !matches!(order.outcome, Some(PowerOutcome::Failed(_)))
+    });
+    is_evacuated || is_powered_off || state.shutdowns.contains(&id) || state.stopped_services.contains(&id)
+}
+
+/// Whether the host is fenced, and is no part of the outage that began at `lost_at`. Fence devices also act during a
+/// partition, so a host that was power-cycled since then is part of it. The retries of a failed order do not date an
+/// outage, because they continue until the host is repaired.
+fn is_fenced_separately(state: &State, id: HostId, lost_at: Option<Seq>) -> bool {
+    let Some(evidence) = state.losses.get(&id).and_then(|loss| loss.evidence) else { return false };
+    let order = state.power_orders.get(&id).filter(|order| !order.asked && order.failed_before == 0);
+    evidence != ReleaseEvidence::Power || order.zip(lost_at).is_none_or(|(order, lost_at)| order.at < lost_at)
+}
