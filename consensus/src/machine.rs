@@ -5,6 +5,7 @@
 //! reboot changes only the boot ID. Any other change indicates a cloned system disk, or a directory that was copied or
 //! restored from a backup. Such a hostd stays out of the site until an operator confirms that it is the host
 //! ([`adopt`]). Within one boot the directory may be moved freely, because hostd's lock prevents a second instance.
+//! It may then be an older copy, so the store is marked, and the node checks its log before it votes (ADR 56).
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -19,6 +20,12 @@ use thiserror::Error;
 
 /// The file name in the identity directory.
 const RECORD: &str = "machine";
+/// The directory of the Raft store in a state directory.
+const STORE: &str = "raft";
+/// An empty file in the Raft store, from the detection of a copy until the node has caught up.
+pub(crate) const RESTORED_MARKER: &str = "restored";
+/// The timestamps that one write of a file sets differ by less than this.
+const SAME_WRITE_NS: i128 = 1_000_000_000;
 
 #[derive(Debug, Error)]
 pub enum MachineError {
@@ -98,7 +105,8 @@ pub fn check(data_dir: &Path, name: &str, boot: BootId, hardware: &Hardware) -> 
     };
     if let Some(known) = known {
         let place = file_id_of(&path)?;
-        if known.boot == boot && known.place == place {
+        let is_restored = known.place != place || is_overwritten(data_dir, &path, place);
+        if known.boot == boot && !is_restored {
             return Ok(());
         }
         let copied = (known.place != place).then_some("the directory was copied or restored from a backup");
@@ -107,19 +115,41 @@ pub fn check(data_dir: &Path, name: &str, boot: BootId, hardware: &Hardware) -> 
             let (data_dir, name, why) = (data_dir.display().to_string(), name.to_owned(), why.to_owned());
             return Err(MachineError::Another { data_dir, name, why });
         }
+        if is_restored {
+            mark_restored(&data_dir.join(STORE))?;
+        }
     }
     write(&path, boot, hardware)
 }
 
-/// Applies the operator's confirmation that no other machine will use this state again.
+/// Detects a restore that kept the record's inode. A tool that preserves timestamps leaves the vote's file with a ctime
+/// after its mtime. Any other tool modifies the record, which hostd writes only at its creation.
+fn is_overwritten(data_dir: &Path, record: &Path, place: Place) -> bool {
+    let ns = |seconds: i64, nanoseconds: i64| i128::from(seconds) * 1_000_000_000 + i128::from(nanoseconds);
+    let modified_ns = |file: &fs::Metadata| ns(file.mtime(), file.mtime_nsec());
+    let is_backdated = |file: fs::Metadata| ns(file.ctime(), file.ctime_nsec()) > modified_ns(&file) + SAME_WRITE_NS;
+    let is_rewritten = |file: fs::Metadata| place.born_ns != 0 && modified_ns(&file) > place.born_ns + SAME_WRITE_NS;
+    fs::metadata(data_dir.join(STORE).join("meta.redb")).is_ok_and(is_backdated)
+        || fs::metadata(record).is_ok_and(is_rewritten)
+}
+
+fn mark_restored(store: &Path) -> Result<(), MachineError> {
+    let path = store.join(RESTORED_MARKER);
+    let marked = fs::create_dir_all(store).and_then(|()| fs::File::create(&path)?.sync_all());
+    let synced = marked.and_then(|()| fs::File::open(store)?.sync_all());
+    synced.map_err(|source| MachineError::File { operation: "create", path, source })
+}
+
+/// Applies the operator's confirmation that no other machine will use this state again, and that the host may vote with
+/// the log that it has.
 pub fn adopt(data_dir: &Path) -> Result<(), MachineError> {
-    let path = data_dir.join("identity").join(RECORD);
-    match fs::remove_file(&path) {
+    let paths = [data_dir.join("identity").join(RECORD), data_dir.join(STORE).join(RESTORED_MARKER)];
+    paths.into_iter().try_for_each(|path| match fs::remove_file(&path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(MachineError::File { operation: "remove", path, source })
         }
         _ => Ok(()),
-    }
+    })
 }
 
 fn file_id_of(path: &Path) -> Result<Place, MachineError> {
@@ -207,6 +237,35 @@ mod tests {
         // Moved to another disk while the machine runs.
         check(&copied, "h1", boot(1), &Hardware::default()).unwrap();
         check(&copied, "h1", boot(2), &Hardware::default()).unwrap();
+    }
+
+    #[test]
+    fn a_restored_store_is_marked_until_it_is_adopted() {
+        let restores = [
+            "cp -r data copy && rm -r data && mv copy data",
+            // What `rsync -a` and `cp -r` leave when they overwrite files in place.
+            "touch -m -d '1 hour ago' data/raft/meta.redb",
+            "touch -m -d '1 hour' data/identity/machine",
+        ];
+        for restore in restores {
+            let (root, data) = state();
+            fs::create_dir(data.join("raft")).unwrap();
+            let is_marked_at_start = |number| {
+                check(&data, "h1", boot(number), &Hardware::default()).unwrap();
+                fs::write(data.join("raft/meta.redb"), "vote").unwrap();
+                data.join("raft/restored").exists()
+            };
+            assert_eq!([1, 1, 2].map(is_marked_at_start), [false; 3]);
+            if restore.ends_with("machine") && fs::metadata(&data).unwrap().created().is_err() {
+                continue;
+            }
+            assert!(
+                std::process::Command::new("sh").args(["-c", restore]).current_dir(&root).status().unwrap().success()
+            );
+            assert_eq!([2, 3].map(is_marked_at_start), [true; 2], "{restore}");
+            adopt(&data).unwrap();
+            assert!(!is_marked_at_start(3), "{restore}");
+        }
     }
 
     #[test]

@@ -9,12 +9,18 @@
 //!
 //! A witness votes like any host, but transfers the leadership away and is never the only voter. The single voter of a
 //! two-host site transfers its vote when it enters maintenance or shuts down.
+//!
+//! No step may leave the voters without a majority that responds. The module `quorum` has that rule.
+
+pub(crate) mod quorum;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use statemachine::mutant::{self, Mutant};
 use statemachine::state::{Administrative, Host, Liveness};
 use statemachine::{HostId, State};
+
+use self::quorum::Availability;
 
 /// With fewer hosts there is a single voter, because two voters are less available than one.
 pub const VOTERS_MIN: usize = 3;
@@ -73,35 +79,46 @@ impl Step {
 }
 
 /// The next step towards the membership that `state` requires. `None` if there is nothing to do, or nothing is allowed
-/// now.
+/// now. Assumes that the hosts that are alive in the log respond.
 pub fn plan(state: &State, current: &Current) -> Option<Step> {
+    plan_with(state, current, &Availability::from_log(state, current))
+}
+
+pub(crate) fn plan_with(state: &State, current: &Current, hosts: &Availability) -> Option<Step> {
     if current.is_changing {
         return None;
     }
-    if let Some(step) = hand_over(state, current).filter(|_| current.joint.is_none()) {
-        return Some(step);
+    let is_allowed = |step: &Step| hosts.allows(current, step);
+    let voters = || change_voters(state, current, hosts).filter(is_allowed);
+    if current.joint.is_some() {
+        return voters();
     }
+    let step = hand_over(state, current, hosts).filter(is_allowed).or_else(voters);
+    step.or_else(|| leaving(state, current)).or_else(|| moved(state, current)).or_else(|| joining(state, current))
+}
+
+fn change_voters(state: &State, current: &Current, hosts: &Availability) -> Option<Step> {
     // A committed joint configuration means that the previous leader failed before the second half of a change.
     // Complete it, because until then every commit needs a majority of both configurations (found by the simulation,
     // seed 50).
-    let wanted = current.joint.clone().unwrap_or_else(|| wanted_voters(state, current));
+    let wanted = current.joint.clone().unwrap_or_else(|| wanted_voters(state, current, hosts));
     if (wanted != current.voters || current.joint.is_some()) && !wanted.is_empty() {
         if !wanted.contains(&current.leader) {
             // A leader that removes itself leaves the site leaderless, so first transfer to a voter of both
             // configurations.
-            let successor = current.voters.intersection(&wanted).next();
+            let successor = current.voters.intersection(&wanted).find(|host| hosts.responds(**host));
             return successor.map(|to| Step::TransferLeader { to: *to });
         }
         return Some(Step::SetVoters(wanted));
     }
-    leaving(state, current).or_else(|| moved(state, current)).or_else(|| joining(state, current))
+    None
 }
 
 /// The step that moves the leadership away from a witness, or the vote away from a single voter that is about to go down.
-fn hand_over(state: &State, current: &Current) -> Option<Step> {
+fn hand_over(state: &State, current: &Current, hosts: &Availability) -> Option<Step> {
     let is_ready = |id: &HostId| {
         let host = state.hosts.get(id).filter(|_| *id != current.leader && current.caught_up.contains(id));
-        host.is_some_and(|host| host.liveness == Liveness::Alive && !host.is_witness())
+        hosts.responds(*id) && host.is_some_and(|host| host.liveness == Liveness::Alive && !host.is_witness())
     };
     let is_leaving = |id: &HostId| {
         let in_maintenance = state.hosts.get(id).is_some_and(|host| host.administrative == Administrative::Maintenance);
@@ -142,24 +159,28 @@ pub enum Release {
 }
 
 pub fn release(state: &State, current: &Current, host: HostId) -> Release {
+    release_with(state, current, host, &Availability::from_log(state, current))
+}
+
+pub(crate) fn release_with(state: &State, current: &Current, host: HostId, hosts: &Availability) -> Release {
     if !current.voters.contains(&host) {
         return Release::NoVoter;
     }
     if host == current.leader {
         let others = current.voters.iter().copied().filter(|voter| *voter != host);
-        if let Some(to) = others.min_by_key(|voter| state.is_witness(*voter)) {
+        if let Some(to) = others.min_by_key(|voter| (!hosts.responds(*voter), state.is_witness(*voter))) {
             return Release::HandOver { voters: None, to };
         }
         let is_eligible = |other: &HostId| {
             current.caught_up.contains(other)
                 && state.hosts.get(other).is_some_and(|it| is_alive(it) && !it.is_witness())
         };
-        let successor = current.learners().find(is_eligible);
+        let successor = current.learners().filter(is_eligible).min_by_key(|other| !hosts.stays_up(*other));
         return successor.map_or(Release::Nobody, |to| Release::HandOver { voters: Some([host, to].into()), to });
     }
     let mut without = state.clone();
     without.hosts.remove(&host);
-    match wanted_voters(&without, current) {
+    match wanted_voters(&without, current, hosts) {
         wanted if wanted.is_empty() => Release::Nobody,
         wanted => Release::Voters(wanted),
     }
@@ -167,15 +188,15 @@ pub fn release(state: &State, current: &Current, host: HostId) -> Release {
 
 /// Keeps the voters that are still in the site and fills up from caught-up learners. Shrinks to a single voter if the
 /// site has too few hosts to tolerate a failure.
-fn wanted_voters(state: &State, current: &Current) -> BTreeSet<HostId> {
+fn wanted_voters(state: &State, current: &Current, hosts: &Availability) -> BTreeSet<HostId> {
     let kept: BTreeSet<HostId> = current.voters.iter().copied().filter(|host| state.hosts.contains(host)).collect();
     if state.hosts.len() < VOTERS_MIN {
         // The single voter has the only copy of the CA key, which a witness never gets.
-        let hosts = kept.iter().copied().filter(|host| !state.is_witness(*host));
-        let alone = hosts.min_by_key(|host| *host != current.leader);
+        let eligible = kept.iter().copied().filter(|host| !state.is_witness(*host));
+        let alone = eligible.min_by_key(|host| *host != current.leader);
         return alone.into_iter().collect();
     }
-    let mut choice = Choice { state, current, voters: kept.clone() };
+    let mut choice = Choice { state, current, hosts, voters: kept.clone() };
     let size = voter_count(state);
     while choice.voters.len() > size && choice.drop_one() {}
     while choice.voters.len() < size && choice.add_one() {}
@@ -204,6 +225,7 @@ fn voter_count(state: &State) -> usize {
 struct Choice<'a> {
     state: &'a State,
     current: &'a Current,
+    hosts: &'a Availability,
     voters: BTreeSet<HostId>,
 }
 
@@ -222,16 +244,18 @@ impl Choice<'_> {
     /// The best learner to promote now, preferring one that shares no failure domain with a voter.
     fn candidate(&self) -> Option<HostId> {
         let is_eligible = |host: &HostId| {
-            let is_reachable = self.state.hosts.get(host).is_some_and(is_alive);
+            let is_reachable = self.hosts.stays_up(*host) && self.state.hosts.get(host).is_some_and(is_alive);
             is_reachable && self.current.caught_up.contains(host) && !self.voters.contains(host)
         };
         self.current.learners().filter(is_eligible).min_by_key(|host| (self.shares_domain(*host), *host))
     }
 
-    /// The voter to drop first: an unreachable one, then one that shares a failure domain, then the newest.
+    /// The voter to drop first: one that is down, then one that shares a failure domain, then the newest.
     fn least_needed(&self) -> Option<HostId> {
         let others = self.voters.iter().copied().filter(|host| *host != self.current.leader);
-        others.max_by_key(|host| (self.current.gone.contains(host), self.shares_domain(*host), *host))
+        others.max_by_key(|host| {
+            (self.current.gone.contains(host), !self.hosts.stays_up(*host), self.shares_domain(*host), *host)
+        })
     }
 
     fn drop_one(&mut self) -> bool {
@@ -566,6 +590,92 @@ mod tests {
         let removed_leads = Current { leader: HostId(1), ..half.clone() };
         assert_eq!(plan(&state, &removed_leads), Some(Step::TransferLeader { to: HostId(2) }));
         assert_eq!(plan(&state, &Current { is_changing: true, ..half }), None, "the second half is in flight");
+    }
+
+    /// Each configuration that makes the leader change the voters.
+    fn causes_of_change(hosts: &[u64]) -> Vec<State> {
+        let mut states = Vec::new();
+        for base in [3, 5].map(|voters| site(hosts, FEATURE_LEVEL, voters)) {
+            for &host in hosts {
+                states.push(with_witness(base.clone(), host));
+                states.push(in_maintenance(base.clone(), host));
+                states.push(with_domains(base.clone(), &[(1, "a"), (host, "a")]));
+            }
+            states.push(base);
+        }
+        states
+    }
+
+    /// Deletes a host, if the command is accepted, and follows the plan to its end. Returns the final voters.
+    fn simulate(
+        mut state: State,
+        mut current: Current,
+        up: &BTreeSet<HostId>,
+        deleted: Option<HostId>,
+    ) -> BTreeSet<HostId> {
+        let check = |current: &Current| {
+            let (up_count, down_count) =
+                (current.voters.intersection(up).count(), current.voters.difference(up).count());
+            assert!(
+                up_count > down_count && up.contains(&current.leader),
+                "up {up:?}, deleted {deleted:?}: {current:?}"
+            );
+        };
+        let hosts = Availability::new(&state, up.clone());
+        while let Some(host) =
+            deleted.filter(|host| hosts.check(&state, &current, *host, quorum::Outage::Removal).is_ok())
+        {
+            match release_with(&state, &current, host, &hosts) {
+                Release::Voters(voters) if voters.contains(&current.leader) => current.voters = voters,
+                Release::HandOver { voters, to } => {
+                    current.voters = voters.unwrap_or(current.voters);
+                    current.leader = to;
+                }
+                Release::NoVoter => {
+                    state.hosts.remove(&host);
+                    break;
+                }
+                Release::Voters(_) | Release::Nobody => break,
+            }
+            check(&current);
+        }
+        for _ in 0..20 {
+            match plan_with(&state, &current, &hosts) {
+                Some(Step::SetVoters(voters)) => current.voters = voters,
+                Some(Step::TransferLeader { to }) => current.leader = to,
+                _ => return current.voters,
+            }
+            check(&current);
+        }
+        panic!("the plan never ends: {current:?}");
+    }
+
+    /// The log lists every host as alive and caught up, so only the probe shows which are down.
+    #[test]
+    fn no_path_ends_the_quorum_while_any_minority_is_down() {
+        for (voters, count) in [(1, 2), (1, 3), (2, 3), (3, 3), (3, 4), (3, 5), (5, 5), (5, 6)] {
+            let all: Vec<u64> = (1..=count).collect();
+            let current = Current { caught_up: ids(&all), ..members(&all[..voters], &all[voters..]) };
+            let states = causes_of_change(&all);
+            // Odd masks, because the leader is up.
+            for mask in (1..1_u64 << count).step_by(2) {
+                let (up, down): (BTreeSet<_>, _) =
+                    ids(&all).into_iter().partition(|host| (mask >> (host.0 - 1)) & 1 == 1);
+                if 2 * current.voters.intersection(&up).count() <= voters {
+                    continue;
+                }
+                for state in &states {
+                    simulate(state.clone(), Current { gone: down.clone(), ..current.clone() }, &up, None);
+                    for deleted in ids(&all).into_iter().map(Some).chain([None]) {
+                        simulate(state.clone(), current.clone(), &up, deleted);
+                    }
+                }
+                if voters == 5 {
+                    let three = simulate(alive(&all), current.clone(), &up, None);
+                    assert!(three.len() == 3 && three.is_subset(&up), "up {up:?}: {three:?}");
+                }
+            }
+        }
     }
 
     #[test]

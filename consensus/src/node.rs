@@ -3,9 +3,10 @@
 //!
 //! - [`proposals`]: sends a command to the leader and returns its seq. [`forward`]: batches forwarded commands.
 //! - [`reads`]: the applied fold, waiting for a seq, and linearizable reads from any host.
-//! - [`members`]: membership steps, one at a time, and leader transfer.
+//! - [`members`]: membership steps, one at a time, and leader transfer. [`probe`]: which members respond now.
 //! - [`handler`]: serves requests from peers. [`pull`]: fetches committed batches on a non-member.
 //! - [`guard`]: makes an unhealthy leader step down, and triggers snapshots and purges.
+//! - [`restored`]: keeps a host with a restored store out of quorums until it has caught up.
 //! - [`status`]: status and metrics.
 //!
 //! Start at [`NodeOn::bootstrap`] for the first host of a site and [`NodeOn::start`] for every other start.
@@ -15,9 +16,11 @@ mod forward;
 mod guard;
 mod handler;
 mod members;
+mod probe;
 mod proposals;
 mod pull;
 mod reads;
+mod restored;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -40,9 +43,11 @@ pub use self::guard::GuardReport;
 pub use self::handler::PeerHandler;
 pub use self::members::MemberError;
 pub use self::reads::ReadError;
+use self::restored::LogTrust;
 pub use self::status::{NodeMetrics, NodeStatus, PeerMetrics, Role};
 use crate::decider::{Decider, DeciderLimits, Leadership, ProposeError};
 use crate::feed::Outlook;
+use crate::machine::RESTORED_MARKER;
 use crate::network::serve::RaftService;
 use crate::network::{AddressBook, Network, NetworkLimits};
 use crate::pki::{Identity, PkiError};
@@ -129,7 +134,8 @@ pub(crate) struct Inner<R: AsyncRuntime> {
     unreachable_since_ms: Mutex<BTreeMap<HostId, u64>>,
     /// See [`NodeOn::set_may_vote_alone`].
     may_vote_alone: AtomicBool,
-    /// One membership change at a time.
+    log_trust: Mutex<LogTrust>,
+    /// One membership change, or one command that takes a host down, at a time.
     membership: tokio::sync::Mutex<()>,
     guard: Mutex<GuardReport>,
     stop: CancellationToken,
@@ -186,7 +192,9 @@ impl<R: AsyncRuntime> NodeOn<R> {
         transport: Arc<dyn Transport>,
     ) -> Result<NodeOn<R>, NodeError> {
         let host = transport.local();
-        let raft_config = Arc::new(config.raft().map_err(NodeError::Timers)?);
+        let is_restored = platform.disk.exists(&config.data_dir.join(RESTORED_MARKER)).map_err(StoreError::from)?;
+        let raft_config = config.raft().map_err(NodeError::Timers)?;
+        let raft_config = Arc::new(openraft::Config { enable_elect: !is_restored, ..raft_config });
         let store = Store::open_with(platform.clone(), &config.data_dir, config.store.clone()).await?;
         let fold = store.fold;
         let addresses = Arc::new(Addresses { fold: fold.clone(), members: Mutex::default() });
@@ -235,6 +243,7 @@ impl<R: AsyncRuntime> NodeOn<R> {
             left: Mutex::default(),
             unreachable_since_ms: Mutex::default(),
             may_vote_alone: AtomicBool::new(true),
+            log_trust: Mutex::new(if is_restored { LogTrust::Unverified } else { LogTrust::Complete }),
             membership: tokio::sync::Mutex::default(),
             guard: Mutex::default(),
             stop,
@@ -245,6 +254,10 @@ impl<R: AsyncRuntime> NodeOn<R> {
         tasks::spawn("raft-reads", &inner.stop, sharing);
         let pulling = pull::pull_while_outside(Arc::downgrade(&inner));
         tasks::spawn("raft-pull", &inner.stop, pulling);
+        if is_restored {
+            let rejoining = inner.stop.clone().run_until_cancelled_owned(restored::rejoin(Arc::downgrade(&inner)));
+            tasks::spawn_job("raft-rejoin", async move { rejoining.await.unwrap_or_default() });
+        }
         Ok(NodeOn { inner })
     }
 

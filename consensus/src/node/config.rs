@@ -103,6 +103,9 @@ impl NodeConfig {
             // A leader without a quorum stops its heartbeats, so that voters that would reject it forever elect another
             // (docs/design/hazards.md, *late answers*). openraft requires at least lease + election timeout.
             quorum_loss_probe_interval: Some(REJECTED_LEADER_MS.max(2 * self.timers.election_max_ms)),
+            // Repair a follower that was restored from an older copy. By default the leader panics in a debug build, and
+            // stops replicating to it in a release build. `super::restored` keeps such a follower out of quorums.
+            allow_log_reversion: Some(true),
             // Snapshots and purges are triggered here, after the segments that cover them are synced.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,

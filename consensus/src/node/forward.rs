@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use openraft::AsyncRuntime;
-use statemachine::command::{Command, Request};
+use statemachine::command::Request;
 use statemachine::fold::Answer;
 use statemachine::{HostId, Rejection, codec};
 use tokio::sync::oneshot;
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use super::Inner;
 use crate::decider::ProposeError;
 use crate::forwarded::{self, EncodedCommand, TOGETHER};
+use crate::membership::quorum::Outage;
 use crate::tasks;
 use crate::transport::{Channel, Peer, Refusal};
 
@@ -109,8 +110,8 @@ impl<R: AsyncRuntime> Inner<R> {
         }
         let (reply, outcome) = oneshot::channel();
         let waiting = Waiting { request: EncodedCommand::of(&request), reply };
-        if let Command::HostRemove { .. } = request.command {
-            // Sent alone, because it waits for a membership change and must not delay other commands.
+        if Outage::of(&request.command).is_some() {
+            // Sent alone, because it waits for a probe of the voters and must not delay other commands.
             let _ = self.send_group(&peer, vec![waiting]).await;
         } else {
             match self.lanes.enter(leader, waiting) {
@@ -177,7 +178,7 @@ impl<R: AsyncRuntime> Inner<R> {
 
 #[cfg(test)]
 mod tests {
-    use statemachine::command::Actor;
+    use statemachine::command::{Actor, Command};
     use statemachine::state::TokenPurpose;
 
     use super::*;

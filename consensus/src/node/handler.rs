@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use openraft::AsyncRuntime;
 use statemachine::{HostId, codec};
 
+use super::restored::LogTrust;
 use super::{Inner, NodeOn};
 use crate::transport::{Channel, Handler, PeerKind, PeerStream, Refusal};
 
@@ -56,6 +57,12 @@ impl<R: AsyncRuntime> Handler for NodeHandler<R> {
             let Some(inner) = weak.upgrade() else {
                 return;
             };
+            if inner.log_trust() == LogTrust::Unverified {
+                // The leader reopens a closed stream immediately, so close it only after a delay.
+                let delay = inner.config.heartbeat();
+                drop(inner);
+                return tokio::time::sleep(delay).await;
+            }
             let stop = inner.stop.clone();
             let admits = move || {
                 weak.upgrade().is_some_and(|inner| {
@@ -76,6 +83,10 @@ impl<R: AsyncRuntime> Inner<R> {
 
     async fn serve(&self, from: HostId, channel: Channel, body: Bytes) -> Result<Bytes, Refusal> {
         match channel {
+            Channel::Vote | Channel::PreVote if !self.may_vote_for(&body) => self.deny_vote().await,
+            Channel::TransferLeader | Channel::SnapshotOffer if self.log_trust() == LogTrust::Unverified => {
+                Err(Refusal::new("this host has not checked its restored log yet"))
+            }
             Channel::Vote => self.service.vote(body).await,
             Channel::PreVote => self.service.pre_vote(body).await,
             Channel::TransferLeader => self.service.transfer_leader(body).await,

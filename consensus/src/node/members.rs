@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{AsyncRuntime, ChangeMembers};
@@ -12,8 +11,9 @@ use statemachine::{HostId, State};
 use thiserror::Error;
 
 use super::{Inner, NodeOn};
+use crate::membership::quorum::Availability;
 use crate::membership::{self, Current, Release, Step};
-use crate::types::{LogId, PeerAddress, Proposal};
+use crate::types::PeerAddress;
 
 /// A learner within this many entries of the leader's log counts as caught up.
 const CAUGHT_UP_LAG_MAX: u64 = 500;
@@ -37,22 +37,17 @@ impl<R: AsyncRuntime> NodeOn<R> {
             return Ok(None);
         };
         let current = inner.current().ok_or(MemberError::NotLeader)?;
-        let fold = self.fold();
-        let Some(step) = membership::plan(&fold.state, &current) else {
-            return Ok(None);
+        let may_take = |step: &Step| {
+            let is_alone = matches!(step, Step::SetVoters(voters) if voters.len() == 1);
+            !is_alone || current.joint.is_some() || inner.may_vote_alone.load(Ordering::Relaxed)
         };
-        let is_alone = matches!(&step, Step::SetVoters(voters) if voters.len() == 1);
-        if is_alone && current.joint.is_none() && !inner.may_vote_alone.load(Ordering::Relaxed) {
-            return Ok(None);
+        let mut step = membership::plan(&self.fold().state, &current).filter(may_take);
+        // A probe writes to the log, so it runs only when a step depends on it.
+        if matches!(step, Some(Step::SetVoters(_) | Step::TransferLeader { .. })) {
+            let (current, hosts) = inner.probe_followers(None).await?;
+            step = membership::plan_with(&self.fold().state, &current, &hosts).filter(may_take);
         }
-        // A second voter raises the majority at once, so one that died a moment ago would stop the site.
-        if let Step::SetVoters(voters) = &step
-            && (current.voters.len(), voters.len()) == (1, 2)
-            && let Some(second) = voters.difference(&current.voters).next().copied()
-            && !inner.follows_now(second).await
-        {
-            return Ok(None);
-        }
+        let Some(step) = step else { return Ok(None) };
         tracing::info!(?step, "changing the Raft membership");
         inner.take_step(step.clone()).await?;
         Ok(Some(step))
@@ -72,12 +67,18 @@ impl<R: AsyncRuntime> NodeOn<R> {
     /// Transfers the leadership to another voter. Returns once it is requested; [`NodeOn::leadership`] shows the
     /// outcome.
     pub async fn transfer_leader(&self, to: HostId) -> Result<(), MemberError> {
-        self.inner.transfer(to).await
+        let inner = &self.inner;
+        // The leader accepts no writes during a transfer, so one to a dead voter would stop the site until an election.
+        let is_other_voter = to != inner.host && inner.current().is_some_and(|current| current.voters.contains(&to));
+        if is_other_voter && !inner.ping(inner.peer(to)).await {
+            return Err(MemberError::Refused { why: format!("host {to} is not responding") });
+        }
+        inner.transfer(to).await
     }
 }
 
 impl<R: AsyncRuntime> Inner<R> {
-    fn current(&self) -> Option<Current> {
+    pub(super) fn current(&self) -> Option<Current> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if !metrics.state.is_leader() {
@@ -139,11 +140,17 @@ impl<R: AsyncRuntime> Inner<R> {
         Ok(())
     }
 
-    /// Removes a host from the voters, if it is one, and promotes a replacement if there is one.
-    pub(super) async fn release_voter(&self, host: HostId, state: &State) -> Result<(), MemberError> {
-        let current = self.current().ok_or(MemberError::NotLeader)?;
+    /// Removes a host from the voters, if it is one, and promotes a replacement if there is one. The removal must have
+    /// passed [`Availability::check`] with the same arguments.
+    pub(super) async fn release_voter(
+        &self,
+        state: &State,
+        current: &Current,
+        hosts: &Availability,
+        host: HostId,
+    ) -> Result<(), MemberError> {
         let reject = |why: &str| Err(MemberError::Refused { why: why.to_owned() });
-        let release = membership::release(state, &current, host);
+        let release = membership::release_with(state, current, host, hosts);
         if release == Release::NoVoter {
             return Ok(());
         }
@@ -160,9 +167,6 @@ impl<R: AsyncRuntime> Inner<R> {
             Release::Voters(voters) => self.take_step(Step::SetVoters(voters)).await,
             Release::HandOver { voters, to } => {
                 if let Some(voters) = voters {
-                    if !self.follows_now(to).await {
-                        return reject("the other host would have to vote, but is not responding");
-                    }
                     self.take_step(Step::SetVoters(voters)).await?;
                 }
                 self.take_step(Step::TransferLeader { to }).await?;
@@ -170,20 +174,6 @@ impl<R: AsyncRuntime> Inner<R> {
             }
             Release::Nobody => reject("it is the only voter, and no other host that is up has the whole log"),
         }
-    }
-
-    /// Whether a host replicates an entry that is written now. Adding a voter raises the quorum immediately, so a host
-    /// that has just failed, but is still alive in the log, must not become one.
-    async fn follows_now(&self, host: HostId) -> bool {
-        let Ok(written) = self.raft.client_write(Proposal::barrier()).await else { return false };
-        let has = |matched: &Option<LogId>| matched.is_some_and(|log_id| log_id.index >= written.log_id.index);
-        let timeout = Duration::from_millis(self.config.timers.election_max_ms);
-        let waits = self.raft.wait(Some(timeout));
-        let follows = waits.metrics(
-            |metrics| metrics.replication.as_ref().and_then(|hosts| hosts.get(&host.0)).is_some_and(has),
-            "a host follows now",
-        );
-        follows.await.is_ok()
     }
 
     pub(super) async fn transfer(&self, to: HostId) -> Result<(), MemberError> {

@@ -5,11 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::AsyncRuntime;
 use statemachine::HostId;
-use statemachine::command::{Command, Request};
+use statemachine::command::Request;
 use statemachine::fold::{Answer, Decision};
+use tokio::sync::MutexGuard;
 
-use super::{Inner, NodeOn};
+use super::{Inner, MemberError, NodeOn};
 use crate::decider::{Leadership, ProposeError};
+use crate::membership::quorum::Outage;
 use crate::transport::{Channel, PeerKind, TransportError};
 
 impl<R: AsyncRuntime> NodeOn<R> {
@@ -65,25 +67,51 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    /// On the leader. A voter is demoted before its removal is decided: the operator may power it off immediately, and
-    /// with two voters both are needed to demote one (found by the simulation, seed 197).
+    /// On the leader. Every command passes through here, so this is where one that would end the quorum is rejected.
     async fn decide(&self, request: Request) -> Result<Answer, ProposeError> {
-        let Command::HostRemove { host } = request.command else {
+        let Some((host, outage)) = Outage::of(&request.command) else {
             return self.decider.propose(request).await;
         };
+        // Boxed, so that other commands do not copy this large future.
+        let preparing = Box::pin(self.prepare_outage(&request, host, outage));
+        let prepared = tokio::time::timeout(self.config.propose_timeout(), preparing).await;
+        // Hold the lock until the decision, so that the host is not promoted, and the next check sees this outage.
+        let _guard = prepared.map_err(|_| ProposeError::retry("the voters did not respond in time"))??;
+        self.decider.propose(request).await
+    }
+
+    /// A voter is demoted before its removal is decided: the operator may power it off immediately, and with two voters
+    /// both are needed to demote one (found by the simulation, seed 197).
+    async fn prepare_outage(
+        &self,
+        request: &Request,
+        host: HostId,
+        outage: Outage,
+    ) -> Result<MutexGuard<'_, ()>, ProposeError> {
+        // A command that the rules reject, such as one without permission, must not delay fencing by holding the lock.
+        self.confirm_leadership().await.map_err(|error| ProposeError::retry(error.to_string()))?;
         let fold = self.fold.borrow().clone();
-        if matches!(fold.decide(&request, self.platform.clock.wall_ms()), Decision::Rejected(_)) {
-            return self.decider.propose(request).await;
+        if let Decision::Rejected(rejection) = fold.decide(request, self.platform.clock.wall_ms()) {
+            return Err(rejection.into());
         }
-        // Hold the lock until the decision, so that the host is not promoted again.
-        let _guard = self.membership.lock().await;
-        let releasing = self.release_voter(host, &fold.state);
-        match tokio::time::timeout(self.config.propose_timeout(), releasing).await {
-            Ok(Ok(())) => self.decider.propose(request).await,
-            Ok(Err(error)) => Err(ProposeError::retry(format!("host {host} is still a voter: {error}"))),
-            Err(_) => {
-                Err(ProposeError::retry(format!("host {host} is still a voter: the membership change timed out")))
-            }
+        let guard = self.membership.lock().await;
+        if self.current().is_some_and(|current| !current.is_changing && !current.voters.contains(&host)) {
+            return Ok(guard);
         }
+        let retry = |error: MemberError| ProposeError::retry(format!("host {host} is still a voter: {error}"));
+        let (current, hosts) = self.probe_followers(Some((host, outage))).await.map_err(retry)?;
+        // An earlier attempt of this request may have been applied in the meantime.
+        let fold = self.fold.borrow().clone();
+        match fold.decide(request, self.platform.clock.wall_ms()) {
+            // The decider might accept the command on a newer state, without the check below.
+            Decision::Rejected(rejection) => return Err(rejection.into()),
+            Decision::Settled(_) => return Ok(guard),
+            Decision::Batch { .. } => {}
+        }
+        self.check_command(&fold.state, &current, &hosts, &request.command).await?;
+        if outage == Outage::Removal {
+            self.release_voter(&fold.state, &current, &hosts, host).await.map_err(retry)?;
+        }
+        Ok(guard)
     }
 }

@@ -15,6 +15,7 @@ use statemachine::{HostId, Seq, codec};
 use tokio::time::Instant;
 
 use super::Inner;
+use super::restored::LogTrust;
 use crate::decider::Leadership;
 use crate::feed::{Committed, Outlook, PULL_BATCHES, PULL_BYTES, PullRequest, Pulled, WAIT_MAX_MS};
 use crate::network::AddressBook;
@@ -93,7 +94,9 @@ impl<R: AsyncRuntime> Inner<R> {
         let metrics = self.raft.metrics();
         let membership = metrics.borrow_watched().membership_config.clone();
         let is_named = membership.nodes().any(|(host, _)| *host == self.host.0);
-        is_named && *self.left.lock().unwrap_or_else(PoisonError::into_inner) <= *membership.log_id()
+        is_named
+            && self.log_trust() != LogTrust::Unverified
+            && *self.left.lock().unwrap_or_else(PoisonError::into_inner) <= *membership.log_id()
     }
 
     /// Whether this host is not the leader and gets no appends from one.
@@ -112,9 +115,7 @@ impl<R: AsyncRuntime> Inner<R> {
     /// more appends, so its own log would list it as a member forever (found by the simulation, seed 260).
     async fn check_membership(&self, turn: usize) {
         let Some(source) = self.source(turn) else { return };
-        let body = Bytes::from(codec::encode(&PullRequest { after: Seq(u64::MAX), wait_ms: 0 }));
-        let Ok(response) = self.transport.call(source, Channel::Pull, body, RESPONSE_TIMEOUT).await else { return };
-        let Ok(Pulled { outlook, .. }) = codec::decode(&response) else { return };
+        let Some(outlook) = self.request_outlook(source).await else { return };
         let known = *self.raft.metrics().borrow_watched().membership_config.log_id();
         if outlook.ends_membership_of(self.host, known) {
             tracing::info!(
@@ -122,6 +123,12 @@ impl<R: AsyncRuntime> Inner<R> {
             );
             *self.left.lock().unwrap_or_else(PoisonError::into_inner) = outlook.since;
         }
+    }
+
+    pub(super) async fn request_outlook(&self, member: Peer) -> Option<Outlook> {
+        let body = Bytes::from(codec::encode(&PullRequest { after: Seq(u64::MAX), wait_ms: 0 }));
+        let response = self.transport.call(member, Channel::Pull, body, RESPONSE_TIMEOUT).await.ok()?;
+        codec::decode::<Pulled>(&response).ok().map(|pulled| pulled.outlook)
     }
 
     /// On a member: returns the batches committed after the puller's head.

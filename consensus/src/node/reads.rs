@@ -113,7 +113,7 @@ impl<R: AsyncRuntime> Inner<R> {
         }
     }
 
-    async fn request_read_index(&self, leader: HostId, timeout: Duration) -> Result<Seq, ReadError> {
+    pub(super) async fn request_read_index(&self, leader: HostId, timeout: Duration) -> Result<Seq, ReadError> {
         let peer = self.peer(leader).ok_or(ReadError::NoLeader)?;
         let response = self.transport.call(peer, Channel::ReadIndex, Bytes::new(), timeout).await;
         let response = response.map_err(|error| ReadError::NotConfirmed { why: error.to_string() })?;

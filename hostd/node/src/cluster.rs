@@ -70,6 +70,11 @@ pub trait Cluster: Send + Sync + 'static {
     fn reconcile_membership(&self) -> BoxFuture<'_, Result<Option<MembershipStep>, Unanswered>>;
 
     fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), Unanswered>>;
+
+    /// Fails if the site would lose its quorum while this host restarts.
+    fn check_restart(&self) -> BoxFuture<'_, Result<(), Unanswered>> {
+        async { Ok(()) }.boxed()
+    }
 }
 
 fn request_error(error: impl std::fmt::Display) -> Unanswered {
@@ -146,5 +151,9 @@ impl<R: AsyncRuntime> Cluster for NodeOn<R> {
 
     fn transfer_leader(&self, to: HostId) -> BoxFuture<'_, Result<(), Unanswered>> {
         async move { NodeOn::transfer_leader(self, to).await.map_err(request_error) }.boxed()
+    }
+
+    fn check_restart(&self) -> BoxFuture<'_, Result<(), Unanswered>> {
+        async move { NodeOn::check_restart(self).await.map_err(request_error) }.boxed()
     }
 }

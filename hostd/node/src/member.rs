@@ -219,6 +219,7 @@ impl Member {
         for request in requests {
             match fold.decide(&request, self.now_ms()) {
                 Decision::Batch { batch, sealed, .. } => {
+                    Box::pin(self.node.check_quorum(&request.command)).await.map_err(|why| Problem::from(&why))?;
                     fold.apply_sealed(&sealed).map_err(|why| Problem::new(Code::Internal, why.to_string()))?;
                     events.extend(EventView::of_batch(self.site(), &batch));
                 }
@@ -305,14 +306,19 @@ impl Member {
         RaftView { role, leader: status.leader, voters: status.voters, learners: status.learners }
     }
 
-    /// Transfers leadership to another voter, if this host is the leader and one exists, and waits for the new leader.
+    /// Transfers leadership to a voter that responds, if this host is the leader, and waits for the new leader.
     pub async fn hand_over(&self) {
         let raft = self.raft();
-        let successor = raft.voters.iter().find(|voter| **voter != self.own());
-        let (Role::Leader, Some(successor)) = (raft.role, successor) else { return };
-        if let Err(error) = self.node.transfer_leader(*successor).await {
-            tracing::warn!(%error, "leadership transfer failed");
+        if raft.role != Role::Leader {
             return;
+        }
+        let mut voters = raft.voters.into_iter();
+        loop {
+            let Some(successor) = voters.find(|voter| *voter != self.own()) else { return };
+            match self.node.transfer_leader(successor).await {
+                Ok(()) => break,
+                Err(error) => tracing::warn!(%error, "leadership transfer failed"),
+            }
         }
         let mut leadership = self.node.leadership();
         let other_leads = leadership.wait_for(

@@ -103,6 +103,7 @@ impl Upgrades {
     pub async fn execute_orders(self, cluster: Arc<dyn Cluster>, grant: watch::Receiver<Option<ConfirmedGrant>>) {
         let mut fold = cluster.watch_fold();
         let mut is_rebooting = false;
+        let mut postponed = None;
         loop {
             let applied = fold.borrow_and_update().clone();
             // hostd starts from its last snapshot, whose orders may be obsolete.
@@ -120,7 +121,14 @@ impl Upgrades {
                     Step::Wait => {}
                     // The reboot takes a while, because the guests are evacuated first.
                     Step::Reboot if is_rebooting => {}
-                    Step::Reboot => is_rebooting = reboot(),
+                    // Another voter may have failed while the command ran.
+                    Step::Reboot => match cluster.check_restart().await {
+                        Ok(()) => is_rebooting = reboot(),
+                        Err(why) if postponed.replace(order.seq) != Some(order.seq) => {
+                            tracing::warn!("the reboot after the upgrade is postponed: {why}");
+                        }
+                        Err(_) => {}
+                    },
                     Step::Report(failure) => report(cluster.as_ref(), order.seq, failure).await,
                 }
             }

@@ -72,6 +72,12 @@ pub fn messages(host: &Host) -> Vec<Message> {
         alarms.push(Message::new("host-runs-no-guest", [("why", why)], text));
     }
     alarms.extend(consensus_alarms(&raft));
+    if member.node().is_restored() {
+        let text = "this host's data directory was copied or restored, so it does not count towards the quorum until it \
+             has caught up; start the other voters, or if their data is lost, run `quorate recover` on the host with the \
+             newest log and join the others again";
+        alarms.push(Message::new("log-restored", [], text));
+    }
     alarms.extend(member.certificates().alarms(member.now_ms()));
     alarms.extend(host.site_certificate.alarms(&fold.state, member.now_ms()));
     if voters.contains(&own) && !is_witness && !member.authority().has_key() {

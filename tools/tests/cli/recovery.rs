@@ -141,3 +141,28 @@ fn recover_rejects_a_key_file_of_another_site_and_accepts_a_pasted_one() {
     let inherited: Vec<_> = sealing::former_keys(&read("n1/data/identity/ca.key")).collect();
     assert_eq!(inherited, [sealing::current_key(&read("own.key"))]);
 }
+
+#[test]
+fn a_restored_voter_raises_an_alarm_until_it_has_caught_up() {
+    let dir = TestDir::new();
+    let (mut n1, mut n2, mut n3) = (dir.site("n1"), dir.host("n2"), dir.host("n3"));
+    for host in [&n2, &n3] {
+        host.ok(&format!("join --wait {}", n1.ok("token create")));
+    }
+    let voters = |host: &Host| host.json("status")["member"]["voters"].as_array().map_or(0, Vec::len);
+    until("all hosts vote", || [&n1, &n2, &n3].map(voters) == [3; 3]);
+    n2.save_state("backup");
+    n3.kill();
+    let has_vm = |host: &Host| host.try_to("vm show kept").is_ok();
+    until("n1 and n2 have the VM", || n1.try_to("vm create kept --kernel /boot/vmlinuz").is_ok() || has_vm(&n1));
+    n1.kill();
+    n2.kill();
+    dir.sh("rm -r n2/data && cp -a backup n2/data");
+    n2.restart();
+    n3.restart();
+    let has_alarm = || n2.ok("status").contains("data directory was copied or restored");
+    until("n2 has the alarm", has_alarm);
+    n1.restart();
+    until("all hosts have the VM", || [&n1, &n2, &n3].into_iter().all(has_vm));
+    until("the alarm is cleared", || !has_alarm());
+}

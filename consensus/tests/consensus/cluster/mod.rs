@@ -5,6 +5,8 @@ mod faults;
 mod members;
 mod pulling;
 mod quic;
+mod quorum;
 mod recovery;
 mod replication;
+mod restored;
 mod world;

@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 pub const FIRST: HostId = HostId(1);
 /// Long enough for a loaded machine. A test that waits longer has failed.
-const TIMEOUT: Duration = Duration::from_secs(40);
+pub const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Records fatal errors instead of exiting the test process.
 #[derive(Clone, Default)]
@@ -196,6 +196,18 @@ impl Site {
     /// The host's disk, in a site with the memory transport.
     pub fn disk(&self, host: HostId) -> MemoryDisk {
         self.machines[&host].disk.clone()
+    }
+
+    /// Gives a stopped host another disk.
+    pub fn replace_disk(&mut self, host: HostId, disk: MemoryDisk) {
+        self.machines.get_mut(&host).unwrap().disk = disk;
+    }
+
+    /// The leader, and the other hosts from the oldest.
+    pub async fn roles<const OTHERS: usize>(&self) -> (HostId, [HostId; OTHERS]) {
+        let leader = self.leader().await;
+        let others: Vec<HostId> = self.hosts().into_iter().filter(|host| *host != leader).collect();
+        (leader, others.try_into().unwrap())
     }
 
     /// Removes the host's machine permanently.

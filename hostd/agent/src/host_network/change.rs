@@ -64,6 +64,7 @@ impl HostNetwork {
         }
         let (own, cluster_address) = (self.member.own(), self.cluster_address);
         peers::check_quorum(&self.member, state)?;
+        self.member.node().check_restart().await.map_err(|why| why.to_string())?;
         let (peers, hosts) = peers::survey(&self.member, state).await?.into_iter().unzip();
         let roles = NetworkRole::ALL.into_iter().filter_map(|it| Some((it.to_string(), state.role_subnet(own, it)?)));
         let surroundings =

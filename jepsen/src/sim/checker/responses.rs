@@ -38,9 +38,12 @@ impl Checker {
     /// A rejection must be valid for some committed state since the request was sent.
     pub fn refused(&mut self, request: &Request, sent_seq: Seq, why: &Rejection) {
         let reaches_back = self.recent.front().is_some_and(|oldest| oldest.head.seq <= sent_seq);
+        // The log does not record which voters responded to the leader's probe.
+        let protects_quorum = why.to_string().contains("the site would have no quorum");
         let rejects_alike = |fold: &Fold| match fold.decide(request, fold.stamp.wall_ms) {
             Decision::Rejected(reason) => reason == *why,
-            _ => false,
+            Decision::Batch { .. } => protects_quorum,
+            Decision::Settled(_) => false,
         };
         let since = self.recent.iter().rev().take_while(|fold| fold.head.seq >= sent_seq);
         if reaches_back && !since.into_iter().any(rejects_alike) {

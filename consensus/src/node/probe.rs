@@ -1,0 +1,131 @@
+//! Finds the members that respond now, for the rule in [`crate::membership::quorum`].
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::AsyncRuntime;
+use statemachine::command::Command;
+use statemachine::{HostId, Rejection, State};
+
+use super::{Inner, MemberError, NodeOn};
+use crate::membership::Current;
+use crate::membership::quorum::{Availability, Outage};
+use crate::transport::{Channel, Peer};
+use crate::types::{LogId, Proposal};
+
+impl<R: AsyncRuntime> NodeOn<R> {
+    /// Rejects a command that would end the quorum, judging by the members that this host reaches. For dry runs and for
+    /// actions outside the log: the leader checks every proposed command itself.
+    pub async fn check_quorum(&self, command: &Command) -> Result<(), Rejection> {
+        let Some((host, outage)) = Outage::of(command) else { return Ok(()) };
+        let (status, fold) = (self.status(), self.fold());
+        if !status.voters.contains(&host) {
+            return Ok(());
+        }
+        let members = || status.voters.iter().chain(&status.learners).copied();
+        let mut current = Current {
+            leader: status.leader.unwrap_or(status.host),
+            voters: status.voters.iter().copied().collect(),
+            addresses: members().map(|member| (member, String::new())).collect(),
+            caught_up: members().collect(),
+            gone: BTreeSet::new(),
+            is_changing: false,
+            joint: None,
+        };
+        let hosts = self.inner.probe(&fold.state, &current, None, Some((host, outage))).await;
+        // The successor of a leader decides its removal.
+        if outage == Outage::Removal && host == current.leader {
+            let successor = status.voters.iter().copied().find(|voter| *voter != host && hosts.responds(*voter));
+            current.leader = successor.unwrap_or(host);
+        }
+        self.inner.check_command(&fold.state, &current, &hosts, command).await
+    }
+
+    /// [`NodeOn::check_quorum`] for a reboot of this host, or an interruption of its network.
+    pub async fn check_restart(&self) -> Result<(), Rejection> {
+        self.check_quorum(&Command::HostUpgrade { host: self.host() }).await
+    }
+}
+
+impl<R: AsyncRuntime> Inner<R> {
+    /// As long as a follower may take for an append.
+    pub(super) fn probe_timeout(&self) -> Duration {
+        Duration::from_millis(2 * self.config.timers.election_max_ms)
+    }
+
+    pub(super) async fn check_command(
+        &self,
+        state: &State,
+        current: &Current,
+        hosts: &Availability,
+        command: &Command,
+    ) -> Result<(), Rejection> {
+        let Some((host, outage)) = Outage::of(command) else { return Ok(()) };
+        let Err(rejection) = hosts.check(state, current, host, outage) else { return Ok(()) };
+        let has_moved = match command {
+            Command::HostMove { address, .. } if host == self.host => *address == self.config.address,
+            Command::HostMove { address, .. } => self.ping(Some(Peer { host, address: address.clone() })).await,
+            _ => false,
+        };
+        if has_moved { Ok(()) } else { Err(rejection) }
+    }
+
+    /// On the leader: the membership, and the members that replicate an entry that is written now. A ping alone would
+    /// miss a hung disk.
+    pub(super) async fn probe_followers(
+        &self,
+        outage: Option<(HostId, Outage)>,
+    ) -> Result<(Current, Availability), MemberError> {
+        let written = tokio::time::timeout(self.config.propose_timeout(), self.raft.client_write(Proposal::barrier()));
+        let Ok(Ok(written)) = written.await else { return Err(MemberError::NotLeader) };
+        let (current, fold) = (self.current().ok_or(MemberError::NotLeader)?, self.fold.borrow().clone());
+        let hosts = self.probe(&fold.state, &current, Some(written.log_id), outage).await;
+        // A deposed leader sees no replication, which is no evidence about the members.
+        Ok((self.current().ok_or(MemberError::NotLeader)?, hosts))
+    }
+
+    async fn probe(
+        &self,
+        state: &State,
+        current: &Current,
+        entry: Option<LogId>,
+        outage: Option<(HostId, Outage)>,
+    ) -> Availability {
+        let mut probes = FuturesUnordered::new();
+        for &host in current.addresses.keys() {
+            probes.push(async move { (host, host == self.host || self.follows(host, entry).await) });
+        }
+        // Fencing must not wait for the timeout of a dead host. A removal needs all results to choose the next voters.
+        let leaving = outage.filter(|(_, outage)| *outage != Outage::Removal).map(|(host, _)| host);
+        let mut responding = BTreeSet::new();
+        while let Some((host, responds)) = probes.next().await {
+            responding.extend(responds.then_some(host));
+            let hosts = Availability::new(state, responding.clone());
+            if leaving.is_some_and(|leaving| hosts.has_quorum_without(&current.voters, leaving)) {
+                break;
+            }
+        }
+        Availability::new(state, responding)
+    }
+
+    /// The ping uses the recorded address, whereas an open stream of appends may still use a previous one.
+    async fn follows(&self, host: HostId, entry: Option<LogId>) -> bool {
+        if !self.ping(self.peer(host)).await {
+            return false;
+        }
+        let wait = self.raft.wait(Some(self.probe_timeout()));
+        let replicated = wait.metrics(
+            |metrics| metrics.replication.as_ref().and_then(|hosts| *hosts.get(&host.0)?) >= entry,
+            "a member has the probe's entry",
+        );
+        replicated.await.is_ok()
+    }
+
+    pub(super) async fn ping(&self, peer: Option<Peer>) -> bool {
+        let Some(peer) = peer else { return false };
+        self.transport.call(peer, Channel::Ping, Bytes::new(), self.probe_timeout()).await.is_ok()
+    }
+}

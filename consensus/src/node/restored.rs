@@ -1,0 +1,169 @@
+//! Keeps a host whose store was restored from a copy out of all quorums until that is safe (ADR 56).
+//!
+//! The copy may lack votes and entries that the host had acknowledged. The host therefore first obtains an upper bound
+//! for both from the other hosts, and then behaves as if it had promised that much. [`crate::machine`] detects the copy.
+
+use std::collections::BTreeSet;
+use std::sync::{PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::AsyncRuntime;
+use openraft::raft::{VoteRequest, VoteResponse};
+use statemachine::{HostId, codec};
+
+use super::{Inner, NodeOn};
+use crate::machine::RESTORED_MARKER;
+use crate::transport::{Channel, Refusal};
+use crate::types::{LogId, NodeId, TypeConfig, Vote};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Host IDs start at 1, so a vote for this ID raises the term and elects no host.
+const NO_HOST: NodeId = 0;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogTrust {
+    /// The host neither votes nor accepts appends. It pulls committed batches instead.
+    Unverified,
+    /// The host accepts appends, and votes only for a candidate whose log reaches this entry.
+    CatchingUp(Option<LogId>),
+    Complete,
+}
+
+/// The term and the last entry of a host, or the maximum of each over several hosts.
+#[derive(Debug, Clone, Copy)]
+struct RaftPosition {
+    term: u64,
+    last: Option<LogId>,
+}
+
+impl RaftPosition {
+    fn of<R: AsyncRuntime>(response: VoteResponse<TypeConfig<R>>) -> RaftPosition {
+        RaftPosition { term: response.vote.leader_id.term, last: response.last_log_id }
+    }
+
+    fn merge(self, other: RaftPosition) -> RaftPosition {
+        RaftPosition { term: self.term.max(other.term), last: self.last.max(other.last) }
+    }
+}
+
+/// A pre-vote changes nothing, and hosts of every release respond to it with their position.
+fn position_query<R: AsyncRuntime>() -> VoteRequest<TypeConfig<R>> {
+    VoteRequest::new(Vote::new(0, NO_HOST), None)
+}
+
+impl<R: AsyncRuntime> NodeOn<R> {
+    /// Whether this host started from a restored store, and may still lack entries that it had acknowledged.
+    pub fn is_restored(&self) -> bool {
+        self.inner.log_trust() != LogTrust::Complete
+    }
+}
+
+/// Ends when the host is a full member again, or with the node.
+pub(super) async fn rejoin<R: AsyncRuntime>(node: Weak<Inner<R>>) {
+    tracing::warn!("the Raft store was copied or restored; this host does not vote until it has checked its log");
+    while let Some(inner) = node.upgrade() {
+        if inner.advance_trust().await == Some(true) {
+            return inner.finish_rejoin().await;
+        }
+        drop(inner);
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl<R: AsyncRuntime> Inner<R> {
+    pub(super) fn log_trust(&self) -> LogTrust {
+        *self.log_trust.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_log_trust(&self, trust: LogTrust) {
+        *self.log_trust.lock().unwrap_or_else(PoisonError::into_inner) = trust;
+    }
+
+    pub(super) fn may_vote_for(&self, request: &[u8]) -> bool {
+        match self.log_trust() {
+            LogTrust::Unverified => false,
+            LogTrust::CatchingUp(last) => {
+                codec::decode::<VoteRequest<TypeConfig<R>>>(request).is_ok_and(|request| request.last_log_id >= last)
+            }
+            LogTrust::Complete => true,
+        }
+    }
+
+    /// A denial has this host's position, which other restored hosts need.
+    pub(super) async fn deny_vote(&self) -> Result<Bytes, Refusal> {
+        let mut response = self.raft.pre_vote(position_query()).await.map_err(Refusal::new)?;
+        response.vote_granted = false;
+        Ok(Bytes::from(codec::encode(&response)))
+    }
+
+    /// Returns whether the log is complete, or `None` while that is unknown.
+    async fn advance_trust(&self) -> Option<bool> {
+        if let LogTrust::CatchingUp(last) = self.log_trust() {
+            let flushed = self.raft.watch_log_progress().get().and_then(|point| point.last_log_id);
+            // A host outside the Raft group gets no appends, and must catch up before any promotion.
+            let is_outside = self.outlook.borrow().as_ref().is_some_and(|it| it.ends_membership_of(self.host, None));
+            return Some(flushed >= last || is_outside);
+        }
+        let own = RaftPosition::of(self.raft.pre_vote(position_query()).await.ok()?);
+        let bound = match self.position_of_leader().await {
+            Some(leader) => leader.merge(own),
+            None => self.position_of_all_voters(own).await?,
+        };
+        if bound.term > own.term {
+            // From now on openraft rejects deposed leaders, and a second vote in a forgotten term. The flag overrides
+            // the lease of the stored leader.
+            let vote = Vote::new(bound.term, NO_HOST);
+            let request = VoteRequest { vote, last_log_id: bound.last, leadership_transfer: true };
+            self.raft.vote(request).await.ok().filter(|response| response.vote_granted)?;
+        }
+        self.set_log_trust(LogTrust::CatchingUp(bound.last));
+        Some(own.last >= bound.last)
+    }
+
+    /// This host acknowledges no heartbeats, so a leader that passes a ReadIndex round has a majority without it.
+    async fn position_of_leader(&self) -> Option<RaftPosition> {
+        let leader = self.leader_now()?;
+        self.request_read_index(leader, self.config.read_timeout()).await.ok()?;
+        self.position_of(leader).await
+    }
+
+    /// `None` unless every other voter responds. The copy's membership may be outdated, so this includes the voters
+    /// that other members report.
+    async fn position_of_all_voters(&self, own: RaftPosition) -> Option<RaftPosition> {
+        let stored = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await.ok()?;
+        let mut voters: BTreeSet<HostId> = stored.voter_ids().map(HostId).collect();
+        let mut pending: Vec<HostId> = stored.nodes().map(|(host, _)| HostId(*host)).collect();
+        let (mut bound, mut responded) = (own, BTreeSet::from([self.host]));
+        while let Some(host) = pending.pop() {
+            if responded.contains(&host) {
+                continue;
+            }
+            let Some(position) = self.position_of(host).await else { continue };
+            responded.insert(host);
+            bound = bound.merge(position);
+            if let Some(outlook) = self.request_outlook(self.peer(host)?).await {
+                pending.extend(outlook.voters.into_iter().filter(|voter| voters.insert(*voter)));
+            }
+        }
+        (!voters.is_empty() && voters.is_subset(&responded)).then_some(bound)
+    }
+
+    async fn position_of(&self, host: HostId) -> Option<RaftPosition> {
+        let query = Bytes::from(codec::encode(&position_query::<R>()));
+        let response =
+            self.transport.call(self.peer(host)?, Channel::PreVote, query, self.probe_timeout()).await.ok()?;
+        codec::decode(&response).ok().map(RaftPosition::of::<R>)
+    }
+
+    async fn finish_rejoin(&self) {
+        let (disk, dir) = (self.platform.disk.clone(), self.config.data_dir.clone());
+        let unmark = move || disk.remove(&dir.join(RESTORED_MARKER)).and_then(|()| disk.sync_dir(&dir));
+        if let Some(Err(error)) = self.platform.on_disk(unmark).await {
+            tracing::warn!("the restored log will be checked again at the next start: {error}");
+        }
+        self.set_log_trust(LogTrust::Complete);
+        self.raft.runtime_config().elect(true);
+        tracing::info!("the restored log has caught up");
+    }
+}
