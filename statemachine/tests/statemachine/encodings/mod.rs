@@ -8,6 +8,7 @@
 //!
 //! After adding a variant, `QUORATE_WRITE_GOLDEN=1 cargo nextest run -p statemachine encodings::` appends its lines. It never changes a line.
 
+mod released;
 mod sampler;
 
 use std::collections::BTreeSet;

@@ -6,6 +6,7 @@
 
 use std::any::type_name;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Visitor};
@@ -66,7 +67,44 @@ impl Explorer {
     }
 }
 
+/// One value for each place in `T` where a variant that is not in `released` can occur, with the variants that lead to
+/// it. The other enums take released variants, so that one addition cannot provide the feature level for another.
+pub fn unreleased_samples<T: DeserializeOwned>(released: &BTreeSet<String>) -> Vec<(Vec<String>, T)> {
+    let released = Rc::new(released.clone());
+    let mut samples = Vec::new();
+    let mut pending = vec![(Vec::<String>::new(), None, Choices::new())];
+    // Most variants are released and contain no enum, so one visit is enough.
+    let mut leaves = BTreeSet::new();
+    while let Some((path, innermost, choices)) = pending.pop() {
+        let variant = (innermost, path.last().cloned());
+        if leaves.contains(&variant) {
+            continue;
+        }
+        let mut sampler = Sampler { choices: choices.clone(), released: Some(released.clone()), ..Sampler::default() };
+        let value = T::deserialize(&mut sampler).unwrap_or_else(|error| panic!("cannot generate {path:?}: {error}"));
+        if path.last().is_some_and(|name| !released.contains(name)) {
+            samples.push((path, value));
+            continue;
+        }
+        if sampler.enums.iter().all(|found| found.parent != innermost) {
+            leaves.insert(variant);
+        }
+        let mut seen: BTreeSet<_> = choices.keys().copied().collect();
+        for found in sampler.enums.iter().filter(|found| found.parent == innermost && seen.insert(found.rust_name)) {
+            for (index, variant) in found.variants.iter().enumerate() {
+                let (mut path, mut choices) = (path.clone(), choices.clone());
+                path.push(format!("{}::{variant}", found.name));
+                choices.insert(found.rust_name, index);
+                pending.push((path, Some(found.rust_name), choices));
+            }
+        }
+    }
+    samples
+}
+
 struct FoundEnum {
+    /// The enum that directly contains this one.
+    parent: Option<&'static str>,
     rust_name: &'static str,
     name: &'static str,
     variants: &'static [&'static str],
@@ -75,6 +113,9 @@ struct FoundEnum {
 
 #[derive(Default)]
 struct Sampler {
+    /// The variants to prefer where `choices` names none.
+    released: Option<Rc<BTreeSet<String>>>,
+    current_enum: Option<&'static str>,
     choices: Choices,
     enums: Vec<FoundEnum>,
     structs: BTreeSet<&'static str>,
@@ -215,10 +256,16 @@ impl<'de> Deserializer<'de> for &mut Sampler {
             return Err(Error::custom(format!("{name} has no variants")));
         };
         let rust_name = type_name::<V::Value>();
-        self.enums.push(FoundEnum { rust_name, name, variants, reached_by: self.choices.clone() });
-        let index = *self.choices.entry(rust_name).or_insert(last);
+        let parent = self.current_enum.replace(rust_name);
+        self.enums.push(FoundEnum { parent, rust_name, name, variants, reached_by: self.choices.clone() });
+        let last_released = self.released.as_ref().and_then(|released| {
+            variants.iter().rposition(|variant| *variant != TAGGED && released.contains(&format!("{name}::{variant}")))
+        });
+        let index = *self.choices.entry(rust_name).or_insert(last_released.unwrap_or(last));
         let line = format!("{name}::{} = {index}", variants[index]);
-        visitor.visit_enum(Variant { sampler: self, index, line })
+        let value = visitor.visit_enum(Variant { sampler: self, index, line });
+        self.current_enum = parent;
+        value
     }
 }
 
