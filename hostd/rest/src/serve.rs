@@ -24,7 +24,7 @@ use rustls::CertificateError;
 use statemachine::SiteId;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -59,6 +59,10 @@ pub enum ServeError {
     Listen { address: SocketAddr, source: io::Error },
 }
 
+/// A request extension on the Unix socket: the process that connected.
+#[derive(Clone, Copy)]
+pub(crate) struct PeerPid(pub(crate) i32);
+
 /// Binds root's socket with mode 0600. A stale file is replaced, which is safe because the caller holds the lock of the
 /// data directory.
 pub fn bind_unix(path: &Path) -> Result<UnixListener, ServeError> {
@@ -87,16 +91,15 @@ pub async fn unix(listener: UnixListener, router: Router, cancel: CancellationTo
         let (router, cancel) = (router.clone(), cancel.clone());
         tokio::spawn(async move {
             let _slot = slot;
-            match uid_of(&stream) {
-                Ok(uid) => connection(stream, Peer::Local { uid }, router, cancel, CONNECTION_TIMEOUT).await,
+            match stream.peer_cred() {
+                Ok(credentials) => {
+                    let (peer, pid) = (Peer::Local { uid: credentials.uid() }, credentials.pid().map(PeerPid));
+                    connection(stream, peer, pid, router, cancel, CONNECTION_TIMEOUT).await;
+                }
                 Err(error) => tracing::warn!(%error, "a connection without credentials was rejected"),
             }
         });
     }
-}
-
-fn uid_of(stream: &UnixStream) -> io::Result<u32> {
-    Ok(stream.peer_cred()?.uid())
 }
 
 /// Serves TLS connections until canceled.
@@ -135,7 +138,7 @@ pub async fn tls_with_idle_timeout(
                 Ok(Ok((stream, peer))) if stream.get_ref().1.alpn_protocol() == Some(HTTP_2) => {
                     http2_connection(stream, peer, router, cancel).await;
                 }
-                Ok(Ok((stream, peer))) => connection(stream, peer, router, cancel, idle_timeout).await,
+                Ok(Ok((stream, peer))) => connection(stream, peer, None, router, cancel, idle_timeout).await,
                 Ok(Err(error)) if is_foreign_certificate(&error) => foreign_log.log(address),
                 Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
                 Err(_) => tracing::debug!(%address, "TLS handshake timed out"),
@@ -215,12 +218,21 @@ async fn handshake(
 }
 
 /// Serves the requests of one connection, which may end as an upgraded one (consoles).
-async fn connection<I>(stream: I, peer: Peer, router: Router, cancel: CancellationToken, idle_timeout: Duration)
-where
+async fn connection<I>(
+    stream: I,
+    peer: Peer,
+    pid: Option<PeerPid>,
+    router: Router,
+    cancel: CancellationToken,
+    idle_timeout: Duration,
+) where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(peer);
+        if let Some(pid) = pid {
+            request.extensions_mut().insert(pid);
+        }
         handle(router.clone(), request)
     });
     let serving = hyper::server::conn::http1::Builder::new()

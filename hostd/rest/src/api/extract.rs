@@ -17,9 +17,10 @@ use hostd_api::problem::Code;
 use hostd_api::{DRY_RUN, IDEMPOTENCY_KEY_HEADER, MAX_BODY_BYTES};
 use serde::de::DeserializeOwned;
 
+use super::client_release::Release;
 use super::csrf::{Speaker, session_cookie};
 use super::failure::Failure;
-use super::{Api, permissions};
+use super::{Api, older_clients, permissions};
 use crate::auth::{self, Peer, Shown};
 use crate::operations::access::{self, RequestScope, WriteAccess};
 use crate::operations::{FilteredReader, Reader, Requester, Writer};
@@ -241,12 +242,17 @@ async fn writer_and_body(access: WriteAccess, request: Request, api: &Api) -> Re
     let mut hasher = blake3::Hasher::new();
     hasher.update(parts.method.as_str().as_bytes()).update(b" ").update(path.as_bytes()).update(b"\n");
     let flag = parts.extensions.get::<DryRun>().cloned().unwrap_or_default();
+    let older_client = parts.extensions.get::<Release>().map(|client| (*client, parts.clone()));
     let json = json_of(Request::from_parts(parts, body), api).await?;
     let body_hash = *hasher.update(&json).finalize().as_bytes();
     // The flag is a field of the body, so that a host that does not support it rejects the write instead of
     // executing it.
     let (dry_run, json) = take_flag(DRY_RUN, json);
     flag.0.store(dry_run, Ordering::Relaxed);
+    if let Some((client, parts)) = older_client {
+        // Boxed, so that other writes do not copy this large future.
+        Box::pin(older_clients::check_write(client, parts, &json, api)).await?;
+    }
     Ok((permit.into_writer(address, key, body_hash, dry_run), json))
 }
 

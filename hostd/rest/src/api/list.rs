@@ -1,19 +1,48 @@
 //! Streams a list as JSON. 20,000 VMs with their user data take hundreds of megabytes, which a host should not buffer
 //! for each client.
 
+use std::sync::{Arc, OnceLock};
+
+use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use serde_json::{Value, json};
 use statemachine::Seq;
 
 /// The size of one chunk.
 const PIECE_BYTES: usize = 64 << 10;
 
+type Conversion = Box<dyn Fn(Value) -> Value + Send + Sync>;
+
+/// A response extension with which middleware converts each item without buffering the list.
+#[derive(Clone, Default)]
+pub(super) struct ItemConverter(Arc<OnceLock<Conversion>>);
+
+impl ItemConverter {
+    pub(super) fn set(&self, convert: impl Fn(Value) -> Value + Send + Sync + 'static) {
+        self.0.get_or_init(|| Box::new(convert));
+    }
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ListItem<T> {
+    Unchanged(T),
+    Converted(Value),
+}
+
 /// The same JSON as that of [`hostd_api::read::List`].
 pub fn streamed<T: Serialize + 'static>(applied_seq: Seq, items: impl Iterator<Item = T> + Send + 'static) -> Response {
+    let converter = ItemConverter::default();
+    let extension = Extension(converter.clone());
+    let items = items.map(move |item| match converter.0.get() {
+        None => ListItem::Unchanged(item),
+        Some(convert) => ListItem::Converted(convert(json!(item))),
+    });
     let body = Body::from_stream(futures::stream::iter(pieces(applied_seq, items)));
-    ([(header::CONTENT_TYPE, "application/json")], body).into_response()
+    ([(header::CONTENT_TYPE, "application/json")], extension, body).into_response()
 }
 
 fn pieces<T: Serialize>(

@@ -11,6 +11,7 @@ mod audit;
 mod backup_files;
 mod backups;
 mod boot;
+mod client_release;
 mod clusters;
 mod console;
 mod content;
@@ -35,6 +36,7 @@ mod list;
 mod migrations;
 mod networks;
 mod observe;
+mod older_clients;
 pub mod openapi;
 mod overwrites;
 mod people;
@@ -225,10 +227,12 @@ async fn unknown_method() -> Failure {
     problem.action("`GET /v1/openapi.json` lists them all").into()
 }
 
-/// Middleware of all operations: the CSRF check, then the audit of failed writes.
+/// Middleware of all operations: the CSRF check, the conversion for older clients, then the audit of failed writes.
 async fn guard_route(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     match csrf::guard(&mut request) {
-        Ok(()) => audit::record_failure(api, request, next).await,
+        Ok(()) => {
+            older_clients::serve(request, |request| audit::record_failure(api, request, next)).await.into_response()
+        }
         Err(problem) => Failure::from(problem).into_response(),
     }
 }
