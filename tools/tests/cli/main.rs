@@ -27,6 +27,7 @@ mod openapi;
 mod ovirt;
 mod portal;
 mod recovery;
+mod releases;
 mod site;
 mod site_certificate;
 mod storage;
