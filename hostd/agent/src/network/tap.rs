@@ -77,9 +77,13 @@ async fn plug_into(
 
 /// The tap's MAC address is the NIC's with a high first byte, as in libvirt. A bridge takes the lowest address of its
 /// ports, and would otherwise change its address as guests start and stop.
+///
+/// A bridge delivers frames for the address of a port to the host, so the tap must never have the NIC's own address.
 fn host_side(mac: MacAddr) -> MacAddr {
-    let MacAddr(_, b, c, d, e, f) = mac;
-    MacAddr(0xfe, b, c, d, e, f)
+    match mac {
+        MacAddr(0xfe, b, c, d, e, f) => MacAddr(0xfe, !b, !c, !d, !e, !f),
+        MacAddr(_, b, c, d, e, f) => MacAddr(0xfe, b, c, d, e, f),
+    }
 }
 
 /// Index and MTU of a bridge.
@@ -119,6 +123,9 @@ fn failed(what: &'static str, name: &str, source: rtnetlink::Error) -> NetworkEr
 /// otherwise.
 #[cfg(test)]
 pub(crate) mod with_tun {
+    use std::os::fd::AsFd;
+
+    use nix::poll::{PollFd, PollFlags, poll};
     use nix::sched::CloneFlags;
     use nix::sched::unshare;
     use rtnetlink::LinkBridge;
@@ -173,6 +180,49 @@ pub(crate) mod with_tun {
             link(&tap.name).expect("a copy is open");
             drop(copy);
             link(&tap.name).expect_err("the last descriptor is closed");
+        });
+    }
+
+    /// The EtherType for local experiments, which distinguishes the test's frames from the kernel's.
+    const ETHER_TYPE: [u8; 2] = [0x88, 0xb5];
+    const VNET_HEADER: [u8; 10] = [0; 10];
+
+    fn send(tap: &Tap, to: MacAddr, mark: u8) {
+        let frame = [&VNET_HEADER[..], &to.octets(), &[2, 0, 0, 0, 0, 9], &ETHER_TYPE, &[mark; 46]].concat();
+        nix::unistd::write(&tap.descriptor, &frame).unwrap();
+    }
+
+    /// The mark of the next frame from [`send`].
+    fn receive(tap: &Tap, timeout_ms: u16) -> Option<u8> {
+        let mut buffer = [0; 2048];
+        while poll(&mut [PollFd::new(tap.descriptor.as_fd(), PollFlags::POLLIN)], timeout_ms).unwrap() > 0 {
+            nix::unistd::read(&tap.descriptor, &mut buffer).unwrap();
+            if let Some(payload) = buffer[VNET_HEADER.len() + 12..].strip_prefix(&ETHER_TYPE) {
+                return Some(payload[0]);
+            }
+        }
+        None
+    }
+
+    #[test]
+    fn a_guest_receives_unicast_whatever_its_mac_address_starts_with() {
+        in_a_network(|| {
+            let up = LinkUnspec::new_with_index(link("br0").unwrap().header.index).up().build();
+            on_netlink(|handle| async move { handle.link().change(up).execute().await }).unwrap();
+            let peer = Tap::plug("br0", MAC).unwrap();
+            let (probe, unicast, end) = (0, 1, 2);
+            for mac in [0x02, 0xfa, 0xfe].map(|first| MacAddr(first, 1, 2, 3, 4, 5)) {
+                let guest = Tap::plug("br0", mac).unwrap();
+                let is_forwarding = (0..600).any(|_| {
+                    send(&peer, MacAddr::broadcast(), probe);
+                    receive(&guest, 100).is_some()
+                });
+                assert!(is_forwarding, "{mac} receives no broadcast");
+                send(&peer, mac, unicast);
+                send(&peer, MacAddr::broadcast(), end);
+                let first = std::iter::from_fn(|| receive(&guest, 60_000)).find(|mark| *mark != probe);
+                assert_eq!(first, Some(unicast), "{mac} receives no unicast");
+            }
         });
     }
 
