@@ -26,7 +26,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("guest information is replicated to every host");
     facts(stage, &guest, ADDRESS).await?;
-    table.seconds("userland -> facts in the log", up.elapsed().as_secs_f64(), "");
+    table.seconds("userland -> facts in the log", up.elapsed().as_secs_f64());
     print!("{}", stage.quorate(HostId(3), &["vm", "list"]).await?);
     let events = stage.sh(HostId(3), "quorate events --entity vm/web1 --from oldest | grep VmObservedGuest").await?;
     println!("  {}", events.trim());
@@ -46,7 +46,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.sh(runner, "kill -9 $(cat /run/service/hostd/pid)").await?;
     let begun = Instant::now();
     wait_for_agent(stage, via, &guest, "up").await?;
-    table.seconds("hostd killed -> agent responds", begun.elapsed().as_secs_f64(), "");
+    table.seconds("hostd killed -> agent responds", begun.elapsed().as_secs_f64());
 
     stage.log_step("reboot the guest");
     let since_ns = stage.now_ns();

@@ -26,7 +26,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.hosts_are_watched().await?;
     let joins = stage.form_cluster().await?;
     for (took, host) in joins.iter().zip(2..) {
-        table.seconds(&format!("join of host{host}"), *took, "<= 5 s");
+        table.seconds_within(&format!("join of host{host}"), *took, 5.0);
     }
     stage.quorate(HostId(2), &["status"]).await?;
     stage.quorate(HostId(3), &["host", "list"]).await?;
@@ -42,7 +42,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let requested_ns = stage.now_ns();
     stage.quorate(via, &["vm", "start", "web1", "--host", &leader.to_string()]).await?;
     let up = web1.boots(stage, leader, requested_ns).await?;
-    table.seconds("vm start -> Linux guest in userland", (up.t_ns - requested_ns) as f64 / 1e9, "");
+    table.seconds("vm start -> Linux guest in userland", (up.t_ns - requested_ns) as f64 / 1e9);
     stage.quorate(via, &["why", "web1"]).await?;
 
     stage.log_step("boot a second VM from a kernel file on another host");
@@ -89,7 +89,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         .await?;
     let commit = lost.elapsed().as_secs_f64();
     stage.echo = true;
-    table.seconds("leader power-off -> next commit (via the CLI)", commit, "");
+    table.seconds("leader power-off -> next commit (via the CLI)", commit);
     let next = stage.leader(via).await?;
     ensure!(next != leader, "{leader} is powered off but still the leader");
     table.row("new leader", next.to_string(), "another host");
@@ -101,10 +101,10 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
             Ok(web1.home(stage, via).await.ok().filter(|home| *home != leader))
         })
         .await?;
-    table.seconds("host power-off -> web1 starts elsewhere", lost.elapsed().as_secs_f64(), "<= 40 s");
+    table.seconds_within("host power-off -> web1 starts elsewhere", lost.elapsed().as_secs_f64(), 40.0);
     let again = web1.boots(stage, home, lost_ns).await?;
     stage.echo = true;
-    table.seconds("  -> and its userland is reached", (again.t_ns - lost_ns) as f64 / 1e9, "");
+    table.seconds("  -> and its userland is reached", (again.t_ns - lost_ns) as f64 / 1e9);
     stage.quorate(via, &["host", "show", &leader.to_string()]).await?;
     stage.quorate(via, &["vm", "list"]).await?;
     stage.quorate(via, &["events", "--from", "oldest", "--entity", "vm/web1"]).await?;

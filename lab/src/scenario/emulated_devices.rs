@@ -65,7 +65,7 @@ async fn boot_and_migrate(stage: &Stage, guest: &Guest, firmware: &str, runs: u3
     stage.quorate(CLIENT_HOST, &["vm", "start", VM, "--host", &host.to_string()]).await?;
     let ready = wait_for_workload(stage, "load: ready ", since_ns, BOOT_TIMEOUT).await?;
     expect_values(&ready, &[("firmware", firmware), ("disk", "ahci"), ("nic", "e1000e"), ("virtio_modules", "0")])?;
-    table.seconds(&format!("{firmware}: vm start -> workload ready"), started.elapsed().as_secs_f64(), "");
+    table.seconds(&format!("{firmware}: vm start -> workload ready"), started.elapsed().as_secs_f64());
 
     let mut iperf = IperfClient::start(stage, firmware)?;
     iperf.wait_for_traffic(stage).await?;

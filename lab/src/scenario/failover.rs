@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::ScenarioOptions;
 use super::probe::Probe;
 use super::stage::{Stage, first_line};
-use super::table::{Table, spread};
+use super::table::Table;
 use crate::control::{LinkChange, PowerAction};
 use crate::nbd::OWN_DISK;
 use crate::state::HostId;
@@ -59,7 +59,7 @@ pub async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions) -> Res
         Fault::PowerOff => "leader power-off -> next commit",
         Fault::DiskHangs => "leader's disk hangs: largest gap between commits",
     };
-    table.row(what, spread(&mut seconds), "max <= 1.5 s at the default timers");
+    table.spread_within(what, &mut seconds, 1.5);
     table.row("total commits acknowledged", probe.commits().to_string(), "");
     table.row("runs discarded after an emulator hang", emulator_stops.to_string(), "");
     table.print();

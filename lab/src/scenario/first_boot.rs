@@ -47,7 +47,7 @@ pub async fn run(stage: &mut Stage, first_host: HostId, second_host: Option<Host
     let expected = format!("host={NAME} key={} address={ADDRESS}/24", key.fingerprint);
     ensure!(first.line.contains(&expected), "expected {expected} from the seed, got {}", first.line);
     wait_for_line(stage, &guest, first_host, &format!("user-data: {NAME} is set up by bash"), requested_ns).await?;
-    table.seconds("vm start -> first boot done", (first.t_ns - requested_ns) as f64 / 1e9, "");
+    table.seconds("vm start -> first boot done", (first.t_ns - requested_ns) as f64 / 1e9);
 
     stage.log_step("the graphical console shows firmware and boot loader output");
     let screenshot = format!("quorate vm screen {NAME} --picture /tmp/{NAME}.png && wc -c </tmp/{NAME}.png");
@@ -59,7 +59,7 @@ pub async fn run(stage: &mut Stage, first_host: HostId, second_host: Option<Host
     let begun = Instant::now();
     let output = login(stage, &key).await?;
     ensure!(output == format!("{USER}@{NAME} ran"), "unexpected login output: {output}");
-    table.seconds("login with the key", begun.elapsed().as_secs_f64(), "");
+    table.seconds("login with the key", begun.elapsed().as_secs_f64());
     let other = Key::make(stage, &keys, "other").await?;
     ensure!(ssh(stage, &other, "true").await?.is_none(), "the guest accepted a wrong key");
 

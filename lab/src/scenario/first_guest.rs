@@ -27,7 +27,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let up = guest.start(stage, via, runner).await?;
     println!("  {runner} | {}", up.line);
     ensure!(up.line.contains(&format!("cpus={vcpus}")), "expected {vcpus} vCPUs: {}", up.line);
-    table.seconds("vm start -> userland", (up.t_ns - requested_ns) as f64 / 1e9, "");
+    table.seconds("vm start -> userland", (up.t_ns - requested_ns) as f64 / 1e9);
 
     stage.log_step("open its console from another host");
     println!("host3# quorate vm console {}    # typed: cpus, disk-check", guest.name);
@@ -44,7 +44,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("shutdown by the ACPI power button");
     let begun = Instant::now();
     guest.stop(stage, via).await?;
-    table.seconds("vm stop -> Down", begun.elapsed().as_secs_f64(), "");
+    table.seconds("vm stop -> Down", begun.elapsed().as_secs_f64());
     let lines = stage.console(runner)?;
     ensure!(lines.iter().any(|line| line.line.contains("power button")), "the guest saw no power button");
 

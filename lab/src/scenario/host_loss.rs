@@ -10,7 +10,7 @@ use super::fence_device::{self, Behavior, FenceDevices};
 use super::guest::{Guest, GuestSpec};
 use super::migrate_failures::one_writer;
 use super::stage::{DiskWrite, Stage};
-use super::table::{Table, spread};
+use super::table::Table;
 use crate::control::{LinkChange, PowerAction};
 use crate::state::HostId;
 
@@ -135,7 +135,7 @@ pub async fn run(stage: &mut Stage, runs: u32, fence_devices: bool, only: Option
     let (mut table, mut late) = (Table::default(), Vec::new());
     for (case, mut took_s) in cases.iter().zip(started).filter(|(_, took_s)| !took_s.is_empty()) {
         let slowest = took_s.iter().copied().fold(0.0, f64::max);
-        table.row(&format!("{} -> last guest is started elsewhere", name(*case)), spread(&mut took_s), "max <= 40 s");
+        table.spread_within(&format!("{} -> last guest is started elsewhere", name(*case)), &mut took_s, PROMISED_S);
         late.extend((slowest > PROMISED_S).then(|| format!("{}: {slowest:.1} s", name(*case))));
     }
     let mut changes = 0;

@@ -117,7 +117,7 @@ pub async fn run(stage: &mut Stage, is_short: bool) -> Result<()> {
         table.row(".vmx with PVSCSI and vmxnet3, no virtio drivers", BOOTS, "");
     }
     let seconds = installer::boots_once(stage, HOST, "db1").await?;
-    table.seconds("run once -> the installer's first prompt", seconds, "");
+    table.seconds("run once -> the installer's first prompt", seconds);
     table.row("the next start boots the disk", "yes", "yes");
     table.print();
     Ok(())

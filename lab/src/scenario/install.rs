@@ -111,7 +111,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
         Ok(hosts.iter().all(|host| host["upgrade"] == "done").then_some(()))
     };
     stage.until("all hosts are upgraded", RESPONSE_TIMEOUT, upgraded).await?;
-    table.seconds("`quorate site upgrade` of three hosts", begun.elapsed().as_secs_f64(), "");
+    table.seconds("`quorate site upgrade` of three hosts", begun.elapsed().as_secs_f64());
     let after = stage.sh(runner, processes).await?;
     let (before, after): (Vec<_>, Vec<_>) = (before.lines().collect(), after.lines().collect());
     ensure!(before.len() == 2 && after.len() == 2, "hostd or the guest is gone: {before:?}, {after:?}");
@@ -140,7 +140,7 @@ pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
         })
         .await?;
     stage.echo = true;
-    table.seconds("leader power-off -> next commit", lost.elapsed().as_secs_f64(), "");
+    table.seconds("leader power-off -> next commit", lost.elapsed().as_secs_f64());
     answers(stage, runner, 3).await?;
     stage.quorate(runner, &["vm", "list"]).await?;
     table.row("the guest", "responds on its console".to_owned(), "keeps running");

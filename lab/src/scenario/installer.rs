@@ -59,7 +59,7 @@ pub async fn run(stage: &Stage, table: &mut Table) -> Result<()> {
         Ok(output.contains(FIRST_PROMPT).then_some(()))
     };
     stage.until("the installer shows its first prompt", RESPONSE_TIMEOUT, shows_prompt).await?;
-    table.seconds("vm create -> the installer's first prompt", begun.elapsed().as_secs_f64(), "");
+    table.seconds("vm create -> the installer's first prompt", begun.elapsed().as_secs_f64());
     stage.quorate(HOST, &["vm", "stop", VM, "--power-off", "--wait"]).await?;
     stage.quorate(HOST, &["vm", "delete", VM]).await.map(drop)
 }

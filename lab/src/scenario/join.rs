@@ -35,7 +35,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("one token, one command, no password");
     let used = stage.new_token(FIRST).await?;
-    table.seconds("join", join(stage, SECOND, &used).await?, "<= 5 s");
+    table.seconds_within("join", join(stage, SECOND, &used).await?, 5.0);
 
     stage.log_step("invalid tokens");
     let altered = altered(&stage.new_token(FIRST).await?);
@@ -70,7 +70,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         .sh(ELSEWHERE, "service hostd stop; cd /var/lib/quorate && rm -rf identity raft marks; service hostd start")
         .await?;
     stage.hostd_answers(ELSEWHERE).await?;
-    table.seconds("join", join(stage, ELSEWHERE, &good).await?, "<= 5 s");
+    table.seconds_within("join", join(stage, ELSEWHERE, &good).await?, 5.0);
     assert_rejected(stage, OUTSIDER, &["join", &foreign], "not of the site that the token names").await?;
 
     stage.log_step("a removed host with a valid certificate");
@@ -91,7 +91,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
 
     stage.log_step("the outsider joins with a valid token");
     let last = stage.new_token(FIRST).await?;
-    table.seconds("join", join(stage, OUTSIDER, &last).await?, "<= 5 s");
+    table.seconds_within("join", join(stage, OUTSIDER, &last).await?, 5.0);
 
     stage.log_step("no secret in log, stream, snapshot or logs");
     let admin = stage.query(FIRST, &["token", "create", "--purpose", "admin", "--ttl", "1h"]).await?;

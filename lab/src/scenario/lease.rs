@@ -91,7 +91,8 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
         }
     }
     for (fault, write, resumed) in worst {
-        table.row(&format!("{}: last write after grant, max", fault.name()), format!("{write:.3} s"), "<= 12.1 s");
+        let what = format!("{}: last write after grant, max", fault.name());
+        table.row_within(&what, format!("{write:.3} s"), write, LAST_WRITE_MAX_S);
         table.row(
             "  network back -> guest counts again, max",
             format!("{resumed:.1} s"),

@@ -89,7 +89,7 @@ fn table(legs: &[Leg], throttled: usize, runs: u32, seen: &Seen, stops: u32) -> 
     table.row("migrations with throttling", throttled.to_string(), &runs.to_string());
     table.row("times that the disk's writer changed", seen.writer_changes.to_string(), &legs.len().to_string());
     table.row("most consecutive stamps missing", seen.stamps_missing.to_string(), "");
-    table.seconds("longest time between two writes (one a second)", seen.silent_s, "");
+    table.seconds("longest time between two writes (one a second)", seen.silent_s);
     table.row("counter values seen, none repeated", seen.counted.to_string(), "");
     table.row("  lines split by a migration", seen.cut.to_string(), "");
     table.row("longest ping outage", format!("{:.1} s", seen.unanswered_s), "");

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::guest::{Guest, GuestSpec, field};
 use super::stage::{DiskWrite, Stage, first_line};
-use super::table::{Table, spread};
+use super::table::Table;
 use crate::control::PowerAction;
 use crate::state::HostId;
 
@@ -90,7 +90,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
     let changes = one_writer(&stage.writes(DISK)?, since_ns)?;
     let mut table = Table::default();
     table.row("migrations on which a host was lost", done.to_string(), "");
-    table.row("loss -> next write of the guest", spread(&mut silent), "max <= 60 s");
+    table.spread_within("loss -> next write of the guest", &mut silent, 60.0);
     table.row("guests that started again from their disk", restarts.to_string(), "");
     table.row("disk writer changes (never back to an older epoch)", changes.to_string(), "");
     table.row("runs discarded after an emulator hang", stops.to_string(), "");

@@ -71,8 +71,8 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     check_one_boot_per_epoch(stage)?;
 
     let mut table = Table::default();
-    table.seconds("lease guest: paused for", lease_gap, "pauses, then resumes in the same boot");
-    table.seconds("operator guest: largest gap", plain_gap, "runs on");
+    table.row("lease guest: paused for", format!("{lease_gap:.2} s"), "pauses, then resumes in the same boot");
+    table.row("operator guest: largest gap", format!("{plain_gap:.2} s"), "runs on");
     table.row("permits granted in all", grants.to_string(), "2, one a start");
     table.print();
     Ok(())

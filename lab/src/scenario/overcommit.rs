@@ -52,7 +52,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     ensure!(ballooned.oom_kills == 0, "the host's OOM killer ran although ballooning is on");
     let is_oom = |line: &str| line.contains("Out of memory") || line.contains("Kernel panic");
     ensure!(!stage.console(HOST)?.iter().any(|line| is_oom(&line.line)), "a guest ran out of memory");
-    table.seconds("every guest has read as much as its memory", ballooned.took.as_secs_f64(), "");
+    table.seconds("every guest has read as much as its memory", ballooned.took.as_secs_f64());
     table.row("OOM kills on the host and in the guests", "0", "0");
     table.row("lowest available memory of the host, MiB", ballooned.lowest_available_mib.to_string(), "");
     for guest in &guests {
@@ -72,7 +72,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage
         .until("the balloon deflates", TIMEOUT, async || Ok((balloon_mib(stage, &guests[0])? == 0).then_some(())))
         .await?;
-    table.seconds("the last balloon is empty", begun.elapsed().as_secs_f64(), "");
+    table.seconds("the last balloon is empty", begun.elapsed().as_secs_f64());
     let boots =
         stage.console(HOST)?.into_iter().filter(|it| it.t_ns >= since_ns && it.line.contains("quorate-guest up"));
     ensure!(boots.count() as u64 == GUESTS, "a guest has restarted");

@@ -31,7 +31,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("hot-plug a disk and a NIC");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "plug", &guest.name, "--disk", DATA, "--nic", NIC, "--wait"]).await?;
-    table.seconds("vm hotplug --wait, a disk and a NIC", begun.elapsed().as_secs_f64(), "");
+    table.seconds("vm hotplug --wait, a disk and a NIC", begun.elapsed().as_secs_f64());
     wait_for_devices(stage, &guest, &["shared1", "shared2"], &["eth0", "lo"]).await?;
     guest.console(stage, CLIENT_HOST, &[SET_UP]).await?;
     wait_for_ping(stage).await?;
@@ -55,7 +55,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("unplug both devices");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "unplug", &guest.name, "shared2", "wan", "--wait"]).await?;
-    table.seconds("vm hotunplug --wait", begun.elapsed().as_secs_f64(), "");
+    table.seconds("vm hotunplug --wait", begun.elapsed().as_secs_f64());
     wait_for_devices(stage, &guest, &["shared1"], &["lo"]).await?;
     other.start(stage, CLIENT_HOST, HOMES[0]).await?;
     table.row("the disk is another guest's afterwards", "yes", "yes");

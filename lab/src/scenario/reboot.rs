@@ -70,7 +70,7 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
             Ok((stage.sh(host, boot_id).await? != host_boot).then_some(()))
         })
         .await?;
-    table.seconds("reboot under five guests -> booted", began.elapsed().as_secs_f64(), "");
+    table.seconds("reboot under five guests -> booted", began.elapsed().as_secs_f64());
 
     for (name, fate) in GUESTS {
         let after = boot_of(stage, via, name).await?;

@@ -60,7 +60,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     let since_ns = stage.now_ns();
     guest.reaches(stage, SURVIVOR, "Up", TIMEOUT).await?;
     stage.wait_for_console(SURVIVOR, "counter", since_ns, TIMEOUT).await?;
-    table.seconds("first command -> the lost host's guest runs here", begun.elapsed().as_secs_f64(), "");
+    table.seconds("first command -> the lost host's guest runs here", begun.elapsed().as_secs_f64());
     ensure!(guest.epoch(stage, SURVIVOR).await? > epoch, "the guest has no new permit");
     let shown = stage.query(SURVIVOR, &["host", "show", "host1"]).await?;
     ensure!(

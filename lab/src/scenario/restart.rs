@@ -42,7 +42,7 @@ pub async fn run(stage: &mut Stage, runs: u32) -> Result<()> {
                 }
             }
         };
-        table.row(&format!("{name}: largest gap"), format!("{gap:.2} s ({from} -> {to})"), "<= 1.5 s");
+        table.row_within(&format!("{name}: largest gap"), format!("{gap:.2} s ({from} -> {to})"), gap, GAP_MAX_S);
         ensure!(gap <= GAP_MAX_S, "{name}: {gap:.2} s between the lines {from} and {to}");
     }
 

@@ -82,7 +82,7 @@ async fn full(stage: &Stage, table: &mut Table) -> Result<()> {
     stage.sh(RUNNER, &format!("mount -o remount,size=4m {place}")).await?;
     let begun = Instant::now();
     guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
-    table.seconds("more space -> Up, by itself", begun.elapsed().as_secs_f64(), "at most 60");
+    table.seconds_within("more space -> Up, by itself", begun.elapsed().as_secs_f64(), 60.0);
     written(stage, &guest, 2, 16).await?;
 
     stage.log_step("`vm resume` resumes it immediately");
@@ -92,7 +92,7 @@ async fn full(stage: &Stage, table: &mut Table) -> Result<()> {
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "resume", &guest.name]).await?;
     guest.reaches(stage, CLIENT_HOST, "Up", RETRY_TIMEOUT).await?;
-    table.seconds("vm resume -> Up", begun.elapsed().as_secs_f64(), "");
+    table.seconds("vm resume -> Up", begun.elapsed().as_secs_f64());
     written(stage, &guest, 3, 64).await?;
     table.row("what it wrote meanwhile, 2 and 3 MiB", "checksums equal", "equal");
 

@@ -42,7 +42,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
         stage.link(host, LinkChange::Cut).await?;
     }
     let placed_s = placed_elsewhere(stage, via, moved, switched).await?;
-    table.seconds("fence device: its guest is started elsewhere after", placed_s, "<= 40 s");
+    table.seconds_within("fence device: its guest is started elsewhere after", placed_s, 40.0);
     tokio::time::sleep(QUIET_FOR.saturating_sub(cut.elapsed())).await;
     ensure!(kept.epoch(stage, via).await? == epoch, "{} has another permit", kept.name);
     stage.quorate(via, &["host", "show", &waits.to_string()]).await?;
@@ -78,11 +78,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     ensure!(status.contains("its watchdog is suspended"), "lease expiry fences a host whose watchdog is suspended");
     stage.quorate(via, &["host", "fence", &waits.to_string(), "--is-off"]).await?;
     let placed_s = placed_elsewhere(stage, via, kept, waits).await?;
-    table.seconds(
-        "armed again and confirmed off: the guest of the lost host is started elsewhere after",
-        placed_s,
-        "at once",
-    );
+    table.seconds("armed again and confirmed off: the guest of the lost host is started elsewhere after", placed_s);
     table.print();
     Ok(())
 }

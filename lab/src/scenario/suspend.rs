@@ -30,7 +30,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("it is suspended");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "suspend", &guest.name, "--wait"]).await?;
-    table.seconds("vm suspend --wait", begun.elapsed().as_secs_f64(), "");
+    table.seconds("vm suspend --wait", begun.elapsed().as_secs_f64());
     nothing_runs(stage).await?;
     table.row("its process is gone, a file of its host is there", "yes", "yes");
     let slept_ns = stage.now_ns();
@@ -54,7 +54,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.log_step("it resumes");
     let begun = Instant::now();
     stage.quorate(CLIENT_HOST, &["vm", "start", &guest.name, "--wait"]).await?;
-    table.seconds("vm start --wait of a guest that is suspended", begun.elapsed().as_secs_f64(), "");
+    table.seconds("vm start --wait of a guest that is suspended", begun.elapsed().as_secs_f64());
     let after = counts(stage, &guest, slept_ns).await?;
     ensure!(after.boot == before.boot, "it has booted: {} is not {}", after.boot, before.boot);
     table.row("it counts on in the same boot, through a loss of power of its host", "yes", "yes");

@@ -4,25 +4,54 @@
 #[derive(Default)]
 pub struct Table {
     rows: Vec<[String; 3]>,
+    missed_targets: usize,
 }
 
 impl Table {
-    pub fn seconds(&mut self, what: &str, seconds: f64, promised: &str) {
-        self.row(what, format!("{seconds:.2} s"), promised);
+    /// A duration that has no target.
+    pub fn seconds(&mut self, what: &str, seconds: f64) {
+        self.row(what, format!("{seconds:.2} s"), "");
     }
 
+    pub fn seconds_within(&mut self, what: &str, seconds: f64, target_s: f64) {
+        self.row_within(what, format!("{seconds:.2} s"), seconds, target_s);
+    }
+
+    /// Durations of which each must meet the target.
+    pub fn spread_within(&mut self, what: &str, seconds: &mut [f64], target_s: f64) {
+        let longest_s = seconds.iter().copied().fold(0.0, f64::max);
+        self.row_within(what, spread(seconds), longest_s, target_s);
+    }
+
+    pub fn row_within(&mut self, what: &str, measured: String, seconds: f64, target_s: f64) {
+        let is_missed = seconds > target_s;
+        self.missed_targets += usize::from(is_missed);
+        self.row(what, measured, &format!("<= {target_s} s{}", if is_missed { ": MISSED" } else { "" }));
+    }
+
+    /// The caller must fail the scenario if `promised` does not hold.
     pub fn row(&mut self, what: &str, measured: impl Into<String>, promised: &str) {
         self.rows.push([what.to_owned(), measured.into(), promised.to_owned()]);
     }
 
     pub fn print(&self) {
+        println!("\n{}", self.render());
+    }
+
+    fn render(&self) -> String {
         let mut table = comfy_table::Table::new();
         table.load_preset(comfy_table::presets::NOTHING);
         table.set_header(["MEASURED", "HERE", "PROMISE"]);
         for row in &self.rows {
             table.add_row(row);
         }
-        println!("\n{table}");
+        match self.missed_targets {
+            0 => table.to_string(),
+            missed => format!(
+                "{table}\n\nMissed targets: {missed}. They are set for physical hosts; the lab's hosts share this \
+                 machine's CPUs and have longer election timers."
+            ),
+        }
     }
 }
 
@@ -32,5 +61,25 @@ pub fn spread(seconds: &mut [f64]) -> String {
     match (seconds.get(seconds.len() / 2), seconds.last()) {
         (Some(median), Some(largest)) => format!("median {median:.2} s, max {largest:.2} s, {} runs", seconds.len()),
         _ => "never".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_missed_target_is_marked_and_counted() {
+        let mut table = Table::default();
+        table.seconds_within("met", 5.0, 5.0);
+        table.seconds("untargeted", 99.0);
+        assert!(!table.render().to_lowercase().contains("missed"));
+
+        table.seconds_within("late", 5.01, 5.0);
+        table.spread_within("outlier", &mut [1.0, 41.0, 2.0], 40.0);
+        let text = table.render();
+        let marked = text.lines().filter(|line| line.contains("MISSED"));
+        assert_eq!(marked.filter_map(|line| line.split_whitespace().next()).collect::<Vec<_>>(), ["late", "outlier"]);
+        assert!(text.contains("Missed targets: 2."), "{text}");
     }
 }

@@ -118,7 +118,7 @@ pub async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut Table) 
         Ok(Some(()))
     };
     stage.until(&format!("`network show` names {host} and port {port}"), TIMEOUT, is_reported).await?;
-    table.seconds(&format!("UDP {port} blocked on {host} -> reported"), blocked.elapsed().as_secs_f64(), "about 40 s");
+    table.seconds_within(&format!("UDP {port} blocked on {host} -> reported"), blocked.elapsed().as_secs_f64(), 40.0);
     stage.quorate(CLIENT_HOST, &["network", "show", "default"]).await?;
     let status = stage.try_quorate(CLIENT_HOST, &["status"]).await?;
     ensure!(
@@ -129,7 +129,7 @@ pub async fn block_overlay_port(stage: &Stage, host: HostId, table: &mut Table) 
     stage.sh(host, "nft delete table inet lab").await?;
     let opened = Instant::now();
     wait_until_healthy(stage).await?;
-    table.seconds("  port open again -> no problem reported", opened.elapsed().as_secs_f64(), "");
+    table.seconds("  port open again -> no problem reported", opened.elapsed().as_secs_f64());
     Ok(())
 }
 

@@ -245,7 +245,7 @@ mod tests {
     #[test]
     #[ignore = "downloads packages and boots a guest in an emulator"]
     fn the_guest_dumps_its_hardware_in_an_emulator() {
-        let lab = LabDir::find(Some(&std::env::temp_dir().join("quorate-lab-test"))).expect("a directory");
+        let lab = LabDir::find(None).expect("a directory");
         std::fs::create_dir_all(lab.images()).expect("a directory for images");
         let image = image::root_disk(&lab, Kind::Probe { msi: true }, &mut |line| println!("{line}")).expect("a disk");
         let directory = tempfile::tempdir_in(lab.root()).expect("a directory");

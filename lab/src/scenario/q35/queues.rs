@@ -88,7 +88,6 @@ async fn check(stage: &Stage, guest: &Guest, table: &mut Table) -> Result<()> {
             table.seconds(
                 &format!("{event} -> gratuitous ARP on the VLAN"),
                 announced_ns.saturating_sub(t_ns) as f64 / 1e9,
-                "",
             );
         }
     }
