@@ -63,6 +63,8 @@ enum LabCommand {
         #[arg(long)]
         binaries: Option<PathBuf>,
     },
+    /// Download the kernels and packages of the images, and build the guests' images. This needs no other binary.
+    Fetch,
     /// Start a lab and wait until all hosts respond.
     Up {
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_HOSTS)))]
@@ -289,6 +291,7 @@ async fn run_command(dir: LabDir, verb: LabCommand) -> Result<ExitCode> {
             let binaries = binaries.map_or_else(lifecycle::own_directory, Ok)?;
             image::build(&dir, &binaries, System::Small, &mut |line| println!("{line}"))?;
         }
+        LabCommand::Fetch => image::fetch(&dir, &mut |line| println!("lab: {line}"))?,
         LabCommand::Up { hosts, system, accel, memory, cpus, ignore_flush, timeout, binaries } => {
             let config = LabConfig {
                 hosts,

@@ -67,6 +67,14 @@ pub fn build(dir: &LabDir, binaries: &Path, system: System, on_progress: &mut dy
     Ok(images)
 }
 
+/// Caches the parts of [`build`] that contain no Quorate binary, so that they can be made during compilation.
+pub fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<()> {
+    std::fs::create_dir_all(dir.images()).with_context(|| format!("create {}", dir.images().display()))?;
+    let packages = packages::fetch(dir, on_progress)?;
+    guest::build(dir, &packages, on_progress)?;
+    root_disk::build(dir, &packages, root_disk::Kind::Cloud, on_progress).map(drop)
+}
+
 /// Builds a root disk of another kind than the default.
 pub fn root_disk(dir: &LabDir, kind: root_disk::Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
     root_disk::build(dir, &packages::fetch(dir, on_progress)?, kind, on_progress)

@@ -114,7 +114,13 @@ fn root_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf
 }
 
 pub fn root_files_of(dir: &LabDir) -> PathBuf {
-    dir.cache().join("root-files")
+    tree_path(dir, "root-files", &[])
+}
+
+/// The name depends on the packages, so that a cached tree is not used after they have changed.
+fn tree_path(dir: &LabDir, name: &str, additional: &[&str]) -> PathBuf {
+    let inputs = format!("{ROOT_PACKAGES:?} {additional:?} {LEFT_OUT:?}");
+    dir.cache().join(format!("{name}-{}", &blake3::hash(inputs.as_bytes()).to_hex()[..8]))
 }
 
 /// Like [`Packages::root_files`], plus fio and iperf3. Not part of [`fetch`], because only one scenario needs this large
@@ -128,7 +134,7 @@ pub fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result
 }
 
 pub fn workload_files_of(dir: &LabDir) -> PathBuf {
-    dir.cache().join("workload-files")
+    tree_path(dir, "workload-files", WORKLOAD_PACKAGES)
 }
 
 /// Like [`Packages::root_files`], plus tools that inspect hardware.
@@ -141,7 +147,7 @@ pub fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Pa
 }
 
 pub fn probe_files_of(dir: &LabDir) -> PathBuf {
-    dir.cache().join("probe-files")
+    tree_path(dir, "probe-files", PROBE_PACKAGES)
 }
 
 /// The packages that apt would install on an empty system, without those that only maintainer scripts need.

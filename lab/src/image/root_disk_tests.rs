@@ -12,8 +12,6 @@ use tokio::process::{Child, ChildStdout};
 use super::*;
 use crate::machine::EMULATOR;
 
-/// The directory of `tests/lab/scenarios.rs`, so that its downloads are reused.
-const LAB_DIR: &str = "/tmp/quorate-lab-test";
 /// Far longer than a boot takes; only a failure waits for it.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -86,7 +84,7 @@ impl Guest {
 #[tokio::test]
 #[ignore = "three boots in an emulator take minutes; `lab show first-boot` shows the same through the product"]
 async fn a_seed_is_applied_at_the_first_boot_and_not_again_in_an_emulator() {
-    let lab = LabDir::find(Some(Path::new(LAB_DIR))).expect("a directory");
+    let lab = LabDir::find(None).expect("a directory");
     std::fs::create_dir_all(lab.images()).expect("a directory for images");
     let mut on_progress = |line: &str| println!("{line}");
     let packages = packages::fetch(&lab, &mut on_progress).expect("packages");
