@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
 # Installs what the project needs on a Debian machine that has Rust. $1: `sudo`, or nothing for root.
+# The other arguments are groups of packages.txt, by default those of `make test`. With DRY_RUN=1 it only lists what is missing.
 # What the machine has stays: nothing is removed, nothing becomes older.
 set -euo pipefail
 cd "$(dirname "$0")"
 sudo=${1:-}
+groups=${*:2}
+groups=" ${groups:-build demo test} "
 log() { printf 'setup: %s\n' "$*"; }
 
 # What keeps hosts of two processors alive while they run guests: 10.0 does in nearly all runs, 7.2 in few; none between was tried
@@ -26,7 +29,7 @@ old_emulator() {
 update() { $sudo apt-get update -qq || log "not every list of packages could be read anew; going on" >&2; }
 
 # All at once, so that apt chooses versions that fit together and fit what is there.
-install() { $sudo env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --no-remove "$@" >/dev/null; }
+install() { $sudo ./without-services env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --no-remove "$@" >/dev/null; }
 
 know_backports() {
     if ! apt-cache policy | grep bookworm-backports >/dev/null; then
@@ -46,9 +49,13 @@ if ! command -v cargo >/dev/null; then
 fi
 
 . "${OS_RELEASE:-/etc/os-release}"
-mapfile -t wanted < <(sed 's/#.*//; /^[[:space:]]*$/d' packages.txt)
+for group in $groups; do
+    grep -qxF "[$group]" packages.txt || { log "lab/packages.txt has no group $group; name one of its sections" >&2; exit 2; }
+done
+mapfile -t wanted < <(sed 's/#.*//; /^[[:space:]]*$/d' packages.txt |
+    awk -F '[][]' -v groups="$groups" '/^\[/ { selected = index(groups, " " $2 " "); next } selected')
 # The web portal is built and tested with Node.js, which many have from elsewhere than Debian, and npm with it.
-command -v npm >/dev/null || wanted+=(npm)
+[[ $groups != *" build "* ]] || command -v npm >/dev/null || wanted+=(npm)
 # What is missing, and what is there but too old for the lab.
 missing=()
 older=()
@@ -60,6 +67,13 @@ for package in "${wanted[@]}"; do
     fi
 done
 all=("${missing[@]}" "${older[@]}")
+lacks_nextest() { [[ $groups == *" test "* ]] && ! cargo nextest --version >/dev/null 2>&1; }
+
+if [ -n "${DRY_RUN:-}" ]; then
+    log "Debian packages to install, with their services left off: ${all[*]:-none}"
+    if lacks_nextest; then log "to install with cargo: cargo-nextest"; fi
+    exit
+fi
 
 # The lab fetches kernels by name: the list of packages must be there even when nothing is missing.
 if [ "${#all[@]}" -gt 0 ] || [ -z "$(apt-cache depends linux-image-cloud-amd64 2>/dev/null)" ]; then
@@ -82,8 +96,7 @@ for package in "${wanted[@]}"; do
         exit 1
     fi
 done
-if ! cargo nextest --version >/dev/null 2>&1; then
+if lacks_nextest; then
     log "installing cargo-nextest (a few minutes, once)"
     cargo install --locked --quiet cargo-nextest
 fi
-log "done"
