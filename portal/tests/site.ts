@@ -30,16 +30,6 @@ export const noMigration = spawnSync(ISOLATED[0], [...ISOLATED.slice(1), "true"]
 /** The string fields of an API response. An error has a `detail`. */
 export type ApiResponse = Partial<Record<string, string>>;
 
-const usedPorts = new Set<number>();
-
-/** Never reuses a port, because a stopped host keeps its address in the site. */
-async function newPort(): Promise<number> {
-  const port = await freePort();
-  if (usedPorts.has(port)) return newPort();
-  usedPorts.add(port);
-  return port;
-}
-
 export class Host {
   private process: ChildProcess | null = null;
 
@@ -51,7 +41,7 @@ export class Host {
   ) {}
 
   static async in(site: string, name: string, settings: string[] = [], ip = "127.0.0.1"): Promise<Host> {
-    const host = new Host(name, join(site, name), await newPort(), ip);
+    const host = new Host(name, join(site, name), await freePort(), ip);
     const images = join(site, "images");
     mkdirSync(images, { recursive: true });
     mkdirSync(join(host.dir, "run"), { recursive: true });
@@ -212,14 +202,22 @@ export async function until<T>(what: string, check: () => T | Promise<T>, second
   }
 }
 
-let lastPort = 11_000 + Math.floor(Math.random() * 20_000);
-
-/** Returns a new port below the kernel's ephemeral range, so that it is also free for UDP. */
-export function freePort(): Promise<number> {
-  const port = (lastPort += 1);
-  return new Promise((done) => {
-    const server = createServer();
-    server.once("error", () => done(freePort()));
-    server.listen(port, "127.0.0.1", () => server.close(() => done(port)));
-  });
+/**
+ * Returns a port below the kernel's ephemeral range, so that it is also free for UDP. A stopped host keeps its address, so an
+ * abstract socket keeps other tests away from the port until this process ends. The CLI's tests use the ports from 20,000 on.
+ */
+export async function freePort(): Promise<number> {
+  for (let attempt = 0; attempt < 1000; attempt += 1) {
+    const port = 11_000 + Math.floor(Math.random() * 9000);
+    const probe = createServer();
+    try {
+      await once(createServer().unref().listen(`\0quorate-test-port-${port}`), "listening");
+      await once(probe.listen(port, "127.0.0.1"), "listening");
+    } catch {
+      continue;
+    }
+    await once(probe.close(), "close");
+    return port;
+  }
+  throw new Error("no loopback port between 11000 and 19999 is free");
 }
