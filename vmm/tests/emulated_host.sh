@@ -26,6 +26,7 @@ for file in "$vmm" "$program" $(ldd "$vmm" "$program" | grep -o '/[^ :]*' | sort
 for file in /usr/share/OVMF/OVMF_{CODE_4M.secboot,VARS_4M.ms}.fd /boot/memtest86+x64.efi; do
     [ ! -e "$file" ] || add "$file"
 done
+[ ! -e "$packages/boot/memtest86+x64.efi" ] || install -D -t "$host/root/boot" "$packages/boot/memtest86+x64.efi"
 for directory in shim grub; do
     [ ! -e "$packages/usr/lib/$directory" ] || cp -r "$packages/usr/lib/$directory" "$host/root/usr/lib"
 done

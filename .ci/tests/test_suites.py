@@ -1,0 +1,121 @@
+"""The table of long suites is complete, the rotation is fair, and the runner reports what happened."""
+
+import os
+import random
+import re
+import runpy
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path.insert(0, str(ROOT / ".ci"))
+from suite_plan import Suite, parse, rotation
+
+SUITES = parse((ROOT / ".ci/suites.toml").read_text())
+
+
+class Table(unittest.TestCase):
+    def test_every_lab_scenario_and_part_runs_somewhere(self):
+        listed = {word for it in SUITES if it.command.startswith("lab/run-scenario") for word in it.command.split()}
+        listed.update(re.findall(r'run_scenario\("(.*)"\)', (ROOT / "lab/tests/lab/scenarios.rs").read_text()))
+        for arguments in (["?"], ["demo", "--parts", "?"]):
+            command = [ROOT / "target/debug/lab", "show", *arguments]
+            error = subprocess.run(command, capture_output=True, text=True, check=False).stderr
+            names = set(re.search(r"possible values: ([^]]*)", error)[1].replace(",", " ").split())
+            self.assertEqual(names - listed, set())
+
+    def test_every_script_release_and_model_is_listed(self):
+        scripts = [it for it in (ROOT / "jepsen").iterdir() if it.is_file() and os.access(it, os.X_OK)]
+        expected = [f"jepsen/{it.name} " for it in scripts if not it.suffix]
+        expected += [f"build-release {it.parent.name}" for it in ROOT.glob("compat/*/answers")]
+        targets = re.findall(r"^([a-z]+-(?:model|sim)):", (ROOT / "Makefile").read_text(), re.MULTILINE)
+        expected += [f"make {it}" for it in [*targets, "package", "semver", "test-ovirt", "fuzz "]]
+        self.assertEqual([it for it in expected if not any(it in suite.command for suite in SUITES)], [])
+
+    def test_every_path_and_capability_exists(self):
+        capabilities = runpy.run_path(str(ROOT / ".config/test-filter"))["requirements"]()
+        self.assertEqual([it for suite in SUITES for it in suite.needs if it not in capabilities], [])
+        self.assertEqual([it for suite in SUITES for it in suite.paths if not any(ROOT.glob(f"{it}*"))], [])
+
+
+class Rotation(unittest.TestCase):
+    def test_changed_suites_come_first_within_the_budget_and_every_suite_gets_a_turn(self):
+        for seed in range(50):
+            rng = random.Random(seed)
+            durations = [rng.choice([None, rng.randint(1, 100), rng.randint(1, 900)]) for _ in range(20)]
+            suites = [Suite(f"s{n}", "true", [f"s{n}/"], seconds=it) for n, it in enumerate(durations)]
+            fitting = {it.name for it in suites if it.seconds and it.seconds <= 720}
+            for changed in (set(), set(rng.sample(sorted(fitting), 3))):
+                first = set()
+                for turn in range(len(suites)):
+                    chosen = rotation(suites, [f"{name}/file" for name in changed], turn, 720)
+                    names = [it.name for it in chosen]
+                    left = 720 - sum(it.seconds for it in chosen)
+                    self.assertGreaterEqual(left, 0)
+                    self.assertTrue(all(it.seconds > left for it in suites if it.name in fitting - set(names)))
+                    self.assertEqual(names, sorted(names, key=lambda name: name not in changed))
+                    first.add(names[0])
+                self.assertEqual(first, changed or fitting, seed)
+
+
+class Runner(unittest.TestCase):
+    def setUp(self):
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        shutil.copytree(ROOT / ".ci", self.root / ".ci")
+        (self.root / ".config").mkdir()
+        self.write(".config/test-filter", "def requirements(): return {'with_kvm': (False, 'no KVM')}")
+        self.write(".gitignore", "target\n")
+        git = "git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm first"
+        subprocess.run(["sh", "-ec", git], cwd=self.root, check=True)
+
+    def write(self, name, text):
+        (self.root / name).write_text(text)
+
+    def table(self, more="", **commands):
+        rows = (f"[{name}]\ncommand = '{command}'\npaths = []\n" for name, command in commands.items())
+        self.write(".ci/suites.toml", "".join(rows) + more)
+
+    def suites(self, *arguments):
+        environment = {**os.environ, "QUORATE_CI_BASE": ""}
+        command = [sys.executable, self.root / ".ci/suites", *arguments]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
+        return done.returncode, done.stdout + done.stderr
+
+    def test_a_run_repeats_only_what_has_not_passed_on_these_sources(self):
+        self.table(a="printf a >>target/ran", b="printf b >>target/ran; test -e target/fixed")
+        self.assertEqual(self.suites("run")[0], 1)
+        self.write("target/fixed", "")
+        self.assertEqual(self.suites("run")[0], 0)
+        self.assertIn("2 passed, 0 failed", self.suites("run")[1])
+        self.assertEqual((self.root / "target/ran").read_text(), "abb")
+        self.write("new-source", "")
+        self.suites("run")
+        self.assertEqual((self.root / "target/ran").read_text(), "abbab")
+
+    def test_a_skipped_suite_has_a_reason_and_is_no_pass(self):
+        self.table(a="echo skipped: no history; exit 77", b="false", more="needs = ['with_kvm']")
+        code, output = self.suites("run")
+        self.assertEqual(code, 0)
+        self.assertRegex(output, r"a +skipped +\d+ +no history\nb +skipped +0 +no KVM\n.* 0 passed")
+
+    def test_a_suite_that_was_stopped_is_no_pass(self):
+        self.table(a="sleep infinity")
+        code, output = self.suites("run", "--minutes", "0.01")
+        self.assertEqual(code, 1)
+        self.assertIn("0 passed, 0 failed, 0 skipped, 1 unfinished", output)
+
+    def test_a_failure_fails_the_rotation_and_prints_its_output(self):
+        self.table(a="echo the cause; false | cat", more="seconds = 1")
+        code, output = self.suites("rotate")
+        self.assertEqual(code, 1)
+        self.assertIn("the cause", output)
+
+    def test_a_mistyped_name_or_field_is_an_error(self):
+        self.table(a="true")
+        self.assertIn("no suite is named b", self.suites("run", "a", "b")[1])
+        self.table(a="true", more="second = 1")
+        self.assertIn("suite a has a missing or unknown field", self.suites("run")[1])
