@@ -3,14 +3,16 @@
 #   make demo   three emulated hosts form a cluster, run a Linux guest, lose their leader
 #   make test   the tests, with two lab scenarios
 #
-# Both install their dependencies (`make setup`): Debian packages and cargo-nextest.
+# Each target installs only the Debian packages that it needs (lab/packages.txt), and leaves no service on.
 
 SHELL := /bin/bash
+MAKEFLAGS += --no-print-directory
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 LAB := target/debug/lab
-STAMP := target/.setup-done
+SETUP := lab/setup.sh "$(SUDO)"
+PHASE := .ci/phase
 SECONDS := 60
 SEEDS := 0..100
 SITES := 200
@@ -18,62 +20,111 @@ MINUTES :=
 ARGS :=
 PACKAGED := -p hostd -p vmm -p watchdog -p netd -p tools -p dwh -p backup-worker --features hostd/jemalloc
 SCENARIOS := package(lab) and test(/^scenarios::/)
-# The tests link to optimised libraries (ADR 32). The extra thread is for the simulation: see .config/nextest.toml.
-NEXTEST := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/rustc-wrapper cargo nextest run --workspace --cargo-profile dev \
-	--test-threads $$(($$(nproc) + 1))
+TESTS := all()
+# The tests link to optimized libraries (ADR 32).
+NEXTEST := cargo nextest run --workspace --cargo-profile dev
+# Runs the phases of a target, each as soon as its prerequisites allow.
+IN_PARALLEL := $(MAKE) --jobs 3
 
 # hostd embeds the portal bundle if it exists. Without Node.js, hostd is built without the portal.
 PORTAL := $(if $(wildcard portal/build),portal/build --if-possible)
 
-.PHONY: help setup build package demo s3-server test test-lab test-ovirt test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock fuzz fuzz-planted clean-lab
+.PHONY: help setup setup-build dependencies bundle build package demo demo-packages demo-lab demo-images demo-product \
+	demo-run s3-server test test-packages test-build test-run timed-lint test-rotation test-release test-lab test-ovirt \
+	test-fast lint lint-sources semver shows bench storage-model block-model history-model failover-sim fuzz-lock \
+	fuzz-check cargo-fuzz fuzz fuzz-planted clean-lab root
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(STAMP) ## Install what this project needs (Debian packages, cargo-nextest)
+setup: ## Install what `make test` needs (Debian packages, cargo-nextest)
+	@$(SETUP) build demo test
 
-$(STAMP): lab/packages.txt lab/setup.sh
-	@lab/setup.sh "$(SUDO)"
-	@mkdir -p target && touch $@
+setup-build:
+	@$(SETUP) build
 
-build: setup ## Build all binaries
-	$(PORTAL)
+dependencies: setup-build
+	@$(PHASE) "restore cached dependencies" .ci/dependency-cache restore
+
+bundle: setup-build
+	@$(PHASE) "bundle the portal" $(PORTAL)
+
+build: dependencies bundle demo-packages ## Build all binaries, and install what the lab needs
 	cargo build --workspace --bins
 
 # Selecting by -p keeps the features of the simulation (mutants, tokio's test-util) out of the package.
-package: setup ## A Debian package for hosts, below target/package
-	$(PORTAL)
+package: bundle ## A Debian package for hosts, below target/package
 	cargo build --release $(PACKAGED) --bins
 	hostd/packaging/package target/release target/package
 
-# Leaves out the simulation but keeps its feature, so that `make build` reuses these artifacts.
-demo: setup ## Run a failover demo on three emulated hosts
-	$(PORTAL)
-	cargo build --workspace --exclude jepsen --exclude jepsen-bench --features statemachine/mutants --bins
-	$(SUDO) $(LAB) demo
+demo: ## Run a failover demo on three emulated hosts
+	@echo "demo: on two cores, the first run compiles for about 14 minutes, and downloads for 2 of them."
+	@echo "demo: the emulated hosts then run for about 4 minutes. A later run takes only those."
+	@DRY_RUN=1 $(SETUP) build demo
+	@$(SUDO) true # Any password prompt comes before the compiler's output.
+	@$(SETUP) build
+	@.ci/timings $(IN_PARALLEL) demo-run
+
+demo-packages: setup-build
+	@$(PHASE) "install the emulator" $(SETUP) demo
+
+# `--workspace` resolves the features that `make test` has, which therefore reuses every artifact. hostd comes second,
+# because it embeds the portal, and so that the lab can download its images meanwhile.
+demo-lab: dependencies
+	@$(PHASE) "compile the lab, vmm and dwhd" cargo build --workspace --bin lab --bin vmm --bin dwhd \
+		--bin quorate-netd --bin quorate-watchdog
+
+demo-images: demo-lab demo-packages
+	@$(PHASE) "download the guests' images" $(SUDO) $(LAB) fetch
+
+demo-product: demo-lab bundle
+	@$(PHASE) "compile hostd and quorate" cargo build --workspace --bin hostd --bin quorate
+
+demo-run: demo-product demo-images
+	@$(PHASE) "run the demo" $(SUDO) $(LAB) demo
 
 # Without conda-forge the installation fails, and .config/test-filter reports the S3 tests as skipped.
 s3-server:
 	-. .ci/tools.sh; need_seaweedfs
 
-test: setup s3-server ## Clippy and the tests of each commit; two run in emulated hosts
-	$(PORTAL)
-	$(NEXTEST) -E "$$(.config/test-filter)"
+test: ## Clippy and the tests of each commit; two run in emulated hosts
+	@DRY_RUN=1 $(SETUP) build demo test
+	@echo "setup: other tools go into target/tools (.ci/tools.sh) and portal/node_modules"
+	@$(SETUP) build
+	@.ci/timings $(IN_PARALLEL) test-run
 
-test-lab: setup ## The other lab tests: the package, import, migration, hot plug, suspend, networks
-	$(PORTAL)
-	$(NEXTEST) --run-ignored only -E '$(SCENARIOS)'
+test-packages: setup-build
+	@$(PHASE) "install packages and tools" $(MAKE) setup s3-server
 
-test-ovirt: build ## All tests with oVirt's clients, of which `make test` runs a part
+test-build: dependencies bundle
+	@$(PHASE) "compile and run clippy" .ci/build-tests
+
+timed-lint: test-packages bundle
+	@$(PHASE) "lint the sources" $(MAKE) lint-sources
+
+test-run: test-build test-packages $(BESIDE_BUILD)
+	@.ci/run-tests '$(TESTS)'
+
+test-fast: ## Tests that need no emulator
+	@$(MAKE) test TESTS='not ($(SCENARIOS))'
+
+root:
+	@[ -z "$(SUDO)" ] || { echo "the long suites create namespaces; run this target as root" >&2; exit 1; }
+
+test-rotation: root setup s3-server build ## The long suites whose turn it is, for at most MINUTES (12)
+	@$(PHASE) "long suites" .ci/suites rotate --minutes $(or $(MINUTES),12)
+
+test-release: root setup s3-server build ## All long suites (.ci/suites.toml), or those named in ARGS; resumes an earlier run
+	@set -f; .ci/suites run $(ARGS)
+
+test-lab: ## The long suites that run in the lab
+	@$(MAKE) test-release ARGS='lab-*'
+
+test-ovirt: setup build ## All tests with oVirt's clients, of which `make test` runs a part
 	$(SUDO) tools/tests/ovirt/run target/debug
 
-test-fast: setup s3-server ## Tests that need no emulator
-	$(PORTAL)
-	$(NEXTEST) -E "not ($(SCENARIOS)) and $$(.config/test-filter)"
-
-lint: lint-sources fuzz-lock ## Format, clippy, scripts, dependencies, the portal's types and rules
+lint: lint-sources fuzz-check ## Format, clippy, scripts, dependencies, the portal's types and rules
 	cargo clippy --workspace --all-targets -- -D warnings
-	cargo check --manifest-path fuzz/Cargo.toml --target-dir target/fuzz-check
 
 # The checks that compile no Rust.
 lint-sources:
@@ -87,11 +138,11 @@ lint-sources:
 semver: ## Compare the public Rust API with each release
 	. .ci/tools.sh && need_cargo_semver_checks && python3 -B tools/semver/check.py
 
-shows: build ## The long runs behind docs/reference/measurements.md (over three hours)
+shows: setup build ## The long runs behind docs/reference/measurements.md (over three hours)
 	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian cloud-image vlan security-groups inbound host-loss plug overcommit numa suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
 
-bench: setup ## Disks, NICs and migration beside their peers, without KVM; ARGS=--help lists the options
-	command -v fio >/dev/null || $(SUDO) apt-get install -y -qq --no-install-recommends fio >&2
+bench: ## Disks, NICs and migration beside their peers, without KVM; ARGS=--help lists the options
+	$(SETUP) build demo test bench >&2
 	cargo build --release -p vmm-bench
 	$(SUDO) target/release/vmm-bench $(ARGS)
 
@@ -114,14 +165,20 @@ history-model: setup ## Reports and oVirt's views against the record of a script
 fuzz-lock:
 	cp Cargo.lock fuzz/Cargo.lock
 
-fuzz: setup fuzz-lock ## Every fuzz target for SECONDS (60)
+fuzz-check: fuzz-lock
+	$(SETUP) build fuzz
+	cargo check --manifest-path fuzz/Cargo.toml --target-dir target/fuzz-check
+
+cargo-fuzz:
+	$(SETUP) build fuzz
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
+
+fuzz: cargo-fuzz fuzz-lock ## Every fuzz target for SECONDS (60)
 	for target in $$(cargo fuzz list --fuzz-dir fuzz); do \
 		RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz run --fuzz-dir fuzz $$target -- -max_total_time=$(SECONDS) -print_final_stats=1 || exit 1; \
 	done
 
-fuzz-planted: setup fuzz-lock ## Check that the VMM's fuzz targets find planted bugs
-	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
+fuzz-planted: cargo-fuzz fuzz-lock ## Check that the VMM's fuzz targets find planted bugs
 	fuzz/planted/run
 
 clean-lab: ## Stop the lab and delete its disks
