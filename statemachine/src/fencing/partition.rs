@@ -4,14 +4,21 @@ use crate::event::ReleaseEvidence;
 use crate::ids::{HostId, Seq};
 use crate::state::{Administrative, Host, Liveness, PowerAction, PowerOutcome, State};
 
-/// If half of a cluster's hosts are unreachable, a network failure is more likely than host failures, and guests that
-/// paused without a leader resume when it returns. `failed` counts as unreachable, so that the prediction for a running
-/// host equals the outcome. Hosts whose absence has another known cause are left out of both numbers.
+/// If half of the hosts are unreachable, a network failure is more likely than host failures, and guests that paused
+/// without a leader resume when it returns. That must hold for the host's cluster, which the outage of another does not
+/// concern, and for the site, because a cluster that spans two rooms loses half of its hosts with one of them.
 pub(super) fn suspected_partition(state: &State, failed: HostId) -> Option<String> {
     let cluster = state.hosts.get(&failed)?.cluster;
+    partition_among(state, failed, |_| true)?;
+    partition_among(state, failed, |host| host.cluster == cluster)
+}
+
+/// `failed` counts as unreachable, so that the prediction for a running host equals the outcome. Hosts whose absence has
+/// another known cause are left out of both numbers.
+fn partition_among(state: &State, failed: HostId, is_counted: impl Fn(&Host) -> bool) -> Option<String> {
     let lost_at = state.losses.get(&failed).map(|loss| loss.at);
     let (mut lost, mut responding) = (0, 0);
-    for (id, host) in state.hosts.iter().filter(|(_, host)| host.cluster == cluster) {
+    for (id, host) in state.hosts.iter().filter(|(_, host)| is_counted(host)) {
         if *id != failed && host.liveness != Liveness::Unreachable {
             responding += 1;
         } else if !is_off_on_purpose(state, *id, host) && !is_fenced_separately(state, *id, lost_at) {

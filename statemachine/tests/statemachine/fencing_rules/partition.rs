@@ -129,8 +129,8 @@ fn retries_to_power_on_a_fenced_host_do_not_block_a_failover() {
 }
 
 #[test]
-fn each_cluster_is_counted_separately() {
-    let restarts = [&[4, 5, 6][..], &[3]].map(|lost| {
+fn a_partition_needs_half_of_the_cluster_and_half_of_the_site() {
+    let restarts = [&[4, 5, 6][..], &[3], &[3, 4, 5]].map(|lost| {
         let (mut cluster, home) = site_with_db(7);
         let create =
             InventoryCommand::ClusterCreate { name: "lab".to_owned(), settings: Default::default(), data_center: None };
@@ -148,5 +148,5 @@ fn each_cluster_is_counted_separately() {
         }
         fails_over(&mut cluster, home)
     });
-    assert_eq!(restarts, [true, false]);
+    assert_eq!(restarts, [true, true, false]);
 }
