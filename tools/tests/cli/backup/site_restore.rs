@@ -238,6 +238,7 @@ fn a_rehearsal_neither_expires_nor_replaces_the_backups_of_the_live_site() {
     spare.rejects("site backup", "conflicts with history");
     assert_eq!(count_after_prune(&spare), 2, "resumed");
 
+    spare.rejects("backup restore-lost db", "kept running after the restore");
     spare.ok(&format!("backup restore-lost db --backup {}", id_of(&listed(&live)[0])));
     spare.when_idle("backup create db");
     drop(spare);

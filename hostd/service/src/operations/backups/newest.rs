@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use backup_protocol::{HISTORY_KEY, Operation, Response};
+use consensus::site_backup::Catalog;
 use hostd_api::backup::{BackupQuery, BackupView, NewestBackupQuery};
 use hostd_api::problem::Code;
 use hostd_api::read::List;
@@ -29,10 +30,15 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
         Some(name) => vec![name.clone()],
         None => fold.state.repositories.iter().map(|(name, _)| name.clone()).collect(),
     };
-    let (mut backups, mut files) = (Vec::new(), BTreeSet::new());
+    let (mut backups, mut files, mut conflicts) = (Vec::new(), BTreeSet::new(), Vec::new());
     for repository in &repositories {
         backups.extend(restore::list(reader, repository, &BackupQuery { vm: Some(vm.to_string()) }).await?.items);
-        files.extend(read_claims(reader, repository, vm).await?);
+        let (name, access) = worker::open(&reader.host, repository).await?;
+        let Response::SiteFiles(names) = worker::call(&access, Operation::SiteList).await? else {
+            return Err(worker::unexpected_response());
+        };
+        conflicts.extend(Catalog::of(&names).conflicts_with(&fold.state));
+        files.extend(read_claims(reader, name, names, vm).await?);
     }
     backups.retain(|it| it.vm_id == vm.to_string() && query.before.is_none_or(|time| it.at <= time));
     backups.sort_by_key(|it| it.at);
@@ -58,6 +64,13 @@ pub async fn find(reader: &Reader, query: &NewestBackupQuery) -> Result<List<Bac
         {
             return Err(ambiguous(&format!("another restored copy of this site has made backup {:.8}", chosen.id)));
         }
+        // The original of a restored site may still run. Its first history has the id of the site.
+        let history = definition[HISTORY_KEY].as_str().unwrap_or(&chosen.site);
+        if conflicts.iter().any(|it| it.id.to_string() == history) {
+            let why =
+                format!("backup {:.8} is from the original site, which kept running after the restore", chosen.id);
+            return Err(ambiguous(&why));
+        }
     }
     Ok(List { applied_seq: fold.head.seq, items: vec![chosen] })
 }
@@ -67,11 +80,12 @@ fn ambiguous(why: &str) -> Problem {
         .action("choose one from `quorate backup list` with --backup")
 }
 
-async fn read_claims(reader: &Reader, repository: &str, id: VmId) -> Result<BTreeSet<ClaimFile>, Problem> {
-    let (name, access) = worker::open(&reader.host, repository).await?;
-    let Response::SiteFiles(mut names) = worker::call(&access, Operation::SiteList).await? else {
-        return Err(worker::unexpected_response());
-    };
+async fn read_claims(
+    reader: &Reader,
+    name: String,
+    mut names: Vec<String>,
+    id: VmId,
+) -> Result<BTreeSet<ClaimFile>, Problem> {
     names.retain(
         |name| matches!(ClaimFile::parse(name), Some(ClaimFile::Claim(vm, _) | ClaimFile::End { vm, .. }) if vm == id),
     );

@@ -72,6 +72,11 @@ pub async fn newest(
     let chosen = match context.client.newest_backup(&query).await {
         // A hostd of release 0.3 lacks the route.
         Err(error) if error.is_not_found() && has_one_site => Some(last.clone()),
+        Err(error) if error.is_not_found() => {
+            let vm = printable(&last.vm);
+            let why = format!("VM {vm} has backups of several sites, which this hostd cannot compare; use --backup");
+            return Err(Failure::Usage(why));
+        }
         response => response?.items.pop(),
     };
     let vm = printable(&last.vm);
