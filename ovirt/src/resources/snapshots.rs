@@ -64,8 +64,8 @@ async fn add(call: Call) -> Result<String> {
     if !chosen.is_empty() && !vm.own_disks().all(|id| chosen.iter().any(|it| it["disk"].id() == id)) {
         return Err(input.invalid("disk_attachments", "must have all disks of the VM, or be omitted"));
     }
-    // As in oVirt, the memory of a running guest is saved by default.
-    let memory = input.flag("persist_memorystate")?.unwrap_or(true) && vm.host.is_some();
+    // As in oVirt, the memory of a running guest is saved by default. That of a run once cannot be saved.
+    let memory = input.flag("persist_memorystate")?.unwrap_or(vm.run_once.is_none()) && vm.host.is_some();
     let name = format!("snapshot-{:.8}", call.backend.new_id().to_string());
     let body = json!({"name": name, "note": input.required("description")?, "memory": memory});
     Ok(take(&call, call.parent.id(), body).await?.id.to_string())
