@@ -34,7 +34,7 @@ pub enum MachineError {
          the guests of its original. To make it a separate host: `systemctl stop hostd && mv {data_dir} \
          {data_dir}.clone && systemctl start hostd`, then `quorate join TOKEN`. If the original is permanently off, \
          or this is the original with replaced hardware: `systemctl stop hostd && quorate store adopt && systemctl \
-         start hostd`"
+         start hostd`. Adopt a restored backup only while all other voters are up, or if it is the last copy"
     )]
     Another { data_dir: String, name: String, why: String },
     #[error("cannot {operation} {path}: {source}", path = path.display())]
