@@ -4,6 +4,14 @@ import { ADMIN_REASONS } from "./admin-reasons-ko.ts";
 import { BACKUP_REASONS } from "./backup-reasons-ko.ts";
 
 const REASONS: readonly (readonly [RegExp, string])[] = [
+  [
+    /\bthe site would have no quorum without it, because other voters are down or stopping \(([^)]*)\); bring them back online, or delete them first/g,
+    "다른 투표 호스트($1)가 중지되었거나 중지 중이어서 이 호스트가 없으면 쿼럼을 잃습니다. 먼저 해당 호스트를 복구하거나 삭제하세요",
+  ],
+  [
+    /\bthe site would have no quorum without it; bring another host online, and in a site of two hosts move the vote with (.+)/g,
+    "이 호스트가 없으면 쿼럼을 잃습니다. 다른 호스트를 시작하고, 호스트가 두 대인 사이트에서는 다음 명령으로 투표권을 옮기세요: $1",
+  ],
   ...BACKUP_REASONS,
   ...ADMIN_REASONS,
   // Why the scheduler rejected a host. Longer patterns come before their substrings.
