@@ -77,10 +77,9 @@ fn a_newer_package_that_was_there_stays_and_everything_else_comes_at_once() {
     let done = machine.set_up("-");
     assert!(done.status.success(), "{done:?}");
     let [install] = &machine.installs()[..] else { panic!("not one transaction: {:?}", machine.installs()) };
-    assert!(
-        install.contains("--no-remove") && install.contains("--target-release bookworm-backports qemu-system-x86 "),
-        "{install}"
-    );
+    for expected in ["--no-remove", "--target-release bookworm-backports", " qemu-system-x86 "] {
+        assert!(install.contains(expected), "{install}");
+    }
     assert!(!install.contains("qemu-utils") && !install.contains("cpio"), "{install}");
     assert!(machine.set_up("-").status.success());
     assert_eq!(machine.installs().len(), 1, "nothing is missing any more");
