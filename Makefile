@@ -58,8 +58,8 @@ package: bundle ## A Debian package for hosts, below target/package
 	hostd/packaging/package target/release target/package
 
 demo: ## Run a failover demo on three emulated hosts
-	@echo "demo: on two cores, the first run compiles for about 14 minutes, and downloads for 2 of them."
-	@echo "demo: the emulated hosts then run for about 4 minutes. A later run takes only those."
+	@echo "demo: on two slow cores, the first run compiles for about 25 minutes, and downloads meanwhile."
+	@echo "demo: the emulated hosts then run for about 7 minutes. A later run takes only those."
 	@DRY_RUN=1 $(SETUP) build demo
 	@$(SUDO) true # Any password prompt comes before the compiler's output.
 	@$(SETUP) build
