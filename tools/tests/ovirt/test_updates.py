@@ -93,6 +93,14 @@ class Updates(Case):
         site.request("PUT", f"{API}/{path}", "<vm><initialization/></vm>")
         self.assertIsNone(self.spec("partial").get("first_boot"))
 
+    def test_an_empty_script_clears_the_unattend_file(self) -> None:
+        path = f"vms/{self.blank('unattended').get().id}"
+        self.site.json("PUT", path, {"initialization": {"custom_script": UNATTEND}})
+        self.site.json("PUT", path, {"initialization": {"host_name": "kept"}})
+        self.assertEqual(self.spec("unattended")["unattend"], UNATTEND)
+        self.site.request("PUT", f"{API}/{path}", "<vm><initialization><custom_script/></initialization></vm>")
+        self.assertEqual(self.spec("unattended").get("unattend", ""), "")
+
     def test_a_new_vm_merges_with_its_template(self) -> None:
         site, body = self.site, {"name": "heir", "cluster": {"name": "Default"}, "template": {"name": "keyed"}}
         site.json("PUT", f"vms/{self.guest('keyed').get().id}", {"initialization": OWNER})

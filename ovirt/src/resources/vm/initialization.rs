@@ -107,6 +107,8 @@ impl Initialization {
             ssh_keys: input.text("authorized_ssh_keys")?.map(|text| split(text, &['\n'])),
             timezone: trimmed("timezone")?,
             regenerates_keys: input.flag("regenerate_ssh_keys")?,
+            // oVirt has one element for both, so an empty one clears both.
+            unattend: script.clone().filter(String::is_empty),
             script,
             ..Default::default()
         }))
