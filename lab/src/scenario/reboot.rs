@@ -61,6 +61,8 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
         before.insert(name, boot_of(stage, via, name).await?);
     }
 
+    // The installer's VM has already been powered off.
+    let earlier_exits = ends(stage, via).await?.len();
     let boot_id = "cat /proc/sys/kernel/random/boot_id";
     let (host_boot, began) = (stage.sh(host, boot_id).await?, Instant::now());
     println!("{host}# systemctl reboot");
@@ -80,7 +82,7 @@ pub async fn under_five_guests(stage: &mut Stage, host: HostId, via: HostId, tab
         ensure!(migrated == (fate == Fate::Migrates), "{name}: expected {fate:?}");
         ensure!((home == host) == (fate == Fate::StartsHereAgain), "{name}: expected {fate:?}, but it is on {home}");
     }
-    let ended = ends(stage, via).await?;
+    let ended: Vec<String> = ends(stage, via).await?.into_iter().skip(earlier_exits).collect();
     let shut_down = ended.iter().filter(|reason| *reason == "guest_powered_off").count();
     ensure!(ended.len() == 2 && shut_down == 2, "expected two ACPI shutdowns: {ended:?}");
     table.row("guests migrated, shut down by ACPI", format!("{}, {shut_down}", GUESTS.len() - ended.len()), "3, 2");
