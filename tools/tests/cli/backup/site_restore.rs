@@ -176,6 +176,8 @@ fn run_schedule(host: &Host, name: &str, keep: u32) {
     let last = || host.json("backup status")["item"]["vms"][0]["last"].take();
     let before = last();
     let _ = host.try_to(&format!("backup schedule delete {name}"));
+    // A maintenance task keeps the retention that it started with, and would apply it after the next backup.
+    until("no task has the former retention", || host.json("backup tasks")["items"] == serde_json::json!([]));
     set_schedule(host, name, keep);
     until("the schedule has run", || last() != before);
 }
