@@ -23,7 +23,12 @@ let provider: Provider;
 const quorate = (line: string, ...more: string[]) => site.first.quorate(...line.split(" "), ...more);
 const file = (name: string) => join(site.dir, name);
 /** Runs asynchronously, because the command connects to servers in this process. */
-const setDirectory = (line: string) => site.first.quorateAsync(...`directory ${line} --ca-file ${file("ca.pem")}`.split(" "));
+const setDirectory = async (line: string) => {
+  const output = await site.first.quorateAsync(...`directory ${line} --ca-file ${file("ca.pem")}`.split(" "));
+  // Sign-ins go to the second host, which starts an OpenID Connect flow from its own state.
+  await site.second.catchUp();
+  return output;
+};
 const setLdap = (name: string, urls: string) =>
   setDirectory(`set-ldap ${name} --url ${urls} --base-dn ${BASE} --bind-dn ${READER} --secret-file ${file("bind")}`);
 const setOidc = (issuer: string) =>

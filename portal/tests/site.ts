@@ -105,6 +105,12 @@ export class Host {
     return (await promisify(execFile)(join(PROGRAMS, "quorate"), ["--socket", this.socket, ...args])).stdout;
   }
 
+  /** Waits until this host has applied every acknowledged write. */
+  async catchUp(): Promise<void> {
+    const args = ["-sSf", "--unix-socket", this.socket, "http://hostd/v1/spm?consistency=linearizable"];
+    await until(`${this.name} has caught up`, () => promisify(execFile)("curl", args));
+  }
+
   /** Sends an HTTPS request to the API. */
   async request(method: string, path: string, body: object, options: RequestOptions): Promise<ApiResponse> {
     const sent = request(this.url + path, { method, rejectUnauthorized: false, ...options });

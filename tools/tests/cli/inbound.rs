@@ -69,6 +69,7 @@ fn the_api_address_has_one_holder_through_a_freeze_a_handover_and_a_lost_quorum_
     hosts[frozen].ok(&format!("host maintenance n{}", second + 1));
     until("the address is handed over", || holder(&dir).is_some_and(|host| host != second) && responds(&dir));
     println!("the handover took {:.1?}", began.elapsed());
+    hosts[second].catch_up();
     assert_eq!(releases(), before + 1, "a handover does not wait for the address to expire");
 
     let last = holder(&dir).unwrap();
@@ -80,6 +81,7 @@ fn the_api_address_has_one_holder_through_a_freeze_a_handover_and_a_lost_quorum_
     until("the site accepts requests", || hosts.iter().all(|host| host.try_to("vm list").is_ok()));
     assert!(!hosts[0].ok("events --kind HostMachineReported -o json").contains(API));
     std::fs::write(dir.path("token"), hosts[0].ok("token create --purpose admin")).unwrap();
+    hosts.iter().for_each(|host| host.catch_up());
     let quorate = env!("CARGO_BIN_EXE_quorate");
     let through_it = format!("--server https://{API}:443 --ca n1/data/identity/ca.pem --token-file token");
     let changed = dir.sh(&format!("chmod 600 token; timeout 60 {quorate} {through_it} site address set 10.0.0.11"));

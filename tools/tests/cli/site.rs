@@ -255,6 +255,14 @@ impl Host {
         result.expect(line)
     }
 
+    /// Waits until this host has applied every acknowledged write. Reads and token checks use a host's own state.
+    #[track_caller]
+    pub fn catch_up(&self) {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", "--unix-socket"]).arg(self.socket()).arg("http://hostd/v1/spm?consistency=linearizable");
+        until("the host has caught up", || run(&mut curl).is_ok());
+    }
+
     /// Detaches and removes a domain.
     #[track_caller]
     pub fn release_domain(&self, domain: &str) {

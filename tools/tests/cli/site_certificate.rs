@@ -58,6 +58,7 @@ fn all_hosts_present_the_certificate_for_its_names_only_and_replace_it_without_a
     assert!(!dir.path("n2/data/identity/ca.key").exists());
 
     let token = n1.ok("token create --purpose viewer");
+    n2.catch_up();
     fs::write(dir.path("token"), &token).unwrap();
     for port in ports {
         let curl = format!("curl -sSf --noproxy '*' -H 'Authorization: Bearer {token}'");

@@ -142,6 +142,7 @@ fn a_code_is_required_and_valid_once_on_all_hosts_and_guesses_on_all_hosts_count
     }
 
     n1.ok("user totp reset ann");
+    n2.catch_up();
     rejects(&dir, "host list", "sign in again");
     workstation(&dir, &logins[0], "").unwrap();
 }
