@@ -63,7 +63,8 @@ async fn a_spoofed_or_malformed_heartbeat_is_rejected() {
     assert_eq!(GrantAnswer::decode(&response).unwrap(), GrantAnswer::Refused(Refusal::Malformed));
 }
 
-#[tokio::test]
+/// On the real clock, a delay of this thread could span both timeouts, and the host would never be suspected.
+#[tokio::test(start_paused = true)]
 async fn a_heartbeat_timeout_is_logged_and_a_heartbeat_recovers_the_host() {
     let site = Arc::new(Site::with_hosts(2));
     let [h1, h2] = site.hosts[..] else { panic!() };
