@@ -266,6 +266,13 @@ impl FakeDriver {
         self.vectors.vector(queue as u16 + 1).unwrap().delivered
     }
 
+    /// Waits until a queue has had exactly `count` interrupts. A device thread interrupts after it publishes the used
+    /// element, and not at all if the next submission moves `used_event` first.
+    pub fn wait_interrupts(&self, queue: usize, count: u64) {
+        self.wait("the interrupt", |driver| driver.interrupts(queue) >= count);
+        assert_eq!(self.interrupts(queue), count);
+    }
+
     /// Guest memory for a buffer, with `bytes` in it.
     pub fn buffer(&mut self, bytes: &[u8]) -> u64 {
         let at = self.next_buffer;

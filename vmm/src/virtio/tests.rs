@@ -392,6 +392,7 @@ fn a_driver_sees_all_chains_of_a_frame_or_none() {
     let used_index = vm_memory::GuestAddress(driver.read_queue_address(0, 48) + 2);
     let memory = driver.memory.clone();
     let ending = Arc::new(AtomicBool::new(false));
+    let (started, has_started) = std::sync::mpsc::channel();
     let watcher = std::thread::spawn({
         let ending = ending.clone();
         move || {
@@ -400,16 +401,19 @@ fn a_driver_sees_all_chains_of_a_frame_or_none() {
             while !ending.load(Ordering::SeqCst) {
                 let used: u16 = memory.load(used_index, Ordering::Acquire).unwrap();
                 assert_eq!(used % 4, 0, "a part of a frame is seen");
+                if polls == 0 {
+                    started.send(()).unwrap();
+                }
                 polls += 1;
             }
-            polls
         }
     });
+    has_started.recv().unwrap();
     for _ in 0..100_000 {
         locked(&device.queue).as_mut().unwrap().complete_together(&[(0, 1), (1, 1), (2, 1), (3, 1)]).unwrap();
     }
     ending.store(true, Ordering::SeqCst);
-    assert!(watcher.join().unwrap() > 0);
+    watcher.join().unwrap();
 }
 
 #[test]

@@ -264,6 +264,7 @@ fn a_restored_balloon_resumes_and_rereads_the_statistics() {
     guest.driver.submit(usize::from(STATISTICS), &[Buffer::Out(at, report.len() as u32)]);
     guest.driver.wait("the statistics", |_| guest.handle.counters().guest.is_some());
     guest.gate.shut(Stop::Requested);
+    assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let saved = guest.driver.function.save().unwrap();
 
     let (balloon, handle) = Balloon::open(ram(), MEMORY_BYTES, RunGate::new()).unwrap();

@@ -140,6 +140,11 @@ impl Remote {
     }
 }
 
+/// A drain that times out reports this gauge, which the disk thread updates after the backend has the requests.
+fn wait_in_flight(guest: &Guest, count: u64) {
+    guest.driver.wait("the requests to be in flight", |_| guest.handle.metrics().in_flight.get() == count);
+}
+
 fn hung_guest() -> (Guest, Remote) {
     let (backend, remote) = hanging();
     let mut guest = guest_on(backend);
@@ -154,7 +159,7 @@ fn draining_a_hung_disk_times_out() {
     for sector in 0..3 {
         guest.submit_request(VIRTIO_BLK_T_OUT, sector, &[Buffer::Out(at, 512)]);
     }
-    remote.wait_held(3);
+    wait_in_flight(&guest, 3);
     guest.gate.close();
     let error = guest.handle.cancel_and_drain(Instant::now() + Duration::from_millis(100)).unwrap_err();
     assert!(matches!(error, QuiesceError::StillInFlight { in_flight: 3, .. }), "{error}");
@@ -276,7 +281,7 @@ fn a_drain_notifies_all_waiters() {
     let (mut guest, remote) = hung_guest();
     let at = guest.driver.buffer(&[0; 512]);
     guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
-    remote.wait_held(1);
+    wait_in_flight(&guest, 1);
     guest.gate.close();
     let until = guest.deadline();
     let waiters: Vec<_> = (0..3)
@@ -353,6 +358,7 @@ fn canceled_writes_are_resubmitted_transparently_after_reopen() {
 fn a_closed_gate_lets_nothing_through() {
     let (mut guest, remote) = hung_guest();
     guest.gate.close();
+    guest.driver.wait("the end of the batch", |_| guest.gate.submitters() == 0);
     let at = guest.driver.buffer(&[1; 512]);
     guest.submit_request(VIRTIO_BLK_T_OUT, 0, &[Buffer::Out(at, 512)]);
     let drained = guest.handle.cancel_and_drain(guest.deadline()).unwrap();
@@ -383,6 +389,8 @@ fn a_reset_waits_for_requests_in_flight() {
     let request = guest.submit_request(VIRTIO_BLK_T_IN, 0, &[Buffer::In(at, 512)]);
     remote.wait_held(1);
     guest.driver.write(20, 1, 0);
+    // The disk thread handles commands in order, so it has begun the reset when it responds.
+    guest.handle.link.queue_state().unwrap();
     assert_ne!(guest.driver.status(), 0, "the kernel still has the buffer");
     remote.finish();
     guest.driver.wait("the reset", |d| d.status() == 0);

@@ -196,7 +196,9 @@ fn written_data_reads_back_and_reaches_the_file() {
     let mut guest = Guest::started(|_| {});
     let bytes = pattern(8192, 1);
     assert_eq!(guest.write_disk(16, &bytes), OK);
+    guest.driver.wait_interrupts(0, 1);
     assert_eq!(guest.execute(VIRTIO_BLK_T_FLUSH, 0, &[]).0, OK);
+    guest.driver.wait_interrupts(0, 2);
     assert_eq!(guest.read_disk(16, 8192), (OK, bytes.clone()));
     let mut in_file = vec![0; 8192];
     File::open(&guest.path).unwrap().read_exact_at(&mut in_file, 16 * 512).unwrap();
@@ -208,7 +210,7 @@ fn written_data_reads_back_and_reaches_the_file() {
     );
     let waited = [&metrics.read_us, &metrics.write_us, &metrics.flush_us].map(|counter| counter.get());
     assert!(waited.iter().all(|us| (1..10_000_000).contains(us)), "{waited:?}");
-    assert!(guest.driver.interrupts(0) >= 3);
+    guest.driver.wait_interrupts(0, 3);
 }
 
 #[test]

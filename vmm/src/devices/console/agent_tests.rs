@@ -263,6 +263,8 @@ fn unread_control_messages_do_not_accumulate() {
         guest.send_control(1, PORT_READY, 1);
         drop(guest.channel.attach());
     }
+    // A pass in progress may still consider the last client attached.
+    guest.console.wake_here();
     // When the driver finally reads, it gets each message once.
     let messages: Vec<_> = (0..3).map(|_| guest.receive_control()).collect();
     assert_eq!(messages, [(0, 1, 1, vec![]), (1, 1, 1, vec![]), (1, 7, 1, AGENT_NAME.into())]);

@@ -39,9 +39,9 @@ fn a_paused_guest_receives_no_input() {
     let mut guest = Guest { driver, console, hub, client };
     guest.driver.start_with(!MULTIPORT);
     gate.shut(Stop::Saved);
+    assert!(gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     guest.offer_input(64);
     guest.client.send_input(b"typed");
-    assert!(gate.wait_parked(Instant::now() + TEST_TIMEOUT));
     guest.console.wake_here();
     assert_eq!(guest.driver.try_used(RX), None);
     gate.open(Stop::Saved);
@@ -84,10 +84,11 @@ impl Guest {
 fn guest_output_reaches_the_client() {
     let mut guest = guest();
     guest.print(b"Linux version 6.1\r\n");
+    guest.driver.wait_interrupts(TX, 1);
     guest.print(b"login: ");
     assert_eq!(guest.read_output(), b"Linux version 6.1\r\nlogin: ");
     assert_eq!(guest.console.metrics().ports[CONSOLE].bytes_out.get(), 26);
-    assert_eq!(guest.driver.interrupts(TX), 2);
+    guest.driver.wait_interrupts(TX, 2);
 }
 
 #[test]

@@ -440,6 +440,8 @@ fn frames_that_violate_the_negotiated_features_are_dropped() {
     guest.transmit(SEGMENTS, &frame(3000, 18));
     guest.transmit(PLAIN, &good);
     assert_eq!(guest.receive().1, good);
+    // The thread counts a batch after it has written the frames.
+    guest.wait_served();
     let metrics = guest.handle.metrics();
     assert_eq!((metrics.rx_dropped.get(), metrics.tx_dropped.get()), (2, 1));
 }
@@ -492,6 +494,8 @@ fn a_frame_is_sent_later_if_the_tap_is_full() {
     for sent in &sent {
         assert_eq!(&guest.receive().1, sent);
     }
+    // The thread counts a batch after it has written the frames.
+    guest.wait_served();
     let metrics = guest.handle.metrics();
     assert_eq!((metrics.tx_frames.get(), metrics.tx_refused.get()), (u64::from(count), 0));
 }

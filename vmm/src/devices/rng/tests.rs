@@ -56,6 +56,8 @@ fn a_request_is_filled_over_all_its_buffers() {
     let head = guest.driver.submit(0, &[Buffer::In(at, 3), Buffer::In(at + 8, 5)]);
     assert_eq!(guest.driver.used(0), (head, 8));
     assert_eq!(guest.driver.bytes(at, 14), [1, 2, 3, 0, 0, 0, 0, 0, 4, 5, 6, 7, 8, 0]);
+    // The device counts a request between its completion and the interrupt.
+    guest.driver.wait_interrupts(0, 1);
     let metrics = guest.rng.metrics();
     assert_eq!((metrics.requests.get(), metrics.bytes.get(), metrics.errors.get()), (1, 8, 0));
 }
@@ -161,6 +163,7 @@ fn a_restored_device_serves_the_next_request() {
     guest.driver.used(0);
     // As for every save, the guest and its device are paused.
     guest.gate.shut(Stop::Requested);
+    assert!(guest.gate.wait_parked(std::time::Instant::now() + crate::virtio::testing::TEST_TIMEOUT));
     let saved = guest.driver.function.save().unwrap();
 
     let destination = Rng::with_entropy(Box::new(Counting(100)), RunGate::new()).unwrap();

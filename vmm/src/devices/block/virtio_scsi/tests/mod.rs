@@ -152,7 +152,9 @@ fn written_data_reads_back_and_reaches_the_file() {
     let mut guest = Guest::started(on_scsi(|_| {}));
     let bytes = pattern(8192, 1);
     assert_eq!(guest.write_10(16, &bytes), GOOD);
+    guest.driver.wait_interrupts(REQUESTS, 1);
     assert_eq!(guest.scsi(&[0x35], &[]), GOOD);
+    guest.driver.wait_interrupts(REQUESTS, 2);
     assert_eq!(guest.read_10(16, 8192), (GOOD, bytes.clone()));
     let mut in_file = vec![0; 8192];
     File::open(&guest.path).unwrap().read_exact_at(&mut in_file, 16 * 512).unwrap();
@@ -160,7 +162,7 @@ fn written_data_reads_back_and_reaches_the_file() {
     let metrics = guest.handle.metrics();
     let counted = [&metrics.reads, &metrics.writes, &metrics.flushes, &metrics.bytes_read].map(|counter| counter.get());
     assert_eq!(counted, [1, 1, 1, 8192]);
-    assert!(guest.driver.interrupts(REQUESTS) >= 3);
+    guest.driver.wait_interrupts(REQUESTS, 3);
 }
 
 #[test]
@@ -235,6 +237,8 @@ fn a_lun_reset_completes_after_the_requests_in_flight() {
     let hangs = guest.send_to(DISK, &write_10(0, 512), &[Buffer::Out(at, 512)]);
     remote.wait_held(1);
     let reset = guest.manage(RESET, DISK);
+    // A save waits for the current batch, which may have checked the control queue too early to find the reset.
+    guest.driver.function.save().unwrap_err();
     // This request does not start before the reset completes, because the reset could apply to it.
     let later = guest.send_to(DISK, &[0], &[]);
     // The disk thread responds after it has checked the queues.
