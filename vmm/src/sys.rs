@@ -226,6 +226,8 @@ pub fn raise_priority() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use nix::sys::signal::SigSet;
+
     use super::*;
 
     #[test]
@@ -234,11 +236,16 @@ mod tests {
         // SAFETY: the box outlives the link and nothing else uses the byte.
         let link = unsafe { ImmediateExit::install(&mut *flag) };
         let timer = KickTimer::new(ThreadId::current()).unwrap();
+        // Signals are blocked until the wait, because the timer may fire before it begins.
+        let usual_mask = SigSet::thread_get_mask().unwrap();
+        SigSet::all().thread_block().unwrap();
         timer.arm(boottime_ns() + 2_000_000).unwrap();
-        // SAFETY: waits for a signal; no pointer.
-        let result = unsafe { libc::pause() };
+        let wait_mask: &libc::sigset_t = usual_mask.as_ref();
+        // SAFETY: the mask outlives the call.
+        let result = unsafe { libc::sigsuspend(wait_mask) };
         assert_eq!(result, -1);
         assert_eq!(io::Error::last_os_error().raw_os_error(), Some(libc::EINTR));
+        usual_mask.thread_set_mask().unwrap();
         // SAFETY: the flag byte is live.
         let seen = || unsafe { AtomicU8::from_ptr(link.flag) }.load(Ordering::SeqCst);
         assert_eq!(seen(), 1);

@@ -421,9 +421,10 @@ mod tests {
         while Instant::now() < until {
             assert_eq!(gate.ran_for(), at_pause);
         }
+        let resumed = Instant::now();
         gate.open(Stop::Lease);
         while gate.ran_for() == at_pause {}
-        assert!(gate.ran_for() - at_pause < Duration::from_millis(20));
+        assert!(gate.ran_for() - at_pause <= resumed.elapsed(), "the pause was counted");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::quiesce::{DiskGate, Drained, Quiesce, QuiesceError};
-use super::{ConfirmError, GrantError, Lease, LeaseChange, Phase, thread};
+use super::{ConfirmError, GrantError, Lease, LeaseChange, Phase, check_deadline, thread};
 use crate::cpu::gate::{RunGate, Stop};
 use crate::sys::boottime_ns;
 
@@ -50,7 +50,8 @@ impl Quiesce for FakeDisk {
             if Instant::now() >= until {
                 return Err(QuiesceError::StillInFlight { disk: "fake".into(), in_flight: 1 });
             }
-            std::thread::yield_now();
+            // The lease thread may have real-time priority, so spinning would starve the other tests.
+            std::thread::sleep(Duration::from_millis(1));
         }
         Ok(Drained::default())
     }
@@ -108,6 +109,11 @@ impl Guest {
         self.changes.recv_timeout(TEST_TIMEOUT).unwrap()
     }
 
+    /// Sets a deadline that passes soon. Retries, because such a deadline can pass before the call.
+    fn expire_soon(&self) {
+        wait_until("a deadline to be accepted", || self.lease.arm(EPOCH, boottime_ns() + SOON_NS).is_ok());
+    }
+
     fn confirm(&self, ahead_ns: u64) -> Result<u64, ConfirmError> {
         self.lease.confirm(EPOCH, boottime_ns() + ahead_ns)
     }
@@ -162,8 +168,9 @@ fn a_guest_whose_io_hangs_is_never_called_quiesced() {
 #[test]
 fn a_submission_that_began_in_time_is_waited_for() {
     let disk = FakeDisk::opened();
-    let guest = Guest::new(Some(SOON_NS), std::slice::from_ref(&disk));
+    let guest = Guest::new(None, std::slice::from_ref(&disk));
     let pass = guest.disk_gate.try_enter().unwrap();
+    guest.expire_soon();
     assert_eq!(guest.next(), LeaseChange::Expired);
     assert!(guest.disk_gate.try_enter().is_none());
     assert_eq!(disk.drains.load(Ordering::SeqCst), 0);
@@ -205,7 +212,7 @@ fn a_guest_waits_for_the_files_of_its_disks_and_for_no_longer_than_its_lease() {
     let guest = Guest::new(Some(SOON_NS), std::slice::from_ref(&disk));
     assert_eq!((guest.next(), guest.next()), (LeaseChange::Expired, LeaseChange::Quiesced));
     disk.is_handed.store(true, Ordering::SeqCst);
-    guest.confirm(SOON_NS).unwrap();
+    guest.expire_soon();
     // The files do not arrive before the deadline.
     assert_eq!(guest.next(), LeaseChange::Quiesced);
     assert!(disk.wants.load(Ordering::SeqCst) > 0 && guest.gate.holds(Stop::Lease) && !disk.is_open());
@@ -254,7 +261,9 @@ fn confirmations_keep_a_lease_alive_and_bad_ones_change_nothing() {
     let first = guest.lease.deadline_ns().unwrap();
     let wrong = guest.lease.confirm(EPOCH + 1, first + SECOND_NS);
     assert_eq!(wrong, Err(ConfirmError::WrongEpoch { mine: EPOCH, asked: EPOCH + 1 }));
-    assert!(matches!(guest.confirm(13 * SECOND_NS), Err(ConfirmError::TooFar { .. })));
+    assert!(matches!(guest.confirm(60 * SECOND_NS), Err(ConfirmError::TooFar { .. })));
+    // A deadline just beyond the limit becomes valid if this thread is preempted.
+    wait_until("a lease of 13 s to be rejected", || check_deadline(boottime_ns() + 13 * SECOND_NS).is_err());
     let past = guest.lease.confirm(EPOCH, boottime_ns() - SECOND_NS);
     assert!(matches!(past, Err(ConfirmError::Passed { .. })));
     assert_eq!(guest.lease.deadline_ns(), Some(first));
@@ -284,8 +293,7 @@ fn a_lease_that_is_armed_later_expires_and_closes_the_disks() {
     assert!(matches!(past, Err(GrantError::Deadline(ConfirmError::Passed { .. }))), "{past:?}");
     assert_eq!(guest.lease.deadline_ns(), None);
 
-    // On a busy machine, a short deadline can pass before the call.
-    assert!((0..100).any(|_| guest.lease.arm(EPOCH, boottime_ns() + SOON_NS).is_ok()));
+    guest.expire_soon();
     assert_eq!((guest.next(), guest.next()), (LeaseChange::Expired, LeaseChange::Quiesced));
     assert!(!disk.is_open());
 

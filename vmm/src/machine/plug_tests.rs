@@ -57,22 +57,18 @@ struct Fixture {
 
 struct Options {
     disk_gate: Arc<DiskGate>,
-    lease_ns: Option<u64>,
     disks: Option<DiskOpener>,
 }
 
 fn setting() -> Options {
-    Options { disk_gate: DiskGate::new(), lease_ns: None, disks: None }
+    Options { disk_gate: DiskGate::new(), disks: None }
 }
 
 fn bench_with(boot: &[&str], setting: Options) -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let gate = RunGate::new();
-    let Options { disk_gate, lease_ns, disks } = setting;
-    let lease = Lease::new(41, lease_ns, Arc::clone(&gate), Arc::clone(&disk_gate), Box::new(|_| {})).unwrap();
-    if lease_ns.is_some() {
-        lease::thread::start(Arc::clone(&lease)).unwrap();
-    }
+    let Options { disk_gate, disks } = setting;
+    let lease = Lease::new(41, None, Arc::clone(&gate), Arc::clone(&disk_gate), Box::new(|_| {})).unwrap();
     let (notice_tx, notices) = channel();
     let notice_tx: Mutex<Sender<Notice>> = Mutex::new(notice_tx);
     let host = Host {
@@ -561,9 +557,8 @@ fn pending_unplug_is_signaled_before_a_save() {
 
 #[test]
 fn a_disk_that_was_plugged_is_closed_when_the_lease_ends() {
-    let disk_gate = DiskGate::new();
-    let lease_ns = boottime_ns() + 2_000_000_000;
-    let bench = bench_with(&[], Options { disk_gate, lease_ns: Some(lease_ns), disks: None });
+    let bench = bench(&[]);
+    lease::thread::start(Arc::clone(&bench.lease)).unwrap();
     let shared = DiskConfig { shared: true, ..bench.image("data") };
     let gone = DiskConfig { shared: true, ..bench.image("gone") };
     bench.plug(gone);
@@ -571,6 +566,8 @@ fn a_disk_that_was_plugged_is_closed_when_the_lease_ends() {
     assert_eq!(bench.next_notice(), Notice::Unplugged { id: "gone".into() });
     bench.plug(shared);
     assert!(is_open(&bench.path("data")));
+    // The deadline is set only now, so that it cannot pass during the hot plug.
+    wait_until("a deadline to be accepted", || bench.lease.arm(41, boottime_ns() + 30_000_000).is_ok());
     wait_until("lease expiry", || bench.lease.phase() == Phase::Quiesced);
     assert!(!is_open(&bench.path("data")));
     let fault = bench.manager.plug_disk(bench.image("more"), Vec::new()).unwrap_err().fault();

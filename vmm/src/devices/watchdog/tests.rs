@@ -394,24 +394,30 @@ fn the_timer_does_not_run_while_the_guest_is_paused() {
     let machine = Machine::new();
     // Two stages of 100 ms.
     machine.start(100_000);
+    let timeout = Duration::from_millis(193);
     for reason in [Stop::Requested, Stop::Lease, Stop::IoError, Stop::Incident] {
         machine.gate.shut(reason);
         let paused_at = machine.gate.ran_for();
         // Longer than both stages together.
         std::thread::sleep(Duration::from_millis(250));
-        assert_eq!((machine.fired(), machine.gate.ran_for()), (0, paused_at), "{reason:?}");
+        assert_eq!(machine.gate.ran_for(), paused_at, "{reason:?}");
+        // The guest's time passes if this thread is preempted between two pauses.
+        assert!(machine.fired() == 0 || paused_at >= timeout, "{reason:?}: fired after {paused_at:?}");
         machine.gate.open(reason);
     }
     machine.until_fired(1);
-    assert!(machine.gate.ran_for() >= Duration::from_millis(193), "{:?}", machine.gate.ran_for());
+    assert!(machine.gate.ran_for() >= timeout, "{:?}", machine.gate.ran_for());
 }
 
 #[test]
 fn a_stopped_watchdog_does_not_fire() {
     let machine = Machine::new();
+    // The pause keeps the timer from expiring before the stop.
+    machine.gate.shut(Stop::Requested);
     machine.start(20_000);
     machine.handle.stop();
     machine.handle.stop();
+    machine.gate.open(Stop::Requested);
     let until = machine.gate.ran_for() + Duration::from_millis(60);
     while machine.gate.ran_for() < until {
         std::thread::yield_now();
@@ -435,7 +441,7 @@ fn a_restored_watchdog_keeps_running() {
     assert_eq!(new.bus.save().unwrap(), saved);
     new.gate.open(Stop::Requested);
     new.until_fired(1);
-    assert!(new.gate.ran_for() >= Duration::from_millis(1800));
+    assert!(old.gate.ran_for() + new.gate.ran_for() >= Duration::from_millis(1930));
 
     let (function, _handle) = Watchdog::open(RunGate::new(), old.fired.clone(), Arc::default()).unwrap();
     let mut state = saved["00:1b.0"].clone();
