@@ -220,12 +220,11 @@ fn a_guest_that_dies_resets_and_one_that_the_host_cannot_run_is_reported() {
     // `ud2` without an IDT triple-faults on real hardware. A KVM that cannot emulate that reports a fault.
     let mut vm = TestVm::new("?");
     vm.start();
-    let mut client = vm.client();
     let reset = wait_for("a reset or a report", || {
         vm.report().map(|_| false).or_else(|| vm.console().contains("up\nup\n").then_some(true))
     });
     if reset {
-        assert!(client.status().resets > 0);
+        assert!(vm.client().status().resets > 0);
     } else {
         let report = vm.report().unwrap();
         assert_eq!(report.reason, ExitReason::GuestFault);
@@ -253,6 +252,8 @@ fn control_socket_is_private_and_survives_bad_input() {
     let mut vm = TestVm::new("counter");
     vm.start();
     let mut client = vm.client();
+    // The VMM sets the mode after it binds the socket, and before it responds.
+    client.request(Call::Hello);
     let mode = std::fs::metadata(vm.path("control")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 

@@ -21,9 +21,11 @@ fn panic_is_reported_and_the_guest_keeps_running() {
     vm.wait_console("up\n...");
     let status = client.status();
     assert_eq!((status.run, status.panic, status.panics), (RunState::Running, Some(PanicKind::Panicked), 1));
+    // The first notice arrives only if the client connected before the panic, and then precedes this response.
+    client.status();
+    client.forget_notices();
     // After a reset, the guest panics again.
     client.request(Call::Reset { id: 1 });
-    client.wait_notice(|n| *n == PANICKED);
     client.wait_notice(|n| *n == Notice::Reset);
     client.wait_notice(|n| *n == PANICKED);
     client.request(Call::PowerOff);
