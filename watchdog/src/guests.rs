@@ -198,25 +198,28 @@ mod tests {
         assert!(!known(true).is_overdue(60_000_000_000));
     }
 
-    /// Creates the run directory of a fake VMM that sends these responses in order and then exits.
-    fn guest(run_dir: &Path, name: &str, release: &str, responses: Vec<String>) {
+    /// Creates the run directory of a fake VMM that sends the responses from the returned channel, and exits when
+    /// the channel is closed.
+    fn guest(run_dir: &Path, name: &str, release: &str) -> tokio::sync::mpsc::UnboundedSender<String> {
         let directory = run_dir.join("vm").join(name);
         std::fs::create_dir_all(directory.join("vmm")).unwrap();
         let config = format!(r#"{{"name":"{name}","release":"{release}","of_a_later_release":1}}"#);
         std::fs::write(directory.join("config.json"), config).unwrap();
         let path = directory.join("vmm/control.sock");
         let listener = UnixListener::bind(&path).unwrap();
+        let (sender, mut responses) = tokio::sync::mpsc::unbounded_channel::<String>();
         tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let (reader, mut writer) = stream.split();
             let mut requests = BufReader::new(reader).lines();
-            for response in responses {
+            while let Some(response) = responses.recv().await {
                 requests.next_line().await.unwrap();
                 writer.write_all(format!("{{\"notice\":\"resumed\"}}\n{response}\n").as_bytes()).await.unwrap();
             }
             requests.next_line().await.unwrap();
             std::fs::remove_file(path).unwrap();
         });
+        sender
     }
 
     async fn until(what: &str, condition: impl Fn() -> bool) {
@@ -230,7 +233,7 @@ mod tests {
     #[tokio::test]
     async fn a_running_guest_is_followed_once_its_configuration_has_a_lease() {
         let run_dir = tempfile::tempdir().unwrap();
-        guest(run_dir.path(), "web", "operator", Vec::new());
+        guest(run_dir.path(), "web", "operator");
         let guests = Guests::of(run_dir.path());
         guests.look();
         assert!(!guests.any_may_run());
@@ -265,14 +268,17 @@ mod tests {
             let ended_ns = now_ns().saturating_sub(QUIET_WITHIN_NS);
             format!(r#"{{"id":1,"result":{{"state":"paused","quiesced":{quiesced},"deadline_ns":{ended_ns}}}}}"#)
         };
-        guest(run_dir.path(), "db", "lease", vec![status(false), status(true)]);
-        guest(run_dir.path(), "web", "operator", Vec::new());
+        let responses = guest(run_dir.path(), "db", "lease");
+        guest(run_dir.path(), "web", "operator");
         let guests = Guests::of(run_dir.path());
         guests.look();
         assert_eq!(guests.count(|_| true), 1, "the other one has no lease");
         assert!(guests.any_may_run());
+        responses.send(status(false)).unwrap();
         until("the guest runs long after its lease expired", || guests.disobedient() == Some("db".to_owned())).await;
+        responses.send(status(true)).unwrap();
         until("the guest has quiesced", || guests.disobedient().is_none()).await;
+        drop(responses);
         until("the VMM has exited", || guests.count(|_| true) == 0).await;
     }
 }
