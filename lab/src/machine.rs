@@ -60,8 +60,9 @@ pub fn arguments(dir: &LabDir, config: &LabConfig, images: &Images, host: HostId
     match config.accelerator {
         Accelerator::Tcg => {
             add("accel", "tcg,thread=multi".to_owned());
-            // Five-level paging lengthens every emulated page walk, twice over in a nested guest.
-            add("cpu", "max,la57=off".to_owned());
+            // Five-level paging lengthens every emulated page walk, twice over in a nested guest. With fast string
+            // operations, Linux and libc copy memory by `rep movsb`, which the emulator runs a byte at a time.
+            add("cpu", "max,la57=off,erms=off,fsrm=off".to_owned());
         }
         Accelerator::Kvm => {
             add("accel", "kvm".to_owned());

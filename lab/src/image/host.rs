@@ -194,14 +194,13 @@ fn qemu_segment(qemu: &Qemu) -> Result<Vec<u8>> {
     Ok(archive.finish())
 }
 
-/// A copy without debug information, which is most of a binary and would be unpacked into each
-/// host's memory.
+/// A copy without symbols, which are a large part of a binary and would be unpacked into each host's memory.
 fn stripped(dir: &LabDir, binary: &Path) -> Result<PathBuf> {
     let hash = blake3::hash(&tree::read(binary)?).to_hex();
     let name = binary.file_name().unwrap_or_default().to_string_lossy();
     let slim = dir.images().join(format!("bin-{name}-{}", &hash[..16]));
     if !slim.exists() {
-        let output = Command::new("strip").arg("-g").arg("-o").arg(&slim).arg(binary).output().context("run strip")?;
+        let output = Command::new("strip").arg("-o").arg(&slim).arg(binary).output().context("run strip")?;
         if !output.status.success() {
             bail!("strip {name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
         }

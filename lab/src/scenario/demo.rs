@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::guest::{BOOT_LIMIT, Guest, INITRD, KERNEL};
+use super::guest::{BOOT_LIMIT, COMMAND_LINE, Guest, INITRD, KERNEL};
 use super::portal;
 use super::probe::Access;
 use super::stage::{ConsoleLine, Counter, Stage, largest_gap};
@@ -46,7 +46,7 @@ pub async fn run(stage: &mut Stage) -> Result<()> {
     stage.quorate(via, &["why", "web1"]).await?;
 
     stage.log_step("boot a second VM from a kernel file on another host");
-    let command_line = "console=ttyS0 quiet mitigations=off cryptomgr.notests address=dhcp";
+    let command_line = &format!("{COMMAND_LINE} address=dhcp");
     let kernel = ["--kernel", KERNEL, "--initrd", INITRD, "--cmdline", command_line];
     let web2 = define(stage, via, "web2", &kernel).await?;
     let calm = web2.start(stage, via, runner).await?;

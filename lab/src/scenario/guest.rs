@@ -13,6 +13,8 @@ pub const KERNEL: &str = "/usr/share/quorate/images/guest-vmlinuz";
 pub const INITRD: &str = "/usr/share/quorate/images/guest-initrd.gz";
 /// The same initrd with the QEMU guest agent.
 pub const AGENT_INITRD: &str = "/usr/share/quorate/images/guest-agent-initrd.gz";
+/// The self-tests and mitigations would take a third of a nested boot.
+pub const COMMAND_LINE: &str = "console=ttyS0 quiet mitigations=off cryptomgr.notests";
 /// Emulated hosts are slow when several boot guests at once.
 pub const BOOT_LIMIT: Duration = Duration::from_secs(300);
 
@@ -47,7 +49,7 @@ impl Guest {
         let disks: Vec<String> = shape.disks.iter().map(disk).collect();
         let network = shape.address.map(|address| format!(" address={address}/24")).unwrap_or_default();
         // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
-        let command_line = format!("console=ttyS0 quiet init_on_free=1 hostname={name}{network}");
+        let command_line = format!("{COMMAND_LINE} init_on_free=1 hostname={name}{network}");
         let initrd = if shape.agent { AGENT_INITRD } else { INITRD };
         let mut words = vec!["vm", "create", name, "--vcpus", &vcpus, "--memory", "192MiB"];
         words.extend(["--kernel", KERNEL, "--initrd", initrd, "--cmdline", &command_line]);

@@ -23,7 +23,7 @@ use hostd_api::PORT;
 use self::capture::{Capture, MARKER_BYTE};
 use self::server::{LAB_ADDRESS, Server};
 use super::domains::SLOW_TIMERS;
-use super::guest::{AGENT_INITRD, BOOT_LIMIT, Guest, KERNEL};
+use super::guest::{AGENT_INITRD, BOOT_LIMIT, COMMAND_LINE, Guest, KERNEL};
 use super::install::{self, Extra};
 use super::migrate::value_of;
 use super::readme;
@@ -128,8 +128,7 @@ async fn lengthen_election_timeout(stage: &Stage) -> Result<()> {
 
 async fn start(stage: &Stage, name: &str, host: HostId, kernel: &str, initrd: &str) -> Result<NetworkGuest> {
     // `init_on_free` zeroes freed memory, which makes it cheap to migrate.
-    let command_line =
-        format!("console=ttyS0 quiet mitigations=off cryptomgr.notests init_on_free=1 hostname={name} address=dhcp");
+    let command_line = format!("{COMMAND_LINE} init_on_free=1 hostname={name} address=dhcp");
     let mut create = vec!["vm", "create", name, "--vcpus", "1", "--memory", "192MiB"];
     create.extend(["--kernel", kernel, "--initrd", initrd, "--cmdline", &command_line]);
     stage.quorate(CLIENT_HOST, &create).await?;

@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 
 use super::{CLIENT_HOST, NetworkGuest, TIMEOUT, lab_netns};
 use crate::net;
-use crate::scenario::guest::{AGENT_INITRD, BOOT_LIMIT, Guest, KERNEL};
+use crate::scenario::guest::{AGENT_INITRD, BOOT_LIMIT, COMMAND_LINE, Guest, KERNEL};
 use crate::scenario::stage::Stage;
 use crate::scenario::table::Table;
 use crate::state::HostId;
@@ -148,7 +148,7 @@ async fn check_guests(stage: &Stage, table: &mut Table) -> Result<()> {
 
 async fn start(stage: &Stage, name: &str, host: HostId) -> Result<NetworkGuest> {
     let ip = format!("192.0.2.{}", host.0);
-    let command_line = format!("console=ttyS0 quiet mitigations=off cryptomgr.notests init_on_free=1 address={ip}/24");
+    let command_line = format!("{COMMAND_LINE} init_on_free=1 address={ip}/24");
     let mut create = vec!["vm", "create", name, "--vcpus", "1", "--memory", "192MiB", "--nic", "id=net0,network=lan20"];
     create.extend(["--kernel", KERNEL, "--initrd", AGENT_INITRD, "--cmdline", &command_line]);
     stage.quorate(CLIENT_HOST, &create).await?;
