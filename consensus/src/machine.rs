@@ -173,6 +173,10 @@ fn write(path: &Path, boot: BootId, hardware: &Hardware) -> Result<(), MachineEr
     let file = fs::File::create(&new).map_err(failed("create", &new))?;
     let record = Record { boot, place: file_id_of(&new)?, hardware: hardware.clone() };
     io::Write::write_all(&mut &file, &codec::encode(&record)).map_err(failed("write", &new))?;
+    // After a stall, or with a file left by a crash, the record would otherwise look overwritten.
+    if let Ok(created) = file.metadata().and_then(|it| it.created()) {
+        file.set_modified(created).map_err(failed("set the time of", &new))?;
+    }
     file.sync_all().map_err(failed("sync", &new))?;
     fs::rename(&new, path).map_err(failed("rename", &new))
 }
@@ -266,6 +270,20 @@ mod tests {
             adopt(&data).unwrap();
             assert!(!is_marked_at_start(3), "{restore}");
         }
+    }
+
+    #[test]
+    fn a_slow_write_of_the_record_is_no_restore() {
+        let (_root, data) = state();
+        let new = data.join("identity/machine.new");
+        let touch = || fs::write(&new, "partial").and_then(|()| fs::metadata(&new)?.modified()).unwrap();
+        let late = touch() + std::time::Duration::from_nanos(SAME_WRITE_NS as u64);
+        while touch() <= late {
+            std::thread::sleep(std::time::Duration::from_millis(50));
+        }
+        check(&data, "h1", boot(1), &Hardware::default()).unwrap();
+        check(&data, "h1", boot(1), &Hardware::default()).unwrap();
+        assert!(!data.join("raft/restored").exists());
     }
 
     #[test]
