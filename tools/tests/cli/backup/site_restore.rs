@@ -1,6 +1,8 @@
 //! A site that is rebuilt from its repository and its recovery sheet alone.
 
+use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
@@ -176,7 +178,7 @@ fn run_schedule(host: &Host, name: &str, keep: u32) {
     let last = || host.json("backup status")["item"]["vms"][0]["last"].take();
     let before = last();
     let _ = host.try_to(&format!("backup schedule delete {name}"));
-    // A maintenance task keeps the retention that it started with, and would apply it after the next backup.
+    // A worker that has already received the former retention could apply it after the next backup.
     until("no task has the former retention", || host.json("backup tasks")["items"] == serde_json::json!([]));
     set_schedule(host, name, keep);
     until("the schedule has run", || last() != before);
@@ -185,6 +187,45 @@ fn run_schedule(host: &Host, name: &str, keep: u32) {
 fn count_after_prune(host: &Host) -> usize {
     host.when_idle("repository prune vault");
     listed(host).len()
+}
+
+/// Takes a lease on a file, which blocks every `open` until stdin is closed. Prints a line when it has the lease, and
+/// another when a process waits.
+const BLOCK_OPEN: &str = "
+import fcntl, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+file = open(sys.argv[1])
+fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print(flush=True)
+assert signal.sigtimedwait([signal.SIGIO], 60)
+print(flush=True)
+sys.stdin.read()
+";
+
+#[test]
+fn a_running_maintenance_obeys_a_change_of_the_schedule() {
+    let dir = TestDir::new();
+    let host = site_with_vm(&dir);
+    host.ok("repository set vault --site-backup false");
+    run_schedule(&host, "hourly", 30);
+    run_schedule(&host, "hourly", 30);
+    for change in ["set hourly --vm db --interval 1h --keep 30", "delete hourly"] {
+        assert_eq!(count_after_prune(&host), 2);
+        let mut python = Command::new("python3");
+        python.args(["-c", BLOCK_OPEN]).arg(dir.path("vault/config")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut blocker = python.spawn().unwrap();
+        let mut lines = BufReader::new(blocker.stdout.take().unwrap()).lines();
+        assert!(lines.next().is_some(), "the repository is blocked");
+        set_schedule(&host, "hourly", 1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| host.when_idle("repository prune vault"));
+            assert!(lines.next().is_some(), "the worker has started");
+            host.ok(&format!("backup schedule {change}"));
+            drop(blocker.stdin.take());
+        });
+        assert!(blocker.wait().unwrap().success());
+        assert_eq!(listed(&host).len(), 2, "after {change}");
+    }
 }
 
 #[test]

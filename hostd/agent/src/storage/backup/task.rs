@@ -183,10 +183,17 @@ impl Attempt<'_> {
         work: Maintenance,
         result: &mut MaintenanceResult,
     ) -> Result<()> {
-        // A restore opens its backup once for each disk. The next maintenance applies the retention.
-        let expire = work.expire && !self.storage.log.fold().state.is_retention_suspended(name);
-        let expire = expire && self.is_only_writer(state, access, name)?;
-        for (schedule, definition) in state.backup_schedules.iter().filter(|(_, it)| expire && it.repository == name) {
+        let expire = work.expire && self.is_only_writer(&self.storage.log.fold().state, access, name)?;
+        for (schedule, _) in state.backup_schedules.iter().filter(|_| expire) {
+            // `state` is from before the verification, which can take hours.
+            let current = &self.storage.log.fold().state;
+            // A restore opens its backup once for each disk. The next maintenance applies the retention.
+            if current.is_retention_suspended(name) {
+                break;
+            }
+            let Some(definition) = current.backup_schedules.get(schedule).filter(|it| it.repository == name) else {
+                continue;
+            };
             let (BackupRetention { last, daily, weekly, monthly, yearly }, zone) =
                 (definition.keep, definition.zone.clone());
             let retention = Retention { last, daily, weekly, monthly, yearly, zone };
