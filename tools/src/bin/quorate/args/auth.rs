@@ -29,9 +29,13 @@ pub struct CredentialArgs {
 #[derive(Debug, Subcommand)]
 pub enum TotpCommand {
     /// Show whether you have enabled two-factor authentication
+    ///
+    /// It also shows the number of unused recovery codes.
     #[command(after_help = "Example:\n  quorate user totp show")]
     Show,
     /// Print a secret for your authenticator app, prompt for its code, and print recovery codes
+    ///
+    /// It applies to the local user who is logged in, and reads the code from standard input.
     #[command(after_help = "Example:\n  quorate user totp enable")]
     Enable {
         /// Read the password from the first line of a file instead of prompting
@@ -39,12 +43,16 @@ pub enum TotpCommand {
         password_file: Option<PathBuf>,
     },
     /// Disable your two-factor authentication
+    ///
+    /// This ends your other sessions.
     #[command(after_help = "Example:\n  quorate user totp disable")]
     Disable(CredentialArgs),
     /// Replace all of your recovery codes, and print the new ones
     #[command(after_help = "Example:\n  quorate user totp recovery-codes")]
     RecoveryCodes(CredentialArgs),
     /// Remove the second factor of a user who has lost it, and end their sessions
+    ///
+    /// It needs the role admin on the site.
     #[command(after_help = "Example:\n  quorate user totp reset alice")]
     Reset { user: String },
 }
@@ -52,6 +60,8 @@ pub enum TotpCommand {
 #[derive(Debug, Subcommand)]
 pub enum SiteCertificateCommand {
     /// Show the DNS names, issuer and expiry of the site certificate
+    ///
+    /// It also shows the fingerprint, and in JSON output the chain.
     #[command(after_help = "Example:\n  quorate site certificate show")]
     Show,
     /// Set or replace the certificate on all hosts, without a restart

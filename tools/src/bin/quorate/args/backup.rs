@@ -13,13 +13,20 @@ use super::{DrillArgs, DrillScheduleArgs, Follow, parse_duration, parse_pair};
 #[derive(Debug, Subcommand)]
 pub enum RepositoryCommand {
     /// List the backup repositories
+    ///
+    /// The size is that at the last prune.
     #[command(after_help = "Example:\n  quorate repository list")]
     List,
     /// Create a repository, and print its recovery sheet
+    ///
+    /// The location must be empty.
     #[command(after_help = "Examples:\n  quorate repository create vault --nfs nas2:/export/backup\n  quorate \
+        repository create share --directory /mnt/backup/quorate\n  quorate \
         repository create offsite --s3 https://s3.example.com/backups --access-key-id ID --secret-key-file secret.txt")]
     Create(RepositoryArgs),
     /// Add an existing repository to the site
+    ///
+    /// Its daily maintenance and site backup are off until `repository set` turns them on.
     #[command(
         after_help = "Example:\n  quorate repository import vault --directory /mnt/backup/quorate --key-file sheet.txt"
     )]
@@ -34,6 +41,8 @@ pub enum RepositoryCommand {
     #[command(after_help = "Example:\n  quorate repository key vault")]
     Key { repository: String },
     /// Enter the recovery key, to confirm that it is saved outside the site
+    ///
+    /// This also stores the key again after a recovery that lost the site's secrets.
     #[command(after_help = "Example:\n  quorate repository confirm vault")]
     Confirm {
         repository: String,
@@ -42,6 +51,8 @@ pub enum RepositoryCommand {
         key_file: Option<PathBuf>,
     },
     /// Change the S3 credentials, the daily maintenance or the site backup of a repository
+    ///
+    /// New credentials are stored only if they work.
     #[command(after_help = "Example:\n  quorate repository set vault --maintenance true")]
     #[command(group(ArgGroup::new("change").required(true).multiple(true).args(["access_key_id", "maintenance", "site_backup"])))]
     Set {
@@ -56,6 +67,8 @@ pub enum RepositoryCommand {
         site_backup: Option<bool>,
     },
     /// Read and check all data of a repository
+    ///
+    /// The exit code is 1 if it finds damage.
     #[command(after_help = "Example:\n  quorate repository verify vault")]
     Verify {
         repository: String,
@@ -63,6 +76,8 @@ pub enum RepositoryCommand {
         follow: FollowTask,
     },
     /// Apply the retention of the schedules, and free unused space
+    ///
+    /// Data is freed once it has been unused for 23 hours.
     #[command(after_help = "Example:\n  quorate repository prune vault")]
     Prune {
         repository: String,
@@ -70,6 +85,8 @@ pub enum RepositoryCommand {
         follow: FollowTask,
     },
     /// Remove a repository from the site; its data stays
+    ///
+    /// Its checkpoints are deleted.
     #[command(after_help = "Example:\n  quorate repository delete vault")]
     Delete { repository: String },
 }
@@ -85,15 +102,21 @@ pub struct RepositoryArgs {
 #[command(group(ArgGroup::new("location").required(true).args(["directory", "nfs", "s3"])))]
 pub struct LocationArgs {
     /// Directory that every host has at this path, such as one on a mounted share
+    ///
+    /// Its parent must exist.
     #[arg(long, value_name = "PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
     pub directory: Option<String>,
     /// NFS export, which the hosts mount themselves
+    ///
+    /// An existing directory in an export works too. The server must map root to its owner.
     #[arg(long, value_name = "SERVER:/PATH", conflicts_with_all = ["access_key_id", "region", "s3_ca_file"])]
     pub nfs: Option<String>,
     /// NFS version: 3, 4.0, 4.1 or 4.2 [default: the newest that both sides support]
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["directory", "s3"])]
     pub nfs_version: Option<String>,
     /// Bucket on an S3 server: https://HOST/BUCKET or https://HOST/BUCKET/PREFIX
+    ///
+    /// The bucket must exist.
     #[arg(long, value_name = "URL", requires = "access_key_id")]
     pub s3: Option<String>,
     #[command(flatten)]
@@ -136,6 +159,8 @@ pub enum BackupCommand {
     #[command(after_help = "Example:\n  quorate backup status")]
     Status,
     /// Back up a VM now, even while it runs
+    ///
+    /// No retention removes this backup.
     #[command(after_help = "Example:\n  quorate backup create web1")]
     Create {
         vm: String,
@@ -154,6 +179,8 @@ pub enum BackupCommand {
         repository: Option<String>,
     },
     /// Show a backup with its disks
+    ///
+    /// A unique prefix of its ID is enough.
     #[command(after_help = "Example:\n  quorate backup show 3f9c01d2")]
     Show {
         backup: String,
@@ -165,6 +192,8 @@ pub enum BackupCommand {
         web1-old\n  quorate backup restore web1 --overwrite --disk root")]
     Restore(BackupRestoreArgs),
     /// Continue a live restore whose job was canceled or has failed
+    ///
+    /// It also continues a live restore whose storage domain was imported.
     #[command(after_help = "Example:\n  quorate backup resume web1")]
     Resume {
         vm: String,
@@ -172,12 +201,16 @@ pub enum BackupCommand {
         follow: Follow,
     },
     /// Test a backup by booting it in isolation
+    ///
+    /// The command fails if the drill does.
     #[command(
         after_help = "Examples:\n  quorate backup drill web1\n  quorate backup drill web1 --console-text login: \
         --screenshot web1.png"
     )]
     Drill(DrillArgs),
     /// Delete a backup
+    ///
+    /// Later prunes free its space.
     #[command(after_help = "Example:\n  quorate backup delete 3f9c01d2")]
     Delete {
         backup: String,
@@ -202,6 +235,8 @@ pub enum BackupCommand {
     #[command(subcommand)]
     Schedule(BackupScheduleCommand),
     /// List the backups and the repository maintenance in progress
+    ///
+    /// Restores are in `quorate job list`. The site keeps the last 256 tasks that have ended.
     #[command(after_help = "Example:\n  quorate backup tasks --all")]
     Tasks {
         /// Include the tasks that have ended
@@ -236,9 +271,11 @@ pub struct BackupRestoreArgs {
     #[arg(long, conflicts_with_all = ["copy", "storage", "cluster", "network"])]
     pub overwrite: bool,
     /// Overwrite only the disk with this device ID; repeatable
+    ///
+    /// `efivars` is the UEFI variable store.
     #[arg(long, value_name = "ID", requires = "overwrite")]
     pub disk: Vec<String>,
-    /// Storage domain for the new disks [default: the one with the most free space]
+    /// Storage domain for the new disks [default: the shared one with the most free space]
     #[arg(long, value_name = "DOMAIN")]
     pub storage: Option<String>,
     /// Cluster of the new VM [default: the one in the backup]
@@ -293,6 +330,8 @@ pub struct BackupScheduleArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub interval: Option<Duration>,
     /// Time zone, such as Europe/Berlin [default: that of the host]
+    ///
+    /// It applies to --daily and to the retention. The default comes from the host that receives the request.
     #[arg(long, value_name = "ZONE")]
     pub zone: Option<String>,
     /// Backups to keep of each VM: `3,14d,8w,12m,2y` keeps the last 3, and one each for 14 days, 8 weeks, 12 months and 2

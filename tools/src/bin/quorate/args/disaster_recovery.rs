@@ -18,6 +18,8 @@ pub struct SiteRestoreArgs {
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// ID of the site; needed only if several use the repository
+    ///
+    /// The recovery sheet has it.
     #[arg(long, value_name = "ID")]
     pub site: Option<String>,
     /// ID of the history to restore; needed only if the site and a restored copy have both written to the repository
@@ -100,8 +102,8 @@ pub enum StandbyCommand {
     #[command(
         alias = "failback",
         after_help = "Examples:\n  \
-        quorate standby failover web1                    planned: stop it there, copy its last changes, start it here\n  \
-        quorate standby failover --all --source-is-off   unplanned: start from the last update"
+        quorate standby failover web1                  # planned: stop it there, copy its last changes, start it here\n  \
+        quorate standby failover --all --source-is-off # unplanned: start from the last update"
     )]
     Failover {
         #[command(flatten)]
@@ -138,6 +140,8 @@ pub struct StandbyAddArgs {
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
     /// Connect the NICs on the other site's network or bridge OLD to the network NEW; repeatable
+    ///
+    /// OLD=OLD removes a mapping.
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
     pub network: Vec<(String, String)>,
     /// Age of a standby's data that raises an alarm [default: 30m]

@@ -203,6 +203,14 @@ pub enum DiskCommand {
     ///
     /// Read-only disks, shareable disks and ISO images are skipped. The command lists the files that are no longer used
     /// and those to keep.
+    ///
+    /// That list compares the paths of the VMs that `vm list` shows, and --no-wait omits it. Before you delete a
+    /// backing file, check that no template, snapshot or other image needs it.
+    ///
+    /// If a VM has never run and its UEFI variables file is missing, it gets an empty variable store, and an imported
+    /// guest may not boot. The command warns of this, also with --dry-run; with --server it cannot check the file. To
+    /// load the variables afterwards, copy the file to the host, run `quorate vm set VM --uefi-variables PATH`, and
+    /// adopt the VM again.
     #[command(after_help = "Example:\n  quorate disk adopt old1")]
     Adopt {
         vm: String,

@@ -22,7 +22,7 @@ pub struct DrillArgs {
     /// Pass when the serial console shows this text [default: when the guest agent responds]
     #[arg(long, value_name = "TEXT")]
     pub console_text: Option<String>,
-    /// Fail this long after the guest has started [default: 10m]
+    /// Fail this long after the guest has started, at most 2h [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub boot_timeout: Option<Duration>,
     /// Save the guest's display at the end of the drill as a PNG file
@@ -50,7 +50,7 @@ pub struct DrillScheduleArgs {
     /// A drill passes when the serial console shows this text [default: when the guest agent responds]
     #[arg(long, value_name = "TEXT", requires = "drill")]
     console_text: Option<String>,
-    /// A drill fails this long after its guest has started [default: 10m]
+    /// A drill fails this long after its guest has started, at most 2h [default: 10m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "drill")]
     boot_timeout: Option<Duration>,
 }

@@ -10,6 +10,9 @@ use statemachine::state::{FirstBoot, FirstUser, Interface};
 #[command(next_help_heading = "Cloud-init")]
 pub struct FirstBootArgs {
     /// Guest hostname [default: derived from the VM name, if possible]
+    ///
+    /// A hostname has the letters a to z, digits, `-` and periods. The default replaces `_` and `+` with `-`; the
+    /// option is required if that gives no valid hostname.
     #[arg(long = "hostname", alias = "host-name", value_name = "NAME")]
     pub host_name: Option<String>,
     /// Create a user with full privileges who logs in by SSH key
@@ -19,15 +22,24 @@ pub struct FirstBootArgs {
     #[arg(long, value_name = "KEY|FILE", requires = "user")]
     pub ssh_key: Vec<String>,
     /// IP address of a NIC: NIC=ADDRESS/PREFIX, or NIC=dhcp; repeatable
+    ///
+    /// A NIC can use both forms.
     #[arg(long, value_name = "NIC=ADDRESS", value_parser = parse_pair)]
     pub address: Vec<(String, String)>,
     /// Gateway of a NIC: NIC=ADDRESS; one for IPv4 and one for IPv6
+    ///
+    /// With a /32 or /128 address, the gateway can be outside the NIC's subnet.
     #[arg(long, value_name = "NIC=ADDRESS", value_parser = parse_pair)]
     pub gateway: Vec<(String, String)>,
     /// DNS server; repeatable
+    ///
+    /// With a single NIC and no --address, that NIC uses DHCP.
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<String>,
     /// Custom user-data file: #cloud-config, a script, or MIME multipart
+    ///
+    /// The file has at most 16 KiB, and may be compressed with gzip. Do not include passwords: the content is visible
+    /// in the log and in `vm show`.
     #[arg(long, value_name = "FILE")]
     pub user_data: Option<PathBuf>,
 }

@@ -10,14 +10,22 @@ use super::parse_duration;
 #[derive(Debug, Subcommand)]
 pub enum GuestCommand {
     /// Show the guest agent's status and file system usage
+    ///
+    /// `vm show` has the hostname, operating system and IP addresses. Each change to those is recorded as a
+    /// `VmObservedGuest` event.
     #[command(after_help = "Example:\n  quorate guest show web1")]
     Show { vm: String },
     /// Run a command in the guest and print its output
+    ///
+    /// It needs the role admin. The command runs as the agent's user, and keeps running after the timeout. The first 64
+    /// KiB of each output stream are printed.
     #[command(after_help = "Examples:
   quorate guest exec web1 -- /usr/bin/uptime
   quorate guest exec web1 --input motd -- /usr/bin/tee /etc/motd")]
     Exec(ExecArgs),
     /// Flush and freeze the guest's file systems until `thaw`
+    ///
+    /// They also thaw when hostd restarts or the agent disconnects.
     #[command(after_help = "Example:\n  quorate guest freeze db1 --for 20s && take-a-snapshot; quorate guest thaw db1")]
     Freeze {
         vm: String,
@@ -29,6 +37,8 @@ pub enum GuestCommand {
     #[command(after_help = "Example:\n  quorate guest thaw db1")]
     Thaw { vm: String },
     /// Set the guest's clock to the host's time
+    ///
+    /// hostd does this automatically after a pause.
     #[command(after_help = "Example:\n  quorate guest set-time web1")]
     SetTime { vm: String },
     /// Reboot the guest gracefully; `vm reset` forces a reset

@@ -16,6 +16,9 @@ pub enum HostNetworkCommand {
     #[command(after_help = "Example:\n  quorate host network show n2")]
     Show { host: String },
     /// Define or remove interfaces of a host in maintenance; it rolls back a change that does not work
+    ///
+    /// The command waits for the result, and exits with 1 if the host has rolled back. Without --interface and
+    /// --remove, it applies the current definitions again.
     #[command(after_help = "A definition is a name, followed by options with commas:
   bond=NIC+NIC       a bond; mode=active-backup (default) or mode=802.3ad
   bridge=PORT        a bridge on a NIC, bond or VLAN
@@ -52,6 +55,9 @@ Examples:
     #[command(after_help = "Example:\n  quorate host network confirm n2")]
     Confirm { host: String },
     /// Roll a pending change back
+    ///
+    /// A host that does not respond rolls back at its timeout, and cannot be activated before it has reported that.
+    /// Other hosts can change their networks in the meantime.
     #[command(after_help = "Example:\n  quorate host network cancel n2")]
     Cancel { host: String },
 }

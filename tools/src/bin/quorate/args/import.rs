@@ -20,9 +20,14 @@ pub struct ImportArgs {
     #[arg(long, value_name = "ID")]
     pub configuration: Option<String>,
     /// Directory on the hosts that will hold the disks [default: their current location, if hosts can read it]
+    ///
+    /// By default, raw and qcow2 disks that have a path stay there with their backing chains, and others go to
+    /// `/var/lib/quorate/images`. The directory must be under `allowed_paths`. A file of another VM is rejected.
     #[arg(long, value_name = "PATH")]
     pub images: Option<String>,
     /// Map a source bridge or network, or a VLAN on it (vmbr0.100), to a host bridge; repeatable
+    ///
+    /// An OLD that the file lacks is rejected.
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_pair)]
     pub bridge: Vec<(String, String)>,
     /// Map a source bridge or network, or a VLAN on it, to a network; repeatable [default: the physical network with
@@ -36,6 +41,8 @@ pub struct ImportArgs {
     #[arg(long)]
     pub unique: bool,
     /// Boot with BIOS even if the source used UEFI; cloud images support both
+    ///
+    /// Most installed systems support only one of them.
     #[arg(long)]
     pub bios: bool,
     /// Replace emulated disk controllers and NICs with virtio, not SATA and e1000e; the guest needs the drivers
@@ -48,6 +55,8 @@ pub struct ImportArgs {
     #[arg(long, value_name = "DOMAIN", requires = "upload")]
     pub storage: Option<String>,
     /// Print the definition without creating the VM
+    ///
+    /// This needs no site. `vm create --file` reads the output.
     #[arg(long)]
     pub show: bool,
 }

@@ -41,7 +41,7 @@ pub enum FloatingCommand {
     /// Allocate a floating IP address, and attach it to a guest on an overlay network
     #[command(after_help = "Examples:
   quorate network floating create web1
-  quorate network floating create --ip 192.0.2.110     only reserve it")]
+  quorate network floating create --ip 192.0.2.110   # only reserve it")]
     Create {
         /// The guest, with its NIC if it has several [default: none]
         #[arg(value_name = "VM[/NIC]", value_parser = parse_nic)]
@@ -101,6 +101,8 @@ pub enum FloatingRangeCommand {
 #[derive(Debug, Subcommand)]
 pub enum SiteAddressCommand {
     /// Set the address, and wait until a host serves it
+    ///
+    /// With --server, the command does not wait for a replaced address.
     #[command(after_help = "Examples:
   quorate site address set 192.0.2.10
   quorate site address set 192.0.2.10:443")]

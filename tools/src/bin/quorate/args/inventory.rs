@@ -73,21 +73,29 @@ pub struct InstanceTypeArgs {
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
     /// List clusters
+    ///
+    /// `CPU` is the model that a guest gets with `--cpu cluster`. `MEMORY` is the overcommit ratio, followed by
+    /// `+ballooning` and `+ksm` if they are on.
     #[command(after_help = "Example:\n  quorate cluster list")]
     List,
     /// Create an empty cluster
+    ///
+    /// Cluster names follow the rules of VM names, are not numbers, and ignore case.
     #[command(
         after_help = "Example:\n  quorate cluster create lab --cpu x86-64-v3 && quorate host set n4 --cluster lab"
     )]
     Create {
         name: String,
-        /// [default: the first data center]
+        /// Its data center, which cannot change later [default: the first]
         #[arg(long, value_name = "NAME")]
         data_center: Option<String>,
         #[command(flatten)]
         settings: ClusterSettingsArgs,
     },
     /// Change a cluster's name, CPU model, scheduling policy, memory policy or default migration settings
+    ///
+    /// The migration options of a VM override those of its cluster. `none` resets a numeric migration option to its
+    /// default.
     #[command(after_help = "Examples:
   quorate cluster set Default --rename prod --cpu x86-64-v3
   quorate cluster set Default --balance true --ha-reservation true
@@ -108,6 +116,8 @@ pub enum ClusterCommand {
         migration: MigrationArgs,
     },
     /// Delete a cluster that has no hosts, VMs or disks, with its roles and policies
+    ///
+    /// The cluster must have no affinity groups either. Its quota is deleted with it.
     #[command(after_help = "Example:\n  quorate cluster delete lab")]
     #[command(alias = "remove")]
     Delete { cluster: String },
@@ -120,6 +130,8 @@ pub struct ClusterSettingsArgs {
     description: Option<String>,
     /// CPU model of the VMs that have none of their own, from their next start; `auto` is the best that all hosts
     /// support [default: auto]
+    ///
+    /// Every host of the cluster must support the model.
     #[arg(long, value_name = "MODEL", value_parser = parse_cluster_model)]
     cpu: Option<CpuModel>,
     /// Its admins use only the networks, storage domains and templates that they have a role on, and no files or bridges
@@ -202,15 +214,24 @@ fn limit(text: &str, parse: fn(&str) -> Result<u64, String>) -> Result<Setting<u
 #[command(next_help_heading = "Metadata")]
 pub struct MetadataArgs {
     /// One line of text; '' clears it
+    ///
+    /// The maximum is 1024 bytes.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
     /// Notes, which may have several lines; '' clears them
+    ///
+    /// The maximum is 8192 bytes.
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
     /// Tags; repeatable, replaces all tags. `none` clears them
+    ///
+    /// A VM has up to 32 tags, which may be separated by commas. They follow the rules of VM names, and are stored in
+    /// lower case.
     #[arg(long, alias = "tags", value_name = "TAG", value_delimiter = ',')]
     tag: Vec<String>,
     /// Reject the deletion of the VM until this is set to false
+    ///
+    /// Its disks can still be detached and then deleted.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     delete_protection: Option<bool>,
 }

@@ -10,11 +10,13 @@ use statemachine::network::{MacRange, NicFilter, VlanRange};
 #[derive(Debug, Subcommand)]
 pub enum NetworkCommand {
     /// Create an overlay network with DHCP, DNS and NAT, or a physical network with --vlan or --uplink
+    ///
+    /// A new physical network is checked as by `network check`.
     #[command(after_help = "Examples:
-  quorate network create default                      the network that `quorate vm create` uses
+  quorate network create default                    # the network that `quorate vm create` uses
   quorate network create backend --subnet 10.50.0.0/24 --nat off
-  quorate network create lan20 --vlan 20              VLAN 20 of the hosts' cluster interface
-  quorate network create lan --uplink br0             the untagged segment of a bridge")]
+  quorate network create lan20 --vlan 20            # VLAN 20 of the hosts' cluster interface
+  quorate network create lan --uplink br0           # the untagged segment of a bridge")]
     Create {
         /// Name: lowercase letters, digits and -; it cannot be changed
         name: String,
@@ -45,13 +47,18 @@ Examples:
     /// Show a network with its NICs and problems
     #[command(after_help = "Example:\n  quorate network show default")]
     Show { name: String },
-    /// Delete a network that no VM uses
+    /// Delete a network that no VM or template uses
     #[command(after_help = "Example:\n  quorate network delete backend")]
     Delete { name: String },
     /// Send probes between all hosts, and name those with a missing VLAN, a wrong native VLAN or a small MTU
-    #[command(after_help = "The exit code is 1 if a host has a problem.\n\nExample:\n  quorate network check lan20")]
+    #[command(
+        after_help = "The exit code is 1 if a host has a problem or is down.\n\nExample:\n  quorate network check lan20"
+    )]
     Check { name: String },
     /// Create a physical network on an existing bridge, and move the bridge's NICs to it
+    ///
+    /// If that network exists and filters frames, the NICs get the unfiltered profile `adopted`. The default name is in
+    /// lower case, with `-` for `_` and periods.
     #[command(after_help = "Running guests change at their next start. Their frames stay unfiltered.
 
 Example:
@@ -63,6 +70,8 @@ Example:
         name: Option<String>,
     },
     /// Show whether a connection would pass, and which rule or setting decides; sends no packet
+    ///
+    /// The exit code is 0 for every result; scripts read `.item.verdict` of `-o json`.
     #[command(after_help = "Examples:
   quorate network explain web1 db1:5432
   quorate network explain web1 192.0.2.53:53 --protocol udp
@@ -102,7 +111,7 @@ Examples:
         #[arg(long, value_name = "VLANS", value_parser = parse_trunk)]
         trunk: Option<Trunk>,
     },
-    /// Delete a profile that no VM uses
+    /// Delete a profile that no VM or template uses
     #[command(after_help = "Example:\n  quorate network profile delete lan router")]
     Delete { network: String, name: String },
 }
@@ -116,6 +125,8 @@ pub enum MacPoolCommand {
     #[command(after_help = "Example:\n  quorate mac-pool set 56:6f:00:00:00:00-56:6f:00:00:ff:ff")]
     Set {
         /// All ranges of the pool
+        ///
+        /// Both ends of a range must have the same first byte, which must be even.
         #[arg(required = true, value_name = "FIRST-LAST", value_delimiter = ',', value_parser = parse_mac_range)]
         ranges: Vec<MacRange>,
         /// Cluster name or ID [default: the first cluster]
@@ -140,6 +151,9 @@ pub struct NetworkArgs {
     #[arg(long, value_name = "CIDR", value_parser = parse_subnet)]
     pub subnet: Option<Ipv4Net>,
     /// MTU of the guests [default: that of this host's cluster interface, less 110; 1500 for a physical network]
+    ///
+    /// The minimum is 576. On an overlay, the maximum is 9000, and it must fit the hosts' MTU with the tunnel's
+    /// headers. On a physical network, the maximum is the MTU of the uplink.
     #[arg(long, value_name = "N")]
     pub mtu: Option<u16>,
     /// Outbound access, with the address of the guest's host [default: on]
@@ -149,6 +163,8 @@ pub struct NetworkArgs {
     #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     pub encrypt: Option<bool>,
     /// Address or range of hosts, storage servers or fence devices that guests may reach; repeatable, replaces the list
+    ///
+    /// The list has up to 64 entries.
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
     pub allow: Vec<Ipv4Net>,
     /// Also give guests IPv6 addresses, for traffic between them; turning it off needs all guests stopped [default: off]

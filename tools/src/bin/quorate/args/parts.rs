@@ -83,6 +83,8 @@ pub struct MigrationArgs {
     #[arg(long, value_name = "MIB", value_parser = parse_count)]
     pub migrate_bandwidth: Option<Setting<u32>>,
     /// Timeout in seconds per GiB of memory [default: 800]
+    ///
+    /// A migration that takes longer is canceled.
     #[arg(long, value_name = "SECONDS", value_parser = parse_count)]
     pub migrate_timeout: Option<Setting<u32>>,
 }

@@ -16,11 +16,17 @@ pub enum UserCommand {
     #[command(name = "create", alias = "add")]
     Add(UserArgs),
     /// Create or update a user
+    ///
+    /// When it creates a user, it warns if an existing user has a similar name. For an unknown user who has no role, it
+    /// exits with 3 if it would only disable or enable the user, or if it sets no password and a name without
+    /// @DIRECTORY exists in a directory.
     #[command(after_help = "Examples:
   quorate user set alice --password --full-name 'Alice Kim' --group ops
   quorate user set bob@corp --disable")]
     Set(UserArgs),
     /// Create an API token for a user and print it; it is shown only once
+    ///
+    /// The token has the roles that the user has at the time of each request.
     #[command(after_help = "Example:\n  quorate user token alice --ttl 30d > alice.token")]
     Token {
         user: String,
@@ -51,6 +57,8 @@ pub struct UserArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub group: Option<Vec<String>>,
     /// Prompt for a new password
+    ///
+    /// A password has at least 12 characters. Setting one signs out the user's browsers.
     #[arg(long, conflicts_with = "password_file")]
     pub password: bool,
     /// Read the password from the first line of a file; - for standard input
@@ -70,6 +78,8 @@ pub enum DirectoryCommand {
     #[command(after_help = "Example:\n  quorate directory list")]
     List,
     /// Configure LDAP or Active Directory authentication; the settings are tested before they are saved
+    ///
+    /// To change a directory, specify all of its options again.
     #[command(after_help = "Example:
   quorate directory set-ldap corp --url ldaps://dc1.example.com --base-dn dc=example,dc=com \\
       --bind-dn quorate@example.com --secret-file bind.password --ca-file corp-ca.pem")]
@@ -93,6 +103,9 @@ pub enum DirectoryCommand {
         user_attribute: Option<String>,
     },
     /// Configure OpenID Connect authentication; the settings are tested before they are saved
+    ///
+    /// The test fetches the issuer's metadata; the client secret is not tested until the first sign-in. A public client
+    /// has no secret.
     #[command(after_help = "Example:
   quorate directory set-oidc sso --issuer https://id.example.com/realms/it --client-id quorate --secret-file client.secret")]
     SetOidc {
@@ -105,6 +118,8 @@ pub enum DirectoryCommand {
         #[arg(long, value_name = "ID")]
         client_id: String,
         /// Scopes to request [default: 'openid profile email']
+        ///
+        /// Some providers return groups only with the scope `groups`.
         #[arg(long)]
         scopes: Option<String>,
         /// Claim with the user name [default: preferred_username]
@@ -136,6 +151,8 @@ pub enum DirectoryCommand {
         none: bool,
     },
     /// Look up an LDAP user without their password: their entry, their groups, and why they could not sign in
+    ///
+    /// It needs the role admin on the site.
     #[command(after_help = "Example:\n  quorate directory test alice@corp")]
     Test {
         /// NAME@DIRECTORY, with the name as it is typed at sign-in

@@ -7,6 +7,8 @@ use statemachine::state::Permission;
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
     /// List the built-in roles on the site, clusters and VMs, or with --all every role assignment
+    ///
+    /// --vm shows the roles that apply to that VM. The other options list the roles on their object.
     #[command(after_help = "Examples:\n  quorate role list --all\n  quorate role list --vm web1")]
     List {
         /// Include custom roles, and roles on data centers, pools, storage domains, templates and networks

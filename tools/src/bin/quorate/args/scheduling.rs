@@ -12,6 +12,8 @@ use super::Setting;
 #[command(next_help_heading = "Placement")]
 pub struct SchedulingArgs {
     /// Start priority when capacity is short: low, medium, high, or 1 to 100 [default: medium]
+    ///
+    /// A higher priority starts first.
     #[arg(long, value_name = "PRIORITY", value_parser = parse_priority)]
     pub priority: Option<u8>,
     /// Required host label; repeatable, replaces all labels. `none` clears them
@@ -22,6 +24,8 @@ pub struct SchedulingArgs {
     pub eviction: Option<Evict>,
     /// Liveness probe that resets the VM on failure: agent, tcp://192.0.2.5:22, http://192.0.2.5/healthz; repeatable,
     /// replaces all probes. `none` clears them
+    ///
+    /// A VM has up to 4 probes.
     #[arg(long, value_name = "PROBE", value_parser = parse_probe)]
     pub probe: Vec<Setting<Probe>>,
 }
@@ -89,6 +93,8 @@ fn parse_priority(text: &str) -> Result<u8, String> {
 #[command(next_help_heading = "Placement")]
 pub struct ClusterSchedulingArgs {
     /// Scheduling policy
+    ///
+    /// A new cluster has `evenly-distributed`.
     #[arg(long, value_enum)]
     pub policy: Option<Policy>,
     /// Allocatable memory in percent of host memory, 100 to 200 [default: 100]
@@ -174,12 +180,12 @@ impl From<Rule> for Affinity {
 pub enum AffinityCommand {
     /// Create an affinity group
     #[command(after_help = "Examples:\n  \
-         quorate affinity create dns --vms apart --vm dns1 --vm dns2               never on the same host\n  \
-         quorate affinity create shop --vms prefer-together --vm web1 --vm db1     on the same host if possible\n  \
+         quorate affinity create dns --vms apart --vm dns1 --vm dns2             # never on the same host\n  \
+         quorate affinity create shop --vms prefer-together --vm web1 --vm db1   # on the same host if possible\n  \
          quorate affinity create licensed --hosts together --vm ora1 --host n1 --host n2")]
     Create {
         name: String,
-        /// Cluster name or ID [default: Default]
+        /// Cluster name or ID [default: the first cluster]
         #[arg(long)]
         cluster: Option<String>,
         #[command(flatten)]
@@ -201,12 +207,16 @@ pub enum AffinityCommand {
         rename: Option<String>,
         #[command(flatten)]
         rules: AffinityRules,
+        /// Add a member VM; repeatable
         #[arg(long, value_name = "VM")]
         add_vm: Vec<String>,
+        /// Remove a member VM; repeatable
         #[arg(long, value_name = "VM")]
         remove_vm: Vec<String>,
+        /// Add a member host; repeatable
         #[arg(long, value_name = "HOST")]
         add_host: Vec<String>,
+        /// Remove a member host; repeatable
         #[arg(long, value_name = "HOST")]
         remove_host: Vec<String>,
     },

@@ -159,6 +159,8 @@ pub enum PoolCommand {
         stateless: Option<bool>,
     },
     /// Take a free VM of a pool, start it, and print its name
+    ///
+    /// It needs the role operator on the pool, the first cluster or the site.
     #[command(after_help = "Example:\n  quorate pool take lab")]
     Take { pool: String },
     /// Delete a pool and keep its VMs

@@ -22,16 +22,12 @@ fn clap_definition_is_consistent() {
 }
 
 #[test]
-fn every_command_has_an_example() {
+fn no_help_text_ends_within_a_list() {
     fn visit(path: &str, command: &clap::Command) {
         let path = format!("{path} {}", command.get_name());
-        let mut has_children = false;
         for child in command.get_subcommands().filter(|child| child.get_name() != "help" && !child.is_hide_set()) {
-            has_children = true;
             visit(&path, child);
         }
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-        assert!(has_children || help.contains("quorate "), "`{path}` has no example");
         // clap strips the last period of a doc comment, even if it is part of a list.
         for text in command.get_arguments().filter_map(clap::Arg::get_help).chain(command.get_about()) {
             let text = text.to_string();

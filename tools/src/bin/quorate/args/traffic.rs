@@ -31,6 +31,8 @@ pub enum SecurityGroupCommand {
   quorate security-group allow db out udp 123 to 192.0.2.1")]
     Allow(RuleArgs),
     /// Remove a rule, and stop the connections that no other rule allows
+    ///
+    /// Specify the rule as the group has it.
     #[command(after_help = "Example:\n  quorate security-group revoke web in tcp 80")]
     Revoke(RuleArgs),
     /// List security groups
@@ -39,7 +41,7 @@ pub enum SecurityGroupCommand {
     /// Show a group with its rules and NICs
     #[command(after_help = "Example:\n  quorate security-group show web")]
     Show { name: String },
-    /// Delete a group that no NIC and no other group uses
+    /// Delete a group that no VM, template or other group uses
     #[command(after_help = "Example:\n  quorate security-group delete web")]
     Delete { name: String },
 }
@@ -87,7 +89,7 @@ pub struct CaptureArgs {
     /// Stop after this many packets
     #[arg(long, short, value_name = "N")]
     pub count: Option<u32>,
-    /// Bytes to keep of each packet, from 64
+    /// Bytes to keep of each packet, from 64 to 262144
     #[arg(long, value_name = "BYTES", default_value_t = 262_144)]
     pub snap_length: u32,
 }
