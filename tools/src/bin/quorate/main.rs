@@ -18,7 +18,7 @@ mod typed;
 mod wait;
 
 #[cfg(test)]
-mod manual_tests;
+mod reference_page;
 
 use std::process::ExitCode;
 
