@@ -138,7 +138,7 @@ lint-sources:
 semver: ## Compare the public Rust API with each release
 	. .ci/tools.sh && need_cargo_semver_checks && python3 -B tools/semver/check.py
 
-shows: setup build ## The long runs behind docs/reference/measurements.md (over three hours)
+shows: setup build ## The long runs behind docs/development/measurements.md (over three hours)
 	for scenario in demo join guest first-boot uefi screen import netboot agent storage domains outage q35 migrate network network-debian cloud-image vlan security-groups inbound host-loss plug overcommit numa suspend restart failover lease minority recover clocks poweroff; do $(SUDO) $(LAB) show $$scenario; done
 
 bench: ## Disks, NICs and migration beside their peers, without KVM; ARGS=--help lists the options

@@ -1,4 +1,4 @@
-// Checks docs/reference/portal-commands.md against the commands of the built CLI, the routes and the pages' labels.
+// Checks commands.md against the commands of the built CLI, the routes and the pages' labels.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { en } from "../src/i18n/en.tsx";
 import { PROGRAMS } from "./site.ts";
 
-const TABLE = "../docs/reference/portal-commands.md";
+const TABLE = "tests/commands.md";
 const ROUTER = "src/portal.tsx";
 const EXEMPT = "Exempt";
 /** The page name of the masthead and the sign-in form, which have no route. */

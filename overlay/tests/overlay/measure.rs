@@ -1,5 +1,5 @@
 //! Throughput and round trip of an unencrypted network, beside a plain bridge and beside VXLAN that is configured by
-//! hand (docs/reference/measurements.md).
+//! hand (docs/development/measurements.md).
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -74,7 +74,7 @@ fn quartiles(values: impl Iterator<Item = f64>) -> String {
 }
 
 #[test]
-#[ignore = "a measurement: docs/reference/measurements.md"]
+#[ignore = "a measurement: docs/development/measurements.md"]
 fn beside_a_bridge_and_manual_vxlan() {
     let mut site = Site::new();
     let quorate = [site.boot("client", 0), site.boot("server", 1)];
@@ -106,7 +106,7 @@ fn beside_a_bridge_and_manual_vxlan() {
 }
 
 #[test]
-#[ignore = "a measurement: docs/reference/measurements.md"]
+#[ignore = "a measurement: docs/development/measurements.md"]
 fn with_and_without_security_groups() {
     const NICS: usize = 200;
     let mut sites = [Site::new(), Site::new()];

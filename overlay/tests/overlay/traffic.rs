@@ -95,7 +95,7 @@ fn a_limit_that_cannot_be_set_is_a_warning_and_guests_still_start() {
 }
 
 #[test]
-#[ignore = "a measurement for docs/reference/measurements.md"]
+#[ignore = "a measurement for docs/development/measurements.md"]
 fn measure_rate_limits() {
     // A limit counts whole frames: the payload, and 66 bytes of Ethernet, IP and TCP headers.
     let frame_per_payload = f64::from(MTU + 14) / f64::from(MTU - 52);

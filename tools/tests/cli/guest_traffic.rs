@@ -173,7 +173,7 @@ fn pause(dir: &TestDir, source: usize) -> Duration {
 }
 
 #[test]
-#[ignore = "a measurement: docs/reference/measurements.md"]
+#[ignore = "a measurement: docs/development/measurements.md"]
 fn measure_the_gap_of_a_migration_with_tun_with_kvm_with_seabios() {
     const MIGRATIONS: usize = 20;
     for (target, disk) in [("10.0.0.3:8007", SHARED_DISK), (FLOATING, SHARED_DISK), (FLOATING, LOCAL_DISK)] {

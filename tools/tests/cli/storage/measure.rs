@@ -1,4 +1,4 @@
-//! The figures of docs/reference/measurements.md: `cargo nextest run -p tools --cargo-profile dev --run-ignored only --no-capture storage::`.
+//! The figures of docs/development/measurements.md: `cargo nextest run -p tools --cargo-profile dev --run-ignored only --no-capture storage::`.
 
 use std::process::Stdio;
 use std::time::Instant;
