@@ -125,3 +125,21 @@ fn with_tmpfs_with_fuse_a_restore_that_does_not_fit_fails_before_it_writes_or_st
     host.ok("backup restore sparse --as copy --storage small");
     assert!(host.content("copy-root") == fs::read(dir.path("writer.raw")).unwrap());
 }
+
+#[test]
+fn a_restore_with_a_taken_mac_address_names_an_option_that_works() {
+    let dir = TestDir::new();
+    let host = dir.site("n1");
+    add_repository(&dir, &host);
+    let create = |name| {
+        host.ok(&format!("vm create {name} --size 1MiB --firmware bios --nic id=a,bridge=br0,mac=56:6f:00:00:00:01"))
+    };
+    create("first");
+    host.when_idle("backup create first");
+    host.when_idle("vm delete first");
+    until("the VM is deleted", || host.names("vm").is_empty());
+    create("second");
+    host.rejects("backup restore first", "in use by VM second; change that VM's NIC, or restore with --as NAME");
+    host.when_idle("backup restore first --as third");
+    assert_eq!(host.names("vm"), ["second", "third"]);
+}

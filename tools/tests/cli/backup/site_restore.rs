@@ -17,21 +17,26 @@ fn add_repository(dir: &TestDir, host: &Host) {
 }
 
 fn restored_host(dir: &TestDir, name: &str, options: &str) -> Host {
+    restored_host_with_warnings(dir, name, options).0
+}
+
+fn restored_host_with_warnings(dir: &TestDir, name: &str, options: &str) -> (Host, String) {
     let mut host = dir.host(name);
     let line = format!("{RESTORE} --config ~/{name}/hostd.toml --all-other-hosts-are-off{options}");
     host.rejects(&line, "hostd is running");
     host.kill();
-    let mut result = Ok(String::new());
+    let mut stderr = String::new();
     until("the lock is free", || {
-        result = host.try_to(&line);
-        !result.as_ref().is_err_and(|why| why.contains("hostd is running"))
+        let output = host.command(&line).output().unwrap();
+        stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success() || stderr.contains("hostd is running"), "{line}: {stderr}");
+        output.status.success()
     });
-    result.unwrap();
     host.rejects(&line, "has the state of a site");
     host.ok(&format!("store check --data-dir ~/{name}/data"));
     host.restart();
     until("the host is up", || host.json(&format!("host show {name}"))["item"]["status"] == "Up");
-    host
+    (host, stderr)
 }
 
 fn preview(host: &Host, options: &str) -> Value {
@@ -238,10 +243,14 @@ fn an_earlier_point_expires_no_backup_that_the_newest_schedules_keep() {
     run_schedule(&old, "extended", 30);
     run_schedule(&old, "deleted", 30);
     old.ok("backup schedule delete deleted");
+    old.ok("backup schedule set later --tag unused --interval 1h --keep 1");
     old.ok("site backup");
     drop(old);
 
-    let new = restored_host(&dir, "n2", &format!(" --at {seq}"));
+    let (new, warnings) = restored_host_with_warnings(&dir, "n2", &format!(" --at {seq}"));
+    for change in ["extended has its latest settings", "deleted was deleted", "later is newer"] {
+        assert!(warnings.contains(&format!("backup schedule {change}")), "{warnings}");
+    }
     new.ok("site resume");
     new.ok("site backup");
     assert_eq!(count_after_prune(&new), 4);

@@ -608,8 +608,8 @@ pub enum HostCommand {
     ///
     /// A host is `Initializing` until its first heartbeat, and `Up` when it can run guests. It is `Connecting` after 5
     /// s without a heartbeat, and `NonResponsive` after 10 s. It is `NonOperational` if it cannot reach a required
-    /// storage domain that other hosts can. No VMs are placed on a host in `PreparingForMaintenance`, which still has
-    /// VMs, or in `Maintenance`, which has none.
+    /// storage domain that other hosts can, or lacks a required network. No VMs are placed on a host in
+    /// `PreparingForMaintenance`, which still has VMs, or in `Maintenance`, which has none.
     #[command(after_help = "Examples:\n  quorate host list\n  quorate host list cluster=lab and status!=up")]
     List {
         /// Only the hosts that match, by name, id, status, cluster, address, label, version, vms or memory

@@ -13,6 +13,7 @@ use hostd_api::words::{moment, printable};
 use hostd_api::write::WriteAnswer;
 use statemachine::Seq;
 use statemachine::backup::BackupTiming;
+use tools::client::ClientError;
 
 use super::job::{self, confirm};
 use super::{Context, backup_choice, repository};
@@ -157,7 +158,7 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let networks = unique_pairs("--network", network).map_err(Failure::Usage)?;
     let body = BackupRestore { mode, name: Some(name.clone()), cluster, storage, networks, disks: disk, live };
     let path = ["v1", "repositories", &backup.repository, "backups", &backup.id, "restore"];
-    let RestoreAnswer { write, warnings } = context.client.post(&path, &body).await?;
+    let RestoreAnswer { write, warnings } = context.client.post(&path, &body).await.map_err(with_restore_advice)?;
     warnings.iter().for_each(|warning| output::warn(&format!("warning: {}", printable(warning))));
     let (id, at) = (output::short_backup_id(&backup.id), moment(backup.at));
     if live {
@@ -166,6 +167,19 @@ async fn restore(context: &Context, args: BackupRestoreArgs) -> Result<(), Failu
     let state = if live { "it no longer depends on the repository" } else { "it is stopped" };
     job::finish(context, &write, follow, &printable(&format!("VM {name} restored from backup {id} of {at}; {state}")))
         .await
+}
+
+/// The general advice is to choose another MAC address, for which a restore has no option.
+fn with_restore_advice(mut error: ClientError) -> ClientError {
+    if let ClientError::Problem(problem) = &mut error
+        && problem.code() == "mac-in-use"
+        && let (Some(mac), Some(holder)) = (problem.params.get("mac"), problem.params.get("holder"))
+    {
+        problem.detail = format!(
+            "MAC address {mac} of the backup is in use by VM {holder}; change that VM's NIC, or restore with --as NAME"
+        );
+    }
+    error
 }
 
 async fn set_schedule(context: &Context, args: BackupScheduleArgs) -> Result<(), Failure> {

@@ -146,8 +146,7 @@ pub async fn run(mut cli: Cli, matches: &clap::ArgMatches) -> Result<(), Failure
         };
     }
     if !supports_dry_run(&cli.command) {
-        let why = "this command does not support --dry-run, which is for commands that change VMs, hosts, clusters, \
-             affinity groups, networks, storage, tokens, users, fencing or the site";
+        let why = "this command does not support --dry-run, so it was not run; see its --help for what it does";
         return Err(Failure::Usage(why.to_owned()));
     }
     let context = Context { client: client.trying(), format: cli.output, is_local, is_dry_run: true, prompts: false };

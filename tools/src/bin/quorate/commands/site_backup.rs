@@ -27,7 +27,8 @@ pub async fn back_up(context: &Context) -> Result<(), Failure> {
         if status.item.repositories.iter().all(|it| !it.is_pending) {
             output::done(context.format, &status, output::site_backup_table(&status.item).trim_end())?;
             let Some(failed) = status.item.repositories.iter().find(|it| it.error.is_some()) else { return Ok(()) };
-            return Err(Failure::OperationFailed(format!("the site is not backed up to {}", failed.repository)));
+            let why = format!("the site backup in {} has an error; see its status above", failed.repository);
+            return Err(Failure::OperationFailed(why));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -127,7 +127,7 @@ pub async fn run(format: Format, args: SiteRestoreArgs, at: Option<At>) -> Resul
     };
     let restore = SiteRestore { newest: &newest, host, ca: site.ca(), repository: (name, definition), now_ms };
     let (host, added) = restore.apply(&mut replay.fold).map_err(failed)?;
-    warn_of_changed_schedules(&before, &replay.fold.state, keeps_all);
+    warn_of_changed_schedules(&before, &replay.fold.state, &newest, keeps_all);
     site.install((replay, added), (host, config.address), staging.path(), &config.data_dir).await.map_err(caused_by)?;
     output::show(format, &summary)?;
     output::advise(
@@ -148,7 +148,12 @@ fn may_have_later_backups(access: &Access, newest: &Fold) -> bool {
     backups.iter().any(|it| it.label.site == site && it.label.at_ms > newest.stamp.at_ms)
 }
 
-fn warn_of_changed_schedules(before: &State, restored: &State, keeps_all: bool) {
+fn warn_of_changed_schedules(before: &State, restored: &State, newest: &State, keeps_all: bool) {
+    for (name, _) in newest.backup_schedules.iter().filter(|(name, _)| !restored.backup_schedules.contains(*name)) {
+        output::warn(&format!(
+            "warning: backup schedule {name} is newer than the restore point; create it again to continue its backups"
+        ));
+    }
     for name in before.backup_schedules.changed(&restored.backup_schedules) {
         let change = match restored.backup_schedules.contains(name) {
             false => "was deleted after the restore point, and stays deleted so that its backups are kept",
