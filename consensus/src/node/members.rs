@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{AsyncRuntime, ChangeMembers};
@@ -17,6 +18,9 @@ use crate::types::PeerAddress;
 
 /// A learner within this many entries of the leader's log counts as caught up.
 const CAUGHT_UP_LAG_MAX: u64 = 500;
+/// A removed host whose disk hangs delays other membership changes for this long.
+const REMOVAL_APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Error)]
 pub enum MemberError {
@@ -132,12 +136,24 @@ impl<R: AsyncRuntime> Inner<R> {
             Step::SetVoters(voters) => {
                 ChangeMembers::ReplaceAllVoters(voters.iter().map(|host| host.0).collect::<BTreeSet<_>>())
             }
-            Step::RemoveLearner { host } => ChangeMembers::RemoveNodes(BTreeSet::from([host.0])),
+            Step::RemoveLearner { host } => {
+                let _ = tokio::time::timeout(REMOVAL_APPLY_TIMEOUT, self.wait_until_removal_is_applied(host)).await;
+                ChangeMembers::RemoveNodes(BTreeSet::from([host.0]))
+            }
         };
         // `retain`: a voter that is left out stays as a learner until the plan removes it.
         let changed = self.raft.change_membership(change, true).await;
         changed.map_err(|error| MemberError::Refused { why: error.to_string() })?;
         Ok(())
+    }
+
+    /// All hosts reject a removed host, so it learns of its removal from the leader's replication or never, and would
+    /// keep the CA key. Returns early if it does not respond.
+    async fn wait_until_removal_is_applied(&self, host: HostId) {
+        let Some(removal) = self.fold.borrow().state.removed_hosts.get(&host).copied() else { return };
+        while self.request_head(host).await.is_some_and(|head| head < removal) {
+            tokio::time::sleep(REMOVAL_POLL_INTERVAL).await;
+        }
     }
 
     /// Removes a host from the voters, if it is one, and promotes a replacement if there is one. The removal must have

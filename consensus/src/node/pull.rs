@@ -126,9 +126,21 @@ impl<R: AsyncRuntime> Inner<R> {
     }
 
     pub(super) async fn request_outlook(&self, member: Peer) -> Option<Outlook> {
+        self.pull_nothing(member).await.map(|pulled| pulled.outlook)
+    }
+
+    /// The seq that `member` has applied, if it responds.
+    pub(super) async fn request_head(&self, member: HostId) -> Option<Seq> {
+        match self.pull_nothing(self.peer(member)?).await?.what {
+            Committed::Batches { head, .. } => Some(head),
+            Committed::Snapshot { .. } => None,
+        }
+    }
+
+    async fn pull_nothing(&self, member: Peer) -> Option<Pulled> {
         let body = Bytes::from(codec::encode(&PullRequest { after: Seq(u64::MAX), wait_ms: 0 }));
         let response = self.transport.call(member, Channel::Pull, body, RESPONSE_TIMEOUT).await.ok()?;
-        codec::decode::<Pulled>(&response).ok().map(|pulled| pulled.outlook)
+        codec::decode(&response).ok()
     }
 
     /// On a member: returns the batches committed after the puller's head.

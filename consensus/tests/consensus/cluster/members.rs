@@ -73,6 +73,27 @@ async fn a_removed_host_is_rejected_by_all_hosts() {
     site.accept(keyed("after")).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lagging_host_learns_of_its_removal_before_replication_ends() {
+    let mut site = Site::over_memory().await;
+    let gone = site.join().await;
+    site.settle(1).await;
+    site.accept_at(FIRST, root(Command::HostMaintenance { host: gone })).await;
+    site.agree().await;
+    site.switchboard().isolate(gone);
+    site.accept_at(FIRST, root(Command::HostRemove { host: gone })).await;
+    // With the delay, the leader's next step is faster than any message.
+    site.switchboard().set_delay(Duration::from_millis(20));
+    site.switchboard().heal();
+    site.until("the learner is removed", async || {
+        let _ = site.node(FIRST).reconcile_membership().await;
+        site.node(FIRST).status().learners.is_empty()
+    })
+    .await;
+    site.until("the host knows of its removal", async || site.node(gone).fold().state.removed_hosts.contains(&gone))
+        .await;
+}
+
 struct Echo(HostId);
 
 impl PeerHandler for Echo {
