@@ -156,7 +156,7 @@ fn damage_is_never_restored_silently_and_the_site_repairs_it() {
     assert_eq!(preview(&host, "")["vms"], 2);
 
     dir.sh("mv vault unmounted");
-    host.rejects("site backup", "not backed up to vault");
+    host.rejects("site backup", "the site backup in vault has an error");
     assert!(host.ok("status").contains("the site cannot be backed up"));
     dir.sh("mv unmounted vault");
     until("the alarm ends", || !host.ok("status").contains("the site cannot be backed up"));
