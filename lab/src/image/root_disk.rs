@@ -29,7 +29,6 @@ const BOOTABLE: u8 = 0x80;
 const LINUX: u8 = 0x83;
 const EFI_SYSTEM: u8 = 0xef;
 
-const BIOS_FORMAT: &str = "i386-pc";
 const GRUB_FILES: &str = "/usr/lib/grub/i386-pc";
 const GRUB_MODULES: &[&str] = &["part_msdos", "ext2", "linux", "search_fs_file"];
 /// With GRUB 2.12 and later, Linux detects the firmware's framebuffer and would clear it. Disable that, so that the
@@ -86,12 +85,8 @@ impl Kind {
         }
     }
 
-    fn grub_commands(self, format: &str) -> String {
+    fn grub_commands(self) -> String {
         match self {
-            // For the 32-bit boot protocol, GRUB moves 50 MiB a byte at a time. The other kinds cover that protocol.
-            Kind::Cloud if format == BIOS_FORMAT => {
-                GRUB_COMMANDS.replace("\nlinux ", "\nlinux16 ").replace("\ninitrd ", "\ninitrd16 ")
-            }
             // A boot on two vCPUs takes minutes in a nested emulator, and often crashes.
             Kind::Probe { msi: true } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 "),
             Kind::Probe { msi: false } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 pci=nomsi "),
@@ -199,7 +194,7 @@ fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
 fn inputs(kind: Kind, root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
     let mut hasher = blake3::Hasher::new();
     let (disk_bytes, efi_partition, files) = (kind.disk_bytes(), kind.efi_partition(), kind.files());
-    let commands = kind.grub_commands(BIOS_FORMAT);
+    let commands = kind.grub_commands();
     hasher.update(
         format!("{disk_bytes} {PARTITION} {efi_partition} {GRUB_MODULES:?} {commands} {NOT_KEPT:?} {DIRECTORIES:?} {files:?}").as_bytes(),
     );
@@ -212,7 +207,7 @@ fn inputs(kind: Kind, root_files: &Path, boot: &[(&str, &Path)]) -> Result<Strin
 /// Builds a GRUB image with the boot commands embedded.
 fn grub(work: &Path, kind: Kind, format: &str, more: &[&str]) -> Result<PathBuf> {
     let (commands, image) = (work.join("grub.cfg"), work.join(format));
-    std::fs::write(&commands, kind.grub_commands(format)).context("write the GRUB configuration")?;
+    std::fs::write(&commands, kind.grub_commands()).context("write the GRUB configuration")?;
     let mut grub = Command::new("grub-mkimage");
     grub.args(["-O", format, "-p", "/boot", "-c"]).arg(&commands).arg("-o").arg(&image);
     run(grub.args(GRUB_MODULES).args(more))?;
@@ -221,7 +216,7 @@ fn grub(work: &Path, kind: Kind, format: &str, more: &[&str]) -> Result<PathBuf>
 
 /// The sectors before the first partition: the partition table and GRUB.
 fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
-    let core = grub(work, kind, BIOS_FORMAT, &["biosdisk", "linux16"])?;
+    let core = grub(work, kind, "i386-pc", &["biosdisk"])?;
     let mut sectors = tree::read(&Path::new(GRUB_FILES).join("boot.img"))?;
     // The CHS fields are unused. The table overwrites GRUB's floppy-only code.
     let entry = |state: u8, kind: u8, first: u64, end: u64| {
