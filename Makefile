@@ -3,7 +3,7 @@
 #   make demo   three emulated hosts form a cluster, run a Linux guest, lose their leader
 #   make test   the tests, with two lab scenarios
 #
-# Each target installs only the Debian packages that it needs (lab/packages.txt), and leaves no service on.
+# Each target installs only the Debian packages that it needs (jepsen/lab/packages.txt), and leaves no service on.
 
 SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
@@ -11,7 +11,7 @@ MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 LAB := target/debug/lab
-SETUP := lab/setup.sh "$(SUDO)"
+SETUP := jepsen/lab/setup.sh "$(SUDO)"
 PHASE := .ci/phase
 SECONDS := 60
 SEEDS := 0..100
@@ -129,7 +129,7 @@ lint: lint-sources fuzz-check ## Format, clippy, scripts, dependencies, the port
 # The checks that compile no Rust.
 lint-sources:
 	cargo fmt --all --check
-	workspace-hack/update --check
+	common/workspace-hack/update --check
 	.ci/check-executables
 	! cargo tree $(PACKAGED) --edges normal --format '{p} {f}' | grep -E 'mutants|test-util|fuzzing'
 	portal/lint
@@ -163,23 +163,23 @@ history-model: setup ## Reports and oVirt's views against the record of a script
 
 # The fuzz crate is outside the workspace, and would otherwise resolve other versions than the product has.
 fuzz-lock:
-	cp Cargo.lock fuzz/Cargo.lock
+	cp Cargo.lock jepsen/fuzz/Cargo.lock
 
 fuzz-check: fuzz-lock
 	$(SETUP) build fuzz
-	cargo check --manifest-path fuzz/Cargo.toml --target-dir target/fuzz-check
+	cargo check --manifest-path jepsen/fuzz/Cargo.toml --target-dir target/fuzz-check
 
 cargo-fuzz:
 	$(SETUP) build fuzz
 	cargo fuzz --version >/dev/null 2>&1 || cargo install --locked cargo-fuzz
 
 fuzz: cargo-fuzz fuzz-lock ## Every fuzz target for SECONDS (60)
-	for target in $$(cargo fuzz list --fuzz-dir fuzz); do \
-		RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz run --fuzz-dir fuzz $$target -- -max_total_time=$(SECONDS) -print_final_stats=1 || exit 1; \
+	for target in $$(cargo fuzz list --fuzz-dir jepsen/fuzz); do \
+		RUSTC_BOOTSTRAP=1 RUSTFLAGS= cargo fuzz run --fuzz-dir jepsen/fuzz $$target -- -max_total_time=$(SECONDS) -print_final_stats=1 || exit 1; \
 	done
 
 fuzz-planted: cargo-fuzz fuzz-lock ## Check that the VMM's fuzz targets find planted bugs
-	fuzz/planted/run
+	jepsen/fuzz/planted/run
 
 clean-lab: ## Stop the lab and delete its disks
 	-$(SUDO) $(LAB) down

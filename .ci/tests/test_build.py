@@ -20,9 +20,9 @@ class Build(unittest.TestCase):
         root = self.directory / name
         for directory in (".ci", ".cargo"):
             shutil.copytree(ROOT / directory, root / directory)
-        files = {"Cargo.toml": MANIFEST + manifest, "workspace-hack/Cargo.toml": "", "src/main.rs": source}
+        files = {"Cargo.toml": MANIFEST + manifest, "common/workspace-hack/Cargo.toml": "", "src/main.rs": source}
         for path, text in (files | {"tests/empty.rs": ""}).items():
-            (root / path).parent.mkdir(exist_ok=True)
+            (root / path).parent.mkdir(parents=True, exist_ok=True)
             (root / path).write_text(text)
             # Cargo takes a source that is older than an artifact for unchanged.
             os.utime(root / path, (1e9, 1e9))

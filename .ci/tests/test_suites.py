@@ -20,8 +20,8 @@ SUITES = parse((ROOT / ".ci/suites.toml").read_text())
 
 class Table(unittest.TestCase):
     def test_every_lab_scenario_and_part_runs_somewhere(self):
-        listed = {word for it in SUITES if it.command.startswith("lab/run-scenario") for word in it.command.split()}
-        listed.update(re.findall(r'run_scenario\("(.*)"\)', (ROOT / "lab/tests/lab/scenarios.rs").read_text()))
+        listed = {word for it in SUITES if "lab/run-scenario" in it.command for word in it.command.split()}
+        listed.update(re.findall(r'run_scenario\("(.*)"\)', (ROOT / "jepsen/lab/tests/lab/scenarios.rs").read_text()))
         for arguments in (["?"], ["demo", "--parts", "?"]):
             command = [ROOT / "target/debug/lab", "show", *arguments]
             error = subprocess.run(command, capture_output=True, text=True, check=False).stderr
@@ -31,7 +31,7 @@ class Table(unittest.TestCase):
     def test_every_script_release_and_model_is_listed(self):
         scripts = [it for it in (ROOT / "jepsen").iterdir() if it.is_file() and os.access(it, os.X_OK)]
         expected = [f"jepsen/{it.name} " for it in scripts if not it.suffix]
-        expected += [f"build-release {it.parent.name}" for it in ROOT.glob("compat/*/answers")]
+        expected += [f"build-release {it.parent.name}" for it in ROOT.glob("jepsen/compat/*/answers")]
         targets = re.findall(r"^([a-z]+-(?:model|sim)):", (ROOT / "Makefile").read_text(), re.MULTILINE)
         expected += [f"make {it}" for it in [*targets, "package", "semver", "test-ovirt", "fuzz "]]
         self.assertEqual([it for it in expected if not any(it in suite.command for suite in SUITES)], [])

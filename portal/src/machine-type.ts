@@ -1,4 +1,4 @@
-// Machine types (`guest/src/machine.rs`). A dry run shows whether the site supports version 2, because not every user may
+// Machine types (`common/guest/src/machine.rs`). A dry run shows whether the site supports version 2, because not every user may
 // read the site's feature level.
 
 import { useDryRun } from "./actions/dry-run.tsx";

@@ -7,7 +7,7 @@ import { CPU_MODELS } from "../src/clusters/clusters.ts";
 import { formatLimit, parseLimit } from "../src/clusters/limits.ts";
 
 test("a cluster can select every CPU model but host-nested", () => {
-  const models = readFileSync("../guest/src/cpu.rs", "utf8").match(/(?<=rename = ")[^"]+/g) ?? [];
+  const models = readFileSync("../common/guest/src/cpu.rs", "utf8").match(/(?<=rename = ")[^"]+/g) ?? [];
   assert.deepEqual(new Set([...CPU_MODELS, "host-nested"]), new Set(models));
 });
 

@@ -70,7 +70,7 @@ function sentencesIn(dir: string, names: string): string[] {
 }
 
 test("the results of a network check have Korean translations", () => {
-  const sentences = sentencesIn("../overlay/src/physical", "diagnose|cause").map((text) => text.replace("2 guests", "n2"));
+  const sentences = sentencesIn("../hostd/network/overlay/src/physical", "diagnose|cause").map((text) => text.replace("2 guests", "n2"));
   assert.ok(sentences.length > 8, `too few matches in the sources: ${sentences.join("; ")}`);
   assert.deepEqual(
     sentences.map(reasonInKorean).filter((text) => /[a-z]{3}/.test(text)),

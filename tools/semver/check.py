@@ -48,7 +48,7 @@ def export_release(release: str, tree: Path) -> None:
     # Cargo also reads the repository's .cargo, above the tree, and would pass the flags twice.
     shutil.rmtree(tree / ".cargo", ignore_errors=True)
     shutil.copy(REPOSITORY / "Cargo.lock", tree)
-    shutil.copytree(REPOSITORY / "workspace-hack", tree / "workspace-hack", dirs_exist_ok=True)
+    shutil.copytree(REPOSITORY / "common/workspace-hack", tree / "workspace-hack", dirs_exist_ok=True)
     manifest = (tree / "Cargo.toml").read_text().partition("\n[profile.")[0]
     manifest += "".join((REPOSITORY / "Cargo.toml").read_text().partition("\n[profile.")[1:])
     if '"workspace-hack",' not in manifest:

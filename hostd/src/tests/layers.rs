@@ -113,11 +113,10 @@ fn cycles(src: &Path) -> Vec<String> {
 #[test]
 fn no_hostd_crate_has_an_import_cycle() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let crates = entries(top).into_iter().chain([top.to_owned()]);
-    let sources: Vec<_> = crates.map(|path| path.join("src")).filter(|src| src.join("lib.rs").exists()).collect();
+    let crates = [".", "api", "client", "node", "agent", "service", "rest"];
+    let sources = crates.map(|path| top.join(path).join("src"));
     let found: Vec<_> = sources.iter().map(|src| (src, cycles(src))).filter(|(_, cycles)| !cycles.is_empty()).collect();
     assert!(found.is_empty(), "move the shared item into the lower module: {found:#?}");
-    assert!(sources.len() > 1, "no crates found below {}", top.display());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Compatibility with the stored data and interfaces of earlier releases; see `compat/README.md`.
+//! Compatibility with the stored data and interfaces of earlier releases; see `jepsen/compat/README.md`.
 //!
 //! Needs root to create namespaces; `make test` skips it where that is not possible.
 
@@ -25,7 +25,7 @@ pack_tests! {
 }
 
 fn compat_directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../jepsen/compat")
 }
 
 #[test]
@@ -42,13 +42,13 @@ fn check_pack(pack: &str) {
         assert!(binaries.join(binary).exists(), "{binary} is not built; run `make test`");
     }
     let [check, pack] = ["check", pack].map(|name| compat_directory().join(name));
-    let checked = Command::new(check).arg(binaries).arg(pack).output().expect("compat/check starts");
+    let checked = Command::new(check).arg(binaries).arg(pack).output().expect("jepsen/compat/check starts");
     let stdout = String::from_utf8_lossy(&checked.stdout);
     println!("{stdout}{}", String::from_utf8_lossy(&checked.stderr));
     assert!(checked.status.success(), "compatibility with an earlier release is broken: fix the code, not the pack");
 }
 
-/// Runs here because it needs the same namespaces as `compat/check`.
+/// Runs here because it needs the same namespaces as `jepsen/compat/check`.
 #[test]
 fn only_a_verified_fence_device_releases_the_guests_of_a_lost_host() {
     let binaries = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().expect("a binary has a parent directory");

@@ -26,9 +26,9 @@ macro_rules! frozen_programs {
 }
 
 frozen_programs! {
-    release_0_1: "../../../compat/1ef92bf/rust/main.rs",
-    release_0_2: "../../../compat/6b0a5d2/rust/main.rs",
-    release_0_3: "../../../compat/c2c3de69/rust/main.rs",
+    release_0_1: "../../../jepsen/compat/1ef92bf/rust/main.rs",
+    release_0_2: "../../../jepsen/compat/6b0a5d2/rust/main.rs",
+    release_0_3: "../../../jepsen/compat/c2c3de69/rust/main.rs",
 }
 
 const CREATE: &str = "vm create web --memory 128MiB --guaranteed-memory 64MiB --cpu x86-64-v4 \

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../lab/domains");
+pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../jepsen/lab/domains");
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// The temporary directory of a test, in which all commands run.

@@ -158,7 +158,7 @@ def until(what: str, condition: Callable[[], object]) -> None:
 
 
 def domain_metadata(share: Path) -> bytes:
-    """The bodies of a share's metadata records, each a DEFLATE stream after a 4 KiB label (storage/src/records.rs)."""
+    """The bodies of a share's metadata records, each a DEFLATE stream after a 4 KiB label (hostd/storage/src/records.rs)."""
     try:
         return b"".join(zlib.decompress(path.read_bytes()[4096:], wbits=-15) for path in share.glob("*/*/rec/*/*"))
     except (OSError, zlib.error):
@@ -377,7 +377,7 @@ class Guide:
         self.check(re.sub(r"--nfs \S+", f"--shared ~/{directory}", command), prints)
 
     def import_ovirt_domain(self) -> None:
-        self.sh(f"mkdir ovirt; truncate -s 16M base.raw; {REPOSITORY}/lab/domains/make-ovirt-domain ovirt base.raw")
+        self.sh(f"mkdir ovirt; truncate -s 16M base.raw; {REPOSITORY}/jepsen/lab/domains/make-ovirt-domain ovirt base.raw")
         self.parse_nfs("--dry-run storage import old", "ovirt", "web, win")
         self.parse_nfs("storage import old", "ovirt")
         self.check("quorate vm list", r"\nwin ")

@@ -72,7 +72,7 @@ class Site:
         sh(f"""mkdir -p one two three remote /run/netns; mount -t tmpfs none /run/netns; ip link set lo up
             ip link add lan address 02:00:00:00:00:99 up type bridge; ip address add 10.0.0.254/24 dev lan
             touch hosts; mount --bind hosts /etc/hosts
-            as --32 -o writer.o {REPOSITORY}/lab/domains/writer.s; objcopy -O binary writer.o writer.raw
+            as --32 -o writer.o {REPOSITORY}/jepsen/lab/domains/writer.s; objcopy -O binary writer.o writer.raw
             truncate -s 16M writer.raw
             new='openssl req -x509 -nodes -days 90 -newkey ec -pkeyopt ec_paramgen_curve:P-256'
             $new -subj /CN=engine-ca -keyout ca.key -out ca.pem -addext keyUsage=keyCertSign

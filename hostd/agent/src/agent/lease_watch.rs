@@ -11,7 +11,7 @@ use vmm_control::MAX_LEASE_NS;
 
 use crate::lease::clock::Boottime;
 
-/// The watchdog's ping interval, from `watchdog/src/watch.rs`.
+/// The watchdog's ping interval, from `hostd/watchdog/src/watch.rs`.
 const SCAN_INTERVAL_NS: u64 = 1_000_000_000;
 
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use crate::site::TestDir;
 fn with_guestfs_with_fuse_a_file_is_extracted_from_a_backup() {
     let dir = TestDir::new();
     let (sources, cache) = (env!("CARGO_MANIFEST_DIR"), env!("CARGO_TARGET_TMPDIR"));
-    dir.sh(&format!("mkdir n1; {sources}/../backup/worker/tests/guestfs-env {cache}/guestfs >n1/environment"));
+    dir.sh(&format!("mkdir n1; {sources}/../hostd/backup/worker/tests/guestfs-env {cache}/guestfs >n1/environment"));
     dir.sh("mkdir tree; head -c 3M /dev/urandom >'tree/a&b#ü'; /sbin/mke2fs -q -t ext4 -d tree data.raw 16M");
     let host = dir.site("n1");
     add_repository(&dir, &host);

@@ -1,4 +1,4 @@
-//! Backups of a guest that continuously writes and verifies its disk (`lab/domains/writer.s`).
+//! Backups of a guest that continuously writes and verifies its disk (`jepsen/lab/domains/writer.s`).
 
 use super::seaweedfs::SeaweedFs;
 use super::{S3_SECRET, add_repository_at, id_of, read_with_restic};

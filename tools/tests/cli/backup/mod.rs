@@ -5,7 +5,7 @@ mod files;
 mod guests;
 mod live;
 mod round_trip;
-#[path = "../../../../backup/src/tests/seaweedfs.rs"]
+#[path = "../../../../hostd/backup/src/tests/seaweedfs.rs"]
 mod seaweedfs;
 mod site_restore;
 mod standby;

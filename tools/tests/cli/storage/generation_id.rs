@@ -1,4 +1,4 @@
-//! The VM generation ID as a guest reads it (`lab/domains/generation.s`).
+//! The VM generation ID as a guest reads it (`jepsen/lab/domains/generation.s`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Live storage operations under a guest that continuously writes and verifies its disk (`lab/domains/writer.s`).
+//! Live storage operations under a guest that continuously writes and verifies its disk (`jepsen/lab/domains/writer.s`).
 
 use std::os::unix::net::UnixStream;
 

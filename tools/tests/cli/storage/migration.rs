@@ -1,4 +1,4 @@
-//! Live migration of a guest that writes and verifies its local disk (`lab/domains/writer.s`).
+//! Live migration of a guest that writes and verifies its local disk (`jepsen/lab/domains/writer.s`).
 
 use std::os::unix::net::UnixStream;
 use std::time::Instant;

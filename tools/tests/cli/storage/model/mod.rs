@@ -2,7 +2,7 @@
 //! template. After each step all of them are read and compared.
 //!
 //! The VM `db` has the disks `a` and `b`, and is the source of all snapshots, templates and clones. qemu-io writes to
-//! disks that are not in use, and the guest in `lab/domains/writer.s` writes to `a`. Jobs are disturbed at random
+//! disks that are not in use, and the guest in `jepsen/lab/domains/writer.s` writes to `a`. Jobs are disturbed at random
 //! (`jobs.rs`). `QUORATE_MODEL_SEEDS=FIRST..END` runs other seeds, with more steps each, and
 //! `QUORATE_MODEL_STEPS=move_disk,restore` limits those to the named steps.
 

@@ -1,0 +1,244 @@
+//! The Debian packages whose content goes into images. They are downloaded and unpacked below
+//! `.lab/cache`; nothing is installed on this machine.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+
+use super::modules::ModuleTree;
+use crate::paths::LabDir;
+
+/// The packages of a guest's root disk: a shell and tools, an SSH client and server, the guest agent, and jq.
+const ROOT_PACKAGES: &[&str] = &["base-files", "busybox-static", "bash", "dropbear-bin", "qemu-guest-agent", "jq"];
+
+/// Additional packages of the root disk that runs a disk and network workload.
+const WORKLOAD_PACKAGES: &[&str] = &["fio", "iperf3"];
+
+/// Additional packages of the root disk that inspects its virtual hardware.
+const PROBE_PACKAGES: &[&str] = &["cpuid", "dmidecode", "ethtool", "sg3-utils"];
+
+/// Name prefixes of packages that apt adds only for installing and configuring, which is skipped here. Perl is omitted
+/// too.
+const LEFT_OUT: &[&str] =
+    &["debianutils", "dpkg", "gcc-", "init-system-helpers", "libdb", "libgdbm", "mawk", "tar", "usrmerge"];
+
+/// A file in each tree that lists the packages and versions that it was unpacked from.
+pub const LIST: &str = "etc/packages";
+
+/// Kernels and files unpacked from packages.
+pub struct Packages {
+    pub host_kernel: Kernel,
+    pub guest_kernel: Kernel,
+    pub guest_agent: PathBuf,
+    /// Debian's files for a root disk, before the lab's are added.
+    pub root_files: PathBuf,
+}
+
+/// Debian's QEMU, for hosts that compare it with the VMM.
+pub struct Qemu {
+    pub program: PathBuf,
+    /// Firmware files, by the name under which QEMU loads them.
+    pub firmware: Vec<(&'static str, PathBuf)>,
+}
+
+/// From SeaBIOS's package. QEMU's own has a `bios-microvm.bin` too, which is qboot: with that a `microvm` has no ACPI, and so no PCI.
+const SEABIOS: &[&str] = &["bios-256k.bin", "bios-microvm.bin", "vgabios-stdvga.bin"];
+/// Option ROMs for direct kernel boot, and the one that every machine type with a local APIC loads.
+const OPTION_ROMS: &[&str] = &["linuxboot.bin", "linuxboot_dma.bin", "pvh.bin", "kvmvapic.bin"];
+
+/// One unpacked kernel package.
+pub struct Kernel {
+    pub version: String,
+    pub image: PathBuf,
+    pub modules: ModuleTree,
+}
+
+/// Downloads and unpacks what is not in the cache yet.
+///
+/// Hosts run the full kernel, since only it has the i6300esb watchdog; guests run the cloud kernel.
+pub fn fetch(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Packages> {
+    Ok(Packages {
+        host_kernel: kernel(dir, "linux-image-amd64", on_progress)?,
+        guest_kernel: kernel(dir, "linux-image-cloud-amd64", on_progress)?,
+        guest_agent: unpacked(dir, "qemu-guest-agent", on_progress)?.join("usr/sbin/qemu-ga"),
+        root_files: root_files(dir, on_progress)?,
+    })
+}
+
+/// The QEMU binary and the few files that the machine types `pc`, `q35` and `microvm` need.
+pub fn fetch_qemu(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<Qemu> {
+    let program = unpacked(dir, "qemu-system-x86", on_progress)?.join("usr/bin").join(crate::machine::EMULATOR);
+    let seabios = unpacked(dir, "seabios", on_progress)?.join("usr/share/seabios");
+    let data = unpacked(dir, "qemu-system-data", on_progress)?.join("usr/share/qemu");
+    let bios = SEABIOS.iter().map(|name| (*name, seabios.join(name)));
+    let roms = OPTION_ROMS.iter().map(|name| (*name, data.join(name)));
+    Ok(Qemu { program, firmware: bios.chain(roms).collect() })
+}
+
+fn kernel(dir: &LabDir, meta_package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<Kernel> {
+    // Cache the choice, so that a lab keeps working without the archive and its images stay the same.
+    let choice = dir.cache().join(format!("{meta_package}.choice"));
+    let package = match std::fs::read_to_string(&choice) {
+        Ok(package) => package,
+        Err(_) => newest_kernel(meta_package)?,
+    };
+    let root = unpacked(dir, &package, on_progress)?;
+    crate::paths::write_atomically(&choice, package.as_bytes())?;
+    let version = package.strip_prefix("linux-image-").unwrap_or(&package).to_owned();
+    let modules = [root.join("lib/modules"), root.join("usr/lib/modules")]
+        .into_iter()
+        .map(|path| path.join(&version))
+        .find(|path| path.exists())
+        .with_context(|| format!("{package} contains no modules for {version}"))?;
+    Ok(Kernel { image: root.join(format!("boot/vmlinuz-{version}")), modules: ModuleTree::open(&modules)?, version })
+}
+
+fn newest_kernel(meta_package: &str) -> Result<String> {
+    let output = Command::new("apt-cache").args(["depends", meta_package]).output().context("run apt-cache")?;
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("Depends: "))
+        .find(|package| package.starts_with("linux-image-"))
+        .map(str::to_owned)
+        .with_context(|| format!("apt cannot find {meta_package}: run `apt-get update`"))
+}
+
+/// The files of a small Debian and all libraries that they need, in one tree.
+fn root_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = root_files_of(dir);
+    if !root.exists() {
+        unpack(dir, &with_dependencies(ROOT_PACKAGES)?, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+pub fn root_files_of(dir: &LabDir) -> PathBuf {
+    tree_path(dir, "root-files", &[])
+}
+
+/// The name depends on the packages, so that a cached tree is not used after they have changed.
+fn tree_path(dir: &LabDir, name: &str, additional: &[&str]) -> PathBuf {
+    let inputs = format!("{ROOT_PACKAGES:?} {additional:?} {LEFT_OUT:?}");
+    dir.cache().join(format!("{name}-{}", &blake3::hash(inputs.as_bytes()).to_hex()[..8]))
+}
+
+/// Like [`Packages::root_files`], plus fio and iperf3. Not part of [`fetch`], because only one scenario needs this large
+/// download.
+pub fn workload_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = workload_files_of(dir);
+    if !root.exists() {
+        unpack(dir, &with_dependencies(&[ROOT_PACKAGES, WORKLOAD_PACKAGES].concat())?, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+pub fn workload_files_of(dir: &LabDir) -> PathBuf {
+    tree_path(dir, "workload-files", WORKLOAD_PACKAGES)
+}
+
+/// Like [`Packages::root_files`], plus tools that inspect hardware.
+pub fn probe_files(dir: &LabDir, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = probe_files_of(dir);
+    if !root.exists() {
+        unpack(dir, &with_dependencies(&[ROOT_PACKAGES, PROBE_PACKAGES].concat())?, &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+pub fn probe_files_of(dir: &LabDir) -> PathBuf {
+    tree_path(dir, "probe-files", PROBE_PACKAGES)
+}
+
+/// The packages that apt would install on an empty system, without those that only maintainer scripts need.
+fn with_dependencies(wanted: &[&str]) -> Result<Vec<String>> {
+    let nothing = tempfile::NamedTempFile::new().context("create an empty package status file")?;
+    let mut apt = Command::new("apt-get");
+    apt.args(["-s", "install", "--no-install-recommends", "-o"]);
+    apt.arg(format!("Dir::State::status={}", nothing.path().display())).args(wanted);
+    let simulated = run(&mut apt)?;
+    let packages = installed_by(&simulated);
+    if packages.is_empty() {
+        bail!("apt would install nothing for {}: run `apt-get update`", wanted.join(", "));
+    }
+    Ok(packages)
+}
+
+/// Parses lines like `Inst bash (5.2 Debian:12 [amd64])` to `bash=5.2`. Without the version, apt would download the one
+/// that this machine has, such as a backport with other dependencies.
+fn installed_by(simulated: &str) -> Vec<String> {
+    let is_left_out = |name: &str| name.contains("perl") || LEFT_OUT.iter().any(|left| name.starts_with(left));
+    simulated
+        .lines()
+        .filter_map(|line| line.strip_prefix("Inst ")?.split_once(" ("))
+        .filter(|(name, _)| !is_left_out(name))
+        .filter_map(|(name, rest)| Some(format!("{name}={}", rest.split(' ').next()?)))
+        .collect()
+}
+
+/// The directory that holds a package's files.
+pub fn unpacked(dir: &LabDir, package: &str, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let root = dir.cache().join(package);
+    if !root.exists() {
+        unpack(dir, &[package.to_owned()], &root, on_progress)?;
+    }
+    Ok(root)
+}
+
+/// Downloads packages and unpacks them to `root`, which appears only when complete.
+fn unpack(dir: &LabDir, packages: &[String], root: &Path, on_progress: &mut dyn FnMut(&str)) -> Result<()> {
+    on_progress(&format!("fetching {}", packages.join(" ")));
+    std::fs::create_dir_all(dir.cache()).with_context(|| format!("create {}", dir.cache().display()))?;
+    let work = tempfile::tempdir_in(dir.cache()).context("create a directory for the download")?;
+    run(Command::new("apt-get").args(["download", "-qq"]).args(packages).current_dir(work.path()))?;
+    let mut archives: Vec<PathBuf> = std::fs::read_dir(work.path())?
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .filter(|path| path.extension().is_some_and(|extension| extension == "deb"))
+        .collect();
+    if archives.len() != packages.len() {
+        bail!("apt-get download fetched {} of {} packages", archives.len(), packages.len());
+    }
+    archives.sort();
+    let files = work.path().join("files");
+    let mut list = String::new();
+    for archive in &archives {
+        run(Command::new("dpkg").arg("-x").arg(archive).arg(&files))?;
+        list.push_str(&archive.file_name().unwrap_or_default().to_string_lossy());
+        list.push('\n');
+    }
+    std::fs::create_dir_all(files.join("etc")).context("create etc in the tree of files")?;
+    std::fs::write(files.join(LIST), list).with_context(|| format!("write {LIST} in the tree of files"))?;
+    std::fs::rename(&files, root).with_context(|| format!("move files to {}", root.display()))
+}
+
+/// Runs a command and returns its stdout. On failure, its stderr becomes the error.
+pub fn run(command: &mut Command) -> Result<String> {
+    let program = command.get_program().to_string_lossy().into_owned();
+    let output = command.output().with_context(|| format!("run {program}"))?;
+    if !output.status.success() {
+        bail!("{program} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Finds a binary in this machine's standard directories.
+pub fn program(name: &str) -> Result<PathBuf> {
+    ["/usr/sbin", "/usr/bin", "/sbin", "/bin"]
+        .iter()
+        .map(|directory| Path::new(directory).join(name))
+        .find(|path| path.exists())
+        .with_context(|| format!("{name} is not installed: install the packages in jepsen/lab/packages.txt"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packages_are_those_that_apt_would_install_and_that_run_without_configuration() {
+        let simulated = "NOTE: This is only a simulation!\nReading package lists...\n\
+            Inst libc6 (2.36-9 Debian:12.0/stable [amd64]) []\nInst perl-base (5.36 Debian:12 [amd64])\n\
+            Inst libperl5.36 (5.36 x)\nInst dpkg (1.21 x)\nInst libdb5.3 (5.3 x)\nInst jq (1.6 x [amd64])\nConf libc6 (2.36-9 x)\n";
+        assert_eq!(installed_by(simulated), ["libc6=2.36-9", "jq=1.6"]);
+    }
+}

@@ -1,0 +1,323 @@
+//! Builds a self-booting guest disk like those that users import. It has GRUB for BIOS in its first sectors and for
+//! UEFI in an EFI system partition, Debian's kernel and files on ext4, and the scripts in `jepsen/lab/guest-disk`, including a
+//! minimal cloud-init substitute.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+
+use super::cpio::Archive;
+use super::guest::GZIP;
+use super::packages::{self, Kernel, Packages, run};
+use super::{packed, tree};
+use crate::paths::LabDir;
+
+/// Debian's files take 25 MiB, its kernel 10.
+pub const ROOT_DISK_BYTES: u64 = 128 << 20;
+/// The libraries of fio take another 100 MiB.
+const WORKLOAD_DISK_BYTES: u64 = 256 << 20;
+const SECTOR: u64 = 512;
+/// Start of the Linux partition. GRUB for BIOS precedes it.
+const PARTITION: u64 = 1 << 20;
+/// The EFI system partition comes last, so that it does not move the Linux partition.
+const EFI_BYTES: u64 = 4 << 20;
+/// Offset of the partition table in the first sector.
+const PARTITION_TABLE: usize = 446;
+const BOOTABLE: u8 = 0x80;
+const LINUX: u8 = 0x83;
+const EFI_SYSTEM: u8 = 0xef;
+
+const GRUB_FILES: &str = "/usr/lib/grub/i386-pc";
+const GRUB_MODULES: &[&str] = &["part_msdos", "ext2", "linux", "search_fs_file"];
+/// With GRUB 2.12 and later, Linux detects the firmware's framebuffer and would clear it. Disable that, so that the
+/// firmware and boot loader output stays visible.
+const GRUB_COMMANDS: &str = "search.file /boot/vmlinuz root\nlinux /boot/vmlinuz console=ttyS0 video=efifb:off quiet mitigations=off cryptomgr.notests root=LABEL=root\ninitrd /boot/initrd.gz\nboot\n";
+
+macro_rules! script {
+    ($name:literal) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/guest-disk/", $name))
+    };
+}
+
+/// The kind of system that the disk imitates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A cloud image, whose kernel supports only virtual hardware.
+    Cloud,
+    /// A cloud image from Proxmox VE or oVirt, whose only disk driver is virtio-scsi.
+    Scsi,
+    /// An installed system, whose kernel also has keyboard and display drivers.
+    Desktop,
+    /// A system from another hypervisor, with drivers only for AHCI and e1000e. It runs `jepsen/lab/guest-disk/load` at boot.
+    WithoutVirtio,
+    /// A system with a driver for every device, whose init process is `jepsen/lab/guest-disk/probe`. Without `msi`, it boots
+    /// with `pci=nomsi`.
+    Probe { msi: bool },
+}
+
+impl Kind {
+    fn modules(self) -> Vec<&'static str> {
+        match self {
+            Kind::Cloud => [&["virtio_blk"], VIRTIO_MODULES, MODULES].concat(),
+            Kind::Desktop => [&["virtio_blk", "bochs"], VIRTIO_MODULES, MODULES].concat(),
+            Kind::Scsi => [&["virtio_scsi", "sd_mod"], VIRTIO_MODULES, MODULES].concat(),
+            Kind::WithoutVirtio => [&["sd_mod", "ahci", "e1000e"], MODULES].concat(),
+            Kind::Probe { .. } => [VIRTIO_MODULES, PROBE_MODULES].concat(),
+        }
+    }
+
+    fn disk_bytes(self) -> u64 {
+        if self == Kind::WithoutVirtio { WORKLOAD_DISK_BYTES } else { ROOT_DISK_BYTES }
+    }
+
+    /// The offset of the EFI system partition.
+    fn efi_partition(self) -> u64 {
+        self.disk_bytes() - EFI_BYTES
+    }
+
+    fn files(self) -> Vec<(&'static str, u32, &'static str)> {
+        match self {
+            Kind::Cloud | Kind::Scsi | Kind::Desktop => FILES.to_vec(),
+            Kind::WithoutVirtio => [FILES, &[WORKLOAD]].concat(),
+            Kind::Probe { .. } => vec![("sbin/init", 0o755, script!("probe"))],
+        }
+    }
+
+    fn grub_commands(self) -> String {
+        match self {
+            // A boot on two vCPUs takes minutes in a nested emulator, and often crashes.
+            Kind::Probe { msi: true } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 "),
+            Kind::Probe { msi: false } => GRUB_COMMANDS.replace(" quiet ", " quiet maxcpus=1 pci=nomsi "),
+            _ => GRUB_COMMANDS.to_owned(),
+        }
+    }
+
+    fn kernel(self, packages: &Packages) -> &Kernel {
+        match self {
+            Kind::Cloud | Kind::Scsi => &packages.guest_kernel,
+            Kind::Desktop | Kind::WithoutVirtio | Kind::Probe { .. } => &packages.host_kernel,
+        }
+    }
+}
+
+const VIRTIO_MODULES: &[&str] = &["virtio_pci", "virtio_console", "virtio_net", "virtio_rng"];
+const MODULES: &[&str] = &["button", "evdev", "vfat", "efivarfs", "nls_cp437", "nls_ascii", "ext4"];
+const PROBE_MODULES: &[&str] = &[
+    "virtio_blk",
+    "virtio_scsi",
+    "virtio_balloon",
+    "sd_mod",
+    "sg",
+    "ahci",
+    "e1000e",
+    "xhci_pci",
+    "usbhid",
+    "i6300esb",
+    "pvpanic_mmio",
+    "msr",
+    "8021q",
+    "ext4",
+];
+
+/// Debian files that are not needed.
+const NOT_KEPT: &[&str] = &["usr/share/doc", "usr/share/man", "usr/share/locale", "usr/lib/x86_64-linux-gnu/gconv"];
+
+const BIN_DIRS: &[&str] = &["bin", "sbin", "usr/bin", "usr/sbin"];
+
+/// The lab's files on the disk: path, mode and content.
+const FILES: &[(&str, u32, &str)] = &[
+    ("sbin/init", 0o755, script!("init")),
+    ("sbin/shutdown", 0o755, script!("shutdown")),
+    ("lib/guest/first-boot", 0o755, script!("first-boot")),
+    ("lib/guest/network", 0o755, script!("network")),
+    ("lib/guest/dhcp", 0o755, script!("dhcp")),
+    ("etc/acpi/PWRF/00000080", 0o755, script!("power-button")),
+    ("etc/passwd", 0o644, "root:x:0:0:root:/root:/bin/bash\nnobody:x:65534:65534::/:/bin/false\n"),
+    ("etc/group", 0o644, "root:x:0:\nnogroup:x:65534:\n"),
+    // The SSH server denies login with a shell that is not listed here.
+    ("etc/shells", 0o644, "/bin/sh\n/bin/bash\n"),
+    ("etc/hostname", 0o644, "unnamed\n"),
+];
+
+const WORKLOAD: (&str, u32, &str) = ("lib/guest/load", 0o755, script!("load"));
+
+/// Mount points and state directories.
+const DIRECTORIES: &[&str] = &["proc", "sys", "dev", "run", "tmp", "mnt", "home", "root", "var/lib", "etc/dropbear"];
+
+/// Builds the disk, or returns the cached one for the same inputs.
+pub fn build(dir: &LabDir, packages: &Packages, kind: Kind, on_progress: &mut dyn FnMut(&str)) -> Result<PathBuf> {
+    let initrd = packed(dir, "guest-root-initrd.gz", &initrd(packages, kind)?, GZIP)?;
+    let boot = [("vmlinuz", kind.kernel(packages).image.as_path()), ("initrd.gz", &initrd)];
+    let root_files = match kind {
+        Kind::WithoutVirtio => packages::workload_files(dir, on_progress)?,
+        Kind::Probe { .. } => packages::probe_files(dir, on_progress)?,
+        Kind::Cloud | Kind::Scsi | Kind::Desktop => packages.root_files.clone(),
+    };
+    let disk = dir.images().join(format!("root-disk-{}", &inputs(kind, &root_files, &boot)?[..16]));
+    if !disk.exists() {
+        on_progress("building the guest root disk");
+        make(dir, kind, &root_files, &boot, &disk)?;
+    }
+    Ok(disk)
+}
+
+/// The command line that runs one of the disk's binaries on this machine, with the disk's libraries.
+pub fn tool(dir: &LabDir, kind: Kind, path: &str) -> Result<Vec<String>> {
+    let root = match kind {
+        Kind::WithoutVirtio => packages::workload_files_of(dir),
+        Kind::Probe { .. } => packages::probe_files_of(dir),
+        Kind::Cloud | Kind::Scsi | Kind::Desktop => packages::root_files_of(dir),
+    };
+    let libraries = ["lib", "usr/lib"].map(|place| root.join(place).join("x86_64-linux-gnu"));
+    let loader = libraries.iter().map(|place| place.join("ld-linux-x86-64.so.2")).find(|path| path.exists());
+    let loader = loader.with_context(|| format!("{} contains no dynamic loader: run `lab image`", root.display()))?;
+    let libraries = libraries.map(|path| path.display().to_string()).join(":");
+    let program = root.join(path).display().to_string();
+    Ok(vec![loader.display().to_string(), "--library-path".to_owned(), libraries, program])
+}
+
+fn initrd(packages: &Packages, kind: Kind) -> Result<Vec<u8>> {
+    let mut archive = Archive::default();
+    for directory in ["proc", "sys", "dev", "mnt"] {
+        archive.directory(directory);
+    }
+    archive.character_device("dev/console", 5, 1);
+    tree::add_busybox(&mut archive)?;
+    tree::add_modules(&mut archive, &kind.kernel(packages).modules.closure(&kind.modules())?, &[]);
+    archive.file("init", 0o755, script!("initramfs").as_bytes());
+    Ok(archive.finish())
+}
+
+/// A digest of the disk's inputs: the lab's files, the kernel and the package list.
+fn inputs(kind: Kind, root_files: &Path, boot: &[(&str, &Path)]) -> Result<String> {
+    let mut hasher = blake3::Hasher::new();
+    let (disk_bytes, efi_partition, files) = (kind.disk_bytes(), kind.efi_partition(), kind.files());
+    let commands = kind.grub_commands();
+    hasher.update(
+        format!("{disk_bytes} {PARTITION} {efi_partition} {GRUB_MODULES:?} {commands} {NOT_KEPT:?} {DIRECTORIES:?} {files:?}").as_bytes(),
+    );
+    for path in boot.iter().map(|(_, path)| *path).chain([&*root_files.join(packages::LIST)]) {
+        hasher.update(&tree::read(path)?);
+    }
+    Ok(hasher.finalize().to_hex().to_string())
+}
+
+/// Builds a GRUB image with the boot commands embedded.
+fn grub(work: &Path, kind: Kind, format: &str, more: &[&str]) -> Result<PathBuf> {
+    let (commands, image) = (work.join("grub.cfg"), work.join(format));
+    std::fs::write(&commands, kind.grub_commands()).context("write the GRUB configuration")?;
+    let mut grub = Command::new("grub-mkimage");
+    grub.args(["-O", format, "-p", "/boot", "-c"]).arg(&commands).arg("-o").arg(&image);
+    run(grub.args(GRUB_MODULES).args(more))?;
+    Ok(image)
+}
+
+/// The sectors before the first partition: the partition table and GRUB.
+fn boot_sectors(work: &Path, kind: Kind) -> Result<Vec<u8>> {
+    let core = grub(work, kind, "i386-pc", &["biosdisk"])?;
+    let mut sectors = tree::read(&Path::new(GRUB_FILES).join("boot.img"))?;
+    // The CHS fields are unused. The table overwrites GRUB's floppy-only code.
+    let entry = |state: u8, kind: u8, first: u64, end: u64| {
+        let [first, count] = [first, end - first].map(|bytes| ((bytes / SECTOR) as u32).to_le_bytes());
+        [&[state, 0, 0, 0, kind, 0, 0, 0][..], &first, &count].concat()
+    };
+    let linux = entry(BOOTABLE, LINUX, PARTITION, kind.efi_partition());
+    let table = [linux, entry(0, EFI_SYSTEM, kind.efi_partition(), kind.disk_bytes()), vec![0; 32]].concat();
+    sectors[PARTITION_TABLE..][..table.len()].copy_from_slice(&table);
+    sectors.extend(tree::read(&core)?);
+    ensure!(sectors.len() as u64 <= PARTITION, "GRUB does not fit before the partition");
+    Ok(sectors)
+}
+
+/// Creates the EFI system partition, with GRUB at UEFI's fallback boot path.
+fn make_efi_partition(work: &Path, disk: &Path, kind: Kind) -> Result<()> {
+    let offset = kind.efi_partition();
+    let grub = grub(work, kind, "x86_64-efi", &["efi_gop"])?;
+    let place = format!("{}@@{offset}", disk.display());
+    let (first, sectors) = ((offset / SECTOR).to_string(), (EFI_BYTES / SECTOR).to_string());
+    run(Command::new("mformat").args(["-i", &place, "-T", &sectors, "-h", "16", "-s", "32", "-H", &first, "::"]))?;
+    run(Command::new("mmd").args(["-i", &place, "::/EFI", "::/EFI/BOOT"]))?;
+    run(Command::new("mcopy").args(["-i", &place]).arg(&grub).arg("::/EFI/BOOT/BOOTX64.EFI")).map(drop)
+}
+
+/// Assembles the tree in a directory and lets mke2fs copy it, which needs no mount or loop device.
+fn make(dir: &LabDir, kind: Kind, root_files: &Path, boot: &[(&str, &Path)], disk: &Path) -> Result<()> {
+    let work = tempfile::tempdir_in(dir.images()).context("create a directory for the root disk")?;
+    let root = work.path().join("root");
+    run(Command::new("cp").args(["-a", "--"]).arg(root_files).arg(&root))?;
+    for path in NOT_KEPT {
+        let path = root.join(path);
+        if path.exists() {
+            std::fs::remove_dir_all(&path).with_context(|| format!("remove {}", path.display()))?;
+        }
+    }
+    for path in DIRECTORIES {
+        create_directory(&root.join(path))?;
+    }
+    link_merged_directories(&root)?;
+    for (path, mode, content) in kind.files() {
+        write_file(&root.join(path), mode, content)?;
+    }
+    link_applets(&root)?;
+
+    create_directory(&root.join("boot"))?;
+    for (name, path) in boot {
+        std::fs::copy(path, root.join("boot").join(name)).with_context(|| format!("copy {}", path.display()))?;
+    }
+
+    let image = work.path().join("disk");
+    std::fs::write(&image, boot_sectors(work.path(), kind)?).context("create the root disk")?;
+    let file = std::fs::File::options().write(true).open(&image);
+    file.and_then(|file| file.set_len(kind.disk_bytes())).context("resize the root disk")?;
+    let mut mke2fs = Command::new(packages::program("mke2fs")?);
+    let options = format!("lazy_itable_init=0,lazy_journal_init=0,offset={PARTITION}");
+    mke2fs.args(["-q", "-F", "-t", "ext4", "-m", "0", "-L", "root", "-E", &options, "-d"]);
+    // Debian 12's GRUB does not support the newest ext4 features.
+    mke2fs.arg(&root).args(["-O", "^metadata_csum_seed,^orphan_file"]).arg(&image);
+    run(mke2fs.arg(format!("{}k", (kind.efi_partition() - PARTITION) >> 10)))?;
+    make_efi_partition(work.path(), &image, kind)?;
+    std::fs::rename(&image, disk).with_context(|| format!("move the root disk to {}", disk.display()))
+}
+
+/// Packages of Debian 13 and later have everything below `/usr`, and expect links to it.
+fn link_merged_directories(root: &Path) -> Result<()> {
+    for name in ["bin", "sbin", "lib", "lib64"] {
+        let path = root.join(name);
+        if !path.exists() {
+            link(&format!("usr/{name}"), &path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Adds a busybox link for every applet that the disk lacks.
+fn link_applets(root: &Path) -> Result<()> {
+    let listed = run(Command::new(packages::program("busybox")?).arg("--list"))?;
+    for applet in listed.lines() {
+        if !BIN_DIRS.iter().any(|place| root.join(place).join(applet).symlink_metadata().is_ok()) {
+            link("busybox", &root.join("bin").join(applet))?;
+        }
+    }
+    Ok(())
+}
+
+fn link(target: &str, path: &Path) -> Result<()> {
+    std::os::unix::fs::symlink(target, path).with_context(|| format!("link {}", path.display()))
+}
+
+fn create_directory(path: &Path) -> Result<()> {
+    std::fs::create_dir_all(path).with_context(|| format!("create {}", path.display()))
+}
+
+fn write_file(path: &Path, mode: u32, content: &str) -> Result<()> {
+    create_directory(path.parent().context("the path has no parent directory")?)?;
+    std::fs::write(path, content).with_context(|| format!("write {}", path.display()))?;
+    std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))
+        .with_context(|| format!("set the mode of {}", path.display()))
+}
+
+#[cfg(test)]
+#[path = "root_disk_tests.rs"]
+mod tests;

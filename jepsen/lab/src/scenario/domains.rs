@@ -1,0 +1,165 @@
+//! `lab show domains`: storage domains on three Debian hosts with a kernel NFS server, shared LUNs and an iSCSI target.
+//! The admin commands are in the scripts of `jepsen/lab/domains`. [`spm`] fails the SPM during jobs, and [`lease`] fails a
+//! guest's host.
+
+mod lease;
+mod multipath;
+pub mod outage;
+mod spm;
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use futures::future::try_join_all;
+
+use super::install;
+use super::stage::Stage;
+use crate::control::PowerAction;
+use crate::image::{self, Images};
+use crate::state::HostId;
+
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/domains");
+const SCRIPT_TIMEOUT_S: u64 = 3600;
+/// The smoke test takes a minute or two.
+const SMOKE_TIMEOUT_S: u64 = 480;
+/// Serves the exports and the iSCSI target. No fault is injected on it.
+const SERVER: HostId = HostId(1);
+const CLIENT_HOST: HostId = HostId(2);
+/// Lines for hostd.toml: storage work starves an emulated host for longer than the default election timeout.
+pub const SLOW_TIMERS: &str = "[timers]\nheartbeat_ms = 500\nelection_min_ms = 2500\nelection_max_ms = 3900\n";
+/// Loading one stops an emulated host for seconds, so that is done before it is a member of a cluster.
+const STORAGE_MODULES: &str = "nfsv3 nfsv4 rpcsec_gss_krb5 iscsi_tcp sd_mod dm_multipath dm_service_time";
+/// Extracts what [`bundle`] packed into /root/domains.
+pub const UNPACK_BUNDLE: &str = "tar -xf /dev/disk/by-id/virtio-bundle -C /root";
+
+/// The parts are independent and take an hour in total.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Part {
+    /// An iSCSI domain with two portals loses a path under a guest, gets it back, and its LUN grows.
+    Multipath,
+    /// A deleted disk that is still open, and a guest whose host is falsely declared off.
+    Leases,
+    /// From create to delete on each type of domain.
+    Types,
+    /// A guest fills a thin disk and its LUN.
+    Growth,
+    /// The SPM is paused, partitioned and powered off during its jobs.
+    Spm,
+    /// Snapshots and merges under a busy guest.
+    Snapshots,
+    /// Backups of guests on NFS and on a LUN to a repository on NFS, with restores and a drill.
+    Backup,
+    /// Destroy the site, then import its domains and two oVirt domains into a new one.
+    Import,
+}
+
+/// Runs all parts if `parts` is empty.
+pub async fn run(stage: &mut Stage, parts: &[Part], snapshots: u32) -> Result<()> {
+    prepare(stage, "").await?;
+    if parts != [Part::Multipath] {
+        script(stage, CLIENT_HOST, "add").await?;
+    }
+    for part in Part::value_variants().iter().filter(|part| parts.is_empty() || parts.contains(part)) {
+        stage.hosts_are_up().await?;
+        match part {
+            Part::Leases => {
+                script(stage, spm::holder(stage).await?.0, "held").await?;
+                lease::run(stage).await?;
+            }
+            Part::Types => {
+                for domain in ["local-host2", "nfs4", "nfs3", "san", "iscsi"] {
+                    script(stage, CLIENT_HOST, &format!("life {domain}")).await?;
+                }
+            }
+            Part::Growth => script(stage, CLIENT_HOST, "fill").await?,
+            Part::Spm => spm::run(stage).await?,
+            Part::Snapshots => script(stage, CLIENT_HOST, &format!("load {snapshots}")).await?,
+            Part::Multipath => multipath::run(stage).await?,
+            Part::Backup => backup(stage, snapshots).await?,
+            Part::Import => import(stage).await?,
+        }
+    }
+    Ok(())
+}
+
+/// The short scenario on NFS and a LUN. `vm` runs on `runner` with a shell on its console, and migrates to `target`,
+/// which is also the NFS server. Both hosts have extracted the bundle, and `lost` has no power.
+pub async fn smoke_test(stage: &Stage, vm: &str, runner: HostId, target: HostId, lost: HostId) -> Result<()> {
+    // The lost host may be the SPM, and no lease fences a host whose clock can stop, as an emulated one's can.
+    spm::fence_from(stage, runner, lost).await?;
+    let line = format!("smoke {vm} {target} {}", target.address());
+    script_within(stage, runner, &line, SMOKE_TIMEOUT_S).await
+}
+
+async fn backup(stage: &Stage, count: u32) -> Result<()> {
+    script(stage, CLIENT_HOST, "restore").await?;
+    script(stage, CLIENT_HOST, &format!("backup {count}")).await
+}
+
+async fn import(stage: &Stage) -> Result<()> {
+    script(stage, CLIENT_HOST, "stock").await?;
+    stage.log_step("the site is destroyed");
+    stage.sh(SERVER, "systemctl stop hostd; cd /root/domains; ./make-ovirt-domain /srv/nas/ovirt writer.raw").await?;
+    stage.power(CLIENT_HOST, PowerAction::Off).await?;
+    let successor = HostId(3);
+    stage
+        .sh(
+            successor,
+            "systemctl stop hostd; find /var/lib/quorate -mindepth 1 -maxdepth 1 ! -name images -exec rm -r {} +",
+        )
+        .await?;
+    script(stage, successor, "import").await
+}
+
+async fn script(stage: &Stage, host: HostId, line: &str) -> Result<()> {
+    script_within(stage, host, line, SCRIPT_TIMEOUT_S).await
+}
+
+async fn script_within(stage: &Stage, host: HostId, line: &str, timeout_s: u64) -> Result<()> {
+    stage.log_step(line);
+    // The host enforces the timeout, because its agent returns the output of a program only after its exit.
+    let command = format!("timeout --verbose {timeout_s} /root/domains/{line} 2>&1");
+    let done = stage.run_within(host, &["/bin/sh", "-c", &command], timeout_s + 60).await?;
+    print!("{}", done.stdout);
+    ensure!(done.code == 0, "`{line}` failed on {host} with exit code {}", done.code);
+    Ok(())
+}
+
+/// Installs the package and forms the site. `settings` are top-level lines for hostd.toml.
+async fn prepare(stage: &Stage, settings: &str) -> Result<()> {
+    stage.log_step("copy the package, scripts and guest images to each host");
+    bundle(stage, &install::package(&stage.dir.root().join("package"))?)?;
+    try_join_all(stage.hosts().map(async |host| {
+        let address = host.address();
+        let lines = format!(
+            "set -e; systemctl is-system-running --wait || true; {UNPACK_BUNDLE}; cd /root/domains
+             modprobe -a {STORAGE_MODULES}
+             dpkg -i quorate.deb; mv guest-* /var/lib/quorate/images
+             echo InitiatorName=iqn.2026-01.lab:{host} >/etc/iscsi/initiatorname.iscsi
+             echo 'name = \"{host}\"\naddress = \"{address}:7443\"\nreserved_memory_mib = 512\n{settings}\n{SLOW_TIMERS}' >/etc/quorate/hostd.toml
+             systemctl enable --now hostd; sync"
+        );
+        let done = stage.run_within(host, &["/bin/sh", "-c", &lines], 600).await?;
+        ensure!(done.code == 0, "{host} cannot be set up: {}", done.stderr);
+        Ok(())
+    }))
+    .await?;
+    script(stage, SERVER, "serve").await?;
+    stage.form_cluster().await?;
+    stage.hosts_are_up().await?;
+    let hand_over = "set -e; quorate host set host1 --spm-priority=-1; quorate host maintenance host1
+        while quorate spm | grep -q host1; do sleep 1; done; quorate host activate host1";
+    stage.sh(SERVER, hand_over).await.map(drop)
+}
+
+/// Writes the bundle to a shared disk, which is faster than pushing it through the agents.
+pub fn bundle(stage: &Stage, package: &Path) -> Result<()> {
+    let (work, images) = (package.parent().context("the package has no directory")?, Images::current(&stage.dir)?);
+    let lines = r#"rm -rf domains; cp -r "$1" domains; cd domains; cp "$2" quorate.deb; cp "$3" guest-vmlinuz; cp "$4" guest-initrd.gz
+        as --32 -o writer.o writer.s; objcopy -O binary writer.o writer.raw; truncate -s 16M writer.raw
+        tar -cSf - -C .. domains | dd of="$5" bs=1M conv=notrunc status=none"#;
+    let files = [package.to_owned(), images.guest_kernel, images.guest_agent_initrd, stage.dir.shared_disk("bundle")];
+    image::run(Command::new("sh").args(["-ec", lines, "sh", SCRIPTS]).args(files).current_dir(work)).map(drop)
+}

@@ -1,0 +1,163 @@
+//! `lab show failover`: repeatedly powers off the leader or hangs its disk, and measures the time to the next commit.
+//! `--delay-ms` adds link latency.
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::ScenarioOptions;
+use super::probe::Probe;
+use super::stage::{Stage, first_line};
+use super::table::Table;
+use crate::control::{LinkChange, PowerAction};
+use crate::nbd::OWN_DISK;
+use crate::state::HostId;
+
+/// `election_min_ms` of `jepsen/lab/hostd.toml.in`, minus clock skew.
+const ELECTION_MIN_NS: u64 = 500_000_000;
+
+/// How the leader is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    PowerOff,
+    /// Its system disk hangs (a gray leader).
+    DiskHangs,
+}
+
+pub async fn run(stage: &mut Stage, runs: u32, options: &ScenarioOptions) -> Result<()> {
+    let fault = if options.hang { Fault::DiskHangs } else { Fault::PowerOff };
+    stage.form_cluster().await?;
+    if options.delay_ms > 0 {
+        let timers = Timers::for_links(options.delay_ms);
+        stage.log_step(&format!("every link is {} ms slower, one way; timers {timers}", options.delay_ms));
+        for host in stage.hosts() {
+            timers.set(stage, host).await?;
+            stage.link(host, LinkChange::Delay { ms: options.delay_ms }).await?;
+        }
+    }
+    let probe = Probe::start(stage).await?;
+    stage.echo = false;
+    let (mut seconds, mut emulator_stops) = (Vec::new(), 0);
+    while seconds.len() < runs as usize {
+        match lose_the_leader(stage, &probe, fault).await {
+            Ok(Failover { lost, next, took_s }) => {
+                seconds.push(took_s);
+                println!("  run {:2}: {lost} lost, {next} leads, next commit after {took_s:.2} s", seconds.len());
+            }
+            // Known emulator hang, see docs/development/lab.md. If all hosts respond, the failure is real.
+            Err(error) if emulator_stops < runs / 5 && stage.revive(None).await? => {
+                emulator_stops += 1;
+                println!("  this run does not count: {}", first_line(&error));
+            }
+            Err(error) => return Err(error),
+        }
+        stage.voters_reach(stage.host_count()).await?;
+        caught_up(stage).await?;
+    }
+    let mut table = Table::default();
+    let what = match fault {
+        Fault::PowerOff => "leader power-off -> next commit",
+        Fault::DiskHangs => "leader's disk hangs: largest gap between commits",
+    };
+    table.spread_within(what, &mut seconds, 1.5);
+    table.row("total commits acknowledged", probe.commits().to_string(), "");
+    table.row("runs discarded after an emulator hang", emulator_stops.to_string(), "");
+    table.print();
+    Ok(())
+}
+
+/// Raft timers for slow links, as hostd's log recommends: a heartbeat is three round trips, and three elections fit
+/// into one lease.
+struct Timers {
+    heartbeat_ms: u32,
+}
+
+impl Timers {
+    /// `heartbeat_ms` of `jepsen/lab/hostd.toml.in`, and the base round-trip time between emulated hosts.
+    const SHORTEST_MS: u32 = 200;
+    const OWN_ROUND_TRIP_MS: u32 = 60;
+
+    fn for_links(delay_ms: u32) -> Timers {
+        Timers { heartbeat_ms: Self::SHORTEST_MS.max(3 * (2 * delay_ms + Self::OWN_ROUND_TRIP_MS)) }
+    }
+
+    fn lines(&self) -> [(&'static str, u32); 3] {
+        let heartbeat = self.heartbeat_ms;
+        [("heartbeat_ms", heartbeat), ("election_min_ms", 2 * heartbeat), ("election_max_ms", 4 * heartbeat)]
+    }
+
+    /// Persisted on the host's disk, where they override the image's.
+    async fn set(&self, stage: &Stage, host: HostId) -> Result<()> {
+        let edits: Vec<String> = self.lines().map(|(name, ms)| format!("-e 's/^{name} = .*/{name} = {ms}/'")).into();
+        let file = "/etc/quorate/hostd.toml";
+        let line = format!("sed -i {} {file} && cp {file} /var/lib/quorate/ && service hostd restart", edits.join(" "));
+        stage.sh(host, &line).await?;
+        stage.hostd_answers(host).await
+    }
+}
+
+impl std::fmt::Display for Timers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [heartbeat, least, most] = self.lines().map(|(_, ms)| ms);
+        write!(f, "{heartbeat}/{least}/{most} ms")
+    }
+}
+
+struct Failover {
+    lost: HostId,
+    next: HostId,
+    /// Time from power-off to the next commit or, for a hung disk, the largest gap between commits.
+    took_s: f64,
+}
+
+/// Injects the fault on the leader, waits for the next commit and leader, and restores the host.
+async fn lose_the_leader(stage: &Stage, probe: &Probe, fault: Fault) -> Result<Failover> {
+    let begun_ns = stage.now_ns();
+    stage.until("commits", Duration::from_secs(30), async || Ok(probe.first_after(begun_ns))).await?;
+    let lost = stage.leader(stage.hosts().next().expect("a lab has hosts")).await?;
+    let off_ns = stage.now_ns();
+    match fault {
+        Fault::PowerOff => stage.power(lost, PowerAction::Off).await?,
+        Fault::DiskHangs => stage.hang_disk(lost, OWN_DISK, true).await?,
+    }
+    // Skips responses that were in flight at power-off. No follower campaigns sooner than this.
+    let soonest_ns = stage.now_ns() + ELECTION_MIN_NS;
+    let next_commit = async |after_ns| {
+        stage.until("the next commit", Duration::from_secs(30), async || Ok(probe.first_after(after_ns))).await
+    };
+    let next_ns = next_commit(soonest_ns).await;
+    let via = stage.hosts().find(|host| *host != lost).expect("a lab has hosts");
+    let next = stage
+        .until("another leader", Duration::from_secs(30), async || {
+            Ok(Some(stage.leader(via).await?).filter(|next| *next != lost))
+        })
+        .await;
+    // A leader with a hung disk can still commit through its followers, so the gap occurs at the leadership transfer.
+    let took_ns = match (fault, next_ns) {
+        (Fault::PowerOff, next_ns) => next_ns.map(|next_ns| next_ns - off_ns),
+        (Fault::DiskHangs, _) => next_commit(stage.now_ns()).await.map(|last_ns| probe.largest_gap_ns(off_ns, last_ns)),
+    };
+    if fault == Fault::DiskHangs {
+        stage.power(lost, PowerAction::Off).await?;
+        stage.hang_disk(lost, OWN_DISK, false).await?;
+    }
+    stage.power(lost, PowerAction::On).await?;
+    stage.hostd_answers(lost).await?;
+    Ok(Failover { lost, next: next?, took_s: took_ns? as f64 / 1e9 })
+}
+
+/// Waits until the restored host has nearly caught up.
+async fn caught_up(stage: &Stage) -> Result<()> {
+    stage
+        .until("every host applies what is committed", Duration::from_secs(60), async || {
+            let mut applied = Vec::new();
+            for host in stage.hosts() {
+                let status = stage.query(host, &["status"]).await?;
+                applied.push(status["member"]["applied_seq"].as_u64().unwrap_or(0));
+            }
+            let (least, most) = (applied.iter().min().copied(), applied.iter().max().copied());
+            let near = least.zip(most).is_some_and(|(least, most)| least > 0 && most - least < 500);
+            Ok(near.then_some(()))
+        })
+        .await
+}

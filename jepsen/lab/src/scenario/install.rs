@@ -1,0 +1,185 @@
+//! `lab show install`: runs the README's first cluster on three clean Debian hosts with systemd, then upgrades the
+//! package and powers off the leader. `lab show reboot` adds an installer and a host reboot.
+//!
+//! [`readme`] runs the commands, and [`installer`] those that boot an ISO image.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+
+use super::readme::{self, RESPONSE_TIMEOUT, VM, answers};
+use super::stage::Stage;
+use super::table::Table;
+use super::{domains, installer, reboot};
+use crate::control::PowerAction;
+use crate::image;
+use crate::lifecycle;
+use crate::state::HostId;
+
+const SECTION: &str = "## A first cluster";
+const PACKAGER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hostd/packaging/package");
+
+/// What else runs on the installed hosts, whose boot takes longer than most scenarios.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extra {
+    None,
+    SharedStorage,
+    InstallerAndReboot,
+}
+
+/// Installs the package and runs the README's first cluster. Returns the path of the package on the hosts.
+pub async fn first_cluster(stage: &Stage, extra: Extra) -> Result<String> {
+    let there = copy_package(stage, extra).await?;
+    // With the default timers, the README's migration starves three emulated hosts into repeated elections.
+    let settings = if extra == Extra::SharedStorage { domains::SLOW_TIMERS } else { "" };
+    stage.log_step("run the README's commands");
+    readme::run_while(stage, SECTION, settings, |_| true).await?;
+    Ok(there)
+}
+
+/// Like [`first_cluster`] on hosts with storage, but stops before the README's first guest.
+pub async fn empty_cluster(stage: &Stage) -> Result<()> {
+    copy_package(stage, Extra::SharedStorage).await?;
+    stage.log_step("run the README's commands that form the cluster");
+    readme::run_while(stage, SECTION, "", |command| !command.contains("/boot/")).await
+}
+
+async fn copy_package(stage: &Stage, extra: Extra) -> Result<String> {
+    // The host's agent responds before the boot has finished.
+    for host in stage.hosts() {
+        stage.sh(host, "systemctl is-system-running --wait || systemctl --failed").await?;
+    }
+    stage.log_step("build the package and copy it to each host");
+    let package = package(&stage.dir.root().join("package"))?;
+    let name = package.file_name().context("the package path has no file name")?.to_string_lossy().into_owned();
+    let there = format!("/root/{name}");
+    if extra == Extra::SharedStorage {
+        domains::bundle(stage, &package)?;
+        let unpack = format!("{} && mv /root/domains/quorate.deb {there}", domains::UNPACK_BUNDLE);
+        try_join_all(stage.hosts().map(|host| stage.sh(host, &unpack))).await?;
+    } else {
+        try_join_all(stage.hosts().map(|host| stage.push(host, &package, &there))).await?;
+    }
+    Ok(there)
+}
+
+pub async fn run(stage: &mut Stage, extra: Extra) -> Result<()> {
+    let is_long = extra == Extra::InstallerAndReboot;
+    let mut table = Table::default();
+
+    let there = first_cluster(stage, extra).await?;
+    if is_long {
+        installer::run(stage, &mut table).await?;
+    }
+
+    stage.log_step("the guest after its migration, as its host sees it");
+    let via = HostId(1);
+    let runner = runner(stage, via).await?;
+    answers(stage, runner, 2).await?;
+    let scope = format!("systemctl show -p Description,MemoryMax,TasksMax 'quorate-vm-*.scope'; {OOM_SCORE}");
+    let scope = stage.sh(runner, &scope).await?;
+    scope.lines().for_each(|line| println!("  {line}"));
+    ensure!(scope.contains(&format!("Description=Quorate guest {VM}")), "systemd does not know the guest by its name");
+    ensure!(!scope.contains("MemoryMax=infinity"), "the guest's scope has no memory limit");
+    ensure!(scope.lines().last() == Some("0"), "the guest inherited hostd's oom_score_adj");
+
+    stage.log_step("upgrade all hosts: hostd restarts, the guest does not");
+    let processes = "pidof hostd; pidof vmm";
+    // The short variant reinstalls the package only on the guest's host.
+    let upgrade = |host| match is_long || host == runner {
+        true => format!("apt-get install -qy --reinstall {there}"),
+        false => "systemctl restart hostd".to_owned(),
+    };
+    try_join_all(stage.hosts().map(async |host| {
+        let lines = format!("[upgrade]\\ncommand = \"{}\"\\n", upgrade(host));
+        stage.sh(host, &format!("printf '{lines}' >>/etc/quorate/hostd.toml && systemctl restart hostd")).await?;
+        stage.hostd_answers(host).await
+    }))
+    .await?;
+    stage.hosts_are_up().await?;
+    let before = stage.sh(runner, processes).await?;
+    let begun = Instant::now();
+    stage.quorate(via, &["site", "upgrade"]).await?;
+    let upgraded = async || {
+        let listed = stage.query(via, &["host", "list"]).await?;
+        let hosts = listed["items"].as_array().context("`host list` lists nothing")?;
+        let failed = hosts.iter().find_map(|host| host["upgrade"]["failed"].as_str());
+        ensure!(failed.is_none(), "an upgrade failed: {failed:?}");
+        Ok(hosts.iter().all(|host| host["upgrade"] == "done").then_some(()))
+    };
+    stage.until("all hosts are upgraded", RESPONSE_TIMEOUT, upgraded).await?;
+    table.seconds("`quorate site upgrade` of three hosts", begun.elapsed().as_secs_f64());
+    let after = stage.sh(runner, processes).await?;
+    let (before, after): (Vec<_>, Vec<_>) = (before.lines().collect(), after.lines().collect());
+    ensure!(before.len() == 2 && after.len() == 2, "hostd or the guest is gone: {before:?}, {after:?}");
+    ensure!(before[0] != after[0] && before[1] == after[1], "expected only hostd to restart: {before:?}, {after:?}");
+
+    if is_long {
+        let host = stage.hosts().find(|host| *host != runner).context("a lab of one host")?;
+        reboot::under_five_guests(stage, host, runner, &mut table).await?;
+    }
+
+    stage.log_step("power off the leader");
+    let leader = stage.leader(via).await?;
+    if leader == runner {
+        stage.quorate(runner, &["vm", "migrate", VM, "--wait"]).await?;
+    }
+    let runner = self::runner(stage, runner).await?;
+    let lost = Instant::now();
+    stage.power(leader, PowerAction::Off).await?;
+    let kernel = "/var/lib/quorate/images/vmlinuz";
+    stage.echo = false;
+    let create = ["vm", "create", "web2", "--vcpus", "1", "--memory", "64MiB", "--kernel", kernel];
+    stage
+        .until("the next commit", Duration::from_secs(60), async || {
+            let done = stage.try_quorate(runner, &create).await?;
+            Ok((done.code == 0 || done.stderr.contains("already exists")).then_some(()))
+        })
+        .await?;
+    stage.echo = true;
+    table.seconds("leader power-off -> next commit", lost.elapsed().as_secs_f64());
+    answers(stage, runner, 3).await?;
+    stage.quorate(runner, &["vm", "list"]).await?;
+    table.row("the guest", "responds on its console".to_owned(), "keeps running");
+
+    stage.log_step("the remaining hosts have the history without any setup");
+    for host in stage.hosts().filter(|host| *host != leader) {
+        let has_all_hosts = async || {
+            let report = stage.sh(host, "quorate report hosts -o json").await?;
+            let rows: Vec<serde_json::Value> = serde_json::from_str(&report)?;
+            Ok((rows.len() == stage.host_count()).then_some(()))
+        };
+        stage.until("`quorate report hosts` lists every host", Duration::from_secs(120), has_all_hosts).await?;
+    }
+
+    // Last, because two emulated hosts on two cores are much faster than three.
+    if extra == Extra::SharedStorage {
+        let target = stage.hosts().find(|host| ![leader, runner].contains(host)).context("no third host")?;
+        domains::smoke_test(stage, VM, runner, target, leader).await?;
+    }
+    table.print();
+    Ok(())
+}
+
+const OOM_SCORE: &str = "cat /proc/$(pidof vmm)/oom_score_adj";
+
+/// Builds the package from the binaries next to this one, without the symbols, which emulated hosts are slow to unpack.
+pub fn package(to: &Path) -> Result<PathBuf> {
+    let output =
+        image::run(Command::new(PACKAGER).env("STRIP_OPTION", "--strip-all").arg(lifecycle::own_directory()?).arg(to))?;
+    output.lines().last().map(PathBuf::from).context("the packaging script printed no path")
+}
+
+/// The host on which the README's VM runs.
+async fn runner(stage: &Stage, via: HostId) -> Result<HostId> {
+    stage
+        .until("the guest is up", Duration::from_secs(60), async || {
+            let shown = stage.query(via, &["vm", "show", VM]).await?;
+            let host = shown["item"]["host_name"].as_str().and_then(|name| name.parse().ok());
+            Ok(host.filter(|_| shown["item"]["status"] == "Up"))
+        })
+        .await
+}

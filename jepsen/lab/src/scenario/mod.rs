@@ -1,0 +1,366 @@
+//! End-to-end scenarios (`lab demo` and `lab show NAME`) that measure the product's guarantees.
+//!
+//! A scenario drives hosts through the `quorate` CLI, injects power, network and disk faults, and trusts only evidence
+//! from outside the hosts: console lines and disk writes timestamped by the lab. It ends with a table of measurements
+//! and `NAME: ok`, or with the first violated guarantee.
+//!
+//! [`stage`] is the shared harness.
+
+mod agent;
+pub mod benchmark;
+mod clocks;
+mod demo;
+mod domains;
+mod emulated_devices;
+mod failover;
+mod fence_device;
+mod firmware;
+mod first_boot;
+mod first_guest;
+mod guest;
+mod host_loss;
+mod import;
+mod install;
+mod installer;
+mod join;
+mod lease;
+mod memory;
+mod migrate;
+mod migrate_failures;
+mod minority;
+mod netboot;
+mod network;
+mod numa;
+mod overcommit;
+mod plug;
+mod portal;
+mod poweroff;
+pub mod probe;
+pub mod q35;
+mod readme;
+mod reboot;
+mod recover;
+mod restart;
+mod screen;
+mod stage;
+mod storage;
+mod storm;
+mod suspend;
+mod table;
+mod uefi;
+mod viewer;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use clap::builder::PossibleValuesParser;
+
+use self::install::Extra;
+use crate::machine::AcceleratorChoice;
+use crate::paths::LabDir;
+use crate::state::{HostId, System};
+
+/// The scenarios of `lab show`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Scenario {
+    /// Three hosts, a guest, and the loss of the leader.
+    Demo,
+    /// Run the README's first cluster on three Debian hosts with systemd, then upgrade it.
+    Install,
+    /// Like `install`, plus disks on NFS and a LUN, a snapshot and a migration.
+    InstallStorage,
+    /// Like `install`, plus an installer ISO and a host reboot under five guests.
+    Reboot,
+    /// Host joins, rejected tokens, and a search for leaked secrets.
+    Join,
+    /// A Linux guest: console, vCPUs, ACPI shutdown, disk.
+    Guest,
+    /// cloud-init sets the hostname, SSH key and address of a Debian disk.
+    FirstBoot,
+    /// The UEFI half of `first-boot`, on one host.
+    UefiBoot,
+    /// UEFI variables stay consistent during writes, migration and host loss.
+    Uefi,
+    /// Check the host, import and boot libvirt, Proxmox VE and VMware VMs (one with `--runs 1`), and run an ISO once.
+    Import,
+    /// A VM with an empty disk boots from the network.
+    Netboot,
+    /// The network `default`: DHCP, DNS, NAT, isolation, encryption, and TCP connections across migrations.
+    Network,
+    /// Like `network`, on the README's first cluster of Debian hosts.
+    NetworkDebian,
+    /// A cloud image on the README's cluster: `vm ssh`, and an HTTP download across migrations.
+    CloudImage,
+    /// Physical networks: VLANs on three kinds of uplink, link state, and `network check` behind a faulty switch.
+    Vlan,
+    /// Security groups, rate limits, a mirror port and a capture, across migrations.
+    SecurityGroups,
+    /// Connections through port forwards and a floating address, across a migration and the loss of the former host.
+    Inbound,
+    /// A VNC session survives migrations.
+    Screen,
+    /// The QEMU guest agent: guest information, command execution, freezing.
+    Agent,
+    /// A guest on a qcow2 image over a base, and one whose storage is full.
+    Storage,
+    /// Storage domains of each type on Debian hosts: snapshots, thin growth, the loss of the SPM, imports.
+    Domains,
+    /// Debian hosts lose the network and their NFS server for a minute, with fencing armed and disarmed.
+    Outage,
+    /// Live-migrate a guest back and forth between two hosts.
+    Migrate,
+    /// The source, the target or the leader loses power during a migration.
+    MigrateFailures,
+    /// A guest without virtio drivers boots from SATA with an e1000e NIC, and migrates under fio and iperf3.
+    EmulatedDevices,
+    /// Hot-plug a disk and a NIC, migrate, and unplug them.
+    Plug,
+    /// Guests with 150 % of a host's memory grow: with ballooning, without it, and with KSM.
+    Overcommit,
+    /// A guest with dedicated CPUs and two NUMA nodes starts, migrates and resets beside a shared guest.
+    Numa,
+    /// HA guests restart elsewhere after a host loss, and no disk has two writers.
+    HostLoss,
+    /// Three of five hosts become unreachable at once; then fencing is disarmed.
+    Storm,
+    /// Suspend a guest to disk, power-cycle its host, and resume it.
+    Suspend,
+    /// hostd dies or restarts under a guest, and during starts.
+    Restart,
+    /// The leader loses power.
+    Failover,
+    /// A host is partitioned: its lease guests pause in time and resume later.
+    Lease,
+    /// Two of three hosts are partitioned for a minute.
+    Minority,
+    /// All hosts lose power at once during writes.
+    Poweroff,
+    /// Recover the cluster after the permanent loss of two of three hosts.
+    Recover,
+    /// Advance all clocks by 400 days, then stop hostd for two years.
+    Clocks,
+    /// Benchmark the VMM against QEMU with the same guest on one host.
+    Beside,
+    /// Compare the firmware boot times of the VMM and QEMU.
+    Firmware,
+    /// Compare what a guest sees under the VMM and under QEMU's `q35`, and check the features of the version 2 machines.
+    Q35,
+}
+
+impl Scenario {
+    fn hosts(self) -> u8 {
+        match self {
+            // The fourth host forms a second cluster.
+            Scenario::Join => 4,
+            Scenario::Storm => 5,
+            // A third host would take CPU time from a guest that needs all of it.
+            Scenario::EmulatedDevices | Scenario::Numa | Scenario::Q35 => 2,
+            Scenario::Beside
+            | Scenario::Firmware
+            | Scenario::Import
+            | Scenario::Netboot
+            | Scenario::Overcommit
+            | Scenario::UefiBoot => 1,
+            _ => 3,
+        }
+    }
+
+    fn system(self) -> System {
+        match self {
+            Scenario::Beside | Scenario::Firmware | Scenario::Q35 => System::SmallWithQemu,
+            Scenario::Install | Scenario::Reboot | Scenario::NetworkDebian => System::Debian,
+            Scenario::Domains | Scenario::Outage | Scenario::InstallStorage | Scenario::CloudImage => {
+                System::DebianWithStorage
+            }
+            _ => System::Small,
+        }
+    }
+
+    /// With two CPUs the emulator often hangs hosts that run guests; with one it rarely does.
+    fn cpus(self) -> u32 {
+        match self {
+            Scenario::Demo
+            | Scenario::Guest
+            | Scenario::Install
+            | Scenario::InstallStorage
+            | Scenario::Reboot
+            | Scenario::FirstBoot
+            | Scenario::UefiBoot
+            | Scenario::Uefi
+            | Scenario::Screen
+            | Scenario::Import
+            | Scenario::Netboot
+            | Scenario::Network
+            | Scenario::NetworkDebian
+            | Scenario::CloudImage
+            | Scenario::Vlan
+            | Scenario::SecurityGroups
+            | Scenario::Inbound
+            | Scenario::Firmware
+            | Scenario::Q35
+            | Scenario::Agent
+            | Scenario::Domains
+            | Scenario::Outage
+            | Scenario::Storage => 1,
+            Scenario::Migrate
+            | Scenario::MigrateFailures
+            | Scenario::EmulatedDevices
+            | Scenario::Plug
+            | Scenario::Overcommit
+            | Scenario::Suspend
+            | Scenario::HostLoss
+            | Scenario::Storm => 1,
+            Scenario::Numa => numa::HOST_CPUS,
+            // Keeps the timings comparable with earlier measurements.
+            _ => 2,
+        }
+    }
+}
+
+/// Scenario options.
+#[derive(Debug, Clone, clap::Args)]
+pub struct ScenarioOptions {
+    #[arg(long, value_enum, default_value = "auto")]
+    pub accel: AcceleratorChoice,
+    /// CPUs per host [default: depends on the scenario].
+    #[arg(long)]
+    pub cpus: Option<u32>,
+    /// Number of repetitions, for scenarios that repeat.
+    #[arg(long)]
+    pub runs: Option<u32>,
+    /// One-way delay between all hosts, in milliseconds (scenario `failover`).
+    #[arg(long, default_value_t = 0)]
+    pub delay_ms: u32,
+    /// Hang the leader's disk instead of powering it off (scenario `failover`).
+    #[arg(long)]
+    pub hang: bool,
+    /// Give each host a fence device (scenario `host-loss`).
+    #[arg(long)]
+    pub fence_devices: bool,
+    /// Inject only this fault (scenario `host-loss`).
+    #[arg(long, value_enum)]
+    pub blow: Option<host_loss::Fault>,
+    /// Run only these comma-separated parts (scenarios `domains` and `q35`).
+    #[arg(long, value_parser = part_names(), value_delimiter = ',')]
+    pub parts: Vec<String>,
+    /// Make disks acknowledge FLUSH without persisting data. Power-loss scenarios must then fail.
+    #[arg(long)]
+    pub ignore_flush: bool,
+    /// A qcow2 image of up to 1 GiB with cloud-init and curl (scenario `cloud-image`) [default: built by jepsen/lab/cloud-image]
+    #[arg(long, value_name = "FILE")]
+    pub image: Option<PathBuf>,
+    /// Leave the lab running afterwards.
+    #[arg(long)]
+    pub keep: bool,
+}
+
+impl ScenarioOptions {
+    /// The selected parts, which must all belong to the scenario with the parts `T`.
+    fn parts<T: ValueEnum>(&self) -> Result<Vec<T>> {
+        let parse = |name: &String| {
+            T::from_str(name, false)
+                .ok()
+                .with_context(|| format!("--parts {name} belongs to another scenario: see `lab show --help`"))
+        };
+        self.parts.iter().map(parse).collect()
+    }
+}
+
+fn part_names() -> PossibleValuesParser {
+    let domains = domains::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+    PossibleValuesParser::new(
+        domains.chain(q35::Part::value_variants().iter().filter_map(ValueEnum::to_possible_value)),
+    )
+}
+
+/// Runs scenarios on a fresh lab, then shuts it down.
+pub async fn run(dir: &LabDir, scenarios: &[Scenario], options: &ScenarioOptions) -> Result<()> {
+    let needs = |scenario: &Scenario| (scenario.system(), options.cpus.unwrap_or(scenario.cpus()));
+    let first = scenarios.first().context("no scenario given")?;
+    let (system, cpus) = needs(first);
+    ensure!(
+        scenarios.iter().all(|scenario| needs(scenario) == (system, cpus)),
+        "these scenarios need different lab configurations"
+    );
+    let hosts = match scenarios {
+        [Scenario::Domains] if options.parts::<domains::Part>()? == [domains::Part::Multipath] => 2,
+        [Scenario::Q35] if !q35::Part::Queues.is_in(&options.parts()?) => 1,
+        _ => scenarios.iter().map(|scenario| scenario.hosts()).max().unwrap_or_default(),
+    };
+    // The scheduler places a VM with two vCPUs only on a host with two CPUs.
+    let has_two_vcpus = scenarios.contains(&Scenario::Q35) && q35::Part::Queues.is_in(&options.parts()?);
+    let cpus = if has_two_vcpus { cpus.max(2) } else { cpus };
+    let memory_mib = match scenarios {
+        [Scenario::Overcommit] => overcommit::HOST_MEMORY_MIB,
+        // The README's hosts have a guest each, and one an installer too.
+        _ if system.is_debian() => 3072,
+        _ => 2048,
+    };
+    let numa_nodes = if scenarios.contains(&Scenario::Numa) { numa::NODES } else { 0 };
+    let mut stage = stage::Stage::start(dir, hosts, cpus, memory_mib, numa_nodes, system, options).await?;
+    let mut result = Ok(());
+    for scenario in scenarios {
+        if scenario != first && result.is_ok() {
+            result = stage.clear().await;
+        }
+        if result.is_ok() {
+            result = run_one(&mut stage, *scenario, options).await;
+        }
+        if let (Ok(()), Some(name)) = (&result, scenario.to_possible_value()) {
+            println!("\n{}: ok", name.get_name());
+        }
+    }
+    stage.finish(result, options.keep).await
+}
+
+async fn run_one(stage: &mut stage::Stage, scenario: Scenario, options: &ScenarioOptions) -> Result<()> {
+    let runs = |default: u32| options.runs.unwrap_or(default);
+    let result = match scenario {
+        Scenario::Demo => demo::run(stage).await,
+        Scenario::Install => install::run(stage, Extra::None).await,
+        Scenario::InstallStorage => install::run(stage, Extra::SharedStorage).await,
+        Scenario::Reboot => install::run(stage, Extra::InstallerAndReboot).await,
+        Scenario::Join => join::run(stage).await,
+        Scenario::Guest => first_guest::run(stage).await,
+        Scenario::FirstBoot => first_boot::run(stage, HostId(2), Some(HostId(3))).await,
+        Scenario::UefiBoot => first_boot::run(stage, HostId(1), None).await,
+        Scenario::Uefi => uefi::run(stage, runs(200)).await,
+        Scenario::Import => import::run(stage, options.runs == Some(1)).await,
+        Scenario::Netboot => netboot::run(stage).await,
+        Scenario::SecurityGroups => network::groups::run(stage).await,
+        Scenario::Inbound => network::inbound::run(stage).await,
+        Scenario::Vlan => network::vlan::run(stage).await,
+        Scenario::Network | Scenario::NetworkDebian => network::run(stage, scenario.system(), runs(20)).await,
+        Scenario::CloudImage => network::cloud_image::run(stage, options.image.as_deref(), runs(20)).await,
+        Scenario::Screen => screen::run(stage, runs(20)).await,
+        Scenario::Agent => agent::run(stage).await,
+        Scenario::Migrate => migrate::run(stage, runs(10)).await,
+        Scenario::MigrateFailures => migrate_failures::run(stage, runs(12)).await,
+        Scenario::EmulatedDevices => emulated_devices::run(stage, runs(20)).await,
+        Scenario::HostLoss => host_loss::run(stage, runs(20), options.fence_devices, options.blow).await,
+        Scenario::Storm => storm::run(stage).await,
+        Scenario::Plug => plug::run(stage).await,
+        Scenario::Numa => numa::run(stage).await,
+        Scenario::Overcommit => overcommit::run(stage).await,
+        Scenario::Suspend => suspend::run(stage).await,
+        Scenario::Storage => storage::run(stage).await,
+        Scenario::Domains => domains::run(stage, &options.parts()?, runs(50)).await,
+        Scenario::Q35 => q35::run(stage, &options.parts()?).await,
+        Scenario::Outage => domains::outage::run(stage).await,
+        Scenario::Restart => restart::run(stage, runs(50)).await,
+        Scenario::Failover => failover::run(stage, runs(20), options).await,
+        Scenario::Lease => lease::run(stage, runs(20)).await,
+        Scenario::Minority => minority::run(stage).await,
+        Scenario::Recover => recover::run(stage).await,
+        Scenario::Clocks => clocks::run(stage).await,
+        Scenario::Beside => benchmark::run(stage, runs(5)).await,
+        Scenario::Firmware => firmware::run(stage, runs(5)).await,
+        Scenario::Poweroff => poweroff::run(stage, runs(20)).await,
+    };
+    match result {
+        Ok(()) if options.ignore_flush => anyhow::bail!("the disks ignored FLUSH, but no data loss was detected"),
+        Ok(()) => stage.check_vmm_overhead().await,
+        result => result,
+    }
+}
