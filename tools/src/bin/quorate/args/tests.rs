@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use clap::CommandFactory;
+use clap::{CommandFactory, Parser};
+use hostd_api::read::At;
 use hostd_api::spec::VmSpecBody;
 use jiff::Zoned;
 use jiff::civil::{date, time};

@@ -1,0 +1,325 @@
+//! The global options and the top-level commands.
+
+use std::path::PathBuf;
+
+use clap::{Parser, Subcommand};
+use hostd_api::read::At;
+use tools::connection::Connection;
+
+use super::{
+    AffinityCommand, BackupCommand, ClusterCommand, ContextCommand, CustomRoleCommand, DataCenterCommand,
+    DirectoryCommand, DiskCommand, EventsArgs, FenceDeviceCommand, FencingCommand, Format, GuestCommand, HostCommand,
+    ImportArgs, InitArgs, InstanceTypeCommand, JobCommand, JoinArgs, LoginArgs, MacPoolCommand, NetworkCommand,
+    PoolCommand, QuotaCommand, RehearseCommand, RepositoryCommand, RoleCommand, SecurityGroupCommand, SiteCommand,
+    SnapshotCommand, StandbyCommand, StateCommand, StorageCommand, StoreCommand, SupportCommand, TemplateCommand,
+    TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
+};
+
+/// Manage a Quorate site: hosts, VMs, networks, storage and users
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version, max_term_width = 110)]
+#[command(after_help = "Examples:\n  \
+     quorate init --name berlin            # create a site on this host\n  \
+     quorate token create --ttl 3h         # create a join token for one host\n  \
+     quorate join TOKEN                    # run on the joining host\n  \
+     quorate vm list                       # list VMs and their hosts\n  \
+     quorate web                           # open the web portal\n  \
+     quorate events --follow               # stream events\n\
+     \nExit codes: 0 success, 1 rejected or failed, 2 usage error, 3 not found, 4 hostd unreachable,\n\
+     5 --wait timed out.")]
+pub struct Cli {
+    #[command(flatten)]
+    pub connection: Connection,
+    /// Use this context of `quorate login` instead of the current one; `local` is this host's hostd
+    #[arg(long, global = true, value_name = "NAME", env = "QUORATE_CONTEXT")]
+    pub context: Option<String>,
+    /// Do not ask before destroying data; the question is asked only on a terminal
+    #[arg(short, long, global = true)]
+    pub yes: bool,
+    /// Output format
+    #[arg(short, long, global = true, value_enum, default_value = "table", env = "QUORATE_OUTPUT")]
+    pub output: Format,
+    /// Validate the command and show its effect without changing anything
+    #[arg(long, global = true)]
+    pub dry_run: bool,
+    /// Show past state: a log seq, a time, or a duration ago
+    #[arg(long, global = true, value_name = "WHEN", value_parser = parse_when)]
+    pub at: Option<At>,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a new site with this host as its first member
+    ///
+    /// Run it as root on a host that belongs to no site. It creates the CA, the log, the data center `Default` and the
+    /// cluster `Default`. Unless the host has a loopback address, it also creates the network `default`. --wait returns
+    /// when the host is `Up`.
+    #[command(after_help = "Example:\n  quorate init --name berlin --wait")]
+    Init(InitArgs),
+    /// Join this host to a site
+    ///
+    /// Run it as root; the token is the only credential that it needs. Reading the token from standard input keeps it
+    /// out of the shell history. --wait returns when the host is `Up`.
+    #[command(after_help = "Examples:\n  quorate join qrt1.AAEC...\n  quorate join --wait - < token.txt")]
+    Join(JoinArgs),
+    /// Remove this host from its site; it must be in maintenance
+    ///
+    /// The host must run no VMs. Its state is moved aside, so a later `quorate join` adds it as a new host.
+    #[command(after_help = "Example:\n  quorate host maintenance \"$(hostname)\" --wait && quorate leave")]
+    Leave,
+    /// Show the status of this host and the site
+    ///
+    /// Any alarms follow, each with the recommended action.
+    #[command(after_help = "Example:\n  quorate status")]
+    Status,
+    /// Open the web portal
+    ///
+    /// With --server, only the current user can connect, with the permissions of the token. The portal stays available
+    /// if one of several servers fails.
+    #[command(after_help = "As root on a host: prints a single-use sign-in link that is valid for 5 minutes.\n\
+         With --server, --ca and --token-file: serves the portal on this machine until Ctrl-C, without a certificate \
+         warning.\n\
+         \nExample:\n  \
+         quorate web")]
+    Web {
+        /// Local port to listen on, with --server [default: 7480, or a free one]
+        #[arg(long, value_name = "N")]
+        port: Option<u16>,
+    },
+    /// Log in with a password or an API token, and save the connection as a context for later commands
+    ///
+    /// The context becomes the current one. Contexts are files in `~/.config/quorate`, or under `XDG_CONFIG_HOME`, that
+    /// only you can read. The token in them is not encrypted.
+    #[command(after_help = "Needs --server, and --ca unless this machine trusts the site certificate. Without --user \
+         and --token-file, it prompts for an API token.\n\
+         \nExamples:\n  \
+         quorate login --server https://virt.example.com:7443 --user alice\n  \
+         quorate login berlin --server https://192.0.2.11:7443 --ca berlin.pem")]
+    Login(LoginArgs),
+    /// End the session of `quorate login --user`, and delete the current context
+    ///
+    /// An API token stays valid.
+    #[command(after_help = "Example:\n  quorate logout")]
+    Logout,
+    /// Switch between the sites that `quorate login` has saved
+    #[command(subcommand)]
+    Context(ContextCommand),
+    /// Manage join tokens and API tokens
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Manage users
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Manage the roles of users and groups (RBAC)
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// Define roles from named permissions
+    #[command(subcommand)]
+    CustomRole(CustomRoleCommand),
+    /// Manage LDAP, Active Directory and OpenID Connect authentication
+    #[command(subcommand)]
+    Directory(DirectoryCommand),
+    /// Configure and upgrade the site
+    #[command(subcommand)]
+    Site(SiteCommand),
+    /// Manage clusters and their scheduling and migration policies
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// Limit the vCPUs, memory and storage of clusters
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// Manage data centers: clusters that share storage domains and an SPM
+    #[command(subcommand, alias = "datacenter")]
+    DataCenter(DataCenterCommand),
+    /// Manage named VM sizes
+    ///
+    /// A VM copies the size of its type. A site can define 1000 types, and their names ignore case. The built-in types
+    /// are those of oVirt and cannot be changed: tiny (1 vCPU, 512 MiB), small (1, 2 GiB), medium (2, 4 GiB), large (2,
+    /// 8 GiB) and xlarge (4, 16 GiB). Every user may list the types.
+    #[command(subcommand)]
+    InstanceType(InstanceTypeCommand),
+    /// Manage hosts
+    #[command(subcommand)]
+    Host(HostCommand),
+    /// Control automatic fencing and failover
+    #[command(subcommand)]
+    Fencing(FencingCommand),
+    /// Manage fence devices: the BMCs and PDUs that can power a host off
+    #[command(subcommand)]
+    FenceDevice(FenceDeviceCommand),
+    /// Manage affinity and anti-affinity groups
+    #[command(subcommand)]
+    Affinity(AffinityCommand),
+    /// Manage virtual machines
+    ///
+    /// `start`, `stop`, `reboot`, `reset`, `pause`, `resume`, `suspend`, `migrate`, `cancel-migration` and `delete`
+    /// take several VMs. They do nothing if a name is unknown. Otherwise they handle one VM after the other, each with
+    /// its own wait and output, and continue after a failure. The exit code is that of the first failure.
+    #[command(subcommand)]
+    Vm(VmCommand),
+    /// Run guest agent operations
+    ///
+    /// These commands need the QEMU guest agent (package `qemu-guest-agent`) in the guest. The guest controls the data
+    /// that the agent reports, so that data is only informational.
+    #[command(subcommand)]
+    Guest(GuestCommand),
+    /// Manage guest networks
+    #[command(subcommand)]
+    Network(NetworkCommand),
+    /// Manage the rules that filter the traffic of NICs
+    #[command(subcommand)]
+    SecurityGroup(SecurityGroupCommand),
+    /// Manage the ranges of MAC addresses for new NICs
+    #[command(subcommand)]
+    MacPool(MacPoolCommand),
+    /// Manage storage domains: directories, NFS, LUNs, iSCSI
+    #[command(subcommand)]
+    Storage(StorageCommand),
+    /// Manage disks and ISO images
+    #[command(subcommand)]
+    Disk(DiskCommand),
+    /// Manage VM snapshots
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Back up and restore VMs
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Manage backup repositories
+    #[command(subcommand)]
+    Repository(RepositoryCommand),
+    /// Keep standby VMs on a second site, and fail over to them
+    #[command(subcommand)]
+    Standby(StandbyCommand),
+    /// Manage VM templates
+    #[command(subcommand)]
+    Template(TemplateCommand),
+    /// Manage VM pools
+    #[command(subcommand)]
+    Pool(PoolCommand),
+    /// Manage storage jobs
+    #[command(subcommand)]
+    Job(JobCommand),
+    /// Import a VM from libvirt, oVirt, Proxmox VE, VMware, VirtualBox or KubeVirt
+    ///
+    /// Imports the name, vCPUs, memory, firmware, SMBIOS UUID and strings, boot order, disks with their serial numbers,
+    /// and NICs with their MAC addresses.
+    ///
+    /// The command never starts the VM. Shut down the source VM, finish copying its disks, then run `quorate vm start`.
+    /// If the source VM started with its host, the output has a command that sets the run strategy `always`. Run that
+    /// after the first start, because it starts a stopped VM.
+    ///
+    /// The settings that are skipped or changed, the commands that convert the disks, and the next steps go to standard
+    /// error, also with --dry-run. JSON and YAML output have them as `not_imported`, `copy_commands` and `next_steps`
+    /// too; `vm create --file` ignores these fields.
+    #[command(after_help = "Examples:\n  \
+         virsh dumpxml web1 >web1.xml && quorate import web1.xml --bridge default=br0\n  \
+         quorate import 101.conf --images /srv/vm        # /etc/pve/qemu-server/101.conf\n  \
+         quorate import app.ova --show                   # print the definition for `quorate vm create --file`")]
+    Import(ImportArgs),
+    /// Show the event log
+    #[command(after_help = "Examples:\n  \
+         quorate events                                  # all retained events\n  \
+         quorate events --follow                         # stream new events\n  \
+         quorate events --entity vm/web1 --from oldest --follow\n  \
+         quorate events --follow -o json | jq -r 'select(.kind == \"VmObservedExit\") | .data.detail'\n  \
+         quorate events -o json --after qrc1.AAAB...     # resume after a cursor, as JSON Lines")]
+    Events(EventsArgs),
+    /// Manage webhook, email and SNMP notifications
+    #[command(subcommand)]
+    Webhook(WebhookCommand),
+    /// Show live resource usage of hosts and VMs
+    ///
+    /// The values come from the last two samples, which are 15 s apart. In a terminal, they refresh until you interrupt
+    /// the command.
+    #[command(after_help = "Examples:\n  quorate top\n  quorate top --once --count 5 -o json")]
+    Top {
+        /// Number of VMs to show
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        count: usize,
+        /// Print once and exit; the default when output is not a terminal
+        #[arg(long)]
+        once: bool,
+    },
+    /// Report uptime, capacity, top consumers and changes from the `dwhd` history
+    ///
+    /// The reports are `uptime`, `hosts`, `capacity`, `top`, `changes` and `backups`. The command runs `dwhd report`,
+    /// with that program's options and settings.
+    #[command(
+        disable_help_flag = true,
+        after_help = "Examples:
+  quorate report uptime --from 30d
+  quorate report capacity
+  quorate report changes --from 2026-12-01 --to 2026-12-08 -o csv
+  quorate report --help"
+    )]
+    Report {
+        /// Arguments for `dwhd report`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        words: Vec<std::ffi::OsString>,
+    },
+    /// Collect a support bundle
+    #[command(subcommand)]
+    Support(SupportCommand),
+    /// Explain a VM's placement, or why it cannot be placed
+    ///
+    /// For a waiting VM, it shows which filter excludes each host now, and each storage job that the start waits for.
+    /// For a stopped VM, it shows the placement of an earlier run; `quorate simulate start` shows why a start is
+    /// rejected.
+    #[command(after_help = "Examples:\n  quorate why web1\n  quorate why web1 --at 812")]
+    Why { vm: String },
+    /// Compare hosts, VMs, clusters and affinity groups at two points in time
+    ///
+    /// A point is a log seq, a time, or a duration ago. Events are retained for 30 days by default, and any state in
+    /// that period can be reconstructed. A host has no states from before it joined; query another host with --server.
+    #[command(after_help = "Examples:
+  quorate diff 1h                                 # since an hour ago
+  quorate diff 800 812                            # between two seqs of the log
+  quorate diff '2026-12-01 08:30' '2026-12-01 09:00'")]
+    Diff {
+        #[arg(value_name = "WHEN", value_parser = parse_when)]
+        from: At,
+        /// End of the range [default: now]
+        #[arg(value_name = "WHEN", value_parser = parse_when)]
+        to: Option<At>,
+    },
+    /// Simulate a host failure, maintenance or VM start
+    ///
+    /// A simulation shows what would happen to each VM, and changes nothing.
+    #[command(subcommand)]
+    #[command(name = "simulate", alias = "rehearse")]
+    Rehearse(RehearseCommand),
+    /// Show the storage pool manager (SPM) of each data center
+    #[command(after_help = "Example:\n  quorate spm")]
+    Spm,
+    /// Inspect the replicated state
+    #[command(subcommand)]
+    State(StateCommand),
+    /// Check or repair the local data directory while hostd is stopped
+    #[command(subcommand)]
+    Store(StoreCommand),
+    /// Recover the site from this host after quorum is permanently lost
+    ///
+    /// hostd must be stopped. Without --all-other-hosts-are-off, the command only shows what would be kept and which
+    /// hosts would be removed.
+    #[command(after_help = "Examples:
+  quorate recover                            # show what would be kept and lost; change nothing
+  systemctl stop hostd && quorate recover --all-other-hosts-are-off && systemctl start hostd")]
+    Recover {
+        /// hostd's data directory
+        #[arg(long, value_name = "PATH", default_value = "/var/lib/quorate")]
+        data_dir: PathBuf,
+        /// Confirm that all other hosts are off and will never return with their old state
+        #[arg(long)]
+        all_other_hosts_are_off: bool,
+    },
+    /// Print a completion script for a shell
+    #[command(after_help = "Example:\n  quorate completion bash > /etc/bash_completion.d/quorate")]
+    Completion { shell: clap_complete::Shell },
+    /// Generate man pages for all commands in a directory
+    ///
+    /// The Debian package already installs them.
+    #[command(after_help = "Example:\n  quorate manual /usr/local/share/man/man1 && man quorate-vm-create")]
+    Manual { directory: PathBuf },
+}

@@ -1,0 +1,190 @@
+//! `quorate host ...`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use statemachine::state::PowerAction;
+
+use super::{HostNetworkCommand, Wait, parse_duration};
+
+#[derive(Debug, Subcommand)]
+pub enum HostCommand {
+    /// List hosts
+    ///
+    /// The vCPUs and the memory in use are those allocated to VMs, including VMs that are starting.
+    ///
+    /// A host is `Initializing` until its first heartbeat, and `Up` when it can run guests. It is `Connecting` after 5
+    /// s without a heartbeat, and `NonResponsive` after 10 s. It is `NonOperational` if it cannot reach a required
+    /// storage domain that other hosts can, or lacks a required network. No VMs are placed on a host in
+    /// `PreparingForMaintenance`, which still has VMs, or in `Maintenance`, which has none.
+    #[command(after_help = "Examples:\n  quorate host list\n  quorate host list cluster=lab and status!=up")]
+    List {
+        /// Only the hosts that match, by name, id, status, cluster, address, label, version, vms or memory
+        search: Vec<String>,
+    },
+    /// Show the details of a host
+    ///
+    /// The line `fencing` shows what happens to its guests if the host fails.
+    #[command(after_help = "Example:\n  quorate host show n2")]
+    Show { host: String },
+    /// Test whether this machine can run guests; needs no site
+    ///
+    /// Run it as root; hostd need not run. The exit code is 1 if a check failed, and warnings do not change it. The
+    /// command never opens a watchdog or block device. It writes an unlinked file of 1 MiB in each directory that it
+    /// probes, and a temporary directory in `/tmp`. Each step times out after 30 s.
+    ///
+    /// `kvm` tests that KVM uses VT-x or AMD-V, and runs 16-bit, 32-bit and 64-bit code. `cpu` lists the supported CPU
+    /// models. `clock` tests that the clock allows failover without a fence device, and `tsc` that the TSC is
+    /// invariant. `watchdog` finds the device in sysfs; only a reset test proves that it works.
+    ///
+    /// `seabios`, `ovmf`, `secure-boot` and `swtpm` test that the files are installed, and for Secure Boot that KVM has
+    /// SMM. `io-uring` and `tun` test the kernel features for disks and NICs. In each directory, `storage` tests
+    /// `O_DIRECT` and its alignment, and `probe-guest` boots a guest in a sandboxed VMM, which writes to its disk and
+    /// powers off.
+    ///
+    /// With `-o json`, each element of `checks` has `name`, `status` (`ok`, `warning`, `failed` or `not_checked`) and
+    /// `detail`, and where they apply `path`, `consequence` and `fix`.
+    #[command(after_help = "Checks KVM, the CPU, the clock, the watchdog, firmware and storage, and boots a small \
+         probe guest. It is safe on a host that runs guests.\n\
+         \nExamples:\n  \
+         quorate host check\n  \
+         quorate host check --path /srv/vm --path /mnt/nfs -o json")]
+    Check(HostCheckArgs),
+    /// Show the last lines of a host's log
+    ///
+    /// Prints the last 4000 lines of hostd's log, from any host.
+    #[command(after_help = "Example:\n  quorate host log n2")]
+    Log { host: String },
+    /// Change a host's log level temporarily
+    #[command(after_help = "Example:\n  quorate host log-level n2 info,hostd::agent=debug --for 10m")]
+    LogLevel {
+        host: String,
+        /// error, warn, info, debug, trace, or filters
+        level: String,
+        /// Time until the previous level is restored, at most 1d
+        #[arg(long = "for", value_name = "TIME", default_value = "30m", value_parser = parse_duration)]
+        time: std::time::Duration,
+    },
+    /// Change a host's settings
+    #[command(after_help = "Examples:
+  quorate host set n2 --failure-domain rack7
+  quorate host set n2 --failure-domain '' --spm-priority -1
+  quorate host set n2 --name kvm2 --address 192.0.2.12:7443   # change its hostd.toml too")]
+    Set {
+        host: String,
+        /// New name
+        #[arg(long, value_name = "NAME")]
+        name: Option<String>,
+        /// New IP address and port at which other hosts reach it
+        #[arg(long, value_name = "ADDRESS")]
+        address: Option<String>,
+        /// Failure domain, such as a rack; voters are spread across domains. '' clears it
+        #[arg(long, value_name = "NAME", required_unless_present_any = ["spm_priority", "name", "address", "label", "cluster"])]
+        failure_domain: Option<String>,
+        /// SPM election priority: 0 to 10, or -1 for never
+        ///
+        /// A new host has 5.
+        #[arg(long, value_name = "N", allow_negative_numbers = true)]
+        spm_priority: Option<i8>,
+        /// Label that VMs can require; repeatable, replaces all labels. `none` clears them
+        #[arg(long, value_name = "LABEL")]
+        label: Vec<String>,
+        /// Move the host, which must run no VMs, to this cluster
+        ///
+        /// The host must have no suspended VMs either.
+        #[arg(long)]
+        cluster: Option<String>,
+    },
+    /// Manage a host's bonds, bridges, VLANs and addresses
+    #[command(subcommand)]
+    Network(HostNetworkCommand),
+    /// Put a host into maintenance and evacuate its VMs
+    ///
+    /// Each guest leaves according to its eviction strategy (`vm set --eviction`), and the status becomes `Maintenance`
+    /// when the last one has left. `quorate host show` shows how each remaining guest will be evacuated, or what blocks
+    /// it.
+    #[command(after_help = "Example:\n  quorate host maintenance n2 --wait --timeout 10m")]
+    Maintenance {
+        host: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Take a host out of maintenance
+    ///
+    /// This also ends a drain that no shutdown followed. --wait returns when the host is `Up`.
+    #[command(after_help = "Example:\n  quorate host activate n2 --fail-back --wait")]
+    Activate {
+        host: String,
+        /// Migrate the evacuated VMs back to this host
+        ///
+        /// VMs that a user has since migrated or started elsewhere stay there.
+        #[arg(long = "fail-back", alias = "call-back")]
+        call_back: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Fence an unreachable host so that its VMs can restart elsewhere
+    #[command(
+        after_help = "If the host has a watchdog, its highly available VMs restart automatically about 30 seconds after it \
+             fails.\n\
+             \nExample:\n  \
+             quorate host fence n2 --confirm-off"
+    )]
+    Fence {
+        host: String,
+        /// Confirm that the host is powered off; if it is not, its VMs run twice and corrupt their disks (split-brain)
+        #[arg(long = "confirm-off", alias = "is-off")]
+        is_off: bool,
+    },
+    /// Power a host off or on through its fence devices; a reachable host must have no VMs
+    ///
+    /// --wait returns when the devices confirm the new power state.
+    #[command(after_help = "Example:\n  quorate host power n2 off --wait")]
+    Power {
+        host: String,
+        #[arg(value_enum)]
+        action: Power,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Evacuate this host before shutdown: its VMs migrate, or shut down and restart
+    #[command(
+        after_help = "quorate-guests.service runs this at each shutdown and reboot. `quorate host activate` ends the drain.\n\
+             \nExample:\n  \
+             quorate host drain && reboot"
+    )]
+    Drain,
+    /// Remove a host from the site permanently; it must be in maintenance
+    ///
+    /// Run it on another host. The removed host must run no VMs, and its certificate is rejected afterwards.
+    #[command(after_help = "Example:\n  quorate host delete n2")]
+    #[command(name = "delete", alias = "remove")]
+    Remove { host: String },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Power {
+    Off,
+    On,
+}
+
+impl From<Power> for PowerAction {
+    fn from(power: Power) -> PowerAction {
+        match power {
+            Power::Off => PowerAction::Off,
+            Power::On => PowerAction::On,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct HostCheckArgs {
+    /// Storage directory to probe; repeatable [default: the first directory in allowed_paths of hostd.toml]
+    #[arg(long, value_name = "DIR")]
+    pub path: Vec<PathBuf>,
+    /// Configuration file of hostd
+    ///
+    /// Its `name` and `address` may be unset.
+    #[arg(long, value_name = "FILE", default_value = hostd_node::config::DEFAULT_PATH, env = "QUORATE_HOSTD_CONFIG")]
+    pub config: PathBuf,
+}

@@ -1,0 +1,84 @@
+//! `quorate init`, `quorate join` and `quorate site ...`.
+
+use clap::{Args, Subcommand};
+
+use super::{SiteAddressCommand, SiteCertificateCommand, SiteRestoreArgs, Wait};
+
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// Name of the site
+    #[arg(long, default_value = "default")]
+    pub name: String,
+    /// Do not create the network `default`
+    #[arg(long)]
+    pub no_network: bool,
+    #[command(flatten)]
+    pub wait: Wait,
+}
+
+#[derive(Debug, Args)]
+pub struct JoinArgs {
+    /// Join token, or - to read it from standard input
+    pub token: String,
+    /// Join as a vote-only witness, so that a two-host site survives the loss of either; needs no KVM or storage
+    #[arg(long)]
+    pub witness: bool,
+    #[command(flatten)]
+    pub wait: Wait,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum SiteCommand {
+    /// Change site-wide settings
+    #[command(after_help = "Example:\n  quorate site set --voters 5")]
+    Set {
+        /// Number of voters: 3 tolerate one host failure, 5 tolerate two
+        ///
+        /// A new site allows 3. A site with fewer than five hosts has at most three.
+        #[arg(long, value_name = "N")]
+        voters: u8,
+    },
+    /// Manage the one address of the API and the portal, which moves between hosts
+    #[command(subcommand)]
+    Address(SiteAddressCommand),
+    /// Manage the TLS certificate of the portal and the API for a DNS name of your own
+    #[command(subcommand)]
+    Certificate(SiteCertificateCommand),
+    /// Verify the site's own backup in all repositories, and upload the latest changes now
+    #[command(after_help = "Example:\n  quorate site backup")]
+    Backup,
+    /// Rebuild a lost site on this host from a backup repository
+    ///
+    /// hostd must be stopped.
+    #[command(
+        after_help = "Without --all-other-hosts-are-off it only shows what it would restore. --at chooses an earlier \
+        point in time.\n\nExample:\n  quorate site restore --directory /mnt/backup/quorate --key-file sheet.txt"
+    )]
+    Restore(Box<SiteRestoreArgs>),
+    /// Turn on the schedules, pools, webhooks and backups of a restored site
+    #[command(after_help = "Example:\n  quorate site resume")]
+    Resume,
+    /// Run a rolling upgrade of the hosts while guests keep running
+    ///
+    /// Each host runs `[upgrade] command` from its `hostd.toml`, the leader last. The next host starts when the
+    /// previous one is up again. After a failure, the remaining hosts are not upgraded; the output is in
+    /// `/var/lib/quorate/upgrade` on the failed host.
+    #[command(after_help = "Examples:\n  \
+         quorate site upgrade --wait\n  \
+         quorate site upgrade --reboot --wait   # evacuate and reboot each host\n  \
+         quorate site upgrade n2                # upgrade only n2\n  \
+         quorate site upgrade --stop")]
+    Upgrade {
+        /// Hosts to upgrade [default: all that are up]
+        hosts: Vec<String>,
+        /// Reboot each host after upgrading it
+        #[arg(long)]
+        reboot: bool,
+        /// Cancel the upgrade for hosts that have not started it
+        #[arg(long, conflicts_with_all = ["hosts", "reboot", "wait"])]
+        stop: bool,
+        /// Wait until all hosts are upgraded, without a timeout
+        #[arg(long)]
+        wait: bool,
+    },
+}

@@ -1,0 +1,12 @@
+//! `quorate state ...`.
+
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub enum StateCommand {
+    /// Compare the state digests of all hosts; they must match at the same seq
+    ///
+    /// The exit code is 1 if they differ.
+    #[command(after_help = "Example:\n  quorate state digest")]
+    Digest,
+}

@@ -1,0 +1,36 @@
+//! `quorate token ...`.
+
+use clap::Subcommand;
+
+use super::{Purpose, parse_duration};
+
+#[derive(Debug, Subcommand)]
+pub enum TokenCommand {
+    /// Create a token and print it; it is shown only once
+    ///
+    /// The site stores only the hash of the token.
+    #[command(after_help = "Examples:\n  \
+         quorate token create --ttl 3h\n  \
+         quorate token create --purpose viewer --ttl 30d --description grafana > viewer.token")]
+    Create {
+        /// What the token authorizes
+        #[arg(long, value_enum, default_value = "join")]
+        purpose: Purpose,
+        /// Token lifetime: 90m, 3h, 30d
+        #[arg(long, default_value = "3h", value_parser = parse_duration)]
+        ttl: std::time::Duration,
+        /// Description of the token
+        #[arg(long = "description", alias = "note", value_name = "TEXT", default_value = "")]
+        note: String,
+    },
+    /// List tokens, without their secrets
+    ///
+    /// The list includes browser sessions. An expired session is removed at the next sign-in of any user.
+    #[command(after_help = "Example:\n  quorate token list")]
+    List,
+    /// Revoke a token
+    ///
+    /// This also signs out the browsers that signed in with it.
+    #[command(after_help = "Example:\n  quorate token revoke 17")]
+    Revoke { id: u64 },
+}

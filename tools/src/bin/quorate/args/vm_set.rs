@@ -1,0 +1,52 @@
+//! The arguments of `quorate vm set`.
+
+use clap::Args;
+
+use super::{MachineArgs, MetadataArgs, SchedulingArgs, Strategy};
+
+#[derive(Debug, Args)]
+pub struct ChangeArgs {
+    pub vm: String,
+    /// New name
+    #[arg(long, value_name = "NAME")]
+    pub rename: Option<String>,
+    /// Move the VM, which must be stopped, to this cluster
+    #[arg(long)]
+    pub cluster: Option<String>,
+    /// Run strategy
+    #[arg(long, value_enum)]
+    pub run_strategy: Option<Strategy>,
+    #[command(flatten)]
+    pub machine: MachineArgs,
+    #[command(flatten)]
+    pub scheduling: SchedulingArgs,
+    /// Boot without an initial RAM disk
+    #[arg(long, conflicts_with = "initrd")]
+    pub no_initrd: bool,
+    /// Remove all disks
+    #[arg(long, conflicts_with = "disk")]
+    pub no_disks: bool,
+    /// Remove all CD-ROM drives
+    #[arg(long, conflicts_with = "cdrom")]
+    pub no_cdroms: bool,
+    /// Restore the default boot order
+    #[arg(long, conflicts_with = "boot_order")]
+    pub no_boot_order: bool,
+    /// Remove the Windows unattend file
+    #[arg(long, conflicts_with = "unattend")]
+    pub no_unattend: bool,
+    /// Remove all NICs
+    #[arg(long, conflicts_with = "nic")]
+    pub no_nics: bool,
+    /// Remove the cloud-init configuration
+    #[arg(long = "no-cloud-init", alias = "no-first-boot", conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    pub no_first_boot: bool,
+    #[command(flatten)]
+    pub metadata: MetadataArgs,
+    /// Add tags, and keep the others
+    #[arg(long, value_name = "TAG", value_delimiter = ',')]
+    pub add_tag: Vec<String>,
+    /// Remove tags, and keep the others
+    #[arg(long, value_name = "TAG", value_delimiter = ',')]
+    pub remove_tag: Vec<String>,
+}
