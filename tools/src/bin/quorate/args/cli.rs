@@ -15,6 +15,9 @@ use super::{
     TokenCommand, UserCommand, VmCommand, WebhookCommand, parse_when,
 };
 
+/// Without a heading of their own, the options after `connection` would inherit "Connection".
+const GLOBAL_HEADING: &str = "Global options";
+
 /// Manage a Quorate site: hosts, VMs, networks, storage and users
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, max_term_width = 110)]
@@ -34,16 +37,17 @@ pub struct Cli {
     #[arg(long, global = true, value_name = "NAME", env = "QUORATE_CONTEXT")]
     pub context: Option<String>,
     /// Do not ask before destroying data; the question is asked only on a terminal
-    #[arg(short, long, global = true)]
+    #[arg(short, long, global = true, help_heading = GLOBAL_HEADING)]
     pub yes: bool,
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "table", env = "QUORATE_OUTPUT")]
+    #[arg(help_heading = GLOBAL_HEADING)]
     pub output: Format,
     /// Validate the command and show its effect without changing anything
-    #[arg(long, global = true)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     pub dry_run: bool,
     /// Show past state: a log seq, a time, or a duration ago
-    #[arg(long, global = true, value_name = "WHEN", value_parser = parse_when)]
+    #[arg(long, global = true, value_name = "WHEN", value_parser = parse_when, help_heading = GLOBAL_HEADING)]
     pub at: Option<At>,
     #[command(subcommand)]
     pub command: Command,

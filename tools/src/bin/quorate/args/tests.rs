@@ -39,6 +39,21 @@ fn no_help_text_ends_within_a_list() {
 }
 
 #[test]
+fn help_headings_do_not_spill_over_to_later_options() {
+    fn options_under<'a>(command: &'a clap::Command, heading: &str) -> Vec<&'a str> {
+        let arguments = command.get_arguments().filter(|argument| argument.get_help_heading() == Some(heading));
+        arguments.filter_map(clap::Arg::get_long).collect()
+    }
+    let root = Cli::command();
+    assert_eq!(options_under(&root, "Connection"), ["socket", "server", "ca", "token-file", "context"]);
+    for verb in ["create", "set"] {
+        let command = root.find_subcommand("vm").and_then(|vm| vm.find_subcommand(verb)).unwrap();
+        assert_eq!(options_under(command, "Placement"), ["priority", "label", "eviction", "probe"], "{verb}");
+        assert!(options_under(command, "Cloud-init").contains(&"no-cloud-init"), "{verb}");
+    }
+}
+
+#[test]
 fn durations_accept_common_units() {
     for (text, seconds) in [("30s", 30), ("90m", 5400), ("3h", 10_800), ("30d", 2_592_000), ("1d 12h", 129_600)] {
         assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)), "{text}");

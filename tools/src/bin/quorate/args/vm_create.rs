@@ -34,24 +34,26 @@ pub struct CreateArgs {
     pub cluster: Option<String>,
     #[command(flatten)]
     pub origin: OriginArgs,
-    #[command(flatten)]
-    pub machine: MachineArgs,
-    #[command(flatten)]
-    pub scheduling: SchedulingArgs,
     /// Create the VM without NICs; by default it gets one on the network `default`, if that exists
     ///
     /// That NIC is `net0`. It is not added with --nic, --file or --template.
     #[arg(long, conflicts_with = "nic")]
     pub no_nics: bool,
-    /// Add no cloud-init disk; by default a VM with --image and a NIC on a network gets one with your SSH key
-    #[arg(long, conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
-    pub no_cloud_init: bool,
     /// Start the VM after creating it
     #[arg(long)]
     pub start: bool,
     /// With --start: wait until it runs
     #[command(flatten)]
     pub wait: Wait,
+    // clap applies the help heading of a flattened group to every field after it, so general options come first.
+    #[command(flatten)]
+    pub machine: MachineArgs,
+    #[command(flatten)]
+    pub scheduling: SchedulingArgs,
+    /// Add no cloud-init disk; by default a VM with --image and a NIC on a network gets one with your SSH key
+    #[arg(long, conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    #[arg(help_heading = "Cloud-init")]
+    pub no_cloud_init: bool,
     #[command(flatten)]
     pub metadata: MetadataArgs,
 }

@@ -16,10 +16,6 @@ pub struct ChangeArgs {
     /// Run strategy
     #[arg(long, value_enum)]
     pub run_strategy: Option<Strategy>,
-    #[command(flatten)]
-    pub machine: MachineArgs,
-    #[command(flatten)]
-    pub scheduling: SchedulingArgs,
     /// Boot without an initial RAM disk
     #[arg(long, conflicts_with = "initrd")]
     pub no_initrd: bool,
@@ -38,8 +34,15 @@ pub struct ChangeArgs {
     /// Remove all NICs
     #[arg(long, conflicts_with = "nic")]
     pub no_nics: bool,
+    // clap applies the help heading of a flattened group to every field after it, so general options come first.
+    #[command(flatten)]
+    pub machine: MachineArgs,
+    #[command(flatten)]
+    pub scheduling: SchedulingArgs,
     /// Remove the cloud-init configuration
-    #[arg(long = "no-cloud-init", alias = "no-first-boot", conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    #[arg(long = "no-cloud-init", alias = "no-first-boot")]
+    #[arg(conflicts_with_all = ["host_name", "user", "address", "gateway", "dns", "user_data"])]
+    #[arg(help_heading = "Cloud-init")]
     pub no_first_boot: bool,
     #[command(flatten)]
     pub metadata: MetadataArgs,
