@@ -5,7 +5,7 @@ use fuzz::{Fields, Pieces};
 use libfuzzer_sys::fuzz_target;
 use vm_memory::{Bytes, GuestAddress};
 use vmm::bus::PioDevice;
-use vmm::firmware::fw_cfg::FwCfg;
+use vmm::firmware::fw_cfg::{Content, FwCfg};
 use vmm::machine::layout::Layout;
 use vmm::memory;
 
@@ -16,7 +16,7 @@ const START: u16 = 8;
 
 fuzz_target!(|data: &[u8]| {
     let Ok(memory) = memory::allocate(&Layout::new(MEMORY, MEMORY), None) else { return };
-    let files: Vec<(&'static str, Box<dyn Fn() -> Vec<u8> + Send>)> = vec![("order", Box::new(|| vec![7; 300]))];
+    let files: Vec<(&'static str, Content)> = vec![("order", Box::new(|| vec![7; 300]))];
     let mut device = FwCfg::new(memory.clone(), vec![(0, b"QEMU".to_vec())], files);
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);

@@ -98,7 +98,7 @@ impl Guest {
         self.put(at, &parameter.to_le_bytes());
         self.put_words(at + 8, &[status, control & !1 | cycle]);
         self.enqueued[ring] += 1;
-        if self.enqueued[ring] % BLOCKS == 0 {
+        if self.enqueued[ring].is_multiple_of(BLOCKS) {
             self.put_words(RINGS[ring] + BLOCKS * 16, &[RINGS[ring] as u32, 0, 0, 6 << 10 | 2 | cycle]);
         }
     }
@@ -180,7 +180,7 @@ fuzz_target!(init: keep_samples(&samples()), |data: &[u8]| {
     for (tag, body) in Pieces(data) {
         let mut fields = Fields(body);
         match tag % TAGS {
-            REGISTER => guest.write_32(u64::from(fields.u16()) % 0x2100 & !3, fields.u32()),
+            REGISTER => guest.write_32((u64::from(fields.u16()) % 0x2100) & !3, fields.u32()),
             POKE => guest.put(u64::from(fields.u32()) % (MEMORY + 0x1000), fields.rest()),
             COMMAND => {
                 let (kind, target) = (u32::from(fields.u8() & 63), fields.u32());
