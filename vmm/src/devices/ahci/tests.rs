@@ -306,3 +306,58 @@ fn the_thread_executes_commands_while_the_gate_is_open() {
     wait_for_end();
     assert_eq!(guest.bytes(BUFFER, SECTOR), sector(9));
 }
+
+/// This behavior differs from a disk's, and is part of the machine type. Bus mastering is off throughout.
+#[test]
+fn a_cdrom_port_keeps_its_released_register_behavior() {
+    let guest = Guest::new();
+    let current_slot = || guest.read(PX_CMD) >> 8 & 0x1f;
+    guest.start_port();
+    guest.write(0x134, 1);
+    assert_eq!((guest.read(0), guest.read(0x134)), (0x8114_1f00, 0), "no NCQ");
+
+    (1..4).for_each(|slot| guest.prepare(slot, &SET_FEATURES, &[], &[]));
+    guest.write(PX_CI, 1 << 2);
+    guest.run();
+    guest.clear(PX_CMD, ST);
+    assert_eq!(current_slot(), 0);
+    guest.set(PX_CMD, ST);
+    assert_eq!(current_slot(), 2);
+    guest.write(PX_CI, 0b1010);
+    guest.set(PX_CMD, 1 << 3);
+    assert_eq!(guest.read(PX_TFD), 0x50, "command list override clears BSY");
+    guest.ahci.step_here();
+    assert_eq!(guest.read(PX_CI), 0b1000, "the lowest slot runs first");
+
+    guest.write(PX_SCTL, 1);
+    guest.write(PX_SCTL, 4);
+    assert_eq!(guest.read(PX_CI), 0b1000, "going offline does not complete a COMRESET");
+
+    for (register, value) in [(PX_CMD, ST), (PX_SCTL, 1), (PX_SCTL, 0)] {
+        guest.write(register, value);
+    }
+    assert_eq!(guest.send(&command(0xec), &[], &[]), Err(4));
+    guest.set(PX_CMD, FRE);
+    assert_eq!(guest.bytes(RECEIVED + 0x42, 2), [0x41, 4], "a late signature FIS has the current status");
+}
+
+#[test]
+fn the_released_saved_format_is_read_and_written() {
+    let guest = Guest::new();
+    let initial = guest.ahci.save().unwrap();
+    let registers = serde_json::json!({
+        "command_list": 0x1000, "received_fis": 0x2000, "interrupts": 2, "interrupts_enabled": 3, "command": 1,
+        "sata_control": 0x300, "issued": 0x20, "slot": 5, "status": 0x41, "error": 4, "is_halted": true,
+        "owes_signature": false,
+    });
+    let saved = serde_json::json!({
+        "version": 1, "config": initial["config"], "interrupts_enabled": true,
+        "ports": {"0": {"registers": registers, "drive": initial["ports"]["0"]["drive"]}},
+    });
+    guest.ahci.restore(saved.clone()).unwrap();
+    assert_eq!(
+        [GHC, 0x100, 0x108, PX_IS, PX_IE, PX_CMD, PX_TFD, PX_SCTL, PX_CI].map(|at| guest.read(at)),
+        [0x8000_0002, 0x1000, 0x2000, 2, 3, 0x8507, 0x441, 0x300, 0x20]
+    );
+    assert_eq!(guest.ahci.save().unwrap(), saved);
+}

@@ -375,3 +375,53 @@ fn a_hostile_driver_cannot_break_the_disk() {
         exercise_sata(&input);
     }
 }
+
+/// This behavior differs from a CD-ROM drive's, and is part of the machine type.
+#[test]
+fn a_disk_port_keeps_its_released_register_behavior() {
+    let mut guest = guest();
+    let current_slot = |guest: &Guest| guest.driver.read(PX_CMD) >> 8 & 0x1f;
+    let (idle, unsupported) = (command(0xe1, 0, 0, 0), command(0xa1, 0, 0, 0));
+    assert_eq!(guest.driver.read(0), 0xc114_9f00);
+
+    guest.driver.issue(2, idle, &[]);
+    guest.driver.write(PX_CMD, 0x19);
+    assert_eq!(guest.driver.read(PX_TFD) & 0x80, 0x80, "command list override does not clear BSY");
+    guest.settle();
+    assert_eq!(current_slot(&guest), 3);
+    guest.driver.issue(1, unsupported, &[]);
+    guest.driver.issue(4, unsupported, &[]);
+    guest.settle();
+    assert_eq!(current_slot(&guest), 4, "slots run in round-robin order");
+
+    for (register, value) in [(PX_CMD, 1), (0x12c, 1), (0x12c, 4)] {
+        guest.driver.write(register, value);
+    }
+    assert_eq!((guest.driver.read(PX_CI), current_slot(&guest)), (0, 0), "going offline completes a COMRESET");
+
+    assert_eq!(guest.run(unsupported, &[]), ABORTED);
+    guest.driver.write(PX_CMD, 0x11);
+    assert_eq!(guest.driver.get(RECEIVED + 0x42, 2), [0x50, 1], "a late signature FIS has the status of the reset");
+}
+
+#[test]
+fn the_released_saved_format_is_read_and_written() {
+    let guest = guest();
+    let initial = guest.driver.sata.save().unwrap();
+    let registers = json!({
+        "is_interrupt_enabled": false, "command_list": 0x3000, "received_fis": 0x5000, "interrupts": 2,
+        "interrupt_mask": 3, "command": 1, "sata_control": 0x300, "issued": 0x20, "active": 0x60, "queued": 0x40,
+        "slot": 5, "status": 0x41, "error": 4, "is_halted": true, "is_signature_pending": false,
+    });
+    let drive = json!({
+        "identity": {"serial": "QM00001", "is_qemu": false, "sector_bytes": 512, "read_only": false},
+        "sectors": 512, "has_write_cache": false, "multiple": 8, "ncq_error": vec![7u8; 20],
+    });
+    let saved = json!({"version": 1, "config": initial["config"], "registers": registers, "drive": drive});
+    guest.driver.sata.restore(saved.clone()).unwrap();
+    assert_eq!(
+        [GHC, 0x100, 0x108, PX_IS, 0x114, PX_CMD, PX_TFD, 0x12c, PX_SACT, PX_CI].map(|at| guest.driver.read(at)),
+        [0x8000_0000, 0x3000, 0x5000, 2, 3, 0x8507, ABORTED, 0x300, 0x60, 0x20]
+    );
+    assert_eq!(guest.driver.sata.save().unwrap(), saved);
+}
