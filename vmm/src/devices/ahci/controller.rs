@@ -1,15 +1,17 @@
-//! The controller's locked register state, and the thread that executes the issued commands.
+//! The locked controller of the CD-ROM drives, and the thread that executes the issued commands.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::Drives;
-use super::execution::PIECE_BYTES;
+use super::execution::{AtapiCdrom, PIECE_BYTES};
+use super::function::{AhciFunction, GuestResources};
 use super::hba::Hba;
 use super::port::Port;
 use crate::lease::quiesce::{DiskGate, Pass};
 use crate::memory::GuestMemory;
-use crate::pci::config_space::{ConfigSpace, command, register};
+use crate::pci::config_space::ConfigSpace;
 use crate::pci::intx::Pin;
 use crate::pci::msi::Msi;
 use crate::sync::locked;
@@ -17,28 +19,15 @@ use crate::sync::locked;
 /// How often waiting commands poll the gate. vCPU threads close and open the gate, which sends no notification.
 const GATE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+type CdromFunction = AhciFunction<AtapiCdrom>;
+
 pub struct Controller {
     pub(super) drives: Drives,
     gate: Arc<DiskGate>,
-    inner: Mutex<Inner>,
+    function: Mutex<CdromFunction>,
     work: Condvar,
-}
-
-pub(super) struct Inner {
-    pub space: ConfigSpace,
-    pub hba: Hba,
-    /// `None` after shutdown. A read can hang indefinitely on failed storage while its thread holds the controller, so
-    /// the guest's resources must be released separately.
-    guest: Option<Guest>,
     /// The port that was served last.
-    last: usize,
-}
-
-/// The guest resources that the controller holds.
-struct Guest {
-    memory: GuestMemory,
-    msi: Msi,
-    pin: Option<Pin>,
+    last_port: AtomicUsize,
 }
 
 impl Controller {
@@ -50,20 +39,20 @@ impl Controller {
         (msi, pin): (Msi, Option<Pin>),
     ) -> Self {
         let hba = Hba::new(drives.each_ref().map(Option::is_some));
-        let inner = Mutex::new(Inner { space, hba, guest: Some(Guest { memory, msi, pin }), last: 0 });
-        Self { drives, gate, inner, work: Condvar::new() }
+        let function = Mutex::new(AhciFunction::new(space, hba, GuestResources { memory, msi, pin }));
+        Self { drives, gate, function, work: Condvar::new(), last_port: AtomicUsize::new(0) }
     }
 
-    pub(super) fn with_state<R>(&self, read: impl FnOnce(&Inner) -> R) -> R {
-        read(&locked(&self.inner))
+    pub(super) fn with_state<R>(&self, read: impl FnOnce(&CdromFunction) -> R) -> R {
+        read(&locked(&self.function))
     }
 
     /// Modifies the registers, then updates the interrupt and wakes the thread if there is work.
-    pub(super) fn with_state_mut<R>(&self, action: impl FnOnce(&mut Inner) -> R) -> R {
-        let mut inner = locked(&self.inner);
-        let result = action(&mut inner);
-        inner.update_interrupt();
-        if inner.hba.next_with_work(0).is_some() {
+    pub(super) fn with_state_mut<R>(&self, action: impl FnOnce(&mut CdromFunction) -> R) -> R {
+        let mut function = locked(&self.function);
+        let result = action(&mut function);
+        function.update_interrupt();
+        if function.hba.next_with_work(0).is_some() {
             self.work.notify_one();
         }
         result
@@ -71,7 +60,7 @@ impl Controller {
 
     /// Stops executing commands and releases guest memory. Does not wait for a read in progress.
     pub fn end(&self) {
-        let guest = locked(&self.inner).guest.take();
+        let guest = locked(&self.function).detach();
         self.work.notify_all();
         drop(guest);
     }
@@ -84,40 +73,45 @@ impl Controller {
         }
     }
 
+    fn next_port(&self, function: &CdromFunction) -> Option<usize> {
+        function.hba.next_with_work(self.last_port.load(Ordering::Relaxed))
+    }
+
     /// Returns the next port with work, or `None` after shutdown.
     fn wait_for_work(&self) -> Option<(usize, Pass<'_>)> {
-        let mut inner = locked(&self.inner);
-        while inner.guest.is_some() {
-            let timeout = match inner.hba.next_with_work(inner.last) {
+        let mut function = locked(&self.function);
+        while function.is_attached() {
+            let timeout = match self.next_port(&function) {
                 None => None,
                 Some(port) => match self.gate.try_enter() {
                     None => Some(GATE_POLL_INTERVAL),
-                    Some(pass) => {
-                        inner.last = port;
-                        return Some((port, pass));
-                    }
+                    Some(pass) => return Some((port, pass)),
                 },
             };
-            inner = self.wait(inner, timeout);
+            function = self.wait(function, timeout);
         }
         None
     }
 
-    fn wait<'a>(&self, inner: MutexGuard<'a, Inner>, timeout: Option<Duration>) -> MutexGuard<'a, Inner> {
+    fn wait<'a>(
+        &self,
+        function: MutexGuard<'a, CdromFunction>,
+        timeout: Option<Duration>,
+    ) -> MutexGuard<'a, CdromFunction> {
         match timeout {
-            None => self.work.wait(inner).unwrap_or_else(PoisonError::into_inner),
-            Some(time) => self.work.wait_timeout(inner, time).unwrap_or_else(PoisonError::into_inner).0,
+            None => self.work.wait(function).unwrap_or_else(PoisonError::into_inner),
+            Some(time) => self.work.wait_timeout(function, time).unwrap_or_else(PoisonError::into_inner).0,
         }
     }
 
     /// Waits for the gate to open. `None` after shutdown.
     fn reenter_gate(&self) -> Option<Pass<'_>> {
-        let mut inner = locked(&self.inner);
-        while inner.guest.is_some() {
+        let mut function = locked(&self.function);
+        while function.is_attached() {
             if let Some(pass) = self.gate.try_enter() {
                 return Some(pass);
             }
-            inner = self.wait(inner, Some(GATE_POLL_INTERVAL));
+            function = self.wait(function, Some(GATE_POLL_INTERVAL));
         }
         None
     }
@@ -125,6 +119,7 @@ impl Controller {
     /// Executes a command, or reads one chunk for it. The pass is dropped during the read, which does not access the
     /// guest, so that hung storage cannot delay lease expiry or a save.
     fn step(&self, number: usize, buffer: &mut [u8], pass: Pass<'_>) {
+        self.last_port.store(number, Ordering::Relaxed);
         let Some(drive) = &self.drives[number] else {
             return;
         };
@@ -140,61 +135,20 @@ impl Controller {
 
     /// `None` after shutdown.
     fn with_port<R>(&self, number: usize, action: impl FnOnce(&mut Port, &GuestMemory) -> R) -> Option<R> {
-        let mut inner = locked(&self.inner);
-        let Inner { hba, guest: Some(guest), .. } = &mut *inner else { return None };
-        let result = action(hba.ports[number].as_mut()?, &guest.memory);
-        inner.update_interrupt();
-        Some(result)
+        let mut function = locked(&self.function);
+        let result = function.with_port(number, action);
+        function.update_interrupt();
+        result
     }
 
     /// Runs one step on the calling thread. Returns false if no step is possible now.
     #[cfg(any(test, feature = "fuzzing"))]
     pub fn step_here(&self) -> bool {
-        let port = {
-            let mut inner = locked(&self.inner);
-            let port = inner.hba.next_with_work(inner.last);
-            inner.last = port.unwrap_or(inner.last);
-            port
-        };
+        let port = self.with_state(|function| self.next_port(function));
         let Some((port, pass)) = port.zip(self.gate.try_enter()) else {
             return false;
         };
         self.step(port, &mut vec![0; PIECE_BYTES], pass);
         true
-    }
-}
-
-impl Inner {
-    /// Handles a register write by the driver.
-    pub fn write(&mut self, offset: u64, value: u32) {
-        if let Some(guest) = &self.guest {
-            self.hba.write(offset, value, &guest.memory);
-        }
-    }
-
-    /// Updates the MSI state after a configuration space change.
-    pub fn follow_space(&mut self) {
-        if let Some(guest) = &mut self.guest {
-            guest.msi.follow(&self.space);
-        }
-    }
-
-    fn update_interrupt(&mut self) {
-        let needs_interrupt = self.hba.take_news();
-        let Some(guest) = &self.guest else { return };
-        if needs_interrupt {
-            guest.msi.trigger();
-        }
-        if let Some(pin) = &guest.pin {
-            let is_off = self.space.u16(register::COMMAND) & command::INTX_DISABLE != 0;
-            pin.hold(self.hba.is_interrupting() && !guest.msi.is_enabled() && !is_off);
-        }
-    }
-
-    /// Reasserts the INTx level after a restore.
-    pub fn resync_intx(&self) {
-        if let Some(pin) = self.guest.as_ref().and_then(|guest| guest.pin.as_ref()) {
-            pin.resync();
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! The controller as a PCI function.
+//! The controller of the CD-ROM drives as a PCI device, and its saved state.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -7,30 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use super::controller::Controller;
 use super::drive::SavedDrive;
+use super::function::config_space;
 use super::port::Registers;
 use super::{AhciError, Drives};
 use crate::interrupt::MsiSink;
 use crate::lease::quiesce::DiskGate;
 use crate::memory::GuestMemory;
-use crate::pci::config_space::{ConfigSpace, Identity, SavedConfigSpace, register};
-use crate::pci::intx::{PIN_A, Pin};
-use crate::pci::msi::{Msi, MsiError};
-use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction};
+use crate::pci::config_space::SavedConfigSpace;
+use crate::pci::intx::Pin;
+use crate::pci::msi::MsiError;
+use crate::pci::{BarRange, PciError, PciFunction};
 use crate::sandbox::Role;
 use crate::state::Version;
-
-/// The ICH9 in AHCI mode.
-const IDENTITY: Identity = Identity {
-    vendor: 0x8086,
-    device: 0x2922,
-    revision: 2,
-    // Mass storage, SATA, AHCI.
-    class: [0x01, 0x06, 0x01],
-    subsystem: Some((0x1af4, 0x1100)),
-};
-/// The BAR in which drivers expect the registers (ABAR).
-const BAR: u8 = 5;
-const BAR_BYTES: u64 = 0x1000;
 
 /// The PCI function. Dropping it stops its thread.
 pub struct Ahci {
@@ -91,15 +79,10 @@ impl Ahci {
         gate: Arc<DiskGate>,
         pin: Option<Pin>,
     ) -> Result<Arc<Self>, AhciError> {
-        let mut space = ConfigSpace::endpoint(IDENTITY);
-        space.add_bar(Bar { index: BAR, kind: BarKind::Memory32, size: BAR_BYTES });
-        let msi = Msi::new(&mut space, sink, "the CD-ROM controller").map_err(|error| match error {
+        let (space, msi) = config_space(sink, "the CD-ROM controller", pin.is_some()).map_err(|error| match error {
             MsiError::Config(error) => AhciError::Config(error),
             MsiError::Interrupt(error) => AhciError::Interrupt(error),
         })?;
-        if pin.is_some() {
-            space.init_u8(register::INTERRUPT_PIN, PIN_A);
-        }
         drives.iter().flatten().for_each(|drive| drive.power_on());
         let controller = Arc::new(Controller::new(drives, memory, gate, space, (msi, pin)));
         Ok(Arc::new(Self { controller }))
@@ -142,61 +125,44 @@ impl Drop for Ahci {
 
 impl PciFunction for Ahci {
     fn config_read(&self, register: u16, data: &mut [u8]) {
-        self.controller.with_state(|inner| inner.space.read(register, data));
+        self.controller.with_state(|function| function.space.read(register, data));
     }
 
     fn config_write(&self, register: u16, data: &[u8]) {
-        self.controller.with_state_mut(|inner| {
-            inner.space.write(register, data);
-            inner.follow_space();
-        });
+        self.controller.with_state_mut(|function| function.config_write(register, data));
     }
 
     fn decoded(&self) -> Vec<BarRange> {
-        self.controller.with_state(|inner| inner.space.decoded())
+        self.controller.with_state(|function| function.space.decoded())
     }
 
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {
-        self.controller.with_state(|inner| {
-            for (at, byte) in (offset..).zip(data) {
-                *byte = inner.hba.read(at & !3).to_le_bytes()[(at & 3) as usize];
-            }
-        });
+        self.controller.with_state(|function| function.bar_read(offset, data));
     }
 
-    /// Drivers write whole registers, one or two at a time. Other writes are ignored.
     fn bar_write(&self, _bar: u8, offset: u64, data: &[u8]) {
-        if !offset.is_multiple_of(4) {
-            return;
-        }
-        self.controller.with_state_mut(|inner| {
-            for (at, word) in (offset..).step_by(4).zip(data.as_chunks::<4>().0) {
-                inner.write(at, u32::from_le_bytes(*word));
-            }
-        });
+        self.controller.with_state_mut(|function| function.bar_write(offset, data));
     }
 
     fn reset(&self) {
-        self.controller.with_state_mut(|inner| {
-            inner.space.reset();
-            inner.follow_space();
-            inner.hba.power_on();
+        self.controller.with_state_mut(|function| {
+            function.reset();
             self.controller.drives.iter().flatten().for_each(|drive| drive.power_on());
         });
     }
 
     /// The guest must be quiesced: the gate is closed and no pass is held.
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
-        let saved = self.controller.with_state(|inner| {
-            let ports = inner.hba.ports.iter().zip(&self.controller.drives).enumerate();
+        let saved = self.controller.with_state(|function| {
+            let ports = function.hba.ports.iter().zip(&self.controller.drives).enumerate();
             let ports = ports.filter_map(|(number, (port, drive))| {
                 let (port, drive) = port.as_ref().zip(drive.as_ref())?;
                 Some((number, SavedPort { registers: port.registers.clone(), drive: drive.save() }))
             });
             SavedAhci {
                 version: Version,
-                config: inner.space.save(),
-                interrupts_enabled: inner.hba.interrupts_enabled,
+                config: function.space.save(),
+                interrupts_enabled: function.hba.interrupts_enabled,
                 ports: ports.collect(),
             }
         });
@@ -212,12 +178,9 @@ impl PciFunction for Ahci {
                 "the saved CD-ROM drives are on different ports than the configured ones".to_owned(),
             ));
         }
-        self.controller.with_state_mut(|inner| {
-            inner.space.restore(&saved.config)?;
-            inner.follow_space();
-            inner.hba.interrupts_enabled = saved.interrupts_enabled;
-            inner.resync_intx();
-            for (number, (port, drive)) in inner.hba.ports.iter_mut().zip(drives).enumerate() {
+        self.controller.with_state_mut(|function| {
+            function.restore(&saved.config, saved.interrupts_enabled)?;
+            for (number, (port, drive)) in function.hba.ports.iter_mut().zip(drives).enumerate() {
                 if let (Some(port), Some(drive), Some(saved)) = (port, drive, saved.ports.remove(&number)) {
                     port.restore(saved.registers);
                     drive.restore(&saved.drive).map_err(|error| PciError::Refused(error.to_string()))?;

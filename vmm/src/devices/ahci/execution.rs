@@ -1,10 +1,11 @@
-//! Executes a port's commands in non-blocking steps. The controller thread reads the medium between steps.
+//! Executes a CD-ROM drive's commands in non-blocking steps. The controller thread reads the medium between steps.
 
 use std::io;
 use std::sync::Arc;
 
 use super::drive::{Drive, Medium, Reply};
-use super::fis::{self, Fields, place, status};
+use super::drive_type::DriveType;
+use super::fis::{self, Fields, status};
 use super::identify::{IDENTIFY_BYTES, identify};
 use super::port::{Port, interrupt};
 use super::request::{Buffers, BusFault, Request, Wish};
@@ -28,6 +29,31 @@ mod ata {
     pub const SET_FEATURES: u8 = 0xef;
     /// Error register bit: the command is not supported.
     pub const ABORTED: u8 = 1 << 2;
+}
+
+/// The CD-ROM drive type. It is public only as the default type parameter of [`Port`].
+#[derive(Default)]
+pub struct AtapiCdrom {
+    /// The remaining read of the current command.
+    transfer: Option<Transfer>,
+    /// A transfer counter, which gives each transfer a unique number.
+    transfers: u64,
+}
+
+impl DriveType for AtapiCdrom {
+    const SIGNATURE: Fields = Fields::SIGNATURE;
+    const HAS_NCQ: bool = false;
+    const HAS_MULTI_BLOCK_PIO: bool = false;
+    const NEEDS_BUS_MASTER: bool = false;
+    const HAS_ROUND_ROBIN_SLOTS: bool = false;
+    const LATCHES_BUSY: bool = true;
+    const COMRESET_ENDS_ONLY_AT_ZERO: bool = true;
+    const SIGNATURE_HAS_CURRENT_STATUS: bool = true;
+
+    fn cancel(&mut self) -> bool {
+        self.transfer = None;
+        false
+    }
 }
 
 /// A read command in progress.
@@ -55,21 +81,21 @@ impl Transfer {
     }
 }
 
-impl Port {
+impl Port<AtapiCdrom> {
     /// Starts the next command if none is in progress. Returns the chunk to read for it, if any.
     pub fn advance(&mut self, memory: &GuestMemory, drive: &Drive) -> Option<Piece> {
-        if self.transfer.is_none()
-            && self.has_work()
-            && let Err(BusFault) = self.begin(memory, drive)
+        if self.device.transfer.is_none()
+            && let Some(slot) = self.select_slot(self.registers.issued)
+            && let Err(BusFault) = self.begin(memory, drive, slot)
         {
             self.halt(interrupt::BUS_FAULT);
         }
-        self.transfer.as_ref().map(Transfer::piece)
+        self.device.transfer.as_ref().map(Transfer::piece)
     }
 
     /// Delivers a chunk to the driver, unless its transfer was canceled.
     pub fn take(&mut self, memory: &GuestMemory, drive: &Drive, piece: &Piece, read: io::Result<&[u8]>) {
-        let Some(transfer) = self.transfer.take_if(|transfer| transfer.number == piece.transfer) else {
+        let Some(transfer) = self.device.transfer.take_if(|transfer| transfer.number == piece.transfer) else {
             return;
         };
         let taken = match read {
@@ -97,7 +123,7 @@ impl Port {
         transfer.next += bytes.len() as u64;
         // Data beyond the driver's buffers is dropped.
         if transfer.next < transfer.end && put == bytes.len() {
-            self.transfer = Some(transfer);
+            self.device.transfer = Some(transfer);
             return Ok(());
         }
         transfer.buffers.report(memory)?;
@@ -105,8 +131,7 @@ impl Port {
         Ok(())
     }
 
-    fn begin(&mut self, memory: &GuestMemory, drive: &Drive) -> Result<(), BusFault> {
-        let slot = self.registers.issued.trailing_zeros() as u8;
+    fn begin(&mut self, memory: &GuestMemory, drive: &Drive, slot: u8) -> Result<(), BusFault> {
         (self.registers.slot, self.registers.status) = (slot, self.registers.status | status::BUSY);
         let mut request = Request::fetch(memory, self.registers.command_list, slot)?;
         match request.wish() {
@@ -114,18 +139,19 @@ impl Port {
             Wish::Command(ata::IDENTIFY_PACKET_DEVICE) => {
                 request.buffers.put(memory, &identify(drive.id()))?;
                 request.buffers.report(memory)?;
-                self.end_pio(memory, IDENTIFY_BYTES as u16);
+                self.retire(slot);
+                self.send_pio_setup(memory, IDENTIFY_BYTES as u16);
             }
             Wish::Command(ata::DEVICE_RESET | ata::EXECUTE_DIAGNOSTIC) => self.end(memory, Fields::SIGNATURE),
             // Transfer and power modes have no effect on a virtual drive.
             Wish::Command(
                 ata::SET_FEATURES | ata::STANDBY_IMMEDIATE | ata::IDLE_IMMEDIATE | ata::CHECK_POWER_MODE | ata::SLEEP,
-            ) => self.end(memory, Fields { count: 0xff, lba: [0; 3] }),
+            ) => self.end(memory, Fields::POWER_MODE_ACTIVE),
             // Drivers that try IDENTIFY DEVICE first find the ATAPI signature in the abort response.
             Wish::Command(_) => self.fail(memory, ata::ABORTED, Fields::SIGNATURE),
             // A control FIS has no response; only its slot is cleared. The drive is busy while it is held in reset.
             Wish::Reset { is_held } => {
-                self.registers.issued &= !(1 << slot);
+                self.retire(slot);
                 if !is_held {
                     self.finish_reset(memory);
                 }
@@ -143,35 +169,22 @@ impl Port {
                 self.end(memory, Fields::PACKET_ENDED);
             }
             Reply::Read { medium, blocks } => {
-                self.transfers += 1;
+                self.device.transfers += 1;
                 let next = blocks.first * SECTOR_BYTES;
                 let end = next + u64::from(blocks.count) * SECTOR_BYTES;
-                let transfer = Transfer { number: self.transfers, medium, next, end, buffers: request.buffers };
-                self.transfer = Some(transfer);
+                let transfer = Transfer { number: self.device.transfers, medium, next, end, buffers: request.buffers };
+                self.device.transfer = Some(transfer);
             }
             Reply::Sense(sense) => self.fail_packet(memory, sense),
         }
         Ok(())
     }
 
-    // -- command completion. Guest memory is written before the registers report completion.
-
     fn end(&mut self, memory: &GuestMemory, fields: Fields) {
         // The code for a passed diagnostic. It has no meaning after other commands.
         let error = u8::from(fields == Fields::SIGNATURE);
-        self.receive(memory, place::REGISTERS, &fis::registers(status::IDLE, error, fields));
-        self.finish(error, interrupt::REGISTERS);
-    }
-
-    fn end_pio(&mut self, memory: &GuestMemory, bytes: u16) {
-        self.receive(memory, place::PIO_SETUP, &fis::pio_setup(bytes));
-        self.finish(0, interrupt::PIO_SETUP);
-    }
-
-    fn finish(&mut self, error: u8, reason: u32) {
-        (self.registers.status, self.registers.error) = (status::IDLE, error);
-        self.registers.issued &= !(1 << self.registers.slot);
-        self.interrupt(reason);
+        self.retire(self.registers.slot);
+        self.send_registers(memory, fis::registers(status::IDLE, error, fields));
     }
 
     /// Reports only the sense key; the driver requests the remaining sense data.
@@ -180,10 +193,6 @@ impl Port {
     }
 
     fn fail(&mut self, memory: &GuestMemory, error: u8, fields: Fields) {
-        self.receive(memory, place::REGISTERS, &fis::registers(status::FAILED, error, fields));
-        (self.registers.status, self.registers.error) = (status::FAILED, error);
-        // The error interrupt alone would suffice (AHCI 5.3.8.1), but SeaBIOS before 1.16.3 waits half a minute for the
-        // register FIS interrupt.
-        self.halt(interrupt::TASK_FILE_ERROR | interrupt::REGISTERS);
+        self.send_registers(memory, fis::registers(status::FAILED, error, fields));
     }
 }

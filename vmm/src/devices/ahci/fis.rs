@@ -24,7 +24,11 @@ pub mod status {
     pub const FAILED: u8 = READY | ERROR;
 }
 
-const INTERRUPTS: u8 = 1 << 6;
+/// The error register after a reset.
+pub(crate) const DIAGNOSTIC_PASSED: u8 = 1;
+
+/// Flags in the second byte of a FIS.
+pub(crate) const INTERRUPTS: u8 = 1 << 6;
 const TO_HOST: u8 = 1 << 5;
 
 /// The task file registers whose meaning depends on the command.
@@ -39,6 +43,8 @@ impl Fields {
     pub const SIGNATURE: Self = Self { count: 1, lba: [1, 0x14, 0xeb] };
     /// After a packet: nothing more to transfer.
     pub const PACKET_ENDED: Self = Self { count: 3, lba: [0; 3] };
+    /// After CHECK POWER MODE.
+    pub(crate) const POWER_MODE_ACTIVE: Self = Self { count: 0xff, lba: [0; 3] };
 
     /// The value in `PxSIG` format.
     pub const fn word(self) -> u32 {

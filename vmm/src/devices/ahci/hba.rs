@@ -1,7 +1,9 @@
 //! The controller's global registers (AHCI 3.1), followed by those of its ports.
 
-use super::PORTS;
-use super::port::Port;
+use super::drive_type::DriveType;
+use super::execution::AtapiCdrom;
+use super::port::{Port, Registers, flag};
+use super::{PORTS, SLOTS};
 use crate::memory::GuestMemory;
 
 /// Offsets of the registers.
@@ -23,26 +25,35 @@ pub mod control {
 }
 
 /// 32 command slots per port, AHCI only, Gen 1 speed, command list override, 64-bit addressing.
-const CAPABILITIES: u32 = 31 << 8 | 1 << 18 | 1 << 20 | 1 << 24 | 1 << 31;
+const CAPABILITIES: u32 = (SLOTS as u32 - 1) << 8 | 1 << 18 | 1 << 20 | 1 << 24 | 1 << 31;
+const SUPPORTS_MULTI_BLOCK_PIO: u32 = 1 << 15;
+const SUPPORTS_NCQ: u32 = 1 << 30;
 const VERSION_1_3: u32 = 0x0001_0300;
 
-pub struct Hba {
+pub struct Hba<D = AtapiCdrom> {
     pub interrupts_enabled: bool,
-    pub ports: [Option<Port>; PORTS],
+    pub ports: [Option<Port<D>>; PORTS],
 }
 
-impl Hba {
+impl Hba<AtapiCdrom> {
     /// Implements only the ports that have a drive.
     pub fn new(has_drive: [bool; PORTS]) -> Self {
         Self { interrupts_enabled: false, ports: has_drive.map(|has_drive| has_drive.then(Port::default)) }
     }
+}
 
+impl<D: DriveType> Hba<D> {
     /// Resets to the power-on state.
     pub fn power_on(&mut self) {
-        *self = Self::new(self.ports.each_ref().map(Option::is_some));
+        self.interrupts_enabled = false;
+        self.ports.iter_mut().flatten().for_each(|port| port.restore(Registers::after_reset()));
     }
 
-    fn ports_where(&self, holds: impl Fn(&Port) -> bool) -> u32 {
+    pub(super) fn set_bus_master(&mut self, is_enabled: bool) {
+        self.ports.iter_mut().flatten().for_each(|port| port.set_bus_master(is_enabled));
+    }
+
+    fn ports_where(&self, holds: impl Fn(&Port<D>) -> bool) -> u32 {
         let ports = self.ports.iter().enumerate();
         ports.filter(|(_, port)| port.as_ref().is_some_and(&holds)).map(|(number, _)| 1 << number).sum()
     }
@@ -59,9 +70,15 @@ impl Hba {
         }
         let ports = self.ports_where(|_| true);
         match offset {
-            // Firmware scans this many ports, so the count must reach the last port with a drive.
-            register::CAPABILITIES => CAPABILITIES | ports.checked_ilog2().unwrap_or_default(),
-            register::CONTROL => control::AHCI | if self.interrupts_enabled { control::INTERRUPTS } else { 0 },
+            register::CAPABILITIES => {
+                let optional = flag(D::HAS_NCQ, SUPPORTS_NCQ) | flag(D::HAS_MULTI_BLOCK_PIO, SUPPORTS_MULTI_BLOCK_PIO);
+                // Firmware scans this many ports, so the count must reach the last port with a drive.
+                CAPABILITIES | optional | ports.checked_ilog2().unwrap_or_default()
+            }
+            register::CONTROL => {
+                let reset = flag(self.ports_where(|port| port.is_resetting) != 0, control::RESET);
+                control::AHCI | flag(self.interrupts_enabled, control::INTERRUPTS) | reset
+            }
             register::INTERRUPT_STATUS => self.ports_where(Port::is_interrupting),
             register::PORTS => ports,
             register::VERSION => VERSION_1_3,

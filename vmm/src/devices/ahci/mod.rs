@@ -1,14 +1,18 @@
-//! CD-ROM drives on a SATA controller: an AHCI host bus adapter (AHCI 1.3.1) modeled on Intel's ICH9, which every
-//! firmware and OS installer supports.
+//! An AHCI host bus adapter (AHCI 1.3.1) modeled on Intel's ICH9, which every firmware and OS installer supports, and
+//! its CD-ROM drives. The other drive type is the disk in `block::sata`. See docs/design/ahci.md.
 //!
-//! The path of a command, by module:
+//! The controller, for both drive types:
 //!
-//! - [`device`]: the PCI function. The driver writes registers in BAR 5 and receives one MSI vector
-//!   ([`msi`](crate::pci::msi)).
-//! - [`hba`], [`port`]: the registers. Writing `PxCI` only issues a command.
+//! - `function`: the driver writes registers in BAR 5, and receives INTx or one MSI vector ([`msi`](crate::pci::msi)).
+//! - [`hba`], [`port`]: the registers and the resets. Writing `PxCI` only issues a command.
+//! - [`request`]: a command in guest memory and its data buffers. [`fis`] encodes the response.
+//! - `drive_type`: the parameters in which the drive types differ.
+//!
+//! The CD-ROM drives:
+//!
+//! - [`device`]: the device that the machine creates, and its saved state.
 //! - [`controller`]: the thread that executes commands, step by step.
-//! - [`request`]: a command in guest memory and its data buffers. [`execution`] runs it; [`fis`] and [`identify`]
-//!   encode the response.
+//! - [`execution`] runs a command, and [`identify`] describes the drive.
 //! - [`drive`]: the drive, which outlives the machine, and its medium. [`scsi::cdrom`](super::scsi::cdrom) emulates its
 //!   commands.
 //!
@@ -22,8 +26,10 @@
 pub mod controller;
 pub mod device;
 pub mod drive;
+pub(crate) mod drive_type;
 pub mod execution;
 pub mod fis;
+pub(crate) mod function;
 pub mod hba;
 pub mod identify;
 pub mod port;
@@ -43,6 +49,8 @@ pub use drive::{Drive, Ejection, Medium};
 
 /// The number of ports per controller, each for one drive.
 pub const PORTS: usize = 6;
+/// The number of command slots per port, and of NCQ tags.
+pub(crate) const SLOTS: u8 = 32;
 
 /// A controller's drives by port. A port without a drive is not implemented.
 pub type Drives = [Option<std::sync::Arc<Drive>>; PORTS];

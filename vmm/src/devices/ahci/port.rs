@@ -1,9 +1,11 @@
-//! The registers of one port (AHCI 3.3). Every implemented port has a drive.
+//! The registers of one port (AHCI 3.3), and the resets that they trigger. Every implemented port has a drive.
 
 use serde::{Deserialize, Serialize};
 
-use super::execution::Transfer;
-use super::fis::{self, Fields, place, status};
+use super::SLOTS;
+use super::drive_type::DriveType;
+use super::execution::AtapiCdrom;
+use super::fis::{self, DIAGNOSTIC_PASSED, FIS_BYTES, place, status};
 use super::request::store;
 use crate::memory::GuestMemory;
 
@@ -20,6 +22,7 @@ pub mod register {
     pub const SIGNATURE: u64 = 0x24;
     pub const SATA_STATUS: u64 = 0x28;
     pub const SATA_CONTROL: u64 = 0x2c;
+    pub(crate) const SATA_ACTIVE: u64 = 0x34;
     pub const COMMAND_ISSUE: u64 = 0x38;
 }
 
@@ -52,30 +55,30 @@ pub mod interrupt {
 const LINK_IS_UP: u32 = 0x113;
 const CONTROL_WRITABLE: u32 = 0xfff;
 
-/// The saved state of a port.
+/// The registers of a port. The field names are the saved format of a CD-ROM drive's port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Registers {
     pub command_list: u64,
     pub received_fis: u64,
-    interrupts: u32,
-    interrupts_enabled: u32,
-    command: u32,
-    sata_control: u32,
+    pub(crate) interrupts: u32,
+    pub(crate) interrupts_enabled: u32,
+    pub(crate) command: u32,
+    pub(crate) sata_control: u32,
     /// Bitmap of the slots with an incomplete command.
     pub issued: u32,
-    /// The slot of the current or last command.
+    /// The slot of the running or failed command. Between commands, see `DriveType::HAS_ROUND_ROBIN_SLOTS`.
     pub slot: u8,
     pub status: u8,
     pub error: u8,
     /// Set after an error until the driver stops the port. No command is executed meanwhile.
-    is_halted: bool,
+    pub(crate) is_halted: bool,
     /// The drive was reset, and its signature FIS has not been delivered yet.
-    owes_signature: bool,
+    pub(crate) owes_signature: bool,
 }
 
 impl Registers {
-    fn after_reset() -> Self {
+    pub(super) fn after_reset() -> Self {
         Self {
             command_list: 0,
             received_fis: 0,
@@ -86,28 +89,37 @@ impl Registers {
             issued: 0,
             slot: 0,
             status: status::IDLE,
-            // Diagnostic passed.
-            error: 1,
+            error: DIAGNOSTIC_PASSED,
             is_halted: false,
             owes_signature: true,
         }
     }
 }
 
-pub struct Port {
-    pub(super) registers: Registers,
-    /// The remaining read of the command in `slot`.
-    pub(super) transfer: Option<Transfer>,
-    /// A transfer counter, which gives each transfer a unique number.
-    pub(super) transfers: u64,
+pub struct Port<D = AtapiCdrom> {
+    pub(crate) registers: Registers,
+    /// `PxSACT`. Old firmware also sets it for commands that are not queued.
+    pub(crate) active: u32,
+    /// The slots of the incomplete NCQ commands that have left `PxCI`.
+    pub(crate) queued: u32,
+    pub(crate) device: D,
+    /// The I/O of canceled commands may still be in flight. No command starts until it has ended.
+    is_canceling: bool,
+    /// An HBA reset waits for the cancellation.
+    pub(super) is_resetting: bool,
+    is_dma_enabled: bool,
     /// An interrupt may need to be sent to the driver.
     needs_interrupt: bool,
 }
 
-impl Default for Port {
+impl Default for Port<AtapiCdrom> {
     fn default() -> Self {
-        Self { registers: Registers::after_reset(), transfer: None, transfers: 0, needs_interrupt: false }
+        Self::new(AtapiCdrom::default())
     }
+}
+
+pub(super) fn flag(is_set: bool, bits: u32) -> u32 {
+    if is_set { bits } else { 0 }
 }
 
 fn set_half(address: &mut u64, is_high: bool, value: u32) {
@@ -115,7 +127,24 @@ fn set_half(address: &mut u64, is_high: bool, value: u32) {
     *address = *address & !(u64::from(u32::MAX) << shift) | u64::from(value) << shift;
 }
 
-impl Port {
+impl<D: DriveType> Port<D> {
+    pub(crate) fn new(device: D) -> Self {
+        Self {
+            registers: Registers::after_reset(),
+            active: 0,
+            queued: 0,
+            device,
+            is_canceling: false,
+            is_resetting: false,
+            is_dma_enabled: !D::NEEDS_BUS_MASTER,
+            needs_interrupt: false,
+        }
+    }
+
+    fn is_started(&self) -> bool {
+        self.registers.command & command::START != 0
+    }
+
     pub fn has_work(&self) -> bool {
         self.registers.issued != 0 && !self.registers.is_halted
     }
@@ -123,20 +152,20 @@ impl Port {
     /// The command list and FIS addresses survive a reset (AHCI 10.4.3).
     pub fn reset(&mut self) {
         let Registers { command_list, received_fis, .. } = self.registers;
-        self.transfer = None;
+        self.stop();
+        self.device.reset();
+        self.is_resetting = self.is_canceling;
         self.registers = Registers { command_list, received_fis, ..Registers::after_reset() };
     }
 
     /// Restores saved registers, masking bits that no driver can set. An unacknowledged interrupt is raised again: a
     /// spurious one is harmless, but a lost one stalls the driver for half a minute.
     pub fn restore(&mut self, saved: Registers) {
-        (self.transfer, self.needs_interrupt) = (None, true);
-        self.registers = saved;
-        let registers = &mut self.registers;
-        registers.command &= command::WRITABLE;
-        registers.slot &= 31;
-        if registers.command & command::START == 0 {
-            registers.issued = 0;
+        self.cancel();
+        self.registers = Registers { command: saved.command & command::WRITABLE, slot: saved.slot % SLOTS, ..saved };
+        self.needs_interrupt = true;
+        if !self.is_started() {
+            self.stop();
         }
     }
 
@@ -150,28 +179,34 @@ impl Port {
             register::INTERRUPT_STATUS => registers.interrupts,
             register::INTERRUPT_ENABLE => registers.interrupts_enabled,
             register::COMMAND => self.command(),
-            register::TASK_FILE => u32::from_le_bytes([registers.status, registers.error, 0, 0]),
-            register::SIGNATURE => Fields::SIGNATURE.word(),
+            register::TASK_FILE => u32::from_le_bytes([self.status(), registers.error, 0, 0]),
+            register::SIGNATURE => D::SIGNATURE.word(),
             register::SATA_STATUS => LINK_IS_UP,
             register::SATA_CONTROL => registers.sata_control,
+            register::SATA_ACTIVE => self.active,
             register::COMMAND_ISSUE => registers.issued,
             _ => 0,
         }
     }
 
     fn command(&self) -> u32 {
-        let mut value = self.registers.command | command::SPUN_UP | command::POWERED;
-        // Both engines start and stop immediately.
-        if value & command::START != 0 {
-            value |= command::RUNS | u32::from(self.registers.slot) << command::SLOT_SHIFT;
-        }
-        if value & command::RECEIVE != 0 {
-            value |= command::RECEIVES;
-        }
-        value
+        let runs = flag(self.is_started() || self.is_canceling, command::RUNS);
+        let receives = flag(self.registers.command & command::RECEIVE != 0, command::RECEIVES);
+        let slot = flag(self.is_started(), u32::from(self.registers.slot) << command::SLOT_SHIFT);
+        self.registers.command | command::SPUN_UP | command::POWERED | runs | receives | slot
+    }
+
+    fn status(&self) -> u8 {
+        // A driver that times out on `PxCMD.CR` resets the link and then waits for BSY to clear, so BSY also keeps it
+        // from reusing the buffers of canceled commands.
+        let is_busy = self.is_canceling || (!D::LATCHES_BUSY && self.has_work());
+        if is_busy { status::IDLE | status::BUSY } else { self.registers.status }
     }
 
     pub fn write(&mut self, register: u64, value: u32, memory: &GuestMemory) {
+        const DETECTION: u32 = 0xf;
+        const COMRESET: u32 = 1;
+        let is_started = self.is_started();
         let registers = &mut self.registers;
         match register {
             register::COMMAND_LIST => set_half(&mut registers.command_list, false, value & !0x3ff),
@@ -185,16 +220,18 @@ impl Port {
             }
             register::COMMAND => self.write_command(value, memory),
             register::SATA_CONTROL => {
-                let was_held = registers.sata_control & 0xf == 1;
+                let (previous, detection) = (registers.sata_control & DETECTION, value & DETECTION);
+                let is_released = if D::COMRESET_ENDS_ONLY_AT_ZERO { detection == 0 } else { detection != COMRESET };
                 registers.sata_control = value & CONTROL_WRITABLE;
-                if was_held && value & 0xf == 0 {
+                if previous == COMRESET && is_released {
                     self.stop();
                     self.finish_reset(memory);
                 }
             }
-            register::COMMAND_ISSUE if registers.command & command::START != 0 => {
+            register::SATA_ACTIVE if D::HAS_NCQ && is_started => self.active |= value,
+            register::COMMAND_ISSUE if is_started => {
                 registers.issued |= value;
-                if self.has_work() {
+                if D::LATCHES_BUSY && self.has_work() {
                     self.registers.status |= status::BUSY;
                 }
             }
@@ -213,48 +250,120 @@ impl Port {
         self.send_signature(memory);
     }
 
-    /// Cancels all commands.
-    fn stop(&mut self) {
-        self.transfer = None;
-        self.registers.issued = 0;
-        self.registers.is_halted = false;
-        self.registers.status &= !(status::BUSY | status::DATA_REQUEST);
+    pub(super) fn set_bus_master(&mut self, is_enabled: bool) {
+        self.is_dma_enabled = is_enabled || !D::NEEDS_BUS_MASTER;
+        if !self.is_dma_enabled {
+            self.cancel();
+        }
     }
 
-    /// Completes a drive reset.
-    pub(super) fn finish_reset(&mut self, memory: &GuestMemory) {
-        (self.registers.status, self.registers.error) = (status::IDLE, 1);
+    // -- the command list
+
+    /// Selects the next of the `waiting` slots, or `None` if no command may start now.
+    pub(crate) fn select_slot(&self, waiting: u32) -> Option<u8> {
+        let can_start = waiting != 0 && self.is_dma_enabled && !self.is_canceling && !self.registers.is_halted;
+        let first = if D::HAS_ROUND_ROBIN_SLOTS { u32::from(self.registers.slot) } else { 0 };
+        can_start.then(|| (waiting.rotate_right(first).trailing_zeros() + first) as u8 % SLOTS)
+    }
+
+    /// Clears a slot's bit in `PxCI`.
+    pub(crate) fn retire(&mut self, slot: u8) {
+        self.registers.issued &= !(1 << slot);
+        if D::HAS_ROUND_ROBIN_SLOTS {
+            self.registers.slot = (slot + 1) % SLOTS;
+        }
+    }
+
+    /// Cancels the running commands. Those that stay issued or queued start again later.
+    fn cancel(&mut self) {
+        self.is_canceling |= self.device.cancel();
+    }
+
+    pub(crate) fn is_canceling(&self) -> bool {
+        self.is_canceling
+    }
+
+    /// Called when the I/O of all canceled commands has ended.
+    pub(crate) fn finish_cancellation(&mut self) {
+        (self.is_canceling, self.is_resetting) = (false, false);
+    }
+
+    /// Cancels and discards all commands.
+    fn stop(&mut self) {
+        self.cancel();
+        (self.registers.issued, self.active, self.queued) = (0, 0, 0);
+        self.registers.is_halted = false;
+        self.registers.status &= !(status::BUSY | status::DATA_REQUEST);
+        if D::HAS_ROUND_ROBIN_SLOTS {
+            self.registers.slot = 0;
+        }
+    }
+
+    // -- responses of the drive
+
+    pub(crate) fn set_task_file(&mut self, status: u8, error: u8) {
+        (self.registers.status, self.registers.error) = (status, error);
+    }
+
+    /// Completes a soft reset or a COMRESET.
+    pub(crate) fn finish_reset(&mut self, memory: &GuestMemory) {
+        self.device.reset();
+        self.set_task_file(status::IDLE, DIAGNOSTIC_PASSED);
         self.registers.owes_signature = true;
         self.send_signature(memory);
     }
 
     fn send_signature(&mut self, memory: &GuestMemory) {
-        if self.registers.owes_signature && self.registers.command & command::RECEIVE != 0 {
-            self.registers.owes_signature = false;
-            let Registers { status, error, .. } = self.registers;
-            self.receive(memory, place::REGISTERS, &fis::registers(status, error, Fields::SIGNATURE));
+        if self.can_receive() && std::mem::take(&mut self.registers.owes_signature) {
+            let current = (self.registers.status, self.registers.error);
+            let (status, error) =
+                if D::SIGNATURE_HAS_CURRENT_STATUS { current } else { (status::IDLE, DIAGNOSTIC_PASSED) };
+            self.receive(memory, place::REGISTERS, &fis::registers(status, error, D::SIGNATURE));
         }
+    }
+
+    /// Sends the register FIS that ends a command. An error status halts the port.
+    pub(crate) fn send_registers(&mut self, memory: &GuestMemory, frame: [u8; FIS_BYTES]) {
+        let [_, _, status, error, ..] = frame;
+        self.receive(memory, place::REGISTERS, &frame);
+        self.set_task_file(status, error);
+        // After an error, the error interrupt alone would suffice (AHCI 5.3.8.1), but SeaBIOS before 1.16.3 waits half
+        // a minute for this one.
+        self.interrupt(interrupt::REGISTERS);
+        if status & status::ERROR != 0 {
+            self.halt(interrupt::TASK_FILE_ERROR);
+        }
+    }
+
+    /// Sends the setup FIS of the last data block, which completes a PIO read.
+    pub(crate) fn send_pio_setup(&mut self, memory: &GuestMemory, bytes: u16) {
+        self.receive(memory, place::PIO_SETUP, &fis::pio_setup(bytes));
+        self.set_task_file(status::IDLE, 0);
+        self.interrupt(interrupt::PIO_SETUP);
+    }
+
+    fn can_receive(&self) -> bool {
+        self.is_dma_enabled && self.registers.command & command::RECEIVE != 0
     }
 
     /// Writes a FIS to the received FIS area. An invalid address is ignored, because the registers hold the same
     /// information.
-    pub(super) fn receive(&self, memory: &GuestMemory, place: u64, frame: &[u8]) {
-        if self.registers.command & command::RECEIVE != 0 {
+    pub(crate) fn receive(&self, memory: &GuestMemory, place: u64, frame: &[u8]) {
+        if self.can_receive() {
             let _ = store(memory, self.registers.received_fis.wrapping_add(place), frame);
         }
     }
 
     // -- interrupts
 
-    pub(super) fn interrupt(&mut self, reasons: u32) {
+    pub(crate) fn interrupt(&mut self, reasons: u32) {
         let new = reasons & !self.registers.interrupts & self.registers.interrupts_enabled;
         self.registers.interrupts |= reasons;
         self.needs_interrupt |= new != 0;
     }
 
     /// Halts the port after an error and interrupts the driver, which must then stop the port.
-    pub(super) fn halt(&mut self, reasons: u32) {
-        self.transfer = None;
+    pub(crate) fn halt(&mut self, reasons: u32) {
         self.registers.is_halted = true;
         self.registers.status &= !status::BUSY;
         self.interrupt(reasons);
@@ -269,8 +378,8 @@ impl Port {
         self.needs_interrupt = true;
     }
 
-    /// Whether an interrupt must be sent. Clears the flag.
+    /// Whether an MSI must be sent. Clears the flag. An MSI is a memory write, so it waits until DMA is enabled.
     pub fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.needs_interrupt) && self.is_interrupting()
+        self.is_dma_enabled && std::mem::take(&mut self.needs_interrupt) && self.is_interrupting()
     }
 }

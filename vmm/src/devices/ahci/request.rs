@@ -1,9 +1,11 @@
 //! Parses a command from guest memory (AHCI 4.2.2 and 4.2.3). Every address, count and length is untrusted.
 
-use vm_memory::{Bytes, GuestAddress};
+use vm_memory::{Bytes, GuestAddress, GuestMemory as _, Permissions};
 
 use super::fis::{FIS_BYTES, HOST_TO_DEVICE};
 use crate::memory::GuestMemory;
+use crate::virtio::Segments;
+use crate::virtio::chain::Segment;
 
 const HEADER_BYTES: u64 = 32;
 /// Header offset of the transferred byte count.
@@ -29,16 +31,6 @@ pub fn store(memory: &GuestMemory, address: u64, bytes: &[u8]) -> Result<(), Bus
     memory.write_slice(bytes, GuestAddress(address)).map_err(|_| BusFault)
 }
 
-fn u32_at<const AT: usize, const N: usize>(bytes: &[u8; N]) -> u32 {
-    u32::from_le_bytes([bytes[AT], bytes[AT + 1], bytes[AT + 2], bytes[AT + 3]])
-}
-
-pub struct Request {
-    fis: [u8; FIS_BYTES],
-    pub packet: [u8; PACKET_BYTES],
-    pub buffers: Buffers,
-}
-
 /// The type of a command FIS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wish {
@@ -50,41 +42,97 @@ pub enum Wish {
     Unknown,
 }
 
-impl Request {
-    pub fn fetch(memory: &GuestMemory, list: u64, slot: u8) -> Result<Self, BusFault> {
-        let at = list.wrapping_add(u64::from(slot) * HEADER_BYTES);
-        let header: [u8; 16] = load(memory, at)?;
-        let table = u64::from(u32_at::<8, 16>(&header) & !0x7f) | u64::from(u32_at::<12, 16>(&header)) << 32;
-        Ok(Self {
-            fis: load(memory, table)?,
-            packet: load(memory, table.wrapping_add(PACKET))?,
-            buffers: Buffers {
-                header: at,
-                next_entry: table.wrapping_add(BUFFERS),
-                entries_left: u16::from_le_bytes([header[2], header[3]]),
-                address: 0,
-                len: 0,
-                transferred: 0,
-            },
-        })
-    }
+/// A host-to-device register FIS (SATA 3.2, 10.5.5).
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct CommandFis(pub [u8; FIS_BYTES]);
 
-    pub fn wish(&self) -> Wish {
+impl CommandFis {
+    pub fn kind(&self) -> Wish {
         const IS_COMMAND: u8 = 1 << 7;
         const SOFTWARE_RESET: u8 = 1 << 2;
-        match (self.fis[0], self.fis[1] & IS_COMMAND) {
-            (HOST_TO_DEVICE, 0) => Wish::Reset { is_held: self.fis[15] & SOFTWARE_RESET != 0 },
-            (HOST_TO_DEVICE, _) => Wish::Command(self.fis[2]),
+        match (self.0[0], self.0[1] & IS_COMMAND) {
+            (HOST_TO_DEVICE, 0) => Wish::Reset { is_held: self.0[15] & SOFTWARE_RESET != 0 },
+            (HOST_TO_DEVICE, _) => Wish::Command(self.0[2]),
             _ => Wish::Unknown,
         }
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CommandTable {
+    pub fis: CommandFis,
+    header: u64,
+    address: u64,
+    entries: u16,
+}
+
+impl CommandTable {
+    pub fn fetch(memory: &GuestMemory, list: u64, slot: u8) -> Result<Self, BusFault> {
+        let header = list.wrapping_add(u64::from(slot) * HEADER_BYTES);
+        let fields = u128::from_le_bytes(load(memory, header)?);
+        let address = (fields >> 64) as u64 & !0x7f;
+        Ok(Self { fis: CommandFis(load(memory, address)?), header, address, entries: (fields >> 16) as u16 })
+    }
+
+    /// Returns the address and the length of a buffer in the list.
+    fn entry(&self, memory: &GuestMemory, index: u16) -> Result<(u64, u64), BusFault> {
+        const LAST_BYTE: u64 = 0x3f_ffff;
+        let at = self.address.wrapping_add(BUFFERS + u64::from(index) * ENTRY_BYTES);
+        let entry = u128::from_le_bytes(load(memory, at)?);
+        Ok((entry as u64 & !1, ((entry >> 96) as u64 & LAST_BYTE) + 1))
+    }
+
+    /// Returns the buffers for the first `len` bytes, or `None` if the list is too short.
+    pub fn buffers(&self, memory: &GuestMemory, len: u64) -> Result<Option<Segments>, BusFault> {
+        let (mut segments, mut missing) = (Vec::new(), len);
+        for index in 0..self.entries {
+            if missing == 0 {
+                break;
+            }
+            let (address, len) = self.entry(memory, index)?;
+            let (address, len) = (GuestAddress(address), missing.min(len));
+            if !memory.check_range(address, len as usize, Permissions::ReadWrite) {
+                return Err(BusFault);
+            }
+            segments.push(Segment { address, len: len as u32 });
+            missing -= len;
+        }
+        Ok((missing == 0).then(|| segments.into_iter().collect()))
+    }
+
+    /// Writes the transferred byte count. Must precede completion, because firmware reads it immediately.
+    pub fn report(&self, memory: &GuestMemory, bytes: u32) -> Result<(), BusFault> {
+        store(memory, self.header.wrapping_add(TRANSFERRED), &bytes.to_le_bytes())
+    }
+}
+
+/// A command for an ATAPI drive.
+pub struct Request {
+    fis: CommandFis,
+    pub packet: [u8; PACKET_BYTES],
+    pub buffers: Buffers,
+}
+
+impl Request {
+    pub fn fetch(memory: &GuestMemory, list: u64, slot: u8) -> Result<Self, BusFault> {
+        let table = CommandTable::fetch(memory, list, slot)?;
+        let packet = load(memory, table.address.wrapping_add(PACKET))?;
+        Ok(Self {
+            fis: table.fis,
+            packet,
+            buffers: Buffers { table, next_entry: 0, address: 0, len: 0, transferred: 0 },
+        })
+    }
+
+    pub fn wish(&self) -> Wish {
+        self.fis.kind()
+    }
+}
+
 /// A cursor over a command's data buffers. The list is read one entry at a time, because it can have 65,535.
 pub struct Buffers {
-    header: u64,
-    next_entry: u64,
-    entries_left: u16,
+    table: CommandTable,
+    next_entry: u16,
     /// The remainder of the current buffer.
     address: u64,
     len: u64,
@@ -97,8 +145,12 @@ impl Buffers {
         let mut rest = bytes;
         // The loop terminates: each iteration writes at least one byte or exhausts the finite list.
         while !rest.is_empty() {
-            if self.len == 0 && !self.next_buffer(memory)? {
-                break;
+            if self.len == 0 {
+                if self.next_entry == self.table.entries {
+                    break;
+                }
+                (self.address, self.len) = self.table.entry(memory, self.next_entry)?;
+                self.next_entry += 1;
             }
             let (now, later) = rest.split_at(rest.len().min(self.len as usize));
             store(memory, self.address, now)?;
@@ -111,21 +163,8 @@ impl Buffers {
         Ok(put)
     }
 
-    fn next_buffer(&mut self, memory: &GuestMemory) -> Result<bool, BusFault> {
-        const LAST_BYTE: u32 = 0x3f_ffff;
-        let Some(left) = self.entries_left.checked_sub(1) else {
-            return Ok(false);
-        };
-        let entry: [u8; ENTRY_BYTES as usize] = load(memory, self.next_entry)?;
-        self.address = u64::from(u32_at::<0, 16>(&entry) & !1) | u64::from(u32_at::<4, 16>(&entry)) << 32;
-        self.len = u64::from(u32_at::<12, 16>(&entry) & LAST_BYTE) + 1;
-        self.next_entry = self.next_entry.wrapping_add(ENTRY_BYTES);
-        self.entries_left = left;
-        Ok(true)
-    }
-
-    /// Writes the transferred byte count. Must precede completion, because firmware reads it immediately.
+    /// Writes the transferred byte count to the command header.
     pub fn report(&self, memory: &GuestMemory) -> Result<(), BusFault> {
-        store(memory, self.header.wrapping_add(TRANSFERRED), &self.transferred.to_le_bytes())
+        self.table.report(memory, self.transferred)
     }
 }

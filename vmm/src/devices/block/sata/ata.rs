@@ -1,7 +1,7 @@
 //! Decodes ATA commands (ATA8-ACS, 7). Decoding is pure, and validates every number against the drive.
 
 use super::drive::Drive;
-use crate::devices::ahci::fis::{FIS_BYTES, HOST_TO_DEVICE};
+use crate::devices::ahci::request::{CommandFis, Wish};
 
 /// The unit of IDENTIFY data, log pages and TRIM range lists, whatever the sector size.
 pub const PAGE_BYTES: usize = 512;
@@ -63,10 +63,6 @@ mod feature {
     pub const ENABLE_LOOK_AHEAD: u8 = 0xaa;
 }
 
-/// A host-to-device register FIS (SATA 3.2, 10.5.5).
-#[derive(Debug, Clone, Copy, Default)]
-pub struct CommandFis(pub [u8; FIS_BYTES]);
-
 /// A range of the disk, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Extent {
@@ -92,13 +88,9 @@ pub enum Action {
 }
 
 impl CommandFis {
-    fn is_command(&self) -> bool {
-        self.0[0] == HOST_TO_DEVICE && self.0[1] & 0x80 != 0
-    }
-
     /// Whether this is an NCQ command.
     pub fn is_queued(&self) -> bool {
-        self.is_command() && matches!(self.0[2], opcode::READ_FPDMA_QUEUED | opcode::WRITE_FPDMA_QUEUED)
+        matches!(self.kind(), Wish::Command(opcode::READ_FPDMA_QUEUED | opcode::WRITE_FPDMA_QUEUED))
     }
 
     fn features(&self) -> u16 {
@@ -134,21 +126,19 @@ impl CommandFis {
     /// Decodes the command in `slot`. The error is the value of the error register.
     pub fn decode(&self, slot: u8, drive: &Drive) -> Result<Action, u8> {
         use opcode::*;
-        const SOFT_RESET: u8 = 1 << 2;
         const QUEUED_FUA: u8 = 1 << 7;
         const TRIM: u16 = 1;
 
-        if self.0[0] != HOST_TO_DEVICE {
-            return Err(error::ABORTED);
-        }
-        if !self.is_command() {
-            return Ok(Action::SoftReset { is_asserted: self.0[15] & SOFT_RESET != 0 });
-        }
+        let code = match self.kind() {
+            Wish::Command(code) => code,
+            Wish::Reset { is_held } => return Ok(Action::SoftReset { is_asserted: is_held }),
+            Wish::Unknown => return Err(error::ABORTED),
+        };
         // AHCI requires the tag to equal the slot.
         if self.is_queued() && self.0[12] >> 3 != slot {
             return Err(error::ABORTED);
         }
-        let action = match self.0[2] {
+        let action = match code {
             READ_SECTORS | READ_MULTIPLE => Action::Read { extent: self.extent_28(drive)?, is_pio: true },
             READ_SECTORS_EXT | READ_MULTIPLE_EXT => Action::Read { extent: self.extent_48(drive)?, is_pio: true },
             READ_DMA => Action::Read { extent: self.extent_28(drive)?, is_pio: false },

@@ -1,33 +1,19 @@
-//! The controller as a PCI Express function.
+//! The controller of a disk as a PCI Express function.
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use super::controller::{Controller, State};
+use super::controller::Controller;
 use super::drive::Drive;
-use super::port::{Port, Registers};
+use super::execution::AtaDisk;
+use super::saved::SavedSata;
+use crate::devices::ahci::function::{AhciFunction, GuestResources, config_space};
 use crate::devices::block::config::Geometry;
 use crate::devices::block::thread::{BlockHandle, Command, Link};
 use crate::interrupt::MsiSink;
 use crate::memory::GuestMemory;
-use crate::pci::config_space::{ConfigSpace, Identity, SavedConfigSpace, register};
-use crate::pci::intx::{PIN_A, Pin};
-use crate::pci::msi::{Msi, MsiError};
-use crate::pci::{Bar, BarKind, BarRange, PciError, PciFunction, express};
-use crate::state::Version;
-
-/// The ICH9 in AHCI mode, as in QEMU's Q35 machine, so that an imported guest already has the driver.
-const IDENTITY: Identity = Identity {
-    vendor: 0x8086,
-    device: 0x2922,
-    revision: 2,
-    // Mass storage, SATA, AHCI.
-    class: [0x01, 0x06, 0x01],
-    subsystem: Some((0x1af4, 0x1100)),
-};
-/// The BAR in which drivers expect the registers (ABAR).
-const ABAR: Bar = Bar { index: 5, kind: BarKind::Memory32, size: 0x1000 };
+use crate::pci::intx::Pin;
+use crate::pci::msi::MsiError;
+use crate::pci::{BarRange, PciError, PciFunction, express};
 
 /// The disk behind the controller, as vCPU threads see it. No method blocks.
 pub(super) trait Disk: Send + Sync {
@@ -55,15 +41,6 @@ pub struct Sata {
     express: u16,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SavedSata {
-    version: Version<1>,
-    config: SavedConfigSpace,
-    registers: Registers,
-    drive: Drive,
-}
-
 impl Sata {
     /// Creates the controller and attaches it to the disk's thread. `pin` is for drivers without MSI support.
     pub fn attach(
@@ -87,19 +64,14 @@ impl Sata {
         sink: &dyn MsiSink,
         pin: Option<Pin>,
     ) -> Result<Self, PciError> {
-        let mut space = ConfigSpace::endpoint(IDENTITY);
-        space.add_bar(ABAR);
-        // The capabilities must end below 0x90, where drivers write the ICH9's port control registers.
-        let msi = Msi::new(&mut space, sink, "a SATA controller").map_err(|error| match error {
+        let (mut space, msi) = config_space(sink, "a SATA controller", pin.is_some()).map_err(|error| match error {
             MsiError::Config(error) => PciError::Config(error),
             MsiError::Interrupt(error) => PciError::Interrupt(error),
         })?;
+        // The capabilities must end below 0x90, where drivers write the ICH9's port control registers.
         let express = express::add_endpoint(&mut space)?;
-        if pin.is_some() {
-            space.init_u8(register::INTERRUPT_PIN, PIN_A);
-        }
-        let port = Port::new(Drive::new(&disk.geometry(), qemu_identity), memory);
-        let controller = Arc::new(Controller::new(State { space, port, interrupts: Some((msi, pin)) }));
+        let drive = Drive::new(&disk.geometry(), qemu_identity);
+        let controller = Arc::new(Controller::new(space, drive, GuestResources { memory, msi, pin }));
         Ok(Self { controller, disk, qemu_identity, express })
     }
 
@@ -109,8 +81,8 @@ impl Sata {
     }
 
     /// Modifies the state, and wakes the disk thread if that gave it work.
-    fn update<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
-        let (result, has_work) = self.controller.update(|state| (change(state), state.port.has_work()));
+    fn update<R>(&self, change: impl FnOnce(&mut AhciFunction<AtaDisk>) -> R) -> R {
+        let (result, has_work) = self.controller.update(|function| (change(function), function.port().needs_engine()));
         if has_work {
             self.disk.wake();
         }
@@ -127,18 +99,15 @@ impl Sata {
 
 impl Drop for Sata {
     fn drop(&mut self) {
-        self.update(|state| {
-            state.port.set_bus_master(false);
-            state.interrupts = None;
-        });
+        self.update(AhciFunction::detach);
     }
 }
 
 impl PciFunction for Sata {
     fn config_read(&self, register: u16, data: &mut [u8]) {
-        let has_requests = self.controller.read(|state| {
-            state.space.read(register, data);
-            state.port.has_requests()
+        let has_requests = self.controller.read(|function| {
+            function.space.read(register, data);
+            function.port().has_requests()
         });
         // Transactions Pending is not stored in the configuration space, so that it is never part of a saved state.
         let device_status = (self.express + express::offset::DEVICE_STATUS).checked_sub(register);
@@ -151,69 +120,40 @@ impl PciFunction for Sata {
         if self.is_function_reset(register, data) {
             return self.reset();
         }
-        self.update(|state| {
-            state.space.write(register, data);
-            state.apply_config();
-        });
+        self.update(|function| function.config_write(register, data));
     }
 
     fn decoded(&self) -> Vec<BarRange> {
-        self.controller.read(|state| state.space.decoded())
+        self.controller.read(|function| function.space.decoded())
     }
 
     fn bar_read(&self, _bar: u8, offset: u64, data: &mut [u8]) {
-        self.controller.read(|state| {
-            for (at, byte) in (offset..).zip(data) {
-                *byte = state.port.read(at & !3).to_le_bytes()[(at & 3) as usize];
-            }
-        });
+        self.controller.read(|function| function.bar_read(offset, data));
     }
 
-    /// Drivers write whole registers, one or two at a time. Other writes are ignored.
     fn bar_write(&self, _bar: u8, offset: u64, data: &[u8]) {
-        if !offset.is_multiple_of(4) {
-            return;
-        }
-        self.update(|state| {
-            for (at, word) in (offset..).step_by(4).zip(data.as_chunks::<4>().0) {
-                state.port.write(at, u32::from_le_bytes(*word));
-            }
-        });
+        self.update(|function| function.bar_write(offset, data));
     }
 
     fn reset(&self) {
         let drive = self.new_drive();
-        self.update(|state| {
-            state.space.reset();
-            state.apply_config();
-            state.port.power_on(drive);
+        self.update(|function| {
+            function.reset();
+            function.port_mut().device.drive = drive;
         });
     }
 
     /// The disk must be drained, with its gate closed.
     fn save(&self) -> Result<serde_json::Value, serde_json::Error> {
-        serde_json::to_value(self.controller.read(|State { space, port, .. }| SavedSata {
-            version: Version,
-            config: space.save(),
-            registers: port.registers.clone(),
-            drive: port.drive.clone(),
-        }))
+        serde_json::to_value(self.controller.read(SavedSata::capture))
     }
 
     fn restore(&self, saved: serde_json::Value) -> Result<(), PciError> {
-        let SavedSata { config, registers, drive, .. } = serde_json::from_value(saved)?;
-        let current = self.new_drive();
-        if !current.can_replace(&drive) {
+        let saved: SavedSata = serde_json::from_value(saved)?;
+        let (drive, current) = (&saved.drive, self.new_drive());
+        if !current.can_replace(drive) {
             return Err(PciError::Device(format!("the SATA disk differs: saved {drive:?}, current {current:?}")));
         }
-        self.update(|state| {
-            state.space.restore(&config)?;
-            state.apply_config();
-            state.port.restore(registers, drive);
-            if let Some((_, Some(pin))) = &state.interrupts {
-                pin.resync();
-            }
-            Ok(())
-        })
+        self.update(|function| saved.restore(function))
     }
 }

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use super::SLOTS;
-use super::ata::{Action, CommandFis, PAGE_BYTES, error, trim_extents};
-use super::port::{DIAGNOSTIC_PASSED, Port, SIGNATURE};
-use super::table::CommandTable;
-use crate::devices::ahci::fis::{self, FIS_BYTES, Fields, place, status};
-use crate::devices::ahci::port::interrupt;
-use crate::devices::ahci::request::BusFault;
+use super::ata::{Action, PAGE_BYTES, error, trim_extents};
+use super::drive::Drive;
+use crate::devices::ahci::drive_type::DriveType;
+use crate::devices::ahci::fis::{self, DIAGNOSTIC_PASSED, FIS_BYTES, Fields, place, status};
+use crate::devices::ahci::port::{Port, interrupt};
+use crate::devices::ahci::request::{BusFault, CommandFis, CommandTable};
 use crate::devices::block::config::Geometry;
 use crate::devices::block::request::{self, Operation, Reply, Request, Status};
+use crate::memory::GuestMemory;
 use crate::virtio::Segments;
 
 /// The Set Device Bits FIS, which completes NCQ commands: its type, its offset in the received FIS area, and its
@@ -21,12 +21,41 @@ use crate::virtio::Segments;
 const DEVICE_BITS_FIS: u8 = 0xa1;
 const DEVICE_BITS_OFFSET: u64 = 0x58;
 const DEVICE_BITS_INTERRUPT: u32 = 1 << 3;
-/// The interrupt flag in the second byte of a FIS.
-const FIS_INTERRUPT: u8 = 1 << 6;
+
+/// The disk drive type.
+pub struct AtaDisk {
+    pub drive: Drive,
+    commands: Commands,
+}
+
+impl AtaDisk {
+    pub fn new(drive: Drive) -> Self {
+        Self { drive, commands: Commands::default() }
+    }
+}
+
+impl DriveType for AtaDisk {
+    const SIGNATURE: Fields = Fields { count: 1, lba: [1, 0, 0] };
+    const HAS_NCQ: bool = true;
+    const HAS_MULTI_BLOCK_PIO: bool = true;
+    const NEEDS_BUS_MASTER: bool = true;
+    const HAS_ROUND_ROBIN_SLOTS: bool = true;
+    const LATCHES_BUSY: bool = false;
+    const COMRESET_ENDS_ONLY_AT_ZERO: bool = false;
+    const SIGNATURE_HAS_CURRENT_STATUS: bool = false;
+
+    fn cancel(&mut self) -> bool {
+        !std::mem::take(&mut self.commands).is_idle()
+    }
+
+    fn reset(&mut self) {
+        self.drive.ncq_error = None;
+    }
+}
 
 /// The commands in progress. This is not saved: the destination starts them again, including a failed one.
 #[derive(Default)]
-pub struct Commands {
+struct Commands {
     running: BTreeMap<u8, Running>,
     /// The next request of a running TRIM command.
     follow_up: Option<Request>,
@@ -35,7 +64,7 @@ pub struct Commands {
 }
 
 impl Commands {
-    pub fn is_idle(&self) -> bool {
+    fn is_idle(&self) -> bool {
         self.running.is_empty()
     }
 }
@@ -70,87 +99,104 @@ fn request_for(slot: u8, operation: Operation, data: Segments) -> Request {
 
 /// Builds a register FIS with the LBA, device and count fields of the command.
 fn response(command: &CommandFis, status: u8, error: u8) -> [u8; FIS_BYTES] {
-    let mut fis = fis::registers(status, error, SIGNATURE);
+    let mut fis = fis::registers(status, error, AtaDisk::SIGNATURE);
     fis[4..11].copy_from_slice(&command.0[4..11]);
     fis[12..14].copy_from_slice(&command.0[12..14]);
     fis
 }
 
-impl Port {
+impl Port<AtaDisk> {
+    /// Whether the disk thread must run.
+    pub(super) fn needs_engine(&self) -> bool {
+        self.is_canceling() || self.next_slot().is_some()
+    }
+
+    /// Whether the engine has requests of running or canceled commands, which may still access guest memory.
+    pub(super) fn has_requests(&self) -> bool {
+        self.is_canceling() || !self.device.commands.is_idle()
+    }
+
     /// The slot whose command is next: a queued one that must start again, or else an issued one in round-robin order.
-    pub fn next_slot(&self) -> Option<u8> {
-        let (queued, first) = (self.registers.queued, u32::from(self.registers.slot));
-        let running: u32 = self.commands.running.keys().map(|slot| 1 << slot).sum();
-        if !self.can_execute() || self.commands.failure.is_some() || running & !queued != 0 {
+    fn next_slot(&self) -> Option<u8> {
+        let queued = self.queued;
+        let running: u32 = self.device.commands.running.keys().map(|slot| 1 << slot).sum();
+        if self.device.commands.failure.is_some() || running & !queued != 0 {
             return None;
         }
         let waiting = if queued & !running != 0 { queued & !running } else { self.registers.issued & !queued };
-        (waiting != 0).then(|| (waiting.rotate_right(first).trailing_zeros() + first) as u8 % SLOTS)
+        self.select_slot(waiting)
     }
 
     /// Executes commands until one needs the disk, and returns its request.
-    pub fn next_request(&mut self, disk: &Geometry) -> Option<Request> {
-        if let Some(request) = self.commands.follow_up.take() {
+    pub(super) fn next_request(&mut self, memory: &GuestMemory, disk: &Geometry) -> Option<Request> {
+        if let Some(request) = self.device.commands.follow_up.take() {
             return Some(request);
         }
         // The loop terminates: each iteration completes or fails a command, and the driver cannot issue one meanwhile.
         while let Some(slot) = self.next_slot() {
-            let Ok(table) = CommandTable::fetch(&self.memory, self.registers.command_list, slot) else {
-                self.fail(slot, CommandFis::default(), Failure::Bus);
+            let Ok(table) = CommandTable::fetch(memory, self.registers.command_list, slot) else {
+                self.fail(memory, slot, CommandFis::default(), Failure::Bus);
                 break;
             };
-            if !table.fis.is_queued() && !self.commands.is_idle() {
+            if !table.fis.is_queued() && !self.device.commands.is_idle() {
                 break;
             }
-            match self.start(slot, table, disk) {
+            match self.start(memory, slot, table, disk) {
                 Ok(None) => {}
                 Ok(Some(request)) => return Some(request),
-                Err(failure) => self.fail(slot, table.fis, failure),
+                Err(failure) => self.fail(memory, slot, table.fis, failure),
             }
         }
         None
     }
 
     fn is_queued(&self, slot: u8) -> bool {
-        self.registers.queued & 1 << slot != 0
+        self.queued & 1 << slot != 0
     }
 
     /// Returns the command's first request, or `None` if it has completed without one.
-    fn start(&mut self, slot: u8, table: CommandTable, disk: &Geometry) -> Result<Option<Request>, Failure> {
+    fn start(
+        &mut self,
+        memory: &GuestMemory,
+        slot: u8,
+        table: CommandTable,
+        disk: &Geometry,
+    ) -> Result<Option<Request>, Failure> {
         match (table.fis.is_queued(), self.is_queued(slot)) {
-            (true, false) => self.enqueue(slot, &table.fis),
+            (true, false) => self.enqueue(memory, slot, &table.fis),
             (true, true) => {}
             (false, false) => self.registers.slot = slot,
             // The driver has overwritten a command that was still queued.
             (false, true) => return Err(ABORTED),
         }
-        let action = table.fis.decode(slot, &self.drive).map_err(Failure::Drive)?;
-        let (mut remaining, data) = self.execute(&table, action, disk)?;
+        let action = table.fis.decode(slot, &self.device.drive).map_err(Failure::Drive)?;
+        let (mut remaining, data) = self.execute(memory, &table, action, disk)?;
         let Some(operation) = remaining.pop() else {
-            self.succeed(slot, &table, action);
+            self.succeed(memory, slot, &table, action);
             return Ok(None);
         };
-        self.commands.running.insert(slot, Running { table, action, remaining });
+        self.device.commands.running.insert(slot, Running { table, action, remaining });
         Ok(Some(request_for(slot, operation, data)))
     }
 
     /// Accepts an NCQ command, which clears its bit in `PxCI` without an interrupt.
-    fn enqueue(&mut self, slot: u8, command: &CommandFis) {
+    fn enqueue(&mut self, memory: &GuestMemory, slot: u8, command: &CommandFis) {
         let mut fis = response(command, status::IDLE, 0);
-        fis[1] &= !FIS_INTERRUPT;
-        self.receive(place::REGISTERS, &fis);
-        self.registers.queued |= 1 << slot;
-        self.retire(slot, 0);
+        fis[1] &= !fis::INTERRUPTS;
+        self.receive(memory, place::REGISTERS, &fis);
+        self.queued |= 1 << slot;
+        self.retire(slot);
+        self.set_task_file(status::IDLE, 0);
     }
 
     /// Executes the part of a command that needs no disk I/O. Returns the disk operations and their data buffers.
     fn execute(
         &mut self,
+        memory: &GuestMemory,
         table: &CommandTable,
         action: Action,
         disk: &Geometry,
     ) -> Result<(Vec<Operation>, Segments), Failure> {
-        let memory = &self.memory;
         let buffers = |len: u64| -> Result<Segments, Failure> { table.buffers(memory, len)?.ok_or(ABORTED) };
         let send = |page: [u8; PAGE_BYTES]| -> Result<Vec<Operation>, Failure> {
             buffers(PAGE_BYTES as u64)?.write(memory, &page).then(Vec::new).ok_or(Failure::Bus)
@@ -160,7 +206,7 @@ impl Port {
                 return Ok((vec![Operation::Read { offset: extent.offset }], buffers(extent.len)?));
             }
             Action::Write { extent, is_fua } => {
-                let durable = is_fua || !self.drive.has_write_cache;
+                let durable = is_fua || !self.device.drive.has_write_cache;
                 return Ok((vec![Operation::Write { offset: extent.offset, durable }], buffers(extent.len)?));
             }
             Action::Flush => vec![Operation::Flush],
@@ -170,18 +216,18 @@ impl Port {
                     return Err(Failure::Bus);
                 }
                 // TRIM is advisory, so a range that the storage cannot discard is skipped.
-                let extents = trim_extents(&list, &self.drive).map_err(Failure::Drive)?;
+                let extents = trim_extents(&list, &self.device.drive).map_err(Failure::Drive)?;
                 extents.iter().filter_map(|extent| request::discard(disk, extent.offset, extent.len).ok()).collect()
             }
-            Action::Identify => send(self.drive.identify(disk.discard_bytes.is_some()))?,
-            Action::ReadLog { address } => send(self.drive.read_log(address).ok_or(ABORTED)?)?,
+            Action::Identify => send(self.device.drive.identify(disk.discard_bytes.is_some()))?,
+            Action::ReadLog { address } => send(self.device.drive.read_log(address).ok_or(ABORTED)?)?,
             Action::SetWriteCache { is_enabled } => {
-                self.drive.has_write_cache = is_enabled;
+                self.device.drive.has_write_cache = is_enabled;
                 // The driver sends no more flushes, so earlier writes must become durable now.
                 if is_enabled { Vec::new() } else { vec![Operation::Flush] }
             }
             Action::SetMultiple { sectors } => {
-                self.drive.multiple = sectors;
+                self.device.drive.multiple = sectors;
                 Vec::new()
             }
             Action::CheckPowerMode | Action::Diagnose | Action::SoftReset { .. } | Action::Nothing => Vec::new(),
@@ -190,30 +236,31 @@ impl Port {
     }
 
     /// Handles the end of the request of `slot`. Does nothing if its command was canceled.
-    pub fn complete(&mut self, slot: u8, status: Status) {
-        let Some(mut running) = self.commands.running.remove(&slot) else {
+    pub(super) fn complete(&mut self, memory: &GuestMemory, slot: u8, status: Status) {
+        let Some(mut running) = self.device.commands.running.remove(&slot) else {
             return;
         };
         match (status, running.action) {
             (Status::Ok, _) | (Status::Unsupported, Action::Trim { .. }) => match running.remaining.pop() {
                 Some(operation) => {
-                    self.commands.follow_up = Some(request_for(slot, operation, Segments::default()));
-                    self.commands.running.insert(slot, running);
+                    self.device.commands.follow_up = Some(request_for(slot, operation, Segments::default()));
+                    self.device.commands.running.insert(slot, running);
                 }
-                None => self.succeed(slot, &running.table, running.action),
+                None => self.succeed(memory, slot, &running.table, running.action),
             },
-            (_, Action::Read { .. }) => self.fail(slot, running.table.fis, Failure::Drive(error::UNCORRECTABLE)),
-            _ => self.fail(slot, running.table.fis, ABORTED),
+            (_, Action::Read { .. }) => {
+                self.fail(memory, slot, running.table.fis, Failure::Drive(error::UNCORRECTABLE))
+            }
+            _ => self.fail(memory, slot, running.table.fis, ABORTED),
         }
-        self.report_failure();
+        self.report_failure(memory);
     }
 
-    fn succeed(&mut self, slot: u8, table: &CommandTable, action: Action) {
-        const POWER_MODE_ACTIVE: Fields = Fields { count: 0xff, lba: [0; 3] };
+    fn succeed(&mut self, memory: &GuestMemory, slot: u8, table: &CommandTable, action: Action) {
         if self.is_queued(slot) {
-            self.registers.queued &= !(1 << slot);
-            self.registers.active &= !(1 << slot);
-            return self.send_device_bits(status::IDLE, 0, 1 << slot);
+            self.queued &= !(1 << slot);
+            self.active &= !(1 << slot);
+            return self.send_device_bits(memory, status::IDLE, 0, 1 << slot);
         }
         let (bytes, is_pio_read) = match action {
             Action::Read { extent, is_pio } => (extent.len as u32, is_pio),
@@ -222,67 +269,53 @@ impl Port {
             Action::Identify | Action::ReadLog { .. } => (PAGE_BYTES as u32, true),
             _ => (0, false),
         };
-        table.report(&self.memory, bytes);
-        self.retire(slot, if matches!(action, Action::Diagnose) { DIAGNOSTIC_PASSED } else { 0 });
+        // The header was read from this address, so it is guest memory.
+        let _ = table.report(memory, bytes);
+        self.retire(slot);
         let fis = match action {
             // A control FIS has no response.
-            Action::SoftReset { is_asserted: true } => return,
-            Action::SoftReset { is_asserted: false } => return self.reset_drive(),
-            // The setup FIS of the last data block completes a PIO read.
-            _ if is_pio_read => {
-                self.receive(place::PIO_SETUP, &fis::pio_setup(PAGE_BYTES as u16));
-                return self.interrupt(interrupt::PIO_SETUP);
-            }
-            Action::Diagnose => fis::registers(status::IDLE, DIAGNOSTIC_PASSED, SIGNATURE),
-            Action::CheckPowerMode => fis::registers(status::IDLE, 0, POWER_MODE_ACTIVE),
+            Action::SoftReset { is_asserted: true } => return self.set_task_file(status::IDLE, 0),
+            Action::SoftReset { is_asserted: false } => return self.finish_reset(memory),
+            _ if is_pio_read => return self.send_pio_setup(memory, PAGE_BYTES as u16),
+            Action::Diagnose => fis::registers(status::IDLE, DIAGNOSTIC_PASSED, AtaDisk::SIGNATURE),
+            Action::CheckPowerMode => fis::registers(status::IDLE, 0, Fields::POWER_MODE_ACTIVE),
             _ => response(&table.fis, status::IDLE, 0),
         };
-        self.receive(place::REGISTERS, &fis);
-        self.interrupt(interrupt::REGISTERS);
+        self.send_registers(memory, fis);
     }
 
-    /// Clears a slot's bit in `PxCI`, and moves on to the next slot.
-    fn retire(&mut self, slot: u8, error: u8) {
-        let registers = &mut self.registers;
-        registers.issued &= !(1 << slot);
-        (registers.slot, registers.status, registers.error) = ((slot + 1) % SLOTS, status::IDLE, error);
-    }
-
-    fn send_device_bits(&mut self, status: u8, error: u8, completed: u32) {
-        let fis = [[DEVICE_BITS_FIS, FIS_INTERRUPT, status, error], completed.to_le_bytes()];
-        self.receive(DEVICE_BITS_OFFSET, fis.as_flattened());
-        (self.registers.status, self.registers.error) = (status, error);
+    fn send_device_bits(&mut self, memory: &GuestMemory, status: u8, error: u8, completed: u32) {
+        let fis = [[DEVICE_BITS_FIS, fis::INTERRUPTS, status, error], completed.to_le_bytes()];
+        self.receive(memory, DEVICE_BITS_OFFSET, fis.as_flattened());
+        self.set_task_file(status, error);
         self.interrupt(DEVICE_BITS_INTERRUPT);
     }
 
     /// Only the first failure is reported. Later ones keep their bit in `PxSACT`, so the driver retries them.
-    fn fail(&mut self, slot: u8, command: CommandFis, failure: Failure) {
-        self.commands.failure.get_or_insert((slot, command, failure));
-        self.report_failure();
+    fn fail(&mut self, memory: &GuestMemory, slot: u8, command: CommandFis, failure: Failure) {
+        self.device.commands.failure.get_or_insert((slot, command, failure));
+        self.report_failure(memory);
     }
 
     /// Halts the port for a pending failure, once no command is running. The driver must then stop the port.
-    fn report_failure(&mut self) {
-        let is_idle = self.commands.is_idle();
-        let Some((slot, command, failure)) = self.commands.failure.take_if(|_| is_idle) else {
+    fn report_failure(&mut self, memory: &GuestMemory) {
+        let is_idle = self.device.commands.is_idle();
+        let Some((slot, command, failure)) = self.device.commands.failure.take_if(|_| is_idle) else {
             return;
         };
-        (self.registers.slot, self.registers.is_halted) = (slot, true);
+        self.registers.slot = slot;
         let Failure::Drive(error) = failure else {
-            return self.interrupt(interrupt::BUS_FAULT);
+            return self.halt(interrupt::BUS_FAULT);
         };
         let mut fis = response(&command, status::FAILED, error);
         if self.is_queued(slot) {
             // The log entry has the layout of a register FIS, with the tag in place of the type.
             fis[..2].copy_from_slice(&[slot, 0]);
-            self.drive.ncq_error = Some(fis);
-            self.send_device_bits(status::FAILED, error, 0);
+            self.device.drive.ncq_error = Some(fis);
+            self.send_device_bits(memory, status::FAILED, error, 0);
+            self.halt(interrupt::TASK_FILE_ERROR);
         } else {
-            self.receive(place::REGISTERS, &fis);
-            (self.registers.status, self.registers.error) = (status::FAILED, error);
-            // SeaBIOS before 1.16.3 waits for this interrupt even after an error.
-            self.interrupt(interrupt::REGISTERS);
+            self.send_registers(memory, fis);
         }
-        self.interrupt(interrupt::TASK_FILE_ERROR);
     }
 }

@@ -1,13 +1,14 @@
-//! A SATA disk: an ATA8-ACS drive on the only port of its own AHCI 1.3.1 controller, for guests without virtio drivers.
+//! A SATA disk: an ATA8-ACS drive on the only port of its own [AHCI controller](crate::devices::ahci), for guests
+//! without virtio drivers.
 //!
 //! This is a third front end of the [`engine`](super::engine), so the lease gate, the error policy, the rate limit and
 //! the drain work as for virtio. The path of a command, by module:
 //!
 //! - [`device`]: the PCI function. A register write only wakes the disk thread.
-//! - [`controller`]: the state that vCPU threads and the disk thread share, and the interrupt.
-//! - [`port`]: the registers, and the resets.
-//! - [`execution`]: starts and completes commands on the disk thread. [`table`] reads a command from guest memory,
-//!   [`ata`] decodes it, and [`drive`] holds the drive's identity and settings.
+//! - [`controller`]: the state that vCPU threads and the disk thread share.
+//! - [`execution`]: the drive type, which starts and completes commands on the disk thread. [`ata`] decodes a command,
+//!   and [`drive`] holds the drive's identity and settings.
+//! - [`saved`]: the saved format.
 //!
 //! The saved state lists no requests. An incomplete command keeps its bit in `PxCI` or `PxSACT`, and its command table
 //! stays valid until that bit clears, so the destination executes it again from the start.
@@ -21,8 +22,7 @@ mod controller;
 mod device;
 mod drive;
 mod execution;
-mod port;
-mod table;
+mod saved;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(super) mod exercise;
@@ -34,5 +34,4 @@ mod tests;
 pub(super) use controller::Controller;
 pub(crate) use device::Sata;
 
-/// The number of command slots, and of NCQ tags.
-pub(super) const SLOTS: u8 = 32;
+pub(super) use crate::devices::ahci::SLOTS;
