@@ -8,7 +8,7 @@ use super::drive_type::DriveType;
 use super::fis::{self, Fields, status};
 use super::identify::{IDENTIFY_BYTES, identify};
 use super::port::{Port, interrupt};
-use super::request::{Buffers, BusFault, Request, Wish};
+use super::request::{Buffers, BusFault, FisKind, Request};
 use crate::devices::scsi::Sense;
 use crate::devices::scsi::cdrom::SECTOR_BYTES;
 use crate::memory::GuestMemory;
@@ -134,29 +134,29 @@ impl Port<AtapiCdrom> {
     fn begin(&mut self, memory: &GuestMemory, drive: &Drive, slot: u8) -> Result<(), BusFault> {
         (self.registers.slot, self.registers.status) = (slot, self.registers.status | status::BUSY);
         let mut request = Request::fetch(memory, self.registers.command_list, slot)?;
-        match request.wish() {
-            Wish::Command(ata::PACKET) => return self.begin_packet(memory, drive, request),
-            Wish::Command(ata::IDENTIFY_PACKET_DEVICE) => {
+        match request.kind() {
+            FisKind::Command(ata::PACKET) => return self.begin_packet(memory, drive, request),
+            FisKind::Command(ata::IDENTIFY_PACKET_DEVICE) => {
                 request.buffers.put(memory, &identify(drive.id()))?;
                 request.buffers.report(memory)?;
                 self.retire(slot);
                 self.send_pio_setup(memory, IDENTIFY_BYTES as u16);
             }
-            Wish::Command(ata::DEVICE_RESET | ata::EXECUTE_DIAGNOSTIC) => self.end(memory, Fields::SIGNATURE),
+            FisKind::Command(ata::DEVICE_RESET | ata::EXECUTE_DIAGNOSTIC) => self.end(memory, Fields::SIGNATURE),
             // Transfer and power modes have no effect on a virtual drive.
-            Wish::Command(
+            FisKind::Command(
                 ata::SET_FEATURES | ata::STANDBY_IMMEDIATE | ata::IDLE_IMMEDIATE | ata::CHECK_POWER_MODE | ata::SLEEP,
             ) => self.end(memory, Fields::POWER_MODE_ACTIVE),
             // Drivers that try IDENTIFY DEVICE first find the ATAPI signature in the abort response.
-            Wish::Command(_) => self.fail(memory, ata::ABORTED, Fields::SIGNATURE),
+            FisKind::Command(_) => self.fail(memory, ata::ABORTED, Fields::SIGNATURE),
             // A control FIS has no response; only its slot is cleared. The drive is busy while it is held in reset.
-            Wish::Reset { is_held } => {
+            FisKind::Reset { is_held } => {
                 self.retire(slot);
                 if !is_held {
                     self.finish_reset(memory);
                 }
             }
-            Wish::Unknown => return Err(BusFault),
+            FisKind::Unknown => return Err(BusFault),
         }
         Ok(())
     }

@@ -120,7 +120,7 @@ impl<D: DriveType> AhciFunction<D> {
 
     pub fn update_interrupt(&mut self) {
         let Some(GuestResources { msi, pin, .. }) = &self.guest else { return };
-        if self.hba.take_news() {
+        if self.hba.take_interrupt() {
             msi.trigger();
         }
         if let Some(pin) = pin {

@@ -112,9 +112,15 @@ impl<D: DriveType> Hba<D> {
     }
 
     /// Whether an interrupt must be sent now.
-    pub fn take_news(&mut self) -> bool {
-        let needs_interrupt = self.ports.iter_mut().flatten().fold(false, |any, port| port.take_news() | any);
+    pub fn take_interrupt(&mut self) -> bool {
+        let needs_interrupt = self.ports.iter_mut().flatten().fold(false, |any, port| port.take_interrupt() | any);
         needs_interrupt && self.interrupts_enabled
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `take_interrupt`")]
+    pub fn take_news(&mut self) -> bool {
+        self.take_interrupt()
     }
 
     /// Whether an interrupt is pending that the driver has not acknowledged.

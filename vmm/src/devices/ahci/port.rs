@@ -379,7 +379,13 @@ impl<D: DriveType> Port<D> {
     }
 
     /// Whether an MSI must be sent. Clears the flag. An MSI is a memory write, so it waits until DMA is enabled.
-    pub fn take_news(&mut self) -> bool {
+    pub fn take_interrupt(&mut self) -> bool {
         self.is_dma_enabled && std::mem::take(&mut self.needs_interrupt) && self.is_interrupting()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `take_interrupt`")]
+    pub fn take_news(&mut self) -> bool {
+        self.take_interrupt()
     }
 }

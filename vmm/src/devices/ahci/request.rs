@@ -33,7 +33,7 @@ pub fn store(memory: &GuestMemory, address: u64, bytes: &[u8]) -> Result<(), Bus
 
 /// The type of a command FIS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
+pub enum FisKind {
     /// An ATA command.
     Command(u8),
     /// Asserts or releases a software reset.
@@ -42,18 +42,22 @@ pub enum Wish {
     Unknown,
 }
 
+#[doc(hidden)]
+#[deprecated(note = "use `FisKind`")]
+pub use self::FisKind as Wish;
+
 /// A host-to-device register FIS (SATA 3.2, 10.5.5).
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CommandFis(pub [u8; FIS_BYTES]);
 
 impl CommandFis {
-    pub fn kind(&self) -> Wish {
+    pub fn kind(&self) -> FisKind {
         const IS_COMMAND: u8 = 1 << 7;
         const SOFTWARE_RESET: u8 = 1 << 2;
         match (self.0[0], self.0[1] & IS_COMMAND) {
-            (HOST_TO_DEVICE, 0) => Wish::Reset { is_held: self.0[15] & SOFTWARE_RESET != 0 },
-            (HOST_TO_DEVICE, _) => Wish::Command(self.0[2]),
-            _ => Wish::Unknown,
+            (HOST_TO_DEVICE, 0) => FisKind::Reset { is_held: self.0[15] & SOFTWARE_RESET != 0 },
+            (HOST_TO_DEVICE, _) => FisKind::Command(self.0[2]),
+            _ => FisKind::Unknown,
         }
     }
 }
@@ -124,8 +128,14 @@ impl Request {
         })
     }
 
-    pub fn wish(&self) -> Wish {
+    pub fn kind(&self) -> FisKind {
         self.fis.kind()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `kind`")]
+    pub fn wish(&self) -> FisKind {
+        self.kind()
     }
 }
 

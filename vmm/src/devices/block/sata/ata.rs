@@ -1,7 +1,7 @@
 //! Decodes ATA commands (ATA8-ACS, 7). Decoding is pure, and validates every number against the drive.
 
 use super::drive::Drive;
-use crate::devices::ahci::request::{CommandFis, Wish};
+use crate::devices::ahci::request::{CommandFis, FisKind};
 
 /// The unit of IDENTIFY data, log pages and TRIM range lists, whatever the sector size.
 pub const PAGE_BYTES: usize = 512;
@@ -90,7 +90,7 @@ pub enum Action {
 impl CommandFis {
     /// Whether this is an NCQ command.
     pub fn is_queued(&self) -> bool {
-        matches!(self.kind(), Wish::Command(opcode::READ_FPDMA_QUEUED | opcode::WRITE_FPDMA_QUEUED))
+        matches!(self.kind(), FisKind::Command(opcode::READ_FPDMA_QUEUED | opcode::WRITE_FPDMA_QUEUED))
     }
 
     fn features(&self) -> u16 {
@@ -130,9 +130,9 @@ impl CommandFis {
         const TRIM: u16 = 1;
 
         let code = match self.kind() {
-            Wish::Command(code) => code,
-            Wish::Reset { is_held } => return Ok(Action::SoftReset { is_asserted: is_held }),
-            Wish::Unknown => return Err(error::ABORTED),
+            FisKind::Command(code) => code,
+            FisKind::Reset { is_held } => return Ok(Action::SoftReset { is_asserted: is_held }),
+            FisKind::Unknown => return Err(error::ABORTED),
         };
         // AHCI requires the tag to equal the slot.
         if self.is_queued() && self.0[12] >> 3 != slot {
