@@ -1,4 +1,7 @@
 //! Commands: user requests, leader tasks and host reports. One accepted command becomes one batch of events.
+//!
+//! Commands are encoded by position, so a new variant goes last. Its row in `decide/commands.rs`, or in the table of
+//! its nested enum, gives its feature level, its permissions and its rule.
 
 mod audit;
 mod auth;
@@ -26,10 +29,9 @@ use crate::ids::{
     AffinityGroupId, BootId, ClusterId, DataCenterId, Epoch, HostId, MigrationId, Seq, SiteId, TokenId, VmId,
 };
 use crate::state::{
-    Account, Affinity, Capacity, DeviceReport, Directory, DiskFault, Eviction, ExitReason, FenceDevice,
-    FenceDeviceChecks, Fingerprint, GuestFacts, GuestStatus, Host, HostMachine, HostProcessor, MigrationPolicy,
-    MigrationProgress, PolicyName, PowerAction, PowerOutcome, Principal, Probe, RunStrategy, Scope, Sealed, StopMode,
-    TokenPurpose, User, UserRole, VmSpec, Webhook,
+    Account, Affinity, Capacity, DeviceReport, Directory, DiskFault, Eviction, ExitReason, FenceDevice, Fingerprint,
+    GuestFacts, GuestStatus, HostMachine, HostProcessor, MigrationPolicy, MigrationProgress, PolicyName, PowerAction,
+    PowerOutcome, Principal, Probe, RunStrategy, Scope, Sealed, StopMode, TokenPurpose, UserRole, VmSpec, Webhook,
 };
 
 pub use audit::AuditRecord;
@@ -682,127 +684,6 @@ pub struct AffinityGroupChange {
     pub remove_vms: Vec<VmId>,
     pub add_hosts: Vec<HostId>,
     pub remove_hosts: Vec<HostId>,
-}
-
-impl Command {
-    /// The feature level that a leader needs to decode this command.
-    pub fn feature_level(&self) -> u32 {
-        match self {
-            Command::VmDefine { spec, .. } => spec.feature_level(),
-            Command::VmChange { change, .. } => change.feature_level(),
-            Command::VmSchedule { subject: VmSubject::Define { spec, .. }, .. } => spec.feature_level().max(5),
-            Command::VmSchedule { subject: VmSubject::Change { change, .. }, .. } => change.feature_level().max(5),
-            Command::HostRename { .. }
-            | Command::HostMove { .. }
-            | Command::HostShutDown { .. }
-            | Command::Considered { .. } => 4,
-            Command::HostFence { .. }
-            | Command::HostConfirmOff { .. }
-            | Command::FencingSwitch { .. }
-            | Command::FenceDeviceSet { .. }
-            | Command::FenceDeviceRemove { .. }
-            | Command::HostPower { .. }
-            | Command::ReportPower { .. }
-            | Command::AffinityGroupCreate { .. }
-            | Command::AffinityGroupChange { .. }
-            | Command::AffinityGroupRemove { .. }
-            | Command::ClusterSchedule { .. }
-            | Command::ReportLoad { .. }
-            | Command::HostLabels { .. }
-            | Command::HostCallBack { .. }
-            | Command::VmUnwell { .. } => 5,
-            Command::SiteUpgrade { .. }
-            | Command::SiteUpgradeStop
-            | Command::HostUpgrade { .. }
-            | Command::ReportUpgrade { .. } => 6,
-            Command::ReportMachine { .. }
-            | Command::WebhookSet { .. }
-            | Command::WebhookRemove { .. }
-            | Command::WebhookAdvance { .. }
-            | Command::WebhookResend { .. }
-            | Command::LeaderChange { .. } => 7,
-            Command::SignIn { .. } | Command::SignOut => 9,
-            Command::TokenCreate { purpose, .. } => purpose.feature_level(),
-            Command::UserSet { .. }
-            | Command::UserRemove { .. }
-            | Command::UserSignIn { .. }
-            | Command::UserTokenCreate { .. }
-            | Command::PasswordChange { .. }
-            | Command::DirectorySet { .. }
-            | Command::DirectoryRemove { .. } => User::FEATURE_LEVEL,
-            Command::RoleSet { scope, .. } => scope.feature_level(),
-            Command::Storage(command) => command.feature_level(),
-            Command::FenceDeviceCheck { .. } | Command::FenceDeviceHealth { .. } => FenceDeviceChecks::FEATURE_LEVEL,
-            Command::ReportService { .. } => Host::WITNESS_LEVEL,
-            Command::ReportWatchdog { .. } => crate::fencing::WATCHDOG_SUSPENSION_LEVEL,
-            Command::DirectoryUserSync { .. } => crate::state::DirectoryEntry::FEATURE_LEVEL,
-            Command::ReportAudit { .. } => AuditRecord::FEATURE_LEVEL,
-            Command::UserAdd { .. } => 12,
-            Command::Backup(_) => crate::backup::FEATURE_LEVEL,
-            Command::Auth(_) => crate::state::AUTH_LEVEL,
-            Command::ReportTopology { .. } => crate::state::HostTopology::FEATURE_LEVEL,
-            Command::Inventory(command) => command.feature_level(),
-            Command::DirectoryFiltersSet { .. } => crate::state::LdapFilters::FEATURE_LEVEL,
-            Command::ReportVmReleaseClass { .. } => crate::state::Permit::CHANGE_LEVEL,
-            Command::VmRunOnce { .. } => crate::state::RunOnce::FEATURE_LEVEL,
-            Command::VmRunOnceInitialize { .. } => crate::state::RunInitialization::FEATURE_LEVEL,
-            Command::NetworkCreate { .. }
-            | Command::NetworkChange { .. }
-            | Command::NetworkRemove { .. }
-            | Command::PhysicalNetworkCreate { .. }
-            | Command::PhysicalNetworkChange { .. }
-            | Command::NicProfileSet { .. }
-            | Command::BridgeAdopt { .. }
-            | Command::MacPoolSet { .. }
-            | Command::VmLink { .. }
-            | Command::Traffic(_)
-            | Command::HostNetwork(_)
-            | Command::Inbound(_)
-            | Command::ReportOverlay { .. }
-            | Command::ReportFirewallRestored { .. } => crate::network::Network::FEATURE_LEVEL,
-            // Every release can decode these.
-            Command::SiteInit { .. }
-            | Command::TokenRevoke { .. }
-            | Command::HostJoin { .. }
-            | Command::CertificateIssue { .. }
-            | Command::HostMaintenance { .. }
-            | Command::HostActivate { .. }
-            | Command::HostRemove { .. }
-            | Command::HostChange { .. }
-            | Command::VoterCount { .. }
-            | Command::SiteRecover { .. }
-            | Command::ReportHost { .. }
-            | Command::HostSuspect { .. }
-            | Command::HostLost { .. }
-            | Command::HostRecover { .. }
-            | Command::VmDelete { .. }
-            | Command::VmStart { .. }
-            | Command::VmStop { .. }
-            | Command::VmReset { .. }
-            | Command::VmPlace { .. }
-            | Command::ReportVmStatus { .. }
-            | Command::ReportVmExited { .. }
-            | Command::FeatureLevelActivate { .. }
-            | Command::EventsTrim { .. }
-            | Command::SpmGrant { .. }
-            | Command::SpmRelease { .. }
-            | Command::ReportVmGuest { .. }
-            | Command::ReportVmDiskFault { .. }
-            | Command::VmPause { .. }
-            | Command::VmMigrate { .. }
-            | Command::VmCancelMigration { .. }
-            | Command::ReportMigrationProgress { .. }
-            | Command::ReportMigrationLoaded { .. }
-            | Command::ReportMigrationFailed { .. }
-            | Command::VmMemory { .. }
-            | Command::ReportVmDevice { .. }
-            | Command::ReportProcessor { .. }
-            | Command::ClusterMigrationPolicy { .. }
-            | Command::VmSuspend { .. }
-            | Command::ReportVmSuspended { .. }
-            | Command::ReportSuspensionFailed { .. } => 1,
-        }
-    }
 }
 
 /// The commands that choose a host for a VM: `VmStart`, `VmPlace` and `VmMigrate`.

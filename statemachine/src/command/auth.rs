@@ -65,19 +65,6 @@ pub enum AccountAction {
     },
 }
 
-impl AuthCommand {
-    /// Users submit the command for themselves, regardless of their roles.
-    pub(crate) fn is_self_service(&self) -> bool {
-        matches!(self, AuthCommand::WithCredentials { .. })
-    }
-
-    /// The command needs no session, because it creates one.
-    pub(crate) fn is_sign_in(&self) -> bool {
-        use AccountAction::{Login, SignIn};
-        matches!(self, AuthCommand::WithCredentials { action: SignIn { .. } | Login { .. }, .. })
-    }
-}
-
 impl From<AuthCommand> for Command {
     fn from(command: AuthCommand) -> Command {
         Command::Auth(Box::new(command))

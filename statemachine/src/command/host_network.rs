@@ -47,18 +47,6 @@ pub enum HostNetworkCommand {
     },
 }
 
-impl HostNetworkCommand {
-    /// The host that may submit it, if it is a report.
-    pub(crate) fn reporter(&self) -> Option<HostId> {
-        match *self {
-            Self::ReportChecked { host, .. } | Self::Report { host, .. } | Self::ReportBypass { host, .. } => {
-                Some(host)
-            }
-            Self::Change { .. } | Self::Confirm { .. } | Self::Cancel { .. } | Self::RoleSet { .. } => None,
-        }
-    }
-}
-
 impl From<HostNetworkCommand> for Command {
     fn from(command: HostNetworkCommand) -> Command {
         Command::HostNetwork(Box::new(command))

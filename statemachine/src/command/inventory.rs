@@ -10,8 +10,7 @@ use super::{Command, DiskOrigin, NewDisk, Original, VmSchedulingChange, VmSpecCh
 use crate::ids::{ClusterId, DataCenterId, DomainId, HostId, VmId};
 use crate::quota::Quota;
 use crate::state::{
-    AnnotatedObject, Annotations, ClusterSettings, CpuModel, INVENTORY_LEVEL, Permission, Principal, RunStrategy,
-    Scope, VmSpec,
+    AnnotatedObject, Annotations, ClusterSettings, CpuModel, Permission, Principal, RunStrategy, Scope, VmSpec,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -149,21 +148,6 @@ pub enum NewObject {
         disk: NewDisk,
         from: DiskOrigin,
     },
-}
-
-impl InventoryCommand {
-    pub(super) fn feature_level(&self) -> u32 {
-        match self {
-            InventoryCommand::VmClone { change, .. }
-            | InventoryCommand::CreateWithId { object: NewObject::Clone { change, .. }, .. } => {
-                change.feature_level().max(INVENTORY_LEVEL)
-            }
-            InventoryCommand::CreateWithId { object: NewObject::Vm { spec, .. }, .. } => {
-                spec.feature_level().max(INVENTORY_LEVEL)
-            }
-            _ => INVENTORY_LEVEL,
-        }
-    }
 }
 
 /// A change to a [`crate::state::VmMetadata`]. `None` leaves a field unchanged.

@@ -76,13 +76,6 @@ pub struct SavedReplica {
     pub networks: BTreeMap<String, String>,
 }
 
-impl StandbyCommand {
-    pub(crate) fn is_of_leader(&self) -> bool {
-        use StandbyCommand::*;
-        matches!(self, Observe { .. } | Checked { .. } | Update { .. } | UpdateFailed { .. } | Advance { .. })
-    }
-}
-
 impl From<SiteBackupCommand> for Command {
     fn from(command: SiteBackupCommand) -> Command {
         BackupCommand::Site(command).into()

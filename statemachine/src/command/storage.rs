@@ -6,9 +6,8 @@ use super::{Command, VmSpecChange};
 use crate::ids::{HostId, Seq, VmId};
 use crate::state::Sealed;
 use crate::storage::{
-    Allocation, BlockLayout, Described, DiskId, DomainId, DomainPhase, DomainPlace, FEATURE_LEVEL, Image, JobId,
-    MULTIPATH_LEVEL, OVERWRITE_LEVEL, Outcome, Progress, SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool,
-    VolumeId,
+    Allocation, BlockLayout, Described, DiskId, DomainId, DomainPhase, DomainPlace, Image, JobId, Outcome, Progress,
+    SnapshotId, SnapshotSchedule, Space, TemplateId, VmPool, VolumeId,
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -255,47 +254,6 @@ pub enum Original {
     Vm(VmId),
     Snapshot(VmId, SnapshotId),
     Template(TemplateId),
-}
-
-impl StorageCommand {
-    /// The feature level that a leader needs to decode this command.
-    pub(super) fn feature_level(&self) -> u32 {
-        match self {
-            StorageCommand::DomainStock { items, .. } => {
-                items.iter().map(Described::feature_level).fold(FEATURE_LEVEL, u32::max)
-            }
-            StorageCommand::VmClone { change, .. } => change.feature_level().max(FEATURE_LEVEL),
-            StorageCommand::DiskCreate { from: DiskOrigin::BlankIso, .. }
-            | StorageCommand::DiskOverwrite { .. }
-            | StorageCommand::DiskOverwriteCommit { .. } => OVERWRITE_LEVEL,
-            StorageCommand::DomainSetPortals { .. } | StorageCommand::DomainGrow { .. } => MULTIPATH_LEVEL,
-            StorageCommand::DomainAdd { .. }
-            | StorageCommand::DomainLayOut { .. }
-            | StorageCommand::DomainChange { .. }
-            | StorageCommand::DomainRemove { .. }
-            | StorageCommand::DomainSweep { .. }
-            | StorageCommand::DiskCreate { .. }
-            | StorageCommand::DiskChange { .. }
-            | StorageCommand::DiskResize { .. }
-            | StorageCommand::DiskMove { .. }
-            | StorageCommand::DiskRemove { .. }
-            | StorageCommand::DiskMerge { .. }
-            | StorageCommand::DiskAdopt { .. }
-            | StorageCommand::SnapshotCreate { .. }
-            | StorageCommand::SnapshotRestore { .. }
-            | StorageCommand::SnapshotRemove { .. }
-            | StorageCommand::SnapshotSchedule { .. }
-            | StorageCommand::TemplateCreate { .. }
-            | StorageCommand::TemplateRemove { .. }
-            | StorageCommand::PoolSet { .. }
-            | StorageCommand::PoolRemove { .. }
-            | StorageCommand::PoolTake { .. }
-            | StorageCommand::PoolFill { .. }
-            | StorageCommand::PoolRefresh { .. }
-            | StorageCommand::JobCancel { .. }
-            | StorageCommand::Report { .. } => FEATURE_LEVEL,
-        }
-    }
 }
 
 impl From<StorageCommand> for Command {

@@ -35,7 +35,7 @@ impl VmChange {
         remainder == VmSpecChange::default()
     }
 
-    pub(super) fn feature_level(&self) -> u32 {
+    pub(crate) fn feature_level(&self) -> u32 {
         self.spec.feature_level()
     }
 }
@@ -171,7 +171,7 @@ impl From<MachineType> for MachineChange {
 
 impl VmSpecChange {
     /// The feature level that a leader needs to decode this change.
-    pub(super) fn feature_level(&self) -> u32 {
+    pub(crate) fn feature_level(&self) -> u32 {
         let disks = self.disks.iter().flatten().chain(&self.plug.disks).map(Disk::feature_level);
         let nics = self.nics.iter().flatten().chain(&self.plug.nics).map(Nic::feature_level);
         let machine = self.machine.as_ref().map_or(1, MachineChange::feature_level);

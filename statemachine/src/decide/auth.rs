@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::table::command_table;
 use super::{Context, Decided, form, people};
 use crate::command::{AccountAction, AuthCommand, CodeCheck, Proof, UserChange};
 use crate::event::{
@@ -15,22 +16,32 @@ use crate::ids::{SiteId, TokenId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Sealed, SignedInBy, SiteCertificate, Totp};
 
-pub(super) fn dispatch(context: &Context<'_>, command: &AuthCommand) -> Result<Decided, Rejection> {
-    match command {
-        AuthCommand::CertificateSet { certificate } => certificate_set(context, certificate),
-        AuthCommand::CertificateRemove => match context.state.site_certificate() {
-            Some(_) => Ok(Decided::one(SiteCertificateRemoved { site: site_id(context)? })),
-            None => Ok(Decided::nothing()),
-        },
-        AuthCommand::TotpReset { user } => {
-            people::known(context, user)?;
-            if people::calling_user(context).is_ok_and(|caller| caller == user) {
-                let why = "a reset needs no code, so it is for other users; run `quorate user totp disable`";
-                return Err(people::denied(user, why));
-            }
-            disable(context, user)
-        }
-        AuthCommand::WithCredentials { proof, code, action } => with_credentials(context, proof, code.as_ref(), action),
+command_table! {
+    pub(super) fn dispatch(context: &Context<'_>, &AuthCommand) -> Result<Decided, Rejection>;
+
+    CertificateSet { certificate }: level 12, role Admin => certificate_set(context, certificate);
+    CertificateRemove: level 12, role Admin => certificate_remove(context);
+    TotpReset { user }: level 12, role Admin => totp_reset(context, user);
+    WithCredentials { proof, code, action: action @ (AccountAction::SignIn { .. } | AccountAction::Login { .. }) }:
+        level 12, role AnyUser
+        => with_credentials(context, proof, code.as_ref(), action);
+    WithCredentials { proof, code, action }: level 12, role SignedInUser
+        => with_credentials(context, proof, code.as_ref(), action);
+}
+
+fn totp_reset(context: &Context<'_>, user: &Account) -> Result<Decided, Rejection> {
+    people::known(context, user)?;
+    if people::calling_user(context).is_ok_and(|caller| caller == user) {
+        let why = "a reset needs no code, so it is for other users; run `quorate user totp disable`";
+        return Err(people::denied(user, why));
+    }
+    disable(context, user)
+}
+
+fn certificate_remove(context: &Context<'_>) -> Result<Decided, Rejection> {
+    match context.state.site_certificate() {
+        Some(_) => Ok(Decided::one(SiteCertificateRemoved { site: site_id(context)? })),
+        None => Ok(Decided::nothing()),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::chosen_id::ChosenId;
-use super::{permission, site};
+use super::site;
 use crate::command::{Actor, Objection, ReportId, Request};
 use crate::ids::{BootId, ClusterId, DataCenterId, Epoch, HostId, Seq, TokenId, VmId};
 use crate::mutant::{self, Mutant};
@@ -60,7 +60,7 @@ impl<'a> Context<'a> {
 
     /// The roles of the token's user for this request, which may be one that a custom role allows.
     pub(super) fn roles_of(&self, token: TokenId) -> Roles {
-        self.state.roles_for(token, permission::of_command(self.state, &self.request.command).as_slice())
+        self.state.roles_for(token, self.request.command.permission(self.state).as_slice())
     }
 
     /// The name of another VM for an error, unless the requesting user may not see that VM.

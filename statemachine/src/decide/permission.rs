@@ -1,21 +1,20 @@
 //! Authorization. The leader checks every command here, and the API every caller; no other module decides permissions.
 //!
 //! A host acts only for itself, and leader tasks belong to the leader's planner. A token is authorized by its purpose,
-//! and a user by their role on the object of the command. `tests/rights.txt` lists the permissions of every actor for
-//! every command.
+//! and a user by their role on the object of the command. The command's row in [`super::commands`] names both.
+//! `tests/rights.txt` lists the resulting permissions of every actor for every command.
 
 mod disks;
 mod isolation;
-mod named;
 mod scope;
 mod storage;
 
-pub(super) use self::named::of_command;
+pub(super) use self::isolation::Isolation;
+pub(super) use self::scope::ScopeRules;
+pub(super) use self::storage::{ScopedRoles, StorageRoles};
 use super::Context;
-use crate::command::{
-    Actor, BackupCommand, Command, InboundCommand, InventoryCommand, Placing, Request, StorageCommand,
-};
-use crate::ids::{HostId, TokenId};
+use crate::command::{Actor, Command, Request};
+use crate::ids::{DataCenterId, HostId, TokenId, VmId};
 use crate::rejection::Rejection;
 use crate::state::{Account, Scope, State, TokenPurpose, UserRole};
 
@@ -46,6 +45,33 @@ pub enum Right {
     Administer,
 }
 
+/// Who may submit a command: the `role` column of the command tables.
+#[derive(Clone, Copy)]
+pub(super) enum RequiredRole {
+    Admin,
+    /// An operator or an admin.
+    Operator,
+    /// A leader task.
+    Leader,
+    AdminOrLeader,
+    OperatorOrLeader,
+    Host(HostId),
+    /// The host that holds the VM's permit, or any host if there is no permit.
+    HostOfVm(VmId),
+    /// The SPM of the data center. Without an SPM, a release is a no-op that any host may submit.
+    Spm(DataCenterId),
+    /// A machine that has not joined yet.
+    Joiner,
+    /// root, the bearer of an API token, or a signed-in user regardless of their roles.
+    Authenticated,
+    /// A user who acts on their own account, regardless of their roles.
+    SignedInUser,
+    /// A user who presents credentials and no token.
+    SignedOutUser,
+    /// A user who presents credentials, with or without a token.
+    AnyUser,
+}
+
 impl From<TokenPurpose> for Role {
     fn from(purpose: TokenPurpose) -> Role {
         match purpose {
@@ -73,166 +99,26 @@ impl Role {
         }
     }
 
-    fn may_run_storage_command(self, command: &StorageCommand) -> bool {
-        use StorageCommand::*;
-        match command {
-            Report { host, .. } => self == Role::Host(*host),
-            DomainSweep { .. } | DiskMerge { .. } | PoolFill { .. } | PoolRefresh { .. } => self == Role::Duty,
-            SnapshotCreate { .. } | SnapshotRemove { .. } | JobCancel { .. } => {
-                matches!(self, Role::Duty | Role::Administrator)
-            }
-            PoolTake { .. } => self.has(Right::Operate),
-            _ => self == Role::Administrator,
-        }
-    }
-
-    fn may_run_backup_command(self, command: &BackupCommand) -> bool {
-        match command {
-            BackupCommand::Site(crate::command::SiteBackupCommand::Report { .. }) => self == Role::Duty,
-            BackupCommand::Standby(command) if command.is_of_leader() => self == Role::Duty,
-            BackupCommand::Report { host, .. } | BackupCommand::DrillReport { host, .. } => self == Role::Host(*host),
-            BackupCommand::TaskAdvance { .. } | BackupCommand::Create { schedule: Some(_), .. } => self == Role::Duty,
-            BackupCommand::DrillAdvance { .. } => self == Role::Duty,
-            BackupCommand::Maintain { .. } | BackupCommand::DrillCreate { .. } => {
-                matches!(self, Role::Duty | Role::Administrator)
-            }
-            _ => self == Role::Administrator,
-        }
-    }
-
-    fn may(self, command: &Command, state: &State) -> bool {
-        match command {
-            Command::ReportHost { report, .. }
-            | Command::ReportVmStatus { report, .. }
-            | Command::ReportVmExited { report, .. }
-            | Command::ReportVmGuest { report, .. }
-            | Command::ReportVmReleaseClass { report, .. }
-            | Command::ReportVmDiskFault { report, .. }
-            | Command::ReportVmDevice { report, .. }
-            | Command::ReportProcessor { report, .. }
-            | Command::ReportMachine { report, .. }
-            | Command::ReportLoad { report, .. }
-            | Command::ReportMigrationProgress { report, .. }
-            | Command::ReportMigrationLoaded { report, .. }
-            | Command::ReportMigrationFailed { report, .. }
-            | Command::ReportVmSuspended { report, .. }
-            | Command::ReportSuspensionFailed { report, .. } => self == Role::Host(report.host),
-            Command::HostShutDown { host, .. }
-            | Command::ReportAudit { host, .. }
-            | Command::ReportWatchdog { host, .. }
-            | Command::ReportOverlay { host, .. }
-            | Command::ReportTopology { host, .. }
-            | Command::ReportFirewallRestored { host }
-            | Command::ReportService { host, .. } => self == Role::Host(*host),
-            Command::HostNetwork(command) => self == command.reporter().map_or(Role::Administrator, Role::Host),
-            Command::Inbound(command) => match **command {
-                InboundCommand::ApiReport { host, .. } => self == Role::Host(host),
-                InboundCommand::ApiAssign { .. } => self == Role::Duty,
-                _ => self == Role::Administrator,
-            },
-            Command::Inventory(command) => match **command {
-                InventoryCommand::VmReboot { .. } => self.has(Right::Operate),
-                _ => self == Role::Administrator,
-            },
-            Command::ReportPower { by, .. } => self == Role::Host(*by),
-            Command::ReportUpgrade { host, .. } => self == Role::Host(*host),
-            Command::VmUnwell { vm, .. } => {
-                let permit = state.vms.get(vm).and_then(|vm| vm.permit);
+    fn satisfies(self, required: RequiredRole, state: &State) -> bool {
+        match required {
+            RequiredRole::Admin => self == Role::Administrator,
+            RequiredRole::Operator => self.has(Right::Operate),
+            RequiredRole::Leader => self == Role::Duty,
+            RequiredRole::AdminOrLeader => matches!(self, Role::Duty | Role::Administrator),
+            RequiredRole::OperatorOrLeader => self == Role::Duty || self.has(Right::Operate),
+            RequiredRole::Host(host) => self == Role::Host(host),
+            RequiredRole::HostOfVm(vm) => {
+                let permit = state.vms.get(&vm).and_then(|vm| vm.permit);
                 matches!(self, Role::Host(host) if permit.is_none_or(|permit| permit.host == host))
             }
-            // Without an SPM, the release is a no-op that any host may submit.
-            Command::SpmRelease { data_center } => {
-                let manager = state.data_centers.get(data_center).and_then(|data_center| data_center.spm);
+            RequiredRole::Spm(data_center) => {
+                let manager = state.data_centers.get(&data_center).and_then(|data_center| data_center.spm);
                 matches!(self, Role::Host(host) if manager.is_none_or(|manager| manager.host == host))
             }
-            Command::CertificateIssue { .. }
-            | Command::LeaderChange { .. }
-            | Command::DirectoryUserSync { .. }
-            | Command::WebhookAdvance { .. }
-            | Command::HostSuspect { .. }
-            | Command::HostLost { .. }
-            | Command::HostRecover { .. }
-            | Command::HostFence { .. }
-            | Command::FenceDeviceCheck { .. }
-            | Command::FenceDeviceHealth { .. }
-            | Command::VmPlace { .. }
-            | Command::Considered { placing: Placing::Place { .. }, .. }
-            | Command::EventsTrim { .. }
-            | Command::FeatureLevelActivate { .. }
-            | Command::SiteRecover { .. }
-            | Command::HostUpgrade { .. }
-            | Command::SpmGrant { .. } => self == Role::Duty,
-            Command::VmMigrate { .. } | Command::Considered { placing: Placing::Migrate { .. }, .. } => {
-                self == Role::Duty || self.has(Right::Operate)
-            }
-            Command::Storage(command) => self.may_run_storage_command(command),
-            Command::Backup(command) => self.may_run_backup_command(command),
-            Command::HostPower { .. } => matches!(self, Role::Duty | Role::Administrator),
-            Command::HostJoin { .. } => self == Role::Stranger,
-            Command::SignIn { .. } | Command::SignOut => {
-                matches!(self, Role::Viewer | Role::Operator | Role::Administrator)
-            }
-            // Users submit these for themselves, regardless of their roles (see `check_user`).
-            Command::UserSignIn { .. } | Command::PasswordChange { .. } => false,
-            Command::Auth(command) => !command.is_self_service() && self == Role::Administrator,
-            Command::SiteInit { .. }
-            | Command::UserSet { .. }
-            | Command::UserAdd { .. }
-            | Command::UserRemove { .. }
-            | Command::UserTokenCreate { .. }
-            | Command::RoleSet { .. }
-            | Command::DirectorySet { .. }
-            | Command::DirectoryFiltersSet { .. }
-            | Command::DirectoryRemove { .. }
-            | Command::TokenCreate { .. }
-            | Command::TokenRevoke { .. }
-            | Command::HostMaintenance { .. }
-            | Command::HostActivate { .. }
-            | Command::HostCallBack { .. }
-            | Command::HostRemove { .. }
-            | Command::HostChange { .. }
-            | Command::HostRename { .. }
-            | Command::HostMove { .. }
-            | Command::HostConfirmOff { .. }
-            | Command::FencingSwitch { .. }
-            | Command::FenceDeviceSet { .. }
-            | Command::WebhookSet { .. }
-            | Command::WebhookRemove { .. }
-            | Command::WebhookResend { .. }
-            | Command::FenceDeviceRemove { .. }
-            | Command::VoterCount { .. }
-            | Command::SiteUpgrade { .. }
-            | Command::SiteUpgradeStop
-            | Command::ClusterSchedule { .. }
-            | Command::HostLabels { .. }
-            | Command::AffinityGroupCreate { .. }
-            | Command::AffinityGroupChange { .. }
-            | Command::AffinityGroupRemove { .. }
-            | Command::NetworkCreate { .. }
-            | Command::NetworkChange { .. }
-            | Command::NetworkRemove { .. }
-            | Command::PhysicalNetworkCreate { .. }
-            | Command::PhysicalNetworkChange { .. }
-            | Command::NicProfileSet { .. }
-            | Command::BridgeAdopt { .. }
-            | Command::MacPoolSet { .. }
-            | Command::VmLink { .. }
-            | Command::Traffic(_)
-            | Command::VmSchedule { .. }
-            | Command::VmDefine { .. }
-            | Command::VmChange { .. }
-            | Command::VmRunOnce { .. }
-            | Command::VmRunOnceInitialize { .. }
-            | Command::VmDelete { .. }
-            | Command::VmMemory { .. }
-            | Command::ClusterMigrationPolicy { .. } => self == Role::Administrator,
-            Command::VmStart { .. }
-            | Command::Considered { placing: Placing::Start { .. }, .. }
-            | Command::VmStop { .. }
-            | Command::VmReset { .. }
-            | Command::VmPause { .. }
-            | Command::VmSuspend { .. }
-            | Command::VmCancelMigration { .. } => self.has(Right::Operate),
+            RequiredRole::Joiner => self == Role::Stranger,
+            RequiredRole::Authenticated => matches!(self, Role::Viewer | Role::Operator | Role::Administrator),
+            // No role allows acting as a user (see `check_user`).
+            RequiredRole::SignedInUser | RequiredRole::SignedOutUser | RequiredRole::AnyUser => false,
         }
     }
 }
@@ -277,7 +163,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<(), Rejection> {
         Actor::Token(id) | Actor::TokenFrom(id, _) => purpose(context, id, None)?.into(),
     };
     match role {
-        role if role.may(command, context.state) => Ok(()),
+        role if role.satisfies(command.required_role(), context.state) => Ok(()),
         Role::Viewer => Err(forbidden(actor, "the token is read-only")),
         Role::Operator => Err(forbidden(actor, "the token can only start, stop and migrate VMs")),
         _ => Err(forbidden(actor, "this actor does not have the required permission")),
@@ -298,19 +184,18 @@ fn purpose(context: &Context<'_>, id: TokenId, user: Option<&Account>) -> Result
 
 fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> Result<(), Rejection> {
     let (Request { actor, command, .. }, state) = (context.request, context.state);
-    let token = match (token, command) {
+    let required = command.required_role();
+    let token = match (token, required) {
         (Some(token), _) => token,
-        (None, Command::UserSignIn { .. }) => return Ok(()),
-        (None, Command::Auth(command)) if command.is_sign_in() => return Ok(()),
+        (None, RequiredRole::SignedOutUser | RequiredRole::AnyUser) => return Ok(()),
         (None, _) => return Err(forbidden(actor, "the user is not signed in")),
     };
     purpose(context, token, Some(name))?;
-    if matches!(command, Command::SignIn { .. } | Command::SignOut | Command::PasswordChange { .. })
-        || matches!(command, Command::Auth(command) if command.is_self_service())
-    {
+    if matches!(required, RequiredRole::Authenticated | RequiredRole::SignedInUser | RequiredRole::AnyUser) {
         return Ok(());
     }
-    let needed = [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).may(command, state));
+    let needed =
+        [UserRole::Operator, UserRole::Admin].into_iter().find(|role| Role::from(*role).satisfies(required, state));
     let needed = needed.ok_or_else(|| forbidden(actor, "this actor does not have the required permission"))?;
     let roles = context.roles_of(token);
     if roles.on(state, Scope::Site) >= Some(needed) {
@@ -321,7 +206,7 @@ fn check_user(context: &Context<'_>, name: &Account, token: Option<TokenId>) -> 
     if roles.on(state, scope) >= Some(needed) {
         return check_isolation();
     }
-    let (scope, needed) = match storage::required(state, command) {
+    let (scope, needed) = match command.storage_roles(&StorageRoles { state }) {
         // A user who has none of these roles is pointed to the general one.
         Some(required) if required.iter().any(|(scope, _)| roles.on(state, *scope).is_some()) => {
             match required.into_iter().find(|(scope, role)| roles.on(state, *scope) < Some(*role)) {

@@ -83,7 +83,6 @@ pub struct LdapFilters {
 }
 
 impl LdapFilters {
-    pub(crate) const FEATURE_LEVEL: u32 = 12;
     /// The maximum length of one filter.
     pub(crate) const MAX_BYTES: usize = 2048;
 }

@@ -1,6 +1,6 @@
 //! Users, their groups, and the roles that both have on the site and its objects (ADR 0029).
 //!
-//! A group is only a name that users carry and that roles are granted to. `decide/permission.rs` defines what each role
+//! A group is only a name that users carry and that roles are granted to. `decide/commands.rs` defines what each role
 //! allows.
 
 use std::collections::{BTreeMap, BTreeSet};

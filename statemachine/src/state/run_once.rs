@@ -20,8 +20,6 @@ pub struct RunOnce {
 }
 
 impl RunOnce {
-    pub(crate) const FEATURE_LEVEL: u32 = 12;
-
     pub(crate) fn is_empty(&self) -> bool {
         *self == RunOnce::default()
     }

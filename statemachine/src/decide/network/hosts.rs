@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use ipnet::IpNet;
 
 use crate::command::HostNetworkCommand;
+use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, form};
 use crate::event::{
     Event, HostNetworkChangeAdvanced, HostNetworkChangeEnded, HostNetworkChangeRequested, HostNetworkReported,
     MigrationNetworkBypassed, NetworkRoleChanged,
 };
-use crate::ids::{ClusterId, HostId};
+use crate::ids::{ClusterId, HostId, Seq, VmId};
 use crate::network::{
     ChangeOutcome, ChangeStep, HostNetworkChange, HostNetworkConfig, HostNetworkStatus, InterfaceKind, NetworkRole,
     PendingChange, overlaps,
@@ -21,38 +22,51 @@ use crate::{fencing, upgrade, view};
 
 const FIELD: &str = "host network";
 
-pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &HostNetworkCommand) -> Result<Decided, Rejection> {
-    let advance = |host, step| Ok(Decided::one(HostNetworkChangeAdvanced { host, step }));
-    match *command {
-        HostNetworkCommand::Change { host, ref change, ref expected } => {
-            request(context, host, change, expected.as_ref())
+command_table! {
+    pub(in crate::decide) fn dispatch(context: &Context<'_>, &HostNetworkCommand) -> Result<Decided, Rejection>;
+
+    Change { host, change, expected }: level 12, role Admin => request(context, *host, change, expected.as_ref());
+    Confirm { host }: level 12, role Admin => confirm(context, *host);
+    Cancel { host }: level 12, role Admin => cancel(context, *host);
+    RoleSet { cluster, role, subnet }: level 12, role Admin => set_role(context, *cluster, *role, *subnet);
+    ReportChecked { host, order }: level 12, role Host(*host) => report_checked(context, *host, *order);
+    Report { host, status, outcome }: level 12, role Host(*host) => report(context, *host, status, outcome.as_ref());
+    ReportBypass { host, vm, why }: level 12, role Host(*host) => report_bypass(context, *host, *vm, why);
+}
+
+fn confirm(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    match pending(context, host)?.step {
+        ChangeStep::AwaitsConfirmation => {
+            Ok(Decided::one(HostNetworkChangeAdvanced { host, step: ChangeStep::Confirmed }))
         }
-        HostNetworkCommand::Confirm { host } => match pending(context, host)?.step {
-            ChangeStep::AwaitsConfirmation => advance(host, ChangeStep::Confirmed),
-            ChangeStep::Confirmed => Ok(Decided::nothing()),
-            ChangeStep::Trial | ChangeStep::Cancelled => {
-                Err(host_error(context.state, host, "its network change does not await a confirmation".to_owned()))
-            }
-        },
-        HostNetworkCommand::Cancel { host } => match pending(context, host)?.step {
-            ChangeStep::Cancelled => Ok(Decided::nothing()),
-            _ => advance(host, ChangeStep::Cancelled),
-        },
-        HostNetworkCommand::RoleSet { cluster, role, subnet } => set_role(context, cluster, role, subnet),
-        HostNetworkCommand::ReportChecked { host, order } => match context.state.network_change(host) {
-            Some(known) if (known.order, known.step) == (order, ChangeStep::Trial) => {
-                advance(host, ChangeStep::AwaitsConfirmation)
-            }
-            _ => Err(Rejection::StaleReport),
-        },
-        HostNetworkCommand::Report { host, ref status, ref outcome } => report(context, host, status, outcome.as_ref()),
-        HostNetworkCommand::ReportBypass { host, vm, ref why } => {
-            form::text("cause", why, form::DETAIL_MAX)?;
-            let migration = context.state.migrations.get(&vm).filter(|it| it.from == host);
-            let target = migration.ok_or(Rejection::StaleReport)?.to;
-            Ok(Decided::one(MigrationNetworkBypassed { vm, host: target, why: why.clone() }))
+        ChangeStep::Confirmed => Ok(Decided::nothing()),
+        ChangeStep::Trial | ChangeStep::Cancelled => {
+            Err(host_error(context.state, host, "its network change does not await a confirmation".to_owned()))
         }
     }
+}
+
+fn cancel(context: &Context<'_>, host: HostId) -> Result<Decided, Rejection> {
+    match pending(context, host)?.step {
+        ChangeStep::Cancelled => Ok(Decided::nothing()),
+        _ => Ok(Decided::one(HostNetworkChangeAdvanced { host, step: ChangeStep::Cancelled })),
+    }
+}
+
+fn report_checked(context: &Context<'_>, host: HostId, order: Seq) -> Result<Decided, Rejection> {
+    match context.state.network_change(host) {
+        Some(known) if (known.order, known.step) == (order, ChangeStep::Trial) => {
+            Ok(Decided::one(HostNetworkChangeAdvanced { host, step: ChangeStep::AwaitsConfirmation }))
+        }
+        _ => Err(Rejection::StaleReport),
+    }
+}
+
+fn report_bypass(context: &Context<'_>, host: HostId, vm: VmId, why: &str) -> Result<Decided, Rejection> {
+    form::text("cause", why, form::DETAIL_MAX)?;
+    let migration = context.state.migrations.get(&vm).filter(|it| it.from == host);
+    let target = migration.ok_or(Rejection::StaleReport)?.to;
+    Ok(Decided::one(MigrationNetworkBypassed { vm, host: target, why: why.to_owned() }))
 }
 
 /// Rejects an operation on `subject`, or on the site, that must not overlap with a network change. Only the host ends its

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use super::{api_address, floating_ranges, state_error};
 use crate::command::{InboundCommand, NicChoice};
+use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, form};
 use crate::event::{
     Event, FloatingIpAttached, FloatingIpCreated, FloatingIpDetached, FloatingIpRemoved, PortForwardCreated,
@@ -20,47 +21,62 @@ pub(super) const SSH: HostPort = HostPort { protocol: IpProtocol::Tcp, port: 22 
 /// The anti-spoofing rules of a network drop these UDP ports.
 const DHCP_PORTS: [u16; 2] = [67, 68];
 
-pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &InboundCommand) -> Result<Decided, Rejection> {
-    match command {
-        InboundCommand::ForwardCreate { port, to, target_port } => create_forward(context, *port, to, *target_port),
-        InboundCommand::ForwardRemove { port } => {
-            let udp = HostPort { protocol: IpProtocol::Udp, ..*port };
-            let vm = context.state.forwarded_to(*port).ok_or_else(|| match context.state.forwarded_to(udp) {
-                Some(_) => form::invalid("port forward", format!("only {udp} is forwarded; specify that")),
-                None => not_found(Noun::PortForward, port),
-            })?;
-            Ok(Decided::one(forward_removed(vm, *port)))
-        }
-        InboundCommand::RangeSet { network, range } => floating_ranges::set(context, network, *range),
-        InboundCommand::FloatingCreate { network, ip, to } => {
-            if context.state.floating_ips.len() >= MAX_FLOATING_IPS {
-                return Err(form::invalid("floating address", format!("a site can have at most {MAX_FLOATING_IPS}")));
-            }
-            let (network, ip) = floating_ranges::allocate(context.state, network.as_deref(), *ip)?;
-            let attached = to.as_ref().map(|to| attachment(context, ip, to)).transpose()?.map(Event::from);
-            Ok(Decided::many([FloatingIpCreated { ip, network }.into()].into_iter().chain(attached).collect()))
-        }
-        InboundCommand::FloatingAttach { ip, to } => {
-            let detached = known(context, *ip)?.vm.map(|vm| FloatingIpDetached { ip: *ip, vm }.into());
-            let attached = to.as_ref().map(|to| attachment(context, *ip, to)).transpose()?;
-            if attached.as_ref().is_some_and(|new| context.state.floating_ip_of(new.vm, &new.nic) == Some(*ip)) {
-                return Ok(Decided::nothing());
-            }
-            check_releasable(context.state, *ip, known(context, *ip)?)?;
-            Ok(Decided::many(detached.into_iter().chain(attached.map(Event::from)).collect()))
-        }
-        InboundCommand::FloatingRemove { ip } => {
-            let (ip, known) = (*ip, known(context, *ip)?);
-            if let Some(vm) = known.vm.and_then(|vm| context.state.vms.get(&vm)) {
-                let why = format!("{ip} is in use by VM {}; first run `quorate network floating detach {ip}`", vm.name);
-                return Err(state_error(&known.network, why));
-            }
-            Ok(Decided::one(FloatingIpRemoved { ip, network: known.network.clone() }))
-        }
-        InboundCommand::ApiSet { address } => api_address::set(context, *address),
-        InboundCommand::ApiAssign { host } => api_address::assign(context, *host),
-        InboundCommand::ApiReport { host, since, report } => api_address::report(context, *host, *since, report),
+command_table! {
+    pub(in crate::decide) fn dispatch(context: &Context<'_>, &InboundCommand) -> Result<Decided, Rejection>;
+
+    ForwardCreate { port, to, target_port }: level 12, role Admin => create_forward(context, *port, to, *target_port);
+    ForwardRemove { port }: level 12, role Admin => remove_forward(context, *port);
+    RangeSet { network, range }: level 12, role Admin => floating_ranges::set(context, network, *range);
+    FloatingCreate { network, ip, to }: level 12, role Admin
+        => create_floating(context, network.as_deref(), *ip, to.as_ref());
+    FloatingAttach { ip, to }: level 12, role Admin => attach_floating(context, *ip, to.as_ref());
+    FloatingRemove { ip }: level 12, role Admin => remove_floating(context, *ip);
+    ApiSet { address }: level 12, role Admin => api_address::set(context, *address);
+    ApiAssign { host }: level 12, role Leader => api_address::assign(context, *host);
+    ApiReport { host, since, report }: level 12, role Host(*host)
+        => api_address::report(context, *host, *since, report);
+}
+
+fn remove_forward(context: &Context<'_>, port: HostPort) -> Result<Decided, Rejection> {
+    let udp = HostPort { protocol: IpProtocol::Udp, ..port };
+    let vm = context.state.forwarded_to(port).ok_or_else(|| match context.state.forwarded_to(udp) {
+        Some(_) => form::invalid("port forward", format!("only {udp} is forwarded; specify that")),
+        None => not_found(Noun::PortForward, port),
+    })?;
+    Ok(Decided::one(forward_removed(vm, port)))
+}
+
+fn create_floating(
+    context: &Context<'_>,
+    network: Option<&str>,
+    ip: Option<Ipv4Addr>,
+    to: Option<&NicChoice>,
+) -> Result<Decided, Rejection> {
+    if context.state.floating_ips.len() >= MAX_FLOATING_IPS {
+        return Err(form::invalid("floating address", format!("a site can have at most {MAX_FLOATING_IPS}")));
     }
+    let (network, ip) = floating_ranges::allocate(context.state, network, ip)?;
+    let attached = to.map(|to| attachment(context, ip, to)).transpose()?.map(Event::from);
+    Ok(Decided::many([FloatingIpCreated { ip, network }.into()].into_iter().chain(attached).collect()))
+}
+
+fn attach_floating(context: &Context<'_>, ip: Ipv4Addr, to: Option<&NicChoice>) -> Result<Decided, Rejection> {
+    let detached = known(context, ip)?.vm.map(|vm| FloatingIpDetached { ip, vm }.into());
+    let attached = to.map(|to| attachment(context, ip, to)).transpose()?;
+    if attached.as_ref().is_some_and(|new| context.state.floating_ip_of(new.vm, &new.nic) == Some(ip)) {
+        return Ok(Decided::nothing());
+    }
+    check_releasable(context.state, ip, known(context, ip)?)?;
+    Ok(Decided::many(detached.into_iter().chain(attached.map(Event::from)).collect()))
+}
+
+fn remove_floating(context: &Context<'_>, ip: Ipv4Addr) -> Result<Decided, Rejection> {
+    let known = known(context, ip)?;
+    if let Some(vm) = known.vm.and_then(|vm| context.state.vms.get(&vm)) {
+        let why = format!("{ip} is in use by VM {}; first run `quorate network floating detach {ip}`", vm.name);
+        return Err(state_error(&known.network, why));
+    }
+    Ok(Decided::one(FloatingIpRemoved { ip, network: known.network.clone() }))
 }
 
 /// Removes the forwards and detaches the floating addresses of NICs that are not among the VM's `nics` on overlays.

@@ -7,20 +7,25 @@ use super::groups;
 use crate::command::{NicPolicyChange, TrafficCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::attach;
+use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, form};
 use crate::event::{Event, NicCaptureStarted, NicPolicyChanged, VmSpecChanged};
 use crate::ids::VmId;
 use crate::rejection::Rejection;
 use crate::state::{Nic, NicPolicy, State, Vm, VmSpec};
 
-pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &TrafficCommand) -> Result<Decided, Rejection> {
-    match command {
-        TrafficCommand::GroupCreate { name, rules } => groups::create(context, name, rules),
-        TrafficCommand::GroupChange { name, allow, revoke } => groups::change(context, name, allow, revoke),
-        TrafficCommand::GroupRemove { name } => groups::remove(context, name),
-        TrafficCommand::NicChange { vm, nic, change } => set(context, *vm, nic, change),
-        TrafficCommand::Capture { vm, nic } => capture(context, *vm, nic),
-    }
+command_table! {
+    pub(in crate::decide) fn dispatch(context: &Context<'_>, &TrafficCommand) -> Result<Decided, Rejection>;
+
+    GroupCreate { name, rules }: level 12, role Admin, permission SecurityGroupManage
+        => groups::create(context, name, rules);
+    GroupChange { name, allow, revoke }: level 12, role Admin, permission SecurityGroupManage
+        => groups::change(context, name, allow, revoke);
+    GroupRemove { name }: level 12, role Admin, permission SecurityGroupManage => groups::remove(context, name);
+    NicChange { vm, nic, change }:
+        level 12, role Admin, permission VmEdit, scope cluster_of(*vm), isolation change_policy(*vm, nic, change)
+        => set(context, *vm, nic, change);
+    Capture { vm, nic }: level 12, role Admin, scope cluster_of(*vm) => capture(context, *vm, nic);
 }
 
 fn set(context: &Context<'_>, vm: VmId, id: &str, change: &NicPolicyChange) -> Result<Decided, Rejection> {

@@ -1,11 +1,9 @@
 //! Which shared objects a user's command may bring into a cluster (ADR 42). In an isolated cluster each needs a role,
 //! and the files and bridges of hosts need `admin` on the site. What a VM already has stays, whoever added it.
 
-use crate::command::{
-    Command, InventoryCommand, Original, StorageCommand, TrafficCommand, VmSchedulingChange, VmSpecChange, VmSubject,
-};
+use crate::command::{NicPolicyChange, Original, VmSchedulingChange, VmSpecChange};
 use crate::decide::Context;
-use crate::ids::{ClusterId, DomainId, VmId};
+use crate::ids::{ClusterId, DomainId, SnapshotId, VmId};
 use crate::state::{NetworkKey, Nic, Probe, Roles, Scope, State, TemplateKey, UserRole, VmSpec};
 use crate::storage::{DISK_PREFIX, DiskContent, own_disks_of};
 
@@ -15,72 +13,23 @@ type Checked = Result<(), String>;
 /// For a user who is not a site admin, and whose role permits the command. Objects that do not exist are left to the
 /// command's rule.
 pub(super) fn check(context: &Context<'_>, roles: &Roles) -> Checked {
-    let rules = Isolation { context, state: context.state, roles };
-    match &context.request.command {
-        Command::VmDefine { cluster, spec, .. } => rules.define(*cluster, spec),
-        Command::VmSchedule { subject: VmSubject::Define { cluster, spec, .. }, scheduling } => {
-            rules.define(*cluster, spec)?;
-            rules.probes(context.cluster_or_default(*cluster).ok(), &[], scheduling)
-        }
-        Command::VmChange { vm, change } => rules.change(*vm, |spec| change.spec.over(spec)),
-        Command::VmSchedule { subject: VmSubject::Change { vm, change }, scheduling } => {
-            rules.change(*vm, |spec| change.spec.over(spec))?;
-            let before = context.state.vm_scheduling.get(vm).map_or(&[][..], |it| &it.probes);
-            rules.probes(context.state.vms.get(vm).map(|vm| vm.cluster), before, scheduling)
-        }
-        Command::VmRunOnce { vm, settings, .. } | Command::VmRunOnceInitialize { vm, settings, .. } => {
-            rules.change(*vm, |spec| settings.over(spec))
-        }
-        Command::Traffic(command) => match &**command {
-            TrafficCommand::NicChange { vm, nic, change } => {
-                let Some(known) = context.state.vms.get(vm) else { return Ok(()) };
-                let (mirror, security_groups) =
-                    (change.mirror == Some(true), change.security_groups.clone().unwrap_or_default());
-                let wanted = Nic { id: nic.clone(), mirror, security_groups, ..Nic::default() };
-                context.state.specs_of(vm, known).try_for_each(|spec| rules.policy(known.cluster, spec, &wanted))
-            }
-            _ => Ok(()),
-        },
-        Command::Inventory(command) => match &**command {
-            InventoryCommand::VmClone { cluster, from, domain, change, .. } => {
-                rules.clone_vm(Some(*cluster), *from, *domain, change)
-            }
-            InventoryCommand::VmClusterSet { vm, cluster } => {
-                let Some(known) = context.state.vms.get(vm).filter(|vm| vm.cluster != *cluster) else { return Ok(()) };
-                let probes = context.state.vm_scheduling.get(vm).map(|it| it.probes.clone());
-                rules.probes(Some(*cluster), &[], &VmSchedulingChange { probes, ..VmSchedulingChange::default() })?;
-                rules.additions(*cluster, &VmSpec::default(), &known.spec)
-            }
-            _ => Ok(()),
-        },
-        Command::Storage(command) => match &**command {
-            StorageCommand::VmClone { from, domain, change, .. } => rules.clone_vm(None, *from, *domain, change),
-            StorageCommand::DiskCreate { disk, .. } => rules.domain(disk.domain),
-            StorageCommand::SnapshotRestore { vm, snapshot, .. } => {
-                match context.state.snapshots.get(&(*vm, *snapshot)) {
-                    Some(snapshot) => rules.change(*vm, |_| VmSpec::clone(&snapshot.spec)),
-                    None => Ok(()),
-                }
-            }
-            _ => Ok(()),
-        },
-        _ => Ok(()),
-    }
+    context.request.command.check_isolation(&Isolation { context, state: context.state, roles })
 }
 
-struct Isolation<'a> {
+/// The methods of the `isolation` column of the command tables.
+pub(in crate::decide) struct Isolation<'a> {
     context: &'a Context<'a>,
     state: &'a State,
     roles: &'a Roles,
 }
 
 impl Isolation<'_> {
-    fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Checked {
+    pub(in crate::decide) fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Checked {
         let Ok(cluster) = self.context.cluster_or_default(cluster) else { return Ok(()) };
         self.additions(cluster, &VmSpec::default(), spec)
     }
 
-    fn change(&self, vm: VmId, changed: impl FnOnce(&VmSpec) -> VmSpec) -> Checked {
+    pub(in crate::decide) fn change(&self, vm: VmId, changed: impl FnOnce(&VmSpec) -> VmSpec) -> Checked {
         let Some(known) = self.state.vms.get(&vm) else { return Ok(()) };
         let after = changed(&known.spec);
         self.additions(known.cluster, &known.spec, &after)?;
@@ -88,6 +37,47 @@ impl Isolation<'_> {
         let Some(held) = self.state.held_spec(&vm, known) else { return Ok(()) };
         let mut changed_nics = after.nics.iter().filter(|nic| !known.spec.nics.contains(nic));
         changed_nics.try_for_each(|nic| self.policy(known.cluster, held, nic))
+    }
+
+    pub(in crate::decide) fn define_with_probes(
+        &self,
+        cluster: Option<ClusterId>,
+        spec: &VmSpec,
+        scheduling: &VmSchedulingChange,
+    ) -> Checked {
+        self.define(cluster, spec)?;
+        self.probes(self.context.cluster_or_default(cluster).ok(), &[], scheduling)
+    }
+
+    pub(in crate::decide) fn change_with_probes(
+        &self,
+        vm: VmId,
+        change: &VmSpecChange,
+        scheduling: &VmSchedulingChange,
+    ) -> Checked {
+        self.change(vm, |spec| change.over(spec))?;
+        let before = self.state.vm_scheduling.get(&vm).map_or(&[][..], |it| &it.probes);
+        self.probes(self.state.vms.get(&vm).map(|vm| vm.cluster), before, scheduling)
+    }
+
+    pub(in crate::decide) fn restore(&self, vm: VmId, snapshot: SnapshotId) -> Checked {
+        let Some(snapshot) = self.state.snapshots.get(&(vm, snapshot)) else { return Ok(()) };
+        self.change(vm, |_| VmSpec::clone(&snapshot.spec))
+    }
+
+    pub(in crate::decide) fn move_vm(&self, vm: VmId, target: ClusterId) -> Checked {
+        let Some(known) = self.state.vms.get(&vm).filter(|vm| vm.cluster != target) else { return Ok(()) };
+        let probes = self.state.vm_scheduling.get(&vm).map(|it| it.probes.clone());
+        self.probes(Some(target), &[], &VmSchedulingChange { probes, ..VmSchedulingChange::default() })?;
+        self.additions(target, &VmSpec::default(), &known.spec)
+    }
+
+    pub(in crate::decide) fn change_policy(&self, vm: VmId, nic: &str, change: &NicPolicyChange) -> Checked {
+        let Some(known) = self.state.vms.get(&vm) else { return Ok(()) };
+        let (mirror, security_groups) =
+            (change.mirror == Some(true), change.security_groups.clone().unwrap_or_default());
+        let wanted = Nic { id: nic.to_owned(), mirror, security_groups, ..Nic::default() };
+        self.state.specs_of(&vm, known).try_for_each(|spec| self.policy(known.cluster, spec, &wanted))
     }
 
     /// Checks that the NIC of `spec` with the id of `wanted` may get its mirroring and its security groups.
@@ -113,7 +103,7 @@ impl Isolation<'_> {
         }
     }
 
-    fn clone_vm(
+    pub(in crate::decide) fn clone_vm(
         &self,
         target: Option<ClusterId>,
         from: Original,
@@ -152,7 +142,7 @@ impl Isolation<'_> {
         disks.try_for_each(|disk| self.domain(self.state.disks.get(&disk).map(|it| it.domain)))
     }
 
-    fn domain(&self, named: Option<DomainId>) -> Checked {
+    pub(in crate::decide) fn domain(&self, named: Option<DomainId>) -> Checked {
         match named.filter(|id| self.state.domains.contains(id) && !self.roles.may_use_domain(self.state, *id)) {
             Some(_) => Err("it needs the role operator on the storage domain".to_owned()),
             None => Ok(()),

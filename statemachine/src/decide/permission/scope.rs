@@ -1,122 +1,84 @@
 //! The scope on which a user needs a role for a command. It follows from the command's effect: restoring or cloning a
 //! definition needs the same role as setting it directly.
 
-use crate::command::{
-    Command, DiskOrigin, InventoryCommand, Original, StorageCommand, TrafficCommand, VmSpecChange, VmSubject,
-};
+use crate::command::{Original, VmChange, VmSpecChange};
 use crate::decide::Context;
 use crate::ids::{ClusterId, DiskId, SnapshotId, VmId};
-use crate::state::{AnnotatedObject, PoolKey, Roles, Scope, State, VmSpec};
-use crate::storage::{DISK_PREFIX, DiskContent, JobKind, Product};
+use crate::state::{PoolKey, Roles, RunOnce, Scope, State, VmSpec};
+use crate::storage::{DISK_PREFIX, DiskContent, JobId, JobKind, Product};
 
 /// The site is the scope of every command without a narrower one, and of commands whose object does not exist.
 pub(super) fn required(context: &Context<'_>, roles: &Roles) -> Scope {
     let rules = ScopeRules { state: context.state, roles };
-    rules.command(&context.request.command).unwrap_or(Scope::Site)
+    context.request.command.scope(&rules).unwrap_or(Scope::Site)
 }
 
-/// In these methods `None` means the site.
-struct ScopeRules<'a> {
+/// The methods of the `scope` column of the command tables. `None` means the site.
+pub(in crate::decide) struct ScopeRules<'a> {
     state: &'a State,
     roles: &'a Roles,
 }
 
 impl ScopeRules<'_> {
-    fn command(&self, command: &Command) -> Option<Scope> {
-        match command {
-            Command::VmStart { vm, .. }
-            | Command::VmStop { vm, .. }
-            | Command::VmReset { vm }
-            | Command::VmPause { vm, .. }
-            | Command::VmSuspend { vm }
-            | Command::VmMigrate { vm, .. }
-            | Command::VmCancelMigration { vm }
-            | Command::VmMemory { vm, .. }
-            | Command::VmDelete { vm } => Some(Scope::Vm(*vm)),
-            Command::Considered { placing, .. } => Some(Scope::Vm(placing.vm())),
-            Command::VmChange { vm, change } if change.is_of_the_guest_alone() => self.lasting_change(*vm),
-            Command::VmChange { vm, change } => self.change(*vm, &change.spec),
-            // The admin of a VM must not reconnect a NIC that the admin of its cluster has disconnected.
-            Command::VmLink { vm, .. } => Some(Scope::Cluster(self.state.vms.get(vm)?.cluster)),
-            Command::Traffic(command) => match **command {
-                TrafficCommand::NicChange { vm, .. } | TrafficCommand::Capture { vm, .. } => {
-                    Some(Scope::Cluster(self.state.vms.get(&vm)?.cluster))
-                }
-                _ => None,
-            },
-            // Run once needs the same role as setting its values in the definition.
-            Command::VmRunOnce { vm, settings, .. } | Command::VmRunOnceInitialize { vm, settings, .. }
-                if settings.cdroms.is_none() =>
-            {
-                self.lasting_change(*vm)
-            }
-            Command::VmRunOnce { vm, settings, .. } | Command::VmRunOnceInitialize { vm, settings, .. } => {
-                let vm = self.state.vms.get(vm)?;
-                self.attach(vm.cluster, &vm.spec, &settings.over(&vm.spec))
-            }
-            Command::VmSchedule { subject: VmSubject::Change { vm, change }, .. } => self.change(*vm, &change.spec),
-            Command::VmDefine { cluster, spec, .. } => self.define(*cluster, spec),
-            Command::VmSchedule { subject: VmSubject::Define { cluster, spec, .. }, .. } => self.define(*cluster, spec),
-            Command::Storage(command) => self.storage(command),
-            Command::Inventory(command) => self.inventory(command),
-            _ => None,
-        }
+    pub(in crate::decide) fn vm(&self, vm: VmId) -> Option<Scope> {
+        Some(Scope::Vm(vm))
     }
 
-    fn inventory(&self, command: &InventoryCommand) -> Option<Scope> {
-        match command {
-            InventoryCommand::VmReboot { vm } => Some(Scope::Vm(*vm)),
-            InventoryCommand::Annotate { object: AnnotatedObject::Disk(disk), .. } => self.disk(*disk),
-            InventoryCommand::VmMetadataSet { vm, .. }
-            | InventoryCommand::Annotate { object: AnnotatedObject::Vm(vm), .. } => self.lasting_change(*vm),
-            InventoryCommand::VmClusterSet { vm, cluster } => {
-                let source = self.state.vms.get(vm)?.cluster;
-                Some(Scope::Cluster(if self.roles.is_cluster_admin(self.state, source) { *cluster } else { source }))
-            }
-            InventoryCommand::VmClone { cluster, from, change, .. } => self.clone_vm(Some(*cluster), *from, change),
-            _ => None,
-        }
+    pub(in crate::decide) fn cluster_of(&self, vm: VmId) -> Option<Scope> {
+        Some(Scope::Cluster(self.state.vms.get(&vm)?.cluster))
     }
 
-    fn storage(&self, command: &StorageCommand) -> Option<Scope> {
-        match command {
-            StorageCommand::SnapshotCreate { vm, .. }
-            | StorageCommand::SnapshotRemove { vm, .. }
-            | StorageCommand::SnapshotSchedule { vm, .. } => self.lasting_change(*vm),
-            StorageCommand::SnapshotRestore { vm, snapshot, .. } => self.restore(*vm, *snapshot),
-            StorageCommand::VmClone { from, change, .. } => self.clone_vm(None, *from, change),
-            StorageCommand::DiskCreate { from: DiskOrigin::Blank, .. } => self.any_cluster(),
-            StorageCommand::DiskResize { disk, .. } | StorageCommand::DiskRemove { disk } => self.disk(*disk),
-            // `vm create` cancels the creation of its disks when the definition is rejected.
-            StorageCommand::JobCancel { job } => match self.state.jobs.get(job).map(|job| (job.kind, job.product))? {
-                (JobKind::Create, Some(Product::Disk(disk))) => self.disk(disk),
-                _ => None,
-            },
-            StorageCommand::PoolTake { name } => Some(Scope::Pool(PoolKey::of(name))),
+    pub(in crate::decide) fn pool(&self, name: &str) -> Option<Scope> {
+        Some(Scope::Pool(PoolKey::of(name)))
+    }
+
+    /// The admin of a VM may change what affects only its guest.
+    pub(in crate::decide) fn edit(&self, vm: VmId, change: &VmChange) -> Option<Scope> {
+        if change.is_of_the_guest_alone() { self.lasting_change(vm) } else { self.change(vm, &change.spec) }
+    }
+
+    /// Run once needs the same role as setting its values in the definition.
+    pub(in crate::decide) fn run_once(&self, vm: VmId, settings: &RunOnce) -> Option<Scope> {
+        if settings.cdroms.is_none() {
+            return self.lasting_change(vm);
+        }
+        let vm = self.state.vms.get(&vm)?;
+        self.attach(vm.cluster, &vm.spec, &settings.over(&vm.spec))
+    }
+
+    /// The user needs the role on both clusters.
+    pub(in crate::decide) fn move_vm(&self, vm: VmId, target: ClusterId) -> Option<Scope> {
+        let source = self.state.vms.get(&vm)?.cluster;
+        Some(Scope::Cluster(if self.roles.is_cluster_admin(self.state, source) { target } else { source }))
+    }
+
+    pub(in crate::decide) fn created_disk(&self, job: JobId) -> Option<Scope> {
+        match self.state.jobs.get(&job).map(|job| (job.kind, job.product))? {
+            (JobKind::Create, Some(Product::Disk(disk))) => self.disk(disk),
             _ => None,
         }
     }
 
     /// The reset of a stateless pool VM keeps its definition and its snapshots. A change of those would reach the next
     /// user, so a role on that VM is not enough.
-    fn lasting_change(&self, vm: VmId) -> Option<Scope> {
+    pub(in crate::decide) fn lasting_change(&self, vm: VmId) -> Option<Scope> {
         match self.state.is_stateless(vm) {
-            true => Some(Scope::Cluster(self.state.vms.get(&vm)?.cluster)),
+            true => self.cluster_of(vm),
             false => Some(Scope::Vm(vm)),
         }
     }
 
-    fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Option<Scope> {
+    pub(in crate::decide) fn define(&self, cluster: Option<ClusterId>, spec: &VmSpec) -> Option<Scope> {
         self.attach(cluster.or(self.default_cluster())?, &VmSpec::default(), spec)
     }
 
-    fn change(&self, vm: VmId, change: &VmSpecChange) -> Option<Scope> {
+    pub(in crate::decide) fn change(&self, vm: VmId, change: &VmSpecChange) -> Option<Scope> {
         let vm = self.state.vms.get(&vm)?;
         self.attach(vm.cluster, &vm.spec, &change.over(&vm.spec))
     }
 
     /// A restore replaces the whole definition, including what a cluster admin has changed since the snapshot.
-    fn restore(&self, id: VmId, snapshot: SnapshotId) -> Option<Scope> {
+    pub(in crate::decide) fn restore(&self, id: VmId, snapshot: SnapshotId) -> Option<Scope> {
         let (Some(vm), Some(snapshot)) = (self.state.vms.get(&id), self.state.snapshots.get(&(id, snapshot))) else {
             return Some(Scope::Vm(id));
         };
@@ -128,7 +90,12 @@ impl ScopeRules<'_> {
     }
 
     /// Only site admins create templates, which publishes them to every cluster.
-    fn clone_vm(&self, target: Option<ClusterId>, from: Original, change: &VmSpecChange) -> Option<Scope> {
+    pub(in crate::decide) fn clone_vm(
+        &self,
+        target: Option<ClusterId>,
+        from: Original,
+        change: &VmSpecChange,
+    ) -> Option<Scope> {
         let (vm, snapshot) = match from {
             Original::Vm(vm) => (vm, None),
             Original::Snapshot(vm, snapshot) => (vm, Some(self.state.snapshots.get(&(vm, snapshot))?)),
@@ -161,12 +128,12 @@ impl ScopeRules<'_> {
         added.iter().all(|disk| managed.contains(disk)).then_some(Scope::Cluster(cluster))
     }
 
-    fn disk(&self, disk: DiskId) -> Option<Scope> {
+    pub(in crate::decide) fn disk(&self, disk: DiskId) -> Option<Scope> {
         self.any_cluster().filter(|_| self.roles.managed_disks(self.state).contains(&disk))
     }
 
     /// For a command that the admin of any cluster may send.
-    fn any_cluster(&self) -> Option<Scope> {
+    pub(in crate::decide) fn any_cluster(&self) -> Option<Scope> {
         self.default_cluster().map(Scope::Cluster)
     }
 

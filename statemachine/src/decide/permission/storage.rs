@@ -1,42 +1,65 @@
 //! What roles on storage domains and templates allow. These roles only add to those on the site and on clusters, and
 //! none of them reads or attaches a disk, or names a path or an address that hosts would open.
 
-use crate::command::{Command, DiskOrigin, DomainChange, InventoryCommand, Original, StorageCommand, VmChange};
+use crate::command::{DomainChange, Original, VmChange, VmSpecChange};
 use crate::ids::{ClusterId, DiskId, DomainId, TemplateId};
-use crate::state::{AnnotatedObject, Roles, Scope, State, TemplateKey, UserRole};
+use crate::state::{Roles, Scope, State, TemplateKey, UserRole};
 use crate::storage::{DiskContent, DomainPhase};
 
-/// The roles that together permit `command`. `None` if no role on a domain or a template does.
-pub(super) fn required(state: &State, command: &Command) -> Option<Vec<(Scope, UserRole)>> {
-    let operator = |domain: DomainId| (Scope::Domain(domain), UserRole::Operator);
-    let admin = |domain: DomainId| (Scope::Domain(domain), UserRole::Admin);
-    let template = |id: &TemplateId| state.templates.get(id).map(|it| Scope::Template(TemplateKey::of(&it.name)));
-    if let Command::Inventory(command) = command
-        && let InventoryCommand::Annotate { object: AnnotatedObject::Disk(disk), .. } = **command
-    {
-        return Some(domains_of(state, disk)?.map(admin).collect());
+/// Roles that together permit a command.
+pub(in crate::decide) type ScopedRoles = Vec<(Scope, UserRole)>;
+
+/// The methods of the `storage_roles` column of the command tables. `None` means that no role on a domain or a template
+/// permits the command.
+pub(in crate::decide) struct StorageRoles<'a> {
+    pub(super) state: &'a State,
+}
+
+impl StorageRoles<'_> {
+    pub(in crate::decide) fn create_disk(&self, domain: Option<DomainId>) -> Option<ScopedRoles> {
+        Some(vec![operator(domain?)])
     }
-    let Command::Storage(command) = command else { return None };
-    match &**command {
-        StorageCommand::DiskCreate { disk, from: DiskOrigin::Blank } => Some(vec![operator(disk.domain?)]),
-        StorageCommand::DiskResize { disk, .. } | StorageCommand::DiskRemove { disk } => {
-            Some(domains_of(state, *disk)?.map(admin).collect())
-        }
-        StorageCommand::DiskMove { disk, domain } => {
-            Some(domains_of(state, *disk)?.chain([*domain]).map(admin).collect())
-        }
-        StorageCommand::DomainChange { domain, change } => {
-            is_routine_change(state.domains.get(domain)?.phase, change).then(|| vec![admin(*domain)])
-        }
-        StorageCommand::TemplateRemove { template: id } => Some(vec![(template(id)?, UserRole::Admin)]),
-        // The creator becomes the admin of the clone, so the clone may differ only in what that role could change later.
-        StorageCommand::VmClone { from: Original::Template(id), domain, change, .. } => {
-            let needed = [(template(id)?, UserRole::Operator)].into_iter().chain(domain.map(operator));
-            let change = VmChange { spec: (**change).clone(), ..VmChange::default() };
-            change.is_of_the_guest_alone().then(|| needed.collect())
-        }
-        _ => None,
+
+    pub(in crate::decide) fn manage_disk(&self, disk: DiskId) -> Option<ScopedRoles> {
+        Some(domains_of(self.state, disk)?.map(admin).collect())
     }
+
+    pub(in crate::decide) fn move_disk(&self, disk: DiskId, target: DomainId) -> Option<ScopedRoles> {
+        Some(domains_of(self.state, disk)?.chain([target]).map(admin).collect())
+    }
+
+    pub(in crate::decide) fn change_domain(&self, domain: DomainId, change: &DomainChange) -> Option<ScopedRoles> {
+        is_routine_change(self.state.domains.get(&domain)?.phase, change).then(|| vec![admin(domain)])
+    }
+
+    pub(in crate::decide) fn manage_template(&self, template: TemplateId) -> Option<ScopedRoles> {
+        Some(vec![(self.template(template)?, UserRole::Admin)])
+    }
+
+    /// The creator becomes the admin of the clone, so the clone may differ only in what that role could change later.
+    pub(in crate::decide) fn clone_vm(
+        &self,
+        from: Original,
+        domain: Option<DomainId>,
+        change: &VmSpecChange,
+    ) -> Option<ScopedRoles> {
+        let Original::Template(template) = from else { return None };
+        let needed = [(self.template(template)?, UserRole::Operator)].into_iter().chain(domain.map(operator));
+        let change = VmChange { spec: change.clone(), ..VmChange::default() };
+        change.is_of_the_guest_alone().then(|| needed.collect())
+    }
+
+    fn template(&self, id: TemplateId) -> Option<Scope> {
+        self.state.templates.get(&id).map(|it| Scope::Template(TemplateKey::of(&it.name)))
+    }
+}
+
+fn operator(domain: DomainId) -> (Scope, UserRole) {
+    (Scope::Domain(domain), UserRole::Operator)
+}
+
+fn admin(domain: DomainId) -> (Scope, UserRole) {
+    (Scope::Domain(domain), UserRole::Admin)
 }
 
 /// Every domain with a layer of the disk or of its snapshots. `None` if the disk does not exist.

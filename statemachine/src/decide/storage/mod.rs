@@ -24,58 +24,97 @@ mod template;
 
 use self::draft::Draft;
 pub(super) use self::job::{fence, forget_host};
+use super::table::command_table;
 use super::{Context, Decided};
-use crate::command::{Actor, Original, StorageCommand, StorageReport, VmSpecChange};
+use crate::command::{Actor, DiskOrigin, Original, StorageCommand, StorageReport, VmSpecChange};
 use crate::event::{Event, JobOwnerRecorded};
 use crate::ids::{ClusterId, DomainId, HostId};
 use crate::rejection::Rejection;
-use crate::state::INVENTORY_LEVEL;
+use crate::state::{INVENTORY_LEVEL, State};
+use crate::storage::{Described, JobId, JobKind};
 
 type RuleResult<T = ()> = Result<T, Rejection>;
 
 pub(super) fn dispatch(context: &Context<'_>, command: &StorageCommand) -> RuleResult<Decided> {
-    use StorageCommand::*;
-    Draft::decide(context, |draft| match command {
-        DomainAdd { domain, name, place, secret, generation } => {
-            domain::add(draft, *domain, name, place, secret.clone(), *generation)
-        }
-        DomainLayOut { domain, luns, layout } => domain::lay_out(draft, *domain, luns, layout),
-        DomainStock { domain, items } => stock::import_items(draft, *domain, items),
-        DomainChange { domain, change } => domain::change(draft, *domain, change),
-        DomainRemove { domain, force } => domain::remove(draft, *domain, *force),
-        DomainSetPortals { domain, portals } => domain::set_portals(draft, *domain, portals),
-        DomainGrow { domain, extents } => domain::grow(draft, *domain, extents),
-        DomainSweep { domain } => domain::sweep(draft, *domain),
-        DiskCreate { disk, from } => disk::create(draft, disk, from),
-        DiskChange { disk, name, wipe } => disk::change(draft, *disk, name.as_deref(), *wipe),
-        DiskResize { disk, bytes } => disk::resize(draft, *disk, *bytes),
-        DiskMove { disk, domain } => disk::relocate(draft, *disk, *domain),
-        DiskRemove { disk } => disk::remove(draft, *disk),
-        DiskOverwrite { disk } => overwrite::begin(draft, *disk),
-        DiskOverwriteCommit { job } => overwrite::commit(draft, *job),
-        DiskMerge { disk } => disk::merge(draft, *disk),
-        DiskAdopt { vm, domain } => disk::adopt(draft, *vm, *domain),
-        SnapshotCreate { vm, name, note, memory } => snapshot::create(draft, *vm, name.as_deref(), note, *memory),
-        SnapshotRestore { vm, snapshot, preview, memory } => {
-            snapshot::restore(draft, *vm, *snapshot, *preview, *memory)
-        }
-        SnapshotRemove { vm, snapshot } => snapshot::remove(draft, *vm, *snapshot),
-        SnapshotSchedule { vm, schedule } => snapshot::schedule(draft, *vm, *schedule),
-        TemplateCreate { name, note, from, domain, seal } => template::create(draft, name, note, *from, *domain, *seal),
-        TemplateRemove { template } => template::remove(draft, *template),
-        VmClone { name, from, full, domain, change } => {
-            let vm = template::clone(draft, None, name, *from, *full, *domain, change)?;
-            template::grant_to_creator(draft, vm);
-            Ok(())
-        }
-        PoolSet { name, pool } => pool::set(draft, name, *pool),
-        PoolRemove { name } => pool::remove(draft, name),
-        PoolTake { name } => pool::take(draft, name),
-        PoolFill { name } => pool::fill(draft, name),
-        PoolRefresh { vm } => pool::refresh(draft, *vm),
-        JobCancel { job } => job::cancel(draft, *job),
-        Report { host, report } => handle_report(draft, *host, report),
-    })
+    Draft::decide(context, |draft| run_rule(draft, command))
+}
+
+command_table! {
+    fn run_rule(draft: &mut Draft<'_>, &StorageCommand) -> RuleResult;
+
+    DomainAdd { domain, name, place, secret, generation }: level 11, role Admin
+        => domain::add(draft, *domain, name, place, secret.clone(), *generation);
+    DomainLayOut { domain, luns, layout }: level 11, role Admin => domain::lay_out(draft, *domain, luns, layout);
+    DomainStock { domain, items }:
+        level 11 max(items.iter().map(Described::feature_level).fold(0, u32::max)), role Admin
+        => stock::import_items(draft, *domain, items);
+    DomainChange { domain, change }: level 11, role Admin, storage_roles change_domain(*domain, change)
+        => domain::change(draft, *domain, change);
+    DomainRemove { domain, force }: level 11, role Admin => domain::remove(draft, *domain, *force);
+    DomainSetPortals { domain, portals }: level 12, role Admin => domain::set_portals(draft, *domain, portals);
+    DomainGrow { domain, extents }: level 12, role Admin => domain::grow(draft, *domain, extents);
+    DomainSweep { domain }: level 11, role Leader => domain::sweep(draft, *domain);
+
+    DiskCreate { disk, from: from @ DiskOrigin::Blank }:
+        level 11, role Admin, permission DiskManage, scope any_cluster(), storage_roles create_disk(disk.domain),
+        isolation domain(disk.domain)
+        => disk::create(draft, disk, from);
+    DiskCreate { disk, from: from @ (DiskOrigin::Upload(_) | DiskOrigin::Copy(_)) }:
+        level 11, role Admin, isolation domain(disk.domain)
+        => disk::create(draft, disk, from);
+    DiskCreate { disk, from: from @ DiskOrigin::BlankIso }: level 12, role Admin, isolation domain(disk.domain)
+        => disk::create(draft, disk, from);
+    DiskChange { disk, name, wipe }: level 11, role Admin => disk::change(draft, *disk, name.as_deref(), *wipe);
+    DiskResize { disk, bytes }:
+        level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
+        => disk::resize(draft, *disk, *bytes);
+    DiskRemove { disk }:
+        level 11, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
+        => disk::remove(draft, *disk);
+    DiskMove { disk, domain }: level 11, role Admin, storage_roles move_disk(*disk, *domain)
+        => disk::relocate(draft, *disk, *domain);
+    DiskOverwrite { disk }: level 12, role Admin => overwrite::begin(draft, *disk);
+    DiskOverwriteCommit { job }: level 12, role Admin => overwrite::commit(draft, *job);
+    DiskMerge { disk }: level 11, role Leader => disk::merge(draft, *disk);
+    DiskAdopt { vm, domain }: level 11, role Admin => disk::adopt(draft, *vm, *domain);
+
+    SnapshotCreate { vm, name, note, memory }:
+        level 11, role AdminOrLeader, permission VmSnapshot, scope lasting_change(*vm)
+        => snapshot::create(draft, *vm, name.as_deref(), note, *memory);
+    SnapshotRestore { vm, snapshot, preview, memory }:
+        level 11, role Admin, permission VmSnapshot, scope restore(*vm, *snapshot), isolation restore(*vm, *snapshot)
+        => snapshot::restore(draft, *vm, *snapshot, *preview, *memory);
+    SnapshotRemove { vm, snapshot }: level 11, role AdminOrLeader, permission VmSnapshot, scope lasting_change(*vm)
+        => snapshot::remove(draft, *vm, *snapshot);
+    SnapshotSchedule { vm, schedule }: level 11, role Admin, permission VmSnapshot, scope lasting_change(*vm)
+        => snapshot::schedule(draft, *vm, *schedule);
+
+    TemplateCreate { name, note, from, domain, seal }: level 11, role Admin, permission TemplateManage
+        => template::create(draft, name, note, *from, *domain, *seal);
+    TemplateRemove { template }:
+        level 11, role Admin, permission TemplateManage, storage_roles manage_template(*template)
+        => template::remove(draft, *template);
+    VmClone { name, from, full, domain, change }:
+        level 11 max(change.feature_level()), role Admin, permission VmCreate, scope clone_vm(None, *from, change),
+        storage_roles clone_vm(*from, *domain, change), isolation clone_vm(None, *from, *domain, change)
+        => template::clone(draft, None, name, *from, *full, *domain, change)
+            .map(|vm| template::grant_to_creator(draft, vm));
+
+    PoolSet { name, pool }: level 11, role Admin => pool::set(draft, name, *pool);
+    PoolRemove { name }: level 11, role Admin => pool::remove(draft, name);
+    PoolTake { name }: level 11, role Operator, scope pool(name) => pool::take(draft, name);
+    PoolFill { name }: level 11, role Leader => pool::fill(draft, name);
+    PoolRefresh { vm }: level 11, role Leader => pool::refresh(draft, *vm);
+
+    // `vm create` cancels the creation of its disks when the definition is rejected.
+    JobCancel { job }:
+        level 11, role AdminOrLeader, permission DiskManage if is_create_job(*job), scope created_disk(*job)
+        => job::cancel(draft, *job);
+    Report { host, report }: level 11, role Host(*host) => handle_report(draft, *host, report);
+}
+
+fn is_create_job(state: &State, job: JobId) -> bool {
+    state.jobs.get(&job).is_some_and(|job| job.kind == JobKind::Create)
 }
 
 pub(super) fn clone_into(

@@ -13,35 +13,47 @@ mod task;
 use super::RuleResult;
 use super::draft::Draft;
 use crate::command::BackupCommand;
+use crate::decide::table::command_table;
 use crate::decide::{Context, Decided, form};
 
 pub(in crate::decide) fn dispatch(context: &Context<'_>, command: &BackupCommand) -> RuleResult<Decided> {
-    use BackupCommand::*;
-    Draft::decide(context, |draft| match command {
-        Site(command) => site::dispatch(draft, command),
-        Standby(command) => standby::dispatch(draft, command),
-        RepositoryAdd { name, definition } => repository::add(draft, name, definition),
-        RepositoryChange { name, change } => repository::change(draft, name, change),
-        RepositoryRemove { name } => repository::remove(draft, name),
-        Delete { repository, backup } => repository::delete_backup(draft, repository, backup),
-        ScheduleSet { name, definition } => schedule::set(draft, name, definition),
-        ScheduleRemove { name } => schedule::remove(draft, name),
-        Create { vm, repository, schedule } => task::create(draft, *vm, repository, schedule.as_ref()),
-        Maintain { repository, maintenance } => task::maintain(draft, repository, *maintenance),
-        TaskAdvance { task } => task::advance(draft, *task),
-        TaskCancel { task } => task::cancel(draft, *task),
-        Report { host, task, token, report } => task::report(draft, *host, *task, *token, report),
-        Restore(order) => restore::prepare(draft, order)?.submit(draft),
-        RestoreLive(order) => live::restore(draft, order),
-        RestoreResume { vm } => live::resume(draft, *vm),
-        DrillCreate { vm, repository, backup, check } => {
-            drill::create(draft, *vm, repository.as_ref(), backup.as_ref(), check)
-        }
-        DrillAdvance { vm } => drill::advance(draft, *vm),
-        DrillCancel { vm } => drill::cancel(draft, *vm),
-        DrillDismiss { vm } => drill::dismiss(draft, *vm),
-        DrillReport { host, vm, drill, report } => drill::report(draft, *host, *vm, *drill, report),
-    })
+    Draft::decide(context, |draft| run_rule(draft, command))
+}
+
+command_table! {
+    fn run_rule(draft: &mut Draft<'_>, &BackupCommand) -> RuleResult;
+
+    RepositoryAdd { name, definition }: level 12, role Admin => repository::add(draft, name, definition);
+    RepositoryChange { name, change }: level 12, role Admin => repository::change(draft, name, change);
+    RepositoryRemove { name }: level 12, role Admin => repository::remove(draft, name);
+    Delete { repository, backup }: level 12, role Admin => repository::delete_backup(draft, repository, backup);
+    ScheduleSet { name, definition }: level 12, role Admin => schedule::set(draft, name, definition);
+    ScheduleRemove { name }: level 12, role Admin => schedule::remove(draft, name);
+
+    Create { vm, repository, schedule: None }: level 12, role Admin => task::create(draft, *vm, repository, None);
+    Create { vm, repository, schedule: Some(schedule) }: level 12, role Leader
+        => task::create(draft, *vm, repository, Some(schedule));
+    Maintain { repository, maintenance }: level 12, role AdminOrLeader
+        => task::maintain(draft, repository, *maintenance);
+    TaskAdvance { task }: level 12, role Leader => task::advance(draft, *task);
+    TaskCancel { task }: level 12, role Admin => task::cancel(draft, *task);
+    Report { host, task, token, report }: level 12, role Host(*host)
+        => task::report(draft, *host, *task, *token, report);
+
+    Restore(order): level 12, role Admin => restore::prepare(draft, order)?.submit(draft);
+    RestoreLive(order): level 12, role Admin => live::restore(draft, order);
+    RestoreResume { vm }: level 12, role Admin => live::resume(draft, *vm);
+
+    DrillCreate { vm, repository, backup, check }: level 12, role AdminOrLeader
+        => drill::create(draft, *vm, repository.as_ref(), backup.as_ref(), check);
+    DrillAdvance { vm }: level 12, role Leader => drill::advance(draft, *vm);
+    DrillCancel { vm }: level 12, role Admin => drill::cancel(draft, *vm);
+    DrillDismiss { vm }: level 12, role Admin => drill::dismiss(draft, *vm);
+    DrillReport { host, vm, drill, report }: level 12, role Host(*host)
+        => drill::report(draft, *host, *vm, *drill, report);
+
+    ..Site => site::dispatch;
+    ..Standby => standby::dispatch;
 }
 
 fn check_backup_id(id: &str) -> RuleResult {

@@ -4,57 +4,74 @@
 mod failover;
 pub(in crate::decide::storage) mod update;
 
+use std::collections::BTreeSet;
+
 use super::repository;
 use crate::backup::{Claim, ClaimCheck, ObservedClaims, Replica, ReplicaRole, StandbyChange};
 use crate::command::{Actor, BackupCommand, Command, StandbyCommand};
 use crate::decide::context::wrong_state;
 use crate::decide::storage::draft::Draft;
 use crate::decide::storage::{RuleResult, attach, domain};
+use crate::decide::table::command_table;
 use crate::decide::{Context, form, vm};
 use crate::event::{ClaimsChecked, Event, ReplicaChanged, ReplicaRemoved};
-use crate::ids::VmId;
+use crate::ids::{BootId, VmId};
 use crate::rejection::Rejection;
 use crate::state::{Desired, State, StopMode};
 use crate::storage::{Job, JobKind};
 
 const NETWORKS_MAX: usize = 64;
 
-pub(super) fn dispatch(draft: &mut Draft<'_>, command: &StandbyCommand) -> RuleResult {
-    use StandbyCommand::*;
-    match command {
-        Enable { vms, change } => vms.iter().try_for_each(|(vm, claim)| enable(draft, *vm, claim, change)),
-        Add { vms, change } => vms.iter().try_for_each(|(vm, (name, claim))| add(draft, *vm, name, claim, change)),
-        Disable { vms } => vms.iter().try_for_each(|vm| disable(draft, *vm)),
-        Failover { vms, source_is_off: false } => vms.iter().try_for_each(|vm| failover::request(draft, *vm)),
-        Failover { vms, source_is_off: true } => vms.iter().try_for_each(|vm| failover::force(draft, *vm)),
-        Cancel { vms } => vms.iter().try_for_each(|vm| failover::cancel(draft, *vm)),
-        Unblock => {
-            draft.base.state.replicas.values().for_each(|it| unblock(draft, &it.settings.repository));
-            Ok(())
-        }
-        Observe { vm, claims } => failover::observe(draft, *vm, claims),
-        Checked { repository, boots, error } => {
-            repository::existing(draft, repository)?;
-            error.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
-            let current = draft.state.boots();
-            change_check(draft, repository, |check| {
-                check.boots.extend(boots.iter().flatten());
-                check.boots.retain(|boot| current.contains(boot));
-                check.error.clone_from(error);
-            });
-            Ok(())
-        }
-        Update { vm, name, point, saved } => update::order(draft, *vm, name, point, saved),
-        UpdateFailed { vm, why } => {
-            form::text("failure", why, form::DETAIL_MAX)?;
-            let replica = existing(draft, *vm)?;
-            if replica.is_following() {
-                save(draft, *vm, Replica { error: Some(why.clone()), ..replica });
-            }
-            Ok(())
-        }
-        Advance { vm } => failover::advance(draft, *vm),
+command_table! {
+    pub(super) fn dispatch(draft: &mut Draft<'_>, &StandbyCommand) -> RuleResult;
+
+    Enable { vms, change }: level 12, role Admin
+        => vms.iter().try_for_each(|(vm, claim)| enable(draft, *vm, claim, change));
+    Add { vms, change }: level 12, role Admin
+        => vms.iter().try_for_each(|(vm, (name, claim))| add(draft, *vm, name, claim, change));
+    Disable { vms }: level 12, role Admin => vms.iter().try_for_each(|vm| disable(draft, *vm));
+    Failover { vms, source_is_off: false }: level 12, role Admin
+        => vms.iter().try_for_each(|vm| failover::request(draft, *vm));
+    Failover { vms, source_is_off: true }: level 12, role Admin
+        => vms.iter().try_for_each(|vm| failover::force(draft, *vm));
+    Cancel { vms }: level 12, role Admin => vms.iter().try_for_each(|vm| failover::cancel(draft, *vm));
+    Unblock: level 12, role Admin => unblock_all(draft);
+    Observe { vm, claims }: level 12, role Leader => failover::observe(draft, *vm, claims);
+    Checked { repository, boots, error }: level 12, role Leader => record_check(draft, repository, boots, error);
+    Update { vm, name, point, saved }: level 12, role Leader => update::order(draft, *vm, name, point, saved);
+    UpdateFailed { vm, why }: level 12, role Leader => record_update_failure(draft, *vm, why);
+    Advance { vm }: level 12, role Leader => failover::advance(draft, *vm);
+}
+
+fn unblock_all(draft: &mut Draft<'_>) -> RuleResult {
+    draft.base.state.replicas.values().for_each(|it| unblock(draft, &it.settings.repository));
+    Ok(())
+}
+
+fn record_check(
+    draft: &mut Draft<'_>,
+    repository: &str,
+    boots: &Option<BTreeSet<BootId>>,
+    error: &Option<String>,
+) -> RuleResult {
+    repository::existing(draft, repository)?;
+    error.iter().try_for_each(|why| form::text("failure", why, form::DETAIL_MAX))?;
+    let current = draft.state.boots();
+    change_check(draft, repository, |check| {
+        check.boots.extend(boots.iter().flatten());
+        check.boots.retain(|boot| current.contains(boot));
+        check.error.clone_from(error);
+    });
+    Ok(())
+}
+
+fn record_update_failure(draft: &mut Draft<'_>, vm: VmId, why: &str) -> RuleResult {
+    form::text("failure", why, form::DETAIL_MAX)?;
+    let replica = existing(draft, vm)?;
+    if replica.is_following() {
+        save(draft, vm, Replica { error: Some(why.to_owned()), ..replica });
     }
+    Ok(())
 }
 
 fn reject(state: &State, vm: VmId, why: impl Into<String>) -> Rejection {

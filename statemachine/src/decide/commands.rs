@@ -1,0 +1,290 @@
+//! One row for each command: its feature level, who may submit it, and the rule that decides it. [`super::table`]
+//! describes the columns. Level 1 marks the commands that every release can decode.
+
+use super::table::command_table;
+use super::{
+    Context, Decided, affinity, annotations, audit, auth, chosen_id, cluster, custom_role, data_center, devices,
+    directory_sync, fencing, form, host, instance_type, metadata, migration, network, people, pinning, power, quota,
+    reboot, recover, run_once, session, site, spm, storage, suspension, upgrade, vm, webhook,
+};
+use crate::command::{Command, InventoryCommand, NewObject, Objection, Placing, VmSubject};
+use crate::rejection::Rejection;
+use crate::state::{AnnotatedObject, TokenPurpose};
+
+command_table! {
+    pub(super) fn dispatch(context: &Context<'_>, &Command) -> Result<Decided, Rejection>;
+
+    // -- the site
+    SiteInit { site, name, ca, first_host }: level 1, role Admin => site::init(context, *site, name, *ca, first_host);
+    VoterCount { voters }: level 1, role Admin => site::voter_count(context, *voters);
+    SiteRecover { generation, ca }: level 1, role Leader => recover::site(context, *generation, *ca);
+    FeatureLevelActivate { level }: level 1, role Leader => site::feature_level_activate(context, *level);
+    EventsTrim { upto }: level 1, role Leader => site::events_trim(context, *upto);
+    LeaderChange { host }: level 7, role Leader => site::leader_change(context, *host);
+    SiteUpgrade { hosts, reboot }: level 6, role Admin => upgrade::order(context, hosts, *reboot);
+    SiteUpgradeStop: level 6, role Admin => upgrade::stop(context);
+    HostUpgrade { host }: level 6, role Leader => upgrade::begin(context, *host);
+    ReportUpgrade { host, order, failure }: level 6, role Host(*host)
+        => upgrade::ended(context, *host, *order, failure.as_deref());
+    WebhookSet { name, webhook }: level 7, role Admin => webhook::set(context, name, webhook);
+    WebhookRemove { name }: level 7, role Admin => webhook::remove(context, name);
+    WebhookResend { name, after }: level 7, role Admin => webhook::resend(context, name, *after);
+    WebhookAdvance { name, from, upto }: level 7, role Leader => webhook::advance(context, name, *from, *upto);
+    SpmGrant { data_center, host }: level 1, role Leader => spm::grant(context, *data_center, *host);
+    SpmRelease { data_center }: level 1, role Spm(*data_center) => spm::release(context, *data_center);
+
+    // -- tokens, users and roles
+    TokenCreate { purpose: TokenPurpose::User, .. }: level 10, role Admin
+        => Err(form::invalid("purpose", "create a user token with `quorate user token NAME`"));
+    TokenCreate { purpose, secret_hash, ttl_ms, note }: level 1 max(purpose.feature_level()), role Admin
+        => site::token_create(context, *purpose, secret_hash, *ttl_ms, note);
+    TokenRevoke { token }: level 1, role Admin => site::token_revoke(context, *token);
+    SignIn { secret_hash }: level 9, role Authenticated => session::sign_in(context, secret_hash);
+    SignOut: level 9, role Authenticated => session::sign_out(context);
+    UserSignIn { secret_hash, proof }: level 10, role SignedOutUser => people::sign_in(context, secret_hash, proof);
+    PasswordChange { old, new }: level 10, role SignedInUser => people::password_change(context, old, new);
+    UserAdd { user, change }: level 12, role Admin => people::user_add(context, user, change);
+    UserSet { user, change }: level 10, role Admin => people::user_set(context, user, change);
+    UserRemove { user }: level 10, role Admin => people::user_remove(context, user);
+    UserTokenCreate { user, secret_hash, ttl_ms, note }: level 10, role Admin
+        => people::token_create(context, user, secret_hash, *ttl_ms, note);
+    RoleSet { principal, scope, role }: level 10 max(scope.feature_level()), role Admin
+        => people::role_set(context, principal, *scope, *role);
+    DirectorySet { name, directory }: level 10, role Admin => people::directory_set(context, name, directory);
+    DirectoryRemove { name }: level 10, role Admin => people::directory_remove(context, name);
+    DirectoryFiltersSet { name, filters }: level 12, role Admin
+        => people::directory_filters_set(context, name, filters);
+    DirectoryUserSync { user, subject, status }: level 12, role Leader
+        => directory_sync::sync(context, user, subject.as_deref(), status);
+    ReportAudit { host, records, dropped }: level 12, role Host(*host) => audit::report(*host, records, *dropped);
+
+    // -- hosts
+    HostJoin { secret_hash, candidate }: level 1, role Joiner => host::join(context, secret_hash, candidate);
+    CertificateIssue { host, serial, fingerprint, not_after_ms }: level 1, role Leader
+        => host::certificate_issue(context, *host, serial, *fingerprint, *not_after_ms);
+    HostMaintenance { host }: level 1, role Admin, permission HostMaintenance => host::maintenance(context, *host);
+    HostActivate { host }: level 1, role Admin, permission HostMaintenance => host::activate(context, *host);
+    HostCallBack { host }: level 5, role Admin, permission HostMaintenance => host::fail_back(context, *host);
+    HostRemove { host }: level 1, role Admin => host::remove(context, *host);
+    HostChange { host, change }: level 1, role Admin => host::change(context, *host, change);
+    HostRename { host, name }: level 4, role Admin => host::rename(context, *host, name);
+    HostMove { host, address }: level 4, role Admin => host::readdress(context, *host, address);
+    HostShutDown { host, boot }: level 4, role Host(*host) => host::shut_down(context, *host, *boot);
+    ReportHost { report, facts }: level 1, role Host(report.host) => host::report(context, report, facts);
+    ReportProcessor { report, processor }: level 1, role Host(report.host)
+        => host::report_cpu(context, report, processor);
+    ReportLoad { report, busy }: level 5, role Host(report.host) => host::report_load(context, report, *busy);
+    ReportMachine { report, machine }: level 7, role Host(report.host)
+        => host::report_machine(context, report, machine);
+    ReportTopology { host, boot, topology }: level 12, role Host(*host)
+        => pinning::report_topology(context, *host, *boot, topology);
+    ReportService { host, boot, is_stopped }: level 12, role Host(*host)
+        => host::report_service(context, *host, *boot, *is_stopped);
+
+    // -- liveness and fencing
+    HostSuspect { host }: level 1, role Leader => host::suspect(context, *host);
+    HostLost { host }: level 1, role Leader => host::lost(context, *host);
+    HostRecover { host }: level 1, role Leader => host::recover(context, *host);
+    HostFence { host, lost_at, evidence }: level 5, role Leader => fencing::fence(context, *host, *lost_at, *evidence);
+    HostConfirmOff { host }: level 5, role Admin => fencing::confirm_off(context, *host);
+    FencingSwitch { armed }: level 5, role Admin => fencing::switch(context, *armed);
+    ReportWatchdog { host, disarmed_at, is_suspended }: level 12, role Host(*host)
+        => fencing::report_watchdog(context, *host, *disarmed_at, *is_suspended);
+    FenceDeviceSet { host, device }: level 5, role Admin => power::set_device(context, *host, device);
+    FenceDeviceRemove { host, name }: level 5, role Admin => power::remove_device(context, *host, name);
+    FenceDeviceCheck { host, device, power }: level 12, role Leader
+        => power::record_check(context, *host, device, *power);
+    FenceDeviceHealth { host, device, is_failing }: level 12, role Leader
+        => power::record_health(context, *host, device, *is_failing);
+    HostPower { host, action, by }: level 5, role AdminOrLeader, permission HostPower
+        => power::order(context, *host, *action, *by);
+    ReportPower { by, host, order, outcome }: level 5, role Host(*by)
+        => power::record_result(context, *by, *host, *order, outcome);
+
+    // -- scheduling
+    HostLabels { host, labels }: level 5, role Admin => affinity::host_labels(context, *host, labels);
+    ClusterSchedule { cluster, change }: level 5, role Admin => cluster::schedule(context, *cluster, change);
+    AffinityGroupCreate { name, cluster, change }: level 5, role Admin
+        => affinity::create(context, name, *cluster, change);
+    AffinityGroupChange { group, change }: level 5, role Admin => affinity::change(context, *group, change);
+    AffinityGroupRemove { group }: level 5, role Admin => affinity::remove(context, *group);
+
+    // -- VM definitions
+    VmDefine { name, cluster, spec, run_strategy }:
+        level 1 max(spec.feature_level()), role Admin, permission VmCreate, scope define(*cluster, spec),
+        isolation define(*cluster, spec)
+        => vm::define(context, name, *cluster, spec, *run_strategy);
+    VmChange { vm, change }:
+        level 1 max(change.feature_level()), role Admin, permission VmEdit, scope edit(*vm, change),
+        isolation change(*vm, |spec| change.spec.over(spec))
+        => vm::change(context, *vm, change);
+    VmSchedule { subject: subject @ VmSubject::Define { cluster, spec, .. }, scheduling }:
+        level 5 max(spec.feature_level()), role Admin, permission VmCreate, scope define(*cluster, spec),
+        isolation define_with_probes(*cluster, spec, scheduling)
+        => vm::schedule(context, subject, scheduling);
+    VmSchedule { subject: subject @ VmSubject::Change { vm, change }, scheduling }:
+        level 5 max(change.feature_level()), role Admin, permission VmEdit, scope change(*vm, &change.spec),
+        isolation change_with_probes(*vm, &change.spec, scheduling)
+        => vm::schedule(context, subject, scheduling);
+    VmDelete { vm }: level 1, role Admin, permission VmDelete, scope vm(*vm) => vm::delete(context, *vm);
+
+    // -- running guests
+    VmStart { vm, host }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::start(context, *vm, *host);
+    Considered { placing: Placing::Start { vm, host }, objections }:
+        level 4, role Operator, permission VmPower, scope vm(*vm)
+        => vm::start(&after_preflight(context, objections)?, *vm, *host);
+    VmPlace { vm }: level 1, role Leader => vm::place(context, *vm);
+    Considered { placing: Placing::Place { vm }, objections }: level 4, role Leader
+        => vm::place(&after_preflight(context, objections)?, *vm);
+    VmRunOnce { vm, host, settings, objections }:
+        level 12, role Admin, permission VmEdit, scope run_once(*vm, settings),
+        isolation change(*vm, |spec| settings.over(spec))
+        => run_once::start(&with_objections(context, objections)?, *vm, *host, settings, &Default::default());
+    VmRunOnceInitialize { vm, host, settings, initialization, objections }:
+        level 13, role Admin, permission VmEdit, scope run_once(*vm, settings),
+        isolation change(*vm, |spec| settings.over(spec))
+        => run_once::start(&with_objections(context, objections)?, *vm, *host, settings, initialization);
+    VmStop { vm, mode }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::stop(context, *vm, *mode);
+    VmReset { vm }: level 1, role Operator, permission VmPower, scope vm(*vm) => vm::reset(context, *vm);
+    VmPause { vm, paused }: level 1, role Operator, permission VmPower, scope vm(*vm)
+        => vm::pause(context, *vm, *paused);
+    VmMemory { vm, mib }: level 1, role Admin, permission VmEdit, scope vm(*vm) => devices::memory(context, *vm, *mib);
+    VmUnwell { vm, epoch, detail }: level 5, role HostOfVm(*vm) => vm::event(context, *vm, *epoch, detail);
+    ReportVmStatus { report, vm, epoch, status }: level 1, role Host(report.host)
+        => vm::report_status(context, report, *vm, *epoch, *status);
+    ReportVmExited { report, vm, epoch, reason, detail }: level 1, role Host(report.host)
+        => vm::report_exited(context, report, *vm, *epoch, *reason, detail);
+    ReportVmGuest { report, vm, epoch, facts }: level 1, role Host(report.host)
+        => vm::report_guest(context, report, *vm, *epoch, facts);
+    ReportVmDiskFault { report, vm, epoch, fault }: level 1, role Host(report.host)
+        => vm::report_disk_fault(context, report, *vm, *epoch, fault.as_ref());
+    ReportVmDevice { report, vm, epoch, device, word }: level 1, role Host(report.host)
+        => devices::report(context, report, *vm, *epoch, device, word);
+    ReportVmReleaseClass { report, vm, epoch, release }: level 12, role Host(report.host)
+        => vm::report_release_class(context, report, *vm, *epoch, *release);
+
+    // -- migration and suspend
+    VmMigrate { vm, host }: level 1, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
+        => migration::start(context, *vm, *host);
+    Considered { placing: Placing::Migrate { vm, host }, objections }:
+        level 4, role OperatorOrLeader, permission VmMigrate, scope vm(*vm)
+        => migration::start(&after_preflight(context, objections)?, *vm, *host);
+    VmCancelMigration { vm }: level 1, role Operator, permission VmMigrate, scope vm(*vm)
+        => migration::cancel(context, *vm);
+    ClusterMigrationPolicy { cluster, policy }: level 1, role Admin => migration::policy(context, *cluster, *policy);
+    ReportMigrationProgress { report, vm, migration, progress }: level 1, role Host(report.host)
+        => migration::progressed(context, report, *vm, *migration, *progress);
+    ReportMigrationLoaded { report, vm, migration }: level 1, role Host(report.host)
+        => migration::loaded(context, report, *vm, *migration);
+    ReportMigrationFailed { report, vm, migration, detail }: level 1, role Host(report.host)
+        => migration::failed(context, report, *vm, *migration, detail);
+    VmSuspend { vm }: level 1, role Operator, permission VmPower, scope vm(*vm) => suspension::start(context, *vm);
+    ReportVmSuspended { report, vm, suspension, bytes }: level 1, role Host(report.host)
+        => suspension::completed(context, report, *vm, *suspension, *bytes);
+    ReportSuspensionFailed { report, vm, suspension, detail }: level 1, role Host(report.host)
+        => suspension::failed(context, report, *vm, *suspension, detail);
+
+    // -- networks
+    NetworkCreate { name, settings }: level 12, role Admin => network::create(context, name, settings);
+    NetworkChange { name, settings }: level 12, role Admin => network::change(context, name, settings);
+    NetworkRemove { name }: level 12, role Admin => network::remove(context, name);
+    PhysicalNetworkCreate { name, settings }: level 12, role Admin
+        => network::physical::create(context, name, settings);
+    PhysicalNetworkChange { name, settings }: level 12, role Admin
+        => network::physical::change(context, name, settings);
+    NicProfileSet { network, name, settings }: level 12, role Admin
+        => network::profiles::set(context, network, name, settings.as_ref());
+    BridgeAdopt { bridge, network, mtu }: level 12, role Admin
+        => network::physical::adopt(context, bridge, network, *mtu);
+    MacPoolSet { cluster, ranges }: level 12, role Admin => network::macs::set_pool(context, *cluster, ranges);
+    // The admin of a VM must not reconnect a NIC that the admin of its cluster has disconnected.
+    VmLink { vm, nic, is_up }: level 12, role Admin, permission VmEdit, scope cluster_of(*vm)
+        => network::links::set(context, *vm, nic, *is_up);
+    ReportOverlay { host, boot, status }: level 12, role Host(*host)
+        => network::report_overlay(context, *host, *boot, status);
+    ReportFirewallRestored { host }: level 12, role Host(*host) => network::report_firewall_restored(context, *host);
+
+    ..Auth => auth::dispatch;
+    ..Inventory => dispatch_inventory;
+    ..HostNetwork => network::hosts::dispatch;
+    ..Inbound => network::inbound::dispatch;
+    ..Traffic => network::policies::dispatch;
+    ..Storage => storage::dispatch;
+    ..Backup => storage::backup::dispatch;
+}
+
+command_table! {
+    fn dispatch_inventory(context: &Context<'_>, &InventoryCommand) -> Result<Decided, Rejection>;
+
+    DataCenterCreate { name }: level 12, role Admin => data_center::create(context, name);
+    DataCenterRename { data_center, name }: level 12, role Admin => data_center::rename(context, *data_center, name);
+    DataCenterRemove { data_center }: level 12, role Admin => data_center::remove(context, *data_center);
+    DomainDataCenterSet { domain, data_center }: level 12, role Admin
+        => data_center::move_domain(context, *domain, *data_center);
+    ClusterCreate { name, settings, data_center }: level 12, role Admin
+        => cluster::create(context, name, settings, *data_center);
+    ClusterChange { cluster, name, description, cpu_model, isolated }: level 12, role Admin
+        => cluster::change(context, *cluster, name.as_deref(), description.as_deref(), *cpu_model, *isolated);
+    ClusterRemove { cluster }: level 12, role Admin => cluster::remove(context, *cluster);
+    QuotaSet { cluster, quota }: level 12, role Admin => quota::set(context, *cluster, *quota);
+    MemoryPolicySet { cluster, ballooning, ksm }: level 12, role Admin
+        => cluster::set_memory_policy(context, *cluster, *ballooning, *ksm);
+    HostClusterSet { host, cluster }: level 12, role Admin => cluster::move_host(context, *host, *cluster);
+    InstanceTypeSet { name, is_new, description, vcpus, memory_mib }: level 12, role Admin
+        => instance_type::set(context, name, *is_new, description.as_deref(), *vcpus, *memory_mib);
+    InstanceTypeRemove { name }: level 12, role Admin => instance_type::remove(context, name);
+    CustomRoleSet { name, is_new, description, permissions }: level 12, role Admin
+        => custom_role::set(context, name, *is_new, description.as_deref(), permissions.as_ref());
+    CustomRoleRemove { name }: level 12, role Admin => custom_role::remove(context, name);
+    CustomRoleGrant { role, principal, scope, is_granted }: level 12, role Admin
+        => custom_role::grant(context, role, principal, *scope, *is_granted);
+
+    VmClusterSet { vm, cluster }: level 12, role Admin, scope move_vm(*vm, *cluster), isolation move_vm(*vm, *cluster)
+        => cluster::move_vm(context, *vm, *cluster);
+    VmMetadataSet { vm, change }: level 12, role Admin, permission VmEdit, scope lasting_change(*vm)
+        => metadata::set(context, *vm, change);
+    VmReboot { vm }: level 12, role Operator, permission VmPower, scope vm(*vm) => reboot::request(context, *vm);
+    VmClone { cluster, name, from, full, domain, change }:
+        level 12 max(change.feature_level()), role Admin, permission VmCreate,
+        scope clone_vm(Some(*cluster), *from, change), isolation clone_vm(Some(*cluster), *from, *domain, change)
+        => storage::clone_into(context, Some(*cluster), name, *from, *full, *domain, change);
+    CreateWithId { id, object: object @ NewObject::Vm { spec, .. } }: level 12 max(spec.feature_level()), role Admin
+        => chosen_id::create(context, *id, object);
+    CreateWithId { id, object: object @ NewObject::Clone { change, .. } }:
+        level 12 max(change.feature_level()), role Admin
+        => chosen_id::create(context, *id, object);
+    CreateWithId { id, object: object @ NewObject::Disk { .. } }: level 12, role Admin
+        => chosen_id::create(context, *id, object);
+    Annotate { object: object @ AnnotatedObject::Site, values }: level 12, role Admin
+        => annotations::set(context, *object, values);
+    Annotate { object: object @ AnnotatedObject::Vm(vm), values }:
+        level 12, role Admin, permission VmEdit, scope lasting_change(*vm)
+        => annotations::set(context, *object, values);
+    Annotate { object: object @ AnnotatedObject::Disk(disk), values }:
+        level 12, role Admin, permission DiskManage, scope disk(*disk), storage_roles manage_disk(*disk)
+        => annotations::set(context, *object, values);
+}
+
+impl Command {
+    /// The feature level that a leader needs to decode this command.
+    pub fn feature_level(&self) -> u32 {
+        self.required_level()
+    }
+}
+
+/// The context of [`Command::Considered`], whose events do not show that it needs level 4.
+fn after_preflight<'a>(context: &Context<'a>, objections: &'a [Objection]) -> Result<Context<'a>, Rejection> {
+    let level = context.state.feature_level();
+    if level < 4 {
+        return Err(Rejection::FeatureLevel { needed: 4, level });
+    }
+    with_objections(context, objections)
+}
+
+fn with_objections<'a>(context: &Context<'a>, objections: &'a [Objection]) -> Result<Context<'a>, Rejection> {
+    if objections.len() > Objection::MAX {
+        return Err(form::invalid("objections", format!("at most {} are allowed", Objection::MAX)));
+    }
+    objections.iter().try_for_each(|it| form::text("objection", &it.why, Objection::MAX_WORDS))?;
+    Ok(Context { objections, ..*context })
+}
