@@ -7,8 +7,8 @@ use std::fmt;
 use crate::ids::{Epoch, HostId, VmId};
 use crate::scheduler;
 use crate::state::{
-    ExplicitGuarantees, HostUsage, Liveness, MigrationPhase, OpenVolumes, Principal, Remembered, Scope, State,
-    SuspensionPhase, TokenStatus, Vm,
+    ExplicitGuarantees, HostUsage, Liveness, MigrationPhase, OpenVolumes, Remembered, State, SuspensionPhase,
+    TokenStatus, Vm,
 };
 use crate::storage::extents;
 
@@ -79,12 +79,6 @@ pub fn check(state: &State) -> Vec<Violation> {
             found.push(violation("E2", format!("the name index points {name} at a VM of another name")));
         }
     }
-    let guests = state.guests.iter().map(|(vm, _)| vm).chain(state.pauses.iter().map(|(vm, _)| vm));
-    for vm in guests.chain(state.disk_faults.iter().map(|(vm, _)| vm)) {
-        if state.vms.get(vm).is_none_or(|vm| vm.permit.is_none()) {
-            found.push(violation("E2", format!("VM {vm} has guest state but no permit")));
-        }
-    }
     for (host, loss) in state.losses.iter() {
         if state.hosts.get(host).is_none_or(|host| host.liveness != Liveness::Unreachable) {
             found.push(violation(
@@ -98,7 +92,17 @@ pub fn check(state: &State) -> Vec<Violation> {
     check_devices(state, &mut found);
     check_users(state, &mut found);
     check_addresses(state, &mut found);
+    check_owners(state, &mut found);
     found
+}
+
+/// No entry outlives an owner that `maps!` names for it.
+fn check_owners(state: &State, found: &mut Vec<Violation>) {
+    state.visit_owners(&mut |map, owner| {
+        if !owner.exists(state) {
+            found.push(violation("E2", format!("an entry of {map} has outlived its owner {owner:?}")));
+        }
+    });
 }
 
 /// N1: an address has one holder, every NIC of a running guest has one, and no address outlives its NIC.
@@ -128,38 +132,12 @@ fn check_addresses(state: &State, found: &mut Vec<Violation>) {
     }
 }
 
-/// No token or role outlives its user or its scope.
+/// Only an enabled user has valid tokens.
 fn check_users(state: &State, found: &mut Vec<Violation>) {
     for (id, name) in state.token_users.iter() {
         let is_enabled = state.users.get(name).is_some_and(|user| !user.disabled);
-        if state.tokens.get(id).is_none_or(|token| token.status == TokenStatus::Valid && !is_enabled) {
+        if state.tokens.get(id).is_some_and(|token| token.status == TokenStatus::Valid && !is_enabled) {
             found.push(violation("E2", format!("token {id} of {name} is left behind")));
-        }
-    }
-    let built_in = state.roles.iter().map(|((principal, scope), role)| (principal, scope, role.to_string(), true));
-    let custom = state
-        .custom_grants
-        .iter()
-        .map(|((principal, scope, role), ())| (principal, scope, role.clone(), state.custom_roles.contains(role)));
-    for (principal, scope, role, is_defined) in built_in.chain(custom) {
-        let name = principal.account();
-        let is_known = match principal {
-            _ if !name.is_local() => state.directories.get(name.directory()).is_some(),
-            Principal::User(_) => state.users.contains(name),
-            Principal::Group(_) => true,
-        };
-        let has_object = match *scope {
-            Scope::Site => true,
-            Scope::Cluster(cluster) => state.clusters.contains(&cluster),
-            Scope::DataCenter(data_center) => state.data_centers.contains(&data_center),
-            Scope::Network(key) => state.network_name(key).is_some(),
-            Scope::Vm(vm) => state.vms.contains(&vm),
-            Scope::Pool(key) => state.pool_name(key).is_some(),
-            Scope::Domain(domain) => state.domains.contains(&domain),
-            Scope::Template(key) => state.has_template(key),
-        };
-        if !is_known || !has_object || !is_defined {
-            found.push(violation("E2", format!("the role {role} of {name} on {scope:?} is left behind")));
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::backup::{
 };
 use crate::event;
 use crate::ids::{Seq, VmId};
-use crate::state::State;
+use crate::state::{EntryOwner, State};
 
 pub(super) fn repository_defined(state: &mut State, e: &event::RepositoryDefined, at: At) {
     state.repositories.insert(e.name.clone(), e.definition.clone());
@@ -22,10 +22,7 @@ pub(super) fn repository_defined(state: &mut State, e: &event::RepositoryDefined
 
 pub(super) fn repository_removed(state: &mut State, e: &event::RepositoryRemoved) {
     state.repositories.remove(&e.name);
-    state.site_backups.remove(&e.name);
-    state.claim_checks.remove(&e.name);
-    state.repository_health.remove(&e.name);
-    state.protections.retain(|(_, repository), _| *repository != e.name);
+    state.remove_owned_by(EntryOwner::Repository(&e.name));
 }
 
 pub(super) fn schedule_removed(state: &mut State, e: &event::BackupScheduleRemoved) {

@@ -15,6 +15,5 @@ pub(super) fn ended(state: &mut State, vm: VmId, result: &DrillResult) {
 }
 
 pub(super) fn forget_vm(state: &mut State, vm: VmId) {
-    state.last_drills.remove(&vm);
     state.drills.retain(|_, drill| !(drill.has_ended && drill.guest == Some(vm)));
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::{At, affinity};
 use crate::ids::HostId;
 use crate::state::{
-    Administrative, Certificate, FenceDeviceChecks, Host, HostUsage, Liveness, Loss, PowerAction, PowerOrder,
-    PowerOutcome, State,
+    Administrative, Certificate, EntryOwner, FenceDeviceChecks, Host, HostUsage, Liveness, Loss, PowerAction,
+    PowerOrder, PowerOutcome, State,
 };
 use crate::{event, fencing};
 
@@ -96,7 +96,7 @@ pub(super) fn set_liveness(state: &mut State, host: HostId, liveness: Liveness, 
     }
 }
 
-/// Clears the fencing state of a host that responds again or was removed.
+/// Clears the fencing state of a host that responds again.
 fn forget_loss(state: &mut State, host: HostId) {
     state.losses.remove(&host);
     state.power_orders.remove(&host);
@@ -194,28 +194,11 @@ pub(super) fn activated(state: &mut State, e: &event::HostActivated) {
 
 pub(super) fn removed(state: &mut State, e: &event::HostRemoved, at: At) {
     state.hosts.remove(&e.host);
-    state.processors.remove(&e.host);
-    state.machines.remove(&e.host);
-    state.topologies.remove(&e.host);
-    state.shutdowns.remove(&e.host);
-    forget_loss(state, e.host);
-    state.fence_devices.remove(&e.host);
-    state.fence_device_checks.remove(&e.host);
-    state.failing_fence_devices.remove(&e.host);
-    state.stopped_services.remove(&e.host);
-    state.suspended_watchdogs.remove(&e.host);
-    state.host_labels.remove(&e.host);
+    state.remove_owned_by(EntryOwner::Host(&e.host));
     super::network::forget_host(state, e.host);
-    state.explicit_guarantees.remove(&e.host);
-    state.busy_hosts.remove(&e.host);
     affinity::forget_host(state, e.host);
-    state.evacuees.retain(|_, evacuee| evacuee.from != e.host);
-    state.upgrades.remove(&e.host);
-    state.domain_troubles.retain(|(host, _), _| *host != e.host);
-    state.fencings.remove(&e.host);
     state.removed_hosts.insert(e.host, at.seq);
-    // The suspend files are lost with the host.
-    state.suspensions.retain(|_, suspension| suspension.host != e.host);
+    // The suspend files are lost with the host, which ends the runs of their guests.
     for vm in state.run_once.iter().map(|(vm, _)| *vm).collect::<Vec<_>>() {
         super::vm::end_run_once(state, vm);
     }

@@ -4,7 +4,7 @@ use super::At;
 use crate::event;
 use crate::ids::{DiskId, VmId};
 use crate::quota::Quota;
-use crate::state::{ClusterSettings, INVENTORY_LEVEL, Scope, State, VmSpec, VmTimes};
+use crate::state::{ClusterSettings, EntryOwner, INVENTORY_LEVEL, Scope, State, VmSpec, VmTimes};
 use crate::storage::{DiskContent, DiskOwner, disks_of, own_disks_of};
 
 pub(super) fn cluster_changed(state: &mut State, e: &event::ClusterChanged) {
@@ -17,18 +17,13 @@ pub(super) fn cluster_changed(state: &mut State, e: &event::ClusterChanged) {
 
 pub(super) fn cluster_removed(state: &mut State, e: &event::ClusterRemoved) {
     state.clusters.remove(&e.cluster);
-    state.cluster_settings.remove(&e.cluster);
-    state.cluster_options.remove(&e.cluster);
-    state.migration_policies.remove(&e.cluster);
-    state.mac_pools.remove(&e.cluster);
-    state.memory_policies.remove(&e.cluster);
-    state.quotas.remove(&e.cluster);
-    state.network_roles.retain(|(cluster, _), _| *cluster != e.cluster);
+    state.remove_owned_by(EntryOwner::Cluster(&e.cluster));
     state.retain_roles(|_, scope| scope != Scope::Cluster(e.cluster));
 }
 
 pub(super) fn data_center_removed(state: &mut State, e: &event::DataCenterRemoved) {
     state.data_centers.remove(&e.data_center);
+    state.remove_owned_by(EntryOwner::DataCenter(&e.data_center));
     state.retain_roles(|_, scope| scope != Scope::DataCenter(e.data_center));
 }
 

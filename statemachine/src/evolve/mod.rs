@@ -24,7 +24,7 @@ mod vm;
 use crate::event::Event;
 use crate::ids::Seq;
 use crate::network::ApiPhase;
-use crate::state::{Liveness, Pause, SpmPermit, State, TokenStatus, UpgradeStep, VmScheduling};
+use crate::state::{EntryOwner, Liveness, Pause, SpmPermit, State, TokenStatus, UpgradeStep, VmScheduling};
 
 /// The position of an event in the log.
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +100,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         }
         Event::WebhookRemoved(e) => {
             state.webhooks.remove(&e.name);
-            state.webhook_cursors.remove(&e.name);
+            state.remove_owned_by(EntryOwner::Webhook(&e.name));
         }
         Event::WebhookDelivered(e) => state.webhook_cursors.insert(e.name.clone(), e.upto),
         Event::HostLoadReported(e) => host::load_reported(state, e, at),
@@ -249,7 +249,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::VolumeDefined(e) => state.volumes.insert(e.volume, e.definition.clone()),
         Event::VolumeRemoved(e) => {
             state.volumes.remove(&e.volume);
-            state.backup_volumes.remove(&e.volume);
+            state.remove_owned_by(EntryOwner::Volume(&e.volume));
         }
         Event::SnapshotDefined(e) => state.snapshots.insert((e.vm, e.snapshot), e.definition.clone()),
         Event::SnapshotRemoved(e) => drop(state.snapshots.remove(&(e.vm, e.snapshot))),
@@ -264,7 +264,7 @@ pub fn evolve(state: &mut State, event: &Event, at: At) {
         Event::PoolRemoved(e) => {
             state.pools.remove(&e.name);
             people::pool_removed(state, e);
-            state.pool_members.retain(|_, member| member.pool != e.name);
+            state.remove_owned_by(EntryOwner::Pool(&e.name));
         }
         Event::PoolMemberChanged(e) => state.pool_members.insert(e.vm, e.member.clone()),
         Event::JobOrdered(e) => state.jobs.insert(e.job, (*e.definition).clone()),

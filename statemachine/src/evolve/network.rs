@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::event;
 use crate::ids::{HostId, VmId};
 use crate::network::{HostOverlay, MacPool, NicAddress};
-use crate::state::{Nic, State, SuspensionPhase, VmSpec};
+use crate::state::{EntryOwner, Nic, State, SuspensionPhase, VmSpec};
 
 /// A connection whose gateway is no longer among a guest's last hosts is lost.
 const FORMER_GATEWAYS_MAX: usize = 16;
@@ -28,8 +28,6 @@ fn note_vni(state: &mut State, vni: u32) {
 }
 
 pub(super) fn forget_host(state: &mut State, host: HostId) {
-    state.host_overlays.remove(&host);
-    state.host_networks.remove(&host);
     super::inbound::forget_host(state, host);
     let names: Vec<String> = state.physical_networks.iter().map(|(name, _)| name.clone()).collect();
     for name in names {
@@ -62,11 +60,11 @@ pub(super) fn mac_assigned(state: &mut State, e: &event::MacAssigned) {
 
 pub(super) fn removed(state: &mut State, e: &event::NetworkRemoved) {
     state.physical_networks.remove(&e.name);
-    state.floating_ranges.remove(&e.name);
+    state.remove_owned_by(EntryOwner::PhysicalNetwork(&e.name));
     let removed = crate::state::Scope::Network(crate::state::NetworkKey::of(&e.name));
     state.retain_roles(|_, scope| scope != removed);
     if let Some(network) = state.networks.remove(&e.name) {
-        state.address_cursors.remove(&network.vni);
+        state.remove_owned_by(EntryOwner::Network(&network.vni));
     }
 }
 

@@ -1,13 +1,11 @@
 //! Roles and tokens that end with their user, directory or pool, so that the next user of the name inherits none.
 
 use crate::event;
-use crate::state::{Account, LdapFilters, PoolKey, Principal, Scope, State, TokenStatus};
+use crate::state::{Account, EntryOwner, LdapFilters, PoolKey, Principal, Scope, State, TokenStatus};
 
 pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
     state.users.remove(&e.user);
-    state.totp.remove(&e.user);
-    state.directory_entries.remove(&e.user);
-    state.job_owners.retain(|_, owner| *owner != e.user);
+    state.remove_owned_by(EntryOwner::User(&e.user));
     state.retain_roles(|principal, _| !matches!(principal, Principal::User(name) if *name == e.user));
     revoke_tokens(state, |name| *name == e.user);
 }
@@ -15,11 +13,7 @@ pub(super) fn user_removed(state: &mut State, e: &event::UserRemoved) {
 pub(super) fn directory_removed(state: &mut State, e: &event::DirectoryRemoved) {
     let is_its = |name: &Account| name.directory() == e.name;
     state.directories.remove(&e.name);
-    state.directory_filters.remove(&e.name);
-    state.exact_groups.retain(|group, _| !is_its(group));
-    state.directory_entries.retain(|name, _| name.directory() != e.name);
-    state.users.retain(|name, _| !is_its(name));
-    state.job_owners.retain(|_, owner| !is_its(owner));
+    state.remove_owned_by(EntryOwner::Directory(&e.name));
     state.retain_roles(|principal, _| !is_its(principal.account()));
     revoke_tokens(state, is_its);
 }

@@ -4,7 +4,8 @@ use super::At;
 use crate::event::{self, SignedIn, TokenCreated};
 use crate::ids::{HostId, Seq, TokenId};
 use crate::state::{
-    Cluster, ClusterOptions, DataCenter, HostUpgrade, Liveness, Session, Site, State, Token, TokenStatus, UpgradeStep,
+    Cluster, ClusterOptions, DataCenter, EntryOwner, HostUpgrade, Liveness, Session, Site, State, Token, TokenStatus,
+    UpgradeStep,
 };
 
 pub(super) fn initialised(state: &mut State, e: &event::SiteInitialised) {
@@ -135,7 +136,5 @@ fn forget_old_tokens(state: &mut State, now_ms: u64) {
 
 fn forget(state: &mut State, token: TokenId) {
     state.tokens.remove(&token);
-    state.sessions.remove(&token);
-    state.token_users.remove(&token);
-    state.token_creators.remove(&token);
+    state.remove_owned_by(EntryOwner::Token(&token));
 }

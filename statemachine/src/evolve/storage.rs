@@ -3,7 +3,7 @@
 use super::At;
 use crate::event;
 use crate::ids::{DomainId, Seq};
-use crate::state::{AnnotatedObject, Saved, Scope, State, Suspension, SuspensionPhase, TemplateKey};
+use crate::state::{AnnotatedObject, EntryOwner, Saved, Scope, State, Suspension, SuspensionPhase, TemplateKey};
 use crate::storage::{DomainFacts, EndedJob, Job, Progress};
 
 pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
@@ -16,10 +16,8 @@ pub(super) fn domain_defined(state: &mut State, e: &event::DomainDefined) {
 
 pub(super) fn domain_removed(state: &mut State, e: &event::DomainRemoved) {
     state.domains.remove(&e.domain);
-    state.domain_facts.remove(&e.domain);
+    state.remove_owned_by(EntryOwner::Domain(&e.domain));
     state.roles.retain(|(_, scope), _| *scope != Scope::Domain(e.domain));
-    state.domain_troubles.retain(|(_, domain), _| *domain != e.domain);
-    state.volumes.retain(|_, volume| volume.domain != e.domain);
     state.backup_volumes.retain(|id, _| state.volumes.contains(id));
     // A partly moved disk is kept, so that its volumes on other domains are not considered unused.
     let left: std::collections::BTreeSet<_> = state.volumes.values().map(|volume| volume.disk).collect();
@@ -63,7 +61,7 @@ pub(super) fn disk_defined(state: &mut State, e: &event::DiskDefined) {
 pub(super) fn disk_removed(state: &mut State, e: &event::DiskRemoved) {
     if let Some(disk) = state.disks.remove(&e.disk) {
         state.disk_names.remove(&disk.name);
-        state.disk_clusters.remove(&e.disk);
+        state.remove_owned_by(EntryOwner::Disk(&e.disk));
         state.annotations.remove(&AnnotatedObject::Disk(e.disk));
     }
 }
@@ -106,7 +104,7 @@ pub(super) fn job_ended(state: &mut State, e: &event::JobEnded, at: At) {
     let oldest = state.ended_jobs.iter().min_by_key(|(_, job)| job.ended).map(|(id, _)| *id);
     if let Some(oldest) = oldest.filter(|_| state.ended_jobs.len() >= Job::MAX) {
         state.ended_jobs.remove(&oldest);
-        state.job_owners.remove(&oldest);
+        state.remove_owned_by(EntryOwner::Job(&oldest));
     }
     state
         .ended_jobs

@@ -6,8 +6,8 @@ use super::{At, affinity, devices, host, inventory, suspension, usage};
 use crate::event;
 use crate::ids::{Epoch, VmId};
 use crate::state::{
-    Cpu, Desired, Exit, ExitReason, GuestStatus, MigrationPhase, Observed, Permit, RunStrategy, Scope, State, StopMode,
-    Vm, VmSpec,
+    Cpu, Desired, EntryOwner, Exit, ExitReason, GuestStatus, MigrationPhase, Observed, Permit, RunStrategy, Scope,
+    State, StopMode, Vm, VmSpec,
 };
 
 pub(super) fn defined(state: &mut State, e: &event::VmDefined, at: At) {
@@ -115,18 +115,8 @@ pub(super) fn deleted(state: &mut State, e: &event::VmDeleted) {
     state.index_permit(e.vm, None);
     if let Some(vm) = state.vms.remove(&e.vm) {
         state.vm_names.remove(&vm.name);
-        state.suspensions.remove(&e.vm);
-        state.setbacks.remove(&e.vm);
-        state.vm_scheduling.remove(&e.vm);
-        state.evacuees.remove(&e.vm);
-        state.begun.remove(&e.vm);
-        state.vm_generations.remove(&e.vm);
-        state.run_once.remove(&e.vm);
-        state.snapshot_schedules.remove(&e.vm);
-        state.pool_members.remove(&e.vm);
-        state.vm_metadata.remove(&e.vm);
+        state.remove_owned_by(EntryOwner::Vm(&e.vm));
         state.annotations.remove(&crate::state::AnnotatedObject::Vm(e.vm));
-        state.vm_times.remove(&e.vm);
         state.retain_roles(|_, scope| scope != Scope::Vm(e.vm));
         affinity::forget_vm(state, e.vm);
         super::backup::forget_vm(state, e.vm);
@@ -206,14 +196,7 @@ pub(super) fn permit_released(state: &mut State, e: &event::VmPermitReleased) {
         vm.observed = None;
     });
     state.pinnings.remove(&(permit.host, e.vm));
-    state.guests.remove(&e.vm);
-    state.migrations.remove(&e.vm);
-    state.pauses.remove(&e.vm);
-    state.disk_faults.remove(&e.vm);
-    state.plugs.remove(&e.vm);
-    state.memory_targets.remove(&e.vm);
-    state.former_gateways.remove(&e.vm);
-    state.reboots.remove(&e.vm);
+    state.remove_owned_by(EntryOwner::Permit(&e.vm));
     if state.suspensions.get(&e.vm).is_some_and(|it| it.epoch() == Some(e.epoch)) {
         state.suspensions.remove(&e.vm);
     }

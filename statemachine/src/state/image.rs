@@ -8,11 +8,12 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::owner::{EntryOwner, remove_entries, visit_entries};
 use super::{
-    Account, AffinityGroup, Cluster, ClusterOptions, DataCenter, Directory, DirectoryEntry, DiskFault, Evacuee,
-    FenceDevice, FenceDeviceChecks, GuestFacts, Host, HostMachine, HostProcessor, HostUpgrade, Loss, Migration,
-    MigrationPolicy, OpenVolumes, Pause, Plugs, PowerOrder, Principal, Remembered, RememberedKey, Scope, Session,
-    Setback, Site, Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
+    Account, AffinityGroup, AnnotatedObject, Cluster, ClusterOptions, DataCenter, Directory, DirectoryEntry, DiskFault,
+    Evacuee, FenceDevice, FenceDeviceChecks, GuestFacts, Host, HostMachine, HostProcessor, HostUpgrade, Loss,
+    Migration, MigrationPolicy, OpenVolumes, Pause, Plugs, PowerOrder, Principal, Remembered, RememberedKey, Scope,
+    Session, Setback, Site, Suspension, Token, User, UserRole, Vm, VmScheduling, Webhook,
 };
 use crate::backup::{BackupSchedule, BackupTask, EndedBackupTask, Protection, Repository, RepositoryHealth};
 use crate::digest::{Digest, DigestMap};
@@ -27,7 +28,10 @@ use crate::storage::{
 };
 
 macro_rules! maps {
-    ($($(#[$doc:meta])* $variant:ident: $field:ident as $domain:literal, $key:ty => $value:ty;)*) => {
+    ($(
+        $(#[$doc:meta])* $variant:ident: $field:ident as $domain:literal, $key:ty => $value:ty
+        [$($policy:ident $kind:ident $(($($selector:tt)*))?),*];
+    )*) => {
         /// The fold of all events. A new map is one new last line of `maps!` in `state/image.rs`.
         #[derive(Debug, Clone, PartialEq)]
         pub struct State {
@@ -92,6 +96,16 @@ macro_rules! maps {
                 }
             }
 
+            /// Removes the entries that `cascade` from `owner`, but not what those entries own in turn.
+            pub(crate) fn remove_owned_by(&mut self, owner: EntryOwner<'_>) {
+                $($(remove_entries!(self.$field, owner, $policy $kind $(($($selector)*))?);)*)*
+            }
+
+            /// Calls `visit` with the name of the map, for each owner that an entry must not outlive.
+            pub(crate) fn visit_owners(&self, visit: &mut dyn FnMut(&str, EntryOwner<'_>)) {
+                $($(visit_entries!(self.$field, stringify!($field), visit, $policy $kind $(($($selector)*))?);)*)*
+            }
+
             /// The encoded size of the entries of all maps.
             pub fn bytes(&self) -> u64 {
                 0 $(+ self.$field.bytes())*
@@ -106,195 +120,229 @@ macro_rules! maps {
     };
 }
 
-// `Entry: field as "digest domain", Key => Value`. The domain is hashed into the digest, so it never changes. A line's
-// position is the variant number in snapshots: add new maps at the end, and never move or remove one.
+// `Entry: field as "digest domain", Key => Value [owners]`. The domain is hashed into the digest, so it never changes.
+// A line's position is the variant number in snapshots: add new maps at the end, and never move or remove one.
+//
+// An owner is a variant of `EntryOwner`. Its id is the entry's key, unless `(|key, value| id)` follows. A map without
+// owners belongs to the site. `invariants::check` verifies the first two policies:
+// - `cascade`: `State::remove_owned_by` removes the entry with its owner. Never add or drop this on a released map,
+//   because replaying a released log must give the same digest.
+// - `requires`: a rule rejects the removal of the owner, or other events or code in `evolve` remove the entry.
+// - `outlives`: the entry can exist without its owner, for the reason in its comment.
 maps! {
-    DataCenter: data_centers as "data_center", DataCenterId => DataCenter;
-    Cluster: clusters as "cluster", ClusterId => Cluster;
-    Host: hosts as "host", HostId => Host;
+    DataCenter: data_centers as "data_center", DataCenterId => DataCenter [];
+    Cluster: clusters as "cluster", ClusterId => Cluster [requires DataCenter(|_, it| &it.data_center)];
+    Host: hosts as "host", HostId => Host [requires Cluster(|_, it| &it.cluster)];
     /// Removed hosts, with the seq of the removal. Their certificates are rejected by name even while valid.
-    RemovedHost: removed_hosts as "removed_host", HostId => Seq;
-    Token: tokens as "token", TokenId => Token;
-    Vm: vms as "vm", VmId => Vm;
+    RemovedHost: removed_hosts as "removed_host", HostId => Seq [outlives Host];
+    Token: tokens as "token", TokenId => Token [];
+    Vm: vms as "vm", VmId => Vm [requires Cluster(|_, it| &it.cluster)];
     /// VM names are unique; the index makes that rule O(log n).
-    VmName: vm_names as "vm_name", String => VmId;
-    Remembered: remembered as "remembered", RememberedKey => Remembered;
+    VmName: vm_names as "vm_name", String => VmId [requires Vm(|_, vm| vm)];
+    Remembered: remembered as "remembered", RememberedKey => Remembered [];
     /// The last report of the guest agent, for VMs that hold a permit. Level 3.
-    Guest: guests as "guest", VmId => Arc<GuestFacts>;
+    Guest: guests as "guest", VmId => Arc<GuestFacts> [cascade Permit];
     /// Migrations in progress, including committed ones whose guest is not up on the target yet. Level 3.
-    Migration: migrations as "migration", VmId => Migration;
+    Migration: migrations as "migration", VmId => Migration [cascade Permit];
     /// The last pause or resume request, for VMs that hold a permit. Level 3.
-    Pause: pauses as "pause", VmId => Pause;
+    Pause: pauses as "pause", VmId => Pause [cascade Permit];
     /// The disk errors on which guests are paused. Level 3.
-    DiskFault: disk_faults as "disk_fault", VmId => DiskFault;
+    DiskFault: disk_faults as "disk_fault", VmId => DiskFault [cascade Permit];
     /// The hot-plug state of running guests. Level 3.
-    Plugs: plugs as "plugs", VmId => Plugs;
+    Plugs: plugs as "plugs", VmId => Plugs [cascade Permit];
     /// The memory targets of running guests, in MiB. Level 3.
-    MemoryTarget: memory_targets as "memory_target", VmId => u64;
+    MemoryTarget: memory_targets as "memory_target", VmId => u64 [cascade Permit];
     /// The CPU capabilities of hosts. Level 3.
-    Processor: processors as "processor", HostId => HostProcessor;
+    Processor: processors as "processor", HostId => HostProcessor [cascade Host];
     /// The migration policies of clusters. Level 3.
-    MigrationPolicy: migration_policies as "migration_policy", ClusterId => MigrationPolicy;
+    MigrationPolicy: migration_policies as "migration_policy", ClusterId => MigrationPolicy [cascade Cluster];
     /// Guests that are suspending, suspended or resuming. Level 3.
-    Suspension: suspensions as "suspension", VmId => Suspension;
+    Suspension: suspensions as "suspension", VmId => Suspension [cascade Vm, cascade Host(|_, it| &it.host)];
     /// Hosts that are shutting down, with their boot id. Level 4.
-    Shutdown: shutdowns as "shutdown", HostId => BootId;
+    Shutdown: shutdowns as "shutdown", HostId => BootId [cascade Host];
     /// Restart backoff of guests in a crash loop. Level 4.
-    Setback: setbacks as "setback", VmId => Setback;
+    Setback: setbacks as "setback", VmId => Setback [cascade Vm];
     /// Unreachable hosts and their fencing evidence. Level 5.
-    Loss: losses as "loss", HostId => Loss;
+    Loss: losses as "loss", HostId => Loss [cascade Host];
     /// Since when fencing is disabled for the site. Level 5.
-    Disarmed: disarmed as "disarmed", SiteId => Seq;
+    Disarmed: disarmed as "disarmed", SiteId => Seq [];
     /// The fence devices of hosts. Level 5.
-    FenceDevices: fence_devices as "fence_devices", HostId => Vec<FenceDevice>;
+    FenceDevices: fence_devices as "fence_devices", HostId => Vec<FenceDevice> [cascade Host];
     /// The last power order for each host that has not responded since. Level 5.
-    PowerOrder: power_orders as "power_order", HostId => PowerOrder;
+    PowerOrder: power_orders as "power_order", HostId => PowerOrder [cascade Host];
     /// Level 5.
-    AffinityGroup: affinity_groups as "affinity_group", AffinityGroupId => AffinityGroup;
+    AffinityGroup: affinity_groups as "affinity_group", AffinityGroupId => AffinityGroup
+        [requires Cluster(|_, it| &it.cluster)];
     /// Scheduling settings of VMs that have any. Level 5.
-    VmScheduling: vm_scheduling as "vm_scheduling", VmId => VmScheduling;
+    VmScheduling: vm_scheduling as "vm_scheduling", VmId => VmScheduling [cascade Vm];
     /// Labels of hosts, which VMs can require. Level 5.
-    HostLabels: host_labels as "host_labels", HostId => BTreeSet<String>;
+    HostLabels: host_labels as "host_labels", HostId => BTreeSet<String> [cascade Host];
     /// The balancing and HA reservation options of clusters. Level 5.
-    ClusterOptions: cluster_options as "cluster_options", ClusterId => ClusterOptions;
+    ClusterOptions: cluster_options as "cluster_options", ClusterId => ClusterOptions [cascade Cluster];
     /// Hosts whose CPUs have been overloaded for minutes, and since when. Level 5.
-    BusyHost: busy_hosts as "busy_host", HostId => Seq;
+    BusyHost: busy_hosts as "busy_host", HostId => Seq [cascade Host];
     /// Evacuated guests that are running on other hosts. Level 5.
-    Evacuee: evacuees as "evacuee", VmId => Evacuee;
+    Evacuee: evacuees as "evacuee", VmId => Evacuee [cascade Vm, cascade Host(|_, it| &it.from)];
     /// The last upgrade of the site, host by host. Level 6.
-    Upgrade: upgrades as "upgrade", HostId => HostUpgrade;
+    Upgrade: upgrades as "upgrade", HostId => HostUpgrade [cascade Host];
     /// Stamps of the last times that hosts were fenced. Level 6.
-    Fencings: fencings as "fencings", HostId => Vec<u64>;
+    Fencings: fencings as "fencings", HostId => Vec<u64> [cascade Host];
     /// The inventory of hosts. Level 7.
-    Machine: machines as "machine", HostId => HostMachine;
+    Machine: machines as "machine", HostId => HostMachine [cascade Host];
     /// The last recorded leader of the site. Level 7.
-    Leader: leaders as "leader", SiteId => HostId;
+    Leader: leaders as "leader", SiteId => HostId [];
     /// Webhooks, by name. Level 7.
-    Webhook: webhooks as "webhook", String => Webhook;
+    Webhook: webhooks as "webhook", String => Webhook [];
     /// The last seq delivered to each webhook. Level 7.
-    WebhookCursor: webhook_cursors as "webhook_cursor", String => Seq;
+    WebhookCursor: webhook_cursors as "webhook_cursor", String => Seq [cascade Webhook];
     /// UEFI VMs that have run, so that their variables must exist, with the seq of the first observation. Level 8.
-    Begun: begun as "begun", VmId => Seq;
+    Begun: begun as "begun", VmId => Seq [cascade Vm];
     /// The tokens that are browser sessions. Level 9.
-    Session: sessions as "session", TokenId => Session;
+    // The sessions of root on a host are revoked by `host remove`, but not by a recovery.
+    Session: sessions as "session", TokenId => Session [cascade Token, outlives Host];
     /// Level 10.
-    User: users as "user", Account => User;
+    User: users as "user", Account => User [cascade Directory(|name, _| name.directory())];
     /// The owners of tokens with purpose `user`. Level 10.
-    TokenUser: token_users as "token_user", TokenId => Account;
+    // The tokens of a removed user stay, revoked, until they are evicted.
+    TokenUser: token_users as "token_user", TokenId => Account [cascade Token, outlives User];
     /// Role assignments. Level 10.
-    Role: roles as "role", (Principal, Scope) => UserRole;
+    Role: roles as "role", (Principal, Scope) => UserRole
+        [requires Principal(|key, _| &key.0), requires Scope(|key, _| &key.1)];
     /// User directories, by name. Level 10.
-    Directory: directories as "directory", String => Arc<Directory>;
+    Directory: directories as "directory", String => Arc<Directory> [];
     /// Level 11, like all storage maps.
-    Domain: domains as "domain", DomainId => Domain;
-    DomainFacts: domain_facts as "domain_fact", DomainId => DomainFacts;
+    // A recovery keeps the local domains of the hosts that it removes.
+    Domain: domains as "domain", DomainId => Domain [requires DataCenter(|_, it| &it.data_center), outlives Host];
+    DomainFacts: domain_facts as "domain_fact", DomainId => DomainFacts [cascade Domain];
     /// The errors of hosts that cannot reach a domain.
-    DomainTrouble: domain_troubles as "domain_trouble", (HostId, DomainId) => String;
-    Disk: disks as "disk", DiskId => StoredDisk;
-    DiskName: disk_names as "disk_name", String => DiskId;
-    Volume: volumes as "volume", VolumeId => StoredVolume;
-    Snapshot: snapshots as "snapshot", (VmId, SnapshotId) => Snapshot;
-    SnapshotSchedule: snapshot_schedules as "snapshot_schedule", VmId => SnapshotSchedule;
-    Template: templates as "template", TemplateId => Template;
-    Pool: pools as "pool", String => VmPool;
-    PoolMember: pool_members as "pool_member", VmId => PoolMember;
-    Job: jobs as "job", JobId => Job;
+    DomainTrouble: domain_troubles as "domain_trouble", (HostId, DomainId) => String
+        [cascade Host(|(host, _), _| host), cascade Domain(|(_, domain), _| domain)];
+    // A partly moved disk stays while it has volumes on other domains.
+    Disk: disks as "disk", DiskId => StoredDisk [outlives Domain];
+    DiskName: disk_names as "disk_name", String => DiskId [requires Disk(|_, disk| disk)];
+    // The volumes of a deleted disk stay until a sweep has deleted their data.
+    Volume: volumes as "volume", VolumeId => StoredVolume [cascade Domain(|_, it| &it.domain), outlives Disk];
+    Snapshot: snapshots as "snapshot", (VmId, SnapshotId) => Snapshot [requires Vm(|(vm, _), _| vm)];
+    SnapshotSchedule: snapshot_schedules as "snapshot_schedule", VmId => SnapshotSchedule [cascade Vm];
+    Template: templates as "template", TemplateId => Template [];
+    Pool: pools as "pool", String => VmPool [];
+    PoolMember: pool_members as "pool_member", VmId => PoolMember [cascade Vm, cascade Pool(|_, it| &it.pool)];
+    Job: jobs as "job", JobId => Job [];
     /// Job attempts, by token.
-    Attempt: attempts as "attempt", Seq => Attempt;
-    EndedJob: ended_jobs as "ended_job", JobId => EndedJob;
+    // An attempt stays until its host reports the end, because that host may still write.
+    Attempt: attempts as "attempt", Seq => Attempt [requires Host(|_, it| &it.host), outlives Job];
+    EndedJob: ended_jobs as "ended_job", JobId => EndedJob [];
     /// Which fence devices are verified. Level 12.
-    FenceDeviceChecks: fence_device_checks as "fence_device_checks", HostId => FenceDeviceChecks;
+    FenceDeviceChecks: fence_device_checks as "fence_device_checks", HostId => FenceDeviceChecks [cascade Host];
     /// The ids of the histories that recoveries began, by their first seq. Level 12.
-    History: histories as "history", Seq => SiteId;
+    History: histories as "history", Seq => SiteId [];
     /// VM generation IDs. A VM without an entry has its own id. Level 12.
-    VmGeneration: vm_generations as "vm_generation", VmId => uuid::Uuid;
+    VmGeneration: vm_generations as "vm_generation", VmId => uuid::Uuid [cascade Vm];
     /// The names of the fence devices that returned an error at their last check. Level 12.
-    FailingFenceDevices: failing_fence_devices as "failing_fence_devices", HostId => BTreeSet<String>;
+    FailingFenceDevices: failing_fence_devices as "failing_fence_devices", HostId => BTreeSet<String> [cascade Host];
     /// Hosts whose hostd announced an orderly stop and has not started since. Level 12.
-    StoppedService: stopped_services as "stopped_service", HostId => Seq;
+    StoppedService: stopped_services as "stopped_service", HostId => Seq [cascade Host];
     /// The users who created tokens, directly or with another token. Level 12.
-    TokenCreator: token_creators as "token_creator", TokenId => Account;
+    // The tokens that a removed user created stay, revoked, until they are evicted.
+    TokenCreator: token_creators as "token_creator", TokenId => Account [cascade Token, outlives User];
     /// The entries of users in their directories. Level 12.
-    DirectoryEntry: directory_entries as "directory_entry", Account => DirectoryEntry;
+    DirectoryEntry: directory_entries as "directory_entry", Account => DirectoryEntry
+        [cascade User, cascade Directory(|name, _| name.directory())];
     /// Hosts whose watchdog may be suspended, with the seq of the `fencing disarm`. Level 12.
-    SuspendedWatchdog: suspended_watchdogs as "suspended_watchdog", HostId => Seq;
+    SuspendedWatchdog: suspended_watchdogs as "suspended_watchdog", HostId => Seq [cascade Host];
     /// The filters of the LDAP directories that have any. Level 12.
-    DirectoryFilters: directory_filters as "directory_filters", String => super::LdapFilters;
+    DirectoryFilters: directory_filters as "directory_filters", String => super::LdapFilters
+        [cascade Directory(|name, _| name)];
     /// The OpenID Connect groups that got their first role at level 12 or later, and so are case-sensitive.
-    ExactGroup: exact_groups as "exact_group", Account => ();
+    ExactGroup: exact_groups as "exact_group", Account => () [cascade Directory(|name, _| name.directory())];
     /// The run-once settings of running and suspended guests. Level 12.
-    RunOnce: run_once as "run_once", VmId => super::RunOnce;
+    RunOnce: run_once as "run_once", VmId => super::RunOnce [cascade Vm];
     /// Networks, by name. Level 12, like all network maps.
-    Network: networks as "network", String => Network;
+    Network: networks as "network", String => Network [];
     /// The highest VNI that a network has ever had.
-    LastVni: last_vnis as "last_vni", SiteId => u32;
+    LastVni: last_vnis as "last_vni", SiteId => u32 [];
     /// The holders of addresses, by VNI and address.
-    Address: addresses as "address", (u32, Ipv4Addr) => VmId;
+    Address: addresses as "address", (u32, Ipv4Addr) => VmId
+        [requires Vm(|_, vm| vm), requires Network(|(vni, _), _| vni)];
     /// The same addresses by VM, in the order of their assignment.
-    VmAddresses: vm_addresses as "vm_addresses", VmId => Vec<NicAddress>;
+    VmAddresses: vm_addresses as "vm_addresses", VmId => Vec<NicAddress> [requires Vm];
     /// The last address that was chosen automatically, by VNI.
-    AddressCursor: address_cursors as "address_cursor", u32 => Ipv4Addr;
-    HostOverlay: host_overlays as "host_overlay", HostId => HostOverlay;
+    AddressCursor: address_cursors as "address_cursor", u32 => Ipv4Addr [cascade Network];
+    HostOverlay: host_overlays as "host_overlay", HostId => HostOverlay [cascade Host];
     /// The hosts that a guest with addresses has migrated away from since its start, the latest first.
-    FormerGateways: former_gateways as "former_gateways", VmId => Vec<HostId>;
-    PhysicalNetwork: physical_networks as "physical_network", String => PhysicalNetwork;
-    MacPool: mac_pools as "mac_pool", ClusterId => MacPool;
-    SecurityGroup: security_groups as "security_group", String => SecurityGroup;
-    HostNetwork: host_networks as "host_network", HostId => HostNetworking;
-    NetworkRole: network_roles as "network_role", (ClusterId, NetworkRole) => ipnet::IpNet;
-    PortForward: port_forwards as "port_forward", (VmId, HostPort) => ForwardTarget;
+    FormerGateways: former_gateways as "former_gateways", VmId => Vec<HostId> [cascade Permit];
+    PhysicalNetwork: physical_networks as "physical_network", String => PhysicalNetwork [];
+    MacPool: mac_pools as "mac_pool", ClusterId => MacPool [cascade Cluster];
+    SecurityGroup: security_groups as "security_group", String => SecurityGroup [];
+    HostNetwork: host_networks as "host_network", HostId => HostNetworking [cascade Host];
+    NetworkRole: network_roles as "network_role", (ClusterId, NetworkRole) => ipnet::IpNet
+        [cascade Cluster(|(cluster, _), _| cluster)];
+    PortForward: port_forwards as "port_forward", (VmId, HostPort) => ForwardTarget [requires Vm(|(vm, _), _| vm)];
     /// By the name of the physical network.
-    FloatingRange: floating_ranges as "floating_range", String => FloatingRange;
-    FloatingIp: floating_ips as "floating_ip", Ipv4Addr => FloatingIp;
+    FloatingRange: floating_ranges as "floating_range", String => FloatingRange [cascade PhysicalNetwork];
+    FloatingIp: floating_ips as "floating_ip", Ipv4Addr => FloatingIp [requires PhysicalNetwork(|_, it| &it.network)];
     /// The id of the NIC that each attached floating address leads to.
-    FloatingAttachment: floating_attachments as "floating_attachment", (VmId, Ipv4Addr) => String;
-    ApiAddress: api_addresses as "api_address", SiteId => ApiAddress;
+    FloatingAttachment: floating_attachments as "floating_attachment", (VmId, Ipv4Addr) => String
+        [requires Vm(|(vm, _), _| vm)];
+    ApiAddress: api_addresses as "api_address", SiteId => ApiAddress [];
     /// The settings of clusters that have any. Level 12, like the maps below.
-    ClusterSettings: cluster_settings as "cluster_settings", ClusterId => super::ClusterSettings;
-    Quota: quotas as "quota", ClusterId => crate::quota::Quota;
+    ClusterSettings: cluster_settings as "cluster_settings", ClusterId => super::ClusterSettings [cascade Cluster];
+    Quota: quotas as "quota", ClusterId => crate::quota::Quota [cascade Cluster];
     /// The cluster that has last used a disk, or whose admin has created it. ISO images and templates have none.
-    DiskCluster: disk_clusters as "disk_cluster", DiskId => ClusterId;
+    DiskCluster: disk_clusters as "disk_cluster", DiskId => ClusterId
+        [cascade Disk, requires Cluster(|_, cluster| cluster)];
     /// The metadata of VMs that have any.
-    VmMetadata: vm_metadata as "vm_metadata", VmId => super::VmMetadata;
-    VmTimes: vm_times as "vm_times", VmId => super::VmTimes;
+    VmMetadata: vm_metadata as "vm_metadata", VmId => super::VmMetadata [cascade Vm];
+    VmTimes: vm_times as "vm_times", VmId => super::VmTimes [cascade Vm];
     /// Guests that are shutting down, and start again afterwards.
-    Reboot: reboots as "reboot", VmId => ();
+    Reboot: reboots as "reboot", VmId => () [cascade Permit];
     /// An entry stays when both settings are turned off, so that hosts undo their effects.
-    MemoryPolicy: memory_policies as "memory_policy", ClusterId => super::MemoryPolicy;
+    MemoryPolicy: memory_policies as "memory_policy", ClusterId => super::MemoryPolicy [cascade Cluster];
     /// Part of the usage of hosts that have such guests (R3).
-    ExplicitGuarantees: explicit_guarantees as "explicit_guarantees", HostId => super::ExplicitGuarantees;
+    ExplicitGuarantees: explicit_guarantees as "explicit_guarantees", HostId => super::ExplicitGuarantees
+        [cascade Host];
     /// The instance types that the site has defined, by name.
-    InstanceType: instance_types as "instance_type", String => super::InstanceType;
-    CustomRole: custom_roles as "custom_role", String => super::CustomRole;
+    InstanceType: instance_types as "instance_type", String => super::InstanceType [];
+    CustomRole: custom_roles as "custom_role", String => super::CustomRole [];
     /// The holders of custom roles, with the name of the role.
-    CustomGrant: custom_grants as "custom_grant", (Principal, Scope, String) => ();
+    CustomGrant: custom_grants as "custom_grant", (Principal, Scope, String) => ()
+        [requires Principal(|key, _| &key.0), requires Scope(|key, _| &key.1), requires CustomRole(|key, _| &key.2)];
     /// The users who requested jobs, unless they were site admins.
-    JobOwner: job_owners as "job_owner", JobId => Account;
-    SiteCertificate: site_certificates as "site_certificate", SiteId => super::SiteCertificate;
+    JobOwner: job_owners as "job_owner", JobId => Account
+        [cascade User(|_, user| user), cascade Directory(|_, user| user.directory()), cascade Job];
+    SiteCertificate: site_certificates as "site_certificate", SiteId => super::SiteCertificate [];
     /// The second factor of local users who have enabled it.
-    Totp: totp as "totp", Account => super::Totp;
+    Totp: totp as "totp", Account => super::Totp [cascade User];
     /// The NUMA topology that each host has reported since its boot.
-    HostTopology: topologies as "host_topology", HostId => super::HostTopology;
+    HostTopology: topologies as "host_topology", HostId => super::HostTopology [cascade Host];
     /// The bookings of guests with dedicated CPUs or NUMA nodes. A migrating guest has one on each host.
-    Pinning: pinnings as "pinning", (HostId, VmId) => super::Pinning;
+    Pinning: pinnings as "pinning", (HostId, VmId) => super::Pinning
+        [requires Host(|(host, _), _| host), requires Permit(|(_, vm), _| vm)];
     /// Backup repositories, by name. Level 12, like all backup maps.
-    Repository: repositories as "repository", String => Repository;
-    RepositoryHealth: repository_health as "repository_health", String => RepositoryHealth;
-    BackupSchedule: backup_schedules as "backup_schedule", String => BackupSchedule;
-    BackupTask: backup_tasks as "backup_task", Seq => BackupTask;
-    EndedBackupTask: ended_backup_tasks as "ended_backup_task", Seq => EndedBackupTask;
+    Repository: repositories as "repository", String => Repository [];
+    RepositoryHealth: repository_health as "repository_health", String => RepositoryHealth [cascade Repository];
+    BackupSchedule: backup_schedules as "backup_schedule", String => BackupSchedule
+        [requires Repository(|_, it| &it.repository)];
+    BackupTask: backup_tasks as "backup_task", Seq => BackupTask [requires Repository(|_, it| &it.repository)];
+    // Ended tasks stay until newer ones evict them.
+    EndedBackupTask: ended_backup_tasks as "ended_backup_task", Seq => EndedBackupTask [outlives Repository];
     /// By VM and repository.
-    Protection: protections as "protection", (VmId, String) => Protection;
-    BackupVolume: backup_volumes as "backup_volume", VolumeId => crate::storage::BackupSource;
+    Protection: protections as "protection", (VmId, String) => Protection
+        [cascade Repository(|(_, repository), _| repository), requires Vm(|(vm, _), _| vm)];
+    BackupVolume: backup_volumes as "backup_volume", VolumeId => crate::storage::BackupSource [cascade Volume];
     /// By the VM whose backup is tested.
-    Drill: drills as "drill", VmId => crate::backup::Drill;
-    LastDrill: last_drills as "last_drill", VmId => crate::backup::DrillResult;
+    // A drill stays until it has a result and its temporary VM is deleted.
+    Drill: drills as "drill", VmId => crate::backup::Drill [outlives Vm];
+    LastDrill: last_drills as "last_drill", VmId => crate::backup::DrillResult [cascade Vm];
     /// By repository.
-    SiteBackup: site_backups as "site_backup", String => crate::backup::SiteBackup;
+    SiteBackup: site_backups as "site_backup", String => crate::backup::SiteBackup [cascade Repository];
     /// The point in time of a restored site that is on hold.
-    RestoredSite: restored_sites as "restored_site", SiteId => u64;
-    Replica: replicas as "replica", VmId => crate::backup::Replica;
+    RestoredSite: restored_sites as "restored_site", SiteId => u64 [];
+    // Removed with its VM, but a standby has no VM before its first update. A site restore can bring back the entry of
+    // a deleted VM without its repository.
+    Replica: replicas as "replica", VmId => crate::backup::Replica [outlives Vm, outlives Repository];
     /// By repository.
-    ClaimCheck: claim_checks as "claim_check", String => crate::backup::ClaimCheck;
-    Annotations: annotations as "annotations", super::AnnotatedObject => super::Annotations;
+    ClaimCheck: claim_checks as "claim_check", String => crate::backup::ClaimCheck [cascade Repository];
+    Annotations: annotations as "annotations", AnnotatedObject => super::Annotations
+        [requires Vm(|AnnotatedObject::Vm(vm), _| vm), requires Disk(|AnnotatedObject::Disk(disk), _| disk)];
 }

@@ -26,6 +26,7 @@ mod live_restore_rules;
 mod mac_rules;
 mod machine_rules;
 mod map_changes;
+mod map_owners;
 mod memory_rules;
 mod migration_rules;
 mod network_rules;
