@@ -3,7 +3,7 @@
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { freePort, until } from "./site.ts";
+import { reservePort, until } from "./site.ts";
 
 export const BMC_PASSWORD = "bmc-s3cret";
 
@@ -15,7 +15,7 @@ export class Bmc {
   ) {}
 
   static async start(dir: string): Promise<Bmc> {
-    const port = await freePort();
+    const port = reservePort();
     const files = {
       power: "1",
       control: `#!/bin/sh\ncd ${dir}\ncase "$1 $2" in\n'get power') echo power:$(cat power) ;;\n'set power') echo $3 >next; mv next power ;;\nesac\n`,

@@ -9,7 +9,7 @@ import { createServer, type Server } from "node:https";
 import { type AddressInfo, connect } from "node:net";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
-import { freePort, until } from "./site.ts";
+import { reservePort, until } from "./site.ts";
 
 /** Writes `ca.pem`, and `server.pem` and `server.key` for 127.0.0.1, signed by that CA. */
 export function certify(dir: string, otherAddress = "127.0.0.1"): void {
@@ -72,7 +72,7 @@ export class Slapd {
     // Replicas have the same ids.
     const entries = ENTRIES.map((entry, index) => `${entry}\nentryUUID: 00000000-0000-1000-8000-00000000000${index}\n`);
     execFileSync("/usr/sbin/slapadd", ["-f", config], { input: entries.join("\n") });
-    const ports = [await freePort(), await freePort()] as const;
+    const ports = [reservePort(), reservePort()] as const;
     const urls: [string, string] = [`ldap://127.0.0.1:${ports[0]}`, `ldaps://127.0.0.1:${ports[1]}`];
     const process = spawn("/usr/sbin/slapd", ["-d", "0", "-f", config, "-h", urls.join(" ")], { stdio: "ignore" });
     await until("slapd listens", () => once(connect(ports[1], "127.0.0.1").end(), "connect"));

@@ -8,7 +8,7 @@ import { Site, until } from "./site.ts";
 test("the page of `quorate web` is marked stale, then fails over to another host", async (t) => {
   const [site, browser] = [await Site.create(), await launch()];
   t.after(() => Promise.all([browser.close(), site.close()]));
-  (await site.add("n3")).quorate("join", "--wait", site.first.quorate("token", "create").trim());
+  await (await site.add("n3")).join(site.first);
   await until("all three vote", () => assert.match(site.second.quorate("status"), /voters: +n1, n2, n3/));
   site.first.quorate("vm", "create", "web1", "--kernel", site.image("kernel"));
   const { page } = await visit(browser);

@@ -5,27 +5,20 @@ import { once } from "node:events";
 import { chmodSync, mkdirSync, mkdtempSync, openSync, rmSync, writeFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
 import { request, type RequestOptions } from "node:https";
-import { createServer } from "node:net";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { json } from "node:stream/consumers";
 import { promisify } from "node:util";
 
 export const PROGRAMS = process.env.QUORATE_PROGRAMS ?? "";
 
-/** Hides this machine's cgroups and systemd from a process. Otherwise all hosts would share the cgroup of a guest. */
-const ISOLATED = [
-  "unshare",
-  "--mount",
-  "sh",
-  "-ec",
-  'for at in /sys/fs/cgroup /run/systemd; do [ ! -d $at ] || mount -t tmpfs none $at; done; exec "$@"',
-  "sh",
-] as const;
+const TESTSITE = resolve("../tools/tests/testsite.py");
+
+const testsite = (...args: string[]) => promisify(execFile)(TESTSITE, args);
 
 /** The skip reason if guests cannot migrate between these hosts. */
-export const noMigration = spawnSync(ISOLATED[0], [...ISOLATED.slice(1), "true"]).status !== 0 && "only root can create mount namespaces";
+export const noMigration = spawnSync("unshare", ["--mount", "true"]).status !== 0 && "only root can create mount namespaces";
 
 /** The string fields of an API response. An error has a `detail`. */
 export type ApiResponse = Partial<Record<string, string>>;
@@ -35,29 +28,15 @@ export class Host {
 
   private constructor(
     readonly name: string,
-    private readonly dir: string,
+    readonly dir: string,
     readonly port: number,
     private readonly ip: string,
   ) {}
 
   static async in(site: string, name: string, settings: string[] = [], ip = "127.0.0.1"): Promise<Host> {
-    const host = new Host(name, join(site, name), await freePort(), ip);
-    const images = join(site, "images");
-    mkdirSync(images, { recursive: true });
-    mkdirSync(join(host.dir, "run"), { recursive: true });
-    writeFileSync(
-      join(host.dir, "hostd.toml"),
-      [
-        `name = "${name}"`,
-        `address = "${ip}:${host.port}"`,
-        `data_dir = "${host.dir}/data"`,
-        `run_dir = "${host.dir}/run"`,
-        `allowed_paths = ["${images}"]`,
-        `vmm = "${PROGRAMS}/vmm"`,
-        "reserved_memory_mib = 256",
-        ...settings,
-      ].join("\n"),
-    );
+    const host = new Host(name, join(site, name), reservePort(), ip);
+    await testsite("configure", host.dir, `${ip}:${host.port}`, ...settings);
+    if (!noMigration) writeFileSync(join(host.dir, "no-cgroups"), "");
     return host;
   }
 
@@ -70,12 +49,12 @@ export class Host {
   }
 
   async start(): Promise<void> {
-    const log = openSync(join(this.dir, "log"), "a");
-    const [program, ...args] = [...(noMigration ? [] : ISOLATED), join(PROGRAMS, "hostd"), "--config", join(this.dir, "hostd.toml")];
-    // No test may change the KSM settings of this machine.
-    const env = { ...process.env, QUORATE_TEST_MEMORY_DIR: join(this.dir, "memory") };
-    this.process = spawn(program, args, { env, stdio: ["ignore", log, log] });
-    await until(`hostd of ${this.name} responds; its log is ${this.dir}/log`, () => this.quorate("status"));
+    this.process = spawn(TESTSITE, ["run", this.dir, String(process.pid)], { stdio: "ignore" });
+    await testsite("wait", this.dir, String(this.process.pid));
+  }
+
+  async join(member: Host): Promise<void> {
+    await testsite("join", this.dir, member.dir);
   }
 
   async stop(): Promise<void> {
@@ -134,13 +113,14 @@ export class Site {
     const dir = mkdtempSync(join(tmpdir(), "quorate-portal-"));
     // Each guest runs as a separate user, which needs access to its disks.
     chmodSync(dir, 0o755);
+    mkdirSync(join(dir, "images"));
     const first = await Host.in(dir, "n1", settings, ip);
     const second = single ? null : await Host.in(dir, "n2", settings, ip);
     const site = new Site(dir, second ? [first, second] : [first]);
     try {
       await Promise.all([first.start(), second?.start()]);
-      first.quorate("init", "--name", "berlin", "--no-network", "--wait");
-      second?.quorate("join", "--wait", first.quorate("token", "create").trim());
+      await testsite("init", first.dir, "--name", "berlin", "--no-network");
+      await second?.join(first);
     } catch (error) {
       await site.close();
       throw error;
@@ -191,6 +171,7 @@ export class Site {
   async close(): Promise<void> {
     for (const program of this.children) program.kill("SIGKILL");
     for (const host of this.hosts) await host.stop();
+    await testsite("kill", this.dir);
     rmSync(this.dir, { recursive: true, force: true });
   }
 }
@@ -208,22 +189,7 @@ export async function until<T>(what: string, check: () => T | Promise<T>, second
   }
 }
 
-/**
- * Returns a port below the kernel's ephemeral range, so that it is also free for UDP. A stopped host keeps its address, so an
- * abstract socket keeps other tests away from the port until this process ends. The CLI's tests use the ports from 20,000 on.
- */
-export async function freePort(): Promise<number> {
-  for (let attempt = 0; attempt < 1000; attempt += 1) {
-    const port = 11_000 + Math.floor(Math.random() * 9000);
-    const probe = createServer();
-    try {
-      await once(createServer().unref().listen(`\0quorate-test-port-${port}`), "listening");
-      await once(probe.listen(port, "127.0.0.1"), "listening");
-    } catch {
-      continue;
-    }
-    await once(probe.close(), "close");
-    return port;
-  }
-  throw new Error("no loopback port between 11000 and 19999 is free");
+/** Returns a port for TCP and UDP. The file that is left open reserves it until this process ends. */
+export function reservePort(): number {
+  return Number(execFileSync(TESTSITE, ["reserve-port"], { encoding: "utf8", stdio: [openSync("/dev/null", "w"), "pipe", "pipe"] }));
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use hostd_api::IDEMPOTENCY_KEY_HEADER;
 use hostd_api::event::SSE_EVENT;
 use hostd_api::site::{InitRequest, JoinRequest};
@@ -29,6 +29,7 @@ use super::site::{MEMBERS, SUBJECTS, WATCH_AHEAD};
 pub const NEWCOMER: usize = MEMBERS;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const TESTSITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/tests/testsite.py");
 const DAY_MS: u64 = 24 * 3_600_000;
 
 pub struct Quorate {
@@ -45,11 +46,33 @@ fn url(member: usize) -> String {
     format!("https://127.0.0.{}:17443", member + 1)
 }
 
-fn start_member(dir: &Path, member: usize) -> anyhow::Result<Process> {
-    let program = std::env::current_exe().context("find this program")?.with_file_name("hostd");
-    let mut command = Command::new(program);
-    command.arg("--config").arg(dir.join(format!("host{}.toml", member + 1)));
-    Process::start(command, &dir.join(format!("host{}.log", member + 1)))
+fn home(dir: &Path, member: usize) -> PathBuf {
+    dir.join(format!("host{}", member + 1))
+}
+
+/// Shorter than the default, because hostd limits the length of this path.
+fn run_dir(dir: &Path, member: usize) -> PathBuf {
+    dir.join(format!("run{}", member + 1))
+}
+
+fn testsite(subcommand: &str, home: &Path, arguments: &[String]) -> anyhow::Result<Command> {
+    let mut programs = std::env::current_exe().context("find this program")?;
+    programs.pop();
+    let mut command = Command::new(TESTSITE);
+    command.arg(subcommand).arg(home).args(arguments).env("QUORATE_PROGRAMS", programs);
+    // Measurements use the production timers.
+    command.env("QUORATE_TEST_TIME_SCALE", "1");
+    Ok(command)
+}
+
+fn run(mut command: Command) -> anyhow::Result<()> {
+    let output = command.output().with_context(|| format!("run {TESTSITE}"))?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+fn start_member(home: &Path) -> anyhow::Result<Process> {
+    Process::start(testsite("run", home, &[std::process::id().to_string()])?, &home.join("log"))
 }
 
 /// A snapshot that a host has logged.
@@ -73,25 +96,19 @@ impl SnapshotInfo {
     }
 }
 
-fn write_config(dir: &Path, member: usize, settings: &str) -> anyhow::Result<()> {
-    let number = member + 1;
-    let toml = format!(
-        "name = \"host{number}\"\naddress = \"127.0.0.{number}:17443\"\ndata_dir = \"{dir}/data{number}\"\n\
-         run_dir = \"{dir}/run{number}\"\nallowed_paths = [\"/srv\"]\n{settings}",
-        dir = dir.display(),
-    );
-    Ok(std::fs::write(dir.join(format!("host{number}.toml")), toml)?)
-}
-
-/// Starts a member and waits until it responds.
-async fn start_ready_member(dir: &Path, member: usize) -> anyhow::Result<(Process, Client)> {
-    let (process, client) = (start_member(dir, member)?, client(dir, member)?);
-    until("hostd responds", async || client.status().await.is_ok()).await?;
-    Ok((process, client))
+/// Configures and starts a member, and blocks until it responds.
+fn create_member(dir: &Path, member: usize, settings: &str) -> anyhow::Result<Process> {
+    let (home, address) = (home(dir, member), format!("127.0.0.{}:17443", member + 1));
+    let run_dir = run_dir(dir, member);
+    let settings = format!("run_dir = {run_dir:?}\nallowed_paths = ['/srv']\nreserved_memory_mib = 512\n{settings}");
+    run(testsite("configure", &home, &[address, settings])?)?;
+    let process = start_member(&home)?;
+    run(testsite("wait", &home, &[process.id().to_string()])?)?;
+    Ok(process)
 }
 
 fn client(dir: &Path, member: usize) -> anyhow::Result<Client> {
-    Ok(Client::new(&Options::Socket(dir.join(format!("run{}/hostd.sock", member + 1))))?)
+    Ok(Client::new(&Options::Socket(run_dir(dir, member).join("hostd.sock")))?)
 }
 
 /// Polls until the condition holds.
@@ -118,8 +135,7 @@ impl Quorate {
     pub async fn start_with(dir: &Path, settings: &str) -> anyhow::Result<Quorate> {
         let mut members = Vec::new();
         for member in 0..MEMBERS {
-            write_config(dir, member, settings)?;
-            members.push(start_ready_member(dir, member).await?.0);
+            members.push(create_member(dir, member, settings)?);
         }
         let first = client(dir, 0)?;
         first.init(&InitRequest { name: "bench".to_owned() }).await?;
@@ -148,7 +164,7 @@ impl Quorate {
         let request = TokenCreate { purpose: TokenPurpose::Admin, ttl_ms: DAY_MS, note: String::new() };
         let token = first.token_create(&request).await?.token.expose().to_owned();
         std::fs::write(dir.join("token"), &token)?;
-        let ca = std::fs::read(dir.join("data1/identity/ca.pem")).context("read the CA")?;
+        let ca = std::fs::read(dir.join("host1/data/identity/ca.pem")).context("read the CA")?;
         let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
         let http =
             builder.timeout(Duration::from_secs(10)).add_root_certificate(Certificate::from_pem(&ca)?).build()?;
@@ -187,7 +203,7 @@ impl Quorate {
 
     /// The snapshots that a member has written, according to its log file.
     pub fn snapshots(&self, member: usize) -> anyhow::Result<Vec<SnapshotInfo>> {
-        let log = std::fs::read_to_string(self.dir.join(format!("host{}.log", member + 1)))?;
+        let log = std::fs::read_to_string(home(&self.dir, member).join("log"))?;
         Ok(log.lines().filter_map(SnapshotInfo::of).collect())
     }
 
@@ -198,7 +214,7 @@ impl Quorate {
 
     /// An HTTP client, a token and the members' URLs, for an independent client.
     pub fn client_settings(&self) -> anyhow::Result<(reqwest::Client, String, Vec<String>)> {
-        let ca = Certificate::from_pem(&std::fs::read(self.dir.join("data1/identity/ca.pem"))?)?;
+        let ca = Certificate::from_pem(&std::fs::read(self.dir.join("host1/data/identity/ca.pem"))?)?;
         let builder = reqwest::Client::builder().tls_built_in_root_certs(false).no_proxy();
         Ok((builder.add_root_certificate(ca).build()?, self.token.clone(), (0..MEMBERS).map(url).collect()))
     }
@@ -246,12 +262,10 @@ impl Quorate {
 
     /// Joins a fourth host without waiting for it to catch up.
     pub async fn add_newcomer(&mut self) -> anyhow::Result<()> {
-        write_config(&self.dir, NEWCOMER, &self.settings)?;
-        let (process, newcomer) = start_ready_member(&self.dir, NEWCOMER).await?;
-        self.members.push(process);
+        self.members.push(create_member(&self.dir, NEWCOMER, &self.settings)?);
         let request = TokenCreate { purpose: TokenPurpose::Join, ttl_ms: DAY_MS, note: String::new() };
         let token = client(&self.dir, 0)?.token_create(&request).await?.token;
-        newcomer.join(&JoinRequest { token }).await?;
+        client(&self.dir, NEWCOMER)?.join(&JoinRequest { token }).await?;
         Ok(())
     }
 
@@ -262,7 +276,7 @@ impl Quorate {
     }
 
     pub async fn restart(&mut self, member: usize) -> anyhow::Result<()> {
-        self.members[member] = start_member(&self.dir, member)?;
+        self.members[member] = start_member(&home(&self.dir, member))?;
         let client = client(&self.dir, member)?;
         let has_leader = async || {
             let status = client.status().await.ok().and_then(|status| status.member);

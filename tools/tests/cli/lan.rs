@@ -31,8 +31,8 @@ pub fn site<const N: usize>() -> ([Host; N], TestDir) {
             dir.host_at(&name, &format!("{ip}:7443"))
         })
     });
-    hosts[0].ok("init --no-network --wait");
-    hosts[1..].iter().for_each(|host| _ = host.ok(&format!("join --wait {}", hosts[0].ok("token create"))));
+    hosts[0].init(&["--no-network"]);
+    hosts[1..].iter().for_each(|host| host.join(&hosts[0]));
     until("all hosts have reported their addresses", || {
         (1..=N).all(|number| hosts[0].ok(&format!("host network show n{number}")).contains("10.0.0."))
     });

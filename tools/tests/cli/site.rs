@@ -2,10 +2,8 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::Write;
-use std::net::{TcpListener, UdpSocket};
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -15,6 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 pub const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../jepsen/lab/domains");
+const TESTSITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/testsite.py");
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// The temporary directory of a test, in which all commands run.
@@ -72,22 +71,15 @@ impl TestDir {
 
     /// Starts a host that belongs to no site.
     pub fn host(&self, name: &str) -> Host {
-        self.host_at(name, &format!("127.0.0.1:{}", reserve_port()))
+        self.host_at(name, "127.0.0.1:0")
     }
 
     /// The host runs in the calling thread's network namespace.
     pub fn host_at(&self, name: &str, address: &str) -> Host {
         let home = self.path(name);
-        let (data, run, images, vmm) =
-            (home.join("data"), home.join("run"), self.path("images"), Path::new(QUORATE).with_file_name("vmm"));
-        fs::create_dir_all(&run).unwrap();
-        let lines = format!(
-            "name = {name:?}\naddress = '{address}'\ndata_dir = {data:?}\nrun_dir = {run:?}\nallowed_paths = [{images:?}]\nvmm = {vmm:?}\n\
-             reserved_memory_mib = 256"
-        );
-        fs::write(home.join("hostd.toml"), lines).unwrap();
+        run_with_port_lock(testsite("configure").arg(&home).arg(address));
         let host = Host { dir: self.0.path().to_owned(), name: name.to_owned(), process: spawn(&home) };
-        until("hostd responds", || host.try_to("status").is_ok());
+        run(testsite("wait").arg(&home).arg(host.pid().to_string())).unwrap();
         host
     }
 
@@ -106,48 +98,31 @@ impl TestDir {
 
     pub fn site(&self, name: &str) -> Host {
         let host = self.host(name);
-        host.ok("init --wait");
+        host.init(&[]);
         host
     }
 }
 
-/// A port for TCP and UDP that stays free while its hostd is down. The kernel hands out no port of this range by itself,
-/// and an abstract socket keeps other tests away from it until this process ends.
+fn testsite(subcommand: &str) -> Command {
+    let mut command = Command::new(TESTSITE);
+    command.arg(subcommand).env("QUORATE_PROGRAMS", Path::new(QUORATE).parent().unwrap());
+    command
+}
+
+/// A port that the command reserves stays reserved until this process ends.
+fn run_with_port_lock(command: &mut Command) -> String {
+    let lock = File::options().write(true).open("/dev/null").unwrap();
+    std::mem::forget(lock.try_clone().unwrap());
+    run(command.stdin(lock)).unwrap()
+}
+
+/// A port for TCP and UDP that no other test gets.
 pub fn reserve_port() -> u16 {
-    let reserve = |port: u16| {
-        let lock = UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("quorate-test-port-{port}"))?)?;
-        drop((TcpListener::bind(("127.0.0.1", port))?, UdpSocket::bind(("127.0.0.1", port))?));
-        std::mem::forget(lock);
-        std::io::Result::Ok(port)
-    };
-    (0..1000).find_map(|_| reserve(rand::random_range(20_000..30_000)).ok()).expect("a free port")
+    run_with_port_lock(&mut testsite("reserve-port")).parse().unwrap()
 }
 
 fn spawn(home: &Path) -> Child {
-    let log = || File::options().create(true).append(true).open(home.join("log")).unwrap();
-    let program = Path::new(QUORATE).with_file_name("hostd");
-    let mut hostd = Command::new(&program);
-    if home.join("no-cgroups").exists() {
-        let hide = r#"for it in /sys/fs/cgroup /run/systemd; do [ ! -d $it ] || mount -t tmpfs none $it; done
-            [ ! -f "$0" ] || mount --bind "$0" /proc/sys/kernel/random/boot_id; exec "$@""#;
-        hostd = Command::new("unshare");
-        hostd.args(["--mount", "sh", "-ec", hide]).arg(home.join("boot_id")).arg(program);
-    }
-    let environment = fs::read_to_string(home.join("environment")).unwrap_or_default();
-    hostd.envs(environment.lines().filter_map(|line| line.split_once('=')));
-    let faults = home.join("faults");
-    if faults.exists() {
-        hostd.env("QUORATE_TEST_TASK_FAULTS", faults);
-    }
-    // No test may change the KSM settings of this machine.
-    hostd.env("QUORATE_TEST_MEMORY_DIR", home.join("memory"));
-    hostd
-        .arg("--config")
-        .arg(home.join("hostd.toml"))
-        .stdout(log())
-        .stderr(log())
-        .spawn()
-        .expect("hostd is built by `make test`")
+    testsite("run").arg(home).arg(std::process::id().to_string()).spawn().expect("/usr/bin/python3 is installed")
 }
 
 /// A small file system on a directory of the test. It is unmounted when dropped.
@@ -172,8 +147,22 @@ impl Drop for Tmpfs {
 }
 
 impl Host {
+    fn home(&self) -> PathBuf {
+        self.dir.join(&self.name)
+    }
+
+    #[track_caller]
+    pub fn init(&self, options: &[&str]) {
+        run(testsite("init").arg(self.home()).args(options)).unwrap();
+    }
+
+    #[track_caller]
+    pub fn join(&self, member: &Host) {
+        run(testsite("join").arg(self.home()).arg(member.home())).unwrap();
+    }
+
     pub fn socket(&self) -> PathBuf {
-        self.dir.join(&self.name).join("run/hostd.sock")
+        self.home().join("run/hostd.sock")
     }
 
     /// Builds a `quorate` command from `line`, in which `~` is the test directory.
@@ -286,7 +275,7 @@ impl Host {
 
     /// Lets lease expiry fence this host: a mock `quorate-watchdog` reports an armed device, and the clock is trusted.
     pub fn enable_lease_fencing(&mut self) {
-        let home = self.dir.join(&self.name);
+        let home = self.home();
         let listener = UnixListener::bind(home.join("run/watchdog.sock")).unwrap();
         std::thread::spawn(move || {
             let mut connections = Vec::new();
@@ -327,12 +316,7 @@ impl Host {
 
     /// Starts hostd again after it has exited, without waiting for its API.
     pub fn respawn(&mut self) {
-        let home = self.dir.join(&self.name);
-        // A child of the old process holds the lock between its fork and its exec.
-        until("the data directory is unlocked", || {
-            File::open(home.join("data/hostd.lock")).unwrap().try_lock().is_ok()
-        });
-        self.process = spawn(&home);
+        self.process = spawn(&self.home());
     }
 
     /// Copies the data directory to `name` in the test directory, while hostd is down.
@@ -345,7 +329,7 @@ impl Host {
     /// Puts back what [`Host::save_state`] copied, and leaves hostd down.
     pub fn restore_state(&mut self, name: &str) {
         self.kill();
-        let data = self.dir.join(&self.name).join("data");
+        let data = self.home().join("data");
         fs::remove_dir_all(&data).and_then(|()| fs::rename(self.dir.join(name), &data)).unwrap();
         self.ok(&format!("store adopt --data-dir {}", data.display()));
     }
@@ -358,7 +342,7 @@ impl Host {
         // A child of the killed process may hold the lock of the store for a moment.
         until(&line, || self.try_to(&line).map(|output| printed = output).is_ok());
         self.restart();
-        let pending = self.dir.join(&self.name).join("data/identity/recovery");
+        let pending = self.home().join("data/identity/recovery");
         until("the recovery is in the log", || !pending.exists());
         printed
     }
@@ -366,9 +350,9 @@ impl Host {
     pub fn restart(&mut self) {
         self.kill();
         until("hostd is back", || {
-            // Respawn, as systemd would: a child of the old process briefly holds the data lock between fork and exec.
+            // Respawn after each exit, as systemd would.
             if self.process.try_wait().unwrap().is_some() {
-                self.process = spawn(&self.dir.join(&self.name));
+                self.respawn();
             }
             self.try_to("vm list").is_ok()
         });
@@ -379,15 +363,7 @@ impl Drop for TestDir {
     /// Kills the vmms that no hostd has stopped, such as one that was being launched when its host was dropped. A
     /// leaked guest can keep a CPU busy for the rest of the test run.
     fn drop(&mut self) {
-        let config = format!("\0run\0--config\0{}/", self.0.path().display());
-        for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            let pid = process.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
-            let is_ours = fs::read_to_string(process.path().join("cmdline")).is_ok_and(|line| line.contains(&config));
-            if let Some(pid) = pid.filter(|_| is_ours) {
-                // It may have exited by itself.
-                let _ = kill_process(pid, Signal::KILL);
-            }
-        }
+        let _ = testsite("kill").arg(self.0.path()).status();
     }
 }
 
@@ -398,7 +374,7 @@ impl Drop for Host {
             let logs = format!("tail -n 15 {0}/log {0}/run/vm/*/vmm.log", self.name);
             let _ = Command::new("sh").args(["-c", &logs]).current_dir(&self.dir).status();
         }
-        for vm in fs::read_dir(self.dir.join(&self.name).join("run/vm")).into_iter().flatten().flatten() {
+        for vm in fs::read_dir(self.home().join("run/vm")).into_iter().flatten().flatten() {
             if self.process.try_wait().is_ok_and(|ended| ended.is_none()) {
                 let _ = self.try_to(&format!("vm stop {} --power-off --wait --timeout 10s", vm.file_name().display()));
             }

@@ -37,6 +37,7 @@ from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 GUIDES = REPOSITORY / "docs/guides"
+TESTSITE = REPOSITORY / "tools/tests/testsite.py"
 PROGRAMS = ("quorate", "dwhd")
 TIMEOUT_S = 30
 PARALLEL_SITES = 3
@@ -193,7 +194,8 @@ class Guide:
             "TMPDIR": str(directory),
             "SSL_CERT_FILE": f"{directory}/mock-ca.pem",
             "QUORATE_SOCKET": f"{directory}/run/hostd.sock",
-            "QUORATE_TEST_MEMORY_DIR": f"{directory}/memory",
+            "QUORATE_PROGRAMS": str(programs),
+            "QUORATE_TEST_TIME_SCALE": os.environ.get("QUORATE_TEST_TIME_SCALE", ""),
             "QUORATE_DATABASE": f"sqlite:{directory}/dwh.db",
         }
         self.replacements = {
@@ -203,13 +205,9 @@ class Guide:
             "https://id.example.com": MOCK,
             "https://images.example": MOCK,
         }
-        self.write(
-            "hostd.toml",
-            f'name = "{HOST}"\naddress = "127.0.0.1:7443"\nvmm = "{programs}/vmm"\nreserved_memory_mib = 256\n'
-            f'data_dir = "{directory}/state"\nrun_dir = "{directory}/run"\nallowed_paths = ["{directory}/images"]\n'
-            # The guests have no operating system, so they ignore the power button.
-            "[timers]\nshutdown_ms = 100\n",
-        )
+        # The guests have no operating system, so they ignore the power button.
+        settings = f'data_dir = "{directory}/state"\nrun_dir = "{directory}/run"\n[timers]\nshutdown_ms = 100'
+        self.testsite("configure", "127.0.0.1:7443", settings)
 
     # Examples
 
@@ -301,11 +299,12 @@ class Guide:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content.encode() if isinstance(content, str) else content)
 
+    def testsite(self, subcommand: str, *arguments: str) -> None:
+        self.sh(shlex.join([str(TESTSITE), subcommand, str(self.dir / HOST), *arguments]))
+
     def start_hostd(self) -> None:
-        with (self.dir / "hostd.log").open("a") as log:
-            command = ["hostd", "--config", str(self.dir / "hostd.toml")]
-            self.hostd = subprocess.Popen(command, env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        until("hostd responds", lambda: self.attempt("quorate status").returncode == 0)
+        self.hostd = subprocess.Popen([TESTSITE, "run", self.dir / HOST, str(os.getpid())], env=self.env)
+        self.testsite("wait", str(self.hostd.pid))
 
     def stop_hostd(self) -> None:
         if self.hostd:
@@ -318,7 +317,7 @@ class Guide:
         self.write("boot.raw", (b"\xfa\xf4\xeb\xfd".ljust(510, b"\0") + b"\x55\xaa").ljust(1 << 20, b"\0"))
         self.sh("mkdir run images shared; qemu-img convert -f raw -O qcow2 boot.raw debian-13.qcow2")
         self.start_hostd()
-        self.sh("quorate init --wait")
+        self.testsite("init")
         if domain:
             self.sh(f"quorate storage create {domain} --shared ~/shared")
         for vm in vms:
@@ -623,7 +622,7 @@ def restore_drills(g: Guide) -> None:
 def site_restore(g: Guide) -> None:
     g.site("web1")
     g.replacements["/mnt/backup/quorate"] = f"{g.dir}/vault"
-    g.env["QUORATE_HOSTD_CONFIG"] = f"{g.dir}/hostd.toml"
+    g.env["QUORATE_HOSTD_CONFIG"] = f"{g.dir}/{HOST}/hostd.toml"
     g.sh("quorate repository create vault --directory ~/vault >sheet.txt")
     until("the domain metadata lists the disk", lambda: b"web1-root" in domain_metadata(g.dir / "shared"))
     g.run("site backup", "vault +current")
@@ -1006,7 +1005,7 @@ def run_scenario(name: str, programs: Path, directory: Path) -> int:
             guide.location = guide.examples[0].location
             raise Failure(f"no scenario in tools/tests/guides/run.py runs or parses `{guide.examples[0].command}`")
     except (Failure, subprocess.TimeoutExpired) as failure:
-        log = guide.attempt("tail -n 8 hostd.log").stdout
+        log = guide.attempt(f"tail -n 8 {HOST}/log").stdout
         print(f"FAILED {guide.location}: {failure}\nend of the hostd log:\n{log}", file=sys.stderr)
         return 1
     finally:

@@ -19,10 +19,16 @@ import ovirtsdk4 as sdk
 from ovirtsdk4 import types
 
 REPOSITORY = Path(__file__).resolve().parents[3]
-BINARIES = Path(os.environ["QUORATE_BINARIES"])
+TESTSITE = REPOSITORY / "tools/tests/testsite.py"
+BINARIES = Path(os.environ["QUORATE_PROGRAMS"])
 HOSTS = {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "10.0.0.3"}
 ENGINE = "engine.example.test"
 PROXY = "10.0.0.200"
+SETTINGS = f"""allowed_paths = ['/var/lib/quorate/images']
+trusted_proxies = ['{PROXY}']
+[ovirt]
+listen = '0.0.0.0:443'
+vnc_port = 5900"""
 API = "/ovirt-engine/api"
 USER, PASSWORD = "admin@internal", "p&ss word+%1:ü-long"
 MIB = 1 << 20
@@ -80,18 +86,16 @@ class Site:
                 -addext subjectAltName=DNS:{ENGINE} -addext basicConstraints=CA:FALSE
             cat ca.pem >>engine.pem""")
         for name, address in HOSTS.items():
-            sh(f"""mkdir -p {name}/run; ip netns add {name}
+            sh(f"""mkdir {name}; touch {name}/no-cgroups; ip netns add {name}
                 ip link add {name} up master lan type veth peer eth0 netns {name}
                 ip netns exec {name} sh -ec 'ip link set lo up; ip link add br0 up type bridge
                     ip link set eth0 up master br0; ip address add {address}/24 dev br0'""")
-            home = self.dir / name
-            (home / "hostd.toml").write_text(
-                f"name = '{name}'\naddress = '{address}'\ndata_dir = '{home}/data'\nrun_dir = '{home}/run'\n"
-                f"trusted_proxies = ['{PROXY}']\n"
-                f"vmm = '{BINARIES}/vmm'\nreserved_memory_mib = 256\n[ovirt]\nlisten = '0.0.0.0:443'\nvnc_port = 5900\n"
-            )
+            self.testsite("configure", name, address, SETTINGS)
             self.start(name)
-            self.cli("init --no-network --wait" if name == "n1" else f"join --wait {self.cli('token create')}", name)
+            if name == "n1":
+                self.testsite("init", name, "--no-network")
+            else:
+                self.testsite("join", name, self.dir / "n1")
         for line in [
             "site certificate set --cert engine.pem --key engine.key",
             "user create admin --password-file password",
@@ -106,20 +110,16 @@ class Site:
         self.use("n2")
 
     def close(self):
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
+        self.testsite("kill", ".")
         shutil.rmtree(self.dir, ignore_errors=True)
 
+    def testsite(self, subcommand, name, *arguments):
+        sh(shlex.join(map(str, [TESTSITE, subcommand, self.dir / name, *arguments])))
+
     def start(self, name):
-        # Without cgroups, because both VMMs of a migration would share one. A child of the killed hostd may still hold
-        # the lock.
-        script = f"""[ ! -d /run/systemd ] || mount -t tmpfs none /run/systemd; flock {name}/data/hostd.lock true || :
-            QUORATE_TEST_MEMORY_DIR=$PWD/{name}/memory exec {BINARIES}/hostd --config {name}/hostd.toml"""
-        with open(f"{name}/log", "a") as log:
-            command = ["ip", "netns", "exec", name, "sh", "-ec", script if HAS_KVM else KVM_PLACEHOLDER + script]
-            self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
-        until(f"{name} responds", lambda: succeeds(lambda: self.cli("status", name)))
+        namespace = ["ip", "netns", "exec", name, "sh", "-ec", ("" if HAS_KVM else KVM_PLACEHOLDER) + 'exec "$@"', "sh"]
+        self.processes[name] = subprocess.Popen([*namespace, TESTSITE, "run", self.dir / name, str(os.getpid())])
+        self.testsite("wait", name, self.processes[name].pid)
 
     def use(self, name):
         """Points the engine's name at a host, or at an address."""
