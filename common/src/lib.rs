@@ -1,4 +1,6 @@
-//! Error helpers that the daemon and its clients share. This crate depends on no other crate of the workspace.
+//! Atomic file writes, the program runner and error helpers. This crate depends on no other crate of the workspace.
 
+pub mod atomic_file;
 pub mod causes;
 pub mod certificate_time;
+pub mod program;
