@@ -12,6 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use rustix::fs::{AtFlags, StatxFlags};
 use serde::{Deserialize, Serialize};
 use statemachine::codec;
@@ -166,19 +167,14 @@ fn file_id_of(path: &Path) -> Result<Place, MachineError> {
 /// The record contains the identity of its own file, so create the file first and rename it last.
 fn write(path: &Path, boot: BootId, hardware: &Hardware) -> Result<(), MachineError> {
     let new = path.with_extension("new");
-    let failed = |operation, path: &Path| {
-        let path = path.to_owned();
-        move |source| MachineError::File { operation, path, source }
+    let fill = |file: &mut fs::File| -> io::Result<()> {
+        let record = Record { boot, place: file_id_of(&new).map_err(io::Error::other)?, hardware: hardware.clone() };
+        io::Write::write_all(file, &codec::encode(&record))?;
+        // After a stall, or with a file left by a crash, the record would otherwise look overwritten.
+        file.metadata().and_then(|it| it.created()).map_or(Ok(()), |created| file.set_modified(created))
     };
-    let file = fs::File::create(&new).map_err(failed("create", &new))?;
-    let record = Record { boot, place: file_id_of(&new)?, hardware: hardware.clone() };
-    io::Write::write_all(&mut &file, &codec::encode(&record)).map_err(failed("write", &new))?;
-    // After a stall, or with a file left by a crash, the record would otherwise look overwritten.
-    if let Ok(created) = file.metadata().and_then(|it| it.created()) {
-        file.set_modified(created).map_err(failed("set the time of", &new))?;
-    }
-    file.sync_all().map_err(failed("sync", &new))?;
-    fs::rename(&new, path).map_err(failed("rename", &new))
+    let file = AtomicFile::new(path, Fsync::File).temporary(TemporaryName::Reused(&new)).mode(0o666);
+    file.write_with(fill).map_err(|source| MachineError::File { operation: "write", path: path.to_owned(), source })
 }
 
 #[cfg(test)]

@@ -3,11 +3,10 @@
 //! Existing TLS configurations present a renewed certificate ([`Identity::renewed`], [`Identity::show`]) from their
 //! next handshake. No connection is closed for it.
 
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
@@ -220,24 +219,10 @@ fn certificate_of(pem: &str) -> Result<CertificateDer<'static>, PkiError> {
 
 /// Writes a file that only this user may read: temporary file, fsync, rename, fsync of the directory.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), PkiError> {
-    let failed = |operation| {
-        let path = path.to_owned();
-        move |source| PkiError::File { operation, path, source }
-    };
-    let directory = path.parent().unwrap_or(Path::new("."));
-    let temporary = path.with_extension("new");
-    let mut file = std::fs::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)
-        .map_err(failed("create"))?;
-    file.write_all(bytes).map_err(failed("write"))?;
-    file.sync_all().map_err(failed("sync"))?;
-    std::fs::rename(&temporary, path).map_err(failed("rename"))?;
-    let directory = std::fs::File::open(directory).map_err(failed("open directory of"))?;
-    directory.sync_all().map_err(failed("sync directory of"))
+    AtomicFile::new(path, Fsync::FileAndDirectory)
+        .temporary(TemporaryName::Reused(&path.with_extension("new")))
+        .write(bytes)
+        .map_err(|source| PkiError::File { operation: "write", path: path.to_owned(), source })
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use backup_protocol::FailureKind;
 use bytes::Bytes;
-use tempfile::NamedTempFile;
+use common::atomic_file::{AtomicFile, Fsync};
 
 use crate::Environment;
 use crate::error::{Error, Result, split_damage};
@@ -67,7 +67,7 @@ pub(crate) fn read(
     for name in names {
         let path = directory.join(name);
         match split_damage(read_compressed(repository, name))? {
-            Ok(data) => decompress(&data, directory, &path).map_err(|error| local_error("write", &path, &error))?,
+            Ok(data) => decompress(&data, &path).map_err(|error| local_error("write", &path, &error))?,
             Err(_) => match fs::remove_file(&path) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(local_error("remove", &path, &error)),
                 _ => unreadable.push(name.clone()),
@@ -93,14 +93,10 @@ fn compress(path: &Path) -> io::Result<Vec<u8>> {
     if content.limit() == 0 { Err(too_large()) } else { Ok(compressed) }
 }
 
-fn decompress(compressed: &[u8], directory: &Path, path: &Path) -> io::Result<()> {
-    let mut file = NamedTempFile::new_in(directory)?;
+fn decompress(compressed: &[u8], path: &Path) -> io::Result<()> {
     let mut content = zstd::Decoder::with_buffer(compressed)?.take(MAX_CONTENT_BYTES + 1);
-    if io::copy(&mut content, &mut file)? > MAX_CONTENT_BYTES {
-        return Err(too_large());
-    }
-    file.persist(path)?;
-    Ok(())
+    AtomicFile::new(path, Fsync::Nothing)
+        .write_with(|file| if io::copy(&mut content, file)? > MAX_CONTENT_BYTES { Err(too_large()) } else { Ok(()) })
 }
 
 fn too_large() -> io::Error {

@@ -5,14 +5,14 @@
 
 use std::collections::HashSet;
 use std::fs::{self, DirBuilder};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use common::atomic_file::{AtomicFile, Fsync};
 use rustic_core::{FileType, Id};
-use tempfile::NamedTempFile;
 
 use super::checksum;
 use crate::parallel::lock;
@@ -47,10 +47,7 @@ impl Cache {
         let directory = self.root.join(kind.dirname());
         let write = || -> io::Result<()> {
             DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-            let mut file = NamedTempFile::new_in(&directory)?;
-            file.write_all(data)?;
-            file.persist(directory.join(id.to_hex()))?;
-            Ok(())
+            AtomicFile::new(&directory.join(id.to_hex()), Fsync::Nothing).write(data)
         };
         let _ = write();
         self.fresh.iter().for_each(|fresh| lock(fresh).extend([*id]));

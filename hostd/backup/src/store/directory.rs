@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use backup_protocol::FailureKind;
 use bytes::Bytes;
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use rustic_core::{ALL_FILE_TYPES, FileType, Id};
 use tempfile::NamedTempFile;
 
@@ -88,7 +89,9 @@ impl DirectoryStore {
             self.create_parents(name)?;
         }
         let write = || {
-            write_temporary(directory, content)?.persist(&path)?;
+            AtomicFile::new(&path, Fsync::File)
+                .temporary(TemporaryName::Random(TEMPORARY_PREFIX))
+                .write_with(|file| content.iter().try_for_each(|bytes| file.write_all(bytes)))?;
             sync_directory(directory)?;
             // Another process may have created the directory without having synced its parent yet.
             if is_lazy_directory { sync_directory(parent(directory)) } else { Ok(()) }
@@ -135,8 +138,7 @@ impl Store for DirectoryStore {
             }
         }
         let directory = if self.root.exists() { &self.root } else { parent(&self.root) };
-        write_temporary(directory, &[Bytes::from_static(b"probe")])
-            .map_err(|error| io_error("write to", &self.location, &error))?;
+        write_probe(directory).map_err(|error| io_error("write to", &self.location, &error))?;
         Ok(false)
     }
 
@@ -253,11 +255,9 @@ fn read_exact(mut file: File, name: &str, offset: u64, length: u64) -> Result<By
 }
 
 /// Writes and syncs a file with mode 0600, which is removed when the result is dropped.
-fn write_temporary(directory: &Path, content: &[Bytes]) -> io::Result<NamedTempFile> {
+fn write_probe(directory: &Path) -> io::Result<NamedTempFile> {
     let mut file = NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, directory)?;
-    for bytes in content {
-        file.as_file_mut().write_all(bytes)?;
-    }
+    file.as_file_mut().write_all(b"probe")?;
     file.as_file().sync_all()?;
     Ok(file)
 }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -34,16 +35,13 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result {
         return Ok(());
     }
     let write = || -> io::Result<()> {
-        let directory = create_parent(&path)?;
+        create_parent(&path)?;
         let mode = fs::metadata(&path).map_or(Permissions::from_mode(0o644), |known| known.permissions());
-        let mut file = File::create_new(&temporary)?;
-        file.set_permissions(mode)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        sync(directory)
+        AtomicFile::new(&path, Fsync::FileAndDirectory)
+            .temporary(TemporaryName::Exclusive(&temporary))
+            .write_with(|file| file.set_permissions(mode).and_then(|()| file.write_all(bytes)))
     };
-    write().inspect_err(|_| drop(remove_temporary(&path))).during(format!("write {}", path.display()))
+    write().during(format!("write {}", path.display()))
 }
 
 /// Removes what an interrupted write of `path` has left, and returns its path. It starts with a dot, so that no network

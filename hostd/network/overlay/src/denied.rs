@@ -5,6 +5,7 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use ipnet::Ipv4Net;
 use statemachine::State;
 use statemachine::network::Infrastructure;
@@ -34,7 +35,8 @@ impl ServerAddresses {
         }
         let (temporary, bytes) =
             (self.path.with_extension("new"), serde_json::to_vec(&self.by_name).unwrap_or_default());
-        if let Err(error) = fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, &self.path)) {
+        let file = AtomicFile::new(&self.path, Fsync::Nothing).temporary(TemporaryName::Reused(&temporary));
+        if let Err(error) = file.mode(0o666).write(&bytes) {
             tracing::warn!("cannot write {}: {error}", self.path.display());
         }
     }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::process::{Pid, Signal, kill_process};
 use statemachine::network::{Entry, Network, dns_names, gateway_mac};
@@ -75,11 +76,11 @@ impl Server {
                 return Ok(());
             }
             self.create_directory()?;
-            let mut file = File::options().write(true).create(true).truncate(true).mode(0o640).open(&temporary)?;
-            file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o640))?;
-            fchown(&file, None, Some(self.uid))?;
-            file.write_all(&bytes)?;
-            fs::rename(&temporary, &path)
+            AtomicFile::new(&path, Fsync::Nothing).temporary(TemporaryName::Reused(&temporary)).write_with(|file| {
+                file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o640))?;
+                fchown(&*file, None, Some(self.uid))?;
+                file.write_all(&bytes)
+            })
         };
         write().during(format!("write {}", path.display()))
     }

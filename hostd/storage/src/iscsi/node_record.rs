@@ -1,10 +1,10 @@
 //! Writes the CHAP password into open-iscsi's node record. iscsiadm takes a value only as an argument, which every
 //! user of the host can read in the process list. So it gets a random placeholder, and that is replaced in the file.
 
-use std::fs::{self, File};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::Path;
+
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 
 use crate::error::reject;
 use crate::system::{System, entries};
@@ -51,8 +51,6 @@ pub(super) fn set_password(system: &System, target: &str, placeholder: &str, pas
 /// `nodes`, where iscsiadm would parse it as a record.
 fn replace(database: &Path, record: &Path, text: &str) -> Result {
     let temporary = database.join(format!(".quorate-{}", uuid::Uuid::new_v4()));
-    let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary);
-    let written =
-        file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| fs::rename(&temporary, record));
-    written.inspect_err(|_| drop(fs::remove_file(&temporary))).at("write", record)
+    let file = AtomicFile::new(record, Fsync::Nothing).temporary(TemporaryName::Exclusive(&temporary));
+    file.write(text.as_bytes()).at("write", record)
 }

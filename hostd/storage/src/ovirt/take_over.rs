@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{ErrorKind, Write};
 
+use common::atomic_file::{AtomicFile, Fsync, TemporaryName};
 use ring::digest;
 use statemachine::SiteId;
 use statemachine::storage::{Described, Description};
@@ -84,13 +85,13 @@ impl Domain {
             (Medium::Directory(directory), _) => nfs::or_as_ovirt(|| {
                 let metadata_path = directory.join(format!("{}/dom_md/metadata", self.store.id));
                 let temporary = metadata_path.with_extension(uuid::Uuid::new_v4().to_string());
-                let mut file = store::create_file(&temporary)?;
-                let readable =
-                    fs::metadata(&metadata_path).and_then(|before| file.set_permissions(before.permissions()));
-                let written =
-                    readable.and_then(|()| file.write_all(lines.join("\n").as_bytes())).and_then(|()| file.sync_all());
-                written
-                    .and_then(|()| fs::rename(&temporary, &metadata_path))
+                AtomicFile::new(&metadata_path, Fsync::File)
+                    .temporary(TemporaryName::Exclusive(&temporary))
+                    .mode(0o660)
+                    .write_with(|file| {
+                        file.set_permissions(fs::metadata(&metadata_path)?.permissions())?;
+                        file.write_all(lines.join("\n").as_bytes())
+                    })
                     .at("write", &metadata_path)
                     .and_then(|()| store::sync_parent(&metadata_path))
             }),

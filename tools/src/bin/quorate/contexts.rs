@@ -2,12 +2,13 @@
 //! given, `ca.pem`, so a context only supplies the values of `--server`, `--token-file` and `--ca`.
 
 use std::fs::{self, DirBuilder};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use common::atomic_file::{AtomicFile, Fsync};
 use statemachine::names;
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::TempDir;
 use tools::connection::Connection;
 
 use crate::exit::Failure;
@@ -70,10 +71,7 @@ impl Contexts {
         let path = self.0.join("current");
         let write = || {
             self.create()?;
-            let mut file = NamedTempFile::new_in(&self.0)?;
-            writeln!(file, "{name}")?;
-            file.as_file().sync_all()?;
-            file.persist(&path).map(drop).map_err(io::Error::from)
+            AtomicFile::new(&path, Fsync::File).write(format!("{name}\n").as_bytes())
         };
         write().map_err(failure("write", &path))
     }
@@ -106,10 +104,7 @@ impl Contexts {
             let servers = servers.join("\n");
             let files = [("servers", servers.as_bytes()), ("token", token.as_bytes())];
             for (file, content) in files.into_iter().chain(ca.map(|ca| ("ca.pem", ca))) {
-                let mut written = NamedTempFile::new_in(&draft)?;
-                written.write_all(content)?;
-                written.as_file().sync_all()?;
-                written.persist(draft.path().join(file))?;
+                AtomicFile::new(&draft.path().join(file), Fsync::File).write(content)?;
             }
             Ok(draft)
         };

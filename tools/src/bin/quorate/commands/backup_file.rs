@@ -10,12 +10,13 @@
 //! finished by the next run.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use common::atomic_file::{AtomicFile, Fsync, directory_of};
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -65,10 +66,6 @@ fn manifest_path(path: &Path) -> PathBuf {
     with_suffix(path, ".quorate")
 }
 
-fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."))
-}
-
 fn lock(file: File) -> io::Result<File> {
     match file.try_lock() {
         Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another download is writing it")),
@@ -78,11 +75,7 @@ fn lock(file: File) -> io::Result<File> {
 }
 
 fn write_manifest(path: &Path, manifest: &Manifest) -> io::Result<()> {
-    let mut new = tempfile::NamedTempFile::new_in(directory_of(path))?;
-    new.write_all(&serde_json::to_vec(manifest)?)?;
-    new.as_file().sync_all()?;
-    new.persist(manifest_path(path))?;
-    File::open(directory_of(path))?.sync_all()
+    AtomicFile::new(&manifest_path(path), Fsync::FileAndDirectory).write(&serde_json::to_vec(manifest)?)
 }
 
 fn remove_manifest(path: &Path) -> io::Result<()> {
