@@ -1,42 +1,29 @@
 //! Runs the programs of the system, each with a timeout.
 
-use std::fs::File;
-use std::io::{self, Read, Seek};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
-use rustix::fs::{MemfdFlags, memfd_create};
+use common::program::{SYSTEM_PATH, run_daemonizing};
 
 use crate::error::{During, Error, Result};
 
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// `ifup` waits a minute for DHCP.
 const TIMEOUT: &str = "75s";
 /// The exit code of `timeout` for a program that it has stopped.
 const TIMED_OUT: i32 = 124;
 
 pub(crate) fn is_installed(program: &str) -> bool {
-    PATH.split(':').any(|directory| Path::new(directory).join(program).exists())
+    SYSTEM_PATH.split(':').any(|directory| Path::new(directory).join(program).exists())
 }
 
 /// Returns the standard output.
 pub(crate) fn run(words: &[&str]) -> Result<String> {
     let command = words.join(" ");
-    // A DHCP client that outlives the program would keep a pipe open.
-    let capture = || memfd_create("output", MemfdFlags::CLOEXEC).map(File::from);
-    let read = |mut file: File| -> io::Result<String> {
-        let mut bytes = Vec::new();
-        file.rewind().and_then(|()| file.read_to_end(&mut bytes))?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
-    };
-    let run = || -> io::Result<_> {
-        let (output, errors) = (capture()?, capture()?);
-        let mut child = Command::new("timeout");
-        child.args(["--kill-after=5s", TIMEOUT]).args(words).env_clear().env("PATH", PATH).stdin(Stdio::null());
-        let status = child.stdout(output.try_clone()?).stderr(errors.try_clone()?).status()?;
-        Ok((status, read(output)?, read(errors)?))
-    };
-    let (status, output, errors) = run().during(format!("run `{command}`"))?;
+    let mut child = Command::new("timeout");
+    child.args(["--kill-after=5s", TIMEOUT]).args(words).env_clear().env("PATH", SYSTEM_PATH).stdin(Stdio::null());
+    // A DHCP client may outlive the program.
+    let Output { status, stdout, stderr } = run_daemonizing(&mut child).during(format!("run `{command}`"))?;
+    let [output, errors] = [stdout, stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let why = match errors.lines().rfind(|line| !line.trim().is_empty()) {
         _ if status.success() => return Ok(output),
         _ if status.code() == Some(TIMED_OUT) => format!("it did not finish within {TIMEOUT}"),

@@ -1,20 +1,13 @@
 //! Runs `nft` and `tc` in the calling thread's namespace.
 
-use std::io::{self, Seek, Write};
-use std::process::{Command, Output, Stdio};
-
-use rustix::fs::{MemfdFlags, memfd_create};
+use std::io;
+use std::process::{Command, Output};
 
 use crate::error::{During, Error, Result};
 
 /// `None` if the program is not installed.
 pub(crate) fn run(program: &str, arguments: &[&str], input: &str) -> Result<Option<Output>> {
-    let write = || -> io::Result<Stdio> {
-        let mut file = std::fs::File::from(memfd_create("commands", MemfdFlags::CLOEXEC)?);
-        file.write_all(input.as_bytes())?;
-        file.rewind().map(|()| file.into())
-    };
-    let input = write().during(format!("write the commands for {program}"))?;
+    let input = common::program::input(input.as_bytes()).during(format!("write the commands for {program}"))?;
     let path = format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_else(|_| "/usr/bin".to_owned()));
     match Command::new(program).args(arguments).env("PATH", path).stdin(input).output() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

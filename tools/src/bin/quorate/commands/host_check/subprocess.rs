@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use common::program::{run_async, with_timeout};
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
@@ -18,7 +19,7 @@ pub const DISK_PATH: &str = "/proc/self/fd/0";
 /// Runs `command` to its end, or kills it at the timeout.
 pub async fn run(command: &mut Command, disk: Option<&File>) -> io::Result<Output> {
     let stdin = disk.map(File::try_clone).transpose()?.map_or_else(Stdio::null, Stdio::from);
-    with_timeout(command.stdin(stdin).kill_on_drop(true).output()).await
+    run_async(command, stdin, TIMEOUT).await
 }
 
 /// Runs a subcommand of the VMM, and parses its JSON output.
@@ -37,10 +38,5 @@ pub async fn query<T: DeserializeOwned>(vmm: &Path, args: &[&str], disk: Option<
 pub async fn blocking<T: Send + 'static>(operation: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     std::thread::Builder::new().spawn(move || drop(sender.send(operation())))?;
-    with_timeout(async { receiver.await.map_err(io::Error::other)? }).await
-}
-
-async fn with_timeout<T>(operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {} s", TIMEOUT.as_secs()));
-    tokio::time::timeout(TIMEOUT, operation).await.map_err(timed_out)?
+    with_timeout(TIMEOUT, async { receiver.await.map_err(io::Error::other)? }).await
 }
