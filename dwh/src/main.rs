@@ -40,10 +40,11 @@ struct Args {
         hide_env_values = true
     )]
     database: String,
-    #[command(flatten)]
-    connection: Connection,
+    // Before `connection`, whose help heading also applies to the options after it.
     #[command(flatten)]
     keep: Kept,
+    #[command(flatten)]
+    connection: Connection,
     #[command(subcommand)]
     command: Option<Command>,
 }
