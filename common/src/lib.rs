@@ -1,4 +1,6 @@
 //! Atomic file writes, the program runner and error helpers. This crate depends on no other crate of the workspace.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod atomic_file;
 pub mod causes;

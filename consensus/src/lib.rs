@@ -20,6 +20,8 @@
 //! docs/design/log.md describes the purpose of each store, and docs/protocol/consensus.md how a command is committed.
 //!
 //! Start reading at [`node::NodeOn::propose`], and at [`store::Store::open`] for the on-disk state.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod decider;
 pub mod feed;

@@ -20,6 +20,8 @@
 //! Every history row is derived from the log alone and keyed by its log position (invariant W1). So writes are
 //! idempotent, and several `dwhd` may write at once. The same holds for the minutes, which are derived from the
 //! samples.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod aggregate;
 mod backup_report;

@@ -6,6 +6,8 @@
 //!   caught.
 //! - [`failover`]: the product's prediction for each VM, compared with a simulated host failure.
 //! - [`bench`]: benchmarks of real processes on real disks, compared with etcd.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod campaign;
 pub mod failover;

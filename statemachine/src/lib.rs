@@ -28,6 +28,8 @@
 //! - [`codec`]: the binary encoding.
 //!
 //! Start reading at [`decide::decide`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod backup;
 pub mod batch;

@@ -16,6 +16,8 @@
 //!
 //! Start reading at [`process`] for an overview, or at [`bus`] and [`interrupt`] for devices. Those two modules
 //! separate the devices from KVM, so every device can be tested against fakes.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod acpi;
 pub mod agent_channel;

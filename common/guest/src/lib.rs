@@ -3,6 +3,8 @@
 //! [`VmSpec`] is the root type. [`layout`](VmSpec) defines its binary form: specs are part of events, snapshots and the
 //! digest, and hosts of two releases must agree on the bytes of all three (ADR 0015). To add a field to a VM, a disk or
 //! a NIC, add it to the struct and to the `tagged_fields!` table below that struct (ADR 0031).
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 mod action;
 #[cfg(test)]

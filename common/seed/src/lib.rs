@@ -8,6 +8,8 @@
 //! guest remembers [`Seed::instance_id`], and runs cloud-init again if it changes.
 //!
 //! [`unattend`] builds the equivalent for Windows: a CD-ROM with an answer file.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 mod check;
 mod disk;

@@ -3,6 +3,8 @@
 //!
 //! [`decode`] turns bytes of any detectable encoding into [`Text`] for the caller's parser. If parsing fails, [`cause`]
 //! finds characters that look correct to a user but not to a parser.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 mod cause;
 mod decode;

@@ -9,6 +9,8 @@
 //! gives a reason for every entry, or becomes a notice. Start reading at `tree/mod.rs` and `model.rs`.
 //!
 //! The crate does no I/O. Its callers decide where the disks are stored.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 mod convert;
 mod error;

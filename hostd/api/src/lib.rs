@@ -22,6 +22,8 @@
 //! - [`find`]: lookup of hosts and VMs by name or id; [`uuids`]: ids for systems that require UUIDs.
 //!
 //! Start reading at [`vm`], the largest resource, or at [`problem`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod action;
 pub mod affinity;

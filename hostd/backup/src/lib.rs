@@ -15,6 +15,8 @@
 //! Files are written in the order packs, index, snapshot, and each is durable before the next kind is written. A
 //! backup therefore exists completely or not at all. No operation takes a lock. Backups and restores may run beside
 //! any operation, but only one prune or verification may run at a time, because both replace index files.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 mod backup;
 mod blobs;

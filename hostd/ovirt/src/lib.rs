@@ -8,6 +8,8 @@
 //! - `resources`: one file for each kind of object, with its routes. [`imageio`]: the data path of image transfers.
 //!
 //! Start reading at [`handle`], and then at `resources/data_centers.rs`, the smallest complete resource.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 // For the larger `json!` literals.
 #![recursion_limit = "256"]

@@ -3,6 +3,8 @@
 //! Tests of routes need a complete daemon, so they are in the `hostd` crate (`hostd/src/tests`).
 //!
 //! Start reading at [`api::router`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 // A `Problem` is built at most once per request, so boxing it would gain nothing.
 #![allow(clippy::result_large_err)]

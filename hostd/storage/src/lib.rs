@@ -17,6 +17,8 @@
 //! - [`thin`]: how far ahead of its guest a thin volume is extended.
 //! - [`import`]: imports existing Quorate and [`ovirt`] domains. [`lvm`] reads volume groups, [`volume_group`] creates
 //!   them.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod backup_mounts;
 pub mod backup_worker;

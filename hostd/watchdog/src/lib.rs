@@ -18,6 +18,8 @@
 //! - [`suspension`]: no reset while fencing is disarmed.
 //! - [`watch`]: the main loop.
 //! - [`Word`]: the status for hostd, sent as a line of JSON on connect and on each change.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod device;
 mod driver;

@@ -10,6 +10,8 @@
 //! - [`history`]: the data warehouse of a large site.
 //! - [`place`]: the scheduler on a full site. [`followers`]: hundreds of hosts in one process. [`words`]: synthetic
 //!   commands.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod carry;
 pub mod compare;

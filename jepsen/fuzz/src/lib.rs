@@ -2,6 +2,8 @@
 //!
 //! Checksums and chain hashes reject random bytes early, so the targets compute valid ones to reach the code behind
 //! them. Each target also uses the raw input, to test the checksum itself.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod disk;
 pub mod fields;

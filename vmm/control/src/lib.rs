@@ -8,6 +8,8 @@
 //!
 //! Start reading at [`config`]. The crate mostly holds data types and pure functions; [`descriptor`] and [`open`] do
 //! I/O. The socket server is in the VMM.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 pub mod balloon;
 pub mod channel;

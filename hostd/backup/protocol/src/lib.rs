@@ -2,6 +2,8 @@
 //!
 //! hostd starts one worker per [`Request`] and writes the request to its standard input, so that no secret is on a
 //! command line. The worker writes [`Message`]s, of which the last is [`Message::Done`] or [`Message::Failed`].
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -17,6 +17,8 @@
 //! | `trial` | hostd's side of a trial |
 //! | `checks` | whether the host still reaches what it needs |
 //! | `kernel`, `ping`, `files`, `program` | system interfaces |
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 

@@ -5,6 +5,8 @@
 //! server keeps working while hostd is down. It exits when that file is removed.
 //!
 //! Start reading at `server`. `dhcp::respond`, `ipv6::respond` and `dns::decide` are the pure parts.
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 mod dhcp;
 mod dns;

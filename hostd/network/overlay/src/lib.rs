@@ -22,6 +22,8 @@
 //! | `denied` | the hosts and servers that guests may not reach |
 //! | `firewall`, `host` | NAT and forwarding in the host's namespace; the host's addresses and routes |
 //! | `namespace`, `netlink`, `links`, `addresses`, `conntrack`, `nft`, `program`, `packet`, `tap` | kernel interfaces |
+//!
+//! This crate is internal to Quorate; other programs should use `quorate-client`.
 
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 
