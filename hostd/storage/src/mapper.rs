@@ -5,12 +5,9 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{MemfdFlags, memfd_create};
 use statemachine::storage::{DomainId, VolumeId};
 
 use crate::program::Program;
@@ -52,10 +49,7 @@ impl Mapper {
     }
 
     fn run(&self, arguments: &[&str], table: &str) -> Result {
-        let written = memfd_create("table", MemfdFlags::CLOEXEC).map(File::from).map_err(Into::into);
-        let written =
-            written.and_then(|mut file| file.write_all(table.as_bytes()).and_then(|()| file.rewind()).map(|()| file));
-        let input = written.at("write", Path::new("a device-mapper table"))?;
+        let input = common::program::input(table.as_bytes()).at("write", Path::new("a device-mapper table"))?;
         DMSETUP.finish(self.system.command(DMSETUP).arg("--noudevrules").args(arguments).stdin(input)).map(drop)
     }
 
